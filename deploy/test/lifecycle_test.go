@@ -127,7 +127,7 @@ func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
 
 // TestUninstallManifestIsTheChartsObjectList checks that uninstall.yaml lists every object that helm uninstall deletes,
 // starting with the DaemonSets.
-func TestUninstallIsTheChart(t *testing.T) {
+func TestUninstallManifestIsTheChartsObjectList(t *testing.T) {
 	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
 		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/upgrade.md.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
@@ -147,7 +147,7 @@ func TestUninstallIsTheChart(t *testing.T) {
 }
 
 // TestPreUpgradeManifestIsTheChartOutput checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
-func TestPreUpgradeIsTheChart(t *testing.T) {
+func TestPreUpgradeManifestIsTheChartOutput(t *testing.T) {
 	c, all := loadChart(t, defaultNamespace, nil)
 	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(readFile(t, "testdata/pre-upgrade.tpl"))})
 	files, err := engine.Render(c, all)

@@ -25,7 +25,7 @@ func monitoringValues(address string) map[string]any {
 }
 
 // TestMonitoringManifestIsTheChartOutput checks that kubectl and kustomize install the same monitoring objects as Helm.
-func TestMonitoringIsTheChart(t *testing.T) {
+func TestMonitoringManifestIsTheChartOutput(t *testing.T) {
 	want := monitoringHeader + joinTemplates(renderRelease(t, defaultNamespace, monitoringValues("0.0.0.0:7951")), "monitoring.yaml")
 	checkGeneratedFile(t, monitoringManifest, want)
 	if n := len(parseObjects(t, want)); n != 3 {

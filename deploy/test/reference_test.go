@@ -38,7 +38,7 @@ helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.y
 
 // TestSourceOfReferencePagesIsTheChart checks that the generated reference pages are current, and that every key has a
 // description.
-func TestReferenceIsTheChart(t *testing.T) {
+func TestSourceOfReferencePagesIsTheChart(t *testing.T) {
 	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(readFile(t, "../helm/kith/files/kith.yaml"), "$1$2")
 	checkGeneratedFile(t, "../../docs/reference/configuration.md", referencePage(t, configurationIntro, config))
 	checkGeneratedFile(t, "../../docs/reference/helm.md", referencePage(t, helmIntro, readFile(t, "../helm/kith/values.yaml")))

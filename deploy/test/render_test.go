@@ -172,7 +172,7 @@ func readFile(t *testing.T, name string) string {
 }
 
 // TestInstallManifestIsTheChartOutput checks that kubectl apply -f, kustomize and Helm install the same objects.
-func TestManifestIsTheChart(t *testing.T) {
+func TestInstallManifestIsTheChartOutput(t *testing.T) {
 	checkGeneratedFile(t, manifestPath, manifestHeader+renderManifest(t, nil))
 	got := readFile(t, manifestPath)
 	if diff := cmp.Diff(parseObjects(t, got), parseObjects(t, kustomizeBuild(t, ".."))); diff != "" {
