@@ -44,7 +44,9 @@ type LanesOptions struct {
 	Peers    PeerLister
 	Messages Messenger
 	Secrets  SecretStore
-	// Every is the key rotation interval. If it is zero, this node starts a rotation only when Rotate is called.
+	// Requests stores pending rotation requests. If it is nil, they are kept only in memory.
+	Requests RotationRequestStore
+	// Every is the key rotation interval. If it is zero, this node starts a rotation only on request.
 	Every time.Duration
 	// Port is the WireGuard port of lane 0, and Probes returns the probe results. Both are needed only in clusters with
 	// several sites.
@@ -63,6 +65,7 @@ type Lanes struct {
 	inbox            *inbox
 	preshared        *presharedKeys
 	rotation         *rotation.Rotation
+	requests         RotationRequestStore
 	sites            sitePaths
 	histories        map[string]*pairHistory // by node name
 	rotationInterval time.Duration
@@ -70,7 +73,7 @@ type Lanes struct {
 	changed          task.Signal
 
 	mu                  sync.Mutex
-	requestedGeneration uint32 // the key generation requested through Rotate
+	requestedGeneration uint32 // the key generation that an operator requested
 	status              LanesStatus
 }
 
@@ -113,24 +116,17 @@ const (
 	messageBatchDelay = 50 * time.Millisecond
 )
 
-// NewLanes returns a Lanes that starts from the WireGuard keys and preshared keys on disk.
+// NewLanes returns a Lanes that starts from the WireGuard keys, preshared keys and rotation request on disk.
 func NewLanes(o LanesOptions) *Lanes {
-	return &Lanes{
+	l := &Lanes{
 		log: o.Log, self: o.Self.Name, keys: o.Keys, updateClaim: o.Claim.Update, peers: o.Peers, rotationInterval: o.Every,
 		rotation: rotation.New(rekeyHoldTime), stepTimer: time.NewTimer(activeStepInterval), sites: sitePaths{port: o.Port, probes: o.Probes},
 		inbox:     newInbox(o.Self.Name, o.Self.UID, o.Messages),
 		preshared: newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
+		requests:  o.Requests,
 	}
-}
-
-// Rotate requests a key rotation, which all nodes follow, and returns the resulting generation.
-func (l *Lanes) Rotate() uint32 {
-	_, generation := l.keys.Public()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.requestedGeneration = max(l.requestedGeneration, generation+1)
-	l.changed.Notify()
-	return l.requestedGeneration
+	l.resumeRotationRequest()
+	return l
 }
 
 // Status returns the state as of the last Step.

@@ -92,6 +92,8 @@ func newLaneNodes(t *testing.T, presharedEnabled ...bool) []*laneNode {
 				inbox:     newInbox(name, n.node.UID, n), updateClaim: func(f func(*claim.Claim)) error { f(&n.claim); return nil },
 			}
 			n.preshared = newPresharedKeys(n.log, preshared.Self{Name: name, UID: n.node.UID, Sign: sign, Willing: w}, n.stateDir, n)
+			n.requests = n.stateDir
+			n.resumeRotationRequest()
 		}
 		n.restart()
 		n.claim = claim.Claim{Node: name, UID: n.node.UID, Endpoints: []netip.AddrPort{netip.AddrPortFrom(n.node.InternalIPs[0], 51820)}}

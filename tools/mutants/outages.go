@@ -82,6 +82,11 @@ func inKeyRecovery() []mutant {
 			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
+			name: "a restart loses a key rotation request", file: "overlay/engine/rotation_request.go",
+			right: "requested == current+1 {", wrong: "requested == current {",
+			pkg: pkg, test: "TestRotationRequestSurvivesRestart",
+		},
+		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
 			right: "ok && q.message.number <= asked.number {", wrong: "ok && q.message != nil {",
 			pkg: "./overlay/preshared", test: "TestLateRequestEndsWithOneSecret",

@@ -1,0 +1,53 @@
+package engine
+
+import "fmt"
+
+// RotationRequestStore persists an operator's request for a key generation. A rotation can wait for other nodes for a
+// long time, and the request must outlive an agent restart in that period. LoadRotationRequest returns 0 if none is
+// stored.
+type RotationRequestStore interface {
+	LoadRotationRequest() (generation uint32, err error)
+	SaveRotationRequest(generation uint32) error
+}
+
+// RequestRotation stores a request for the next key generation, which all nodes follow, and returns that generation. If
+// it returns an error, no rotation starts.
+func (l *Lanes) RequestRotation() (uint32, error) {
+	_, current := l.keys.Public()
+	if l.requests != nil {
+		if err := l.requests.SaveRotationRequest(current + 1); err != nil {
+			return 0, fmt.Errorf("store the key rotation request: %w", err)
+		}
+	}
+	return l.requestGeneration(current + 1), nil
+}
+
+// Rotate is like [Lanes.RequestRotation], but does not store the request, so a restart can lose it.
+func (l *Lanes) Rotate() uint32 {
+	_, current := l.keys.Public()
+	return l.requestGeneration(current + 1)
+}
+
+func (l *Lanes) requestGeneration(generation uint32) uint32 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.requestedGeneration = max(l.requestedGeneration, generation)
+	l.changed.Notify()
+	return l.requestedGeneration
+}
+
+// resumeRotationRequest restores a request that the previous agent accepted but did not carry out. A request for any
+// generation other than the next was either fulfilled, or made for keys that the node has since discarded.
+func (l *Lanes) resumeRotationRequest() {
+	if l.requests == nil {
+		return
+	}
+	requested, err := l.requests.LoadRotationRequest()
+	if err != nil {
+		l.log.Warn("ignoring the stored key rotation request; run kith mesh rotate again if one was pending", "error", err)
+		return
+	}
+	if _, current := l.keys.Public(); requested == current+1 {
+		l.requestGeneration(requested)
+	}
+}

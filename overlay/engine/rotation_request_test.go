@@ -1,0 +1,59 @@
+package engine
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+// assertGenerationStays runs the nodes for longer than a rotation takes, and fails if one leaves the generation.
+func assertGenerationStays(t *testing.T, all []*laneNode, now *time.Time, want uint32) {
+	t.Helper()
+	for end := now.Add(5 * rekeyHoldTime); now.Before(end); *now = now.Add(activeStepInterval) {
+		runRound(t, all, *now)
+	}
+	for _, n := range all {
+		if got := n.Status().Generation; got != want {
+			t.Errorf("%s: got generation %d, want %d", n.node.Name, got, want)
+		}
+	}
+}
+
+func TestRotationRequestSurvivesRestart(t *testing.T) {
+	all, now := newLaneNodes(t, true, true), time.Now()
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	requested, err := all[0].RequestRotation()
+	if err != nil || requested != claim.FirstGeneration+1 {
+		t.Fatalf("got generation %d and error %v, want %d", requested, err, claim.FirstGeneration+1)
+	}
+	all[0].restart()
+	awaitSettled(t, all, &now, requested, PresharedAgreed)
+
+	all[0].restart()
+	assertGenerationStays(t, all, &now, requested)
+}
+
+func TestRotationRequestFailsIfNotStored(t *testing.T) {
+	all, now := newLaneNodes(t, true, true), time.Now()
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	if err := os.MkdirAll(filepath.Join(string(all[0].stateDir), "rotation-request", "blocked"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if generation, err := all[0].RequestRotation(); err == nil {
+		t.Errorf("got generation %d, want an error", generation)
+	}
+	assertGenerationStays(t, all, &now, claim.FirstGeneration)
+}
+
+func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
+	all, now := newLaneNodes(t, true, true), time.Now()
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	if err := all[0].stateDir.SaveRotationRequest(claim.FirstGeneration + 40); err != nil {
+		t.Fatal(err)
+	}
+	all[0].restart()
+	assertGenerationStays(t, all, &now, claim.FirstGeneration)
+}
