@@ -1,12 +1,16 @@
-// Package connectivity is `kith test`: it has pods ask each other in every way that a cluster offers, and says which ways fail.
+// Package connectivity implements the checks of `kith test`. It starts pods on each node, makes them connect over every
+// path that a cluster offers, and reports the paths that fail.
 //
-// Input: a cluster, as typed clients and a few functions. Output: a Result for each check, as soon as it is there, and a Report.
-// Checks returns what is asked, as a value: that is where to look for what the command means.
+// Input: a Cluster, which consists of typed clients and a few callbacks. Output: a Result for each check as soon as it
+// completes, and a final Report. [Checks] returns the connections to test as data, and is the place to see what the
+// command covers.
 //
-// Invariants: all that it makes lies in one namespace, which it has made itself; it removes nothing else but namespaces that other runs
-// left behind. What could not be asked is not called passed.
+// Invariants:
+//   - Every object is created in one new namespace. Nothing else is deleted, except for namespaces that killed runs
+//     left behind.
+//   - A check that could not run is never reported as passed.
 //
-// Out of scope: how a person reads the results (cmd/kith), and what runs in the pods (echo).
+// Out of scope: printing the results (cmd/kith/internal/conntest), and the program that runs in the pods (echo).
 package connectivity
 
 import (
@@ -21,7 +25,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// The names of the checks, as --only takes them.
+// The names of the checks, as given to --only.
 const (
 	Agents    = "agents"
 	Start     = "start"
@@ -40,59 +44,62 @@ const (
 	Throughput  = "throughput"
 )
 
-// Names returns the names of all checks that can be chosen. Agents and Start are always there.
+// Names returns the names of all checks that --only can select. Agents and Start always run.
 func Names() []string {
 	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Policy, Tunnel, Throughput}
 }
 
-// Place is where the test runs: nodes, each with a pod that anybody may reach and one that gets a policy, and what leads to the former.
+// Place is the test topology: the nodes with their test pods, and the Services and ports that lead to the open pods.
 type Place struct {
 	Namespace string
 	Nodes     []Node
-	// Service leads to every open pod, Near only to that of the asking pod's node.
+	// Service holds the ClusterIPs of the Service that leads to all open pods. Near holds those of the Service that
+	// leads only to the open pod on the client's node.
 	Service, Near []netip.Addr
 	NodePort      int
 	HostPort      int
-	// Outside are hosts with ports.
+	// Outside lists external targets, each as HOST:PORT.
 	Outside []string
-	// Patience is how long a check tries before it fails.
+	// Patience is the timeout of a check: how long it retries before it fails.
 	Patience time.Duration
 }
 
-// Node is a node with its two pods.
+// Node is a node with its two test pods. The Open pod is never selected by a policy, and the Closed pod is isolated by
+// the policy checks.
 type Node struct {
 	Name         string
 	Addresses    []netip.Addr
 	Open, Closed Pod
 }
 
-// Pod is a pod of the test.
+// Pod is the name and IP addresses of a test pod.
 type Pod struct {
 	Name      string
 	Addresses []netip.Addr
 }
 
-// Check is what one line of the result stands for.
+// Check is a group of connections that is reported as one line of the results.
 type Check struct {
 	Name, Title string
 	Ways        []Way
-	// NotRun says why there are no ways.
+	// NotRun is the reason why the check cannot run, if Ways is empty.
 	NotRun string
 }
 
-// Way is one question of one pod, and the answer that it should get.
+// Way is one test connection: a client pod's request and the expected response.
 type Way struct {
-	// From and To are what a person calls both ends; Target is what `kith why` calls the other one.
+	// From and To name both ends in the output. Target is the destination in the syntax of `kith why`.
 	From, To, Target string
-	// Pod asks.
+	// Pod is the name of the client pod.
 	Pod      string
 	Question echo.Question
-	// Servers are the pods of which one must answer, and Source the addresses under which it may see the asking pod; none: any.
+	// Servers are the pods of which one must respond. Source are the addresses that the server may see as the client's.
+	// An empty list accepts any value.
 	Servers []string
 	Source  []netip.Addr
 }
 
-// Wrong says what is wrong with a reply; empty: nothing.
+// Wrong describes how a reply differs from the expected one. It returns "" if the reply is correct.
 func (w Way) Wrong(r echo.Reply) string {
 	source, err := netip.ParseAddrPort(r.Saw)
 	switch {
@@ -109,15 +116,16 @@ func (w Way) Wrong(r echo.Reply) string {
 }
 
 const (
-	// full is how many bytes go each way where large packets are to pass: enough for some, and little for a network in use.
+	// largeTransferBytes is the payload in each direction of the MTU check. It is enough for many full-size packets,
+	// and negligible for a network in use.
 	full = 100_000
-	// servicePort is the Service's port, by TCP and by UDP.
+	// servicePort is the port of the test Services, for TCP and UDP.
 	servicePort = 80
-	// serviceName is the Service's name.
+	// serviceName is the name of the Service that leads to all open pods.
 	serviceName = "open"
 )
 
-// Checks returns what the pods are to ask before there is a policy.
+// Checks returns the checks that run before the NetworkPolicy is created.
 func Checks(p Place) []Check {
 	return append(p.missing(),
 		p.podToPod(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
@@ -132,7 +140,8 @@ func Checks(p Place) []Check {
 	)
 }
 
-// missing are the ways that this cluster has not: what was not asked must not look as if it had passed.
+// unavailableChecks returns the checks that this cluster cannot run, so that they are reported as not run instead of
+// being silently omitted.
 func (p Place) missing() []Check {
 	var all []Check
 	if len(p.Nodes) == 1 {
@@ -146,7 +155,7 @@ func (p Place) missing() []Check {
 	return all
 }
 
-// question completes what most questions have in common.
+// newRequest returns q with its address and timeout set. Its kind defaults to echo.Ask.
 func (p Place) question(q echo.Question, host string, port int) echo.Question {
 	if q.Kind == "" {
 		q.Kind = echo.Ask
@@ -155,12 +164,12 @@ func (p Place) question(q echo.Question, host string, port int) echo.Question {
 	return q
 }
 
-// target is what `kith why` calls a pod of the test.
+// whyTarget returns a test pod's port as a destination for `kith why`.
 func (p Place) target(pod string, port int, network string) string {
 	return fmt.Sprintf("%s/%s:%d/%s", p.Namespace, pod, port, strings.ToUpper(network))
 }
 
-// between are the ways from a pod to another, one for each family.
+// podConnections returns the connections from the client pod to the server pod, one for each IP family.
 func (p Place) between(from, to Node, asks, answers Pod, q echo.Question) []Way {
 	var ways []Way
 	for _, a := range answers.Addresses {
@@ -172,7 +181,8 @@ func (p Place) between(from, to Node, asks, answers Pod, q echo.Question) []Way 
 	return ways
 }
 
-// podToPod: from each node to each other one, and to another pod of the same node. The server sees the pod's own address.
+// podToPod returns a check from each node to every other node, and to another pod on the same node. The server must see
+// the client's own IP, without NAT.
 func (p Place) podToPod(name, title string, q echo.Question) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
@@ -195,7 +205,8 @@ func (p Place) openPods() []string {
 	return all
 }
 
-// toService: the pods that ask are not behind the Service: that is another check.
+// clusterIPCheck returns the check of the ClusterIP. Its clients are not backends of the Service, which hairpinCheck
+// covers.
 func (p Place) toService() Check {
 	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range p.Nodes {
@@ -212,7 +223,7 @@ func (p Place) toService() Check {
 	return c
 }
 
-// toItself: a Service that leads only to pods of the same node leads each pod to itself.
+// hairpinCheck returns the check in which each pod reaches itself through a Service that has only node-local backends.
 func (p Place) toItself() Check {
 	c := Check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
 	for _, n := range p.Nodes {
@@ -227,7 +238,8 @@ func (p Place) toItself() Check {
 	return c
 }
 
-// toNodes: a NodePort leads from each node to any of the open pods, a host port to that of the node.
+// nodePortCheck returns the check of a port on every node's IPs. A NodePort may lead to any open pod, and a hostPort
+// must lead to the open pod on that node.
 func (p Place) toNodes(name, title string, port int) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
@@ -277,7 +289,7 @@ func (p Place) toOutside() Check {
 	return c
 }
 
-// throughput is one connection for one second.
+// throughputCheck returns the check that measures one connection for one second.
 func throughput(p Place) Check {
 	from, to := p.Nodes[0], p.Nodes[len(p.Nodes)-1]
 	c := Check{Name: Throughput, Title: "throughput of one connection"}

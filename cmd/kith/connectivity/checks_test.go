@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// somewhere is a place of some nodes, with addresses of one or two families.
+// testTopology returns a Place with the given number of nodes. Each of families is an address prefix, such as
+// "10.0.0.".
 func somewhere(nodes int, families ...string) Place {
 	p := Place{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Patience: 10 * time.Second}
 	address := func(number int) (all []netip.Addr) {
@@ -30,7 +31,8 @@ func somewhere(nodes int, families ...string) Place {
 	return p
 }
 
-// TestChecks: what is asked of whom, in clusters of several kinds.
+// TestPlannedConnectionsMatchGolden checks which connections are tested in single-node, two-node and dual-stack
+// clusters.
 func TestChecks(t *testing.T) {
 	outside := somewhere(1, "10.0.0.")
 	outside.Outside = []string{"192.0.2.1:443"}
@@ -96,7 +98,8 @@ func TestFates(t *testing.T) {
 	}
 }
 
-// agent is what n1 says, with this much dropped and sent to n2.
+// agentWithCounters returns the report of node n1 or n2, with inClear dropped unencrypted packets, and sent bytes to
+// the other node.
 func agent(node string, inClear uint64, sent int64) Agent {
 	other := map[string]string{"n1": "n2", "n2": "n1"}[node]
 	return Agent{Node: node, Report: &agentapi.Report{

@@ -14,29 +14,31 @@ import (
 )
 
 const (
-	// ownLabel marks the namespaces of this command: no other is ever removed.
+	// testNamespaceLabel marks the namespaces that this command creates. It never deletes any other namespace.
 	ownLabel = "kith.network/test"
-	// signAnnotation changes while a test runs.
+	// heartbeatAnnotation is updated periodically while a test runs.
 	signAnnotation = "kith.network/last-sign"
-	// signEvery is how often, and forgotten how long after the last change nobody runs the test any more.
+	// heartbeatInterval is the interval between those updates. A test namespace without an update for abandonedAfter
+	// belongs to a killed run.
 	signEvery = 10 * time.Second
 	forgotten = 4 * signEvery
-	// makeLimit is how long the request for the namespace may take, and removeLimit how long pods may take to end.
+	// createTimeout limits the request that creates the namespace, and deleteTimeout the wait for its pods to
+	// terminate.
 	makeLimit   = 10 * time.Second
 	removeLimit = time.Minute
 )
 
-// makeNamespace makes a namespace that did not exist.
+// createNamespace creates a new test namespace with a random name.
 func (c Cluster) makeNamespace(ctx context.Context) (*corev1.Namespace, error) {
 	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "kith-test-" + rand.String(5),
 		Labels: map[string]string{
 			ownLabel: "true",
-			// Only because of the host ports: the pods have no other rights.
+			// Required only for the hostPorts. The pods have no other privileges.
 			"pod-security.kubernetes.io/enforce": "privileged",
 		},
 	}}
-	// An interrupted request may have made it all the same, and nobody would know.
+	// Do not cancel this request: an interrupted one could still create the namespace, and it would then be leaked.
 	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), makeLimit)
 	defer cancel()
 	made, err := c.Core.Namespaces().Create(whole, n, metav1.CreateOptions{})
@@ -46,7 +48,7 @@ func (c Cluster) makeNamespace(ctx context.Context) (*corev1.Namespace, error) {
 	return made, nil
 }
 
-// keepAlive gives a sign until the context ends.
+// keepAlive updates the namespace's heartbeat annotation until ctx is done.
 func (c Cluster) keepAlive(ctx context.Context, namespace string) {
 	for tick := time.Tick(signEvery); ; {
 		select {
@@ -54,14 +56,14 @@ func (c Cluster) keepAlive(ctx context.Context, namespace string) {
 			return
 		case now := <-tick:
 			patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, signAnnotation, now.Format(time.RFC3339))
-			// Without a sign another test may take this one for forgotten: nothing that this one could do about it.
+			// If updates fail, another run may delete this namespace as abandoned. There is no way to prevent that.
 			_, _ = c.Core.Namespaces().Patch(ctx, namespace, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 		}
 	}
 }
 
-// removeForgotten removes the namespaces of tests that were killed, and returns their names. The clock is the API server's, which made
-// our own namespace just now.
+// deleteAbandonedNamespaces deletes the namespaces of killed runs, and returns their names. It takes the current time
+// from the creation timestamp of own, so that it compares only the API server's timestamps.
 func (c Cluster) removeForgotten(ctx context.Context, own *corev1.Namespace) ([]string, error) {
 	all, err := c.Core.Namespaces().List(ctx, metav1.ListOptions{LabelSelector: ownLabel})
 	if err != nil {
@@ -80,7 +82,7 @@ func (c Cluster) removeForgotten(ctx context.Context, own *corev1.Namespace) ([]
 	return removed, nil
 }
 
-// lastSign is when the API server last took a change.
+// lastHeartbeat returns the time at which the API server last recorded a change to the namespace.
 func lastSign(n corev1.Namespace) time.Time {
 	last := n.CreationTimestamp.Time
 	for _, f := range n.ManagedFields {
@@ -99,15 +101,15 @@ func (c Cluster) delete(ctx context.Context, name string, uid types.UID) error {
 	return nil
 }
 
-// Remove removes all that the test has made. When it returns without an error, the pods have ended, and the API server is about to forget
-// the empty namespace. An error says what is left, and how to remove it.
+// Remove deletes the test namespace and waits until its pods have terminated. The empty namespace may still exist
+// briefly afterward. An error explains how to delete what is left.
 func (t *Test) Remove(ctx context.Context) error {
 	name := t.place.Namespace
 	t.silence()
 	pods := t.cluster.Core.Pods(name)
 	err := t.cluster.delete(ctx, name, t.uid)
 	if err == nil {
-		// The namespace takes its pods with it, but begins with other things.
+		// Deleting the namespace also deletes its pods, but only after other resources, which is slower.
 		err = pods.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 	}
 	if err == nil {

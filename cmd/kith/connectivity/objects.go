@@ -16,25 +16,28 @@ import (
 )
 
 const (
-	// sideLabel has the pods that anybody may reach, and those that get a policy.
+	// roleLabel distinguishes the open pods, which no policy selects, from the closed pods, which the test policy
+	// isolates.
 	sideLabel  = "kith.network/side"
 	openSide   = "open"
 	closedSide = "closed"
 
-	// Container is the pods' only one.
+	// Container is the name of the test pods' only container.
 	Container   = "echo"
 	accountName = "kith-test"
-	// nearName is the Service that leads only to pods of the same node.
+	// localServiceName is the name of the Service that leads only to pods on the client's node.
 	nearName = "near"
 
-	// startLimit is how long pods may take to start, and podLimit how long they live if nobody removes them.
+	// podStartTimeout is how long the test waits for its pods to start. maxPodLifetime stops pods that are never
+	// deleted.
 	startLimit = 2 * time.Minute
 	podLimit   = 15 * time.Minute
 )
 
 func ptr[T any](v T) *T { return &v }
 
-// account is the pods' own: the namespace's default one is there only a second or two after the namespace.
+// newServiceAccount returns the test pods' ServiceAccount. The default one cannot be used, because it appears only a
+// second or two after the namespace.
 func account() *corev1.ServiceAccount {
 	return &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: accountName}, AutomountServiceAccountToken: ptr(false)}
 }
@@ -54,7 +57,8 @@ func nearService() *corev1.Service {
 	}}
 }
 
-// pod is a pod for one node. It has no rights there; the scheduler still decides whether the node has room for it.
+// newPod returns an unprivileged test pod for one node. It uses node affinity, so the scheduler still checks that the
+// node has capacity.
 func (t *Test) pod(node, name, side string) *corev1.Pod {
 	container := corev1.Container{
 		Name: Container, Image: t.options.Image, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"/kith-echo"},
@@ -87,7 +91,7 @@ func (t *Test) pod(node, name, side string) *corev1.Pod {
 	return p
 }
 
-// settled reports whether there is nothing to wait for: each pod runs, or will not.
+// podsSettled reports whether every test pod is either ready or has failed permanently.
 func (p Place) settled(now map[string]*corev1.Pod) bool {
 	for _, n := range p.Nodes {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
@@ -99,7 +103,7 @@ func (p Place) settled(now map[string]*corev1.Pod) bool {
 	return true
 }
 
-// obstacle says why a pod cannot be asked; empty if it can.
+// notReadyReason explains why a pod cannot be used yet. It returns "" if the pod is ready and has an IP.
 func obstacle(pod *corev1.Pod) string {
 	if pod == nil {
 		return "the pod does not exist"
@@ -120,7 +124,7 @@ func obstacle(pod *corev1.Pod) string {
 	return fmt.Sprintf("the pod is %s", cmp.Or(string(pod.Status.Phase), "not started"))
 }
 
-// hopeless: waiting longer does not help this pod.
+// cannotStart reports whether the pod has failed in a way that waiting will not fix.
 func hopeless(pod *corev1.Pod) bool {
 	if pod == nil {
 		return false
@@ -131,7 +135,8 @@ func hopeless(pod *corev1.Pod) bool {
 	})
 }
 
-// warning is the last that somebody warned of a pod: what keeps a pod from its network is there alone.
+// lastWarningEvent returns ": " and the message of the pod's latest Warning event, or "" if there is none. CNI errors
+// appear only in events.
 func (t *Test) warning(ctx context.Context, pod string) string {
 	events, err := t.cluster.Core.Events(t.place.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.name=" + pod})
 	if err != nil || len(events.Items) == 0 {
@@ -141,7 +146,7 @@ func (t *Test) warning(ctx context.Context, pod string) string {
 	return ": " + last.Message
 }
 
-// take notes the pods' addresses.
+// setPodIPs copies the test pods' IPs from their status into the topology.
 func (p Place) take(now map[string]*corev1.Pod) {
 	for i := range p.Nodes {
 		for _, pod := range []*Pod{&p.Nodes[i].Open, &p.Nodes[i].Closed} {

@@ -13,10 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// mostNodes bounds a test of all nodes: what it asks grows with their square.
+// maxNodes is the maximum number of nodes that are tested by default, because the number of connections grows with its
+// square.
 const mostNodes = 50
 
-// Prepare makes the pods and waits for them. The caller removes the Test, also with an error; only without a Test nothing was made.
+// Prepare creates the test pods and waits for them to start. If the returned Test is not nil, the caller must call its
+// Remove method, even after an error.
 func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	t := &Test{cluster: c, options: o}
 	agents, err := c.Agents(ctx)
@@ -51,7 +53,7 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	return t, t.awaitPods(ctx, left)
 }
 
-// nodes returns the nodes to test, and those of them that take no pods, with the reason.
+// selectNodes returns the nodes to test, and the nodes that are skipped, each with the reason.
 func (c Cluster) nodes(ctx context.Context, chosen []string, agents []Agent) (nodes []Node, left []Failure, err error) {
 	list, err := c.Core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -83,13 +85,13 @@ func (c Cluster) nodes(ctx context.Context, chosen []string, agents []Agent) (no
 	return nodes, left, nil
 }
 
-// named reports whether a name, in which * stands for any text, is a node's.
+// matchesNodeName reports whether node matches pattern, in which * matches any text.
 func named(name, node string) bool {
 	matches, _ := path.Match(name, node)
 	return matches
 }
 
-// closed says why a node takes no pods; empty if it does.
+// unschedulableReason explains why a node does not accept pods. It returns "" if it does.
 func closed(n corev1.Node) string {
 	if n.Spec.Unschedulable {
 		return "is cordoned"
@@ -112,11 +114,11 @@ func internal(n corev1.Node) []netip.Addr {
 	return all
 }
 
-// makeObjects makes all but the policy.
+// createObjects creates all objects of the test except for the NetworkPolicy.
 func (t *Test) makeObjects(ctx context.Context) error {
 	core, namespace := t.cluster.Core, t.place.Namespace
 	for _, name := range t.options.PullSecrets {
-		// Who may not read it can still test: the image is on every node that runs an agent.
+		// Ignore a Secret that the user may not read: the image is already on every node that runs an agent.
 		if s, err := core.Secrets(t.options.PullNamespace).Get(ctx, name, metav1.GetOptions{}); err == nil {
 			copied := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: name}, Type: s.Type, Data: s.Data}
 			if _, err := core.Secrets(namespace).Create(ctx, copied, metav1.CreateOptions{}); err != nil {
@@ -162,7 +164,8 @@ func parse(texts []string) []netip.Addr {
 	return all
 }
 
-// awaitPods waits until all pods run, or cannot. Nodes whose pods do not are left out of the test, and fail the check of that.
+// awaitPods waits until all pods are ready or have failed. A node whose pods do not start fails the Start check, and is
+// excluded from the other checks.
 func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
@@ -199,10 +202,10 @@ func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
 	return nil
 }
 
-// settle returns the pods when there is nothing to wait for, or as they are when the context ends.
+// watchUntilSettled returns the pods by name once all are ready or have failed, or their latest state when ctx is done.
 func (t *Test) settle(ctx context.Context) (map[string]*corev1.Pod, error) {
 	now, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.place.Namespace)
-	for { // the API server ends each watch some time
+	for { // list and watch again, because the API server closes watches periodically
 		list, err := pods.List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return now, err

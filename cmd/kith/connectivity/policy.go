@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// closedPolicy leaves the closed pods one port, in both directions: so the same pods show what it denies and what it allows.
+// isolationPolicy returns a NetworkPolicy that allows the closed pods only one port, in both directions. The same pods
+// can then show both what it denies and what it allows.
 func closedPolicy() *networkingv1.NetworkPolicy {
 	tcp, port := corev1.ProtocolTCP, intstr.FromInt32(echo.OtherPort)
 	ports := []networkingv1.NetworkPolicyPort{{Protocol: &tcp, Port: &port}}
@@ -31,7 +32,8 @@ func closedPolicy() *networkingv1.NetworkPolicy {
 	}
 }
 
-// ring returns the ways from each node to the next one: so each node's kernel has to judge what its pods send and receive.
+// ringConnections returns connections from each node to the next, so that every node enforces the policy for both
+// egress and ingress.
 func (p Place) ring(port int, kind echo.Kind, ends func(from, to Node) (asks, answers Pod)) []Way {
 	var ways []Way
 	for i, from := range p.Nodes {
@@ -47,11 +49,12 @@ func (p Place) ring(port int, kind echo.Kind, ends func(from, to Node) (asks, an
 	return ways
 }
 
-// receives and sends are the ends of connections of which the policy judges the receiver, or the sender.
+// ingressEnds returns the client and server of a connection that the policy checks at ingress. egressEnds does the same
+// for egress.
 func receives(from, to Node) (asks, answers Pod) { return from.Open, to.Closed }
 func sends(from, to Node) (asks, answers Pod)    { return from.Closed, to.Open }
 
-// UnderPolicy returns what the pods are to ask while closedPolicy holds.
+// UnderPolicy returns the checks of new connections that run while the test policy is in force.
 func UnderPolicy(p Place) []Check {
 	return []Check{
 		{Name: Policy, Title: "policy denies ingress", Ways: p.ring(echo.Port, echo.Deny, receives)},
@@ -60,7 +63,8 @@ func UnderPolicy(p Place) []Check {
 	}
 }
 
-// Held returns the connections that are open when closedPolicy comes: those that it cuts, and those that it leaves.
+// Held returns the checks of connections that are already open when the test policy is created: those that it must cut,
+// and those that it must leave open.
 func Held(p Place) (cut, left Check) {
 	both := func(port int) []Way {
 		return slices.Concat(p.ring(port, echo.Hold, receives), p.ring(port, echo.Hold, sends))
@@ -69,7 +73,8 @@ func Held(p Place) (cut, left Check) {
 		Check{Name: Policy, Title: "policy keeps allowed connections open", Ways: both(echo.OtherPort)}
 }
 
-// underPolicy opens connections, makes the policy, and looks at what becomes of these and of new ones.
+// runPolicyChecks opens connections, creates the policy, and checks its effect on both the open connections and new
+// ones.
 func (t *Test) underPolicy(ctx context.Context) error {
 	cut, left := Held(t.place)
 	h := holding{last: make([]echo.Reply, len(cut.Ways)+len(left.Ways)), changed: make(chan struct{}, 1)}
@@ -87,7 +92,7 @@ func (t *Test) underPolicy(ctx context.Context) error {
 	}
 	t.run(ctx, UnderPolicy(t.place))
 	n := len(cut.Ways)
-	// Those that are to stay are looked at when the others are cut: then each node has the policy.
+	// Check the allowed connections only after the others are cut, which shows that every node has the policy.
 	h.until(ctx, t.place.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
 	now := h.until(ctx, t.place.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
 	now = t.place.fates(opened, now, n)
@@ -95,7 +100,8 @@ func (t *Test) underPolicy(ctx context.Context) error {
 	return nil
 }
 
-// fates says what became of the connections that were held, of which the policy is to cut the first: a reply with an error is wrong.
+// evaluateHeldConnections compares the state of the held connections before the policy (opened) and after it (now). The
+// policy must cut the first cut connections and leave the others open. Each result has an Error if that did not happen.
 func (p Place) fates(opened, now []echo.Reply, cut int) []echo.Reply {
 	all := make([]echo.Reply, len(now))
 	for i := range now {
@@ -111,7 +117,7 @@ func (p Place) fates(opened, now []echo.Reply, cut int) []echo.Reply {
 	return all
 }
 
-// holding is the last that was heard of each connection that is held.
+// heldConnections tracks the latest reply for each connection that is held open.
 type holding struct {
 	mu      sync.Mutex
 	last    []echo.Reply
@@ -128,7 +134,7 @@ func (h *holding) hear(way int, r echo.Reply) {
 	}
 }
 
-// until waits until all are as they should be, or the time is over, and returns how they are then.
+// waitUntil waits until good is true for every connection, or for at most limit. It returns the latest replies.
 func (h *holding) until(ctx context.Context, limit time.Duration, good func(way int, r echo.Reply) bool) []echo.Reply {
 	end := time.After(limit)
 	for {

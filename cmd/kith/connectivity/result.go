@@ -7,10 +7,10 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// Outcome is how a check ended.
+// Outcome is the result of a check, such as passed or failed.
 type Outcome string
 
-// The outcomes. Measured is neither good nor bad.
+// The outcomes of a check. Measured is informational, and counts as neither passed nor failed.
 const (
 	Passed   Outcome = "passed"
 	Failed   Outcome = "failed"
@@ -18,22 +18,23 @@ const (
 	Measured Outcome = "measured"
 )
 
-// Result is what a check found.
+// Result is the outcome of one check, with its details.
 type Result struct {
 	Check   string  `json:"check"`
 	Title   string  `json:"title"`
 	Outcome Outcome `json:"outcome"`
-	// Says is what was seen.
+	// Says is a one-line summary of what was observed.
 	Says     string    `json:"says"`
 	Failures []Failure `json:"failures,omitempty"`
-	// Because is what `kith why` says of the first failure, Next what to type now.
+	// Because is the explanation that `kith why` gives for the first failure. Next is a command to run for further
+	// diagnosis.
 	Because string `json:"because,omitempty"`
 	Next    string `json:"next,omitempty"`
 
-	ways int // how many were asked
+	ways int // number of connections tested
 }
 
-// Failure is one way that fails, or one node.
+// Failure describes one failed connection, or one node that failed a check.
 type Failure struct {
 	From    string `json:"from,omitempty"`
 	To      string `json:"to,omitempty"`
@@ -41,7 +42,7 @@ type Failure struct {
 	Seen    string `json:"seen"`
 }
 
-// Report is all that a test found.
+// Report holds the results of all checks of a test run.
 type Report struct {
 	Passed  bool          `json:"passed"`
 	Nodes   []string      `json:"nodes"`
@@ -50,7 +51,7 @@ type Report struct {
 	Results []Result      `json:"results"`
 }
 
-// Count returns how many checks ended so.
+// Count returns the number of checks with outcome o.
 func (r Report) Count(o Outcome) int {
 	n := 0
 	for _, result := range r.Results {
@@ -61,7 +62,7 @@ func (r Report) Count(o Outcome) int {
 	return n
 }
 
-// next is where to look when a check fails.
+// diagnosticCommand returns the command that helps to diagnose a failure of the named check.
 func next(check string) string {
 	switch check {
 	case Agents, Start, Policy, NodeTraffic:
@@ -76,7 +77,8 @@ func next(check string) string {
 	return "kith flows --denied --include-tests"
 }
 
-// judge compares replies with what a check wants, and returns the first way that fails.
+// evaluateCheck compares the replies with those that the check expects. It returns the result and the first failed
+// connection.
 func judge(c Check, replies []echo.Reply) (r Result, first Way) {
 	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: count(len(c.Ways), "connection"), ways: len(c.Ways)}
 	if len(c.Ways) == 0 {

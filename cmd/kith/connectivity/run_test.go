@@ -22,12 +22,12 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// world is a cluster whose pods start at once, and answer as they should but for what is broken.
+// fakeCluster is a cluster whose pods start immediately and reply as expected, except for the configured faults.
 type world struct {
 	*fake.Clientset
 	test    *Test
-	broken  string // a check
-	sick    string // a node whose pods do not start
+	broken  string // name of a check whose connections fail
+	sick    string // name of a node whose pods do not start
 	policy  chan struct{}
 	carried atomic.Int64
 	said    []string
@@ -87,7 +87,7 @@ func (w *world) agents(context.Context) ([]Agent, error) {
 	return all, nil
 }
 
-// ask answers the questions of a pod as the checks want it.
+// fakeEchoClient replies to a pod's requests as the checks expect, unless the check is broken.
 func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
 	var questions []echo.Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
@@ -124,12 +124,12 @@ func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Write
 				_ = lines.Encode(echo.Reply{Question: i, Silent: true})
 			}
 		}
-		_, _ = io.Copy(io.Discard, in) // the client ends with its input
+		_, _ = io.Copy(io.Discard, in) // the real client exits when its input is closed
 	}
 	return nil
 }
 
-// run tests the world whole, and removes the pods.
+// runTest runs all checks on the fake cluster, and then removes the test namespace.
 func (w *world) run(t *testing.T, ctx context.Context) (r Report, err error) {
 	t.Helper()
 	w.test, err = Prepare(ctx, Cluster{
@@ -147,7 +147,7 @@ func (w *world) run(t *testing.T, ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-// namespaces are those that there are.
+// namespaceNames returns the names of the existing namespaces.
 func (w *world) namespaces(t *testing.T) []string {
 	t.Helper()
 	list, err := w.CoreV1().Namespaces().List(t.Context(), metav1.ListOptions{})
@@ -161,7 +161,7 @@ func (w *world) namespaces(t *testing.T) []string {
 	return all
 }
 
-// outcomes are those that are not passed, by the checks' titles.
+// nonPassingOutcomes lists the title and outcome of each check that did not pass.
 func outcomes(r Report) string {
 	var all []string
 	for _, result := range r.Results {
@@ -196,7 +196,8 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestForgotten: a test removes what a killed one has left, and neither what another one still uses nor what is not of a test.
+// TestOnlyAbandonedNamespacesAreDeleted checks that a run deletes the namespace of a killed run, but not that of a live
+// run or one without the test label.
 func TestForgotten(t *testing.T) {
 	old, now := metav1.NewTime(time.Now().Add(-time.Hour)), metav1.Now()
 	namespace := func(name string, labels map[string]string, signs ...metav1.ManagedFieldsEntry) *corev1.Namespace {
@@ -215,7 +216,7 @@ func TestForgotten(t *testing.T) {
 	}
 }
 
-// TestInterrupted: whenever a test ends, nothing is left.
+// TestInterruptedRunLeavesNoNamespace checks that the namespace is deleted regardless of when the run is interrupted.
 func TestInterrupted(t *testing.T) {
 	for _, resource := range []string{"namespaces", "serviceaccounts", "services", "pods", "networkpolicies"} {
 		w := newWorld(t)
@@ -223,7 +224,7 @@ func TestInterrupted(t *testing.T) {
 		w.PrependReactor("create", resource, func(clienttesting.Action) (bool, runtime.Object, error) {
 			cancel()
 			if resource == "networkpolicies" {
-				close(w.policy) // what waits for it ends with its input
+				close(w.policy) // unblock the fake clients that wait for the policy
 			}
 			return resource != "namespaces", nil, errors.New("interrupted")
 		})

@@ -19,48 +19,48 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// Cluster is how a test reaches a cluster.
+// Cluster holds the clients and callbacks through which a test accesses a cluster.
 type Cluster struct {
 	Core       coreclient.CoreV1Interface
 	Networking networkingclient.NetworkingV1Interface
-	// Ask runs kith-echo's client in a pod.
+	// Ask runs the kith-echo client in a pod, with the given standard input and output.
 	Ask func(ctx context.Context, namespace, pod string, questions io.Reader, replies io.Writer) error
-	// Agents asks every agent for its report.
+	// Agents returns the status report of every agent.
 	Agents func(context.Context) ([]Agent, error)
-	// Why says in one line what stops a connection, as `kith why` does; empty: nothing that it knows.
+	// Why returns a one-line explanation of what blocks a connection, as `kith why` does, or "" if it finds no cause.
 	Why func(ctx context.Context, from, to string) string
 }
 
-// Agent is what the agent of a node says, or why it says nothing.
+// Agent holds the status report of a node's agent, or the error that prevented reading it.
 type Agent struct {
 	Node   string
 	Error  string
 	Report *agentapi.Report
 }
 
-// Options are what is tested, and with what.
+// Options select the nodes and checks of a test, and the image of its pods.
 type Options struct {
-	// Nodes are those to test; none: all, of which there are at most mostNodes.
+	// Nodes are names or patterns of the nodes to test. If it is empty, up to 50 nodes are tested.
 	Nodes []string
-	// Only are the names of checks; none: all.
+	// Only lists the checks to run. If it is empty, all checks run.
 	Only     []string
 	Outside  []string
 	Patience time.Duration
-	// Image has kith-echo; the Secrets by which nodes may pull it are in a namespace.
+	// Image is the container image with kith-echo. PullSecrets name its image pull Secrets, which are in PullNamespace.
 	Image         string
 	PullSecrets   []string
 	PullNamespace string
-	// Say takes what happens meanwhile, and Done each result.
+	// Say receives progress messages, and Done receives each result as soon as it is known.
 	Say  func(string)
 	Done func(Result)
 }
 
-// wants reports whether one of these checks is chosen.
+// selects reports whether any of the named checks is selected.
 func (o Options) wants(checks ...string) bool {
 	return len(o.Only) == 0 || slices.ContainsFunc(checks, func(c string) bool { return slices.Contains(o.Only, c) })
 }
 
-// Test is a test whose pods are there.
+// Test is a connectivity test whose pods have been created.
 type Test struct {
 	cluster Cluster
 	options Options
@@ -68,11 +68,11 @@ type Test struct {
 	before  []Agent
 	results []Result
 
-	uid     types.UID // the namespace's
-	silence func()    // ends the signs of life
+	uid     types.UID // UID of the test namespace
+	silence func()    // stops updating the namespace's heartbeat annotation
 }
 
-// Run runs all checks. An error says why it could not.
+// Run runs the selected checks. It returns an error only if they could not be run.
 func (t *Test) Run(ctx context.Context) (Report, error) {
 	began := time.Now()
 	if err := t.runAll(ctx); err != nil {
@@ -87,7 +87,8 @@ func (t *Test) runAll(ctx context.Context) error {
 	var first, others []Check
 	for _, c := range Checks(t.place) {
 		switch {
-		case !t.options.wants(c.Name) && (c.Name != MTU || !t.options.wants(Tunnel)): // which counts the bytes of the other
+		// the Tunnel check needs the traffic of the MTU check
+		case !t.options.wants(c.Name) && (c.Name != MTU || !t.options.wants(Tunnel)):
 		case c.Name == Pods:
 			first = append(first, c)
 		default:
@@ -107,7 +108,7 @@ func (t *Test) runAll(ctx context.Context) error {
 		}
 		sent := int64(full)
 		if slices.ContainsFunc(t.results, func(r Result) bool { return r.Check == MTU && r.Outcome == Failed }) {
-			sent = 0 // which has said so
+			sent = 0 // the MTU check has already reported this failure
 		}
 		t.done(tunnelled(t.before, after, t.place.nodeNames(), sent))
 		if r, applies := nodeTraffic(after, t.place.nodeNames()); applies {
@@ -123,7 +124,8 @@ func (t *Test) runAll(ctx context.Context) error {
 	return nil
 }
 
-// nothingPasses reports whether no pod reaches another by any way: one cause explains that better than all that follows from it.
+// noPodConnectivity reports whether every pod-to-pod connection has failed. The other checks are then skipped, because
+// they would all fail for the same cause.
 func (t *Test) nothingPasses() bool {
 	fails := 0
 	for _, r := range t.results {
@@ -150,7 +152,7 @@ func (t *Test) done(r Result) {
 	t.options.Done(r)
 }
 
-// run asks all questions of some checks at once.
+// runChecks tests all connections of the given checks concurrently, and reports the results.
 func (t *Test) run(ctx context.Context, checks []Check) {
 	var ways []Way
 	for _, c := range checks {
@@ -167,21 +169,24 @@ func (t *Test) run(ctx context.Context, checks []Check) {
 	t.report(ctx, checks, each)
 }
 
-// report hands on the results of checks, unless the test was interrupted: what did not answer then is nobody's fault.
+// reportChecks evaluates and reports the checks. It stops if ctx is done, because an interruption causes missing
+// replies that are not failures.
 func (t *Test) report(ctx context.Context, checks []Check, replies [][]echo.Reply) {
 	for i, c := range checks {
 		if ctx.Err() != nil {
 			return
 		}
 		r, first := judge(c, replies[i])
-		if r.Outcome == Failed && first.Question.Kind != echo.Hold { // which is about the time before the policy
+		// a held connection predates the policy, so a trace would not explain it
+		if r.Outcome == Failed && first.Question.Kind != echo.Hold {
 			r.Because = t.cluster.Why(ctx, t.place.Namespace+"/"+first.Pod, first.Target)
 		}
 		t.done(r)
 	}
 }
 
-// ask has each pod ask its questions, and hands on the replies one after the other. It returns when all are there.
+// sendRequests runs the client in every pod concurrently, and calls onReply for each reply, one call at a time. It
+// returns when all clients have exited.
 func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.Reply)) {
 	byPod := map[string][]int{}
 	for i, w := range ways {
@@ -214,20 +219,21 @@ func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.R
 }
 
 const (
-	// spare is how long the way to the clients may take besides their questions: a node that dies says nothing.
+	// execTimeout is the time allowed for pods/exec in addition to the requests' own timeout. A node that goes down
+	// would never reply.
 	spare = 30 * time.Second
-	// killAfter is how long a client may take to end by itself.
+	// clientExitGrace is how long a client has to exit after its input is closed, before its stream is canceled.
 	killAfter = 5 * time.Second
 )
 
-// askIn runs the client in one pod.
+// runEchoClient runs the kith-echo client in one pod, and calls onReply for each reply.
 func (t *Test) askIn(ctx context.Context, pod string, questions []echo.Question, heard func(echo.Reply)) error {
 	text, err := json.Marshal(questions)
 	if err != nil {
 		return err
 	}
 	from, to := io.Pipe()
-	held, release := io.Pipe() // the client ends with its standard input
+	held, release := io.Pipe() // the client exits when its standard input is closed
 	defer func() { _ = release.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = release.Close() })()
 	running, kill := context.WithCancel(context.WithoutCancel(ctx))
@@ -250,7 +256,7 @@ func (t *Test) askIn(ctx context.Context, pod string, questions []echo.Question,
 	}
 }
 
-// measure says what one connection between two nodes carries, for information.
+// measureThroughput measures one connection between two nodes. The result is informational.
 func (t *Test) measure(ctx context.Context) {
 	c := throughput(t.place)
 	limited, cancel := context.WithTimeout(ctx, t.place.Patience+spare)

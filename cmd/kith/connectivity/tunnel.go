@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// ready says which agents are not.
+// checkAgentsReady returns the result of the Agents check, with a failure for each node whose agent is not ready.
 func ready(agents []Agent, nodes []Node) Result {
 	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: count(len(nodes), "node")}
 	for _, n := range nodes {
@@ -26,11 +26,11 @@ func ready(agents []Agent, nodes []Node) Result {
 	return r
 }
 
-// clearCauses are the causes by which the guard drops what is to cross the network between the nodes under a pod's address.
+// unencryptedDropCauses returns the guard's drop causes for pod traffic that would cross the node network unencrypted.
 func clearCauses() []string { return []string{"leaves-in-clear", "comes-in-clear"} }
 
-// tunnelled compares what the agents said before and after pods of each two nodes have sent each other so many bytes: these must have gone
-// through the tunnel, and no packet may have tried to go beside it.
+// checkTunnel compares the agents' counters before and after the pods on each pair of nodes exchanged sent bytes. At
+// least that many bytes must have gone through the tunnel, and no packet may have been dropped for bypassing it.
 func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
 	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
@@ -62,7 +62,8 @@ func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
 	return r
 }
 
-// besideTunnel: the guard of a node has dropped packets since.
+// tunnelBypassFailures returns a failure for each cause for which the node's guard dropped unencrypted pod packets
+// between the two reports.
 func besideTunnel(before, after *agentapi.Report) []Failure {
 	var all []Failure
 	for _, cause := range clearCauses() {
@@ -82,7 +83,8 @@ func dropped(r *agentapi.Report, cause string) int64 {
 	return 0
 }
 
-// notInTunnel: less has gone through the tunnel than pods have sent. New keys begin to count from zero: then nobody knows.
+// tunnelShortfallFailures returns a failure for each peer to which the tunnel carried fewer than want bytes between the
+// two reports. It skips the comparison after a key rotation, which resets the counters.
 func notInTunnel(before, after *agentapi.Report, nodes []string, want int64) []Failure {
 	var all []Failure
 	for _, p := range after.Peers {
@@ -97,8 +99,8 @@ func notInTunnel(before, after *agentapi.Report, nodes []string, want int64) []F
 	return all
 }
 
-// nodeTraffic checks that each node's kernel routes the other nodes' IPs into the tunnel. It applies if any agent has
-// encryptNodes set.
+// checkNodeTraffic checks that each node's kernel routes the other nodes' IPs into the tunnel. The check applies if any
+// agent has encryptNodes set.
 func nodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
 	r = Result{Check: NodeTraffic, Title: "traffic to node IPs is encrypted", Outcome: Passed}
 	routes := 0
