@@ -118,7 +118,7 @@ func (w Way) Wrong(r echo.Reply) string {
 const (
 	// largeTransferBytes is the payload in each direction of the MTU check. It is enough for many full-size packets,
 	// and negligible for a network in use.
-	full = 100_000
+	largeTransferBytes = 100_000
 	// servicePort is the port of the test Services, for TCP and UDP.
 	servicePort = 80
 	// serviceName is the name of the Service that leads to all open pods.
@@ -127,22 +127,22 @@ const (
 
 // Checks returns the checks that run before the NetworkPolicy is created.
 func Checks(p Place) []Check {
-	return append(p.missing(),
+	return append(p.unavailableChecks(),
 		p.podToPod(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
 		p.podToPod(Pods, "pod → pod over UDP", echo.Question{Network: "udp"}),
-		p.podToPod(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: full}),
-		p.toService(),
-		p.toItself(),
-		p.toNodes(NodePort, "pod → NodePort of each node", p.NodePort),
-		p.toNodes(HostPort, "pod → hostPort of each node", p.HostPort),
-		p.byName(),
-		p.toOutside(),
+		p.podToPod(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: largeTransferBytes}),
+		p.clusterIPCheck(),
+		p.hairpinCheck(),
+		p.nodePortCheck(NodePort, "pod → NodePort of each node", p.NodePort),
+		p.nodePortCheck(HostPort, "pod → hostPort of each node", p.HostPort),
+		p.dnsCheck(),
+		p.externalCheck(),
 	)
 }
 
 // unavailableChecks returns the checks that this cluster cannot run, so that they are reported as not run instead of
 // being silently omitted.
-func (p Place) missing() []Check {
+func (p Place) unavailableChecks() []Check {
 	var all []Check
 	if len(p.Nodes) == 1 {
 		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", NotRun: "only one node"})
@@ -156,7 +156,7 @@ func (p Place) missing() []Check {
 }
 
 // newRequest returns q with its address and timeout set. Its kind defaults to echo.Ask.
-func (p Place) question(q echo.Question, host string, port int) echo.Question {
+func (p Place) newRequest(q echo.Question, host string, port int) echo.Question {
 	if q.Kind == "" {
 		q.Kind = echo.Ask
 	}
@@ -165,17 +165,17 @@ func (p Place) question(q echo.Question, host string, port int) echo.Question {
 }
 
 // whyTarget returns a test pod's port as a destination for `kith why`.
-func (p Place) target(pod string, port int, network string) string {
+func (p Place) whyTarget(pod string, port int, network string) string {
 	return fmt.Sprintf("%s/%s:%d/%s", p.Namespace, pod, port, strings.ToUpper(network))
 }
 
 // podConnections returns the connections from the client pod to the server pod, one for each IP family.
-func (p Place) between(from, to Node, asks, answers Pod, q echo.Question) []Way {
+func (p Place) podConnections(from, to Node, client, server Pod, q echo.Question) []Way {
 	var ways []Way
-	for _, a := range answers.Addresses {
+	for _, a := range server.Addresses {
 		ways = append(ways, Way{
-			From: from.Name, To: to.Name, Target: p.target(answers.Name, echo.Port, q.Network), Pod: asks.Name,
-			Question: p.question(q, a.String(), echo.Port), Servers: []string{answers.Name}, Source: asks.Addresses,
+			From: from.Name, To: to.Name, Target: p.whyTarget(server.Name, echo.Port, q.Network), Pod: client.Name,
+			Question: p.newRequest(q, a.String(), echo.Port), Servers: []string{server.Name}, Source: client.Addresses,
 		})
 	}
 	return ways
@@ -187,11 +187,11 @@ func (p Place) podToPod(name, title string, q echo.Question) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
 		for _, to := range p.Nodes {
-			answers := to.Open
+			server := to.Open
 			if from.Name == to.Name {
-				answers = to.Closed
+				server = to.Closed
 			}
-			c.Ways = append(c.Ways, p.between(from, to, from.Open, answers, q)...)
+			c.Ways = append(c.Ways, p.podConnections(from, to, from.Open, server, q)...)
 		}
 	}
 	return c
@@ -207,7 +207,7 @@ func (p Place) openPods() []string {
 
 // clusterIPCheck returns the check of the ClusterIP. Its clients are not backends of the Service, which hairpinCheck
 // covers.
-func (p Place) toService() Check {
+func (p Place) clusterIPCheck() Check {
 	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range p.Nodes {
 		for _, a := range p.Service {
@@ -215,7 +215,7 @@ func (p Place) toService() Check {
 				c.Ways = append(c.Ways, Way{
 					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: p.openPods(),
 					Target:   fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
-					Question: p.question(echo.Question{Network: network}, a.String(), servicePort),
+					Question: p.newRequest(echo.Question{Network: network}, a.String(), servicePort),
 				})
 			}
 		}
@@ -224,14 +224,14 @@ func (p Place) toService() Check {
 }
 
 // hairpinCheck returns the check in which each pod reaches itself through a Service that has only node-local backends.
-func (p Place) toItself() Check {
+func (p Place) hairpinCheck() Check {
 	c := Check{Name: Hairpin, Title: "pod → ClusterIP → itself"}
 	for _, n := range p.Nodes {
 		for _, a := range p.Near {
 			c.Ways = append(c.Ways, Way{
-				From: n.Name, To: "Service " + nearName, Pod: n.Open.Name, Servers: []string{n.Open.Name},
-				Target:   fmt.Sprintf("svc/%s:%d", nearName, servicePort),
-				Question: p.question(echo.Question{Network: "tcp"}, a.String(), servicePort),
+				From: n.Name, To: "Service " + localServiceName, Pod: n.Open.Name, Servers: []string{n.Open.Name},
+				Target:   fmt.Sprintf("svc/%s:%d", localServiceName, servicePort),
+				Question: p.newRequest(echo.Question{Network: "tcp"}, a.String(), servicePort),
 			})
 		}
 	}
@@ -240,7 +240,7 @@ func (p Place) toItself() Check {
 
 // nodePortCheck returns the check of a port on every node's IPs. A NodePort may lead to any open pod, and a hostPort
 // must lead to the open pod on that node.
-func (p Place) toNodes(name, title string, port int) Check {
+func (p Place) nodePortCheck(name, title string, port int) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
 		for _, to := range p.Nodes {
@@ -254,7 +254,7 @@ func (p Place) toNodes(name, title string, port int) Check {
 				}
 				c.Ways = append(c.Ways, Way{
 					From: from.Name, To: to.Name, Target: fmt.Sprintf("node/%s:%d", to.Name, port), Pod: from.Closed.Name,
-					Question: p.question(echo.Question{Network: "tcp"}, a.String(), port), Servers: servers,
+					Question: p.newRequest(echo.Question{Network: "tcp"}, a.String(), port), Servers: servers,
 				})
 			}
 		}
@@ -262,18 +262,18 @@ func (p Place) toNodes(name, title string, port int) Check {
 	return c
 }
 
-func (p Place) byName() Check {
+func (p Place) dnsCheck() Check {
 	c := Check{Name: DNS, Title: "pod → Service by DNS name"}
 	for _, n := range p.Nodes {
 		c.Ways = append(c.Ways, Way{
 			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
-			Question: p.question(echo.Question{Network: "tcp"}, serviceName+"."+p.Namespace, servicePort), Servers: p.openPods(),
+			Question: p.newRequest(echo.Question{Network: "tcp"}, serviceName+"."+p.Namespace, servicePort), Servers: p.openPods(),
 		})
 	}
 	return c
 }
 
-func (p Place) toOutside() Check {
+func (p Place) externalCheck() Check {
 	c := Check{Name: Outside, Title: "pod → external, " + strings.Join(p.Outside, ", ")}
 	if len(p.Outside) == 0 {
 		return Check{Name: Outside, Title: "pod → external", NotRun: "no external host is known: specify one with --outside HOST:PORT"}
@@ -290,10 +290,10 @@ func (p Place) toOutside() Check {
 }
 
 // throughputCheck returns the check that measures one connection for one second.
-func throughput(p Place) Check {
+func throughputCheck(p Place) Check {
 	from, to := p.Nodes[0], p.Nodes[len(p.Nodes)-1]
 	c := Check{Name: Throughput, Title: "throughput of one connection"}
-	if ways := p.between(from, to, from.Open, to.Closed, echo.Question{Kind: echo.Measure, Network: "tcp"}); len(ways) > 0 {
+	if ways := p.podConnections(from, to, from.Open, to.Closed, echo.Question{Kind: echo.Measure, Network: "tcp"}); len(ways) > 0 {
 		c.Ways = ways[:1]
 	}
 	return c

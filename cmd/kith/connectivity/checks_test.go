@@ -15,7 +15,7 @@ import (
 
 // testTopology returns a Place with the given number of nodes. Each of families is an address prefix, such as
 // "10.0.0.".
-func somewhere(nodes int, families ...string) Place {
+func testTopology(nodes int, families ...string) Place {
 	p := Place{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Patience: 10 * time.Second}
 	address := func(number int) (all []netip.Addr) {
 		for _, family := range families {
@@ -33,16 +33,16 @@ func somewhere(nodes int, families ...string) Place {
 
 // TestPlannedConnectionsMatchGolden checks which connections are tested in single-node, two-node and dual-stack
 // clusters.
-func TestChecks(t *testing.T) {
-	outside := somewhere(1, "10.0.0.")
+func TestPlannedConnectionsMatchGolden(t *testing.T) {
+	outside := testTopology(1, "10.0.0.")
 	outside.Outside = []string{"192.0.2.1:443"}
 	for name, p := range map[string]Place{
-		"one node": outside, "two nodes": somewhere(2, "10.0.0."), "two families": somewhere(2, "10.0.0.", "fd00::"),
+		"one node": outside, "two nodes": testTopology(2, "10.0.0."), "two families": testTopology(2, "10.0.0.", "fd00::"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
 			cut, left := Held(p)
-			for _, c := range slices.Concat(Checks(p), []Check{throughput(p)}, UnderPolicy(p), []Check{cut, left}) {
+			for _, c := range slices.Concat(Checks(p), []Check{throughputCheck(p)}, UnderPolicy(p), []Check{cut, left}) {
 				fmt.Fprintf(&out, "%s: %s\n", c.Name, c.Title)
 				if len(c.Ways) == 0 {
 					fmt.Fprintf(&out, "  not run: %s\n", c.NotRun)
@@ -63,7 +63,7 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-func TestWrong(t *testing.T) {
+func TestWrongDescribesUnexpectedReplies(t *testing.T) {
 	w := Way{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
 	denied := Way{Question: echo.Question{Kind: echo.Deny, Within: time.Second}}
 	for _, tt := range []struct {
@@ -84,12 +84,12 @@ func TestWrong(t *testing.T) {
 	}
 }
 
-func TestFates(t *testing.T) {
+func TestHeldConnectionsMustBeCutOnlyIfDenied(t *testing.T) {
 	open, closed := echo.Reply{Server: "a"}, echo.Reply{Silent: true}
 	opened := []echo.Reply{open, open, open, open, {Silent: true, Error: "no answer"}}
 	now := []echo.Reply{closed, open, open, closed, closed}
 	var got []string
-	for _, r := range somewhere(1, "10.0.0.").fates(opened, now, 2) {
+	for _, r := range testTopology(1, "10.0.0.").evaluateHeldConnections(opened, now, 2) {
 		got = append(got, r.Error)
 	}
 	want := []string{"", "is still open 10s after the policy was created", "", "was cut although the policy allows it", "failed to connect before the policy was created: no answer"}
@@ -100,7 +100,7 @@ func TestFates(t *testing.T) {
 
 // agentWithCounters returns the report of node n1 or n2, with inClear dropped unencrypted packets, and sent bytes to
 // the other node.
-func agent(node string, inClear uint64, sent int64) Agent {
+func agentWithCounters(node string, inClear uint64, sent int64) Agent {
 	other := map[string]string{"n1": "n2", "n2": "n1"}[node]
 	return Agent{Node: node, Report: &agentapi.Report{
 		Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear", Count: inClear}, {Cause: "spoofed", Count: inClear * 7}},
@@ -108,29 +108,29 @@ func agent(node string, inClear uint64, sent int64) Agent {
 	}}
 }
 
-func TestTunnelled(t *testing.T) {
-	before := []Agent{agent("n1", 5, 100), agent("n2", 0, 100)}
-	rekeyed, old := agent("n1", 5, 0), agent("n1", 5, 1000)
+func TestTunnelCheckComparesAgentCounters(t *testing.T) {
+	before := []Agent{agentWithCounters("n1", 5, 100), agentWithCounters("n2", 0, 100)}
+	rekeyed, old := agentWithCounters("n1", 5, 0), agentWithCounters("n1", 5, 1000)
 	rekeyed.Report.Keys.Generation++
 	old.Report.Guard = nil
 	for _, tt := range []struct {
-		name  string
-		nodes []string
-		after []Agent
-		want  Outcome
-		says  string
+		name     string
+		nodes    []string
+		after    []Agent
+		want     Outcome
+		wantText string
 	}{
-		{"good", []string{"n1", "n2"}, []Agent{agent("n1", 5, 1100), agent("n2", 0, 1100)}, Passed, "verified on 2 of 2 nodes, MTU 1400 []"},
-		{"one node", []string{"n1"}, []Agent{agent("n1", 5, 100)}, NotRun, "only one node, so there is no traffic between nodes []"},
-		{"beside", []string{"n1", "n2"}, []Agent{agent("n1", 8, 1100), agent("n2", 0, 1100)}, Failed, "3 packets dropped: leaves-in-clear"},
-		{"too little", []string{"n1", "n2"}, []Agent{agent("n1", 5, 1099), agent("n2", 0, 1100)}, Failed, "only 999 of 1000 bytes went through the tunnel"},
-		{"new keys", []string{"n1", "n2"}, []Agent{rekeyed, agent("n2", 0, 1100)}, Passed, "2 of 2"},
-		{"an agent is silent", []string{"n1", "n2"}, []Agent{{Node: "n1", Error: "no"}, agent("n2", 0, 1100)}, Passed, "1 of 2"},
+		{"good", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1100), agentWithCounters("n2", 0, 1100)}, Passed, "verified on 2 of 2 nodes, MTU 1400 []"},
+		{"one node", []string{"n1"}, []Agent{agentWithCounters("n1", 5, 100)}, NotRun, "only one node, so there is no traffic between nodes []"},
+		{"beside", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 8, 1100), agentWithCounters("n2", 0, 1100)}, Failed, "3 packets dropped: leaves-in-clear"},
+		{"too little", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1099), agentWithCounters("n2", 0, 1100)}, Failed, "only 999 of 1000 bytes went through the tunnel"},
+		{"new keys", []string{"n1", "n2"}, []Agent{rekeyed, agentWithCounters("n2", 0, 1100)}, Passed, "2 of 2"},
+		{"an agent is silent", []string{"n1", "n2"}, []Agent{{Node: "n1", Error: "no"}, agentWithCounters("n2", 0, 1100)}, Passed, "1 of 2"},
 		{"old agents", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
 	} {
-		r := tunnelled(before, tt.after, tt.nodes, 1000)
-		if says := fmt.Sprintf("%s %v", r.Says, r.Failures); r.Outcome != tt.want || !strings.Contains(says, tt.says) {
-			t.Errorf("%s: %s, %s; want %s, %s", tt.name, r.Outcome, says, tt.want, tt.says)
+		r := checkTunnel(before, tt.after, tt.nodes, 1000)
+		if text := fmt.Sprintf("%s %v", r.Says, r.Failures); r.Outcome != tt.want || !strings.Contains(text, tt.wantText) {
+			t.Errorf("%s: %s, %s; want %s, %s", tt.name, r.Outcome, text, tt.want, tt.wantText)
 		}
 	}
 }

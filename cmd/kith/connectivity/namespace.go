@@ -15,33 +15,33 @@ import (
 
 const (
 	// testNamespaceLabel marks the namespaces that this command creates. It never deletes any other namespace.
-	ownLabel = "kith.network/test"
+	testNamespaceLabel = "kith.network/test"
 	// heartbeatAnnotation is updated periodically while a test runs.
-	signAnnotation = "kith.network/last-sign"
+	heartbeatAnnotation = "kith.network/last-sign"
 	// heartbeatInterval is the interval between those updates. A test namespace without an update for abandonedAfter
 	// belongs to a killed run.
-	signEvery = 10 * time.Second
-	forgotten = 4 * signEvery
+	heartbeatInterval = 10 * time.Second
+	abandonedAfter    = 4 * heartbeatInterval
 	// createTimeout limits the request that creates the namespace, and deleteTimeout the wait for its pods to
 	// terminate.
-	makeLimit   = 10 * time.Second
-	removeLimit = time.Minute
+	createTimeout = 10 * time.Second
+	deleteTimeout = time.Minute
 )
 
 // createNamespace creates a new test namespace with a random name.
-func (c Cluster) makeNamespace(ctx context.Context) (*corev1.Namespace, error) {
+func (c Cluster) createNamespace(ctx context.Context) (*corev1.Namespace, error) {
 	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "kith-test-" + rand.String(5),
 		Labels: map[string]string{
-			ownLabel: "true",
+			testNamespaceLabel: "true",
 			// Required only for the hostPorts. The pods have no other privileges.
 			"pod-security.kubernetes.io/enforce": "privileged",
 		},
 	}}
 	// Do not cancel this request: an interrupted one could still create the namespace, and it would then be leaked.
-	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), makeLimit)
+	uncancelable, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
-	made, err := c.Core.Namespaces().Create(whole, n, metav1.CreateOptions{})
+	made, err := c.Core.Namespaces().Create(uncancelable, n, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("create namespace %s: %w", n.Name, err)
 	}
@@ -50,12 +50,12 @@ func (c Cluster) makeNamespace(ctx context.Context) (*corev1.Namespace, error) {
 
 // keepAlive updates the namespace's heartbeat annotation until ctx is done.
 func (c Cluster) keepAlive(ctx context.Context, namespace string) {
-	for tick := time.Tick(signEvery); ; {
+	for tick := time.Tick(heartbeatInterval); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-tick:
-			patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, signAnnotation, now.Format(time.RFC3339))
+			patch := fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, heartbeatAnnotation, now.Format(time.RFC3339))
 			// If updates fail, another run may delete this namespace as abandoned. There is no way to prevent that.
 			_, _ = c.Core.Namespaces().Patch(ctx, namespace, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
 		}
@@ -64,17 +64,17 @@ func (c Cluster) keepAlive(ctx context.Context, namespace string) {
 
 // deleteAbandonedNamespaces deletes the namespaces of killed runs, and returns their names. It takes the current time
 // from the creation timestamp of own, so that it compares only the API server's timestamps.
-func (c Cluster) removeForgotten(ctx context.Context, own *corev1.Namespace) ([]string, error) {
-	all, err := c.Core.Namespaces().List(ctx, metav1.ListOptions{LabelSelector: ownLabel})
+func (c Cluster) deleteAbandonedNamespaces(ctx context.Context, own *corev1.Namespace) ([]string, error) {
+	all, err := c.Core.Namespaces().List(ctx, metav1.ListOptions{LabelSelector: testNamespaceLabel})
 	if err != nil {
 		return nil, fmt.Errorf("list namespaces: %w", err)
 	}
 	var removed []string
 	for _, n := range all.Items {
-		if n.Name == own.Name || n.DeletionTimestamp != nil || own.CreationTimestamp.Sub(lastSign(n)) < forgotten {
+		if n.Name == own.Name || n.DeletionTimestamp != nil || own.CreationTimestamp.Sub(lastHeartbeat(n)) < abandonedAfter {
 			continue
 		}
-		if err := c.delete(ctx, n.Name, n.UID); err != nil {
+		if err := c.deleteNamespace(ctx, n.Name, n.UID); err != nil {
 			return removed, err
 		}
 		removed = append(removed, n.Name)
@@ -83,7 +83,7 @@ func (c Cluster) removeForgotten(ctx context.Context, own *corev1.Namespace) ([]
 }
 
 // lastHeartbeat returns the time at which the API server last recorded a change to the namespace.
-func lastSign(n corev1.Namespace) time.Time {
+func lastHeartbeat(n corev1.Namespace) time.Time {
 	last := n.CreationTimestamp.Time
 	for _, f := range n.ManagedFields {
 		if f.Time != nil && f.Time.After(last) {
@@ -93,7 +93,7 @@ func lastSign(n corev1.Namespace) time.Time {
 	return last
 }
 
-func (c Cluster) delete(ctx context.Context, name string, uid types.UID) error {
+func (c Cluster) deleteNamespace(ctx context.Context, name string, uid types.UID) error {
 	err := c.Core.Namespaces().Delete(ctx, name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete namespace %s: %w", name, err)
@@ -104,16 +104,16 @@ func (c Cluster) delete(ctx context.Context, name string, uid types.UID) error {
 // Remove deletes the test namespace and waits until its pods have terminated. The empty namespace may still exist
 // briefly afterward. An error explains how to delete what is left.
 func (t *Test) Remove(ctx context.Context) error {
-	name := t.place.Namespace
-	t.silence()
+	name := t.topology.Namespace
+	t.stopHeartbeat()
 	pods := t.cluster.Core.Pods(name)
-	err := t.cluster.delete(ctx, name, t.uid)
+	err := t.cluster.deleteNamespace(ctx, name, t.uid)
 	if err == nil {
 		// Deleting the namespace also deletes its pods, but only after other resources, which is slower.
 		err = pods.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 	}
 	if err == nil {
-		err = wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, removeLimit, true, func(ctx context.Context) (bool, error) {
+		err = wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, deleteTimeout, true, func(ctx context.Context) (bool, error) {
 			left, err := pods.List(ctx, metav1.ListOptions{})
 			return err == nil && len(left.Items) == 0, nil
 		})

@@ -18,40 +18,40 @@ import (
 const (
 	// roleLabel distinguishes the open pods, which no policy selects, from the closed pods, which the test policy
 	// isolates.
-	sideLabel  = "kith.network/side"
-	openSide   = "open"
-	closedSide = "closed"
+	roleLabel  = "kith.network/side"
+	roleOpen   = "open"
+	roleClosed = "closed"
 
 	// Container is the name of the test pods' only container.
 	Container   = "echo"
 	accountName = "kith-test"
 	// localServiceName is the name of the Service that leads only to pods on the client's node.
-	nearName = "near"
+	localServiceName = "near"
 
 	// podStartTimeout is how long the test waits for its pods to start. maxPodLifetime stops pods that are never
 	// deleted.
-	startLimit = 2 * time.Minute
-	podLimit   = 15 * time.Minute
+	podStartTimeout = 2 * time.Minute
+	maxPodLifetime  = 15 * time.Minute
 )
 
 func ptr[T any](v T) *T { return &v }
 
 // newServiceAccount returns the test pods' ServiceAccount. The default one cannot be used, because it appears only a
 // second or two after the namespace.
-func account() *corev1.ServiceAccount {
+func newServiceAccount() *corev1.ServiceAccount {
 	return &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: accountName}, AutomountServiceAccountToken: ptr(false)}
 }
 
-func anyService() *corev1.Service {
-	s := nearService()
+func newNodePortService() *corev1.Service {
+	s := newLocalService()
 	s.Name, s.Spec.Type, s.Spec.InternalTrafficPolicy = serviceName, corev1.ServiceTypeNodePort, nil
 	s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "udp", Protocol: corev1.ProtocolUDP, Port: servicePort, TargetPort: intstr.FromInt32(echo.Port)})
 	return s
 }
 
-func nearService() *corev1.Service {
-	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: nearName}, Spec: corev1.ServiceSpec{
-		Selector: map[string]string{sideLabel: openSide}, IPFamilyPolicy: ptr(corev1.IPFamilyPolicyPreferDualStack),
+func newLocalService() *corev1.Service {
+	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: localServiceName}, Spec: corev1.ServiceSpec{
+		Selector: map[string]string{roleLabel: roleOpen}, IPFamilyPolicy: ptr(corev1.IPFamilyPolicyPreferDualStack),
 		InternalTrafficPolicy: ptr(corev1.ServiceInternalTrafficPolicyLocal),
 		Ports:                 []corev1.ServicePort{{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: servicePort, TargetPort: intstr.FromInt32(echo.Port)}},
 	}}
@@ -59,7 +59,7 @@ func nearService() *corev1.Service {
 
 // newPod returns an unprivileged test pod for one node. It uses node affinity, so the scheduler still checks that the
 // node has capacity.
-func (t *Test) pod(node, name, side string) *corev1.Pod {
+func (t *Test) newPod(node, name, role string) *corev1.Pod {
 	container := corev1.Container{
 		Name: Container, Image: t.options.Image, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"/kith-echo"},
 		SecurityContext: &corev1.SecurityContext{
@@ -70,13 +70,13 @@ func (t *Test) pod(node, name, side string) *corev1.Pod {
 			Limits:   corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("128Mi")},
 		},
 	}
-	if side == openSide && t.options.wants(HostPort) {
-		container.Ports = []corev1.ContainerPort{{ContainerPort: echo.Port, HostPort: int32(t.place.HostPort)}}
+	if role == roleOpen && t.options.selects(HostPort) {
+		container.Ports = []corev1.ContainerPort{{ContainerPort: echo.Port, HostPort: int32(t.topology.HostPort)}}
 	}
 	here := corev1.NodeSelectorRequirement{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
-	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{sideLabel: side}}, Spec: corev1.PodSpec{
+	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{roleLabel: role}}, Spec: corev1.PodSpec{
 		Containers: []corev1.Container{container}, ServiceAccountName: accountName, AutomountServiceAccountToken: ptr(false),
-		EnableServiceLinks: ptr(false), TerminationGracePeriodSeconds: ptr(int64(1)), ActiveDeadlineSeconds: ptr(int64(podLimit.Seconds())),
+		EnableServiceLinks: ptr(false), TerminationGracePeriodSeconds: ptr(int64(1)), ActiveDeadlineSeconds: ptr(int64(maxPodLifetime.Seconds())),
 		Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 		SecurityContext: &corev1.PodSecurityContext{
 			RunAsNonRoot: ptr(true), RunAsUser: ptr(int64(65532)), SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
@@ -92,10 +92,10 @@ func (t *Test) pod(node, name, side string) *corev1.Pod {
 }
 
 // podsSettled reports whether every test pod is either ready or has failed permanently.
-func (p Place) settled(now map[string]*corev1.Pod) bool {
+func (p Place) podsSettled(now map[string]*corev1.Pod) bool {
 	for _, n := range p.Nodes {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
-			if pod := now[name]; obstacle(pod) != "" && !hopeless(pod) {
+			if pod := now[name]; notReadyReason(pod) != "" && !cannotStart(pod) {
 				return false
 			}
 		}
@@ -104,7 +104,7 @@ func (p Place) settled(now map[string]*corev1.Pod) bool {
 }
 
 // notReadyReason explains why a pod cannot be used yet. It returns "" if the pod is ready and has an IP.
-func obstacle(pod *corev1.Pod) string {
+func notReadyReason(pod *corev1.Pod) string {
 	if pod == nil {
 		return "the pod does not exist"
 	}
@@ -125,7 +125,7 @@ func obstacle(pod *corev1.Pod) string {
 }
 
 // cannotStart reports whether the pod has failed in a way that waiting will not fix.
-func hopeless(pod *corev1.Pod) bool {
+func cannotStart(pod *corev1.Pod) bool {
 	if pod == nil {
 		return false
 	}
@@ -137,8 +137,8 @@ func hopeless(pod *corev1.Pod) bool {
 
 // lastWarningEvent returns ": " and the message of the pod's latest Warning event, or "" if there is none. CNI errors
 // appear only in events.
-func (t *Test) warning(ctx context.Context, pod string) string {
-	events, err := t.cluster.Core.Events(t.place.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.name=" + pod})
+func (t *Test) lastWarningEvent(ctx context.Context, pod string) string {
+	events, err := t.cluster.Core.Events(t.topology.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "type=Warning,involvedObject.name=" + pod})
 	if err != nil || len(events.Items) == 0 {
 		return ""
 	}
@@ -147,11 +147,11 @@ func (t *Test) warning(ctx context.Context, pod string) string {
 }
 
 // setPodIPs copies the test pods' IPs from their status into the topology.
-func (p Place) take(now map[string]*corev1.Pod) {
+func (p Place) setPodIPs(now map[string]*corev1.Pod) {
 	for i := range p.Nodes {
 		for _, pod := range []*Pod{&p.Nodes[i].Open, &p.Nodes[i].Closed} {
 			for _, ip := range now[pod.Name].Status.PodIPs {
-				pod.Addresses = append(pod.Addresses, parse([]string{ip.IP})...)
+				pod.Addresses = append(pod.Addresses, parseIPs([]string{ip.IP})...)
 			}
 		}
 	}

@@ -17,14 +17,14 @@ import (
 
 // isolationPolicy returns a NetworkPolicy that allows the closed pods only one port, in both directions. The same pods
 // can then show both what it denies and what it allows.
-func closedPolicy() *networkingv1.NetworkPolicy {
+func isolationPolicy() *networkingv1.NetworkPolicy {
 	tcp, port := corev1.ProtocolTCP, intstr.FromInt32(echo.OtherPort)
 	ports := []networkingv1.NetworkPolicyPort{{Protocol: &tcp, Port: &port}}
-	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{sideLabel: openSide}}}}
+	peers := []networkingv1.NetworkPolicyPeer{{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{roleLabel: roleOpen}}}}
 	return &networkingv1.NetworkPolicy{
-		ObjectMeta: metav1.ObjectMeta{Name: closedSide},
+		ObjectMeta: metav1.ObjectMeta{Name: roleClosed},
 		Spec: networkingv1.NetworkPolicySpec{
-			PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{sideLabel: closedSide}},
+			PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{roleLabel: roleClosed}},
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
 			Ingress:     []networkingv1.NetworkPolicyIngressRule{{Ports: ports, From: peers}},
 			Egress:      []networkingv1.NetworkPolicyEgressRule{{Ports: ports, To: peers}},
@@ -34,15 +34,15 @@ func closedPolicy() *networkingv1.NetworkPolicy {
 
 // ringConnections returns connections from each node to the next, so that every node enforces the policy for both
 // egress and ingress.
-func (p Place) ring(port int, kind echo.Kind, ends func(from, to Node) (asks, answers Pod)) []Way {
+func (p Place) ringConnections(port int, kind echo.Kind, ends func(from, to Node) (client, server Pod)) []Way {
 	var ways []Way
 	for i, from := range p.Nodes {
 		to := p.Nodes[(i+1)%len(p.Nodes)]
-		asks, answers := ends(from, to)
-		for _, a := range answers.Addresses {
+		client, server := ends(from, to)
+		for _, a := range server.Addresses {
 			ways = append(ways, Way{
-				From: from.Name, To: to.Name, Target: p.target(answers.Name, port, "tcp"), Pod: asks.Name,
-				Question: p.question(echo.Question{Kind: kind, Network: "tcp"}, a.String(), port),
+				From: from.Name, To: to.Name, Target: p.whyTarget(server.Name, port, "tcp"), Pod: client.Name,
+				Question: p.newRequest(echo.Question{Kind: kind, Network: "tcp"}, a.String(), port),
 			})
 		}
 	}
@@ -51,15 +51,15 @@ func (p Place) ring(port int, kind echo.Kind, ends func(from, to Node) (asks, an
 
 // ingressEnds returns the client and server of a connection that the policy checks at ingress. egressEnds does the same
 // for egress.
-func receives(from, to Node) (asks, answers Pod) { return from.Open, to.Closed }
-func sends(from, to Node) (asks, answers Pod)    { return from.Closed, to.Open }
+func ingressEnds(from, to Node) (client, server Pod) { return from.Open, to.Closed }
+func egressEnds(from, to Node) (client, server Pod)  { return from.Closed, to.Open }
 
 // UnderPolicy returns the checks of new connections that run while the test policy is in force.
 func UnderPolicy(p Place) []Check {
 	return []Check{
-		{Name: Policy, Title: "policy denies ingress", Ways: p.ring(echo.Port, echo.Deny, receives)},
-		{Name: Policy, Title: "policy denies egress", Ways: p.ring(echo.Port, echo.Deny, sends)},
-		{Name: Policy, Title: "policy allows matching traffic", Ways: slices.Concat(p.ring(echo.OtherPort, echo.Ask, receives), p.ring(echo.OtherPort, echo.Ask, sends))},
+		{Name: Policy, Title: "policy denies ingress", Ways: p.ringConnections(echo.Port, echo.Deny, ingressEnds)},
+		{Name: Policy, Title: "policy denies egress", Ways: p.ringConnections(echo.Port, echo.Deny, egressEnds)},
+		{Name: Policy, Title: "policy allows matching traffic", Ways: slices.Concat(p.ringConnections(echo.OtherPort, echo.Ask, ingressEnds), p.ringConnections(echo.OtherPort, echo.Ask, egressEnds))},
 	}
 }
 
@@ -67,7 +67,7 @@ func UnderPolicy(p Place) []Check {
 // and those that it must leave open.
 func Held(p Place) (cut, left Check) {
 	both := func(port int) []Way {
-		return slices.Concat(p.ring(port, echo.Hold, receives), p.ring(port, echo.Hold, sends))
+		return slices.Concat(p.ringConnections(port, echo.Hold, ingressEnds), p.ringConnections(port, echo.Hold, egressEnds))
 	}
 	return Check{Name: Policy, Title: "policy cuts open connections", Ways: both(echo.Port)},
 		Check{Name: Policy, Title: "policy keeps allowed connections open", Ways: both(echo.OtherPort)}
@@ -75,34 +75,34 @@ func Held(p Place) (cut, left Check) {
 
 // runPolicyChecks opens connections, creates the policy, and checks its effect on both the open connections and new
 // ones.
-func (t *Test) underPolicy(ctx context.Context) error {
-	cut, left := Held(t.place)
-	h := holding{last: make([]echo.Reply, len(cut.Ways)+len(left.Ways)), changed: make(chan struct{}, 1)}
-	for i := range h.last {
-		h.last[i].Silent = true
+func (t *Test) runPolicyChecks(ctx context.Context) error {
+	cut, left := Held(t.topology)
+	h := heldConnections{latestReplies: make([]echo.Reply, len(cut.Ways)+len(left.Ways)), changed: make(chan struct{}, 1)}
+	for i := range h.latestReplies {
+		h.latestReplies[i].Silent = true
 	}
 	holds, end := context.WithCancel(ctx)
-	var asked sync.WaitGroup
-	asked.Go(func() { t.ask(holds, slices.Concat(cut.Ways, left.Ways), h.hear) })
-	defer asked.Wait()
+	var clients sync.WaitGroup
+	clients.Go(func() { t.sendRequests(holds, slices.Concat(cut.Ways, left.Ways), h.recordReply) })
+	defer clients.Wait()
 	defer end()
-	opened := h.until(ctx, 2*t.place.Patience, func(_ int, r echo.Reply) bool { return !r.Silent || r.Error != "" })
-	if _, err := t.cluster.Networking.NetworkPolicies(t.place.Namespace).Create(ctx, closedPolicy(), metav1.CreateOptions{}); err != nil {
+	opened := h.waitUntil(ctx, 2*t.topology.Patience, func(_ int, r echo.Reply) bool { return !r.Silent || r.Error != "" })
+	if _, err := t.cluster.Networking.NetworkPolicies(t.topology.Namespace).Create(ctx, isolationPolicy(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a NetworkPolicy: %w", err)
 	}
-	t.run(ctx, UnderPolicy(t.place))
+	t.runChecks(ctx, UnderPolicy(t.topology))
 	n := len(cut.Ways)
 	// Check the allowed connections only after the others are cut, which shows that every node has the policy.
-	h.until(ctx, t.place.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
-	now := h.until(ctx, t.place.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
-	now = t.place.fates(opened, now, n)
-	t.report(ctx, []Check{cut, left}, [][]echo.Reply{now[:n], now[n:]})
+	h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
+	now := h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
+	now = t.topology.evaluateHeldConnections(opened, now, n)
+	t.reportChecks(ctx, []Check{cut, left}, [][]echo.Reply{now[:n], now[n:]})
 	return nil
 }
 
 // evaluateHeldConnections compares the state of the held connections before the policy (opened) and after it (now). The
 // policy must cut the first cut connections and leave the others open. Each result has an Error if that did not happen.
-func (p Place) fates(opened, now []echo.Reply, cut int) []echo.Reply {
+func (p Place) evaluateHeldConnections(opened, now []echo.Reply, cut int) []echo.Reply {
 	all := make([]echo.Reply, len(now))
 	for i := range now {
 		switch {
@@ -118,15 +118,15 @@ func (p Place) fates(opened, now []echo.Reply, cut int) []echo.Reply {
 }
 
 // heldConnections tracks the latest reply for each connection that is held open.
-type holding struct {
-	mu      sync.Mutex
-	last    []echo.Reply
-	changed chan struct{}
+type heldConnections struct {
+	mu            sync.Mutex
+	latestReplies []echo.Reply
+	changed       chan struct{}
 }
 
-func (h *holding) hear(way int, r echo.Reply) {
+func (h *heldConnections) recordReply(way int, r echo.Reply) {
 	h.mu.Lock()
-	h.last[way] = r
+	h.latestReplies[way] = r
 	h.mu.Unlock()
 	select {
 	case h.changed <- struct{}{}:
@@ -135,11 +135,11 @@ func (h *holding) hear(way int, r echo.Reply) {
 }
 
 // waitUntil waits until good is true for every connection, or for at most limit. It returns the latest replies.
-func (h *holding) until(ctx context.Context, limit time.Duration, good func(way int, r echo.Reply) bool) []echo.Reply {
+func (h *heldConnections) waitUntil(ctx context.Context, limit time.Duration, good func(way int, r echo.Reply) bool) []echo.Reply {
 	end := time.After(limit)
 	for {
 		h.mu.Lock()
-		now := slices.Clone(h.last)
+		now := slices.Clone(h.latestReplies)
 		h.mu.Unlock()
 		bad := false
 		for way, r := range now {

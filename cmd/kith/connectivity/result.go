@@ -31,7 +31,7 @@ type Result struct {
 	Because string `json:"because,omitempty"`
 	Next    string `json:"next,omitempty"`
 
-	ways int // number of connections tested
+	connections int // number of connections tested
 }
 
 // Failure describes one failed connection, or one node that failed a check.
@@ -63,7 +63,7 @@ func (r Report) Count(o Outcome) int {
 }
 
 // diagnosticCommand returns the command that helps to diagnose a failure of the named check.
-func next(check string) string {
+func diagnosticCommand(check string) string {
 	switch check {
 	case Agents, Start, Policy, NodeTraffic:
 		return "kith status"
@@ -79,30 +79,30 @@ func next(check string) string {
 
 // evaluateCheck compares the replies with those that the check expects. It returns the result and the first failed
 // connection.
-func judge(c Check, replies []echo.Reply) (r Result, first Way) {
-	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: count(len(c.Ways), "connection"), ways: len(c.Ways)}
+func evaluateCheck(c Check, replies []echo.Reply) (r Result, first Way) {
+	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: pluralize(len(c.Ways), "connection"), connections: len(c.Ways)}
 	if len(c.Ways) == 0 {
 		r.Outcome, r.Says = NotRun, c.NotRun
 		return r, first
 	}
 	for i, w := range c.Ways {
-		wrong := w.Wrong(replies[i])
-		if wrong == "" {
+		mismatch := w.Wrong(replies[i])
+		if mismatch == "" {
 			continue
 		}
 		if len(r.Failures) == 0 {
 			first = w
 		}
-		r.Failures = append(r.Failures, Failure{From: w.From, To: w.To, Address: w.Question.Address, Seen: wrong})
+		r.Failures = append(r.Failures, Failure{From: w.From, To: w.To, Address: w.Question.Address, Seen: mismatch})
 	}
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, next(c.Name)
-		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), count(len(c.Ways), "connection"))
+		r.Outcome, r.Next = Failed, diagnosticCommand(c.Name)
+		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), pluralize(len(c.Ways), "connection"))
 	}
 	return r, first
 }
 
-func count(n int, what string) string {
+func pluralize(n int, what string) string {
 	if n != 1 {
 		what += "s"
 	}

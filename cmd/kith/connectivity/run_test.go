@@ -23,22 +23,22 @@ import (
 )
 
 // fakeCluster is a cluster whose pods start immediately and reply as expected, except for the configured faults.
-type world struct {
+type fakeCluster struct {
 	*fake.Clientset
-	test    *Test
-	broken  string // name of a check whose connections fail
-	sick    string // name of a node whose pods do not start
-	policy  chan struct{}
-	carried atomic.Int64
-	said    []string
+	test          *Test
+	brokenCheck   string // name of a check whose connections fail
+	brokenNode    string // name of a node whose pods do not start
+	policyCreated chan struct{}
+	bytesSent     atomic.Int64
+	messages      []string
 }
 
-func newWorld(t *testing.T, objects ...runtime.Object) *world {
+func newFakeCluster(t *testing.T, objects ...runtime.Object) *fakeCluster {
 	for _, name := range []string{"n1", "n2", "n3"} {
 		objects = append(objects, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Unschedulable: name == "n3"},
 			Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2." + name[1:]}}}})
 	}
-	w := &world{Clientset: fake.NewClientset(objects...), policy: make(chan struct{})}
+	w := &fakeCluster{Clientset: fake.NewClientset(objects...), policyCreated: make(chan struct{})}
 	number := 0
 	w.PrependReactor("create", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		number++
@@ -48,7 +48,7 @@ func newWorld(t *testing.T, objects ...runtime.Object) *world {
 		case *corev1.Service:
 			o.Spec.ClusterIPs = []string{fmt.Sprint("10.96.0.", number)}
 		case *corev1.Pod:
-			if node := o.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms[0].MatchFields[0].Values[0]; node == w.sick {
+			if node := o.Spec.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms[0].MatchFields[0].Values[0]; node == w.brokenNode {
 				o.Status.ContainerStatuses = []corev1.ContainerStatus{{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}}}
 				break
 			}
@@ -56,7 +56,7 @@ func newWorld(t *testing.T, objects ...runtime.Object) *world {
 				Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}}
 		}
 		if a.GetResource().Resource == "networkpolicies" {
-			close(w.policy)
+			close(w.policyCreated)
 		}
 		return false, nil, nil
 	})
@@ -73,13 +73,13 @@ func newWorld(t *testing.T, objects ...runtime.Object) *world {
 	return w
 }
 
-func (w *world) agents(context.Context) ([]Agent, error) {
+func (w *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 	var all []Agent
 	for _, node := range []string{"n1", "n2", "n3"} {
 		r := &agentapi.Report{Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear"}}}
 		for _, other := range []string{"n1", "n2", "n3"} {
 			if other != node {
-				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: w.carried.Load()})
+				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: w.bytesSent.Load()})
 			}
 		}
 		all = append(all, Agent{Node: node, Report: r})
@@ -88,13 +88,13 @@ func (w *world) agents(context.Context) ([]Agent, error) {
 }
 
 // fakeEchoClient replies to a pod's requests as the checks expect, unless the check is broken.
-func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
+func (w *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
 	var questions []echo.Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
 		return err
 	}
-	cut, left := Held(w.test.place)
-	wanted := slices.Concat(Checks(w.test.place), []Check{throughput(w.test.place)}, UnderPolicy(w.test.place), []Check{cut, left})
+	cut, left := Held(w.test.topology)
+	wanted := slices.Concat(Checks(w.test.topology), []Check{throughputCheck(w.test.topology)}, UnderPolicy(w.test.topology), []Check{cut, left})
 	lines := json.NewEncoder(out)
 	for i, q := range questions {
 		r := echo.Reply{Question: i, Silent: q.Kind == echo.Deny, Took: time.Second, Bytes: 1e6}
@@ -103,7 +103,7 @@ func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Write
 				if way.Pod != pod || way.Question != q {
 					continue
 				}
-				if c.Name == w.broken {
+				if c.Name == w.brokenCheck {
 					r.Error = "no answer"
 				}
 				if len(way.Servers) > 0 {
@@ -114,11 +114,11 @@ func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Write
 				}
 			}
 		}
-		w.carried.Add(q.Bytes)
+		w.bytesSent.Add(q.Bytes)
 		_ = lines.Encode(r)
 	}
 	if questions[0].Kind == echo.Hold {
-		<-w.policy
+		<-w.policyCreated
 		for i, q := range questions {
 			if strings.HasSuffix(q.Address, ":8080") {
 				_ = lines.Encode(echo.Reply{Question: i, Silent: true})
@@ -130,12 +130,12 @@ func (w *world) ask(_ context.Context, _, pod string, in io.Reader, out io.Write
 }
 
 // runTest runs all checks on the fake cluster, and then removes the test namespace.
-func (w *world) run(t *testing.T, ctx context.Context) (r Report, err error) {
+func (w *fakeCluster) runTest(t *testing.T, ctx context.Context) (r Report, err error) {
 	t.Helper()
 	w.test, err = Prepare(ctx, Cluster{
-		Core: w.CoreV1(), Networking: w.NetworkingV1(), Agents: w.agents, Ask: w.ask,
+		Core: w.CoreV1(), Networking: w.NetworkingV1(), Agents: w.agentReports, Ask: w.fakeEchoClient,
 		Why: func(_ context.Context, from, to string) string { return from + " does not reach " + to },
-	}, Options{Patience: time.Minute, Image: "kith", Say: func(text string) { w.said = append(w.said, text) }, Done: func(Result) {}})
+	}, Options{Patience: time.Minute, Image: "kith", Say: func(text string) { w.messages = append(w.messages, text) }, Done: func(Result) {}})
 	if err == nil {
 		r, err = w.test.Run(ctx)
 	}
@@ -148,7 +148,7 @@ func (w *world) run(t *testing.T, ctx context.Context) (r Report, err error) {
 }
 
 // namespaceNames returns the names of the existing namespaces.
-func (w *world) namespaces(t *testing.T) []string {
+func (w *fakeCluster) namespaceNames(t *testing.T) []string {
 	t.Helper()
 	list, err := w.CoreV1().Namespaces().List(t.Context(), metav1.ListOptions{})
 	if err != nil {
@@ -162,7 +162,7 @@ func (w *world) namespaces(t *testing.T) []string {
 }
 
 // nonPassingOutcomes lists the title and outcome of each check that did not pass.
-func outcomes(r Report) string {
+func nonPassingOutcomes(r Report) string {
 	var all []string
 	for _, result := range r.Results {
 		if result.Outcome != Passed {
@@ -172,24 +172,24 @@ func outcomes(r Report) string {
 	return strings.Join(all, "\n")
 }
 
-const usual = "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → external: not run\nthroughput of one connection: measured"
+const healthyOutcomes = "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → external: not run\nthroughput of one connection: measured"
 
-func TestRun(t *testing.T) {
-	for _, tt := range []struct{ name, broken, sick, want string }{
-		{"good", "", "", usual},
-		{"a Service", ClusterIP, "", strings.Replace(usual, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
+func TestRunReportsFailedAndSkippedChecks(t *testing.T) {
+	for _, tt := range []struct{ name, brokenCheck, brokenNode, want string }{
+		{"good", "", "", healthyOutcomes},
+		{"a Service", ClusterIP, "", strings.Replace(healthyOutcomes, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
 		{"the pods", Pods, "", "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → pod over TCP: failed\npod → pod over UDP: failed\nall other checks: not run"},
 		{"a node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod on another node: not run\npod → pod over IPv6: not run\n" +
 			"pod → external: not run\npod traffic between nodes is encrypted: not run\nthroughput of one connection: measured"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
-			w.broken, w.sick = tt.broken, tt.sick
-			r, err := w.run(t, t.Context())
-			if err != nil || outcomes(r) != tt.want || r.Passed != (tt.name == "good") {
-				t.Errorf("%v, passed %v:\n%s\nwant:\n%s", err, r.Passed, outcomes(r), tt.want)
+			w := newFakeCluster(t)
+			w.brokenCheck, w.brokenNode = tt.brokenCheck, tt.brokenNode
+			r, err := w.runTest(t, t.Context())
+			if err != nil || nonPassingOutcomes(r) != tt.want || r.Passed != (tt.name == "good") {
+				t.Errorf("%v, passed %v:\n%s\nwant:\n%s", err, r.Passed, nonPassingOutcomes(r), tt.want)
 			}
-			if left := w.namespaces(t); len(left) > 0 {
+			if left := w.namespaceNames(t); len(left) > 0 {
 				t.Errorf("left: %v", left)
 			}
 		})
@@ -198,40 +198,40 @@ func TestRun(t *testing.T) {
 
 // TestOnlyAbandonedNamespacesAreDeleted checks that a run deletes the namespace of a killed run, but not that of a live
 // run or one without the test label.
-func TestForgotten(t *testing.T) {
+func TestOnlyAbandonedNamespacesAreDeleted(t *testing.T) {
 	old, now := metav1.NewTime(time.Now().Add(-time.Hour)), metav1.Now()
 	namespace := func(name string, labels map[string]string, signs ...metav1.ManagedFieldsEntry) *corev1.Namespace {
 		return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels, CreationTimestamp: old, ManagedFields: signs}}
 	}
-	own := map[string]string{ownLabel: "true"}
-	w := newWorld(t, namespace("kith-test-dead", own), namespace("kith-test-alive", own, metav1.ManagedFieldsEntry{Time: &now}), namespace("kith-test-else", nil))
-	if _, err := w.run(t, t.Context()); err != nil {
+	own := map[string]string{testNamespaceLabel: "true"}
+	w := newFakeCluster(t, namespace("kith-test-dead", own), namespace("kith-test-alive", own, metav1.ManagedFieldsEntry{Time: &now}), namespace("kith-test-else", nil))
+	if _, err := w.runTest(t, t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.namespaces(t); !slices.Equal(got, []string{"kith-test-alive", "kith-test-else"}) {
+	if got := w.namespaceNames(t); !slices.Equal(got, []string{"kith-test-alive", "kith-test-else"}) {
 		t.Errorf("left: %v", got)
 	}
-	if !slices.Contains(w.said, "deleted namespaces left by an earlier test: kith-test-dead") {
-		t.Errorf("said %q", w.said)
+	if !slices.Contains(w.messages, "deleted namespaces left by an earlier test: kith-test-dead") {
+		t.Errorf("said %q", w.messages)
 	}
 }
 
 // TestInterruptedRunLeavesNoNamespace checks that the namespace is deleted regardless of when the run is interrupted.
-func TestInterrupted(t *testing.T) {
+func TestInterruptedRunLeavesNoNamespace(t *testing.T) {
 	for _, resource := range []string{"namespaces", "serviceaccounts", "services", "pods", "networkpolicies"} {
-		w := newWorld(t)
+		w := newFakeCluster(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		w.PrependReactor("create", resource, func(clienttesting.Action) (bool, runtime.Object, error) {
 			cancel()
 			if resource == "networkpolicies" {
-				close(w.policy) // unblock the fake clients that wait for the policy
+				close(w.policyCreated) // unblock the fake clients that wait for the policy
 			}
 			return resource != "namespaces", nil, errors.New("interrupted")
 		})
-		if _, err := w.run(t, ctx); err == nil {
+		if _, err := w.runTest(t, ctx); err == nil {
 			t.Errorf("interrupted at %s: no error", resource)
 		}
-		if left := w.namespaces(t); len(left) > 0 {
+		if left := w.namespaceNames(t); len(left) > 0 {
 			t.Errorf("interrupted at %s, left: %v", resource, left)
 		}
 	}

@@ -56,80 +56,80 @@ type Options struct {
 }
 
 // selects reports whether any of the named checks is selected.
-func (o Options) wants(checks ...string) bool {
+func (o Options) selects(checks ...string) bool {
 	return len(o.Only) == 0 || slices.ContainsFunc(checks, func(c string) bool { return slices.Contains(o.Only, c) })
 }
 
 // Test is a connectivity test whose pods have been created.
 type Test struct {
-	cluster Cluster
-	options Options
-	place   Place
-	before  []Agent
-	results []Result
+	cluster      Cluster
+	options      Options
+	topology     Place
+	agentsBefore []Agent
+	results      []Result
 
-	uid     types.UID // UID of the test namespace
-	silence func()    // stops updating the namespace's heartbeat annotation
+	uid           types.UID // UID of the test namespace
+	stopHeartbeat func()    // stops updating the namespace's heartbeat annotation
 }
 
 // Run runs the selected checks. It returns an error only if they could not be run.
 func (t *Test) Run(ctx context.Context) (Report, error) {
-	began := time.Now()
+	start := time.Now()
 	if err := t.runAll(ctx); err != nil {
 		return Report{}, err
 	}
-	r := Report{Nodes: t.place.nodeNames(), Began: began, Took: time.Since(began), Results: t.results}
+	r := Report{Nodes: t.topology.nodeNames(), Began: start, Took: time.Since(start), Results: t.results}
 	r.Passed = r.Count(Failed) == 0 && r.Count(Passed) > 0
 	return r, ctx.Err()
 }
 
 func (t *Test) runAll(ctx context.Context) error {
 	var first, others []Check
-	for _, c := range Checks(t.place) {
+	for _, c := range Checks(t.topology) {
 		switch {
 		// the Tunnel check needs the traffic of the MTU check
-		case !t.options.wants(c.Name) && (c.Name != MTU || !t.options.wants(Tunnel)):
+		case !t.options.selects(c.Name) && (c.Name != MTU || !t.options.selects(Tunnel)):
 		case c.Name == Pods:
 			first = append(first, c)
 		default:
 			others = append(others, c)
 		}
 	}
-	t.run(ctx, first)
-	if t.nothingPasses() {
-		t.done(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Says: "no pod-to-pod connectivity"})
+	t.runChecks(ctx, first)
+	if t.noPodConnectivity() {
+		t.addResult(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Says: "no pod-to-pod connectivity"})
 		return nil
 	}
-	t.run(ctx, others)
-	if t.options.wants(Tunnel) {
+	t.runChecks(ctx, others)
+	if t.options.selects(Tunnel) {
 		after, err := t.cluster.Agents(ctx)
 		if err != nil {
 			return err
 		}
-		sent := int64(full)
+		sent := int64(largeTransferBytes)
 		if slices.ContainsFunc(t.results, func(r Result) bool { return r.Check == MTU && r.Outcome == Failed }) {
 			sent = 0 // the MTU check has already reported this failure
 		}
-		t.done(tunnelled(t.before, after, t.place.nodeNames(), sent))
-		if r, applies := nodeTraffic(after, t.place.nodeNames()); applies {
-			t.done(r)
+		t.addResult(checkTunnel(t.agentsBefore, after, t.topology.nodeNames(), sent))
+		if r, applies := checkNodeTraffic(after, t.topology.nodeNames()); applies {
+			t.addResult(r)
 		}
 	}
-	if t.options.wants(Throughput) {
-		t.measure(ctx)
+	if t.options.selects(Throughput) {
+		t.measureThroughput(ctx)
 	}
-	if t.options.wants(Policy) {
-		return t.underPolicy(ctx)
+	if t.options.selects(Policy) {
+		return t.runPolicyChecks(ctx)
 	}
 	return nil
 }
 
 // noPodConnectivity reports whether every pod-to-pod connection has failed. The other checks are then skipped, because
 // they would all fail for the same cause.
-func (t *Test) nothingPasses() bool {
+func (t *Test) noPodConnectivity() bool {
 	fails := 0
 	for _, r := range t.results {
-		if r.Check == Pods && r.Outcome == Passed || r.Outcome == Failed && len(r.Failures) < r.ways {
+		if r.Check == Pods && r.Outcome == Passed || r.Outcome == Failed && len(r.Failures) < r.connections {
 			return false
 		}
 		if r.Check == Pods && r.Outcome == Failed {
@@ -147,47 +147,47 @@ func (p Place) nodeNames() []string {
 	return all
 }
 
-func (t *Test) done(r Result) {
+func (t *Test) addResult(r Result) {
 	t.results = append(t.results, r)
 	t.options.Done(r)
 }
 
 // runChecks tests all connections of the given checks concurrently, and reports the results.
-func (t *Test) run(ctx context.Context, checks []Check) {
+func (t *Test) runChecks(ctx context.Context, checks []Check) {
 	var ways []Way
 	for _, c := range checks {
 		ways = append(ways, c.Ways...)
 	}
 	replies := make([]echo.Reply, len(ways))
-	limited, cancel := context.WithTimeout(ctx, t.place.Patience+spare)
+	limited, cancel := context.WithTimeout(ctx, t.topology.Patience+execTimeout)
 	defer cancel()
-	t.ask(limited, ways, func(way int, r echo.Reply) { replies[way] = r })
+	t.sendRequests(limited, ways, func(way int, r echo.Reply) { replies[way] = r })
 	each := make([][]echo.Reply, len(checks))
 	for i, c := range checks {
 		each[i], replies = replies[:len(c.Ways)], replies[len(c.Ways):]
 	}
-	t.report(ctx, checks, each)
+	t.reportChecks(ctx, checks, each)
 }
 
 // reportChecks evaluates and reports the checks. It stops if ctx is done, because an interruption causes missing
 // replies that are not failures.
-func (t *Test) report(ctx context.Context, checks []Check, replies [][]echo.Reply) {
+func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]echo.Reply) {
 	for i, c := range checks {
 		if ctx.Err() != nil {
 			return
 		}
-		r, first := judge(c, replies[i])
+		r, first := evaluateCheck(c, replies[i])
 		// a held connection predates the policy, so a trace would not explain it
 		if r.Outcome == Failed && first.Question.Kind != echo.Hold {
-			r.Because = t.cluster.Why(ctx, t.place.Namespace+"/"+first.Pod, first.Target)
+			r.Because = t.cluster.Why(ctx, t.topology.Namespace+"/"+first.Pod, first.Target)
 		}
-		t.done(r)
+		t.addResult(r)
 	}
 }
 
 // sendRequests runs the client in every pod concurrently, and calls onReply for each reply, one call at a time. It
 // returns when all clients have exited.
-func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.Reply)) {
+func (t *Test) sendRequests(ctx context.Context, ways []Way, onReply func(way int, r echo.Reply)) {
 	byPod := map[string][]int{}
 	for i, w := range ways {
 		byPod[w.Pod] = append(byPod[w.Pod], i)
@@ -197,20 +197,20 @@ func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.R
 	for pod, own := range byPod {
 		all.Go(func() {
 			answered := make([]bool, len(own))
-			hear := func(r echo.Reply) {
+			deliver := func(r echo.Reply) {
 				mu.Lock()
 				defer mu.Unlock()
 				answered[r.Question] = true
-				heard(own[r.Question], r)
+				onReply(own[r.Question], r)
 			}
 			questions := make([]echo.Question, len(own))
 			for i, way := range own {
 				questions[i] = ways[way].Question
 			}
-			err := t.askIn(ctx, pod, questions, hear)
+			err := t.runEchoClient(ctx, pod, questions, deliver)
 			for i := range own {
 				if !answered[i] {
-					hear(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
+					deliver(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
 				}
 			}
 		})
@@ -221,26 +221,26 @@ func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.R
 const (
 	// execTimeout is the time allowed for pods/exec in addition to the requests' own timeout. A node that goes down
 	// would never reply.
-	spare = 30 * time.Second
+	execTimeout = 30 * time.Second
 	// clientExitGrace is how long a client has to exit after its input is closed, before its stream is canceled.
-	killAfter = 5 * time.Second
+	clientExitGrace = 5 * time.Second
 )
 
 // runEchoClient runs the kith-echo client in one pod, and calls onReply for each reply.
-func (t *Test) askIn(ctx context.Context, pod string, questions []echo.Question, heard func(echo.Reply)) error {
+func (t *Test) runEchoClient(ctx context.Context, pod string, questions []echo.Question, onReply func(echo.Reply)) error {
 	text, err := json.Marshal(questions)
 	if err != nil {
 		return err
 	}
 	from, to := io.Pipe()
-	held, release := io.Pipe() // the client exits when its standard input is closed
+	stdin, release := io.Pipe() // the client exits when its standard input is closed
 	defer func() { _ = release.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = release.Close() })()
 	running, kill := context.WithCancel(context.WithoutCancel(ctx))
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(killAfter, kill) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(clientExitGrace, kill) })()
 	go func() {
 		defer kill()
-		err := t.cluster.Ask(running, t.place.Namespace, pod, io.MultiReader(bytes.NewReader(text), held), to)
+		err := t.cluster.Ask(running, t.topology.Namespace, pod, io.MultiReader(bytes.NewReader(text), stdin), to)
 		to.CloseWithError(err)
 	}()
 	defer func() { _ = from.Close() }()
@@ -252,26 +252,26 @@ func (t *Test) askIn(ctx context.Context, pod string, questions []echo.Question,
 		if r.Question < 0 || r.Question >= len(questions) {
 			return errors.New("unexpected reply from the test pod")
 		}
-		heard(r)
+		onReply(r)
 	}
 }
 
 // measureThroughput measures one connection between two nodes. The result is informational.
-func (t *Test) measure(ctx context.Context) {
-	c := throughput(t.place)
-	limited, cancel := context.WithTimeout(ctx, t.place.Patience+spare)
+func (t *Test) measureThroughput(ctx context.Context) {
+	c := throughputCheck(t.topology)
+	limited, cancel := context.WithTimeout(ctx, t.topology.Patience+execTimeout)
 	defer cancel()
-	t.ask(limited, c.Ways, func(way int, r echo.Reply) {
+	t.sendRequests(limited, c.Ways, func(way int, r echo.Reply) {
 		w := c.Ways[way]
-		result := Result{Check: c.Name, Title: c.Title, Outcome: Measured, Says: fmt.Sprintf("%s → %s: %s", w.To, w.From, rate(r))}
+		result := Result{Check: c.Name, Title: c.Title, Outcome: Measured, Says: fmt.Sprintf("%s → %s: %s", w.To, w.From, formatRate(r))}
 		if r.Error != "" {
 			result.Outcome = NotRun
 			result.Says = r.Error
 		}
-		t.done(result)
+		t.addResult(result)
 	})
 }
 
-func rate(r echo.Reply) string {
+func formatRate(r echo.Reply) string {
 	return fmt.Sprintf("%.0f Mbit/s", float64(r.Bytes)*8/1e6/r.Took.Seconds())
 }

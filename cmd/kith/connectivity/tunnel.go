@@ -9,8 +9,8 @@ import (
 )
 
 // checkAgentsReady returns the result of the Agents check, with a failure for each node whose agent is not ready.
-func ready(agents []Agent, nodes []Node) Result {
-	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: count(len(nodes), "node")}
+func checkAgentsReady(agents []Agent, nodes []Node) Result {
+	r := Result{Check: Agents, Title: "agents are ready", Outcome: Passed, Says: pluralize(len(nodes), "node")}
 	for _, n := range nodes {
 		i := slices.IndexFunc(agents, func(a Agent) bool { return a.Node == n.Name })
 		switch a := agents[i]; {
@@ -21,17 +21,17 @@ func ready(agents []Agent, nodes []Node) Result {
 		}
 	}
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, next(Agents)
+		r.Outcome, r.Next = Failed, diagnosticCommand(Agents)
 	}
 	return r
 }
 
 // unencryptedDropCauses returns the guard's drop causes for pod traffic that would cross the node network unencrypted.
-func clearCauses() []string { return []string{"leaves-in-clear", "comes-in-clear"} }
+func unencryptedDropCauses() []string { return []string{"leaves-in-clear", "comes-in-clear"} }
 
 // checkTunnel compares the agents' counters before and after the pods on each pair of nodes exchanged sent bytes. At
 // least that many bytes must have gone through the tunnel, and no packet may have been dropped for bypassing it.
-func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
+func checkTunnel(before, after []Agent, nodes []string, sent int64) Result {
 	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
 		r.Outcome, r.Says = NotRun, "only one node, so there is no traffic between nodes"
@@ -44,18 +44,18 @@ func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
 			continue
 		}
 		known++
-		r.Failures = append(r.Failures, besideTunnel(before[i].Report, now.Report)...)
-		r.Failures = append(r.Failures, notInTunnel(before[i].Report, now.Report, nodes, sent)...)
+		r.Failures = append(r.Failures, tunnelBypassFailures(before[i].Report, now.Report)...)
+		r.Failures = append(r.Failures, tunnelShortfallFailures(before[i].Report, now.Report, nodes, sent)...)
 		for _, w := range now.Report.Ways {
 			if w.MTU > 0 && (mtu == 0 || w.MTU < mtu) {
 				mtu = w.MTU
 			}
 		}
 	}
-	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, count(len(nodes), "node"), mtu)
+	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, pluralize(len(nodes), "node"), mtu)
 	switch {
 	case len(r.Failures) > 0:
-		r.Outcome, r.Next = Failed, next(Tunnel)
+		r.Outcome, r.Next = Failed, diagnosticCommand(Tunnel)
 	case known == 0:
 		r.Outcome, r.Says = NotRun, "no agent reported drop counters: the agents are not responding, or are older than this client"
 	}
@@ -64,17 +64,17 @@ func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
 
 // tunnelBypassFailures returns a failure for each cause for which the node's guard dropped unencrypted pod packets
 // between the two reports.
-func besideTunnel(before, after *agentapi.Report) []Failure {
+func tunnelBypassFailures(before, after *agentapi.Report) []Failure {
 	var all []Failure
-	for _, cause := range clearCauses() {
-		if n := dropped(after, cause) - dropped(before, cause); n > 0 && after.Started.Equal(before.Started) {
+	for _, cause := range unencryptedDropCauses() {
+		if n := dropCount(after, cause) - dropCount(before, cause); n > 0 && after.Started.Equal(before.Started) {
 			all = append(all, Failure{From: after.Node, Seen: fmt.Sprintf("%d packets dropped: %s", n, cause)})
 		}
 	}
 	return all
 }
 
-func dropped(r *agentapi.Report, cause string) int64 {
+func dropCount(r *agentapi.Report, cause string) int64 {
 	for _, d := range r.Guard {
 		if d.Cause == cause {
 			return int64(d.Count)
@@ -85,7 +85,7 @@ func dropped(r *agentapi.Report, cause string) int64 {
 
 // tunnelShortfallFailures returns a failure for each peer to which the tunnel carried fewer than want bytes between the
 // two reports. It skips the comparison after a key rotation, which resets the counters.
-func notInTunnel(before, after *agentapi.Report, nodes []string, want int64) []Failure {
+func tunnelShortfallFailures(before, after *agentapi.Report, nodes []string, want int64) []Failure {
 	var all []Failure
 	for _, p := range after.Peers {
 		i := slices.IndexFunc(before.Peers, func(b agentapi.Peer) bool { return b.Node == p.Node })
@@ -101,7 +101,7 @@ func notInTunnel(before, after *agentapi.Report, nodes []string, want int64) []F
 
 // checkNodeTraffic checks that each node's kernel routes the other nodes' IPs into the tunnel. The check applies if any
 // agent has encryptNodes set.
-func nodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
+func checkNodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
 	r = Result{Check: NodeTraffic, Title: "traffic to node IPs is encrypted", Outcome: Passed}
 	routes := 0
 	for _, a := range agents {
@@ -115,8 +115,8 @@ func nodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
 			}
 		}
 	}
-	if r.Says = "verified the routes to " + count(routes, "peer"); len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, next(NodeTraffic)
+	if r.Says = "verified the routes to " + pluralize(routes, "peer"); len(r.Failures) > 0 {
+		r.Outcome, r.Next = Failed, diagnosticCommand(NodeTraffic)
 	}
 	return r, applies && routes > 0
 }

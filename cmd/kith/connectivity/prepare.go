@@ -15,7 +15,7 @@ import (
 
 // maxNodes is the maximum number of nodes that are tested by default, because the number of connections grows with its
 // square.
-const mostNodes = 50
+const maxNodes = 50
 
 // Prepare creates the test pods and waits for them to start. If the returned Test is not nil, the caller must call its
 // Remove method, even after an error.
@@ -25,74 +25,74 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, left, err := c.nodes(ctx, o.Nodes, agents)
+	nodes, skipped, err := c.selectNodes(ctx, o.Nodes, agents)
 	if err != nil {
 		return nil, err
 	}
-	own, err := c.makeNamespace(ctx)
+	own, err := c.createNamespace(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t.before, t.uid = agents, own.UID
-	t.place = Place{Namespace: own.Name, Nodes: nodes, Outside: o.Outside, Patience: o.Patience, HostPort: 20000 + rand.IntN(10000)}
-	signs, stop := context.WithCancel(context.WithoutCancel(ctx))
-	t.silence = stop
-	go c.keepAlive(signs, own.Name)
-	removed, err := c.removeForgotten(ctx, own)
+	t.agentsBefore, t.uid = agents, own.UID
+	t.topology = Place{Namespace: own.Name, Nodes: nodes, Outside: o.Outside, Patience: o.Patience, HostPort: 20000 + rand.IntN(10000)}
+	heartbeatCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	t.stopHeartbeat = stop
+	go c.keepAlive(heartbeatCtx, own.Name)
+	removed, err := c.deleteAbandonedNamespaces(ctx, own)
 	if len(removed) > 0 {
 		o.Say("deleted namespaces left by an earlier test: " + strings.Join(removed, ", "))
 	}
 	if err != nil {
 		return t, err
 	}
-	o.Say(fmt.Sprintf("starting %s in namespace %s", count(2*len(nodes), "pod"), own.Name))
-	if err := t.makeObjects(ctx); err != nil {
+	o.Say(fmt.Sprintf("starting %s in namespace %s", pluralize(2*len(nodes), "pod"), own.Name))
+	if err := t.createObjects(ctx); err != nil {
 		return t, err
 	}
-	t.done(ready(agents, nodes))
-	return t, t.awaitPods(ctx, left)
+	t.addResult(checkAgentsReady(agents, nodes))
+	return t, t.awaitPods(ctx, skipped)
 }
 
 // selectNodes returns the nodes to test, and the nodes that are skipped, each with the reason.
-func (c Cluster) nodes(ctx context.Context, chosen []string, agents []Agent) (nodes []Node, left []Failure, err error) {
+func (c Cluster) selectNodes(ctx context.Context, chosen []string, agents []Agent) (nodes []Node, skipped []Failure, err error) {
 	list, err := c.Core.Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, nil, fmt.Errorf("list nodes: %w", err)
 	}
 	for _, name := range chosen {
-		if !slices.ContainsFunc(agents, func(a Agent) bool { return named(name, a.Node) }) {
+		if !slices.ContainsFunc(agents, func(a Agent) bool { return matchesNodeName(name, a.Node) }) {
 			return nil, nil, fmt.Errorf("there is no node %s on which Kith runs", name)
 		}
 	}
 	for _, n := range list.Items {
 		has := slices.ContainsFunc(agents, func(a Agent) bool { return a.Node == n.Name })
-		if !has || len(chosen) > 0 && !slices.ContainsFunc(chosen, func(name string) bool { return named(name, n.Name) }) {
+		if !has || len(chosen) > 0 && !slices.ContainsFunc(chosen, func(name string) bool { return matchesNodeName(name, n.Name) }) {
 			continue
 		}
-		reason := closed(n)
-		if reason == "" && len(chosen) == 0 && len(nodes) == mostNodes {
-			reason = fmt.Sprintf("at most %d nodes are tested unless --node selects them", mostNodes)
+		reason := unschedulableReason(n)
+		if reason == "" && len(chosen) == 0 && len(nodes) == maxNodes {
+			reason = fmt.Sprintf("at most %d nodes are tested unless --node selects them", maxNodes)
 		}
 		if reason != "" {
-			left = append(left, Failure{From: n.Name, Seen: reason})
+			skipped = append(skipped, Failure{From: n.Name, Seen: reason})
 			continue
 		}
-		nodes = append(nodes, Node{Name: n.Name, Addresses: internal(n)})
+		nodes = append(nodes, Node{Name: n.Name, Addresses: internalIPs(n)})
 	}
 	if len(nodes) == 0 {
-		return nil, nil, fmt.Errorf("no node is schedulable: %v", left)
+		return nil, nil, fmt.Errorf("no node is schedulable: %v", skipped)
 	}
-	return nodes, left, nil
+	return nodes, skipped, nil
 }
 
 // matchesNodeName reports whether node matches pattern, in which * matches any text.
-func named(name, node string) bool {
-	matches, _ := path.Match(name, node)
+func matchesNodeName(pattern, node string) bool {
+	matches, _ := path.Match(pattern, node)
 	return matches
 }
 
 // unschedulableReason explains why a node does not accept pods. It returns "" if it does.
-func closed(n corev1.Node) string {
+func unschedulableReason(n corev1.Node) string {
 	if n.Spec.Unschedulable {
 		return "is cordoned"
 	}
@@ -104,7 +104,7 @@ func closed(n corev1.Node) string {
 	return ""
 }
 
-func internal(n corev1.Node) []netip.Addr {
+func internalIPs(n corev1.Node) []netip.Addr {
 	var all []netip.Addr
 	for _, a := range n.Status.Addresses {
 		if address, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
@@ -115,8 +115,8 @@ func internal(n corev1.Node) []netip.Addr {
 }
 
 // createObjects creates all objects of the test except for the NetworkPolicy.
-func (t *Test) makeObjects(ctx context.Context) error {
-	core, namespace := t.cluster.Core, t.place.Namespace
+func (t *Test) createObjects(ctx context.Context) error {
+	core, namespace := t.cluster.Core, t.topology.Namespace
 	for _, name := range t.options.PullSecrets {
 		// Ignore a Secret that the user may not read: the image is already on every node that runs an agent.
 		if s, err := core.Secrets(t.options.PullNamespace).Get(ctx, name, metav1.GetOptions{}); err == nil {
@@ -126,26 +126,26 @@ func (t *Test) makeObjects(ctx context.Context) error {
 			}
 		}
 	}
-	if _, err := core.ServiceAccounts(namespace).Create(ctx, account(), metav1.CreateOptions{}); err != nil {
+	if _, err := core.ServiceAccounts(namespace).Create(ctx, newServiceAccount(), metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a ServiceAccount: %w", err)
 	}
 	for _, s := range []struct {
 		service   *corev1.Service
 		addresses *[]netip.Addr
-	}{{anyService(), &t.place.Service}, {nearService(), &t.place.Near}} {
+	}{{newNodePortService(), &t.topology.Service}, {newLocalService(), &t.topology.Near}} {
 		made, err := core.Services(namespace).Create(ctx, s.service, metav1.CreateOptions{})
 		if err != nil {
 			return fmt.Errorf("create Service %s: %w", s.service.Name, err)
 		}
-		*s.addresses = parse(made.Spec.ClusterIPs)
+		*s.addresses = parseIPs(made.Spec.ClusterIPs)
 		if port := int(made.Spec.Ports[0].NodePort); port != 0 {
-			t.place.NodePort = port
+			t.topology.NodePort = port
 		}
 	}
-	for i := range t.place.Nodes {
-		n := &t.place.Nodes[i]
-		n.Open.Name, n.Closed.Name = fmt.Sprintf("%s-%d", openSide, i+1), fmt.Sprintf("%s-%d", closedSide, i+1)
-		for _, pod := range []*corev1.Pod{t.pod(n.Name, n.Open.Name, openSide), t.pod(n.Name, n.Closed.Name, closedSide)} {
+	for i := range t.topology.Nodes {
+		n := &t.topology.Nodes[i]
+		n.Open.Name, n.Closed.Name = fmt.Sprintf("%s-%d", roleOpen, i+1), fmt.Sprintf("%s-%d", roleClosed, i+1)
+		for _, pod := range []*corev1.Pod{t.newPod(n.Name, n.Open.Name, roleOpen), t.newPod(n.Name, n.Closed.Name, roleClosed)} {
 			if _, err := core.Pods(namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
 				return fmt.Errorf("create pod %s for node %s: %w", pod.Name, n.Name, err)
 			}
@@ -154,7 +154,7 @@ func (t *Test) makeObjects(ctx context.Context) error {
 	return nil
 }
 
-func parse(texts []string) []netip.Addr {
+func parseIPs(texts []string) []netip.Addr {
 	var all []netip.Addr
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil {
@@ -166,10 +166,10 @@ func parse(texts []string) []netip.Addr {
 
 // awaitPods waits until all pods are ready or have failed. A node whose pods do not start fails the Start check, and is
 // excluded from the other checks.
-func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
-	limited, cancel := context.WithTimeout(ctx, startLimit)
+func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
+	limited, cancel := context.WithTimeout(ctx, podStartTimeout)
 	defer cancel()
-	now, err := t.settle(limited)
+	now, err := t.watchUntilSettled(limited)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -177,25 +177,25 @@ func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
 		return fmt.Errorf("watch the pods: %w", err)
 	}
 	r := Result{Check: Start, Title: "pods start on each node", Outcome: Passed}
-	t.place.Nodes = slices.DeleteFunc(t.place.Nodes, func(n Node) bool {
+	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n Node) bool {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
-			if reason := obstacle(now[name]); reason != "" {
-				r.Failures = append(r.Failures, Failure{From: n.Name, Seen: reason + t.warning(ctx, name)})
+			if reason := notReadyReason(now[name]); reason != "" {
+				r.Failures = append(r.Failures, Failure{From: n.Name, Seen: reason + t.lastWarningEvent(ctx, name)})
 				return true
 			}
 		}
 		return false
 	})
-	t.place.take(now)
-	r.Says = count(len(t.place.Nodes), "node")
+	t.topology.setPodIPs(now)
+	r.Says = pluralize(len(t.topology.Nodes), "node")
 	if len(r.Failures) > 0 {
-		r.Outcome, r.Next = Failed, next(Start)
+		r.Outcome, r.Next = Failed, diagnosticCommand(Start)
 	}
-	t.done(r)
-	if len(left) > 0 {
-		t.done(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Says: count(len(left), "node"), Failures: left})
+	t.addResult(r)
+	if len(skipped) > 0 {
+		t.addResult(Result{Check: Start, Title: "pods on the other nodes", Outcome: NotRun, Says: pluralize(len(skipped), "node"), Failures: skipped})
 	}
-	if len(t.place.Nodes) == 0 {
+	if len(t.topology.Nodes) == 0 {
 		first := r.Failures[0]
 		return fmt.Errorf("no test pod started: %s: %s", first.From, first.Seen)
 	}
@@ -203,8 +203,8 @@ func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
 }
 
 // watchUntilSettled returns the pods by name once all are ready or have failed, or their latest state when ctx is done.
-func (t *Test) settle(ctx context.Context) (map[string]*corev1.Pod, error) {
-	now, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.place.Namespace)
+func (t *Test) watchUntilSettled(ctx context.Context) (map[string]*corev1.Pod, error) {
+	now, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.topology.Namespace)
 	for { // list and watch again, because the API server closes watches periodically
 		list, err := pods.List(ctx, metav1.ListOptions{})
 		if err != nil {
@@ -218,7 +218,7 @@ func (t *Test) settle(ctx context.Context) (map[string]*corev1.Pod, error) {
 			return now, err
 		}
 		for more := true; more; {
-			if t.place.settled(now) {
+			if t.topology.podsSettled(now) {
 				changes.Stop()
 				return now, nil
 			}
