@@ -15,19 +15,20 @@ import (
 )
 
 const (
-	// atOnce bounds the questions that are asked at the same time.
+	// maxConcurrentRequests is the maximum number of requests that run at the same time.
 	atOnce = 64
-	// again is the pause between two tries.
+	// retryDelay is the delay between two attempts.
 	again = 100 * time.Millisecond
-	// beat is the pause between two bytes on a connection that is held.
+	// keepaliveInterval is the interval at which one byte is sent on a connection that is held open.
 	beat = 200 * time.Millisecond
-	// longTry is how long one try may take, unless there is much time for all.
+	// maxAttemptTimeout caps the timeout of one attempt, unless a quarter of the request's total timeout is longer.
 	longTry = 5 * time.Second
-	// longest is how long a client lives.
+	// maxClientLifetime is the time after which a client exits in any case.
 	longest = 5 * time.Minute
 )
 
-// Client reads questions, asks all of them, and writes the replies. It ends early when its input does.
+// Client reads a JSON list of requests from in, runs them concurrently, and writes the replies to out. It returns early
+// if in is closed.
 func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 	var questions []Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
@@ -47,7 +48,7 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 		defer mu.Unlock()
 		if err := lines.Encode(r); err != nil {
 			failed = fmt.Errorf("write a reply: %w", err)
-			cancel() // nobody listens
+			cancel() // the reader has disconnected
 		}
 	}
 	var all sync.WaitGroup
@@ -66,7 +67,7 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 	return failed
 }
 
-// answer does what the question asks for.
+// execute performs the request and passes each resulting reply to send.
 func (q Question) answer(ctx context.Context, say func(Reply)) {
 	switch q.Kind {
 	case Deny:
@@ -84,8 +85,9 @@ func (q Question) answer(ctx context.Context, say func(Reply)) {
 	}
 }
 
-// untilAnswered tries until the server answers, each time longer: a first packet that went astray, as one to a Service that the node
-// does not know yet, keeps its connection astray. The connection is the caller's; it is nil by UDP, and with an error.
+// retryUntilResponse retries with increasing timeouts until the server responds. Each attempt uses a new connection,
+// because one whose first packet was misrouted, for example to a Service that the node does not know yet, stays
+// misrouted. The caller must close the returned connection, which is nil for UDP and on failure.
 func (q Question) untilAnswered(ctx context.Context) (net.Conn, Reply) {
 	ctx, cancel := context.WithTimeout(ctx, q.Within)
 	defer cancel()
@@ -104,7 +106,7 @@ func (q Question) untilAnswered(ctx context.Context) (net.Conn, Reply) {
 	}
 }
 
-// explain says why nobody answered.
+// describeError returns a short description of a failed attempt.
 func (q Question) explain(err error) string {
 	var name *net.DNSError
 	var op *net.OpError
@@ -119,7 +121,7 @@ func (q Question) explain(err error) string {
 	return err.Error()
 }
 
-// once tries once. The time that it may take is for all of it, the connection and what goes over it.
+// attempt makes one attempt. limit applies to both connecting and exchanging data.
 func (q Question) once(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -141,7 +143,7 @@ func (q Question) once(ctx context.Context, limit time.Duration) (net.Conn, Repl
 	return conn, r, nil
 }
 
-// exchange asks the server who it is, and carries the bytes.
+// exchange sends the request header and payload, and reads the server's identity line and payload.
 func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	bytes := q.Bytes
 	want := header{uint32(bytes), uint32(bytes)}
@@ -163,13 +165,13 @@ func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	return r, err
 }
 
-// line reads the server's answer, and nothing of what follows it.
+// readIdentityLine reads the server's identity line, without consuming any of the data after it.
 func (q Question) line(conn net.Conn) (string, error) {
 	b := make([]byte, 128)
 	for n := 0; n < len(b); {
 		next := b[n : n+1]
 		if q.Network == "udp" {
-			next = b[n:] // a datagram is read whole, or its rest is lost
+			next = b[n:] // a datagram must be read in one call, or its remainder is lost
 		}
 		got, err := conn.Read(next)
 		if err != nil {
@@ -182,7 +184,7 @@ func (q Question) line(conn net.Conn) (string, error) {
 	return "", errors.New("the response did not come from a test server")
 }
 
-// untilSilent tries until nobody answers.
+// retryUntilBlocked retries until the server stops responding, or the request's timeout expires.
 func (q Question) untilSilent(ctx context.Context) Reply {
 	for began := time.Now(); ; {
 		conn, r, err := q.once(ctx, Quiet)
@@ -199,7 +201,8 @@ func (q Question) untilSilent(ctx context.Context) Reply {
 	}
 }
 
-// hold keeps a connection open until the context ends, or the connection.
+// holdOpen keeps a connection open until ctx is done or the server closes it. It sends a reply whenever the connection
+// stalls or recovers.
 func (q Question) hold(ctx context.Context, say func(Reply)) {
 	conn, r := q.untilAnswered(ctx)
 	r.Silent = conn == nil
@@ -230,7 +233,7 @@ func (q Question) hold(ctx context.Context, say func(Reply)) {
 		case <-ctx.Done():
 			return
 		case <-speak.C:
-			_, _ = conn.Write([]byte{1}) // the reader hears of the connection's end
+			_, _ = conn.Write([]byte{1}) // the reader goroutine detects a closed connection
 		case _, open := <-heard:
 			if !open {
 				say(Reply{Silent: true, Error: "the connection was closed"})
@@ -248,7 +251,7 @@ func (q Question) hold(ctx context.Context, say func(Reply)) {
 	}
 }
 
-// measure counts what the server sends in a second.
+// measureThroughput counts the bytes that the server sends in one second.
 func (q Question) measure(ctx context.Context) Reply {
 	conn, r := q.untilAnswered(ctx)
 	if conn == nil {
@@ -257,7 +260,7 @@ func (q Question) measure(ctx context.Context) Reply {
 	defer func() { _ = conn.Close() }()
 	began := time.Now()
 	_ = conn.SetDeadline(began.Add(time.Second))
-	r.Bytes, _ = io.CopyN(io.Discard, conn, MaxBytes) // the deadline ends it
+	r.Bytes, _ = io.CopyN(io.Discard, conn, MaxBytes) // the deadline ends the copy
 	r.Took = time.Since(began)
 	return r
 }

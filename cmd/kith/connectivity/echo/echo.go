@@ -1,11 +1,15 @@
-// Package echo is what runs in the pods of `kith test`: a server that says who it is and whom it saw, and a client that asks.
+// Package echo is the server and the client that run in the pods of `kith test`. The server responds with its own name
+// and the client address that it sees.
 //
-// Input: questions, one list in JSON on the client's standard input. Output: replies, each a line of JSON as soon as it is there.
+// Input: a JSON list of requests ([Question]) on the client's standard input. Output: one line of JSON per [Reply], as
+// soon as it is known.
 //
-// Invariants: a connection carries at most MaxBytes each way, and a client that everybody forgot ends after a few minutes. It needs the
-// standard library alone, so that the program stays small.
+// Invariants:
+//   - A connection carries at most MaxBytes of payload in each direction.
+//   - An abandoned client exits after a few minutes.
+//   - The package imports only the standard library, to keep the binary small.
 //
-// Out of scope: which replies are right.
+// Out of scope: deciding whether a reply is the expected one.
 package echo
 
 import (
@@ -13,45 +17,46 @@ import (
 	"time"
 )
 
-// The ports on which the server listens, by TCP and by UDP.
+// The ports on which the server listens, for both TCP and UDP.
 const (
 	Port      = 8080
 	OtherPort = 8081
 )
 
-// MaxBytes is the most that one connection carries in one direction.
+// MaxBytes is the maximum payload of one connection in each direction.
 const MaxBytes = 256 << 20
 
-// Quiet is how long nobody answers before that counts as silence.
+// Quiet is how long a server must fail to respond before a connection counts as blocked.
 const Quiet = 2 * time.Second
 
-// Kind is what a client does.
+// Kind is the type of a request.
 type Kind string
 
-// The kinds of questions.
+// The kinds of requests.
 const (
-	// Ask asks until the server answers.
+	// Ask retries until the server responds.
 	Ask Kind = "ask"
-	// Connect opens a connection to any server, and says nothing.
+	// Connect opens a connection to an arbitrary server, and sends no data.
 	Connect Kind = "connect"
-	// Deny asks until nobody answers any more.
+	// Deny retries until the server stops responding.
 	Deny Kind = "deny"
-	// Hold keeps a connection open, and says each time that it becomes silent or speaks again, until the client ends.
+	// Hold keeps a connection open until the client exits, and sends a reply whenever the connection stalls or
+	// recovers.
 	Hold Kind = "hold"
-	// Measure takes what the server can send in a second.
+	// Measure counts the bytes that the server can send in one second.
 	Measure Kind = "measure"
 )
 
-// Question is what one client asks one server.
+// Question is a request to the client to test one connection.
 type Question struct {
 	Kind Kind `json:"kind"`
 	// Network is tcp or udp.
 	Network string `json:"network"`
-	// Address is a host and a port.
+	// Address is the server's HOST:PORT.
 	Address string `json:"address"`
-	// Bytes go in each direction besides, by TCP.
+	// Bytes is the size of an additional payload that is sent in each direction. It applies only to TCP.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Within is how long the client tries.
+	// Within is how long the client keeps retrying.
 	Within time.Duration `json:"within"`
 }
 
@@ -63,16 +68,16 @@ func (q Question) String() string {
 	return text
 }
 
-// Reply is what became of a question.
+// Reply is the result of a request.
 type Reply struct {
-	// Question is its index in the list.
+	// Question is the index of the request in the input list.
 	Question int `json:"question"`
-	// Server is the name of the pod that answered, Saw the address and port from which it saw the client come.
+	// Server is the name of the pod that responded. Saw is the client's address and port, as seen by that pod.
 	Server string `json:"server,omitempty"`
 	Saw    string `json:"saw,omitempty"`
-	// Silent says that nobody answers, or not any more.
+	// Silent is true if the server does not respond, or has stopped responding.
 	Silent bool `json:"silent,omitempty"`
-	// Bytes came in the time that Took says.
+	// Bytes is the number of bytes that a Measure request received during Took.
 	Bytes int64         `json:"bytes,omitempty"`
 	Took  time.Duration `json:"took,omitempty"`
 	Error string        `json:"error,omitempty"`

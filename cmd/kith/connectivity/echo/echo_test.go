@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// serveHere serves on a port of loopback, until the test ends or the function is called.
+// startLoopbackServer runs the server on a loopback port until the test ends or stop is called.
 func serveHere(t *testing.T) (address string, stop func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", kithtest.ReservePort(t).String())
@@ -92,7 +92,8 @@ measure tcp: here saw "127.0.0.1", silent false, bytes true,
 	}
 }
 
-// TestHold: a held connection says that it speaks, that it is silent, that it speaks again, and that it has ended.
+// TestHoldReportsStallRecoveryAndClose checks that a held connection reports when it opens, stalls, recovers and
+// closes.
 func TestHold(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -121,7 +122,7 @@ func TestHold(t *testing.T) {
 	hear(true)
 }
 
-// TestClientEnds: with its input, also while it asks a question that has no end.
+// TestClientExitsWhenInputCloses checks that the client exits when its input is closed, even during a Hold request.
 func TestClientEnds(t *testing.T) {
 	address, _ := serveHere(t)
 	text, err := json.Marshal([]Question{{Kind: Hold, Network: "tcp", Address: address, Within: time.Minute}})

@@ -8,10 +8,11 @@ import (
 	"net"
 )
 
-// header is what a client says first: how many bytes follow it, and how many it wants after the answer.
+// requestHeader starts every TCP request. Up is the number of payload bytes that follow it, and Down the number that
+// the server must send after its identity line.
 type header struct{ Up, Down uint32 }
 
-// Serve answers on both ports until the context ends.
+// Serve runs the server on Port and OtherPort, for TCP and UDP, until ctx is done. It identifies itself as name.
 func Serve(ctx context.Context, name string) error {
 	s := server{name: name}
 	failed := make(chan error, 4)
@@ -40,7 +41,7 @@ func Serve(ctx context.Context, name string) error {
 
 type server struct{ name string }
 
-// answer says who answers, and whom it saw.
+// identityLine returns the server's response: its name and the client's address.
 func (s server) answer(client net.Addr) string { return s.name + " " + client.String() + "\n" }
 
 func (s server) streams(l net.Listener) error {
@@ -51,12 +52,13 @@ func (s server) streams(l net.Listener) error {
 		}
 		go func() {
 			defer func() { _ = conn.Close() }()
-			s.talk(conn) // what goes wrong, the client says
+			s.talk(conn) // errors are reported by the client
 		}()
 	}
 }
 
-// talk takes and sends what the client wants, and then says all that it hears.
+// handleConn reads the request's payload, sends the identity line and the requested payload, and then echoes all
+// further input.
 func (s server) talk(conn net.Conn) {
 	var want header
 	if err := binary.Read(conn, binary.BigEndian, &want); err != nil || want.Up > MaxBytes || want.Down > MaxBytes {
@@ -74,7 +76,7 @@ func (s server) talk(conn net.Conn) {
 	_, _ = io.Copy(conn, conn)
 }
 
-// zeros is a source of bytes without an end.
+// zeroReader is an endless stream of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) {
@@ -89,6 +91,6 @@ func (s server) packets(conn net.PacketConn) error {
 		if err != nil {
 			return err
 		}
-		_, _ = conn.WriteTo([]byte(s.answer(client)), client) // the client asks again
+		_, _ = conn.WriteTo([]byte(s.answer(client)), client) // the client retries if this is lost
 	}
 }
