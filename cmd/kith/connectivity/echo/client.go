@@ -16,15 +16,15 @@ import (
 
 const (
 	// maxConcurrentRequests is the maximum number of requests that run at the same time.
-	atOnce = 64
+	maxConcurrentRequests = 64
 	// retryDelay is the delay between two attempts.
-	again = 100 * time.Millisecond
+	retryDelay = 100 * time.Millisecond
 	// keepaliveInterval is the interval at which one byte is sent on a connection that is held open.
-	beat = 200 * time.Millisecond
+	keepaliveInterval = 200 * time.Millisecond
 	// maxAttemptTimeout caps the timeout of one attempt, unless a quarter of the request's total timeout is longer.
-	longTry = 5 * time.Second
+	maxAttemptTimeout = 5 * time.Second
 	// maxClientLifetime is the time after which a client exits in any case.
-	longest = 5 * time.Minute
+	maxClientLifetime = 5 * time.Minute
 )
 
 // Client reads a JSON list of requests from in, runs them concurrently, and writes the replies to out. It returns early
@@ -34,7 +34,7 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
 		return fmt.Errorf("read the requests: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, longest)
+	ctx, cancel := context.WithTimeout(ctx, maxClientLifetime)
 	defer cancel()
 	go func() {
 		_, _ = io.Copy(io.Discard, in)
@@ -43,7 +43,7 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 	var mu sync.Mutex
 	var failed error
 	lines := json.NewEncoder(out)
-	say := func(r Reply) {
+	send := func(r Reply) {
 		mu.Lock()
 		defer mu.Unlock()
 		if err := lines.Encode(r); err != nil {
@@ -52,14 +52,14 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 		}
 	}
 	var all sync.WaitGroup
-	free := make(chan struct{}, atOnce)
+	free := make(chan struct{}, maxConcurrentRequests)
 	for i, q := range questions {
 		all.Go(func() {
 			free <- struct{}{}
 			defer func() { <-free }()
-			q.answer(ctx, func(r Reply) {
+			q.execute(ctx, func(r Reply) {
 				r.Question = i
-				say(r)
+				send(r)
 			})
 		})
 	}
@@ -68,46 +68,46 @@ func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 }
 
 // execute performs the request and passes each resulting reply to send.
-func (q Question) answer(ctx context.Context, say func(Reply)) {
+func (q Question) execute(ctx context.Context, send func(Reply)) {
 	switch q.Kind {
 	case Deny:
-		say(q.untilSilent(ctx))
+		send(q.retryUntilBlocked(ctx))
 	case Hold:
-		q.hold(ctx, say)
+		q.holdOpen(ctx, send)
 	case Measure:
-		say(q.measure(ctx))
+		send(q.measureThroughput(ctx))
 	default:
-		conn, r := q.untilAnswered(ctx)
+		conn, r := q.retryUntilResponse(ctx)
 		if conn != nil {
 			_ = conn.Close()
 		}
-		say(r)
+		send(r)
 	}
 }
 
 // retryUntilResponse retries with increasing timeouts until the server responds. Each attempt uses a new connection,
 // because one whose first packet was misrouted, for example to a Service that the node does not know yet, stays
 // misrouted. The caller must close the returned connection, which is nil for UDP and on failure.
-func (q Question) untilAnswered(ctx context.Context) (net.Conn, Reply) {
+func (q Question) retryUntilResponse(ctx context.Context) (net.Conn, Reply) {
 	ctx, cancel := context.WithTimeout(ctx, q.Within)
 	defer cancel()
-	began := time.Now()
-	for limit := time.Second; ; limit = min(2*limit, max(longTry, q.Within/4)) {
-		conn, r, err := q.once(ctx, limit)
+	start := time.Now()
+	for limit := time.Second; ; limit = min(2*limit, max(maxAttemptTimeout, q.Within/4)) {
+		conn, r, err := q.attempt(ctx, limit)
 		if err == nil {
-			r.Took = time.Since(began)
+			r.Took = time.Since(start)
 			return conn, r
 		}
 		select {
 		case <-ctx.Done():
-			return nil, Reply{Error: q.explain(err), Took: time.Since(began)}
-		case <-time.After(again):
+			return nil, Reply{Error: q.describeError(err), Took: time.Since(start)}
+		case <-time.After(retryDelay):
 		}
 	}
 }
 
 // describeError returns a short description of a failed attempt.
-func (q Question) explain(err error) string {
+func (q Question) describeError(err error) string {
 	var name *net.DNSError
 	var op *net.OpError
 	switch {
@@ -122,7 +122,7 @@ func (q Question) explain(err error) string {
 }
 
 // attempt makes one attempt. limit applies to both connecting and exchanging data.
-func (q Question) once(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
+func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, q.Network, q.Address)
@@ -146,17 +146,17 @@ func (q Question) once(ctx context.Context, limit time.Duration) (net.Conn, Repl
 // exchange sends the request header and payload, and reads the server's identity line and payload.
 func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	bytes := q.Bytes
-	want := header{uint32(bytes), uint32(bytes)}
+	want := requestHeader{uint32(bytes), uint32(bytes)}
 	if q.Kind == Measure {
-		want = header{0, MaxBytes}
+		want = requestHeader{0, MaxBytes}
 	}
 	if err := binary.Write(conn, binary.BigEndian, want); err != nil {
 		return r, err
 	}
-	if _, err := io.CopyN(conn, zeros{}, bytes); err != nil {
+	if _, err := io.CopyN(conn, zeroReader{}, bytes); err != nil {
 		return r, err
 	}
-	line, err := q.line(conn)
+	line, err := q.readIdentityLine(conn)
 	if err != nil {
 		return r, err
 	}
@@ -166,7 +166,7 @@ func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 }
 
 // readIdentityLine reads the server's identity line, without consuming any of the data after it.
-func (q Question) line(conn net.Conn) (string, error) {
+func (q Question) readIdentityLine(conn net.Conn) (string, error) {
 	b := make([]byte, 128)
 	for n := 0; n < len(b); {
 		next := b[n : n+1]
@@ -185,82 +185,82 @@ func (q Question) line(conn net.Conn) (string, error) {
 }
 
 // retryUntilBlocked retries until the server stops responding, or the request's timeout expires.
-func (q Question) untilSilent(ctx context.Context) Reply {
-	for began := time.Now(); ; {
-		conn, r, err := q.once(ctx, Quiet)
+func (q Question) retryUntilBlocked(ctx context.Context) Reply {
+	for start := time.Now(); ; {
+		conn, r, err := q.attempt(ctx, Quiet)
 		if conn != nil {
 			_ = conn.Close()
 		}
-		if r.Took = time.Since(began); err != nil {
+		if r.Took = time.Since(start); err != nil {
 			return Reply{Silent: true, Took: r.Took}
 		}
 		if r.Took > q.Within || ctx.Err() != nil {
 			return r
 		}
-		time.Sleep(again)
+		time.Sleep(retryDelay)
 	}
 }
 
 // holdOpen keeps a connection open until ctx is done or the server closes it. It sends a reply whenever the connection
 // stalls or recovers.
-func (q Question) hold(ctx context.Context, say func(Reply)) {
-	conn, r := q.untilAnswered(ctx)
+func (q Question) holdOpen(ctx context.Context, send func(Reply)) {
+	conn, r := q.retryUntilResponse(ctx)
 	r.Silent = conn == nil
-	say(r)
+	send(r)
 	if conn == nil {
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	heard := make(chan struct{})
+	received := make(chan struct{})
 	go func() {
-		defer close(heard)
+		defer close(received)
 		b := make([]byte, 64)
 		for {
 			if _, err := conn.Read(b); err != nil {
 				return
 			}
 			select {
-			case heard <- struct{}{}:
+			case received <- struct{}{}:
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
-	speak, quiet := time.NewTicker(beat), time.NewTimer(Quiet)
-	defer speak.Stop()
+	keepalive, stall := time.NewTicker(keepaliveInterval), time.NewTimer(Quiet)
+	defer keepalive.Stop()
 	for silent := false; ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-speak.C:
+		case <-keepalive.C:
 			_, _ = conn.Write([]byte{1}) // the reader goroutine detects a closed connection
-		case _, open := <-heard:
+		case _, open := <-received:
 			if !open {
-				say(Reply{Silent: true, Error: "the connection was closed"})
+				send(Reply{Silent: true, Error: "the connection was closed"})
 				return
 			}
 			if silent {
 				silent = false
-				say(r)
+				send(r)
 			}
-			quiet.Reset(Quiet)
-		case <-quiet.C:
+			stall.Reset(Quiet)
+		case <-stall.C:
 			silent = true
-			say(Reply{Silent: true})
+			send(Reply{Silent: true})
 		}
 	}
 }
 
 // measureThroughput counts the bytes that the server sends in one second.
-func (q Question) measure(ctx context.Context) Reply {
-	conn, r := q.untilAnswered(ctx)
+func (q Question) measureThroughput(ctx context.Context) Reply {
+	conn, r := q.retryUntilResponse(ctx)
 	if conn == nil {
 		return r
 	}
 	defer func() { _ = conn.Close() }()
-	began := time.Now()
-	_ = conn.SetDeadline(began.Add(time.Second))
+	start := time.Now()
+	_ = conn.SetDeadline(start.Add(time.Second))
 	r.Bytes, _ = io.CopyN(io.Discard, conn, MaxBytes) // the deadline ends the copy
-	r.Took = time.Since(began)
+	r.Took = time.Since(start)
 	return r
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // startLoopbackServer runs the server on a loopback port until the test ends or stop is called.
-func serveHere(t *testing.T) (address string, stop func()) {
+func startLoopbackServer(t *testing.T) (address string, stop func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", kithtest.ReservePort(t).String())
 	if err != nil {
@@ -28,12 +28,12 @@ func serveHere(t *testing.T) (address string, stop func()) {
 	stop = func() { _, _ = l.Close(), packets.Close() }
 	t.Cleanup(stop)
 	s := server{name: "here"}
-	go func() { _ = s.streams(l) }()
-	go func() { _ = s.packets(packets) }()
+	go func() { _ = s.serveTCP(l) }()
+	go func() { _ = s.serveUDP(packets) }()
 	return l.Addr().String(), stop
 }
 
-func ask(t *testing.T, questions ...Question) []Reply {
+func runClient(t *testing.T, questions ...Question) []Reply {
 	t.Helper()
 	text, err := json.Marshal(questions)
 	if err != nil {
@@ -59,9 +59,9 @@ func ask(t *testing.T, questions ...Question) []Reply {
 	return replies
 }
 
-func TestQuestions(t *testing.T) {
-	address, _ := serveHere(t)
-	closed, stop := serveHere(t)
+func TestEachRequestKindGivesExpectedReply(t *testing.T) {
+	address, _ := startLoopbackServer(t)
+	closed, stop := startLoopbackServer(t)
 	stop()
 	questions := []Question{
 		{Kind: Ask, Network: "tcp", Address: address, Within: time.Minute},
@@ -74,7 +74,7 @@ func TestQuestions(t *testing.T) {
 		{Kind: Measure, Network: "tcp", Address: address, Within: time.Minute},
 	}
 	var got strings.Builder
-	for i, r := range ask(t, questions...) {
+	for i, r := range runClient(t, questions...) {
 		host, _, _ := strings.Cut(r.Saw, ":")
 		fmt.Fprintf(&got, "%s %s: %s saw %q, silent %v, bytes %v, %s\n", questions[i].Kind, questions[i].Network, r.Server, host, r.Silent, r.Bytes > 0, r.Error)
 	}
@@ -94,19 +94,19 @@ measure tcp: here saw "127.0.0.1", silent false, bytes true,
 
 // TestHoldReportsStallRecoveryAndClose checks that a held connection reports when it opens, stalls, recovers and
 // closes.
-func TestHold(t *testing.T) {
+func TestHoldReportsStallRecoveryAndClose(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
 	replies := make(chan Reply)
-	go Question{Kind: Hold, Network: "tcp", Address: l.Addr().String(), Within: time.Minute}.hold(t.Context(), func(r Reply) { replies <- r })
+	go Question{Kind: Hold, Network: "tcp", Address: l.Addr().String(), Within: time.Minute}.holdOpen(t.Context(), func(r Reply) { replies <- r })
 	conn, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	hear := func(silent bool) {
+	wantReply := func(silent bool) {
 		t.Helper()
 		if r := <-replies; r.Silent != silent {
 			t.Fatalf("got %+v, want silent %v", r, silent)
@@ -114,17 +114,17 @@ func TestHold(t *testing.T) {
 	}
 	_, _ = io.ReadFull(conn, make([]byte, 8))
 	_, _ = io.WriteString(conn, "here 127.0.0.1:1\n")
-	hear(false)
-	hear(true)
+	wantReply(false)
+	wantReply(true)
 	_, _ = conn.Write([]byte{1})
-	hear(false)
+	wantReply(false)
 	_ = conn.Close()
-	hear(true)
+	wantReply(true)
 }
 
 // TestClientExitsWhenInputCloses checks that the client exits when its input is closed, even during a Hold request.
-func TestClientEnds(t *testing.T) {
-	address, _ := serveHere(t)
+func TestClientExitsWhenInputCloses(t *testing.T) {
+	address, _ := startLoopbackServer(t)
 	text, err := json.Marshal([]Question{{Kind: Hold, Network: "tcp", Address: address, Within: time.Minute}})
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 // requestHeader starts every TCP request. Up is the number of payload bytes that follow it, and Down the number that
 // the server must send after its identity line.
-type header struct{ Up, Down uint32 }
+type requestHeader struct{ Up, Down uint32 }
 
 // Serve runs the server on Port and OtherPort, for TCP and UDP, until ctx is done. It identifies itself as name.
 func Serve(ctx context.Context, name string) error {
@@ -28,8 +28,8 @@ func Serve(ctx context.Context, name string) error {
 			return err
 		}
 		defer func() { _ = packets.Close() }()
-		go func() { failed <- s.streams(streams) }()
-		go func() { failed <- s.packets(packets) }()
+		go func() { failed <- s.serveTCP(streams) }()
+		go func() { failed <- s.serveUDP(packets) }()
 	}
 	select {
 	case <-ctx.Done():
@@ -42,9 +42,9 @@ func Serve(ctx context.Context, name string) error {
 type server struct{ name string }
 
 // identityLine returns the server's response: its name and the client's address.
-func (s server) answer(client net.Addr) string { return s.name + " " + client.String() + "\n" }
+func (s server) identityLine(client net.Addr) string { return s.name + " " + client.String() + "\n" }
 
-func (s server) streams(l net.Listener) error {
+func (s server) serveTCP(l net.Listener) error {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -52,45 +52,45 @@ func (s server) streams(l net.Listener) error {
 		}
 		go func() {
 			defer func() { _ = conn.Close() }()
-			s.talk(conn) // errors are reported by the client
+			s.handleConn(conn) // errors are reported by the client
 		}()
 	}
 }
 
 // handleConn reads the request's payload, sends the identity line and the requested payload, and then echoes all
 // further input.
-func (s server) talk(conn net.Conn) {
-	var want header
+func (s server) handleConn(conn net.Conn) {
+	var want requestHeader
 	if err := binary.Read(conn, binary.BigEndian, &want); err != nil || want.Up > MaxBytes || want.Down > MaxBytes {
 		return
 	}
 	if _, err := io.CopyN(io.Discard, conn, int64(want.Up)); err != nil {
 		return
 	}
-	if _, err := io.WriteString(conn, s.answer(conn.RemoteAddr())); err != nil {
+	if _, err := io.WriteString(conn, s.identityLine(conn.RemoteAddr())); err != nil {
 		return
 	}
-	if _, err := io.CopyN(conn, zeros{}, int64(want.Down)); err != nil {
+	if _, err := io.CopyN(conn, zeroReader{}, int64(want.Down)); err != nil {
 		return
 	}
 	_, _ = io.Copy(conn, conn)
 }
 
 // zeroReader is an endless stream of zero bytes.
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(b []byte) (int, error) {
+func (zeroReader) Read(b []byte) (int, error) {
 	clear(b)
 	return len(b), nil
 }
 
-func (s server) packets(conn net.PacketConn) error {
+func (s server) serveUDP(conn net.PacketConn) error {
 	b := make([]byte, 64)
 	for {
 		_, client, err := conn.ReadFrom(b)
 		if err != nil {
 			return err
 		}
-		_, _ = conn.WriteTo([]byte(s.answer(client)), client) // the client retries if this is lost
+		_, _ = conn.WriteTo([]byte(s.identityLine(client)), client) // the client retries if this is lost
 	}
 }
