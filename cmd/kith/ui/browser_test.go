@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// browser is a Chromium without a window, driven by its DevTools protocol over two pipes: a message ends with a zero byte.
+// browser is a headless Chromium, controlled with the DevTools protocol over two pipes. Each message ends with a zero
+// byte.
 type browser struct {
 	t       *testing.T
 	to      io.Writer
@@ -25,7 +26,7 @@ type browser struct {
 	mu      sync.Mutex
 	last    int
 	answers map[int]chan message
-	// wrong are errors of the console, and requests to elsewhere.
+	// pageErrors are console errors, exceptions, and requests to hosts other than loopback.
 	wrong []string
 }
 
@@ -40,10 +41,10 @@ type message struct {
 	} `json:"error,omitempty"`
 }
 
-// patience is for a machine that has much else to do.
+// browserTimeout is generous, to allow for a heavily loaded machine.
 const patience = 2 * time.Minute
 
-// startBrowser opens an empty page that can reach nothing but this machine.
+// startBrowser starts Chromium with a blank page. It can reach only 127.0.0.1.
 func startBrowser(t *testing.T) *browser {
 	t.Helper()
 	fromUs, toBrowser, err := os.Pipe()
@@ -57,7 +58,7 @@ func startBrowser(t *testing.T) *browser {
 	cmd := exec.Command("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe", "--user-data-dir="+t.TempDir(), "--no-first-run",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions", "--disable-dev-shm-usage",
 		"--force-device-scale-factor=1", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "about:blank")
-	cmd.ExtraFiles = []*os.File{fromUs, toUs} // 3 and 4
+	cmd.ExtraFiles = []*os.File{fromUs, toUs} // --remote-debugging-pipe uses file descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start Debian's chromium: %v", err)
 	}
@@ -113,14 +114,14 @@ func (b *browser) note(format string, args ...any) {
 	b.wrong = append(b.wrong, fmt.Sprintf(format, args...))
 }
 
-// watch notes what a good page does not do.
+// checkEvent records an event as a page error if it is an exception, a console error or an external request.
 func (b *browser) watch(m message) {
 	var p struct {
 		Type    string
 		Entry   struct{ Level, Text string }
 		Request struct{ URL string }
 	}
-	_ = json.Unmarshal(m.Params, &p) // other events have other fields
+	_ = json.Unmarshal(m.Params, &p) // each kind of event has different fields
 	switch {
 	case m.Method == "Runtime.exceptionThrown", m.Method == "Runtime.consoleAPICalled" && p.Type == "error", m.Method == "Log.entryAdded" && p.Entry.Level == "error":
 		b.note("%s: %s", m.Method, m.Params)
@@ -129,7 +130,7 @@ func (b *browser) watch(m message) {
 	}
 }
 
-// call asks the browser, and fails the test if it refuses.
+// call sends a DevTools command and decodes its result. It fails the test on an error.
 func (b *browser) call(method string, params, result any) {
 	b.t.Helper()
 	text, err := json.Marshal(params)
@@ -167,7 +168,7 @@ func (b *browser) call(method string, params, result any) {
 	}
 }
 
-// eval returns what an expression in the page is, when it is known.
+// eval evaluates a JavaScript expression in the page, awaits it if it is a promise, and returns its value as text.
 func (b *browser) eval(expression string) string {
 	b.t.Helper()
 	var out struct {
@@ -181,7 +182,7 @@ func (b *browser) eval(expression string) string {
 	return fmt.Sprint(out.Result.Value)
 }
 
-// await returns when an expression is true.
+// await waits until a JavaScript expression is true, and fails the test on a timeout.
 func (b *browser) await(expression string) {
 	b.t.Helper()
 	if got := b.eval(fmt.Sprintf(`new Promise((done) => {
@@ -192,7 +193,7 @@ func (b *browser) await(expression string) {
 	}
 }
 
-// press is a key, or what is typed.
+// pressKeys presses and releases each key in turn. A key is a name such as "Enter", or a character.
 func (b *browser) press(keys ...string) {
 	b.t.Helper()
 	codes := map[string]int{"Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40, "Tab": 9}
@@ -208,13 +209,13 @@ func (b *browser) press(keys ...string) {
 	}
 }
 
-// scheme makes the machine's wish dark or light.
+// setColorScheme emulates the system's preferred color scheme, "dark" or "light".
 func (b *browser) scheme(of string) {
 	b.t.Helper()
 	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": of}}}, nil)
 }
 
-// picture is what the page looks like, as PNG.
+// screenshot returns a screenshot of the page as a PNG.
 func (b *browser) picture() []byte {
 	b.t.Helper()
 	var shot struct{ Data string }
@@ -226,7 +227,7 @@ func (b *browser) picture() []byte {
 	return png
 }
 
-// good fails the test for all that was noted.
+// checkNoPageErrors fails the test for each page error recorded so far.
 func (b *browser) good() {
 	b.t.Helper()
 	b.mu.Lock()

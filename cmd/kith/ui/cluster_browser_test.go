@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// town is a cluster as the page sees one, without a cluster.
+// fakeCluster implements Cluster, NodeReporter and Rehearser with fixed data.
 type town struct {
 	all    Inventory
 	before []flow.Record
@@ -155,7 +155,7 @@ func (c *town) Rehearse(_ context.Context, manifests string) (Rehearsal, error) 
 	}}, nil
 }
 
-// add makes a workload with pods, and returns the first as records name it.
+// addWorkload adds a workload with the given number of pods, and returns the first pod as a flow endpoint.
 func (c *town) add(namespace, workload string, pods int) flow.Party {
 	kind, name, _ := strings.Cut(workload, "/")
 	var first flow.Party
@@ -171,7 +171,8 @@ func (c *town) add(namespace, workload string, pods int) flow.Party {
 	return first
 }
 
-// connect is a connection as the end that decides on it records it.
+// allowedFlow returns the record of an allowed TCP connection. It is recorded at ingress, or at egress for an external
+// destination.
 func connect(from, to flow.Party, port uint16) flow.Record {
 	to.Port = port
 	r := flow.Record{Time: time.Now(), Node: "node-2", End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: from, Destination: to, Count: 1}
@@ -186,7 +187,7 @@ func deny(r flow.Record, w flow.Why) flow.Record {
 	return r
 }
 
-// shop is a small company's cluster.
+// shopCluster returns the cluster of a small online shop, with allowed, denied and audited flows.
 func shop() *town {
 	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
 	outside := func(a string) flow.Party { return flow.Party{Address: netip.MustParseAddr(a)} }
@@ -235,7 +236,8 @@ func (c *town) pods(prefix string) (names []string) {
 	return names
 }
 
-// city has so many workloads in namespaces of twenty, each of which asks three others.
+// largeCluster returns a cluster with the given number of workloads, twenty per namespace. Each workload connects to
+// three others.
 func city(workloads int) *town {
 	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "city"}}
 	var all []flow.Party

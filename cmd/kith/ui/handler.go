@@ -21,14 +21,15 @@ import (
 //go:embed page
 var page embed.FS
 
-// contentPolicy says what the browser may do with the page: load what this server has, and nothing else.
+// contentSecurityPolicy allows the page to load resources only from this server.
 const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// mostManifests is how many bytes of policies the page may send.
+// maxManifestBytes is the maximum size of the policy manifests that the page may send for a dry run.
 const mostManifests = 1 << 20
 
-// Handler answers requests that are allowed to ask.
+// Handler returns the handler for the page and its API. It rejects requests that are cross-origin or lack the access
+// token.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", asset)
@@ -68,7 +69,7 @@ func (s *Server) Handler() http.Handler {
 		h.Set("Content-Security-Policy", contentPolicy)
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("X-Frame-Options", "DENY")
-		h.Set("Referrer-Policy", "no-referrer") // the address has the token
+		h.Set("Referrer-Policy", "no-referrer") // the URL contains the access token
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
 		h.Set("Cross-Origin-Embedder-Policy", "require-corp")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
@@ -86,13 +87,14 @@ func (s *Server) Handler() http.Handler {
 	})
 }
 
-// refusal says why a request does not come from the page or the person; empty if it may.
+// crossOriginReason explains why a request cannot have come from the page itself or the user's address bar. It returns
+// "" if the request is acceptable.
 func refusal(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.Host)
 	if err != nil {
 		host = r.Host
 	}
-	// A name of somebody else can be made to lead here; the browser then tells us that name.
+	// Prevent DNS rebinding: an attacker's domain can resolve to 127.0.0.1, but the Host header then has that domain.
 	if host != "127.0.0.1" && host != "localhost" {
 		return "the UI is served only on 127.0.0.1"
 	}
@@ -105,7 +107,8 @@ func refusal(r *http.Request) string {
 	return ""
 }
 
-// typeOf is the type of a file of the page. Go would ask the machine, which may have been given others.
+// contentType returns the MIME type of a file of the page. It avoids package mime, whose results depend on the host's
+// configuration.
 func typeOf(name string) string {
 	switch path.Ext(name) {
 	case ".html":
@@ -131,10 +134,11 @@ func asset(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", typeOf(name))
-	_, _ = w.Write(text) // else the browser has gone
+	_, _ = w.Write(text) // fails only if the browser has disconnected
 }
 
-// answers serves what a function returns, as JSON. An error is a line of text.
+// handleJSON registers a handler that serves the result of fetch as JSON. An error is served as plain text with status
+// 502.
 func answers(mux *http.ServeMux, at string, answer func(*http.Request) (any, error)) {
 	mux.HandleFunc(at, func(w http.ResponseWriter, r *http.Request) {
 		v, err := answer(r)
@@ -147,19 +151,19 @@ func answers(mux *http.ServeMux, at string, answer func(*http.Request) (any, err
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(text) // else the browser has gone
+		_, _ = w.Write(text) // fails only if the browser has disconnected
 	})
 }
 
-// breath is how long entries are collected that a browser gets as one. With atOnce it bounds how many a second a page must take, so
-// that it still answers the person in a flood.
+// eventBatchInterval is the minimum time between two batches of entries. Together with maxBatchEntries, it limits the
+// rate at which the page receives entries, so that it stays responsive during a flood of flows.
 const breath = 200 * time.Millisecond
 
-// events sends entries as they come. The browser says where it was when its connection has broken.
+// serveEvents streams log entries as server-sent events. A browser that reconnects resumes at its Last-Event-ID.
 func (s *Server) events(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
-	place, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // else from the beginning
-	known, until := place > 0, s.log.place()                             // what there is already comes without a pause
+	place, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // 0, the beginning, if the header is absent
+	known, until := place > 0, s.log.place()                             // the backlog is sent without delays
 	flush := http.NewResponseController(w).Flush
 	for {
 		some, next, missed, more := s.log.after(place)

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// quiet is a cluster in which nothing happens.
+// idleCluster is a Cluster without pods or flows.
 type quiet struct{}
 
 func (quiet) Inventory(context.Context) (Inventory, error) { return Inventory{Cluster: "lab"}, nil }
@@ -30,7 +30,8 @@ func (quiet) Follow(ctx context.Context, _ func(flow.Record), _ func(string)) er
 	return nil
 }
 
-// TestRefusals: nobody but the page itself, at this machine, with the token, is answered, and nobody changes anything.
+// TestHandlerRejectsForeignAndUnauthorizedRequests checks that only local, same-origin requests with the token are
+// served, and that modifying methods are rejected.
 func TestRefusals(t *testing.T) {
 	s := New(quiet{})
 	page := "/" + s.token + "/"
@@ -79,7 +80,7 @@ func TestRefusals(t *testing.T) {
 		if w.Code != tt.want {
 			t.Errorf("%s: %d %s, want %d", tt.name, w.Code, strings.TrimSpace(w.Body.String()), tt.want)
 		}
-		// Also a refusal is no material for other pages.
+		// Rejections need the security headers too.
 		for k, want := range map[string]string{
 			"Content-Security-Policy": "frame-ancestors 'none'", "X-Frame-Options": "DENY", "X-Content-Type-Options": "nosniff", "Referrer-Policy": "no-referrer",
 			"Cross-Origin-Resource-Policy": "same-origin", "Cross-Origin-Opener-Policy": "same-origin", "Cache-Control": "no-store",
@@ -94,7 +95,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// stage is a cluster that takes policies.
+// dryRunCluster is an idleCluster that also implements Rehearser.
 type stage struct{ quiet }
 
 func (stage) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
@@ -105,7 +106,8 @@ func (stage) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
 	return Rehearsal{Says: manifests}, nil
 }
 
-// TestRehearse: the only request with a body comes from the page itself, and is bounded.
+// TestRehearseRequiresSameOriginAndLimitsBody checks that the only request with a body must be same-origin, and has a
+// size limit.
 func TestRehearse(t *testing.T) {
 	s := New(stage{})
 	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", mostManifests+1)} {
@@ -124,7 +126,8 @@ func TestRehearse(t *testing.T) {
 	}
 }
 
-// TestSlowBrowser: memory is bounded, and who comes too late learns how many records are missing.
+// TestSlowBrowserIsToldOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls behind
+// is told how many records it missed.
 func TestSlowBrowser(t *testing.T) {
 	s := New(quiet{})
 	for range 3 * mostRecords {
@@ -146,7 +149,7 @@ func TestSlowBrowser(t *testing.T) {
 	}
 }
 
-// read returns what a browser gets that has seen the entries up to a place.
+// readEvents returns the entries of the first events server-sent events, for a browser whose Last-Event-ID is seen.
 func read(t *testing.T, s *Server, seen string, events int) (all []entry) {
 	t.Helper()
 	server := httptest.NewServer(s.Handler())
@@ -179,7 +182,8 @@ func read(t *testing.T, s *Server, seen string, events int) (all []entry) {
 	return all
 }
 
-// TestServeEnds: with ctx everything ends, also while a browser listens.
+// TestServeReturnsOnCancelWithOpenStream checks that Serve returns when its context is canceled, even while a browser
+// streams events.
 func TestServeEnds(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

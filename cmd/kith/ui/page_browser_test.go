@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestPage looks at all pages with one browser: to start it takes longer than a page.
+// TestPageWorksInBrowser runs all browser tests in one Chromium, because starting it takes longer than any of them.
 func TestPage(t *testing.T) {
 	b := startBrowser(t)
 	t.Run("a person with a keyboard finds out why something is denied", func(t *testing.T) { b.t = t; keyboard(t, b) })
@@ -39,7 +39,7 @@ func summarizedMesh(t *testing.T, b *browser) {
 	b.await(`!document.querySelector(".summaries .error")`)
 }
 
-// open serves a cluster, and opens its page in a window.
+// openPage serves the UI for c, and opens it in a window of the given size.
 func open(t *testing.T, b *browser, c *town, width, height int) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -50,7 +50,8 @@ func open(t *testing.T, b *browser, c *town, width, height int) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { ended <- s.Serve(ctx, l) }()
 	t.Cleanup(func() {
-		b.call("Page.navigate", map[string]any{"url": "about:blank"}, nil) // it would say that the server has gone
+		// leave first, or the page logs an error when the server stops
+		b.call("Page.navigate", map[string]any{"url": "about:blank"}, nil)
 		cancel()
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -62,7 +63,7 @@ func open(t *testing.T, b *browser, c *town, width, height int) {
 	b.await(`document.querySelector(".live.on") && document.querySelectorAll(".item").length > 0 && document.querySelector(".lines path")`)
 }
 
-// keep writes a picture for the pages of docs, if the test runs with -update.
+// saveScreenshot checks that a screenshot is not blank. With -update, it also writes it to docs/pictures.
 func keep(t *testing.T, name string, png []byte) {
 	t.Helper()
 	if len(png) < 10_000 {
@@ -156,8 +157,9 @@ func keyboard(t *testing.T, b *browser) {
 	b.good()
 }
 
-// manyWorkloads holds that 500 workloads are readable, and how much work a frame is while they talk, the map moves, and the mouse goes
-// over it: two cores have a thirtieth of a second for it. Time on the clock would say how busy the machine is.
+// testManyWorkloads checks that a map of 500 workloads is readable, and that two cores can render it at 30 frames per
+// second during live flows, scrolling and mouse movement. It measures CPU time, because wall-clock time depends on the
+// machine's load.
 func manyWorkloads(t *testing.T, b *browser) {
 	c := city(500)
 	open(t, b, c, 1920, 1080)
@@ -199,7 +201,7 @@ func manyWorkloads(t *testing.T, b *browser) {
 	b.good()
 }
 
-// work is the processor time of all the browser's processes, in seconds.
+// cpuSeconds returns the total CPU time of all the browser's processes.
 func (b *browser) work() (sum float64) {
 	b.t.Helper()
 	var all struct{ ProcessInfo []struct{ CPUTime float64 } }

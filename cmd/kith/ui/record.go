@@ -7,30 +7,30 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// mostRecords is how many records are kept for browsers that come or come back.
+// maxLogEntries is the number of entries that are retained for browsers that connect later or reconnect.
 const mostRecords = 10_000
 
-// atOnce is how many are sent as one.
+// maxBatchEntries is the maximum number of entries in one server-sent event.
 const atOnce = 500
 
-// entry is a record, or what there is to say of the nodes that make them.
+// logEntry is a flow record, or a message about the nodes that send the records.
 type entry struct {
 	flow.Record
 	Says string `json:"says,omitempty"`
 }
 
-// record keeps the newest entries, each in its place.
+// flowLog is a ring buffer of the latest entries. Each entry has a position, which increases by one per entry.
 type record struct {
 	mu   sync.Mutex
-	all  []entry // that of place n is at n % mostRecords
+	all  []entry // the entry at position n is at index n % maxLogEntries
 	next uint64
-	more chan struct{} // closed when there is one more
+	more chan struct{} // closed and replaced when an entry is added
 }
 
 func newRecord() *record { return &record{more: make(chan struct{})} }
 
 func (r *record) take(x flow.Record) {
-	// The page shows no labels, and they are most of what a record takes.
+	// Drop the labels: the page does not show them, and they take most of a record's memory.
 	for _, p := range []*flow.Party{&x.Source, &x.Destination} {
 		if p.Who != nil {
 			who := *p.Who
@@ -55,21 +55,21 @@ func (r *record) add(e entry) {
 	r.more = make(chan struct{})
 }
 
-// place is where the next entry will be.
+// nextPosition returns the position that the next entry will have.
 func (r *record) place() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.next
 }
 
-// after returns some entries from a place on, the place behind them, how many are missing before them, and what is closed when there
-// are more than at this time.
+// readFrom returns a batch of entries that starts at position, the position after that batch, the number of entries
+// that were overwritten before they could be read, and a channel that is closed when the next entry is added.
 func (r *record) after(place uint64) (some []entry, next, missed uint64, more <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	oldest := r.next - uint64(len(r.all))
 	if place > r.next {
-		place = oldest // of a browser that knew another server
+		place = oldest // the position is from a previous server process
 	}
 	if place < oldest {
 		missed, place = oldest-place, oldest

@@ -1,11 +1,15 @@
-// Package ui shows a cluster in a browser: a page for the person who runs `kith ui`, served on that person's own machine.
+// Package ui serves the read-only web UI of `kith ui` on the user's own machine.
 //
-// Input: a Cluster, that is what the other commands ask for. Output: the page (folder page, as it is, without a build), lists as JSON,
-// and records of connections as server-sent events. Invariants: nothing is changed in the cluster; only requests that name this machine,
-// come from the page itself, and have the token in their path are answered; what the page loads comes from here; of records the newest
-// are kept, within a bound, and who reads more slowly than they come learns how many are missing.
+// Input: a [Cluster], which supplies the same data as the other commands. Output: the static files in the directory
+// page, which need no build step, lists as JSON, and flow records as server-sent events.
 //
-// Out of scope: how a cluster is asked, and with whose rights (cmd/kith).
+// Invariants:
+//   - Nothing in the cluster is changed.
+//   - A request is served only if its Host is local, it is same-origin, and its path contains the access token.
+//   - The page loads resources only from this server.
+//   - Only a bounded number of recent flow records is retained. A slow reader is told how many it missed.
+//
+// Out of scope: how the cluster is accessed, and with which credentials (cmd/kith).
 package ui
 
 import (
@@ -23,23 +27,25 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Cluster is who is asked. Its methods are called by several goroutines at once.
+// Cluster is the UI's source of data. Its methods must be safe for concurrent use.
 type Cluster interface {
 	Inventory(context.Context) (Inventory, error)
 	Mesh(context.Context) (Mesh, error)
-	// Why follows a connection between two ends, as `kith why` names them.
+	// Why traces a connection. from and to have the syntax of the arguments of `kith why`.
 	Why(ctx context.Context, from, to string) (Way, error)
-	// Denied returns what a policy has denied today, as far as the nodes remember.
+	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
 	Denied(ctx context.Context, policy string) (Denials, error)
-	// Follow hands on records until ctx ends, and says which nodes do not answer.
+	// Follow passes flow records to take until ctx is done. It passes messages about unresponsive nodes to say.
 	Follow(ctx context.Context, take func(flow.Record), say func(string)) error
 }
 
-// Rehearser is a Cluster that can also say what policies would do, and which are needed. Without one the page has no box for them.
+// Rehearser is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
+// those features.
 type Rehearser interface {
-	// Rehearse takes manifests of policies that would be applied.
+	// Rehearse evaluates the policies in manifests against the recorded flows, without applying them.
 	Rehearse(ctx context.Context, manifests string) (Rehearsal, error)
-	// Suggest returns the least policies, as YAML, that allow what a workload was seen to do at an end. It is named as namespace/kind/name.
+	// Suggest returns least-privilege policies, as YAML, that allow a workload's recorded flows in one direction.
+	// workload has the form namespace/kind/name.
 	Suggest(ctx context.Context, workload string, end flow.End) (string, error)
 }
 
@@ -48,16 +54,16 @@ type NodeReporter interface {
 	NodeReport(ctx context.Context, node string) (Node, error)
 }
 
-// Inventory is what there is in the cluster.
+// Inventory lists a cluster's pods and policies.
 type Inventory struct {
-	Cluster  string   `json:"cluster"` // its name in the kubeconfig
+	Cluster  string   `json:"cluster"` // name of the kubeconfig context
 	Pods     []Pod    `json:"pods"`
 	Policies []Policy `json:"policies"`
 	// HiddenWhenEmpty is a regular expression for namespaces whose flows are shown only while they have pods.
 	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
 }
 
-// Pod is a pod with the workload that records name.
+// Pod is a pod, with its workload named as in flow records.
 type Pod struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
@@ -68,15 +74,15 @@ type Pod struct {
 	Ready     bool   `json:"ready"`
 }
 
-// Policy is a policy in words.
+// Policy is a human-readable description of a network policy.
 type Policy struct {
-	Name string `json:"name"` // as records name it
+	Name string `json:"name"` // as in flow records
 	Tier string `json:"tier"`
-	// Audit says that it decides nothing: it is in audit mode.
+	// Audit is true if the policy is in audit mode, and therefore not enforced.
 	Audit bool `json:"audit,omitempty"`
-	// Subjects are the pods that it selects, as namespace/name.
+	// Subjects are the pods that the policy selects, as namespace/name.
 	Subjects []string `json:"subjects"`
-	// Ingress and Egress have a sentence for each rule. They are nil where the policy says nothing of a direction.
+	// Ingress and Egress have a sentence for each rule. They are nil if the policy does not apply to that direction.
 	Ingress []string `json:"ingress"`
 	Egress  []string `json:"egress"`
 }
@@ -84,7 +90,7 @@ type Policy struct {
 // Mesh is the state of all nodes. In a large cluster, their reports are summarized.
 type Mesh struct {
 	Nodes []Node `json:"nodes"`
-	// Trouble is what `kith status` says of them.
+	// Trouble lists the problems that `kith status` reports, as text.
 	Trouble []string `json:"trouble"`
 	// Problems is Trouble in structured form.
 	Problems []Problem `json:"problems,omitempty"`
@@ -96,20 +102,20 @@ type Problem struct {
 	Nodes []string `json:"nodes"`
 }
 
-// Node has either the node's report, or the reason why there is none.
+// Node holds a node's status report, or the error that prevented reading it.
 type Node struct {
 	Node   string           `json:"node"`
 	Error  string           `json:"error,omitempty"`
 	Report *agentapi.Report `json:"report,omitempty"`
 }
 
-// Denials are records of what was denied, and which nodes were asked and do not answer.
+// Denials holds records of denied flows. Silent has a message for each node that did not respond.
 type Denials struct {
 	Records []flow.Record `json:"records"`
 	Silent  []string      `json:"silent"`
 }
 
-// Way is what a connection meets.
+// Way is the trace of a connection: its verdict and the hops on its path.
 type Way struct {
 	From     string      `json:"from"`
 	To       string      `json:"to"`
@@ -117,57 +123,57 @@ type Way struct {
 	Says     string      `json:"says"`
 	Stations []Station   `json:"stations"`
 	Notes    []string    `json:"notes,omitempty"`
-	// Seen is what the nodes have recorded of it, a line for each.
+	// Seen has a line for each recent flow record of the connection.
 	Seen []string `json:"seen,omitempty"`
-	// Suggested has the policies that would allow it, as YAML.
+	// Suggested has the policies that would allow the connection, as YAML.
 	Suggested string `json:"suggested,omitempty"`
 }
 
-// Station is a place on the way.
+// Station is one hop in the trace of a connection.
 type Station struct {
 	Kind why.Kind `json:"kind"`
 	Line
 }
 
-// Line says something, with a verdict before it and reasons below it.
+// Line is one line of a result: a verdict, its text (Says), and the details shown below it.
 type Line struct {
 	Verdict why.Verdict `json:"verdict"`
 	Says    string      `json:"says"`
 	Below   []string    `json:"below,omitempty"`
 }
 
-// Rehearsal is what would happen if policies were applied.
+// Rehearsal is the result of a dry run: the effect that applying some policies would have.
 type Rehearsal struct {
 	Says  string   `json:"says"`
 	Parts []Part   `json:"parts"`
-	Notes []string `json:"notes,omitempty"` // what is not known
+	Notes []string `json:"notes,omitempty"` // warnings, such as incomplete flow records
 }
 
-// Part are the lines below a title.
+// Part is a titled section of a dry run's result.
 type Part struct {
 	Title string `json:"title"`
 	Lines []Line `json:"lines"`
 }
 
-// Server serves the page of one cluster.
+// Server serves the web UI for one cluster.
 type Server struct {
 	cluster Cluster
 	token   string
 	log     *record
 }
 
-// New makes a server with a token that nobody knows yet.
+// New returns a Server for c, with a new random access token.
 func New(c Cluster) *Server { return &Server{cluster: c, token: rand.Text(), log: newRecord()} }
 
-// URL is where the page is, if the server serves there.
+// URL returns the page's URL, including the access token, for a server that listens on at.
 func (s *Server) URL(at net.Addr) string { return "http://" + at.String() + "/" + s.token + "/" }
 
-// Serve answers browsers until ctx ends.
+// Serve serves the UI on l until ctx is done.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	server := &http.Server{
 		Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 64 << 10,
-		BaseContext: func(net.Listener) context.Context { return ctx }, // streams end with it
+		BaseContext: func(net.Listener) context.Context { return ctx }, // ends the event streams on shutdown
 	}
 	group.Go(func() error { return s.cluster.Follow(ctx, s.log.take, s.log.say) })
 	group.Go(func() error {
