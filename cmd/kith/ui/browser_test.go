@@ -19,18 +19,18 @@ import (
 // browser is a headless Chromium, controlled with the DevTools protocol over two pipes. Each message ends with a zero
 // byte.
 type browser struct {
-	t       *testing.T
-	to      io.Writer
-	session string
+	t           *testing.T
+	commandPipe io.Writer
+	session     string
 
-	mu      sync.Mutex
-	last    int
-	answers map[int]chan message
+	mu             sync.Mutex
+	lastID         int
+	pendingReplies map[int]chan devToolsMessage
 	// pageErrors are console errors, exceptions, and requests to hosts other than loopback.
-	wrong []string
+	pageErrors []string
 }
 
-type message struct {
+type devToolsMessage struct {
 	ID      int             `json:"id,omitempty"`
 	Session string          `json:"sessionId,omitempty"`
 	Method  string          `json:"method,omitempty"`
@@ -42,7 +42,7 @@ type message struct {
 }
 
 // browserTimeout is generous, to allow for a heavily loaded machine.
-const patience = 2 * time.Minute
+const browserTimeout = 2 * time.Minute
 
 // startBrowser starts Chromium with a blank page. It can reach only 127.0.0.1.
 func startBrowser(t *testing.T) *browser {
@@ -63,11 +63,11 @@ func startBrowser(t *testing.T) *browser {
 		t.Fatalf("start Debian's chromium: %v", err)
 	}
 	_, _ = fromUs.Close(), toUs.Close()
-	b := &browser{t: t, to: toBrowser, answers: map[int]chan message{}}
+	b := &browser{t: t, commandPipe: toBrowser, pendingReplies: map[int]chan devToolsMessage{}}
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
-		b.read(fromBrowser)
+		b.readMessages(fromBrowser)
 	}()
 	t.Cleanup(func() {
 		b.call("Browser.close", nil, nil)
@@ -85,37 +85,37 @@ func startBrowser(t *testing.T) *browser {
 	return b
 }
 
-func (b *browser) read(from io.Reader) {
+func (b *browser) readMessages(from io.Reader) {
 	for r := bufio.NewReader(from); ; {
 		text, err := r.ReadBytes(0)
 		if err != nil {
 			return
 		}
-		var m message
+		var m devToolsMessage
 		if err := json.Unmarshal(text[:len(text)-1], &m); err != nil {
-			b.note("read %s: %v", text, err)
+			b.addPageError("read %s: %v", text, err)
 			continue
 		}
 		b.mu.Lock()
-		answer := b.answers[m.ID]
-		delete(b.answers, m.ID)
+		answer := b.pendingReplies[m.ID]
+		delete(b.pendingReplies, m.ID)
 		b.mu.Unlock()
 		if answer != nil {
 			answer <- m
 		} else {
-			b.watch(m)
+			b.checkEvent(m)
 		}
 	}
 }
 
-func (b *browser) note(format string, args ...any) {
+func (b *browser) addPageError(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.wrong = append(b.wrong, fmt.Sprintf(format, args...))
+	b.pageErrors = append(b.pageErrors, fmt.Sprintf(format, args...))
 }
 
 // checkEvent records an event as a page error if it is an exception, a console error or an external request.
-func (b *browser) watch(m message) {
+func (b *browser) checkEvent(m devToolsMessage) {
 	var p struct {
 		Type    string
 		Entry   struct{ Level, Text string }
@@ -124,9 +124,9 @@ func (b *browser) watch(m message) {
 	_ = json.Unmarshal(m.Params, &p) // each kind of event has different fields
 	switch {
 	case m.Method == "Runtime.exceptionThrown", m.Method == "Runtime.consoleAPICalled" && p.Type == "error", m.Method == "Log.entryAdded" && p.Entry.Level == "error":
-		b.note("%s: %s", m.Method, m.Params)
+		b.addPageError("%s: %s", m.Method, m.Params)
 	case m.Method == "Network.requestWillBeSent" && !strings.HasPrefix(p.Request.URL, "http://127.0.0.1:"):
-		b.note("a request leaves this machine: %s", p.Request.URL)
+		b.addPageError("a request leaves this machine: %s", p.Request.URL)
 	}
 }
 
@@ -141,22 +141,22 @@ func (b *browser) call(method string, params, result any) {
 		text = nil
 	}
 	b.mu.Lock()
-	b.last++
-	m, answer := message{ID: b.last, Method: method, Params: text}, make(chan message, 1)
+	b.lastID++
+	m, answer := devToolsMessage{ID: b.lastID, Method: method, Params: text}, make(chan devToolsMessage, 1)
 	if !strings.HasPrefix(method, "Target.") && !strings.HasPrefix(method, "Browser.") && !strings.HasPrefix(method, "SystemInfo.") {
 		m.Session = b.session
 	}
-	b.answers[m.ID] = answer
+	b.pendingReplies[m.ID] = answer
 	text, _ = json.Marshal(m)
-	_, err = b.to.Write(append(text, 0))
+	_, err = b.commandPipe.Write(append(text, 0))
 	b.mu.Unlock()
 	if err != nil {
 		b.t.Fatalf("%s: %v", method, err)
 	}
 	select {
 	case m = <-answer:
-	case <-time.After(patience):
-		b.t.Fatalf("%s: timed out after %s", method, patience)
+	case <-time.After(browserTimeout):
+		b.t.Fatalf("%s: timed out after %s", method, browserTimeout)
 	}
 	if m.Error != nil {
 		b.t.Fatalf("%s: %s", method, m.Error.Message)
@@ -188,13 +188,13 @@ func (b *browser) await(expression string) {
 	if got := b.eval(fmt.Sprintf(`new Promise((done) => {
 		const end = Date.now() + %d, look = () => (%s) ? done("yes") : Date.now() > end ? done(document.body.innerText) : setTimeout(look, 20);
 		look();
-	})`, (patience / 2).Milliseconds(), expression)); got != "yes" {
+	})`, (browserTimeout / 2).Milliseconds(), expression)); got != "yes" {
 		b.t.Fatalf("this is never true: %s\n%s", expression, got)
 	}
 }
 
 // pressKeys presses and releases each key in turn. A key is a name such as "Enter", or a character.
-func (b *browser) press(keys ...string) {
+func (b *browser) pressKeys(keys ...string) {
 	b.t.Helper()
 	codes := map[string]int{"Enter": 13, "Escape": 27, "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40, "Tab": 9}
 	for _, key := range keys {
@@ -210,13 +210,13 @@ func (b *browser) press(keys ...string) {
 }
 
 // setColorScheme emulates the system's preferred color scheme, "dark" or "light".
-func (b *browser) scheme(of string) {
+func (b *browser) setColorScheme(scheme string) {
 	b.t.Helper()
-	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": of}}}, nil)
+	b.call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
 }
 
 // screenshot returns a screenshot of the page as a PNG.
-func (b *browser) picture() []byte {
+func (b *browser) screenshot() []byte {
 	b.t.Helper()
 	var shot struct{ Data string }
 	b.call("Page.captureScreenshot", map[string]any{"format": "png", "optimizeForSpeed": false}, &shot)
@@ -228,11 +228,11 @@ func (b *browser) picture() []byte {
 }
 
 // checkNoPageErrors fails the test for each page error recorded so far.
-func (b *browser) good() {
+func (b *browser) checkNoPageErrors() {
 	b.t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, text := range b.wrong {
+	for _, text := range b.pageErrors {
 		b.t.Error(text)
 	}
 }

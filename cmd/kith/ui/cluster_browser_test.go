@@ -16,32 +16,32 @@ import (
 )
 
 // fakeCluster implements Cluster, NodeReporter and Rehearser with fixed data.
-type town struct {
-	all    Inventory
-	before []flow.Record
-	live   chan flow.Record
+type fakeCluster struct {
+	inventory Inventory
+	pastFlows []flow.Record
+	liveFlows chan flow.Record
 	// summarized makes Mesh return summaries, as in a large cluster.
 	summarized bool
 }
 
-func (c *town) Inventory(context.Context) (Inventory, error) { return c.all, nil }
+func (c *fakeCluster) Inventory(context.Context) (Inventory, error) { return c.inventory, nil }
 
-func (c *town) Follow(ctx context.Context, take func(flow.Record), _ func(string)) error {
-	for _, r := range c.before {
+func (c *fakeCluster) Follow(ctx context.Context, take func(flow.Record), _ func(string)) error {
+	for _, r := range c.pastFlows {
 		take(r)
 	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case r := <-c.live:
+		case r := <-c.liveFlows:
 			take(r)
 		}
 	}
 }
 
-func (c *town) Mesh(context.Context) (Mesh, error) {
-	m := townMesh()
+func (c *fakeCluster) Mesh(context.Context) (Mesh, error) {
+	m := sampleMesh()
 	for _, n := range m.Nodes {
 		if c.summarized {
 			*n.Report = n.Report.Summarize()
@@ -50,8 +50,8 @@ func (c *town) Mesh(context.Context) (Mesh, error) {
 	return m, nil
 }
 
-func (c *town) NodeReport(_ context.Context, node string) (Node, error) {
-	for _, n := range townMesh().Nodes[1:] {
+func (c *fakeCluster) NodeReport(_ context.Context, node string) (Node, error) {
+	for _, n := range sampleMesh().Nodes[1:] {
 		if n.Node == node {
 			return n, nil
 		}
@@ -59,7 +59,7 @@ func (c *town) NodeReport(_ context.Context, node string) (Node, error) {
 	return Node{Node: node, Error: "timed out"}, nil
 }
 
-func townMesh() Mesh {
+func sampleMesh() Mesh {
 	now, names := time.Now(), []string{"node-1", "node-2", "node-3"}
 	m := Mesh{Problems: []Problem{{Nodes: names[:2], Problem: agentapi.Problem{
 		Code: "KeyRotationWaiting", Severity: agentapi.SeverityWarning, Object: "node node-3", Detail: "WireGuard key rotation is waiting for it",
@@ -86,9 +86,9 @@ func townMesh() Mesh {
 	return m
 }
 
-func (c *town) Denied(_ context.Context, policy string) (Denials, error) {
+func (c *fakeCluster) Denied(_ context.Context, policy string) (Denials, error) {
 	out := Denials{Records: []flow.Record{}, Silent: []string{}}
-	for _, r := range c.before {
+	for _, r := range c.pastFlows {
 		if r.Verdict == flow.Denied && (r.Policy == policy || strings.Contains(fmt.Sprint(r.IsolatedBy), policy)) {
 			out.Records = append(out.Records, r)
 		}
@@ -96,7 +96,7 @@ func (c *town) Denied(_ context.Context, policy string) (Denials, error) {
 	return out, nil
 }
 
-func (c *town) Why(_ context.Context, from, to string) (Way, error) {
+func (c *fakeCluster) Why(_ context.Context, from, to string) (Way, error) {
 	pod, _, _ := strings.Cut(to, ":")
 	return Way{
 		From: from, To: to, Verdict: why.Stops, Says: "does not get through",
@@ -136,11 +136,11 @@ spec:
 	}, nil
 }
 
-func (c *town) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
+func (c *fakeCluster) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
 	return fmt.Sprintf("# for what %s does: %s\nkind: NetworkPolicy\n", workload, end), nil
 }
 
-func (c *town) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
+func (c *fakeCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
 	if !strings.Contains(manifests, "kind: NetworkPolicy") {
 		return Rehearsal{}, errors.New("standard input:1: kind: write NetworkPolicy or ClusterNetworkPolicy")
 	}
@@ -156,14 +156,14 @@ func (c *town) Rehearse(_ context.Context, manifests string) (Rehearsal, error) 
 }
 
 // addWorkload adds a workload with the given number of pods, and returns the first pod as a flow endpoint.
-func (c *town) add(namespace, workload string, pods int) flow.Party {
+func (c *fakeCluster) addWorkload(namespace, workload string, pods int) flow.Party {
 	kind, name, _ := strings.Cut(workload, "/")
 	var first flow.Party
 	for i := range pods {
-		n := len(c.all.Pods)
+		n := len(c.inventory.Pods)
 		p := Pod{Namespace: namespace, Workload: workload, Node: fmt.Sprintf("node-%d", n%3+1), Address: fmt.Sprintf("10.%d.%d.%d", 244+n/600, n%3+1, n/3%200+4), Ready: true}
 		p.Name = map[string]string{"Deployment": fmt.Sprintf("%s-7c9d-%03x", name, 0x2b1+97*n), "StatefulSet": fmt.Sprintf("%s-%d", name, i), "DaemonSet": fmt.Sprintf("%s-%03x", name, 0x3c4+97*n)}[kind]
-		c.all.Pods = append(c.all.Pods, p)
+		c.inventory.Pods = append(c.inventory.Pods, p)
 		if i == 0 {
 			first = flow.Party{Address: netip.MustParseAddr(p.Address), Who: &flow.Who{Namespace: namespace, Pod: p.Name, Workload: workload, Node: p.Node}}
 		}
@@ -173,7 +173,7 @@ func (c *town) add(namespace, workload string, pods int) flow.Party {
 
 // allowedFlow returns the record of an allowed TCP connection. It is recorded at ingress, or at egress for an external
 // destination.
-func connect(from, to flow.Party, port uint16) flow.Record {
+func allowedFlow(from, to flow.Party, port uint16) flow.Record {
 	to.Port = port
 	r := flow.Record{Time: time.Now(), Node: "node-2", End: flow.Ingress, Verdict: flow.Allowed, Protocol: "TCP", Source: from, Destination: to, Count: 1}
 	if to.Who == nil {
@@ -182,53 +182,53 @@ func connect(from, to flow.Party, port uint16) flow.Record {
 	return r
 }
 
-func deny(r flow.Record, w flow.Why) flow.Record {
+func asDenied(r flow.Record, w flow.Why) flow.Record {
 	r.Verdict, r.Why = flow.Denied, &w
 	return r
 }
 
 // shopCluster returns the cluster of a small online shop, with allowed, denied and audited flows.
-func shop() *town {
-	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
+func shopCluster() *fakeCluster {
+	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
 	outside := func(a string) flow.Party { return flow.Party{Address: netip.MustParseAddr(a)} }
-	ingress := c.add("ingress", "DaemonSet/envoy", 3)
-	web, api, cart := c.add("shop", "Deployment/web", 4), c.add("shop", "Deployment/api", 3), c.add("shop", "Deployment/cart", 2)
-	search, mailer := c.add("shop", "Deployment/search", 2), c.add("shop", "Deployment/mailer", 1)
-	pay, ledger := c.add("payments", "Deployment/checkout", 2), c.add("payments", "StatefulSet/ledger", 1)
-	db, cache, queue := c.add("data", "StatefulSet/postgres", 2), c.add("data", "StatefulSet/redis", 3), c.add("data", "StatefulSet/nats", 3)
-	prometheus, grafana := c.add("monitoring", "StatefulSet/prometheus", 1), c.add("monitoring", "Deployment/grafana", 1)
-	dns := c.add("kube-system", "Deployment/coredns", 2)
+	ingress := c.addWorkload("ingress", "DaemonSet/envoy", 3)
+	web, api, cart := c.addWorkload("shop", "Deployment/web", 4), c.addWorkload("shop", "Deployment/api", 3), c.addWorkload("shop", "Deployment/cart", 2)
+	search, mailer := c.addWorkload("shop", "Deployment/search", 2), c.addWorkload("shop", "Deployment/mailer", 1)
+	pay, ledger := c.addWorkload("payments", "Deployment/checkout", 2), c.addWorkload("payments", "StatefulSet/ledger", 1)
+	db, cache, queue := c.addWorkload("data", "StatefulSet/postgres", 2), c.addWorkload("data", "StatefulSet/redis", 3), c.addWorkload("data", "StatefulSet/nats", 3)
+	prometheus, grafana := c.addWorkload("monitoring", "StatefulSet/prometheus", 1), c.addWorkload("monitoring", "Deployment/grafana", 1)
+	dns := c.addWorkload("kube-system", "Deployment/coredns", 2)
 	rule := 0
 	lock := flow.Why{Tier: "Admin", Policy: "no-metadata", Rule: &rule}
-	metadata := deny(connect(mailer, outside("169.254.169.254"), 80), lock)
+	metadata := asDenied(allowedFlow(mailer, outside("169.254.169.254"), 80), lock)
 	isolated := func(p string) flow.Why { return flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{p}} }
-	audited := connect(prometheus, api, 9090)
+	audited := allowedFlow(prometheus, api, 9090)
 	audited.Audit = &flow.Audit{Verdict: flow.Denied, Why: isolated("shop/default-deny")}
-	c.before = []flow.Record{
-		connect(outside("203.0.113.7"), ingress, 443), connect(outside("198.51.100.24"), ingress, 443), connect(ingress, web, 8080), connect(ingress, api, 8080),
-		connect(web, api, 8080), connect(api, cart, 8080), connect(api, search, 8080), connect(api, pay, 8443), connect(pay, ledger, 5000), connect(cart, cache, 6379),
-		connect(api, db, 5432), connect(cart, db, 5432), connect(pay, outside("192.0.2.80"), 443), connect(cart, queue, 4222), connect(mailer, queue, 4222),
-		connect(prometheus, db, 9187), audited, connect(grafana, prometheus, 9090), connect(api, dns, 53), connect(pay, dns, 53), metadata,
-		deny(connect(prometheus, ledger, 9090), isolated("payments/ledger")), deny(connect(search, db, 5432), isolated("data/postgres")),
+	c.pastFlows = []flow.Record{
+		allowedFlow(outside("203.0.113.7"), ingress, 443), allowedFlow(outside("198.51.100.24"), ingress, 443), allowedFlow(ingress, web, 8080), allowedFlow(ingress, api, 8080),
+		allowedFlow(web, api, 8080), allowedFlow(api, cart, 8080), allowedFlow(api, search, 8080), allowedFlow(api, pay, 8443), allowedFlow(pay, ledger, 5000), allowedFlow(cart, cache, 6379),
+		allowedFlow(api, db, 5432), allowedFlow(cart, db, 5432), allowedFlow(pay, outside("192.0.2.80"), 443), allowedFlow(cart, queue, 4222), allowedFlow(mailer, queue, 4222),
+		allowedFlow(prometheus, db, 9187), audited, allowedFlow(grafana, prometheus, 9090), allowedFlow(api, dns, 53), allowedFlow(pay, dns, 53), metadata,
+		asDenied(allowedFlow(prometheus, ledger, 9090), isolated("payments/ledger")), asDenied(allowedFlow(search, db, 5432), isolated("data/postgres")),
 	}
-	for i := range c.before {
-		c.before[i].Time = time.Now().Add(time.Duration(i-len(c.before)) * 9 * time.Second)
-		c.before[i].Count = uint64(1 + i*i%17)
+	for i := range c.pastFlows {
+		c.pastFlows[i].Time = time.Now().Add(time.Duration(i-len(c.pastFlows)) * 9 * time.Second)
+		c.pastFlows[i].Count = uint64(1 + i*i%17)
 	}
 	deleted := flow.Party{Who: &flow.Who{Namespace: "kith-test-b2c4d", Pod: "open-1"}} // must appear in no view
-	c.before = append(c.before, deny(connect(deleted, dns, 53), isolated("kith-test-b2c4d/closed")))
-	c.all.Policies = []Policy{
-		{Name: "no-metadata", Tier: "Admin", Subjects: c.pods(""), Egress: []string{"allows pods app=agent in kube-system", "denies 169.254.169.254/32"}},
-		{Name: "data/postgres", Tier: "NetworkPolicy", Subjects: c.pods("data/postgres"), Ingress: []string{
+	c.pastFlows = append(c.pastFlows, asDenied(allowedFlow(deleted, dns, 53), isolated("kith-test-b2c4d/closed")))
+	c.inventory.Policies = []Policy{
+		{Name: "no-metadata", Tier: "Admin", Subjects: c.podsWithPrefix(""), Egress: []string{"allows pods app=agent in kube-system", "denies 169.254.169.254/32"}},
+		{Name: "data/postgres", Tier: "NetworkPolicy", Subjects: c.podsWithPrefix("data/postgres"), Ingress: []string{
 			"allows pods app in (api,cart) in shop, port 5432/TCP", "allows pods in monitoring, port 9187/TCP",
 		}},
-		{Name: "payments/ledger", Tier: "NetworkPolicy", Subjects: c.pods("payments/ledger"), Ingress: []string{"allows pods app=checkout in payments, port 5000/TCP"}},
+		{Name: "payments/ledger", Tier: "NetworkPolicy", Subjects: c.podsWithPrefix("payments/ledger"), Ingress: []string{"allows pods app=checkout in payments, port 5000/TCP"}},
 	}
 	return c
 }
 
-func (c *town) pods(prefix string) (names []string) {
-	for _, p := range c.all.Pods {
+func (c *fakeCluster) podsWithPrefix(prefix string) (names []string) {
+	for _, p := range c.inventory.Pods {
 		if name := p.Namespace + "/" + p.Name; strings.HasPrefix(name, prefix) {
 			names = append(names, name)
 		}
@@ -238,19 +238,19 @@ func (c *town) pods(prefix string) (names []string) {
 
 // largeCluster returns a cluster with the given number of workloads, twenty per namespace. Each workload connects to
 // three others.
-func city(workloads int) *town {
-	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "city"}}
+func largeCluster(workloads int) *fakeCluster {
+	c := &fakeCluster{liveFlows: make(chan flow.Record), inventory: Inventory{Cluster: "city"}}
 	var all []flow.Party
 	for i := range workloads {
-		all = append(all, c.add(fmt.Sprintf("team-%02d", i/20), fmt.Sprintf("Deployment/%s-%d", []string{"web", "api", "worker", "cache", "gateway"}[i%5], i), 1+i%3))
+		all = append(all, c.addWorkload(fmt.Sprintf("team-%02d", i/20), fmt.Sprintf("Deployment/%s-%d", []string{"web", "api", "worker", "cache", "gateway"}[i%5], i), 1+i%3))
 	}
 	for i, from := range all {
 		for n := range 3 {
-			r := connect(from, all[(i*7+n*131+20)%len(all)], 8080)
+			r := allowedFlow(from, all[(i*7+n*131+20)%len(all)], 8080)
 			if i%50 == 0 && n == 0 {
-				r = deny(r, flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{"team/default-deny"}})
+				r = asDenied(r, flow.Why{Tier: "NetworkPolicy", IsolatedBy: []string{"team/default-deny"}})
 			}
-			c.before = append(c.before, r)
+			c.pastFlows = append(c.pastFlows, r)
 		}
 	}
 	return c

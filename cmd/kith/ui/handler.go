@@ -19,45 +19,45 @@ import (
 )
 
 //go:embed page
-var page embed.FS
+var pageFiles embed.FS
 
 // contentSecurityPolicy allows the page to load resources only from this server.
-const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
 // maxManifestBytes is the maximum size of the policy manifests that the page may send for a dry run.
-const mostManifests = 1 << 20
+const maxManifestBytes = 1 << 20
 
 // Handler returns the handler for the page and its API. It rejects requests that are cross-origin or lack the access
 // token.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /", asset)
-	mux.HandleFunc("GET /events", s.events)
+	mux.HandleFunc("GET /", serveAsset)
+	mux.HandleFunc("GET /events", s.serveEvents)
 	rehearser, rehearses := s.cluster.(Rehearser)
-	answers(mux, "GET /inventory", func(r *http.Request) (any, error) {
+	handleJSON(mux, "GET /inventory", func(r *http.Request) (any, error) {
 		all, err := s.cluster.Inventory(r.Context())
 		return struct {
 			Inventory
 			Rehearses bool `json:"rehearses"`
 		}{all, rehearses}, err
 	})
-	answers(mux, "GET /mesh", func(r *http.Request) (any, error) { return s.cluster.Mesh(r.Context()) })
+	handleJSON(mux, "GET /mesh", func(r *http.Request) (any, error) { return s.cluster.Mesh(r.Context()) })
 	if reporter, ok := s.cluster.(NodeReporter); ok {
-		answers(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
+		handleJSON(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
 	}
-	answers(mux, "GET /why", func(r *http.Request) (any, error) {
+	handleJSON(mux, "GET /why", func(r *http.Request) (any, error) {
 		return s.cluster.Why(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
 	})
-	answers(mux, "GET /denied", func(r *http.Request) (any, error) {
+	handleJSON(mux, "GET /denied", func(r *http.Request) (any, error) {
 		return s.cluster.Denied(r.Context(), r.URL.Query().Get("policy"))
 	})
 	if rehearses {
-		answers(mux, "GET /suggest", func(r *http.Request) (any, error) {
+		handleJSON(mux, "GET /suggest", func(r *http.Request) (any, error) {
 			return rehearser.Suggest(r.Context(), r.URL.Query().Get("workload"), flow.End(r.URL.Query().Get("end")))
 		})
-		answers(mux, "POST /rehearse", func(r *http.Request) (any, error) {
-			manifests, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, mostManifests))
+		handleJSON(mux, "POST /rehearse", func(r *http.Request) (any, error) {
+			manifests, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxManifestBytes))
 			if err != nil {
 				return nil, fmt.Errorf("read policies: %w", err)
 			}
@@ -66,7 +66,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Content-Security-Policy", contentPolicy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("X-Frame-Options", "DENY")
 		h.Set("Referrer-Policy", "no-referrer") // the URL contains the access token
@@ -74,7 +74,7 @@ func (s *Server) Handler() http.Handler {
 		h.Set("Cross-Origin-Embedder-Policy", "require-corp")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		if reason := refusal(r); reason != "" {
+		if reason := crossOriginReason(r); reason != "" {
 			http.Error(w, reason, http.StatusForbidden)
 			return
 		}
@@ -89,7 +89,7 @@ func (s *Server) Handler() http.Handler {
 
 // crossOriginReason explains why a request cannot have come from the page itself or the user's address bar. It returns
 // "" if the request is acceptable.
-func refusal(r *http.Request) string {
+func crossOriginReason(r *http.Request) string {
 	host, _, err := net.SplitHostPort(r.Host)
 	if err != nil {
 		host = r.Host
@@ -109,7 +109,7 @@ func refusal(r *http.Request) string {
 
 // contentType returns the MIME type of a file of the page. It avoids package mime, whose results depend on the host's
 // configuration.
-func typeOf(name string) string {
+func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".html":
 		return "text/html; charset=utf-8"
@@ -123,25 +123,25 @@ func typeOf(name string) string {
 	return "text/plain; charset=utf-8"
 }
 
-func asset(w http.ResponseWriter, r *http.Request) {
+func serveAsset(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, "/")
 	if name == "" {
 		name = "index.html"
 	}
-	text, err := fs.ReadFile(page, path.Join("page", name))
+	text, err := fs.ReadFile(pageFiles, path.Join("page", name))
 	if err != nil {
 		http.Error(w, "file not found", http.StatusNotFound)
 		return
 	}
-	w.Header().Set("Content-Type", typeOf(name))
+	w.Header().Set("Content-Type", contentType(name))
 	_, _ = w.Write(text) // fails only if the browser has disconnected
 }
 
 // handleJSON registers a handler that serves the result of fetch as JSON. An error is served as plain text with status
 // 502.
-func answers(mux *http.ServeMux, at string, answer func(*http.Request) (any, error)) {
-	mux.HandleFunc(at, func(w http.ResponseWriter, r *http.Request) {
-		v, err := answer(r)
+func handleJSON(mux *http.ServeMux, pattern string, fetch func(*http.Request) (any, error)) {
+	mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		v, err := fetch(r)
 		var text []byte
 		if err == nil {
 			text, err = json.Marshal(v)
@@ -157,30 +157,30 @@ func answers(mux *http.ServeMux, at string, answer func(*http.Request) (any, err
 
 // eventBatchInterval is the minimum time between two batches of entries. Together with maxBatchEntries, it limits the
 // rate at which the page receives entries, so that it stays responsive during a flood of flows.
-const breath = 200 * time.Millisecond
+const eventBatchInterval = 200 * time.Millisecond
 
 // serveEvents streams log entries as server-sent events. A browser that reconnects resumes at its Last-Event-ID.
-func (s *Server) events(w http.ResponseWriter, r *http.Request) {
+func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
-	place, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // 0, the beginning, if the header is absent
-	known, until := place > 0, s.log.place()                             // the backlog is sent without delays
+	position, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // 0, the beginning, if the header is absent
+	known, until := position > 0, s.log.nextPosition()                      // the backlog is sent without delays
 	flush := http.NewResponseController(w).Flush
 	for {
-		some, next, missed, more := s.log.after(place)
+		batch, next, missed, more := s.log.readFrom(position)
 		if missed > 0 && known {
-			some = append([]entry{{Record: flow.Record{
+			batch = append([]logEntry{{Record: flow.Record{
 				Time: time.Now(), Lost: missed, Cause: "the browser was disconnected or could not keep up",
-			}}}, some...)
+			}}}, batch...)
 		}
-		known, place = true, next
-		text, err := json.Marshal(some)
+		known, position = true, next
+		text, err := json.Marshal(batch)
 		if err == nil {
-			_, err = fmt.Fprintf(w, "id: %d\ndata: %s\n\n", place, text)
+			_, err = fmt.Fprintf(w, "id: %d\ndata: %s\n\n", position, text)
 		}
 		if err != nil || flush() != nil {
 			return
 		}
-		if place < until {
+		if position < until {
 			continue
 		}
 		select {
@@ -188,13 +188,13 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		}
-		if !pause(r.Context(), breath) {
+		if !sleepOrCancel(r.Context(), eventBatchInterval) {
 			return
 		}
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) bool {
+func sleepOrCancel(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false

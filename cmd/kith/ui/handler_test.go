@@ -17,23 +17,25 @@ import (
 )
 
 // idleCluster is a Cluster without pods or flows.
-type quiet struct{}
+type idleCluster struct{}
 
-func (quiet) Inventory(context.Context) (Inventory, error) { return Inventory{Cluster: "lab"}, nil }
-func (quiet) Mesh(context.Context) (Mesh, error)           { return Mesh{}, errors.New("no node answers") }
-func (quiet) Why(_ context.Context, from, to string) (Way, error) {
+func (idleCluster) Inventory(context.Context) (Inventory, error) {
+	return Inventory{Cluster: "lab"}, nil
+}
+func (idleCluster) Mesh(context.Context) (Mesh, error) { return Mesh{}, errors.New("no node answers") }
+func (idleCluster) Why(_ context.Context, from, to string) (Way, error) {
 	return Way{From: from, To: to}, nil
 }
-func (quiet) Denied(context.Context, string) (Denials, error) { return Denials{}, nil }
-func (quiet) Follow(ctx context.Context, _ func(flow.Record), _ func(string)) error {
+func (idleCluster) Denied(context.Context, string) (Denials, error) { return Denials{}, nil }
+func (idleCluster) Follow(ctx context.Context, _ func(flow.Record), _ func(string)) error {
 	<-ctx.Done()
 	return nil
 }
 
 // TestHandlerRejectsForeignAndUnauthorizedRequests checks that only local, same-origin requests with the token are
 // served, and that modifying methods are rejected.
-func TestRefusals(t *testing.T) {
-	s := New(quiet{})
+func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
+	s := New(idleCluster{})
 	page := "/" + s.token + "/"
 	for _, tt := range []struct {
 		name, method, path string
@@ -90,27 +92,27 @@ func TestRefusals(t *testing.T) {
 			}
 		}
 	}
-	if strings.Contains(contentPolicy, "unsafe") || strings.Contains(contentPolicy, "http") {
-		t.Errorf("the page may do too much: %s", contentPolicy)
+	if strings.Contains(contentSecurityPolicy, "unsafe") || strings.Contains(contentSecurityPolicy, "http") {
+		t.Errorf("the page may do too much: %s", contentSecurityPolicy)
 	}
 }
 
 // dryRunCluster is an idleCluster that also implements Rehearser.
-type stage struct{ quiet }
+type dryRunCluster struct{ idleCluster }
 
-func (stage) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
+func (dryRunCluster) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
 	return workload + " " + string(end), nil
 }
 
-func (stage) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
+func (dryRunCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, error) {
 	return Rehearsal{Says: manifests}, nil
 }
 
 // TestRehearseRequiresSameOriginAndLimitsBody checks that the only request with a body must be same-origin, and has a
 // size limit.
-func TestRehearse(t *testing.T) {
-	s := New(stage{})
-	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", mostManifests+1)} {
+func TestRehearseRequiresSameOriginAndLimitsBody(t *testing.T) {
+	s := New(dryRunCluster{})
+	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", maxManifestBytes+1)} {
 		r := httptest.NewRequest("POST", "/"+s.token+"/rehearse", strings.NewReader(body))
 		r.Host = "127.0.0.1:1234"
 		r.Header.Set("Origin", strings.TrimSuffix(origin, "/"))
@@ -128,29 +130,29 @@ func TestRehearse(t *testing.T) {
 
 // TestSlowBrowserIsToldOfDroppedRecords checks that the log's memory is bounded, and that a browser that falls behind
 // is told how many records it missed.
-func TestSlowBrowser(t *testing.T) {
-	s := New(quiet{})
-	for range 3 * mostRecords {
-		s.log.take(flow.Record{Node: "n", Source: flow.Party{Who: &flow.Who{Labels: map[string]string{"app": "web"}}}})
+func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
+	s := New(idleCluster{})
+	for range 3 * maxLogEntries {
+		s.log.addRecord(flow.Record{Node: "n", Source: flow.Party{Who: &flow.Who{Labels: map[string]string{"app": "web"}}}})
 	}
-	if len(s.log.all) != mostRecords || s.log.all[0].Source.Labels != nil {
-		t.Errorf("%d records are kept, at most %d, without labels", len(s.log.all), mostRecords)
+	if len(s.log.entries) != maxLogEntries || s.log.entries[0].Source.Labels != nil {
+		t.Errorf("%d records are kept, at most %d, without labels", len(s.log.entries), maxLogEntries)
 	}
-	if first := read(t, s, "", 1); len(first) != atOnce || first[0].Lost != 0 {
+	if first := readEvents(t, s, "", 1); len(first) != maxBatchEntries || first[0].Lost != 0 {
 		t.Errorf("a new browser gets %d records, %d missing", len(first), first[0].Lost)
 	}
-	back := read(t, s, fmt.Sprint(mostRecords), 1)
-	if back[0].Lost != mostRecords || back[0].Cause == "" || len(back) != atOnce+1 {
+	back := readEvents(t, s, fmt.Sprint(maxLogEntries), 1)
+	if back[0].Lost != maxLogEntries || back[0].Cause == "" || len(back) != maxBatchEntries+1 {
 		t.Errorf("a browser that was away gets %+v", back[0].Record)
 	}
-	s.log.say("n does not answer")
-	if all := read(t, s, fmt.Sprint(3*mostRecords), 1); len(all) != 1 || all[0].Says != "n does not answer" {
+	s.log.addMessage("n does not answer")
+	if all := readEvents(t, s, fmt.Sprint(3*maxLogEntries), 1); len(all) != 1 || all[0].Says != "n does not answer" {
 		t.Errorf("the newest is %+v", all)
 	}
 }
 
 // readEvents returns the entries of the first events server-sent events, for a browser whose Last-Event-ID is seen.
-func read(t *testing.T, s *Server, seen string, events int) (all []entry) {
+func readEvents(t *testing.T, s *Server, seen string, events int) (all []logEntry) {
 	t.Helper()
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
@@ -171,7 +173,7 @@ func read(t *testing.T, s *Server, seen string, events int) (all []entry) {
 	for events > 0 && lines.Scan() {
 		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
 			events--
-			var some []entry
+			var some []logEntry
 			if err := json.Unmarshal([]byte(data), &some); err != nil {
 				t.Fatal(err)
 			}
@@ -184,12 +186,12 @@ func read(t *testing.T, s *Server, seen string, events int) (all []entry) {
 
 // TestServeReturnsOnCancelWithOpenStream checks that Serve returns when its context is canceled, even while a browser
 // streams events.
-func TestServeEnds(t *testing.T) {
+func TestServeReturnsOnCancelWithOpenStream(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, ended := New(quiet{}), make(chan error)
+	s, ended := New(idleCluster{}), make(chan error)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { ended <- s.Serve(ctx, l) }()
 	answer, err := http.Get(s.URL(l.Addr()) + "events")

@@ -159,11 +159,11 @@ type Part struct {
 type Server struct {
 	cluster Cluster
 	token   string
-	log     *record
+	log     *flowLog
 }
 
 // New returns a Server for c, with a new random access token.
-func New(c Cluster) *Server { return &Server{cluster: c, token: rand.Text(), log: newRecord()} }
+func New(c Cluster) *Server { return &Server{cluster: c, token: rand.Text(), log: newFlowLog()} }
 
 // URL returns the page's URL, including the access token, for a server that listens on at.
 func (s *Server) URL(at net.Addr) string { return "http://" + at.String() + "/" + s.token + "/" }
@@ -175,7 +175,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 64 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx }, // ends the event streams on shutdown
 	}
-	group.Go(func() error { return s.cluster.Follow(ctx, s.log.take, s.log.say) })
+	group.Go(func() error { return s.cluster.Follow(ctx, s.log.addRecord, s.log.addMessage) })
 	group.Go(func() error {
 		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			return err

@@ -1,0 +1,83 @@
+package ui
+
+import (
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// maxLogEntries is the number of entries that are retained for browsers that connect later or reconnect.
+const maxLogEntries = 10_000
+
+// maxBatchEntries is the maximum number of entries in one server-sent event.
+const maxBatchEntries = 500
+
+// logEntry is a flow record, or a message about the nodes that send the records.
+type logEntry struct {
+	flow.Record
+	Says string `json:"says,omitempty"`
+}
+
+// flowLog is a ring buffer of the latest entries. Each entry has a position, which increases by one per entry.
+type flowLog struct {
+	mu      sync.Mutex
+	entries []logEntry // the entry at position n is at index n % maxLogEntries
+	next    uint64
+	added   chan struct{} // closed and replaced when an entry is added
+}
+
+func newFlowLog() *flowLog { return &flowLog{added: make(chan struct{})} }
+
+func (r *flowLog) addRecord(x flow.Record) {
+	// Drop the labels: the page does not show them, and they take most of a record's memory.
+	for _, p := range []*flow.Party{&x.Source, &x.Destination} {
+		if p.Who != nil {
+			who := *p.Who
+			who.Labels, p.Who = nil, &who
+		}
+	}
+	r.add(logEntry{Record: x})
+}
+
+func (r *flowLog) addMessage(text string) {
+	r.add(logEntry{Record: flow.Record{Time: time.Now()}, Says: text})
+}
+
+func (r *flowLog) add(e logEntry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.entries) < maxLogEntries {
+		r.entries = append(r.entries, e)
+	} else {
+		r.entries[r.next%maxLogEntries] = e
+	}
+	r.next++
+	close(r.added)
+	r.added = make(chan struct{})
+}
+
+// nextPosition returns the position that the next entry will have.
+func (r *flowLog) nextPosition() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.next
+}
+
+// readFrom returns a batch of entries that starts at position, the position after that batch, the number of entries
+// that were overwritten before they could be read, and a channel that is closed when the next entry is added.
+func (r *flowLog) readFrom(position uint64) (batch []logEntry, next, missed uint64, more <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	oldest := r.next - uint64(len(r.entries))
+	if position > r.next {
+		position = oldest // the position is from a previous server process
+	}
+	if position < oldest {
+		missed, position = oldest-position, oldest
+	}
+	for ; position < r.next && len(batch) < maxBatchEntries; position++ {
+		batch = append(batch, r.entries[position%maxLogEntries])
+	}
+	return batch, position, missed, r.added
+}
