@@ -190,7 +190,7 @@ func TestRunReportsFailedAndSkippedChecks(t *testing.T) {
 				t.Errorf("%v, passed %v:\n%s\nwant:\n%s", err, r.Passed, nonPassingOutcomes(r), tt.want)
 			}
 			if left := w.namespaceNames(t); len(left) > 0 {
-				t.Errorf("left: %v", left)
+				t.Errorf("got namespaces %v, want none", left)
 			}
 		})
 	}
@@ -209,10 +209,10 @@ func TestOnlyAbandonedNamespacesAreDeleted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := w.namespaceNames(t); !slices.Equal(got, []string{"kith-test-alive", "kith-test-else"}) {
-		t.Errorf("left: %v", got)
+		t.Errorf("got namespaces %v, want kith-test-alive and kith-test-else", got)
 	}
 	if !slices.Contains(w.messages, "deleted namespaces left by an earlier test: kith-test-dead") {
-		t.Errorf("said %q", w.messages)
+		t.Errorf("got messages %q, want one about kith-test-dead", w.messages)
 	}
 }
 
@@ -232,7 +232,7 @@ func TestInterruptedRunLeavesNoNamespace(t *testing.T) {
 			t.Errorf("interrupted at %s: no error", resource)
 		}
 		if left := w.namespaceNames(t); len(left) > 0 {
-			t.Errorf("interrupted at %s, left: %v", resource, left)
+			t.Errorf("interrupted at %s: got namespaces %v, want none", resource, left)
 		}
 	}
 }

@@ -43,11 +43,11 @@ func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
 		header             map[string]string
 		want               int
 	}{
-		{name: "the person", path: page, want: 200},
-		{name: "the person, by a tunnel", path: page, host: "localhost:8001", header: map[string]string{"Sec-Fetch-Site": "none"}, want: 200},
+		{name: "address bar", path: page, want: 200},
+		{name: "address bar, through an SSH tunnel", path: page, host: "localhost:8001", header: map[string]string{"Sec-Fetch-Site": "none"}, want: 200},
 		{name: "the page", path: page + "inventory", header: map[string]string{"Origin": "http://127.0.0.1:1234", "Sec-Fetch-Site": "same-origin"}, want: 200},
-		{name: "a name that was made to lead here", path: page, host: "evil.example:1234", want: 403},
-		{name: "such a name that looks like the address", path: page, host: "127.0.0.1.evil.example", want: 403},
+		{name: "DNS rebinding", path: page, host: "evil.example:1234", want: 403},
+		{name: "DNS rebinding with a name that starts with the IP", path: page, host: "127.0.0.1.evil.example", want: 403},
 		{name: "another page", path: page + "inventory", header: map[string]string{"Origin": "https://evil.example"}, want: 403},
 		{name: "a page of another port", path: page + "inventory", header: map[string]string{"Origin": "http://127.0.0.1:9999"}, want: 403},
 		{name: "a page from a file", path: page + "inventory", header: map[string]string{"Origin": "null"}, want: 403},
@@ -60,9 +60,9 @@ func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
 		{name: "POST", method: "POST", path: page + "why", want: 405},
 		{name: "DELETE", method: "DELETE", path: page + "inventory", want: 405},
 		{name: "OPTIONS", method: "OPTIONS", path: page + "inventory", want: 405},
-		{name: "policies, where nobody says what they would do", method: "POST", path: page + "rehearse", want: 405},
+		{name: "dry run without a Rehearser", method: "POST", path: page + "rehearse", want: 405},
 		{name: "no file", path: page + "nothing.js", want: 404},
-		{name: "a file that is no part of the page", path: page + "..%2fui.go", want: 404},
+		{name: "a file outside the page directory", path: page + "..%2fui.go", want: 404},
 		{name: "an error", path: page + "mesh", want: 502},
 	} {
 		method, host := "GET", "127.0.0.1:1234"
@@ -93,7 +93,7 @@ func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
 		}
 	}
 	if strings.Contains(contentSecurityPolicy, "unsafe") || strings.Contains(contentSecurityPolicy, "http") {
-		t.Errorf("the page may do too much: %s", contentSecurityPolicy)
+		t.Errorf("the Content-Security-Policy is too permissive: %s", contentSecurityPolicy)
 	}
 }
 
@@ -136,18 +136,18 @@ func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
 		s.log.addRecord(flow.Record{Node: "n", Source: flow.Party{Who: &flow.Who{Labels: map[string]string{"app": "web"}}}})
 	}
 	if len(s.log.entries) != maxLogEntries || s.log.entries[0].Source.Labels != nil {
-		t.Errorf("%d records are kept, at most %d, without labels", len(s.log.entries), maxLogEntries)
+		t.Errorf("got %d retained records, want %d without labels", len(s.log.entries), maxLogEntries)
 	}
 	if first := readEvents(t, s, "", 1); len(first) != maxBatchEntries || first[0].Lost != 0 {
 		t.Errorf("a new browser gets %d records, %d missing", len(first), first[0].Lost)
 	}
 	back := readEvents(t, s, fmt.Sprint(maxLogEntries), 1)
 	if back[0].Lost != maxLogEntries || back[0].Cause == "" || len(back) != maxBatchEntries+1 {
-		t.Errorf("a browser that was away gets %+v", back[0].Record)
+		t.Errorf("reconnected browser: got %+v, want a record of the lost entries", back[0].Record)
 	}
 	s.log.addMessage("n does not answer")
 	if all := readEvents(t, s, fmt.Sprint(3*maxLogEntries), 1); len(all) != 1 || all[0].Says != "n does not answer" {
-		t.Errorf("the newest is %+v", all)
+		t.Errorf("got newest entries %+v, want only the message", all)
 	}
 }
 
@@ -206,6 +206,6 @@ func TestServeReturnsOnCancelWithOpenStream(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(30 * time.Second):
-		t.Error("it goes on")
+		t.Error("Serve did not return after its context was canceled")
 	}
 }

@@ -98,7 +98,7 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 
 	b.eval(`document.querySelector("[data-item='shop|Deployment/search']").focus()`)
 	b.pressKeys("ArrowRight")
-	expect("the next to the right is another", `document.activeElement.dataset.item !== "shop|Deployment/search" && !!document.activeElement.dataset.item`, "true")
+	expect("ArrowRight focuses another workload", `document.activeElement.dataset.item !== "shop|Deployment/search" && !!document.activeElement.dataset.item`, "true")
 	b.pressKeys("ArrowLeft", "Enter")
 	b.await(`document.querySelector("aside h3")`)
 	b.pressKeys("Escape")
@@ -108,18 +108,18 @@ func testKeyboardNavigation(t *testing.T, b *browser) {
 	b.await(`document.querySelector("aside h2").textContent === "search" && document.querySelectorAll("aside table tr").length === 2`)
 	b.eval(`document.querySelector("aside .sign.denied").closest("button").click()`)
 	b.await(`document.querySelectorAll(".way li").length === 5 && document.querySelector(".copied pre")`)
-	expect("it asks about", `document.querySelector("aside h2").textContent`, c.podsWithPrefix("shop/search")[0]+" → data/postgres-0:5432/TCP")
+	expect("title of the trace", `document.querySelector("aside h2").textContent`, c.podsWithPrefix("shop/search")[0]+" → data/postgres-0:5432/TCP")
 	b.eval(`document.activeElement.blur()`)
 	saveScreenshot(t, "why-light", b.screenshot())
 	b.setColorScheme("dark")
-	expect("the ground is dark", `getComputedStyle(document.body).backgroundColor`, "rgb(16, 21, 27)")
+	expect("background in the dark scheme", `getComputedStyle(document.body).backgroundColor`, "rgb(16, 21, 27)")
 	b.pressKeys("Escape")
 	b.await(`document.querySelector("aside h2").textContent === "search"`)
 	b.pressKeys("Escape")
 	b.await(`!document.querySelector("aside") && document.querySelectorAll(".line").length > 4`)
 	saveScreenshot(t, "map-dark", b.screenshot())
 	b.pressKeys("t")
-	expect("the person wants light", `getComputedStyle(document.body).backgroundColor`, "rgb(244, 246, 248)")
+	expect("background after toggling the theme", `getComputedStyle(document.body).backgroundColor`, "rgb(244, 246, 248)")
 
 	b.eval(`document.querySelector(".line.denied .touch").dispatchEvent(new MouseEvent("click", { bubbles: true }))`)
 	b.await(`document.querySelector("aside .way")`)
@@ -165,7 +165,7 @@ func testManyWorkloads(t *testing.T, b *browser) {
 	openPage(t, b, c, 1920, 1080)
 	b.await(`document.querySelectorAll(".item").length === 500`)
 	if size, err := strconv.ParseFloat(strings.TrimSuffix(b.eval(`getComputedStyle(document.querySelector(".item")).fontSize`), "px"), 64); err != nil || size < 11 {
-		t.Errorf("the letters are %v px high: %v", size, err)
+		t.Errorf("got font size %v px (%v), want at least 11", size, err)
 	}
 	if got := b.eval(`document.querySelector(".area").scrollWidth <= innerWidth`); got != "true" {
 		t.Error("the map is wider than the window")
@@ -194,9 +194,9 @@ func testManyWorkloads(t *testing.T, b *browser) {
 		requestAnimationFrame(next);
 	})`)
 	perFrame := (b.cpuSeconds() - before) / frames
-	t.Logf("a frame takes %.1f ms of processors", perFrame*1000)
+	t.Logf("%.1f ms of CPU time per frame", perFrame*1000)
 	if perFrame > 2.0/30 {
-		t.Errorf("a frame takes %.1f ms of processors: two have 67 for each of 30 frames a second", perFrame*1000)
+		t.Errorf("got %.1f ms of CPU time per frame, want at most 67 (two cores at 30 frames per second)", perFrame*1000)
 	}
 	b.checkNoPageErrors()
 }
