@@ -7,20 +7,20 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// backlog is what waits to be explained of one verdict, and the records of what was. What is allowed takes no room from what is
-// denied.
+// backlog holds the kernel events of one verdict that await attribution, and the ring of finished records. Each verdict
+// has its own backlog, so that allowed traffic cannot displace denied traffic.
 type backlog struct {
 	verdict flow.Verdict
 	most    int
-	waiting []flow.Sight          // one of those that are equal
-	counts  map[flow.Sight]uint64 // how many, by what key returns
+	waiting []flow.Sight          // the first event of each group of duplicates
+	counts  map[flow.Sight]uint64 // number of duplicates, by dedupKey
 	over    []ending
-	lost    map[string]uint64    // by cause
-	said    map[string]time.Time // when the last record of that was made
+	lost    map[string]uint64    // number of lost records, by cause
+	said    map[string]time.Time // when a loss was last recorded, by cause
 	ring    *flow.Ring
 }
 
-// ending is the end of a connection, as seen at one of its ends.
+// connectionEnd is a conntrack destroy event, with the direction whose record it completes.
 type ending struct {
 	at flow.End
 	flow.Event
@@ -30,7 +30,7 @@ func newBacklog(v flow.Verdict, most, memory int) *backlog {
 	return &backlog{verdict: v, most: most, counts: map[flow.Sight]uint64{}, lost: map[string]uint64{}, said: map[string]time.Time{}, ring: flow.NewRing(memory)}
 }
 
-// key is what equal sights have in common: programs come again from other ports.
+// dedupKey clears the fields that differ between retries of one connection: the time and the source port.
 func key(s flow.Sight) flow.Sight {
 	s.At, s.Source = time.Time{}, netip.AddrPortFrom(s.Source.Addr(), 0)
 	return s
@@ -49,28 +49,30 @@ func (b *backlog) take(s flow.Sight) {
 	}
 }
 
-// end notes the end of a connection, until its record is made. Of many, those that find no room here stay without an end.
+// addConnectionEnd queues the end of a connection until its record exists. If the queue is full, the record never gets
+// its final statistics.
 func (b *backlog) end(at flow.End, e flow.Event) {
 	if len(b.over) < mostOver {
 		b.over = append(b.over, ending{at, e})
 	}
 }
 
-// turn is what a backlog had at one time.
+// eventBatch is the events taken from a backlog for one round of attribution.
 type turn struct {
 	waiting []flow.Sight
 	counts  map[flow.Sight]uint64
 	over    []ending
 }
 
-// begin takes out what waits.
+// takeBatch removes and returns the pending events.
 func (b *backlog) begin() turn {
 	t := turn{b.waiting, b.counts, b.over}
 	b.waiting, b.counts, b.over = nil, map[flow.Sight]uint64{}, make([]ending, 0, len(b.over))
 	return t
 }
 
-// finish keeps the records of a turn. It reports whether the ring is to be looked at again.
+// storeBatch adds a batch's records, connection ends and loss records to the ring. It reports whether it must be called
+// again later, to flush merged repeats or unreported losses.
 func (b *backlog) finish(t turn, records []flow.Record, node string, now time.Time) bool {
 	for i, r := range records {
 		for range t.counts[key(t.waiting[i])] {

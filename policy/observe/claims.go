@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// mostSaid bounds what is said to other nodes in a turn, and mostHeard what is taken of them. mostOfOne is the part of both that one
-	// pod's packets, and one node's words, may take.
+	// Limits on denial notices per batch: those sent, those received, and those sent for one pod or received from one
+	// node.
 	mostSaid, mostHeard, mostOfOne = 20, 50, 5
-	// memoryHeard is what the records of it take, out of what there is for denied packets.
+	// remoteDenialBytes is the memory for records of remote denials. It is taken from the budget for denied packets.
 	memoryHeard = 3 << 20
 )
 
-// claim is what a node says that it denied to a pod of another.
+// denialNotice is the message in which a node reports that it denied ingress from a pod on another node.
 type claim struct {
 	Protocol    uint8          `json:"protocol"`
 	Source      netip.AddrPort `json:"source"`
@@ -33,7 +33,8 @@ type claim struct {
 	node string
 }
 
-// tell has the senders' nodes know what was denied to their pods here.
+// notifySourceNodes sends a notice for each ingress denial of a remote pod to that pod's node, within the limits per
+// batch.
 func (o *Observer) tell(sights []flow.Sight, records []flow.Record) {
 	if o.Tell == nil {
 		return
@@ -56,8 +57,8 @@ func (o *Observer) tell(sights []flow.Sight, records []flow.Record) {
 	}
 }
 
-// Hear takes what another node says that it denied to a pod of this one. It counts for that node's own addresses alone, and no more than
-// so much of it.
+// Hear handles a notice from another node that it denied a connection from a local pod. its is that node's pod CIDRs.
+// Hear ignores notices for destinations outside them, malformed notices, and those over the limits.
 func (o *Observer) Hear(node string, its []netip.Prefix, note []byte) {
 	if !o.hasRoom(node) {
 		return
@@ -77,7 +78,7 @@ func (o *Observer) Hear(node string, its []netip.Prefix, note []byte) {
 	}
 }
 
-// hasRoom reports whether more that a node says is taken in this turn.
+// canAcceptNotice reports whether another notice from node fits in the current batch.
 func (o *Observer) hasRoom(node string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -90,13 +91,13 @@ func (o *Observer) hasRoom(node string) bool {
 	return o.heard != nil && len(o.claims) < mostHeard && of < mostOfOne
 }
 
-// printable says whether a claim can be shown on a terminal as it is.
+// isPrintable reports whether the text fields of w are safe to print to a terminal.
 func printable(w flow.Why) bool {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, odd) })
 }
 
-// explainClaims makes records of what was heard.
+// recordRemoteDenials converts the received notices to flow records.
 func (o *Observer) explainClaims(ctx context.Context) error {
 	o.mu.Lock()
 	claims := o.claims

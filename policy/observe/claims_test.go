@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestSendersNodeHearsOfIt: what a node denies to another's pod is known there, in that node's name, and only what is its to say. Who
-// says much takes no room from what the node denies itself.
+// TestIngressDenialIsReportedToSourceNode checks that the source pod's node records the denial under the denying node's
+// name, ignores invalid notices, and that both nodes limit the number of notices.
 func TestSendersNodeHearsOfIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := shop()

@@ -10,13 +10,13 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// explainer says who is behind addresses, and which policy decides.
+// recordBuilder turns kernel events into flow records. It attributes IPs to pods and nodes, and verdicts to policies.
 type explainer struct {
 	node   string
 	who    pool[flow.Who]
 	why    pool[flow.Why]
 	audits pool[flow.Audit]
-	// claimed are what other nodes say: it takes no room from what this one does.
+	// remoteReasons interns the reasons that other nodes report, separately so that they cannot displace local ones.
 	claimed pool[flow.Why]
 	nameOf  func(pod, address netip.Addr) string
 }
@@ -25,10 +25,10 @@ func newExplainer(node string, nameOf func(pod, address netip.Addr) string) expl
 	return explainer{node, pool[flow.Who]{}, pool[flow.Why]{}, pool[flow.Audit]{}, pool[flow.Why]{}, nameOf}
 }
 
-// pool has one of each value, for all records that refer to it: so they take little memory, and equal ones are seen to be equal.
+// internPool deduplicates the values that records point to. This saves memory, and lets records be compared by pointer.
 type pool[T any] map[string]*T
 
-// mostPooled bounds a pool. What it forgets is made again.
+// maxInterned limits the size of an internPool. A full pool is cleared.
 const mostPooled = 1024
 
 func (p pool[T]) one(v T) *T {
@@ -47,7 +47,8 @@ func (p pool[T]) one(v T) *T {
 	return known
 }
 
-// record explains what an end did with a connection, by what of the cluster its two ends have to do with.
+// build returns the record for an event to which the kernel gave the verdict kernelVerdict. part holds the cluster
+// objects that are relevant to the two endpoints.
 func (e explainer) record(did flow.Verdict, d flow.Sight, part policy.Cluster) flow.Record {
 	r := flow.Record{
 		Time: d.At, Node: e.node, End: d.End, Verdict: did, Protocol: d.Name(),
@@ -68,9 +69,9 @@ func (e explainer) record(did flow.Verdict, d flow.Sight, part policy.Cluster) f
 	specified := verdict(decided)
 	switch {
 	case !slices.ContainsFunc(part.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, subject) }):
-		// The pod is gone, and nobody knows any more which policies it had.
+		// The pod was deleted, so its policies are no longer known.
 	case specified != did && did == flow.Allowed && namesDomains(part, decided.Direction):
-		// What the names stand for is known to the kernel alone.
+		// Only the kernel knows which IPs the domain names resolved to.
 		r.Why = e.why.one(flow.Why{Reason: "a rule with domain names may have allowed it"})
 	case specified != did:
 		r.Specified = specified
@@ -90,7 +91,7 @@ func verdict(d policy.Decision) flow.Verdict {
 	return flow.Denied
 }
 
-// reason is what decided: a rule, or the policies that isolate and have none for it.
+// reasonOf describes the rule that made decision d, or the isolating policies if no rule allowed the flow.
 func reason(d policy.Decision, isolating []policy.Name) flow.Why {
 	w := flow.Why{Tier: d.Tier, Reason: d.Reason}
 	if d.Policy != (policy.Name{}) {
@@ -111,7 +112,7 @@ func namesDomains(part policy.Cluster, d policy.Direction) bool {
 	})
 }
 
-// party says who has an address: a pod, or a node.
+// resolveEndpoint returns the endpoint for a, with the pod or node that has its IP.
 func (e explainer) party(a netip.AddrPort, part policy.Cluster) flow.Party {
 	p := flow.Party{Address: a.Addr(), Port: a.Port()}
 	var who flow.Who

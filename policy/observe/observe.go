@@ -1,14 +1,16 @@
-// Package observe records what a node's policies allow and deny: it joins what the kernel reports of connections and packets with
-// whose the addresses are and what policy.Decide says of them.
+// Package observe records the flows that a node's policies allow and deny. It combines the kernel's events with the
+// pods that own the IPs and the rules that policy.Decide finds.
 //
-// Input: denied packets, connections that begin and end (Options), the nodes (SetNetwork), and the compiler's state (Ask). Output:
-// flow.Records, newest kept, for any number of readers.
+// The inputs are denied packets and conntrack events (Options), the nodes (SetNetwork) and the compiler's state
+// (Options.Ask). The output is a buffer of the newest flow.Records, for any number of readers.
 //
-// Invariants: at most so many different connections are explained in a turn, whatever comes; the others are counted. Records take as
-// much memory as Options say, half of it for what is denied. A reader that is slow misses records, learns how many, and holds up
-// nobody.
+// Invariants:
+//   - Each batch attributes a limited number of distinct connections. The rest are only counted.
+//   - Records use at most Options.Memory bytes, half of it for denied traffic.
+//   - A slow reader misses records and is told how many. It does not delay other readers.
 //
-// Out of scope: which rules report (policy/compile), and how reports and records travel (policy/flow/hear, policy/flow/stream).
+// Out of scope: the logging rules (policy/compile), and transporting events and records (policy/flow/hear,
+// policy/flow/stream).
 package observe
 
 import (
@@ -31,16 +33,16 @@ import (
 )
 
 const (
-	// pause is the time between two questions to the compiler; the others are how much of what was denied and of what was allowed
-	// is explained in it.
+	// batchInterval is the minimum time between two batches, each of which queries the compiler. The other two
+	// constants limit the distinct denied and allowed flows in one batch.
 	pause       = 200 * time.Millisecond
 	mostDenied  = 100
 	mostAllowed = 200
-	// mostOver bounds how many ends of connections wait for their records.
+	// maxPendingEnds limits the connection ends that are queued for one batch.
 	mostOver = 1 << 14
 )
 
-// Why records can be missing.
+// Causes of lost records, as shown to the operator.
 const (
 	tooMany   = "the node's limit of records per second was exceeded"
 	unheard   = "the agent's NFLOG buffer overflowed"
@@ -48,48 +50,49 @@ const (
 	tooSlow   = "the client read them too slowly"
 )
 
-// Options are an Observer's surroundings.
+// Options holds the configuration and dependencies of an Observer.
 type Options struct {
 	Log    *slog.Logger
 	Node   string
-	Memory int // for records, in bytes; 0: nothing is recorded
-	// Able returns what the kernel lacks for reports of denied packets, or nil.
+	Memory int // bytes for records; 0 disables recording
+	// Able returns an error if the kernel cannot log denied packets.
 	Able func() error
-	// Denied hands on what is denied, and how many reports were lost, until ctx ends or it fails.
+	// Denied passes denied packets and the number of lost messages to take, until ctx is canceled or it fails.
 	Denied func(ctx context.Context, take func(all []flow.Sight, lost uint64)) error
-	// Connections hands on which begin and end, and how often some were missed; nil: what is allowed is not recorded.
+	// Connections passes conntrack events and the number of gaps to take. If it is nil, allowed traffic is not
+	// recorded.
 	Connections func(ctx context.Context, take func(all []flow.Event, missed uint64)) error
-	// Ask has a question answered by the owner of the compiler.
+	// Ask runs a function on the goroutine that owns the compiler.
 	Ask func(ctx context.Context, question func(*compile.Compiler)) error
-	// Differs takes what the kernel did otherwise than policies say; nil: nobody wants to know. It returns at once.
+	// Differs, if set, is called for each flow whose kernel verdict differs from the policies. It must not block.
 	Differs func(flow.Sight, flow.Record)
-	// NameOf returns the name that a pod asked for when a name server answered with an address, if that is known; nil: it never is.
+	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
-	// Tell sends a note to the node of a pod, whose Observer is to Hear it; nil: no other node learns of anything. It returns at once.
+	// Tell, if set, sends a denial notice to the node of a pod, which passes it to [Observer.Hear]. It must not block.
 	Tell func(pod netip.Addr, note []byte)
 }
 
-// Observer keeps a node's records.
+// Observer records a node's flows and serves them to readers.
 type Observer struct {
 	Options
 	able    func() error
-	came    task.Signal // there is something to explain
-	changed task.Signal // there are new records
+	came    task.Signal // signaled when events or notices are queued
+	changed task.Signal // signaled when records are added
 
 	mu              sync.Mutex
 	denied, allowed *backlog
-	heard           *backlog // the records of claims; nil: there is no memory for them
+	heard           *backlog // denials that other nodes reported; nil if Memory is too small
 	claims          []claim
-	problems        map[string]string // by what is not heard of
-	pods            []netip.Prefix    // this node's
-	own             []netip.Addr      // the node's
+	problems        map[string]string // last error, by event stream name
+	pods            []netip.Prefix    // this node's pod CIDRs
+	own             []netip.Addr      // this node's IPs
 	audited         map[flow.Verdict]uint64
 	sampled         uint64
 
-	explainer explainer // of the goroutine that explains
+	explainer explainer // used only by the goroutine of recordLoop
 }
 
-// New makes an Observer. It does nothing before Run.
+// New returns an Observer. Run starts it.
 func New(o Options) *Observer {
 	out := &Observer{Options: o, able: sync.OnceValue(o.Able), problems: map[string]string{}, audited: map[flow.Verdict]uint64{}, explainer: newExplainer(o.Node, o.NameOf)}
 	denied := o.Memory / 2
@@ -108,7 +111,7 @@ func (o *Observer) backlogs() []*backlog {
 	return []*backlog{o.denied, o.allowed, o.heard}
 }
 
-// SetNetwork says where this node's pods are.
+// SetNetwork updates this node's pod CIDRs and IPs.
 func (o *Observer) SetNetwork(n compile.Network) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -119,13 +122,13 @@ func (o *Observer) SetNetwork(n compile.Network) {
 	}
 }
 
-// Reports says whether rules are to report what they deny.
+// Reports reports whether the nftables rules should log denied packets.
 func (o *Observer) Reports() bool { return o.Memory > 0 && o.able() == nil }
 
 // Problems returns Diagnostics as text.
 func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
 
-// Diagnostics reports why something is not recorded that should be.
+// Diagnostics returns the problems that prevent flows from being recorded.
 func (o *Observer) Diagnostics() []agentapi.Problem {
 	if o.Memory == 0 {
 		return nil
@@ -152,22 +155,22 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	return out
 }
 
-// Audited returns how many connections and packets the policies in audit mode would have denied, and how many allowed, where that is
-// not what became of them.
+// Audited returns the number of allowed flows that the policies in audit mode would have denied, and of denied flows
+// that they would have allowed.
 func (o *Observer) Audited() (denied, allowed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.audited[flow.Denied], o.audited[flow.Allowed]
 }
 
-// Sampled returns how often connections began that have no record, because there were too many to hear of each.
+// Sampled returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
 func (o *Observer) Sampled() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.sampled
 }
 
-// Run records until ctx ends.
+// Run records flows until ctx is canceled.
 func (o *Observer) Run(ctx context.Context) error {
 	if !o.Reports() {
 		if o.Memory > 0 {
@@ -194,7 +197,8 @@ func (o *Observer) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// hear listens, and begins again when that fails.
+// listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call its
+// argument whenever it receives events.
 func (o *Observer) hear(ctx context.Context, what string, listen func(heard func()) error) {
 	var pauses task.Backoff
 	for ctx.Err() == nil {
@@ -223,7 +227,7 @@ func (o *Observer) setProblem(what string, err error) {
 	}
 }
 
-// takeDenied notes what is to be explained, and returns at once.
+// enqueueDenied queues denied packets for attribution without blocking.
 func (o *Observer) takeDenied(all []flow.Sight, lost uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -236,8 +240,8 @@ func (o *Observer) takeDenied(all []flow.Sight, lost uint64) {
 	o.came.Notify()
 }
 
-// takeEvents does so for connections of this node's pods, at each end that is one. What the node itself has to do with its pods is
-// left out: policies do not decide on it, and the kubelet's probes are many.
+// enqueueEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between the node
+// and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
 func (o *Observer) takeEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -267,7 +271,7 @@ func (o *Observer) takeEvents(all []flow.Event, missed uint64) {
 	}
 }
 
-// record makes records of what waits, turn by turn.
+// recordLoop processes queued events in batches until ctx is canceled.
 func (o *Observer) record(ctx context.Context) {
 	came := o.came.Subscribe()
 	var again <-chan time.Time
@@ -289,7 +293,7 @@ func (o *Observer) record(ctx context.Context) {
 	}
 }
 
-// explain makes records of what waits now. It reports whether the rings are to be looked at again.
+// processBatch converts all queued events to records. It reports whether it must run again even without new events.
 func (o *Observer) explain(ctx context.Context) (more bool) {
 	backlogs := o.backlogs()
 	turns, parts := make([]turn, len(backlogs)), make([][]policy.Cluster, len(backlogs))
@@ -309,7 +313,7 @@ func (o *Observer) explain(ctx context.Context) (more bool) {
 			}
 		})
 		if err != nil {
-			return false // the agent ends
+			return false // the agent is shutting down
 		}
 	}
 	if o.explainClaims(ctx) != nil {

@@ -21,7 +21,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// shop has a pod that a policy isolates, and one that a cluster's policy keeps from a network.
+// newShopCompiler returns a compiler with two pods on two nodes. A NetworkPolicy isolates data/db-0 for ingress, and a
+// ClusterNetworkPolicy denies egress to 192.0.2.0/24.
 func shop() *compile.Compiler {
 	outside := policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}
 	return compile.CompilerOf(compile.Input{
@@ -49,7 +50,7 @@ func denial(end flow.End, source, destination string) flow.Sight {
 	}}
 }
 
-// kernel is what an Observer hears of.
+// fakeNFLOG feeds denied packets to an Observer. Sending nil makes its listener fail.
 type kernel chan func(take func([]flow.Sight, uint64))
 
 func (k kernel) hear(ctx context.Context, take func([]flow.Sight, uint64)) error {
@@ -85,7 +86,7 @@ func start(t *testing.T, c *compile.Compiler) (*Observer, kernel) {
 	return o, k
 }
 
-// lines are the records that a query gives, without their times.
+// readLines returns the records that match q as text, one per line, without timestamps.
 func lines(t *testing.T, o *Observer, q flow.Query) string {
 	t.Helper()
 	var out []string
@@ -101,7 +102,8 @@ func lines(t *testing.T, o *Observer, q flow.Query) string {
 	return strings.Join(out, "\n")
 }
 
-// TestWhichPolicyDeniedThis: the answer, for each kind of policy, and for what was denied by policies that are no more.
+// TestDeniedRecordNamesDecidingPolicy covers both kinds of policy, a denial that the current policies would allow, and
+// a deleted pod.
 func TestWhichPolicyDeniedThis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := start(t, shop())
@@ -125,7 +127,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the curr
 	})
 }
 
-// TestAudit: a record says what the policies in audit mode would have done, where that is something else, and it is counted.
+// TestRecordShowsAndCountsAuditVerdict checks flows whose verdict the policies in audit mode would change.
 func TestAudit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := shop()
@@ -147,7 +149,8 @@ func TestAudit(t *testing.T) {
 	})
 }
 
-// TestNames: where a pod connects to has the name that it asked for, if it is outside of the cluster and the pod is the node's own.
+// TestRecordHasDomainOnlyForExternalEgress checks that the resolved name is set only for egress to an IP outside the
+// cluster.
 func TestNames(t *testing.T) {
 	e := newExplainer("two", func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) })
 	for _, tt := range []struct {
@@ -164,7 +167,8 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// TestFloodIsBounded: of many different flows a part is explained, at a pace, and the others are counted. Equal ones cost one.
+// TestFloodOfDenialsIsLimitedAndCounted checks that distinct flows beyond the batch limit are reported as lost, and
+// that duplicates use one slot.
 func TestFloodIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := start(t, shop())
@@ -189,11 +193,12 @@ func TestFloodIsBounded(t *testing.T) {
 	})
 }
 
-// TestFollow: who follows gets what comes. Who is slow misses records, learns how many, and holds up neither node nor others.
+// TestSlowFollowerIsToldOfMissedRecords checks that the records that a blocked reader receives and those reported as
+// lost add up to the total.
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := start(t, shop())
-		o.denied.ring = flow.NewRing(3 << 20) // for some records
+		o.denied.ring = flow.NewRing(3 << 20) // small enough to overflow
 		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:79"))
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -233,8 +238,8 @@ func TestFollow(t *testing.T) {
 	})
 }
 
-// TestAllowed: a connection that begins has a record at each end on this node, with the rule that allows it, and with what became of
-// it. The node's own with its pods have none.
+// TestAllowedConnectionIsRecordedWithRuleAndStats also checks that traffic between the node and its pods is not
+// recorded.
 func TestAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := shop()
@@ -290,7 +295,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 	})
 }
 
-// TestCannotHear: a node without records says why, and tries again.
+// TestRecordingFailureIsReportedAndRetried covers a failed listener, a kernel without support, and disabled recording.
 func TestCannotHear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := start(t, shop())
@@ -321,7 +326,7 @@ func TestCannotHear(t *testing.T) {
 	}
 }
 
-// BenchmarkExplain: what a node pays for each different flow that it explains, in a cluster of 1,000 nodes.
+// BenchmarkExplain measures the attribution of one distinct flow in a cluster of 1,000 nodes.
 func BenchmarkExplain(b *testing.B) {
 	c := shop()
 	var n compile.Network
@@ -338,8 +343,8 @@ func BenchmarkExplain(b *testing.B) {
 	}
 }
 
-// TestSamplesAreSaid: while so many connections begin that only a sample is heard, a line now and then says so, and none is left out of
-// the count.
+// TestSamplingGapsAreReportedPeriodically checks that gaps produce about one loss record per flow.Window, and that all
+// are counted.
 func TestSamplesAreSaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, _ := start(t, shop())
@@ -364,7 +369,7 @@ func TestSamplesAreSaid(t *testing.T) {
 	})
 }
 
-// TestLossesHideNoRecord: on a busy node, the newest records that match are older than many lines that say what is missing.
+// TestLossRecordsDoNotCountTowardLast checks that a matching record is returned even if many loss records are newer.
 func TestLossesHideNoRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := start(t, shop())
@@ -381,9 +386,9 @@ func TestLossesHideNoRecord(t *testing.T) {
 	})
 }
 
-// TestReadersLeaveNothing: an agent is asked for records as long as it lives.
+// TestReadDoesNotLeakMemory guards against a leak per reader, which would accumulate over the agent's lifetime.
 func TestReadersLeaveNothing(t *testing.T) {
-	const readers, eachAtMost = 50_000, 20 // bytes; a channel has a hundred
+	const readers, eachAtMost = 50_000, 20 // bytes; a leaked channel would take about 100
 	o, _ := start(t, shop())
 	heap := func() int64 {
 		var m runtime.MemStats

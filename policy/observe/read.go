@@ -9,11 +9,11 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// errOff is what a reader gets where nothing is recorded.
+// errRecordingDisabled is returned by Read if flow recording is turned off.
 var errOff = errors.New("flow recording is disabled on this node: see flows in the agent's configuration")
 
-// Read hands on the records that a query asks for, in the order of their times, until there are no more or, with Follow, until ctx
-// ends.
+// Read passes the records that match q to send, in time order. With q.Follow, it continues with new records until ctx
+// is canceled.
 func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
 	matches, err := q.Matcher()
 	switch {
@@ -41,7 +41,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	}
 }
 
-// places are where the first records are that a query asks for, in each backlog's ring.
+// startPositions returns, for each backlog's ring, the position at which reading for q starts.
 func (o *Observer) places(q flow.Query, matches flow.Matcher) []uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -57,7 +57,7 @@ func (o *Observer) places(q flow.Query, matches flow.Matcher) []uint64 {
 	return out
 }
 
-// next returns the records behind the places, and moves these.
+// readFrom returns the matching records from the given ring positions on, and advances the positions.
 func (o *Observer) next(places []uint64, matches flow.Matcher) (out []flow.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
