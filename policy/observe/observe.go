@@ -35,19 +35,19 @@ import (
 const (
 	// batchInterval is the minimum time between two batches, each of which queries the compiler. The other two
 	// constants limit the distinct denied and allowed flows in one batch.
-	pause       = 200 * time.Millisecond
-	mostDenied  = 100
-	mostAllowed = 200
+	batchInterval      = 200 * time.Millisecond
+	maxDeniedPerBatch  = 100
+	maxAllowedPerBatch = 200
 	// maxPendingEnds limits the connection ends that are queued for one batch.
-	mostOver = 1 << 14
+	maxPendingEnds = 1 << 14
 )
 
 // Causes of lost records, as shown to the operator.
 const (
-	tooMany   = "the node's limit of records per second was exceeded"
-	unheard   = "the agent's NFLOG buffer overflowed"
-	uncounted = "this is a lower bound; the connection rate was so high that only a sample is recorded"
-	tooSlow   = "the client read them too slowly"
+	causeRateLimit     = "the node's limit of records per second was exceeded"
+	causeNFLOGOverflow = "the agent's NFLOG buffer overflowed"
+	causeSampling      = "this is a lower bound; the connection rate was so high that only a sample is recorded"
+	causeSlowReader    = "the client read them too slowly"
 )
 
 // Options holds the configuration and dependencies of an Observer.
@@ -75,40 +75,40 @@ type Options struct {
 // Observer records a node's flows and serves them to readers.
 type Observer struct {
 	Options
-	able    func() error
-	came    task.Signal // signaled when events or notices are queued
-	changed task.Signal // signaled when records are added
+	kernelSupport func() error
+	eventsQueued  task.Signal // signaled when events or notices are queued
+	recordsAdded  task.Signal // signaled when records are added
 
 	mu              sync.Mutex
 	denied, allowed *backlog
-	heard           *backlog // denials that other nodes reported; nil if Memory is too small
-	claims          []claim
+	remoteDenied    *backlog // denials that other nodes reported; nil if Memory is too small
+	notices         []denialNotice
 	problems        map[string]string // last error, by event stream name
-	pods            []netip.Prefix    // this node's pod CIDRs
-	own             []netip.Addr      // this node's IPs
-	audited         map[flow.Verdict]uint64
-	sampled         uint64
+	podCIDRs        []netip.Prefix    // this node's pod CIDRs
+	nodeIPs         []netip.Addr      // this node's IPs
+	auditCounts     map[flow.Verdict]uint64
+	samplingGaps    uint64
 
-	explainer explainer // used only by the goroutine of recordLoop
+	builder recordBuilder // used only by the goroutine of recordLoop
 }
 
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
-	out := &Observer{Options: o, able: sync.OnceValue(o.Able), problems: map[string]string{}, audited: map[flow.Verdict]uint64{}, explainer: newExplainer(o.Node, o.NameOf)}
+	out := &Observer{Options: o, kernelSupport: sync.OnceValue(o.Able), problems: map[string]string{}, auditCounts: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
 	denied := o.Memory / 2
-	if denied > 2*memoryHeard {
-		denied -= memoryHeard
-		out.heard = newBacklog(flow.Denied, 0, memoryHeard)
+	if denied > 2*remoteDenialBytes {
+		denied -= remoteDenialBytes
+		out.remoteDenied = newBacklog(flow.Denied, 0, remoteDenialBytes)
 	}
-	out.denied, out.allowed = newBacklog(flow.Denied, mostDenied, denied), newBacklog(flow.Allowed, mostAllowed, o.Memory/2)
+	out.denied, out.allowed = newBacklog(flow.Denied, maxDeniedPerBatch, denied), newBacklog(flow.Allowed, maxAllowedPerBatch, o.Memory/2)
 	return out
 }
 
 func (o *Observer) backlogs() []*backlog {
-	if o.heard == nil {
+	if o.remoteDenied == nil {
 		return []*backlog{o.denied, o.allowed}
 	}
-	return []*backlog{o.denied, o.allowed, o.heard}
+	return []*backlog{o.denied, o.allowed, o.remoteDenied}
 }
 
 // SetNetwork updates this node's pod CIDRs and IPs.
@@ -117,13 +117,13 @@ func (o *Observer) SetNetwork(n compile.Network) {
 	defer o.mu.Unlock()
 	for _, node := range n.Nodes {
 		if node.Name == o.Node {
-			o.pods, o.own = node.PodCIDRs, node.All()
+			o.podCIDRs, o.nodeIPs = node.PodCIDRs, node.All()
 		}
 	}
 }
 
 // Reports reports whether the nftables rules should log denied packets.
-func (o *Observer) Reports() bool { return o.Memory > 0 && o.able() == nil }
+func (o *Observer) Reports() bool { return o.Memory > 0 && o.kernelSupport() == nil }
 
 // Problems returns Diagnostics as text.
 func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
@@ -133,7 +133,7 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	if o.Memory == 0 {
 		return nil
 	}
-	if err := o.able(); err != nil {
+	if err := o.kernelSupport(); err != nil {
 		return []agentapi.Problem{{
 			Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
 			Detail: err.Error(),
@@ -160,36 +160,36 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 func (o *Observer) Audited() (denied, allowed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.audited[flow.Denied], o.audited[flow.Allowed]
+	return o.auditCounts[flow.Denied], o.auditCounts[flow.Allowed]
 }
 
 // Sampled returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
 func (o *Observer) Sampled() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.sampled
+	return o.samplingGaps
 }
 
 // Run records flows until ctx is canceled.
 func (o *Observer) Run(ctx context.Context) error {
 	if !o.Reports() {
 		if o.Memory > 0 {
-			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.able())
+			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.kernelSupport())
 		}
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { o.record(ctx); return nil })
+	g.Go(func() error { o.recordLoop(ctx); return nil })
 	g.Go(func() error {
-		o.hear(ctx, "denied packets", func(heard func()) error {
-			return o.Denied(ctx, func(all []flow.Sight, lost uint64) { heard(); o.takeDenied(all, lost) })
+		o.listenWithRetry(ctx, "denied packets", func(onReceive func()) error {
+			return o.Denied(ctx, func(all []flow.Sight, lost uint64) { onReceive(); o.enqueueDenied(all, lost) })
 		})
 		return nil
 	})
 	if o.Connections != nil {
 		g.Go(func() error {
-			o.hear(ctx, "connections", func(heard func()) error {
-				return o.Connections(ctx, func(all []flow.Event, missed uint64) { heard(); o.takeEvents(all, missed) })
+			o.listenWithRetry(ctx, "connections", func(onReceive func()) error {
+				return o.Connections(ctx, func(all []flow.Event, missed uint64) { onReceive(); o.enqueueEvents(all, missed) })
 			})
 			return nil
 		})
@@ -199,54 +199,54 @@ func (o *Observer) Run(ctx context.Context) error {
 
 // listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call its
 // argument whenever it receives events.
-func (o *Observer) hear(ctx context.Context, what string, listen func(heard func()) error) {
-	var pauses task.Backoff
+func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen func(heard func()) error) {
+	var backoff task.Backoff
 	for ctx.Err() == nil {
-		err := listen(func() { pauses.Reset(); o.setProblem(what, nil) })
+		err := listen(func() { backoff.Reset(); o.setProblem(stream, nil) })
 		if ctx.Err() != nil {
 			return
 		}
 		if err == nil {
 			err = errors.New("the kernel's event stream ended")
 		}
-		o.setProblem(what, err)
-		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", what, "error", err)
+		o.setProblem(stream, err)
+		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", stream, "error", err)
 		select {
 		case <-ctx.Done():
-		case <-time.After(pauses.Next()):
+		case <-time.After(backoff.Next()):
 		}
 	}
 }
 
-func (o *Observer) setProblem(what string, err error) {
+func (o *Observer) setProblem(stream string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.problems, what)
+	delete(o.problems, stream)
 	if err != nil {
-		o.problems[what] = err.Error()
+		o.problems[stream] = err.Error()
 	}
 }
 
 // enqueueDenied queues denied packets for attribution without blocking.
-func (o *Observer) takeDenied(all []flow.Sight, lost uint64) {
+func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, s := range all {
-		o.denied.take(s)
+		o.denied.add(s)
 	}
 	if lost > 0 {
-		o.denied.lost[unheard] += lost
+		o.denied.lost[causeNFLOGOverflow] += lost
 	}
-	o.came.Notify()
+	o.eventsQueued.Notify()
 }
 
 // enqueueEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between the node
 // and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
-func (o *Observer) takeEvents(all []flow.Event, missed uint64) {
+func (o *Observer) enqueueEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
-		if slices.Contains(o.own, e.Source.Addr()) || slices.Contains(o.own, e.Destination.Addr()) {
+		if slices.Contains(o.nodeIPs, e.Source.Addr()) || slices.Contains(o.nodeIPs, e.Destination.Addr()) {
 			continue
 		}
 		for _, end := range []struct {
@@ -254,60 +254,60 @@ func (o *Observer) takeEvents(all []flow.Event, missed uint64) {
 			netip.AddrPort
 		}{{flow.Egress, e.Source}, {flow.Ingress, e.Destination}} {
 			switch {
-			case !slices.ContainsFunc(o.pods, func(p netip.Prefix) bool { return p.Contains(end.Addr()) }):
+			case !slices.ContainsFunc(o.podCIDRs, func(p netip.Prefix) bool { return p.Contains(end.Addr()) }):
 			case e.Ending != nil:
-				o.allowed.end(end.End, e)
+				o.allowed.addConnectionEnd(end.End, e)
 			default:
-				o.allowed.take(flow.Sight{At: e.At, End: end.End, Connection: e.Connection})
+				o.allowed.add(flow.Sight{At: e.At, End: end.End, Connection: e.Connection})
 			}
 		}
 	}
 	if missed > 0 {
-		o.allowed.lost[uncounted] += missed
-		o.sampled += missed
+		o.allowed.lost[causeSampling] += missed
+		o.samplingGaps += missed
 	}
-	if len(o.allowed.waiting)+len(o.allowed.over)+len(o.allowed.lost) > 0 {
-		o.came.Notify()
+	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lost) > 0 {
+		o.eventsQueued.Notify()
 	}
 }
 
 // recordLoop processes queued events in batches until ctx is canceled.
-func (o *Observer) record(ctx context.Context) {
-	came := o.came.Subscribe()
+func (o *Observer) recordLoop(ctx context.Context) {
+	queued := o.eventsQueued.Subscribe()
 	var again <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-came:
+		case <-queued:
 		case <-again:
 		}
 		again = nil
-		if o.explain(ctx) {
+		if o.processBatch(ctx) {
 			again = time.After(flow.Window)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pause):
+		case <-time.After(batchInterval):
 		}
 	}
 }
 
 // processBatch converts all queued events to records. It reports whether it must run again even without new events.
-func (o *Observer) explain(ctx context.Context) (more bool) {
+func (o *Observer) processBatch(ctx context.Context) (more bool) {
 	backlogs := o.backlogs()
-	turns, parts := make([]turn, len(backlogs)), make([][]policy.Cluster, len(backlogs))
+	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
 	sights := 0
 	o.mu.Lock()
 	for i, b := range backlogs {
-		turns[i] = b.begin()
-		sights += len(turns[i].waiting)
+		batches[i] = b.takeBatch()
+		sights += len(batches[i].events)
 	}
 	o.mu.Unlock()
 	if sights > 0 {
 		err := o.Ask(ctx, func(c *compile.Compiler) {
-			for i, t := range turns {
-				for _, s := range t.waiting {
+			for i, t := range batches {
+				for _, s := range t.events {
 					parts[i] = append(parts[i], c.Part(s.Source.Addr(), s.Destination.Addr()))
 				}
 			}
@@ -316,28 +316,28 @@ func (o *Observer) explain(ctx context.Context) (more bool) {
 			return false // the agent is shutting down
 		}
 	}
-	if o.explainClaims(ctx) != nil {
+	if o.recordRemoteDenials(ctx) != nil {
 		return false
 	}
 	now := time.Now()
 	for i, b := range backlogs {
 		records := make([]flow.Record, len(parts[i]))
 		for j, part := range parts[i] {
-			records[j] = o.explainer.record(b.verdict, turns[i].waiting[j], part)
+			records[j] = o.builder.build(b.verdict, batches[i].events[j], part)
 			if records[j].Specified != "" && o.Differs != nil {
-				o.Differs(turns[i].waiting[j], records[j])
+				o.Differs(batches[i].events[j], records[j])
 			}
 		}
-		o.tell(turns[i].waiting, records)
+		o.notifySourceNodes(batches[i].events, records)
 		o.mu.Lock()
 		for j, r := range records {
 			if r.Audit != nil {
-				o.audited[r.Audit.Verdict] += turns[i].counts[key(turns[i].waiting[j])]
+				o.auditCounts[r.Audit.Verdict] += batches[i].counts[dedupKey(batches[i].events[j])]
 			}
 		}
-		more = b.finish(turns[i], records, o.Node, now) || more
+		more = b.storeBatch(batches[i], records, o.Node, now) || more
 		o.mu.Unlock()
 	}
-	o.changed.Notify()
+	o.recordsAdded.Notify()
 	return more
 }

@@ -23,7 +23,7 @@ import (
 
 // newShopCompiler returns a compiler with two pods on two nodes. A NetworkPolicy isolates data/db-0 for ingress, and a
 // ClusterNetworkPolicy denies egress to 192.0.2.0/24.
-func shop() *compile.Compiler {
+func newShopCompiler() *compile.Compiler {
 	outside := policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}
 	return compile.CompilerOf(compile.Input{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "data"}},
@@ -44,16 +44,16 @@ func shop() *compile.Compiler {
 	})
 }
 
-func denial(end flow.End, source, destination string) flow.Sight {
+func deniedPacket(end flow.End, source, destination string) flow.Sight {
 	return flow.Sight{At: time.Now(), End: end, Connection: flow.Connection{
 		Protocol: 6, Source: netip.MustParseAddrPort(source), Destination: netip.MustParseAddrPort(destination),
 	}}
 }
 
 // fakeNFLOG feeds denied packets to an Observer. Sending nil makes its listener fail.
-type kernel chan func(take func([]flow.Sight, uint64))
+type fakeNFLOG chan func(take func([]flow.Sight, uint64))
 
-func (k kernel) hear(ctx context.Context, take func([]flow.Sight, uint64)) error {
+func (k fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -67,15 +67,15 @@ func (k kernel) hear(ctx context.Context, take func([]flow.Sight, uint64)) error
 	}
 }
 
-func (k kernel) denies(all ...flow.Sight) {
+func (k fakeNFLOG) sendDenied(all ...flow.Sight) {
 	k <- func(take func([]flow.Sight, uint64)) { take(all, 0) }
 }
 
-func start(t *testing.T, c *compile.Compiler) (*Observer, kernel) {
+func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {
 	t.Helper()
-	k := make(kernel)
+	k := make(fakeNFLOG)
 	o := New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: k.hear,
+		Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: k.listen,
 		Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
 	})
 	go func() {
@@ -87,7 +87,7 @@ func start(t *testing.T, c *compile.Compiler) (*Observer, kernel) {
 }
 
 // readLines returns the records that match q as text, one per line, without timestamps.
-func lines(t *testing.T, o *Observer, q flow.Query) string {
+func readLines(t *testing.T, o *Observer, q flow.Query) string {
 	t.Helper()
 	var out []string
 	err := o.Read(t.Context(), q, func(some []flow.Record) error {
@@ -104,13 +104,13 @@ func lines(t *testing.T, o *Observer, q flow.Query) string {
 
 // TestDeniedRecordNamesDecidingPolicy covers both kinds of policy, a denial that the current policies would allow, and
 // a deleted pod.
-func TestWhichPolicyDeniedThis(t *testing.T) {
+func TestDeniedRecordNamesDecidingPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, k := start(t, shop())
-		k.denies(
-			denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), denial(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"),
-			denial(flow.Ingress, "172.18.0.1:4000", "10.244.2.7:5432"), denial(flow.Egress, "10.244.2.7:4000", "10.244.1.5:80"),
-			denial(flow.Ingress, "192.0.2.9:4000", "10.244.2.99:80"),
+		o, k := startObserver(t, newShopCompiler())
+		k.sendDenied(
+			deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"),
+			deniedPacket(flow.Ingress, "172.18.0.1:4000", "10.244.2.7:5432"), deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:80"),
+			deniedPacket(flow.Ingress, "192.0.2.9:4000", "10.244.2.99:80"),
 		)
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
@@ -118,29 +118,29 @@ data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside
 node one → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the current policies
 192.0.2.9 → 10.244.2.99:80 TCP  denied at ingress`
-		if got := lines(t, o, flow.Query{}); got != want {
+		if got := readLines(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if got := lines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Workload: "Deployment/web", Policy: "default-deny"}}); got != strings.Split(want, "\n")[0] {
+		if got := readLines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Workload: "Deployment/web", Policy: "default-deny"}}); got != strings.Split(want, "\n")[0] {
 			t.Errorf("of a workload and a policy: %s", got)
 		}
 	})
 }
 
 // TestRecordShowsAndCountsAuditVerdict checks flows whose verdict the policies in audit mode would change.
-func TestAudit(t *testing.T) {
+func TestRecordShowsAndCountsAuditVerdict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := shop()
+		c := newShopCompiler()
 		web := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "web"})}
 		c.PutPolicy(policy.Policy{Mode: policy.Audit, Namespace: "data", Name: "db", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{web}, AllPorts: true}}})
-		o, k := start(t, c)
-		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), denial(flow.Ingress, "10.244.1.5:4001", "10.244.2.7:5432"), denial(flow.Ingress, "192.0.2.9:4000", "10.244.2.7:5432"))
+		o, k := startObserver(t, c)
+		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Ingress, "10.244.1.5:4001", "10.244.2.7:5432"), deniedPacket(flow.Ingress, "192.0.2.9:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it; audit: would be allowed by data/db`
-		if got := lines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Audit: true}}); got != want {
+		if got := readLines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Audit: true}}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if got := lines(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
+		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
 			t.Errorf("the others: %s", got)
 		}
 		if denied, allowed := o.Audited(); denied != 0 || allowed != 2 {
@@ -151,17 +151,17 @@ func TestAudit(t *testing.T) {
 
 // TestRecordHasDomainOnlyForExternalEgress checks that the resolved name is set only for egress to an IP outside the
 // cluster.
-func TestNames(t *testing.T) {
-	e := newExplainer("two", func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) })
+func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
+	e := newRecordBuilder("two", func(pod, address netip.Addr) string { return fmt.Sprintf("%s.%s", address, pod) })
 	for _, tt := range []struct {
 		flow.Sight
 		want string
 	}{
-		{denial(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), "192.0.2.9.10.244.2.7"},
-		{denial(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443"), ""},
-		{denial(flow.Ingress, "192.0.2.9:443", "10.244.2.7:5432"), ""},
+		{deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), "192.0.2.9.10.244.2.7"},
+		{deniedPacket(flow.Egress, "10.244.2.7:4000", "10.244.1.5:443"), ""},
+		{deniedPacket(flow.Ingress, "192.0.2.9:443", "10.244.2.7:5432"), ""},
 	} {
-		if r := e.record(flow.Denied, tt.Sight, shop().Part(tt.Source.Addr(), tt.Destination.Addr())); r.Destination.Domain != tt.want || r.Source.Domain != "" {
+		if r := e.build(flow.Denied, tt.Sight, newShopCompiler().Part(tt.Source.Addr(), tt.Destination.Addr())); r.Destination.Domain != tt.want || r.Source.Domain != "" {
 			t.Errorf("%s: the name is %q, want %q", r, r.Destination.Domain, tt.want)
 		}
 	}
@@ -169,25 +169,25 @@ func TestNames(t *testing.T) {
 
 // TestFloodOfDenialsIsLimitedAndCounted checks that distinct flows beyond the batch limit are reported as lost, and
 // that duplicates use one slot.
-func TestFloodIsBounded(t *testing.T) {
+func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, k := start(t, shop())
+		o, k := startObserver(t, newShopCompiler())
 		var flood []flow.Sight
-		for i := range 10 * mostDenied {
-			flood = append(flood, denial(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
+		for i := range 10 * maxDeniedPerBatch {
+			flood = append(flood, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
 		}
-		k.denies(flood...)
+		k.sendDenied(flood...)
 		k <- func(take func([]flow.Sight, uint64)) { take(nil, 7) }
 		time.Sleep(time.Second)
-		got := strings.Split(lines(t, o, flow.Query{}), "\n")
-		if len(got) != mostDenied+2 || !strings.HasPrefix(got[mostDenied], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*mostDenied)) || !strings.HasPrefix(got[mostDenied+1], "two: 7 records of denied traffic are missing: the agent") {
+		got := strings.Split(readLines(t, o, flow.Query{}), "\n")
+		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch+1], "two: 7 records of denied traffic are missing: the agent") {
 			t.Errorf("%d records, the last %q", len(got), got[len(got)-2:])
 		}
-		for i := range 5 * mostDenied {
-			k.denies(denial(flow.Ingress, fmt.Sprintf("10.244.1.5:%d", i+1), "10.244.2.7:8080"))
+		for i := range 5 * maxDeniedPerBatch {
+			k.sendDenied(deniedPacket(flow.Ingress, fmt.Sprintf("10.244.1.5:%d", i+1), "10.244.2.7:8080"))
 		}
 		time.Sleep(time.Second)
-		if got := lines(t, o, flow.Query{Last: 1}); !strings.HasSuffix(got, fmt.Sprintf("×%d", 5*mostDenied-1)) {
+		if got := readLines(t, o, flow.Query{Last: 1}); !strings.HasSuffix(got, fmt.Sprintf("×%d", 5*maxDeniedPerBatch-1)) {
 			t.Errorf("equal ones: %s", got)
 		}
 	})
@@ -195,11 +195,11 @@ func TestFloodIsBounded(t *testing.T) {
 
 // TestSlowFollowerIsToldOfMissedRecords checks that the records that a blocked reader receives and those reported as
 // lost add up to the total.
-func TestFollow(t *testing.T) {
+func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, k := start(t, shop())
+		o, k := startObserver(t, newShopCompiler())
 		o.denied.ring = flow.NewRing(3 << 20) // small enough to overflow
-		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:79"))
+		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:79"))
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
 		var seen, missed uint64
@@ -217,13 +217,13 @@ func TestFollow(t *testing.T) {
 			})
 		}()
 		synctest.Wait()
-		const turns = 40
-		for i := range turns {
+		const batches = 40
+		for i := range batches {
 			var some []flow.Sight
-			for j := range mostDenied {
-				some = append(some, denial(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", 1000+i*mostDenied+j)))
+			for j := range maxDeniedPerBatch {
+				some = append(some, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", 1000+i*maxDeniedPerBatch+j)))
 			}
-			k.denies(some...)
+			k.sendDenied(some...)
 			time.Sleep(time.Second)
 		}
 		close(wait)
@@ -232,22 +232,22 @@ func TestFollow(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		if seen+missed != turns*mostDenied || missed == 0 || seen < 2*mostDenied {
-			t.Errorf("%d records seen and %d missed of %d", seen, missed, turns*mostDenied)
+		if seen+missed != batches*maxDeniedPerBatch || missed == 0 || seen < 2*maxDeniedPerBatch {
+			t.Errorf("%d records seen and %d missed of %d", seen, missed, batches*maxDeniedPerBatch)
 		}
 	})
 }
 
 // TestAllowedConnectionIsRecordedWithRuleAndStats also checks that traffic between the node and its pods is not
 // recorded.
-func TestAllowed(t *testing.T) {
+func TestAllowedConnectionIsRecordedWithRuleAndStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := shop()
+		c := newShopCompiler()
 		web := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "web"})}
 		c.PutPolicy(policy.Policy{Namespace: "data", Name: "db", Subject: labels.Everything(), Ingress: &policy.Rules{{Peers: []policy.Peer{web}, AllPorts: true}}})
 		events := make(chan []flow.Event)
 		o := New(Options{
-			Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(kernel).hear,
+			Log: slog.New(slog.DiscardHandler), Node: "two", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
 			Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
 			Connections: func(ctx context.Context, take func([]flow.Event, uint64)) error {
 				for {
@@ -263,7 +263,7 @@ func TestAllowed(t *testing.T) {
 		o.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
 		go func() { _ = o.Run(t.Context()) }()
 		begins := func(source, destination string) flow.Event {
-			return flow.Event{At: time.Now(), Connection: denial("", source, destination).Connection}
+			return flow.Event{At: time.Now(), Connection: deniedPacket("", source, destination).Connection}
 		}
 		first, short := begins("10.244.1.5:4000", "10.244.2.7:5432"), begins("10.244.2.7:4001", "10.244.1.5:80")
 		unanswered := short
@@ -272,7 +272,7 @@ func TestAllowed(t *testing.T) {
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
-		if got := lines(t, o, flow.Query{}); got != want {
+		if got := readLines(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		first.At, first.Ending = first.At.Add(time.Minute), &flow.Ending{Answered: true, Packets: 9, Bytes: 900}
@@ -289,24 +289,24 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 		if text := strings.Join(wide, "\n"); !strings.Contains(text, "; for 1m0s; 9 packets, 900 bytes; ingress rule 0 of data/db; ") || !strings.Contains(text, "1 records of allowed traffic are missing") {
 			t.Error(text)
 		}
-		if got := lines(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
+		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
 			t.Errorf("denied: %s", got)
 		}
 	})
 }
 
 // TestRecordingFailureIsReportedAndRetried covers a failed listener, a kernel without support, and disabled recording.
-func TestCannotHear(t *testing.T) {
+func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, k := start(t, shop())
+		o, k := startObserver(t, newShopCompiler())
 		k <- nil
 		synctest.Wait()
 		if got := o.Diagnostics(); len(got) != 1 || got[0].Code != "FlowRecordingFailed" || got[0].Detail != "the socket broke" {
 			t.Errorf("problems: %q", got)
 		}
-		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
+		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
-		if got := o.Problems(); len(got) > 0 || lines(t, o, flow.Query{}) == "" {
+		if got := o.Problems(); len(got) > 0 || readLines(t, o, flow.Query{}) == "" {
 			t.Errorf("problems: %q", got)
 		}
 	})
@@ -328,7 +328,7 @@ func TestCannotHear(t *testing.T) {
 
 // BenchmarkExplain measures the attribution of one distinct flow in a cluster of 1,000 nodes.
 func BenchmarkExplain(b *testing.B) {
-	c := shop()
+	c := newShopCompiler()
 	var n compile.Network
 	for i := range 1000 {
 		n.Nodes = append(n.Nodes, policy.Node{
@@ -337,49 +337,49 @@ func BenchmarkExplain(b *testing.B) {
 		})
 	}
 	c.SetNetwork(n)
-	e, d := newExplainer("two", nil), denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
+	e, d := newRecordBuilder("two", nil), deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432")
 	for b.Loop() {
-		e.record(flow.Denied, d, c.Part(d.Source.Addr(), d.Destination.Addr()))
+		e.build(flow.Denied, d, c.Part(d.Source.Addr(), d.Destination.Addr()))
 	}
 }
 
 // TestSamplingGapsAreReportedPeriodically checks that gaps produce about one loss record per flow.Window, and that all
 // are counted.
-func TestSamplesAreSaid(t *testing.T) {
+func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, _ := start(t, shop())
+		o, _ := startObserver(t, newShopCompiler())
 		const samples = 100
 		for range samples {
-			o.takeEvents(nil, 1)
+			o.enqueueEvents(nil, 1)
 			time.Sleep(flow.Window / 20)
 		}
 		time.Sleep(2 * flow.Window)
-		said, missed := 0, uint64(0)
+		lossRecords, missed := 0, uint64(0)
 		if err := o.Read(t.Context(), flow.Query{}, func(some []flow.Record) error {
 			for _, r := range some {
-				said, missed = said+1, missed+r.Lost
+				lossRecords, missed = lossRecords+1, missed+r.Lost
 			}
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if said < 2 || said > samples/20+2 || missed != samples || o.Sampled() != samples {
-			t.Errorf("%d records say that %d are missing, and the count says %d: %d are", said, missed, o.Sampled(), samples)
+		if lossRecords < 2 || lossRecords > samples/20+2 || missed != samples || o.Sampled() != samples {
+			t.Errorf("%d records say that %d are missing, and the count says %d: %d are", lossRecords, missed, o.Sampled(), samples)
 		}
 	})
 }
 
 // TestLossRecordsDoNotCountTowardLast checks that a matching record is returned even if many loss records are newer.
-func TestLossesHideNoRecord(t *testing.T) {
+func TestLossRecordsDoNotCountTowardLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, k := start(t, shop())
-		k.denies(denial(flow.Ingress, "192.0.2.1:1000", "192.0.2.2:81"))
+		o, k := startObserver(t, newShopCompiler())
+		k.sendDenied(deniedPacket(flow.Ingress, "192.0.2.1:1000", "192.0.2.2:81"))
 		for range 10 {
 			time.Sleep(flow.Window)
-			o.takeEvents(nil, 1)
+			o.enqueueEvents(nil, 1)
 		}
 		time.Sleep(2 * flow.Window)
-		got := strings.Split(lines(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
+		got := strings.Split(readLines(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
 		if len(got) != 3 || !strings.Contains(got[0], "192.0.2.1") {
 			t.Errorf("want the record and the last two losses, got %q", got)
 		}
@@ -387,9 +387,9 @@ func TestLossesHideNoRecord(t *testing.T) {
 }
 
 // TestReadDoesNotLeakMemory guards against a leak per reader, which would accumulate over the agent's lifetime.
-func TestReadersLeaveNothing(t *testing.T) {
+func TestReadDoesNotLeakMemory(t *testing.T) {
 	const readers, eachAtMost = 50_000, 20 // bytes; a leaked channel would take about 100
-	o, _ := start(t, shop())
+	o, _ := startObserver(t, newShopCompiler())
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -398,7 +398,7 @@ func TestReadersLeaveNothing(t *testing.T) {
 	}
 	before := heap()
 	for range readers {
-		lines(t, o, flow.Query{})
+		readLines(t, o, flow.Query{})
 	}
 	if each := (heap() - before) / readers; each > eachAtMost {
 		t.Errorf("each reader leaves %d bytes behind", each)

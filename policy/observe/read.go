@@ -10,7 +10,7 @@ import (
 )
 
 // errRecordingDisabled is returned by Read if flow recording is turned off.
-var errOff = errors.New("flow recording is disabled on this node: see flows in the agent's configuration")
+var errRecordingDisabled = errors.New("flow recording is disabled on this node: see flows in the agent's configuration")
 
 // Read passes the records that match q to send, in time order. With q.Follow, it continues with new records until ctx
 // is canceled.
@@ -20,14 +20,14 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	case err != nil:
 		return fmt.Errorf("read records: %w", err)
 	case o.Memory == 0:
-		return errOff
-	case o.able() != nil:
-		return o.able()
+		return errRecordingDisabled
+	case o.kernelSupport() != nil:
+		return o.kernelSupport()
 	}
-	changed := o.changed.Subscribe()
-	defer o.changed.Unsubscribe(changed)
-	places := o.places(q, matches)
-	some := q.Newest(o.next(places, matches))
+	changed := o.recordsAdded.Subscribe()
+	defer o.recordsAdded.Unsubscribe(changed)
+	positions := o.startPositions(q, matches)
+	some := q.Newest(o.readFrom(positions, matches))
 	for {
 		if err := send(some); err != nil || !q.Follow {
 			return err
@@ -37,35 +37,35 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 			return nil
 		case <-changed:
 		}
-		some = o.next(places, matches)
+		some = o.readFrom(positions, matches)
 	}
 }
 
 // startPositions returns, for each backlog's ring, the position at which reading for q starts.
-func (o *Observer) places(q flow.Query, matches flow.Matcher) []uint64 {
+func (o *Observer) startPositions(q flow.Query, matches flow.Matcher) []uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var out []uint64
 	for _, b := range o.backlogs() {
 		b.ring.Flush()
-		place := b.ring.Oldest()
+		position := b.ring.Oldest()
 		if q.Last > 0 || q.Follow && q.Since.IsZero() {
-			place = b.ring.Back(q.Last, func(r *flow.Record) bool { return r.Lost == 0 && matches(r) })
+			position = b.ring.Back(q.Last, func(r *flow.Record) bool { return r.Lost == 0 && matches(r) })
 		}
-		out = append(out, place)
+		out = append(out, position)
 	}
 	return out
 }
 
 // readFrom returns the matching records from the given ring positions on, and advances the positions.
-func (o *Observer) next(places []uint64, matches flow.Matcher) (out []flow.Record) {
+func (o *Observer) readFrom(positions []uint64, matches flow.Matcher) (out []flow.Record) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, b := range o.backlogs() {
-		some, next, missed := b.ring.After(places[i])
-		places[i] = next
+		some, next, missed := b.ring.After(positions[i])
+		positions[i] = next
 		if missed > 0 {
-			some = append(some, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, Cause: tooSlow})
+			some = append(some, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, Cause: causeSlowReader})
 		}
 		for _, r := range some {
 			if matches(&r) {

@@ -25,9 +25,9 @@ func inSelfCheck() []mutant {
 			pkg: "./policy/ruleset", test: "TestUndoneDescribesOnlyExternalChanges",
 		},
 		{
-			name: "a node says what another's pods were denied", file: "policy/observe/claims.go",
+			name: "a node says what another's pods were denied", file: "policy/observe/remote_denials.go",
 			right: "|| !within(its, c.Destination) ||", wrong: "||",
-			pkg: "./policy/observe", test: "TestSendersNodeHearsOfIt", says: "heard",
+			pkg: "./policy/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "heard",
 		},
 	}
 }

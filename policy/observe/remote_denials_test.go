@@ -17,32 +17,32 @@ import (
 
 // TestIngressDenialIsReportedToSourceNode checks that the source pod's node records the denial under the denying node's
 // name, ignores invalid notices, and that both nodes limit the number of notices.
-func TestSendersNodeHearsOfIt(t *testing.T) {
+func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := shop()
+		c := newShopCompiler()
 		one := New(Options{
-			Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(kernel).hear,
+			Log: slog.New(slog.DiscardHandler), Node: "one", Memory: 16 << 20, Able: func() error { return nil }, Denied: make(fakeNFLOG).listen,
 			Ask: func(_ context.Context, question func(*compile.Compiler)) error { question(c); return nil },
 		})
 		one.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
 		go func() { _ = one.Run(t.Context()) }()
-		said := 0
+		sent := 0
 		its := kithtest.Prefixes("10.244.2.0/24")
-		two, k := start(t, c)
+		two, k := startObserver(t, c)
 		two.Tell = func(pod netip.Addr, note []byte) {
-			said++
+			sent++
 			if pod != netip.MustParseAddr("10.244.1.5") {
 				t.Errorf("said to the node of %s", pod)
 			}
 			one.Hear("two", its, note)
 			one.Hear("three", kithtest.Prefixes("10.244.3.0/24"), note)
 		}
-		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), denial(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), denial(flow.Ingress, "192.0.2.9:1", "10.244.2.7:80"))
+		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), deniedPacket(flow.Ingress, "192.0.2.9:1", "10.244.2.7:80"))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		want := "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it, reported by two"
-		if got := lines(t, one, flow.Query{}); got != want || said != 1 {
-			t.Errorf("said %d times, heard\n%s\nwant\n%s", said, got, want)
+		if got := readLines(t, one, flow.Query{}); got != want || sent != 1 {
+			t.Errorf("said %d times, heard\n%s\nwant\n%s", sent, got, want)
 		}
 		note := func(source, policy string) []byte {
 			return []byte(`{"protocol":6,"source":"` + source + `:1","destination":"10.244.2.7:80","why":{"policy":"` + policy + `"}}`)
@@ -52,27 +52,27 @@ func TestSendersNodeHearsOfIt(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if got := lines(t, one, flow.Query{}); got != want {
+		if got := readLines(t, one, flow.Query{}); got != want {
 			t.Errorf("heard what is not the node's to say:\n%s", got)
 		}
-		for i := range 10 * mostHeard {
+		for i := range 10 * maxNoticesReceived {
 			one.Hear("two", its, note("10.244.1.5", fmt.Sprint(i)))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if n := strings.Count(lines(t, one, flow.Query{}), "\n"); n > 2*mostOfOne {
+		if n := strings.Count(readLines(t, one, flow.Query{}), "\n"); n > 2*maxNoticesPerSource {
 			t.Errorf("%d records of what was said at once", n)
 		}
 		var many []flow.Sight
-		for i := range mostDenied {
-			many = append(many, denial(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
+		for i := range maxDeniedPerBatch {
+			many = append(many, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", i+1)))
 		}
-		said = 0
-		k.denies(many...)
+		sent = 0
+		k.sendDenied(many...)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if said != mostOfOne {
-			t.Errorf("%d notes in a turn of what one pod does, want %d", said, mostOfOne)
+		if sent != maxNoticesPerSource {
+			t.Errorf("%d notes in a turn of what one pod does, want %d", sent, maxNoticesPerSource)
 		}
 	})
 }

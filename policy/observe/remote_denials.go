@@ -17,42 +17,42 @@ import (
 const (
 	// Limits on denial notices per batch: those sent, those received, and those sent for one pod or received from one
 	// node.
-	mostSaid, mostHeard, mostOfOne = 20, 50, 5
+	maxNoticesSent, maxNoticesReceived, maxNoticesPerSource = 20, 50, 5
 	// remoteDenialBytes is the memory for records of remote denials. It is taken from the budget for denied packets.
-	memoryHeard = 3 << 20
+	remoteDenialBytes = 3 << 20
 )
 
 // denialNotice is the message in which a node reports that it denied ingress from a pod on another node.
-type claim struct {
+type denialNotice struct {
 	Protocol    uint8          `json:"protocol"`
 	Source      netip.AddrPort `json:"source"`
 	Destination netip.AddrPort `json:"destination"`
 	Why         flow.Why       `json:"why"`
 
-	at   time.Time
-	node string
+	receivedAt time.Time
+	node       string
 }
 
 // notifySourceNodes sends a notice for each ingress denial of a remote pod to that pod's node, within the limits per
 // batch.
-func (o *Observer) tell(sights []flow.Sight, records []flow.Record) {
+func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record) {
 	if o.Tell == nil {
 		return
 	}
-	said, of := 0, map[netip.Addr]int{}
+	sent, sentByPod := 0, map[netip.Addr]int{}
 	for i, r := range records {
 		if r.Verdict != flow.Denied || r.End != flow.Ingress || r.Why == nil || r.Source.Who == nil || r.Source.Pod == "" || r.Source.Node == o.Node {
 			continue
 		}
 		s := sights[i]
-		if of[s.Source.Addr()]++; of[s.Source.Addr()] > mostOfOne {
+		if sentByPod[s.Source.Addr()]++; sentByPod[s.Source.Addr()] > maxNoticesPerSource {
 			continue
 		}
-		note, err := json.Marshal(claim{Protocol: s.Protocol, Source: s.Source, Destination: s.Destination, Why: *r.Why})
-		if err != nil || said == mostSaid {
+		note, err := json.Marshal(denialNotice{Protocol: s.Protocol, Source: s.Source, Destination: s.Destination, Why: *r.Why})
+		if err != nil || sent == maxNoticesSent {
 			return
 		}
-		said++
+		sent++
 		o.Tell(s.Source.Addr(), note)
 	}
 }
@@ -60,55 +60,55 @@ func (o *Observer) tell(sights []flow.Sight, records []flow.Record) {
 // Hear handles a notice from another node that it denied a connection from a local pod. its is that node's pod CIDRs.
 // Hear ignores notices for destinations outside them, malformed notices, and those over the limits.
 func (o *Observer) Hear(node string, its []netip.Prefix, note []byte) {
-	if !o.hasRoom(node) {
+	if !o.canAcceptNotice(node) {
 		return
 	}
-	c := claim{at: time.Now(), node: node}
+	c := denialNotice{receivedAt: time.Now(), node: node}
 	within := func(all []netip.Prefix, a netip.AddrPort) bool {
 		return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a.Addr()) })
 	}
-	if json.Unmarshal(note, &c) != nil || !within(its, c.Destination) || !printable(c.Why) {
+	if json.Unmarshal(note, &c) != nil || !within(its, c.Destination) || !isPrintable(c.Why) {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if within(o.pods, c.Source) {
-		o.claims = append(o.claims, c)
-		o.came.Notify()
+	if within(o.podCIDRs, c.Source) {
+		o.notices = append(o.notices, c)
+		o.eventsQueued.Notify()
 	}
 }
 
 // canAcceptNotice reports whether another notice from node fits in the current batch.
-func (o *Observer) hasRoom(node string) bool {
+func (o *Observer) canAcceptNotice(node string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	of := 0
-	for _, c := range o.claims {
+	fromNode := 0
+	for _, c := range o.notices {
 		if c.node == node {
-			of++
+			fromNode++
 		}
 	}
-	return o.heard != nil && len(o.claims) < mostHeard && of < mostOfOne
+	return o.remoteDenied != nil && len(o.notices) < maxNoticesReceived && fromNode < maxNoticesPerSource
 }
 
 // isPrintable reports whether the text fields of w are safe to print to a terminal.
-func printable(w flow.Why) bool {
+func isPrintable(w flow.Why) bool {
 	odd := func(r rune) bool { return !unicode.IsPrint(r) }
 	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, odd) })
 }
 
 // recordRemoteDenials converts the received notices to flow records.
-func (o *Observer) explainClaims(ctx context.Context) error {
+func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	o.mu.Lock()
-	claims := o.claims
-	o.claims = nil
+	notices := o.notices
+	o.notices = nil
 	o.mu.Unlock()
-	if len(claims) == 0 {
+	if len(notices) == 0 {
 		return nil
 	}
-	parts := make([]policy.Cluster, len(claims))
+	parts := make([]policy.Cluster, len(notices))
 	err := o.Ask(ctx, func(now *compile.Compiler) {
-		for i, c := range claims {
+		for i, c := range notices {
 			parts[i] = now.Part(c.Source.Addr(), c.Destination.Addr())
 		}
 	})
@@ -117,10 +117,10 @@ func (o *Observer) explainClaims(ctx context.Context) error {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i, c := range claims {
-		o.heard.ring.Add(flow.Record{
-			Time: c.at, Node: c.node, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: flow.Connection{Protocol: c.Protocol}.Name(),
-			Source: o.explainer.party(c.Source, parts[i]), Destination: o.explainer.party(c.Destination, parts[i]), Why: o.explainer.claimed.one(c.Why),
+	for i, c := range notices {
+		o.remoteDenied.ring.Add(flow.Record{
+			Time: c.receivedAt, Node: c.node, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: flow.Connection{Protocol: c.Protocol}.Name(),
+			Source: o.builder.resolveEndpoint(c.Source, parts[i]), Destination: o.builder.resolveEndpoint(c.Destination, parts[i]), Why: o.builder.remoteReasons.intern(c.Why),
 		})
 	}
 	return nil
