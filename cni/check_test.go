@@ -60,11 +60,11 @@ func expectError(t *testing.T, err error, code uint, wantMessage string) {
 	got := ToError(err)
 	switch {
 	case code == 0 && got != nil:
-		t.Errorf("error %v", got)
+		t.Errorf("got error %v, want none", got)
 	case code != 0 && got == nil:
-		t.Errorf("no error, want code %d", code)
+		t.Errorf("got no error, want code %d", code)
 	case code != 0 && (got.Code != code || !strings.Contains(got.Error(), wantMessage)):
-		t.Errorf("error %d %v, want %d with %q", got.Code, got, code, wantMessage)
+		t.Errorf("got error %d %v, want %d with %q", got.Code, got, code, wantMessage)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestResultMatchesGoldenFiles(t *testing.T) {
 		kithtest.Golden(t, filepath.Join("testdata", name+".json"), string(got)+"\n")
 	}
 	if len(prev.Interfaces) != 1 || len(prev.IPs) != 1 {
-		t.Error("Result changed the result before")
+		t.Error("Result modified the previous plugin's result")
 	}
 }
 
@@ -118,10 +118,10 @@ func TestAttachmentsGetUniqueNamesAndLocallyAdministeredMACs(t *testing.T) {
 	for _, id := range []string{"a", "b", "c", "d"} {
 		a := NewAttachment(addRequest(id), 1420)
 		if len(a.HostInterface) != 15 || a.PodMAC[0]&3 != 2 || a.HostMAC[0]&3 != 2 {
-			t.Errorf("%+v", a)
+			t.Errorf("got %+v, want a 15-byte interface name and locally administered unicast MAC addresses", a)
 		}
 		if seen[a.HostInterface] || seen[a.PodMAC.String()] {
-			t.Errorf("%s is not distinct", id)
+			t.Errorf("container %s got another container's interface name or MAC address", id)
 		}
 		seen[a.HostInterface], seen[a.PodMAC.String()] = true, true
 	}
@@ -131,11 +131,11 @@ func TestMACTextRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	m := MAC{0x02, 0xab, 0, 1, 2, 0xff}
 	var back MAC
 	if err := back.UnmarshalText([]byte(m.String())); err != nil || back != m {
-		t.Errorf("%v %v", back, err)
+		t.Errorf("got %v and error %v, want %v", back, err, m)
 	}
 	for _, bad := range []string{"", "02:ab:00:01:02", "02-ab-00-01-02-ff", "02:ab:00:01:02:fg", "02:ab:00:01:02:ff:00"} {
 		if err := new(MAC).UnmarshalText([]byte(bad)); err == nil {
-			t.Errorf("%q was read", bad)
+			t.Errorf("UnmarshalText(%q) succeeded, want an error", bad)
 		}
 	}
 }
@@ -155,6 +155,6 @@ func TestToErrorMapsErrorsToCNICodes(t *testing.T) {
 		t.Run(name, func(t *testing.T) { expectError(t, tt.err, tt.code, "") })
 	}
 	if ToError(nil) != nil {
-		t.Error("nil became an error")
+		t.Error("ToError(nil) is not nil")
 	}
 }

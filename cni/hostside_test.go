@@ -60,7 +60,7 @@ func TestDamagesReportsEachHostSideDifference(t *testing.T) {
 func TestDamagesReportsMissingVeth(t *testing.T) {
 	a, _ := healthyAttachment()
 	if got := Damages([]Attachment{a}, nil); len(got) != 1 || !got[0].Gone || len(got[0].Differences) != 0 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want one damage with only Gone set", got)
 	}
 }
 
@@ -70,6 +70,6 @@ func TestIPv4OnlyPodNeedsNoIPv6Sysctls(t *testing.T) {
 	a.Addresses = a.Addresses[:1]
 	maps.DeleteFunc(side.Settings, func(path, _ string) bool { return strings.HasPrefix(path, "ipv6/") })
 	if got := Damages([]Attachment{a}, map[string]HostSide{a.HostInterface: side}); len(got) != 0 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got %+v, want no damage", got)
 	}
 }

@@ -150,7 +150,7 @@ type fakeConnections struct{ node *fakeNode }
 
 func (c fakeConnections) End(_ context.Context, addresses []netip.Addr) error {
 	if len(c.node.links) > 0 && len(c.node.records) == 1 {
-		return errors.New("packets may still make connections")
+		return errors.New("conntrack entries deleted before the veth")
 	}
 	if err := c.node.recordCall("end connections"); err != nil {
 		return err
@@ -183,10 +183,10 @@ func (g fakeGate) Check(context.Context, Attachment) error { return g.node.recor
 func (w *fakeNode) expectEmpty(t *testing.T) {
 	t.Helper()
 	if len(w.records)+len(w.links)+len(w.openGates)+len(w.conntrackIPs) > 0 {
-		t.Errorf("left: records %v, links %v, open %v, connections of %v", w.records, w.links, w.openGates, w.conntrackIPs)
+		t.Errorf("got records %v, links %v, open gates %v and conntrack entries for %v, want none", w.records, w.links, w.openGates, w.conntrackIPs)
 	}
 	if w.inheritedConntrack {
-		t.Error("an address was given while there were connections of the pod that had it")
+		t.Error("an IP was reallocated before its conntrack entries were deleted")
 	}
 }
 
@@ -216,7 +216,7 @@ func TestAddFailsWithTryAgainWhenNotReady(t *testing.T) {
 	_, err := Add(t.Context(), w.deps(), addRequest("a"))
 	expectError(t, err, types.ErrTryAgainLater, "mesh down")
 	if w.calls != nil {
-		t.Errorf("calls: %v", w.calls)
+		t.Errorf("got calls %v, want none", w.calls)
 	}
 }
 
@@ -227,12 +227,12 @@ func TestFailedAddRollsBack(t *testing.T) {
 		_, err := Add(t.Context(), w.deps(), addRequest("a"))
 		if err == nil {
 			if n != 6 {
-				t.Errorf("Add makes %d calls", n-1)
+				t.Errorf("Add made %d calls, want 5", n-1)
 			}
 			return
 		}
 		if !errors.Is(err, errInjected) {
-			t.Errorf("call %d fails: %v", n, err)
+			t.Errorf("with call %d failing: got %v, want the injected error", n, err)
 		}
 		w.expectEmpty(t)
 	}
@@ -261,7 +261,7 @@ func TestFailedRollbackIsCompletedByLaterOperation(t *testing.T) {
 						t.Fatal("Add succeeded")
 					}
 					if len(w.links)+len(w.openGates) > 0 && len(w.records) == 0 {
-						t.Error("the record went before what it is about")
+						t.Error("the record was deleted before the veth and the gate")
 					}
 					w.failCallNumbers = nil
 					if err := do(w.deps(), addRequest("a")); err != nil {
@@ -280,7 +280,7 @@ func TestCanceledAddRollsBack(t *testing.T) {
 	cancel()
 	_, err := Add(ctx, w.deps(), addRequest("a"))
 	if got := ToError(err); got == nil || got.Code != types.ErrTryAgainLater {
-		t.Errorf("error %v, want code 11", err)
+		t.Errorf("got error %v, want code 11", err)
 	}
 	w.expectEmpty(t)
 }
@@ -350,10 +350,10 @@ func TestFailedDelCanBeRetried(t *testing.T) {
 		}
 		w.calls, w.failCallNumbers[n] = nil, true
 		if err := Del(t.Context(), w.deps(), addRequest("a").Key); !errors.Is(err, errInjected) {
-			t.Errorf("call %d fails: %v", n, err)
+			t.Errorf("with call %d failing: got %v, want the injected error", n, err)
 		}
 		if len(w.records) != 1 {
-			t.Errorf("call %d fails: the address is free", n)
+			t.Errorf("with call %d failing: the IP was released", n)
 		}
 		w.failCallNumbers = nil
 		if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
@@ -395,7 +395,7 @@ func TestGCKeepsOtherNetworks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(w.records) != 3 || len(w.links) != 3 || len(w.openGates) != 3 {
-		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.openGates)
+		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.links, w.openGates)
 	}
 }
 
@@ -407,7 +407,7 @@ func TestGCKeepsOnlyValidAttachments(t *testing.T) {
 	}
 	b := addRequest("b").Key
 	if len(w.records) != 1 || len(w.links) != 1 || !w.links[b.HostInterface()] || !w.openGates[b] {
-		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.openGates)
+		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.links, w.openGates)
 	}
 }
 
@@ -417,10 +417,10 @@ func TestGCContinuesAfterErrors(t *testing.T) {
 		w.failCallNumbers[n] = true
 		err := GC(t.Context(), w.deps(), gcAllRequest())
 		if !errors.Is(err, errInjected) {
-			t.Errorf("call %d fails: %v", n, err)
+			t.Errorf("with call %d failing: got %v, want the injected error", n, err)
 		}
 		if len(w.records) > 1 {
-			t.Errorf("call %d fails: %d records left", n, len(w.records))
+			t.Errorf("with call %d failing: got %d records, want at most 1", n, len(w.records))
 		}
 		w.failCallNumbers = nil
 		if err := GC(t.Context(), w.deps(), gcAllRequest()); err != nil {
@@ -469,6 +469,6 @@ func TestReconcileReleasesOnlyAttachmentsWithoutVethAndSandbox(t *testing.T) {
 		t.Error(diff)
 	}
 	if len(w.records) != 2 || len(w.links) != 2 {
-		t.Errorf("left: %v %v", w.records, w.links)
+		t.Errorf("got records %v and links %v, want two of each", w.records, w.links)
 	}
 }

@@ -99,7 +99,7 @@ func FuzzParseConf(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		conf, err := ParseConf(data)
 		if err == nil && (conf.Name == "" || conf.CNIVersion == "" || conf.Socket == "") {
-			t.Errorf("%+v", conf)
+			t.Errorf("got %+v, want a name, a version and a socket", conf)
 		}
 	})
 }

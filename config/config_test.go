@@ -194,14 +194,14 @@ func TestInvalidConfigErrorsNameLineAndKey(t *testing.T) {
 func TestLoadParsesFileAndReportsMissingFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "kith.yaml")
 	if _, err := Load(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("absent file: %v", err)
+		t.Errorf("missing file: got %v, want ErrNotExist", err)
 	}
 	if err := os.WriteFile(path, []byte("gossip: {port: 1}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	got, err := Load(path)
 	if err != nil || got.Gossip.Port != 1 {
-		t.Errorf("got %+v, %v", got, err)
+		t.Errorf("got %+v and error %v, want gossip port 1", got, err)
 	}
 }
 
@@ -209,7 +209,7 @@ func TestBooleansAcceptYAMLCapitalizations(t *testing.T) {
 	for text, want := range map[string]bool{"true": true, "True": true, "TRUE": true, "false": false, "False": false, "FALSE": false} {
 		got, err := Parse("kith.yaml", []byte("masquerade: "+text))
 		if err != nil || got.Masquerade != want {
-			t.Errorf("%s: got %t, %v", text, got.Masquerade, err)
+			t.Errorf("%s: got %t and error %v, want %t", text, got.Masquerade, err, want)
 		}
 	}
 }
@@ -256,10 +256,10 @@ func FuzzParse(f *testing.F) {
 		for _, one := range all {
 			var e *Error
 			if !errors.As(one, &e) {
-				t.Fatalf("%T is no *Error: %v", one, one)
+				t.Fatalf("got %T, want *Error: %v", one, one)
 			}
 			if e.Line < 1 || e.Problem == "" || e.Fix == "" {
-				t.Errorf("incomplete: %+v", e)
+				t.Errorf("got %+v, want a line, a problem and a fix", e)
 			}
 		}
 	})

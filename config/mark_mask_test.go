@@ -8,7 +8,7 @@ import (
 func TestConntrackMarkMaskNeedsAdjacentUnreservedBits(t *testing.T) {
 	for text, want := range map[string]uint32{"0xfe000000": 0xfe000000, `"0x00FF0000"`: 0xff0000, "15": 15, "0x1fff": 0x1fff} {
 		if c, err := Parse("kith.yaml", []byte("policy: {conntrackMarkMask: "+text+"}")); err != nil || c.Policy.ConntrackMarkMask != want {
-			t.Errorf("%s is read as %#x, %v", text, c.Policy.ConntrackMarkMask, err)
+			t.Errorf("%s: got %#x and error %v, want %#x", text, c.Policy.ConntrackMarkMask, err, want)
 		}
 	}
 	for _, text := range []string{"0", "0x7", "0xf0f", "0xff000000", "0xf000", "0x1fe000000", "-16", "fe000000", "true"} {

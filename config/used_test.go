@@ -70,13 +70,13 @@ func TestAgentReadsEveryConfigField(t *testing.T) {
 			f := s.Field(i)
 			fields++
 			if !read[f] {
-				t.Errorf("nobody reads %s.%s: let the agent do what the key says, or remove it", name, f.Name())
+				t.Errorf("the agent never reads %s.%s: implement the key or remove it", name, f.Name())
 			}
 			visit(name+"."+f.Name(), f.Type())
 		}
 	}
 	visit("Config", all[configImportPath].Scope().Lookup("Config").Type())
 	if keys := len((&Config{}).decoders()); fields < keys {
-		t.Errorf("%d fields were looked at, and there are %d keys", fields, keys)
+		t.Errorf("checked %d fields, want at least one for each of the %d keys", fields, keys)
 	}
 }

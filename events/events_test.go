@@ -87,7 +87,7 @@ func TestOneNamespaceCannotStarveOthers(t *testing.T) {
 		w.poll(t.Context(), &m, time.Unix(int64(60*i), 0), func() bool { may := once; once = false; return may })
 	}
 	if got["shop"] != 1 || got["careless"] != 2 {
-		t.Errorf("written: %v", got)
+		t.Errorf("got Events by namespace %v, want 1 in shop and 2 in careless", got)
 	}
 }
 
@@ -102,7 +102,7 @@ func TestEventHasRightNamespaceAndTruncatedNote(t *testing.T) {
 		got := client.Actions()[0].(ktesting.CreateAction).GetObject().(*eventsv1.Event)
 		namespace := []string{metav1.NamespaceDefault, "shop", metav1.NamespaceDefault}[i]
 		if got.Namespace != namespace || got.Regarding != e.Object || len(got.Note) > maxNoteBytes || !strings.HasPrefix(e.Note, got.Note) || got.GenerateName == "" {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want an Event about %v in namespace %s with a truncated note", got, e.Object, namespace)
 		}
 	}
 }

@@ -21,6 +21,6 @@ func TestSummaryKeepsOneStableNotePerCode(t *testing.T) {
 	}
 	s.OnNode("n1", nil)
 	if got := s.OnNode("n1", problems)[1].Note; got != "2 drops" {
-		t.Errorf("a problem that returned has the note %q", got)
+		t.Errorf("got note %q for a recurring problem, want its current detail", got)
 	}
 }

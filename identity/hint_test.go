@@ -45,32 +45,32 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 		steps []do
 		want  string // app label of the pod that owns addr(1), or "" for none
 	}{
-		{"said after the pod", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
-		{"said before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
-		{"said before the pod is put on a node", []do{put(ended), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
+		{"hint after the pod", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"hint before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
+		{"hint before the pod is scheduled", []do{put(ended), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
 		{"labels change", []do{announce(newHint("n1", "x", 1, 1)), put(Pod{Namespace: "a", Name: "x", UID: "uid-x", Labels: map[string]string{"app": "y"}, Node: "n1"})}, "y"},
-		{"of another node's pod", []do{put(podOnN1("x", 1)), announce(newHint("n2", "x", 1, 1))}, ""},
-		{"by two nodes", []do{announce(newHint("n1", "x", 1, 1)), announce(newHint("n2", "x", 9, 2)), put(podOnN1("x", 1))}, "x"},
-		{"of a pod with another UID", []do{put(other), announce(newHint("n1", "x", 1, 1))}, ""},
-		{"of a pod with another UID to come", []do{announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
-		{"of no UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{addr(1)}, Until: hintExpiry})}, ""},
-		{"status says another", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1)), put(podOnN1("x", 1, 2))}, ""},
-		{"status said another", []do{put(podOnN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
-		{"status says no more", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1, 1)), put(podOnN1("x", 1))}, ""},
-		{"pod ended", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
-		{"pod gone", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
-		{"pod gone, another of its name", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
-		{"pod of its name on another node", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
-		{"time is over", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
-		{"time is not over", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
-		{"nobody's", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
-		{"nobody's, and late what was before", []do{put(podOnN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
-		{"used again", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
-		{"used again, late what was before", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
-		{"used again, free again", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
-		{"used again, then hasStatusIPs", []do{put(podOnN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnN1("y", 1, 1))}, "y"},
-		{"an older pod states it still", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
-		{"a newer pod states it", []do{put(podOnN1("x", 1)), put(podOnN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
+		{"hint for another node's pod", []do{put(podOnN1("x", 1)), announce(newHint("n2", "x", 1, 1))}, ""},
+		{"hints from two nodes", []do{announce(newHint("n1", "x", 1, 1)), announce(newHint("n2", "x", 9, 2)), put(podOnN1("x", 1))}, "x"},
+		{"pod has another UID", []do{put(other), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"pod arrives later with another UID", []do{announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
+		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{addr(1)}, Until: hintExpiry})}, ""},
+		{"status later lists another IP", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1)), put(podOnN1("x", 1, 2))}, ""},
+		{"status already lists another IP", []do{put(podOnN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"status no longer lists the IP", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1, 1)), put(podOnN1("x", 1))}, ""},
+		{"pod terminated", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
+		{"pod deleted", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
+		{"pod replaced under the same name", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
+		{"pod moved to another node", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
+		{"hint expired", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
+		{"hint not yet expired", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
+		{"withdrawn", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
+		{"withdrawn, then a delayed older hint", []do{put(podOnN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"IP reused", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
+		{"IP reused, then a delayed older hint", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
+		{"IP reused, then withdrawn", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
+		{"IP reused, then listed in the status", []do{put(podOnN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnN1("y", 1, 1))}, "y"},
+		{"an older pod's status still lists the IP", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"a newer pod's status lists the IP", []do{put(podOnN1("x", 1)), put(podOnN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
 	}
 	for _, tt := range tests {
 		table := NewTable()
@@ -85,7 +85,7 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 			got = id.Labels().Get("app")
 		}
 		if got != tt.want {
-			t.Errorf("%s: the address is %q's, want %q's", tt.name, got, tt.want)
+			t.Errorf("%s: got owner %q, want %q", tt.name, got, tt.want)
 		}
 		table.DropHints(hintExpiry)
 		expectNoLeaks(t, table)
@@ -162,15 +162,15 @@ func TestHintLimitIsPerNode(t *testing.T) {
 		table.Hint(newHint("n2", "flood", uint64(i), i))
 	}
 	if got := len(table.hintByAddress); got != maxHintsPerNode {
-		t.Errorf("%d words of one node are kept, want %d", got, maxHintsPerNode)
+		t.Errorf("got %d stored hints from one node, want %d", got, maxHintsPerNode)
 	}
 	table.PutPod(podOnN1("x", 1))
 	table.Hint(newHint("n1", "x", 1, 5*maxHintsPerNode))
 	if table.Lookup(addr(5*maxHintsPerNode)) == nil {
-		t.Error("another node is not heard")
+		t.Error("another node's hint was ignored")
 	}
 	table.Hint(newHint("n2", "", 5*maxHintsPerNode, 0))
 	if w := table.hintByAddress[addr(0)]; w.pin != (Pin{}) {
-		t.Errorf("%v has an address that its node gave up", w.pin)
+		t.Errorf("%v still has an IP that its node withdrew", w.pin)
 	}
 }

@@ -57,7 +57,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 			got.Remove(k)
 		}
 		if len(got.byKey)+len(got.owner)+len(got.displaced) > 0 {
-			t.Fatalf("seed %d: something stays after all keys went: %+v", seed, got)
+			t.Fatalf("seed %d: state is left after all keys were removed: %+v", seed, got)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode(t *testing.T) {
 			got := known.Pod(tt.inStatus)
 			late := unknown.Pod(tt.inStatus)
 			if len(late.Addresses) > 0 {
-				t.Errorf("believed before any node is known: %v", late.Addresses)
+				t.Errorf("accepted %v before any node is known", late.Addresses)
 			}
 			for _, p := range unknown.SetHomes(podCIDRsByNode()) {
 				late = p
@@ -56,7 +56,7 @@ func TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode(t *testing.T) {
 				}
 			}
 			if again := known.SetHomes(podCIDRsByNode()); len(again) > 0 {
-				t.Errorf("the same nodes change %v", again)
+				t.Errorf("unchanged pod CIDRs returned the pods %v, want none", again)
 			}
 		})
 	}
@@ -80,10 +80,10 @@ func TestDoubtedListsPodsWithRejectedIPs(t *testing.T) {
 	s.Forget(identity.PodKey{Namespace: "a", Name: "nowhere"})
 	s.Pod(podOnNode("liar", "n1", "10.244.1.7"))
 	if names := doubted(); len(names) > 0 {
-		t.Errorf("still doubted: %v", names)
+		t.Errorf("got pods with rejected IPs %v, want none", names)
 	}
 	if changed := s.SetHomes(map[string][]netip.Prefix{"n9": {netip.MustParsePrefix("10.244.9.0/24")}}); len(changed) != 1 || changed[0].Name != "early" || len(changed[0].Addresses) != 1 {
-		t.Errorf("its node came: %v", changed)
+		t.Errorf("got %v after its node was added, want pod early with its IP", changed)
 	}
 }
 

@@ -107,7 +107,7 @@ func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Id
 	}
 	for id := range c.Gone {
 		if _, both := c.Appeared[id]; both {
-			t.Fatalf("%s appeared and went", id)
+			t.Fatalf("%s is in both Appeared and Gone", id)
 		}
 	}
 	for id := range c.Appeared {
@@ -128,7 +128,7 @@ func expectNoLeaks(t *testing.T, table *Table) {
 	left := len(table.pods) + len(table.namespaces) + len(table.entries) + len(table.ownerByAddress) + len(table.contenders) +
 		len(table.pins) + len(table.pinnedByPod) + len(table.hintByAddress) + len(table.hintedByPod) + len(table.hintCountByNode) + len(table.numbers.byKey)
 	if left > 0 {
-		t.Fatalf("%d things stay in an emptied table: %+v", left, table)
+		t.Fatalf("%d entries are left in an emptied table: %+v", left, table)
 	}
 }
 
@@ -142,11 +142,11 @@ func TestNewerPodOwnsReusedIP(t *testing.T) {
 			table.PutPod(p)
 		}
 		if got := table.Lookup(addr(1)).Labels().Get("app"); got != "new" {
-			t.Errorf("both claim the address: it is %q's, want the newer's", got)
+			t.Errorf("with both pods: got owner %q, want the newer pod", got)
 		}
 		table.DeletePod(young.Key())
 		if got := table.Lookup(addr(1)).Labels().Get("app"); got != "old" {
-			t.Errorf("the newer went: the address is %q's, want the older's", got)
+			t.Errorf("after deleting the newer pod: got owner %q, want the older pod", got)
 		}
 	}
 }
@@ -157,7 +157,7 @@ func TestNamespaceLabelsCannotBeForged(t *testing.T) {
 	table.PutPod(Pod{Namespace: "evil", Name: "p", Labels: map[string]string{NameLabel: "kube-system"}})
 	id := table.Pod(PodKey{"evil", "p"})
 	if got := id.NamespaceLabels().Get(NameLabel); got != "evil" {
-		t.Errorf("the namespace's name label says %q", got)
+		t.Errorf("got name label %q, want the namespace's real name", got)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestDifferentIdentitiesHaveDifferentKeys(t *testing.T) {
 	seen := map[Key]*Identity{}
 	for _, id := range ids {
 		if o := seen[id.Key()]; o != nil {
-			t.Errorf("%s and %s have one key", id, o)
+			t.Errorf("%s and %s have the same key", id, o)
 		}
 		seen[id.Key()] = id
 	}
@@ -225,10 +225,10 @@ func liveHeapBytes() uint64 {
 func TestModeOfTruncatesLongAnnotation(t *testing.T) {
 	for text, want := range map[string]string{"audit": "audit", "": "", strings.Repeat("audit", 50000): "auditauditauditauditauditauditau"} {
 		if got, found := ModeOf(map[string]string{ModeKey: text}); got != want || !found {
-			t.Errorf("%d bytes: %q, %t", len(text), got, found)
+			t.Errorf("annotation of %d bytes: got %q, %t, want %q, true", len(text), got, found, want)
 		}
 	}
 	if _, found := ModeOf(nil); found {
-		t.Error("no annotation says a mode")
+		t.Error("ModeOf found a mode without an annotation")
 	}
 }

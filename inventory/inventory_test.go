@@ -45,7 +45,7 @@ func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
 		total += len(got[i].Text)
 	}
 	if total > maxTotalBytes {
-		t.Errorf("%d bytes, at most %d", total, maxTotalBytes)
+		t.Errorf("got %d bytes, want at most %d", total, maxTotalBytes)
 	}
 }
 
@@ -67,13 +67,13 @@ func TestHandlerReturnsEveryKernelPart(t *testing.T) {
 		delete(want, p.File)
 	}
 	if len(want) > 0 {
-		t.Errorf("missing: %v", want)
+		t.Errorf("parts are missing: %v", want)
 	}
 }
 
 func TestExpandBracesYieldsAllCombinations(t *testing.T) {
 	want := []string{"conf/a/x", "conf/a/y", "conf/b/x", "conf/b/y"}
 	if got := expandBraces("conf/{a,b}/{x,y}"); !slices.Equal(got, want) {
-		t.Errorf("%q", got)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -41,7 +41,7 @@ func RulesSetDF(t testing.TB) (can bool) {
 		}
 	})
 	if !can {
-		t.Log("THIS KERNEL LETS NO RULE SET DF: only the receiver keeps a probe that was cut from counting (TestFragmentedProbesAreDropped)")
+		t.Log("THIS KERNEL DOES NOT LET RULES SET DF: only the receiver rejects fragmented probes (TestFragmentedProbesAreDropped)")
 	}
 	return can
 }

@@ -19,7 +19,7 @@ import (
 func NewNamespace(t testing.TB) netns.NsHandle {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Fatal("tests of the kernel need root")
+		t.Fatal("kernel tests need root")
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -79,7 +79,7 @@ func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 			_, ok := all[name]
 			_, ofHistogram := all[regexp.MustCompile(`_(bucket|count|sum)$`).ReplaceAllString(name, "")]
 			if !ok && !ofHistogram {
-				t.Errorf("%s names %s, which is no metric", file, name)
+				t.Errorf("%s names %s, which is not a metric", file, name)
 			}
 		}
 		if len(names) < 10 {

@@ -30,7 +30,7 @@ func TestOnlyReadinessProbeFailsWhileNotReady(t *testing.T) {
 		w := httptest.NewRecorder()
 		probeHandler(func() []string { return tt.notReadyReasons }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, tt.path, nil))
 		if w.Code != tt.wantCode || w.Body.String() != tt.wantBody {
-			t.Errorf("%s of a node that waits for %q: %d %q, want %d %q", tt.path, tt.notReadyReasons, w.Code, w.Body, tt.wantCode, tt.wantBody)
+			t.Errorf("%s with reasons %q: got %d %q, want %d %q", tt.path, tt.notReadyReasons, w.Code, w.Body, tt.wantCode, tt.wantBody)
 		}
 	}
 }
@@ -44,7 +44,7 @@ func TestLivenessProbeFailsWhenAgentIsDeadlocked(t *testing.T) {
 	client := http.Client{Timeout: 100 * time.Millisecond}
 	if resp, err := client.Get(s.URL + "/livez"); err == nil {
 		_ = resp.Body.Close()
-		t.Errorf("an agent that is stuck answers %s", resp.Status)
+		t.Errorf("got %s from a deadlocked agent, want a timeout", resp.Status)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestServeLocalRetriesUntilPortIsFree(t *testing.T) {
 			body, _ := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
 			if resp.StatusCode != http.StatusServiceUnavailable || len(body) == 0 {
-				t.Errorf("an agent that waits answers %s %q", resp.Status, body)
+				t.Errorf("got %s %q from an unready agent, want 503 with the reasons", resp.Status, body)
 			}
 			break
 		}
@@ -85,6 +85,6 @@ func TestServeLocalRetriesUntilPortIsFree(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", at.String()); err == nil {
-		t.Error("the port is still served after the agent has ended")
+		t.Error("the port is still open after shutdown")
 	}
 }

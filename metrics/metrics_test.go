@@ -125,7 +125,7 @@ func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
 		delete(want, d.Cause)
 	}
 	if len(want) > 0 {
-		t.Errorf("not there: %v", want)
+		t.Errorf("causes are missing: %v", want)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestScrapesWithinOneSecondShareASnapshot(t *testing.T) {
 			time.Sleep(snapshotTTL)
 		}
 		if readings != 3 {
-			t.Errorf("%d readings in 3 seconds", readings)
+			t.Errorf("got %d snapshots in 3 seconds, want 3", readings)
 		}
 	})
 }
@@ -194,11 +194,11 @@ func TestUnreadableSourceOmitsOnlyItsMetrics(t *testing.T) {
 	o.Log = slog.New(slog.NewTextHandler(&log, nil))
 	o.Connections = func() (int, int, error) { return 0, 0, conntrack.ErrAbsent }
 	if got := scrape(t, New(o)); strings.Contains(got, "kith_conntrack") || log.Len() > 0 {
-		t.Errorf("a kernel that tracks nothing: %s\n%s", &log, got)
+		t.Errorf("without conntrack: got log %q, want no log and no conntrack metrics in\n%s", &log, got)
 	}
 	o.Drops = func() ([]ruleset.Counted, error) { return nil, errors.New("netlink is away") }
 	got := scrape(t, New(o))
 	if !strings.Contains(got, "kith_ready 1\n") || !strings.Contains(log.String(), "netlink is away") {
-		t.Errorf("counters cannot be read: %s\n%s", &log, got)
+		t.Errorf("with unreadable counters: got log %q, want the error logged and the other metrics in\n%s", &log, got)
 	}
 }

@@ -60,7 +60,7 @@ func TestServeExposesOnlyMetrics(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", at.String()); err == nil {
-		t.Error("the address is still served after the end")
+		t.Error("the port is still open after shutdown")
 	}
 }
 
@@ -96,7 +96,7 @@ func TestServeLimitsConcurrentConnections(t *testing.T) {
 // getWithRetry repeats a GET request until the server responds.
 func getWithRetry(t *testing.T, at netip.AddrPort, path string) (code int, body string) {
 	t.Helper()
-	kithtest.Eventually(t, "somebody answers at "+at.String(), func() bool {
+	kithtest.Eventually(t, "the server responds at "+at.String(), func() bool {
 		resp, err := http.Get(fmt.Sprintf("http://%s%s", at, path))
 		if err != nil {
 			return false

@@ -81,7 +81,7 @@ func callForCode(t *testing.T, a Agent, command cni.Command) uint {
 	}
 	var cniErr *types.Error
 	if !errors.As(err, &cniErr) {
-		t.Fatalf("%s: %v is not an error of the specification", command, err)
+		t.Fatalf("%s: got %v, want a CNI error", command, err)
 	}
 	return cniErr.Code
 }
@@ -111,16 +111,16 @@ func TestOnlyDelSucceedsWhileAgentIsDown(t *testing.T) {
 				for range 4 {
 					start := time.Now()
 					if got := callForCode(t, a, command); got != want {
-						t.Errorf("%s: code %d, want %d", command, got, want)
+						t.Errorf("%s: got code %d, want %d", command, got, want)
 					}
 					quickest = min(quickest, time.Since(start))
 				}
 				if quickest > time.Second {
-					t.Errorf("%s takes %v", command, quickest)
+					t.Errorf("%s took %v, want at most a second", command, quickest)
 				}
 			}
 			if len(p.keys) != 1 {
-				t.Errorf("pending: %v", p.keys)
+				t.Errorf("got pending DELs %v, want one", p.keys)
 			}
 		})
 	}
@@ -146,14 +146,14 @@ func TestAgentRepliesMapToCNIErrorCodes(t *testing.T) {
 				_, _ = w.Write([]byte(tt.body))
 			})
 			if got := callForCode(t, a, cni.CommandAdd); got != tt.wantCode {
-				t.Errorf("ADD: code %d", got)
+				t.Errorf("ADD: got code %d, want %d", got, tt.wantCode)
 			}
 			want := tt.wantCode
 			if tt.status == 200 {
 				want = 0
 			}
 			if got := callForCode(t, a, cni.CommandDel); got != want || len(p.keys) != 0 {
-				t.Errorf("DEL: code %d, pending %v", got, p.keys)
+				t.Errorf("DEL: got code %d and pending DELs %v, want %d and none", got, p.keys, want)
 			}
 		})
 	}
@@ -175,7 +175,7 @@ func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := <-got; c.ContainerID != "abc" || len(p.keys) != 0 {
-		t.Errorf("%+v, pending %v", c, p.keys)
+		t.Errorf("got call %+v and pending DELs %v, want container abc and none", c, p.keys)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = errors.New("no space")
 	if got := callForCode(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
-		t.Errorf("code %d", got)
+		t.Errorf("got code %d, want %d", got, types.ErrTryAgainLater)
 	}
 }
 
@@ -208,6 +208,6 @@ func TestAddWaitsForSlowAgent(t *testing.T) {
 		_, _ = w.Write([]byte(`{"cniVersion":"1.1.0"}`))
 	})
 	if got := callForCode(t, a, cni.CommandAdd); got != 0 {
-		t.Errorf("code %d", got)
+		t.Errorf("got code %d, want success", got)
 	}
 }

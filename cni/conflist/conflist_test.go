@@ -23,11 +23,11 @@ func TestRenderMatchesGoldenFiles(t *testing.T) {
 		kithtest.Golden(t, filepath.Join("testdata", name+".conflist"), string(got))
 		list, err := libcni.NetworkConfFromBytes(got)
 		if err != nil {
-			t.Fatalf("a runtime cannot read it: %v", err)
+			t.Fatalf("libcni cannot parse the list: %v", err)
 		}
 		var first struct{ CNIVersion string }
 		if err := json.Unmarshal(got, &first); err != nil || list.CNIVersion != "1.1.0" || first.CNIVersion != "1.0.0" {
-			t.Errorf("runtimes of today speak %s, those that do not know cniVersions %s: %v", list.CNIVersion, first.CNIVersion, err)
+			t.Errorf("got version %s with cniVersions and %s without (error %v), want 1.1.0 and 1.0.0", list.CNIVersion, first.CNIVersion, err)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestListValidatesDespiteOldReferencePlugins(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !list.DisableCheck {
-		t.Error("a runtime that starts while the agent is away would take its pods for gone")
+		t.Error("disableCheck is false: a runtime that starts while the agent is down would recreate its pods")
 	}
 	if _, err := libcni.NewCNIConfig([]string{dir}, nil).ValidateNetworkList(t.Context(), list); err != nil {
 		t.Error(err)
@@ -96,19 +96,19 @@ func TestWriteIsIdempotentAndKeepsOtherFiles(t *testing.T) {
 	}
 	first, err := os.Stat(path)
 	if err != nil || first.Mode().Perm() != 0o644 {
-		t.Errorf("%v %v", first, err)
+		t.Errorf("got file %v and error %v, want mode 0644", first, err)
 	}
 	if err := Write(dir, cni.DefaultSocket); err != nil {
 		t.Fatal(err)
 	}
 	if second, err := os.Stat(path); err != nil || !os.SameFile(first, second) {
-		t.Error("what was right was written again")
+		t.Error("Write replaced an up-to-date file")
 	}
 	if diff := cmp.Diff([]string{FileName, "10-other.conflist"}, dirEntryNames(t, dir)); diff != "" {
 		t.Error(diff)
 	}
 	if data, _ := os.ReadFile(other); string(data) != "theirs" {
-		t.Error("another's file was changed")
+		t.Error("Write changed another plugin's file")
 	}
 }
 
@@ -141,11 +141,11 @@ func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 	}
 	for name, want := range map[string]string{"kith-cni": "ours", "portmap": "there", cni.Portmap: "ours"} {
 		if got, _ := os.ReadFile(filepath.Join(dir, name)); string(got) != want {
-			t.Errorf("%s is %q", name, got)
+			t.Errorf("%s: got %q, want %q", name, got, want)
 		}
 	}
 	if info, err := os.Stat(filepath.Join(dir, "kith-cni")); err != nil || info.Mode().Perm() != 0o755 {
-		t.Errorf("%v %v", info.Mode(), err)
+		t.Errorf("got mode %v and error %v, want 0755", info.Mode(), err)
 	}
 	if diff := cmp.Diff([]string{"kith-cni", cni.Portmap, "portmap"}, dirEntryNames(t, dir)); diff != "" {
 		t.Error(diff)
@@ -158,9 +158,9 @@ func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after, err := os.Stat(filepath.Join(dir, "kith-cni")); err != nil || !os.SameFile(before, after) {
-		t.Error("what was right was written again: a full disk would keep the agent from starting")
+		t.Error("Install replaced an up-to-date binary, which would fail on a full disk")
 	}
 	if err := Install(filepath.Join(src, "none"), dir, "none"); err == nil {
-		t.Error("installed what is not there")
+		t.Error("Install of a missing binary succeeded")
 	}
 }

@@ -41,12 +41,12 @@ func TestInstallInOtherUsersDirectoryNeedsDACOverride(t *testing.T) {
 	}
 	install := func() error { return errors.Join(Install(binary, dir, "kith-cni"), Write(dir, cni.DefaultSocket)) }
 	if err := withCapabilities(0, install); err == nil || !strings.Contains(err.Error(), "DAC_OVERRIDE") {
-		t.Errorf("without capabilities: %v", err)
+		t.Errorf("without capabilities: got %v, want an error that names DAC_OVERRIDE", err)
 	}
 	if err := withCapabilities(1<<unix.CAP_DAC_OVERRIDE, install); err != nil {
 		t.Errorf("with DAC_OVERRIDE: %v", err)
 	}
 	if got, err := os.ReadFile(installed); string(got) != "new" {
-		t.Errorf("installed %q: %v", got, err)
+		t.Errorf("got binary %q and error %v, want the new one", got, err)
 	}
 }

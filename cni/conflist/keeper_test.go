@@ -145,7 +145,7 @@ func TestKeeperRestoresListAndReportsShadowingFiles(t *testing.T) {
 	writeAtomically(t, listPath, "{")
 	await("the damaged list is restored", "1.0.0 kith-cni mesh")
 	if saved, err := os.ReadFile(listPath + ".invalid"); string(saved) != "{" {
-		t.Errorf("the copy of the damaged list has %q: %v", saved, err)
+		t.Errorf("got backup %q and error %v, want the damaged list", saved, err)
 	}
 	writeAtomically(t, listPath, `{"plugins":[{"type":"kith-cni"}]}`)
 	await("a removed plugin stays removed", "1.1.0 kith-cni")

@@ -84,7 +84,7 @@ func newTestNode(t testing.TB) *testNode {
 		})
 		kithtest.Inside(t, l.node, func() { add(name, podAddress(i), podMAC, podAddress(i)+"/32") })
 	}
-	l.expectReachable(true, "before any firewall is there")
+	l.expectReachable(true, "without a firewall")
 	return l
 }
 
@@ -112,7 +112,7 @@ func (l *testNode) expectReachable(want bool, when string) {
 		got = err == nil
 	}
 	if got != want {
-		l.Errorf("%s: a pod reaches another %t, want %t", when, got, want)
+		l.Errorf("%s: got reachable = %t, want %t", when, got, want)
 	}
 }
 
@@ -165,12 +165,12 @@ func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 			l := newTestNode(t)
 			l.run(commands)
 			original := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
-			l.expectReachable(false, "without us")
+			l.expectReachable(false, "without a Keeper")
 			k := l.startKeeper()
-			l.expectReachable(true, "with us")
+			l.expectReachable(true, "with a Keeper")
 			saved := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
 			if !strings.Contains(saved, `-A FORWARD -i kith+`) || !strings.Contains(saved, `-A FORWARD -o kith+`) {
-				t.Errorf("iptables shows\n%s", saved)
+				t.Errorf("iptables-save lacks the accept rules:\n%s", saved)
 			}
 			var rest []string
 			for line := range strings.Lines(saved) {
@@ -179,16 +179,16 @@ func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 				}
 			}
 			if got := strings.Join(rest, ""); got != original {
-				t.Errorf("theirs was\n%s\nand is\n%s", original, got)
+				t.Errorf("other programs' rules changed from\n%s\nto\n%s", original, got)
 			}
 			l.run("iptables-save | iptables-restore")
-			l.expectReachable(true, "after iptables loaded what it saved")
+			l.expectReachable(true, "after iptables-restore")
 			l.run("iptables -F FORWARD; iptables -P FORWARD DROP; iptables -A FORWARD -j REJECT")
-			l.expectReachable(true, "after they flushed it")
+			l.expectReachable(true, "after the chain was flushed")
 			l.run("iptables -I FORWARD -j REJECT")
-			l.expectReachable(true, "after they put another rule before ours")
+			l.expectReachable(true, "after a REJECT was inserted at the top")
 			if all := k.Problems(); len(all) > 0 {
-				t.Errorf("problems %q", all)
+				t.Errorf("got unexpected problems %q", all)
 			}
 		})
 	}
@@ -207,10 +207,10 @@ func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
 		before := dumpRules()
 		must(t, k.Keep())
 		if after := dumpRules(); after != before {
-			t.Errorf("was\n%s\nis\n%s", before, after)
+			t.Errorf("the second Keep changed the rules from\n%s\nto\n%s", before, after)
 		}
 		if commands == "true" && strings.Contains(before, "kith") {
-			t.Errorf("a chain that closes nothing is written:\n%s", before)
+			t.Errorf("Keep modified a chain that accepts by default:\n%s", before)
 		}
 	}
 }
@@ -225,21 +225,21 @@ table inet firewalld {
 	chain filter_FORWARD { type filter hook forward priority 10; policy accept; ct state established accept; jump filter_FORWARD_ZONES; reject with icmpx admin-prohibited; }
 }
 X`)
-	l.expectReachable(false, "without us")
+	l.expectReachable(false, "without a Keeper")
 	k := l.newKeeper()
 	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	must(t, k.Keep())
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "filter_FORWARD of nftables table inet firewalld") || !strings.Contains(all[0], "--add-source=10.244.0.0/16") {
-		t.Errorf("problems %q", all)
+		t.Errorf("got unexpected problems %q", all)
 	}
 	l.run("nft add rule inet firewalld filter_FORWARD_ZONES ip saddr 10.244.0.0/16 accept")
 	must(t, k.Keep())
 	if all := k.Problems(); len(all) > 0 {
-		t.Errorf("problems %q, though pods are let through", all)
+		t.Errorf("got problems %q, want none once the pod CIDR is accepted", all)
 	}
 	l.run("nft add table inet mine; nft 'add chain inet mine f { type filter hook forward priority 0; policy drop; }'")
 	must(t, k.Keep())
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "chain f of nftables table inet mine") {
-		t.Errorf("problems %q", all)
+		t.Errorf("got unexpected problems %q", all)
 	}
 }

@@ -65,7 +65,7 @@ func TestTruncatedJournalKeepsCompleteLines(t *testing.T) {
 			}
 			got, err := parseJournal(append(bytes.Clone(data[:n]), tail...))
 			if err != nil {
-				t.Fatalf("cut at %d, then %s: %v", n, name, err)
+				t.Fatalf("truncated at byte %d, with tail %q: %v", n, name, err)
 			}
 			expectEqualState(t, states[whole], got)
 		}
@@ -81,11 +81,11 @@ func TestStoreWithTornLastLineOpensAndAcceptsWrites(t *testing.T) {
 	}
 	s := openStore(t, dir, "10.1.0.0/24")
 	if n := len(s.List()); n != 2 {
-		t.Errorf("%d attachments", n)
+		t.Errorf("got %d attachments, want 2", n)
 	}
 	mustRelease(t, s, "b")
 	if n := len(reopenStore(t, s, dir).List()); n != 1 {
-		t.Errorf("%d attachments", n)
+		t.Errorf("got %d attachments, want 1", n)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestCorruptJournalIsRejected(t *testing.T) {
 		bad := bytes.Clone(data)
 		bad[n] ^= 0x04
 		if _, err := parseJournal(bad); err == nil || !strings.Contains(err.Error(), "line ") {
-			t.Fatalf("byte %d changed: %v", n, err)
+			t.Fatalf("byte %d corrupted: got %v, want an error with a line number", n, err)
 		}
 	}
 	dir := t.TempDir()
@@ -111,7 +111,7 @@ func TestCorruptJournalIsRejected(t *testing.T) {
 		t.Errorf("error %v does not name file and line", err)
 	}
 	if after, _ := os.ReadFile(path); !bytes.Equal(after, data) {
-		t.Error("a damaged file was changed")
+		t.Error("Open modified a corrupt journal")
 	}
 }
 
@@ -142,13 +142,13 @@ func TestInconsistentJournalEntriesAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := parseJournal(append(bytes.Clone(data), line...)); err == nil || !strings.Contains(err.Error(), "line 7") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want an error for line 7", name, err)
 		}
 	}
 	future, _ := encodeLine(journalEntry{Op: opHeader, Version: formatVersion + 1})
 	for _, bad := range [][]byte{future, []byte("x"), []byte("x\n"), make([]byte, 100)} {
 		if _, err := parseJournal(bad); err == nil || !strings.Contains(err.Error(), "line 1") {
-			t.Errorf("%q: %v", bad, err)
+			t.Errorf("%q: got %v, want an error for line 1", bad, err)
 		}
 	}
 }
@@ -189,7 +189,7 @@ func FuzzParse(f *testing.F) {
 		}
 		back, err := parseJournal(again)
 		if err != nil {
-			t.Fatalf("what was read cannot be written: %v", err)
+			t.Fatalf("the re-encoded journal does not parse: %v", err)
 		}
 		expectEqualState(t, st, back)
 	})

@@ -115,13 +115,13 @@ func TestAllocateUsesCIDRsInOrderUntilExhausted(t *testing.T) {
 			}
 			_, err := s.Allocate(newAttachment("one-more"))
 			if err == nil || !strings.Contains(err.Error(), tt.wantErr) || !errors.Is(err, cni.ErrUnavailable) {
-				t.Errorf("error %v, want %q", err, tt.wantErr)
+				t.Errorf("got error %v, want %q", err, tt.wantErr)
 			}
 			if err := s.Available(); err == nil {
-				t.Error("available")
+				t.Error("Available returned nil, want an error")
 			}
 			if len(s.List()) != len(tt.want) {
-				t.Error("a failed Allocate left something")
+				t.Error("a failed Allocate left a record")
 			}
 		})
 	}
@@ -154,7 +154,7 @@ func TestFreedQueueIsBoundedForHugeCIDR(t *testing.T) {
 	for i := range 3 * maxFreed {
 		addr, ok := f.nextIP(st, nil)
 		if !ok {
-			t.Fatal("exhausted")
+			t.Fatal("the pool is exhausted")
 		}
 		a := newAttachment(fmt.Sprint("c", i))
 		a.Addresses = []netip.Addr{addr}
@@ -162,7 +162,7 @@ func TestFreedQueueIsBoundedForHugeCIDR(t *testing.T) {
 		st.apply(journalEntry{Op: opFree, Key: &a.Key})
 	}
 	if n := len(st.freed.order); n > maxFreed+1 || n != len(st.freed.members) {
-		t.Errorf("%d freed addresses wait", n)
+		t.Errorf("got %d freed IPs in the queue, want at most %d", n, maxFreed+1)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestAllocateUsesOnlyCurrentCIDRs(t *testing.T) {
 		t.Error(got)
 	}
 	if _, err := s.Allocate(newAttachment("d")); err == nil {
-		t.Error("an address of a CIDR that is gone")
+		t.Error("Allocate returned an IP from a removed CIDR")
 	}
 	s = reopenStore(t, s, dir, "10.1.0.0/30")
 	if got := mustAllocate(t, s, "d"); got != "10.1.0.2" {
@@ -197,11 +197,11 @@ func TestSetCIDRsRejectsInvalidOrOverlappingCIDRs(t *testing.T) {
 		kithtest.Prefixes("10.1.0.1/30"), kithtest.Prefixes("10.1.0.0/16", "10.1.5.0/24"), {netip.Prefix{}}, kithtest.Prefixes("::ffff:10.1.0.0/112"),
 	} {
 		if err := s.SetCIDRs(bad); err == nil {
-			t.Errorf("%v was taken", bad)
+			t.Errorf("SetCIDRs(%v) succeeded, want an error", bad)
 		}
 	}
 	if got := mustAllocate(t, s, "a"); got != "10.1.0.2" {
-		t.Errorf("%s: the refused CIDRs count", got)
+		t.Errorf("got %s, want 10.1.0.2 from the last valid CIDR", got)
 	}
 }
 
@@ -215,10 +215,10 @@ func TestCommittedAttachmentSurvivesReopen(t *testing.T) {
 	want.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.3"), netip.MustParseAddr("fd00::3")}
 	mustAllocate(t, s, "a")
 	if _, err := s.Allocate(newAttachment("a")); err == nil {
-		t.Error("allocated twice")
+		t.Error("a second Allocate for the same key succeeded")
 	}
 	if err := s.Commit(newAttachment("b").Key); err == nil {
-		t.Error("committed what is not there")
+		t.Error("Commit of a released attachment succeeded")
 	}
 	if err := s.Commit(want.Key); err != nil {
 		t.Fatal(err)
@@ -233,7 +233,7 @@ func TestCommittedAttachmentSurvivesReopen(t *testing.T) {
 		s = reopenStore(t, s, dir)
 	}
 	if got := s.Usage(); len(got) > 0 {
-		t.Errorf("usage without CIDRs: %v", got)
+		t.Errorf("got usage %v without CIDRs, want none", got)
 	}
 }
 
@@ -251,7 +251,7 @@ func TestOpenFailsWhileStoreIsLocked(t *testing.T) {
 	dir := t.TempDir()
 	openStore(t, dir)
 	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "another agent") {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want an error about another agent", err)
 	}
 }
 
@@ -281,7 +281,7 @@ func TestRandomOperationsMatchModel(t *testing.T) {
 				}
 			default:
 				if err := s.Available(); !errors.Is(err, cni.ErrExhausted) {
-					t.Errorf("seed %d: %v", seed, err)
+					t.Errorf("seed %d: got %v, want ErrExhausted", seed, err)
 				}
 			}
 		}
@@ -371,19 +371,19 @@ func TestStoreOpensOnFullDisk(t *testing.T) {
 	}
 	s = reopenStore(t, s, dir, "10.1.0.0/26")
 	if a, ok := s.Get(newAttachment("a").Key); !ok || a.Addresses[0].String() != held {
-		t.Errorf("the store has %v of a, want %s", a.Addresses, held)
+		t.Errorf("got IPs %v for attachment a, want %s", a.Addresses, held)
 	}
 	if a, err := s.Allocate(newAttachment("b")); err == nil {
-		t.Errorf("%v is given and not on disk", a.Addresses)
+		t.Errorf("Allocate returned %v without saving it", a.Addresses)
 	}
 	if err := os.Remove(full); err != nil {
 		t.Fatal(err)
 	}
 	if again := mustAllocate(t, s, "b"); again == held {
-		t.Errorf("%s is given twice", held)
+		t.Errorf("%s was allocated twice", held)
 	}
 	if s = reopenStore(t, s, dir, "10.1.0.0/26"); len(s.List()) != 2 {
-		t.Errorf("on disk is %v", s.List())
+		t.Errorf("got %v after reopening, want two attachments", s.List())
 	}
 	if err := os.Mkdir(filepath.Join(dir, "new"), 0o700); err != nil {
 		t.Fatal(err)
@@ -392,7 +392,7 @@ func TestStoreOpensOnFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Open(filepath.Join(dir, "new")); err == nil {
-		t.Error("a store was made that nothing can be written to")
+		t.Error("Open created a store in an unwritable directory")
 	}
 }
 
@@ -404,10 +404,10 @@ func TestCompactionBoundsJournalSize(t *testing.T) {
 		mustRelease(t, s, fmt.Sprint(i))
 	}
 	if len(disk.data) > 300<<10 {
-		t.Errorf("%d bytes", len(disk.data))
+		t.Errorf("got a journal of %d bytes, want at most 300 KiB", len(disk.data))
 	}
 	if got := mustAllocate(t, openMemoryStore(t, disk, "10.1.0.0/28"), "x"); got != "10.1.0.6" {
-		t.Errorf("after 1200 turns through 13 addresses: %s", got)
+		t.Errorf("got %s after 1200 allocations from 13 IPs, want 10.1.0.6", got)
 	}
 }
 
@@ -425,7 +425,7 @@ func TestSkippedIPsAreAllocatedOnlyOnceUnskipped(t *testing.T) {
 			}
 		}
 		if err := s.Available(); !errors.Is(err, cni.ErrExhausted) {
-			t.Errorf("after %s: %v", addresses, err)
+			t.Errorf("after allocating %s: got %v, want ErrExhausted", addresses, err)
 		}
 	}
 	expect("10.1.0.4", "10.1.0.6")

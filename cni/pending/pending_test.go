@@ -15,7 +15,7 @@ func testKey(id string) cni.Key { return cni.Key{ContainerID: id, IfName: "eth0"
 func TestPutAndRemoveAreIdempotent(t *testing.T) {
 	f := Folder(filepath.Join(t.TempDir(), "run", "pending-del"))
 	if keys, err := f.List(); len(keys) != 0 || err != nil {
-		t.Errorf("%v, %v", keys, err)
+		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
 	for _, id := range []string{"a", "b", "a"} {
 		if err := f.Put(testKey(id)); err != nil {
@@ -23,10 +23,10 @@ func TestPutAndRemoveAreIdempotent(t *testing.T) {
 		}
 	}
 	if keys, err := f.List(); len(keys) != 2 || err != nil || !f.Has(testKey("a")) || f.Has(testKey("c")) {
-		t.Errorf("%v, %v", keys, err)
+		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
 	if info, err := os.Stat(string(f)); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("got mode %v and error %v, want 0700", info.Mode(), err)
 	}
 	for range 2 {
 		if err := f.Remove(testKey("a")); err != nil {
@@ -34,7 +34,7 @@ func TestPutAndRemoveAreIdempotent(t *testing.T) {
 		}
 	}
 	if keys, err := f.List(); len(keys) != 1 || keys[0] != testKey("b") || err != nil {
-		t.Errorf("%v, %v", keys, err)
+		t.Errorf("List returned unexpected keys %v or error %v", keys, err)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestPutRejectsInvalidKeys(t *testing.T) {
 	f := Folder(t.TempDir())
 	for _, bad := range []cni.Key{{}, {ContainerID: "../x", IfName: "eth0"}, {ContainerID: "a", IfName: "a/b"}, testKey(strings.Repeat("x", 600))} {
 		if err := f.Put(bad); err == nil {
-			t.Errorf("%v was put", bad)
+			t.Errorf("Put(%v) succeeded, want an error", bad)
 		}
 	}
 }
@@ -69,10 +69,10 @@ func TestListReportsInvalidFiles(t *testing.T) {
 	}
 	keys, err := f.List()
 	if len(keys) != 1 || keys[0] != testKey("a") {
-		t.Errorf("%v", keys)
+		t.Errorf("got keys %v, want only a", keys)
 	}
 	if err == nil || strings.Count(err.Error(), "read pending DEL") != 4 {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want errors for 4 files", err)
 	}
 }
 
@@ -84,6 +84,6 @@ func TestPutFailsAtMaxFiles(t *testing.T) {
 		}
 	}
 	if err := f.Put(testKey("a")); err == nil || !strings.Contains(err.Error(), "1024 are waiting") {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want an error about the limit", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 func TestFileFormatIsCompatibleWithReleases(t *testing.T) {
 	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Folder("testdata/v1"), Folder(t.TempDir())
 	if got, err := released.List(); err != nil || !slices.Equal(got, []cni.Key{key}) {
-		t.Errorf("read %v: %v", got, err)
+		t.Errorf("got keys %v and error %v, want %v", got, err, key)
 	}
 	if err := current.Put(key); err != nil {
 		t.Fatal(err)

@@ -172,15 +172,15 @@ func TestVethIsRestoredOnEventWithoutPolling(t *testing.T) {
 		before := passes()
 		advanceTime(time.Hour)
 		if n := passes() - before; n != 0 {
-			t.Errorf("%d readings without an event", n)
+			t.Errorf("got %d reads without an event, want 0", n)
 		}
 		w.setLinkDown(a)
 		advanceTime(time.Second)
 		if w.restoreCount() != 1 || withLock(w, func() bool { return !w.hostSides[a.HostInterface].Up }) {
-			t.Errorf("put right %d times within a second", w.restoreCount())
+			t.Errorf("got %d restores within a second, want 1", w.restoreCount())
 		}
 		if p := u.Problems(); len(p) > 0 {
-			t.Errorf("problems: %q", p)
+			t.Errorf("got unexpected problems %q", p)
 		}
 	})
 }
@@ -195,7 +195,7 @@ func TestForwardingIsReenabledOnlyForPodIPFamilies(t *testing.T) {
 			t.Error("the node does not forward IPv4")
 		}
 		if !off(true) {
-			t.Error("the node forwards IPv6, which no pod has")
+			t.Error("IPv6 forwarding was enabled without an IPv6 pod CIDR")
 		}
 		if err := u.Forward(kithtest.Prefixes("10.1.0.0/24", "fd00:1::/64")); err != nil {
 			t.Error(err)
@@ -216,7 +216,7 @@ func TestDeletedAttachmentIsNotRestored(t *testing.T) {
 		w.setLinkDown(a)
 		advanceTime(time.Second)
 		if withLock(w, func() bool { return w.deleteOnLock }) || w.restoreCount() > 0 {
-			t.Errorf("restored after its DEL %d times", w.restoreCount())
+			t.Errorf("got %d restores after the DEL, want 0", w.restoreCount())
 		}
 	})
 }
@@ -246,14 +246,14 @@ func TestRepeatedChangesAreReportedAndRateLimited(t *testing.T) {
 			advanceTime(time.Second)
 		}
 		if n := w.restoreCount(); n < repairsBeforeBackoff || n > 40 {
-			t.Errorf("put right %d times in ten minutes", n)
+			t.Errorf("got %d restores in ten minutes, want 10 to 40", n)
 		}
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): another process keeps changing") {
-			t.Errorf("problems: %q", p)
+			t.Errorf("got unexpected problems %q", p)
 		}
 		advanceTime(historyTTL + maxBackoff + time.Second)
 		if p := u.Problems(); len(p) > 0 {
-			t.Errorf("problems long after: %q", p)
+			t.Errorf("got problems %q after historyTTL, want none", p)
 		}
 	})
 }
@@ -266,18 +266,18 @@ func TestFailedRepairIsReportedUntilResolved(t *testing.T) {
 		w.setLinkDown(a)
 		advanceTime(time.Minute)
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and the repair failed: read-only file system") {
-			t.Errorf("problems: %q", p)
+			t.Errorf("got unexpected problems %q", p)
 		}
 		w.update(func() { w.repairErr = nil })
 		advanceTime(time.Minute) // the repair is retried without an event
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
-			t.Errorf("problems after: %q", p)
+			t.Errorf("got problems %q after a successful retry, want only the contention warning", p)
 		}
 		w.update(func() { delete(w.records, a.Key) })
 		u.Ended()
 		advanceTime(time.Second)
 		if p := u.Problems(); len(p) > 0 {
-			t.Errorf("problems of a pod that is gone: %q", p)
+			t.Errorf("got problems %q for a deleted pod, want none", p)
 		}
 	})
 }
@@ -290,14 +290,14 @@ func TestMissingVethIsReportedOnlyIfSandboxExists(t *testing.T) {
 			advanceTime(time.Second)
 			p := u.Problems()
 			if reported := len(p) == 1 && strings.Contains(p[0], "removed its interface"); reported == ended {
-				t.Errorf("sandbox ended %v: problems: %q", ended, p)
+				t.Errorf("sandbox deleted = %v: got unexpected problems %q", ended, p)
 			}
 		}
 		w.update(func() { delete(w.records, a.Key) })
 		u.Ended()
 		advanceTime(time.Second)
 		if p := u.Problems(); len(p) > 0 {
-			t.Errorf("problems of a pod that is gone: %q", p)
+			t.Errorf("got problems %q for a deleted pod, want none", p)
 		}
 	})
 }

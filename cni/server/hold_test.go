@@ -20,7 +20,7 @@ func TestTryHoldExcludesOperations(t *testing.T) {
 		select {
 		case <-ended:
 		case <-time.After(30 * time.Second):
-			t.Fatal("nothing is heard of the end")
+			t.Fatal("Ended was not called")
 		}
 	}
 	socket := startServer(t, s)
@@ -34,7 +34,7 @@ func TestTryHoldExcludesOperations(t *testing.T) {
 	}()
 	<-gateReached
 	if _, free := s.TryHold(key); free {
-		t.Error("held during ADD")
+		t.Error("TryHold succeeded during ADD")
 	}
 	close(proceed)
 	await()
@@ -43,22 +43,22 @@ func TestTryHoldExcludesOperations(t *testing.T) {
 	}
 	release, free := s.TryHold(key)
 	if !free {
-		t.Fatal("not free after ADD")
+		t.Fatal("TryHold failed after ADD")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := s.del(ctx, cni.Request{Key: key}); err == nil || n.leftoverCount() == 0 {
-		t.Errorf("DEL while it is held: %v, left %d", err, n.leftoverCount())
+		t.Errorf("DEL during TryHold: got error %v and %d leftovers, want it to block", err, n.leftoverCount())
 	}
 	release()
 	n.mu.Lock()
 	n.pending[key] = true
 	n.mu.Unlock()
 	if _, free := s.TryHold(key); free {
-		t.Fatal("held though a DEL is pending")
+		t.Fatal("TryHold succeeded while a DEL is pending")
 	}
 	if _, err := s.del(t.Context(), cni.Request{Key: key}); err != nil || n.leftoverCount() != 0 {
-		t.Errorf("DEL: %v, left %d", err, n.leftoverCount())
+		t.Errorf("DEL: got error %v and %d leftovers, want none", err, n.leftoverCount())
 	}
 	await()
 }

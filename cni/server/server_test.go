@@ -30,11 +30,11 @@ func TestListenIsRootOnlyAndReplacesOnlyStaleSocket(t *testing.T) {
 	}
 	for what, want := range map[string]os.FileMode{filepath.Dir(path): 0o700, path: 0o600} {
 		if info, err := os.Stat(what); err != nil || info.Mode().Perm() != want {
-			t.Errorf("%s: %v %v", what, info.Mode(), err)
+			t.Errorf("%s: got mode %v and error %v, want %v", what, info.Mode(), err, want)
 		}
 	}
 	if _, err := Listen(path); err == nil || !strings.Contains(err.Error(), "another agent") {
-		t.Errorf("a second agent: %v", err)
+		t.Errorf("second Listen: got %v, want an error about another agent", err)
 	}
 	// Simulate a killed agent, which leaves its socket file behind.
 	l.(interface{ SetUnlinkOnClose(bool) }).SetUnlinkOnClose(false)
@@ -57,22 +57,22 @@ func TestDelAndGCRemoveAddedAttachment(t *testing.T) {
 	}}))
 	reply, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a"))
 	if got := <-done; got != "ADD true <nil>" {
-		t.Errorf("ADD is done: %s", got)
+		t.Errorf("Done was called with %s, want a successful ADD", got)
 	}
 	if err != nil || !strings.Contains(string(reply), `"sandbox":"/run/netns/a"`) {
-		t.Errorf("ADD: %s %v", reply, err)
+		t.Errorf("ADD: got reply %s and error %v, want a result with the sandbox", reply, err)
 	}
 	for _, command := range []cni.Command{cni.CommandDel, cni.CommandDel, cni.CommandGC} {
 		reply, err := post(t.Context(), socket, "/cni/"+strings.ToLower(string(command)), newCall(command, "a"))
 		if err != nil || n.leftoverCount() != 0 {
-			t.Errorf("%s: %s %v, left %d", command, reply, err, n.leftoverCount())
+			t.Errorf("%s: got reply %s, error %v and %d leftovers, want success and none", command, reply, err, n.leftoverCount())
 		}
 	}
 	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := post(t.Context(), socket, "/cni/gc", newCall(cni.CommandGC, "")); err != nil || n.leftoverCount() != 0 {
-		t.Errorf("GC: %v, left %d", err, n.leftoverCount())
+		t.Errorf("GC: got error %v and %d leftovers, want none", err, n.leftoverCount())
 	}
 }
 
@@ -158,12 +158,12 @@ func TestFailedRequestsReturnCNIErrorCodes(t *testing.T) {
 			_, err := post(t.Context(), socket, tt.path, tt.body)
 			var cniErr *types.Error
 			if !errors.As(err, &cniErr) || cniErr.Code != tt.wantCode {
-				t.Errorf("error %v, want code %d", err, tt.wantCode)
+				t.Errorf("got error %v, want code %d", err, tt.wantCode)
 			}
 		})
 	}
 	if n.leftoverCount() != 0 {
-		t.Error("something was left")
+		t.Error("a record, veth or pending DEL was left behind")
 	}
 }
 
@@ -171,7 +171,7 @@ func TestHandleServesExtraRouteOnSocket(t *testing.T) {
 	s := newFakeNode().newServer(0)
 	s.Handle("POST /status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("fine")) }))
 	if got, err := post(t.Context(), startServer(t, s), "/status", nil); string(got) != "fine" {
-		t.Errorf("%s %v", got, err)
+		t.Errorf("got %q and error %v, want the handler's response", got, err)
 	}
 }
 
@@ -220,13 +220,13 @@ func TestInterruptedAddRollsBack(t *testing.T) {
 			tt.interrupt(client, agent)
 			var cniErr *types.Error
 			if err := <-replied; tt.wantReply && (!errors.As(err, &cniErr) || cniErr.Code != types.ErrTryAgainLater) {
-				t.Errorf("reply %v, want code 11", err)
+				t.Errorf("got reply %v, want code 11", err)
 			}
 			for deadline := time.Now().Add(time.Minute); n.leftoverCount() > 0 && time.Now().Before(deadline); {
 				time.Sleep(time.Millisecond)
 			}
 			if n.leftoverCount() > 0 {
-				t.Error("something was left")
+				t.Error("a record, veth or pending DEL was left behind")
 			}
 			client()
 			agent()
@@ -250,14 +250,14 @@ func TestTimedOutAddRollsBack(t *testing.T) {
 		w, start := httptest.NewRecorder(), time.Now()
 		n.newServer(time.Minute).mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/cni/add", bytes.NewReader(body)))
 		if elapsed := time.Since(start); len(waiting) != 1 || elapsed < time.Minute || elapsed > time.Minute+time.Second {
-			t.Errorf("ADD waited %d times, and %v in all", len(waiting), elapsed)
+			t.Errorf("ADD blocked %d times and took %v, want once and a minute", len(waiting), elapsed)
 		}
 		var reply types.Error
 		if err := json.Unmarshal(w.Body.Bytes(), &reply); err != nil || reply.Code != types.ErrTryAgainLater {
-			t.Errorf("reply %s, want code 11", w.Body)
+			t.Errorf("got reply %s, want code 11", w.Body)
 		}
 		if n.leftoverCount() > 0 {
-			t.Error("something was left")
+			t.Error("a record, veth or pending DEL was left behind")
 		}
 	})
 }
@@ -279,7 +279,7 @@ func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
 	}
 	group.Wait()
 	if n.overlaps > 0 {
-		t.Errorf("%d overlaps", n.overlaps)
+		t.Errorf("got %d overlapping operations, want 0", n.overlaps)
 	}
 }
 
@@ -311,7 +311,7 @@ func TestPendingDelsAreFinishedFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n.leftoverCount() != 0 {
-		t.Errorf("left %d", n.leftoverCount())
+		t.Errorf("got %d leftovers, want 0", n.leftoverCount())
 	}
 }
 
@@ -322,12 +322,12 @@ func TestPendingDelThatFailsIsKept(t *testing.T) {
 	s := n.newServer(0)
 	s.finishPendingDels(t.Context())
 	if n.leftoverCount() != 1 {
-		t.Error("forgotten")
+		t.Error("a failed pending DEL was discarded")
 	}
 	n.closeErr = nil
 	s.finishPendingDels(t.Context())
 	if n.leftoverCount() != 0 {
-		t.Error("not finished")
+		t.Error("the pending DEL was not completed on retry")
 	}
 }
 
@@ -349,6 +349,6 @@ func TestPendingDelDoesNotDeleteNewerAttachment(t *testing.T) {
 	}
 	s.finishPendingDels(t.Context())
 	if _, ok := n.Get(k); !ok || (fakePending{n}).Has(k) {
-		t.Error("the new attachment is gone")
+		t.Error("the new attachment was deleted, or the DEL is still pending")
 	}
 }

@@ -39,7 +39,7 @@ func BenchmarkRead(b *testing.B) {
 			b.Cleanup(func() { _ = w.Close() })
 			for b.Loop() {
 				if sides, err := w.Read(b.Context()); err != nil || len(sides) != 250 || len(sides["kith-0000000000"].Routes) != 1 {
-					b.Fatalf("%d host sides, %v", len(sides), err)
+					b.Fatalf("got %d host sides and error %v, want 250 with one route each", len(sides), err)
 				}
 			}
 		})

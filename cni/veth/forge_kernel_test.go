@@ -39,7 +39,7 @@ func TestForgedARPAndNDPDoNotChangeNeighborEntries(t *testing.T) {
 		run(t, "ping", "-c1", "-W20", addr.String())
 	}
 	if after := run(t, "ip", "neigh") + runInNetns(t, other.Netns, "ip", "neigh"); after != before {
-		t.Errorf("neighbours were\n%sand are\n%s", before, after)
+		t.Errorf("neighbor entries changed from\n%sto\n%s", before, after)
 	}
 }
 

@@ -56,11 +56,11 @@ func TestListeningMatchesPortProtocolAndBoundAddress(t *testing.T) {
 		}
 	}
 	if got, err := l.Listening(cni.Attachment{}, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err != nil || got {
-		t.Errorf("the node itself listens: %t, %v", got, err)
+		t.Errorf("host namespace: got %t and error %v, want no listener", got, err)
 	}
 	a.Netns = "/nowhere"
 	if _, err := l.Listening(a, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err == nil {
-		t.Error("a sandbox that is gone is no error")
+		t.Error("got no error for a missing sandbox")
 	}
 }
 

@@ -53,7 +53,7 @@ func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after := run(t, "ip", "neigh"); after != before {
-		t.Errorf("neighbours were\n%sand are\n%s", before, after)
+		t.Errorf("neighbor entries changed from\n%sto\n%s", before, after)
 	}
 	// Send only ARP. The nftables guard, which this test lacks, drops NDP from all pods.
 	arp := neighborMessages(a)
@@ -91,7 +91,7 @@ func expectFloodIgnored(t *testing.T, a cni.Attachment, messages map[string]func
 			}
 		}
 		if got := countDynamicNeighbors(t, a.HostInterface); got != 0 {
-			t.Errorf("%d %s under invented addresses: the node remembers %d neighbours", spoofedIPCount, name, got)
+			t.Errorf("%d %s from unused IPs: got %d neighbor entries on the node, want 0", spoofedIPCount, name, got)
 		}
 		run(t, "ip", "neigh", "flush", "dev", a.HostInterface)
 	}
@@ -132,7 +132,7 @@ func TestUnprivilegedPodCannotFillNeighborTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got != 0 {
-		t.Errorf("the kernel waits for %d neighbours of the pod", got)
+		t.Errorf("got %d neighbor entries in the pod, want 0", got)
 	}
 	for _, addr := range []string{"192.0.2.1", "2001:db8::1"} {
 		runInNetns(t, a.Netns, "ping", "-c1", "-W20", addr)
@@ -209,7 +209,7 @@ func TestBothVethEndsHaveARPDisabled(t *testing.T) {
 		"host": run(t, "ip", "link", "show", a.HostInterface), "pod": runInNetns(t, a.Netns, "ip", "link", "show", a.IfName),
 	} {
 		if !strings.Contains(out, "NOARP") {
-			t.Errorf("the %s side speaks ARP: %s", where, out)
+			t.Errorf("the %s side lacks NOARP: %s", where, out)
 		}
 	}
 }

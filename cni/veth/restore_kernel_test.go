@@ -87,7 +87,7 @@ func (w watchFixture) awaitDamage(a cni.Attachment) []cni.Damage {
 				return d
 			}
 		case <-end:
-			w.Fatal("nothing is signalled")
+			w.Fatal("no change was signaled")
 		}
 	}
 }
@@ -126,19 +126,19 @@ func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 			run(t, strings.Fields(strings.ReplaceAll(tt.command, "HOST", a.HostInterface))...)
 			found := w.awaitDamage(a)
 			if got := strings.Join(found[0].Differences, "; "); !strings.Contains(got, tt.wantDifference) {
-				t.Errorf("found %q, want %q", got, tt.wantDifference)
+				t.Errorf("got %q, want %q", got, tt.wantDifference)
 			}
 			if err := l.Restore(t.Context(), a); err != nil {
 				t.Fatal(err)
 			}
 			if found := w.readDamages(a); len(found) > 0 {
-				t.Errorf("after it was put right: %+v", found)
+				t.Errorf("got damage %+v after Restore, want none", found)
 			}
 			if err := l.Check(t.Context(), a); err != nil {
 				t.Error(err)
 			}
 			if out := run(t, "ip", "link", "show", a.HostInterface); !strings.Contains(out, "NOARP") {
-				t.Errorf("the node takes neighbours from the pod: %s", out)
+				t.Errorf("the host side lacks NOARP after Restore: %s", out)
 			}
 			for _, addr := range a.Addresses {
 				run(t, "ping", "-c1", "-W20", addr.String())
@@ -156,16 +156,16 @@ func TestDisablingForwardingSignalsWatch(t *testing.T) {
 			select {
 			case <-w.watch.Changed():
 			case <-time.After(eventTimeout):
-				t.Fatal("nothing is signalled")
+				t.Fatal("no change was signaled")
 			}
 			if four, six, err := l.Forwarding(); err != nil || four && six {
-				t.Errorf("forwards IPv4 %t, IPv6 %t, %v", four, six, err)
+				t.Errorf("got unexpected forwarding state: IPv4 %t, IPv6 %t, error %v", four, six, err)
 			}
 			if err := errors.Join(l.ForwardIPv4(), l.ForwardIPv6()); err != nil {
 				t.Fatal(err)
 			}
 			if four, six, err := l.Forwarding(); err != nil || !four || !six {
-				t.Errorf("forwards IPv4 %t, IPv6 %t, %v", four, six, err)
+				t.Errorf("got unexpected forwarding state: IPv4 %t, IPv6 %t, error %v", four, six, err)
 			}
 		})
 	}
@@ -179,13 +179,13 @@ func TestDeletedVethIsReportedButNotRecreated(t *testing.T) {
 	w.drainEvents(a)
 	run(t, "ip", "link", "del", a.HostInterface)
 	if found := w.awaitDamage(a); !found[0].Gone {
-		t.Errorf("found %+v", found)
+		t.Errorf("got unexpected damage %+v", found)
 	}
 	if err := l.Restore(t.Context(), a); !errors.Is(err, cni.ErrNoInterface) {
-		t.Errorf("restored: %v", err)
+		t.Errorf("Restore returned %v, want ErrNoInterface", err)
 	}
 	if err := exec.Command("ip", "link", "show", a.HostInterface).Run(); err == nil {
-		t.Error("the interface is there again")
+		t.Error("Restore recreated the interface")
 	}
 }
 
@@ -198,7 +198,7 @@ func TestRestoreLeavesHealthyVethUnchanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after := run(t, "ip", "neigh") + run(t, "ip", "route") + run(t, "ip", "-6", "route"); after != before {
-		t.Errorf("was\n%sis\n%s", before, after)
+		t.Errorf("routes and neighbor entries changed from\n%sto\n%s", before, after)
 	}
 }
 
@@ -216,7 +216,7 @@ func TestRenamedVethIsRestoredWhenRenamedBack(t *testing.T) {
 	}
 	run(t, "ip", "link", "set", "renamed", "name", a.HostInterface)
 	if found := w.awaitDamage(a); found[0].Gone {
-		t.Errorf("found %+v", found)
+		t.Errorf("got unexpected damage %+v", found)
 	}
 	if err := errors.Join(l.Restore(t.Context(), a), l.Check(t.Context(), a)); err != nil {
 		t.Error(err)
@@ -241,7 +241,7 @@ func TestPodSideFlapsDoNotSignalHostWatch(t *testing.T) {
 		seen := false
 		err = events.Run(ctx, func(m linkwatch.Message) bool {
 			if w.watch.isRelevant(m) {
-				t.Errorf("%s: a message of type %d has all read", to, m.Header.Type)
+				t.Errorf("%s: a message of type %d triggers a read of all host sides", to, m.Header.Type)
 			}
 			if m.Header.Type == unix.RTM_NEWLINK && (binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_LOWER_UP != 0) == (to == "up") {
 				seen = true

@@ -41,7 +41,7 @@ func TestPodGetsNoIPsUntilGateOpens(t *testing.T) {
 		return errGateClosed
 	})
 	if !errors.Is(err, errGateClosed) {
-		t.Errorf("the gate does not open, and Create says %v", err)
+		t.Errorf("Create returned %v, want the gate's error", err)
 	}
 	if out := runInNetns(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") {
 		t.Errorf("the gate did not open, and the pod has addresses: %s", out)
@@ -183,7 +183,7 @@ func TestCheckFindsEachChange(t *testing.T) {
 			}
 			err := l.Check(t.Context(), a)
 			if want := strings.ReplaceAll(tt.wantErr, "HOST", a.HostInterface); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("error %v, want %q", err, want)
+				t.Errorf("got error %v, want %q", err, want)
 			}
 			if strings.Contains(tt.command, "blackhole") {
 				run(t, "ip", "route", "del", "blackhole", "10.1.0.2")
@@ -200,7 +200,7 @@ func TestCheckDetectsReplacedPodInterface(t *testing.T) {
 	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "address", a.PodMAC.String(), "type", "veth", "peer", "other")
 	err := l.Check(t.Context(), a)
 	if err == nil || !strings.Contains(err.Error(), "is not the peer of") {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want an error about the peer", err)
 	}
 }
 
@@ -213,7 +213,7 @@ func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
 	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "index", fmt.Sprint(podIndex), "type", "veth", "peer", "other", "index", fmt.Sprint(podIndex+1))
 	run(t, "ip", "link", "add", a.HostInterface, "index", fmt.Sprint(podIndex+1), "type", "veth", "peer", "eth0", "index", fmt.Sprint(podIndex), "netns", newSandbox(t))
 	if err := l.Check(t.Context(), a); err == nil || !strings.Contains(err.Error(), "is not the peer of") {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want an error about the peer", err)
 	}
 }
 
@@ -223,16 +223,16 @@ func TestCreateFailsIfPodInterfaceExists(t *testing.T) {
 	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "type", "veth", "peer", "other")
 	before := runInNetns(t, a.Netns, "ip", "link")
 	if err := l.Create(t.Context(), a, noGate); err == nil {
-		t.Error("created")
+		t.Error("Create succeeded, want an error")
 	}
 	if after := runInNetns(t, a.Netns, "ip", "link"); after != before {
 		t.Errorf("the other interface was touched: %s", after)
 	}
 	if names, _ := l.List(t.Context()); len(names) != 0 {
-		t.Errorf("left: %v", names)
+		t.Errorf("got leftover veths %v, want none", names)
 	}
 	if err := l.Create(t.Context(), newAttachment("b", "/nowhere", "10.1.0.3"), noGate); err == nil {
-		t.Error("created in no namespace")
+		t.Error("Create succeeded in a missing namespace")
 	}
 }
 
@@ -281,7 +281,7 @@ func TestSandboxExistsOnlyForNetworkNamespacePaths(t *testing.T) {
 		newSandbox(t): true, "/proc/self/ns/net": true, file: false, "/nowhere/netns": false, "/proc/0/ns/net": false,
 	} {
 		if got := l.SandboxExists(path); got != want {
-			t.Errorf("%s: %v", path, got)
+			t.Errorf("%s: got %v, want %v", path, got, want)
 		}
 	}
 }

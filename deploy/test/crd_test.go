@@ -77,7 +77,7 @@ func TestChartUpgradesOnlyItsOwnOlderCRD(t *testing.T) {
 			t.Errorf("%s %s %s: rendered %t, want %t", tt.title, tt.release, tt.version, got, tt.want)
 		}
 		if tt.want && !strings.Contains(text, "helm.sh/resource-policy: keep\n    argocd.argoproj.io/sync-options: Prune=false,Delete=false") {
-			t.Errorf("%s: it goes with the release, and all policies with it", tt.title)
+			t.Errorf("%s: the CRD lacks the keep annotations, so uninstalling would delete all policies", tt.title)
 		}
 	}
 }

@@ -107,7 +107,7 @@ func TestChartInstallsIntoAnyNamespace(t *testing.T) {
 		}
 	}
 	if strings.Contains(text, "kind: Namespace\n") {
-		t.Error("the chart makes a namespace that helm install --create-namespace has made")
+		t.Error("the chart creates its namespace, which conflicts with helm install --create-namespace")
 	}
 	delete(files, "kith/templates/NOTES.txt")
 	for _, m := range regexp.MustCompile(`(?m)^  namespace: (.*)$`).FindAllStringSubmatch(concatFiles(files), -1) {
@@ -123,7 +123,7 @@ func TestConfigChecksumChangesOnlyWithConfig(t *testing.T) {
 	}
 	debug := map[string]any{"config": map[string]any{"logLevel": "debug"}}
 	if sum(nil) == "" || sum(nil) == sum(debug) || sum(debug) != sum(map[string]any{"config": debug["config"], "maxUnavailable": 1}) {
-		t.Errorf("default: %q, debug: %q", sum(nil), sum(debug))
+		t.Errorf("got checksum %q by default and %q with debug logs, want it to depend only on the configuration", sum(nil), sum(debug))
 	}
 }
 
@@ -207,7 +207,7 @@ func TestHelm3AndHelm4RenderTheSameFiles(t *testing.T) {
 		}
 	}
 	if _, err := util4.ToRenderValues(chart, map[string]any{"imge": 1}, options, common4.DefaultCapabilities); err == nil {
-		t.Error("helm 4 takes an unknown value")
+		t.Error("helm 4 accepts an unknown value")
 	}
 }
 
@@ -284,11 +284,11 @@ func TestInstallDocsUseValidValues(t *testing.T) {
 				without = strings.ReplaceAll(without, dir.(string), "")
 			}
 			if left := strings.Contains(without, "/opt/cni/bin") || strings.Contains(without, "/etc/cni/net.d"); dirs != nil && left {
-				t.Errorf("%s: the default folder is still named", page)
+				t.Errorf("%s: a default CNI directory is still used", page)
 			}
 		}
 	}
 	if blocks < 5 {
-		t.Errorf("the pages have %d blocks of values", blocks)
+		t.Errorf("found %d blocks of values in the pages, want at least 5", blocks)
 	}
 }

@@ -62,7 +62,7 @@ func TestMetricsPortFollowsConfiguredAddress(t *testing.T) {
 func TestAlertRulesPassPromtoolTests(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil && os.Getenv("CI") != "" {
-		t.Fatalf("Prometheus' promtool is not there, and this is CI: %v", err)
+		t.Fatalf("promtool is required in CI: %v", err)
 	} else if err != nil {
 		t.Skipf("ALERTS ARE NOT TESTED: install promtool, which is in Debian's package prometheus: %v", err)
 	}

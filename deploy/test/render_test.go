@@ -50,7 +50,7 @@ func renderRelease(t *testing.T, namespace string, values map[string]any) map[st
 		t.Fatal(err)
 	}
 	if len(chart.CRDObjects()) > 0 {
-		t.Error("the chart has a folder crds, which Helm never upgrades")
+		t.Error("the chart has a crds directory, which Helm never upgrades")
 	}
 	return files
 }
@@ -156,7 +156,7 @@ func parseObjects(t *testing.T, text string) map[string]any {
 		}
 		id := fmt.Sprintf("%s %s/%s", o.Kind, o.Metadata.Namespace, o.Metadata.Name)
 		if _, twice := all[id]; twice {
-			t.Errorf("%s is there twice", id)
+			t.Errorf("duplicate object %s", id)
 		}
 		all[id] = whole
 	}
@@ -219,11 +219,11 @@ func compareExample(t *testing.T, dir string) {
 func TestMirrorPodPolicyIsRenderedOnlyIfNamespacesAreSet(t *testing.T) {
 	const name = "kith-mirror-pods"
 	if strings.Contains(renderManifest(t, nil), name) {
-		t.Errorf("%s is there without a namespace", name)
+		t.Errorf("%s is rendered although mirrorPodNamespaces is empty", name)
 	}
 	chart := parseObjects(t, renderManifest(t, map[string]any{"mirrorPodNamespaces": []any{"kube-system", "edge"}}))
 	if chart["ValidatingAdmissionPolicyBinding /"+name] == nil {
-		t.Error("nothing binds the policy")
+		t.Error("the policy has no binding")
 	}
 	text := fmt.Sprint(chart["ValidatingAdmissionPolicy /"+name])
 	if want := `request.namespace in ["kube-system","edge"]`; !strings.Contains(text, want) {
@@ -277,7 +277,7 @@ func TestContainersHaveMemoryLimitInEnvironment(t *testing.T) {
 		}
 	}
 	if len(containers) != 2 {
-		t.Errorf("%d containers", len(containers))
+		t.Errorf("got %d containers, want 2", len(containers))
 	}
 }
 
@@ -303,7 +303,7 @@ func TestDockerfileBaseImagesArePinnedByDigest(t *testing.T) {
 		}
 	}
 	if len(bases) == 0 {
-		t.Error("deploy/Dockerfile is from nothing")
+		t.Error("deploy/Dockerfile has no FROM line")
 	}
 }
 
@@ -355,7 +355,7 @@ func TestManifestRequestsOnlyExpectedPrivileges(t *testing.T) {
 		}
 	}
 	if want := []string{"clusternetworkpolicies/status: patch", "nodes: get, list, watch, patch", "nodes/status: patch", "events: create", "secrets: create"}; !slices.Equal(written, want) {
-		t.Errorf("rights to write %q, want %q", written, want)
+		t.Errorf("got write permissions %q, want %q", written, want)
 	}
 	if bytes.Contains([]byte(text), []byte("\t")) {
 		t.Error("the manifest has tabs")

@@ -49,7 +49,7 @@ func awaitHint(t *testing.T, hints <-chan identity.Hint, after uint64) identity.
 				return h
 			}
 		case <-end:
-			t.Fatal("nothing is heard")
+			t.Fatal("timed out waiting for a packet")
 		}
 	}
 }
@@ -58,7 +58,7 @@ func expectNoHint(t *testing.T, hints <-chan identity.Hint) {
 	t.Helper()
 	select {
 	case h := <-hints:
-		t.Errorf("heard %+v", h)
+		t.Errorf("got hint %+v, want none", h)
 	case <-time.After(300 * time.Millisecond):
 	}
 }
@@ -87,14 +87,14 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	}
 	first := awaitHint(t, b, 0)
 	if first.Pin != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Until) > Lifetime {
-		t.Errorf("heard %+v", first)
+		t.Errorf("got %+v, want the announced hint", first)
 	}
 	awaitHint(t, c, 0)
 	if err := a.Withdraw([]netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
 	if h := awaitHint(t, b, first.Sequence); h.Pin != (identity.Pin{}) {
-		t.Errorf("heard %+v, want that it is nobody's", h)
+		t.Errorf("got %+v, want a withdrawal", h)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestOverdueRetransmissionsAreSkipped(t *testing.T) {
 	for since, left := range map[time.Time]int{now.Add(time.Hour): 5, now.Add(-time.Hour): 0} {
 		waiting := a.sendDue([]outgoingHint{{nil, since, sendSchedule()}})
 		if got := len(waiting); (got > 0) != (left > 0) || got > 0 && len(waiting[0].remainingSends) != left {
-			t.Errorf("%s after now: %v", since.Sub(now), waiting)
+			t.Errorf("queued %s from now: got %v, want %d transmissions left", since.Sub(now), waiting, left)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 		}
 	}
 	if refused != 2*maxQueued {
-		t.Errorf("%d of %d are refused, want what is over %d", refused, 3*maxQueued, maxQueued)
+		t.Errorf("%d of %d hints were rejected, want all but %d", refused, 3*maxQueued, maxQueued)
 	}
 }
 
@@ -188,17 +188,17 @@ func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 		return len(a.queue) > before
 	}
 	if !sendsWithdrawal("10.1.0.5") {
-		t.Error("not taken back what an agent before may have said")
+		t.Error("no withdrawal shortly after startup, when the previous agent's hint may be valid")
 	}
 	a.started = time.Now().Add(-2 * Lifetime)
 	if sendsWithdrawal("10.1.0.5") {
-		t.Error("taken back what nobody said")
+		t.Error("withdrew an IP that was never announced")
 	}
 	if err := a.Announce(sampleHint().Pin, sampleHint().Addresses); err != nil {
 		t.Fatal(err)
 	}
 	if !sendsWithdrawal("10.1.0.5") {
-		t.Error("not taken back what was said")
+		t.Error("did not withdraw an announced IP")
 	}
 }
 
@@ -227,10 +227,10 @@ func TestNoteReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 				t.Errorf("%s, want %s", got, want)
 			}
 		case <-time.After(receiveTimeout):
-			t.Fatal("nothing is heard")
+			t.Fatal("timed out waiting for a packet")
 		}
 	}
 	if a.Tell(mustParseAddr("10.9.0.7"), nil) == nil || a.Tell(mustParseAddr("10.2.0.7"), make([]byte, maxNoteBytes+1)) == nil {
-		t.Error("a note that goes nowhere, or is too long, is no error")
+		t.Error("Tell accepted an unknown destination or an oversized note")
 	}
 }

@@ -34,13 +34,13 @@ func TestHintPacketRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	for _, h := range []identity.Hint{sampleHint(), long, {Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}} {
 		got, err := parseHint(mustEncode(t, h))
 		if d := cmp.Diff(h, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || d != "" {
-			t.Errorf("%v (-said +heard)\n%s", err, d)
+			t.Errorf("%v (-encoded +parsed)\n%s", err, d)
 		}
 	}
 	long.Pod.Name += "x"
 	for _, h := range []identity.Hint{long, {}, {Addresses: make([]netip.Addr, maxAddresses+1)}} {
 		if b, err := encodeHint(h); err == nil {
-			t.Errorf("%+v is written as %x", h, b)
+			t.Errorf("%+v was encoded as %x, want an error", h, b)
 		}
 	}
 	good := mustEncode(t, sampleHint())
@@ -58,7 +58,7 @@ func TestHintPacketRoundTripsAndRejectsMalformedInput(t *testing.T) {
 		"fewer than it has": func(b []byte) []byte { b[5] = 1; return b },
 	} {
 		if got, err := parseHint(change(bytes.Clone(good))); err == nil {
-			t.Errorf("%s: read as %+v", name, got)
+			t.Errorf("%s: parsed as %+v, want an error", name, got)
 		}
 	}
 }

@@ -94,9 +94,9 @@ func TestCatchUpFailsOnTimeoutOrAPIError(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := New(fakeAPIServer(pod, &corev1.Namespace{}, nil), sink).CatchUp(ctx, key); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("with a pod that the watch never brings: %v", err)
+		t.Errorf("with a pod that the watch never delivers: got %v, want a timeout", err)
 	}
 	if err := New(fakeAPIServer(pod, &corev1.Namespace{}, listErr), sink).CatchUp(t.Context(), key); !errors.Is(err, listErr) {
-		t.Errorf("without the API server: %v", err)
+		t.Errorf("with a failing API server: got %v, want its error", err)
 	}
 }

@@ -100,7 +100,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 	}
 	until("listed", func() bool { return len(state) == 1 })
 	if c := <-namespaces; !c.All || len(c.Put) != 1 || c.Put[0].Labels["x"] != "y" {
-		t.Errorf("namespaces: %+v", c)
+		t.Errorf("got namespace change %+v, want the full list with namespace a", c)
 	}
 	second := parsePod(t, `{metadata: {namespace: a, name: c, uid: v}}`)
 	if _, err := client.CoreV1().Pods("a").Create(ctx, second, metav1.CreateOptions{}); err != nil {
@@ -130,7 +130,7 @@ func TestStaysIsTrueOnlyForExistingNonTerminatingNamespaces(t *testing.T) {
 		t.Helper()
 		for name, stays := range want {
 			if err != nil || w.Stays(name) != stays {
-				t.Errorf("%s: %s stays: %t, %v", step, name, w.Stays(name), err)
+				t.Errorf("%s: got Stays(%q) = %t and error %v, want %t", step, name, w.Stays(name), err, stays)
 			}
 		}
 	}

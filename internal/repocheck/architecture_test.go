@@ -150,7 +150,7 @@ func TestImportsFollowPackageRules(t *testing.T) {
 	for _, f := range productFiles(t) {
 		r, known := packageRules[f.dir]
 		if !known {
-			t.Errorf("%s: package %s is not in the house: add it to architecture_test.go and draw it in ARCHITECTURE.md", f.name, f.dir)
+			t.Errorf("%s: package %s has no rule: add it to packageRules in architecture_test.go, and to ARCHITECTURE.md", f.name, f.dir)
 			continue
 		}
 		for _, imported := range f.imports() {
@@ -191,7 +191,7 @@ func TestClaimPackageImportsOnlyStandardLibrary(t *testing.T) {
 		}
 		for _, imported := range f.imports() {
 			if first, _, _ := strings.Cut(imported, "/"); strings.Contains(first, ".") {
-				t.Errorf("%s: %s needs the standard library alone, not %s", f.name, f.dir, imported)
+				t.Errorf("%s: %s may import only the standard library, not %s", f.name, f.dir, imported)
 			}
 		}
 	}
@@ -262,10 +262,10 @@ func TestEveryPackageRuleExistsAndIsInArchitectureDoc(t *testing.T) {
 	}
 	for dir := range packageRules {
 		if !seen[dir] {
-			t.Errorf("%s is in the house and not in the repository", dir)
+			t.Errorf("%s is in packageRules but does not exist", dir)
 		}
 		if seen[dir] && !strings.Contains(drawing, dir) {
-			t.Errorf("ARCHITECTURE.md does not draw %s", dir)
+			t.Errorf("ARCHITECTURE.md does not list %s", dir)
 		}
 	}
 }
@@ -274,11 +274,11 @@ func TestPackageNamesAreSpecificAndMatchDirectories(t *testing.T) {
 	for _, f := range goFiles(t) {
 		for _, bad := range []string{"pkg", "util", "utils", "common", "helpers", "misc"} {
 			if slices.Contains(strings.Split(f.dir, "/"), bad) {
-				t.Errorf("%s: a package %s says nothing", f.name, bad)
+				t.Errorf("%s: the package name %s is too generic", f.name, bad)
 			}
 		}
 		if name := f.syntax.Name.Name; !f.isTest && f.dir != "deploy/test" && name != "main" && name != path.Base(f.dir) {
-			t.Errorf("%s: package %s is in folder %s", f.name, name, f.dir)
+			t.Errorf("%s: package %s is in directory %s", f.name, name, f.dir)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
 	for page, text := range markdownPages(t) {
 		for _, m := range named.FindAllStringSubmatch(text, -1) {
 			if !exists[m[1]] {
-				t.Errorf("%s names %s, which is no test", page, m[1])
+				t.Errorf("%s names %s, which is not a test", page, m[1])
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func TestWalkthroughFunctionsExist(t *testing.T) {
 	step := regexp.MustCompile(`^(\S+\.go: \w+)  +\S`)
 	traces := regexp.MustCompile("(?s)### (.*?)\n\n```text\n(.*?)\n```").FindAllStringSubmatch(pageSection(t, "ARCHITECTURE.md", "Code walkthroughs"), -1)
 	if len(traces) != 4 {
-		t.Errorf("%d traces found", len(traces))
+		t.Errorf("found %d walkthroughs, want 4", len(traces))
 	}
 	for _, trace := range traces {
 		title, lines := trace[1]+":", strings.Split(trace[2], "\n")
@@ -229,7 +229,7 @@ func TestDocumentedMakeTargetsExist(t *testing.T) {
 	for page, text := range markdownPages(t) {
 		for _, m := range command.FindAllStringSubmatch(codeSnippets(text), -1) {
 			if !targets[m[1]] {
-				t.Errorf("%s: make %s is no target", page, m[1])
+				t.Errorf("%s: make %s is not a target", page, m[1])
 			}
 		}
 	}

@@ -196,17 +196,17 @@ func inLives() []mutant {
 		{
 			name: "the node remembers whom a pod invents", file: "cni/veth/veth.go", tags: inKernel,
 			right: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests under invented addresses: the node remembers 200 neighbours",
+			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests from unused IPs: got 200 neighbor entries on the node",
 		},
 		{
 			name: "the node remembers whom an older pod invents", file: "cni/veth/sysctl.go", tags: inKernel,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
-			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "the node remembers 200 neighbours",
+			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "got 200 neighbor entries on the node",
 		},
 		{
 			name: "a pod asks for neighbours by the hundred", file: "cni/veth/veth.go", tags: inKernel,
 			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "waits for 400 neighbours",
+			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "got 400 neighbor entries in the pod",
 		},
 		{
 			name: "neighbours that pods can change", file: "cni/veth/netlink_objects.go", tags: inKernel,

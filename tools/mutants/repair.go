@@ -17,7 +17,7 @@ func inRepair() []mutant {
 		{
 			name: "an interface is put right amid an operation", file: "cni/server/locks.go",
 			right: "case lock.held <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "held during ADD",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "TryHold succeeded during ADD",
 		},
 		{
 			name: "an interface is put right whose DEL is pending", file: "cni/server/server.go",
@@ -27,7 +27,7 @@ func inRepair() []mutant {
 		{
 			name: "nobody looks again when an operation has ended", file: "cni/server/locks.go",
 			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", waits: true, says: "nothing is heard",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", waits: true, says: "Ended was not called",
 		},
 		{
 			name: "two programs undo each other as fast as they can", file: file,
@@ -44,22 +44,22 @@ func inUndone() []mutant {
 		{
 			name: "a neighbour that goes is not noticed", file: kernel, tags: inKernel,
 			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.isHostSideIndex(m.Index()) && mayBePodNeighbor(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
-			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "nothing is signalled",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "no change was signaled",
 		},
 		{
 			name: "a pod has the node read all as often as it likes", file: kernel, tags: inKernel,
 			right: "return m.Header.Type == unix.RTM_DELLINK ||", wrong: "return true ||",
-			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "has all read",
+			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "triggers a read of all host sides",
 		},
 		{
 			name: "a route that is replaced is not noticed", file: kernel, tags: inKernel,
 			right: "return m.Header.Flags&unix.NLM_F_REPLACE != 0 && isHostRoute(m.Data)", wrong: "return false",
-			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", waits: true, says: "nothing is signalled",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", waits: true, says: "no change was signaled",
 		},
 		{
 			name: "a node that forwards no more is not noticed", file: kernel, tags: inKernel,
 			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
-			pkg: veth, test: "TestDisablingForwardingSignalsWatch", waits: true, says: "nothing is signalled",
+			pkg: veth, test: "TestDisablingForwardingSignalsWatch", waits: true, says: "no change was signaled",
 		},
 		{
 			name: "a removed interface is another's of its name", file: "cni/veth/restore.go", tags: inKernel,
