@@ -11,17 +11,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// finding is how the kernel's rules and the policies stand to each other.
+// checkResult is the outcome of comparing the kernel's rules with the policies for one flow.
 type finding int
 
 const (
-	unclear finding = iota // what decides is nothing that policies say, or nothing that can be known
+	unclear finding = iota // the verdict does not come from a policy, or cannot be determined
 	agree
 	differ
 )
 
-// compare compares what a node's rules do with a flow with what the policies say at those of its ends that are on the node. It returns
-// the decision that they agree on or do not.
+// compareWithPolicies compares trace, the result of running f through the node's rules, with the policies of those
+// endpoints that are on the node. It also returns the decision that the result is about.
 func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Passage) (policy.Decision, finding) {
 	v := policy.Decide(part, f)
 	here := func(a netip.Addr) bool {
@@ -40,7 +40,7 @@ func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Pass
 		switch {
 		case !here(e.subject):
 		case !known(e.subject):
-			return e.Decision, unclear // the pod is gone, or a node's own address
+			return e.Decision, unclear // the pod was deleted, or the IP is the node's mesh IP
 		default:
 			decisions = append(decisions, e.Decision)
 		}
@@ -53,7 +53,7 @@ func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Pass
 		i := slices.IndexFunc(decisions, func(d policy.Decision) bool { return d.Direction == direction })
 		switch {
 		case !ok || i < 0:
-			return decisions[0], unclear // no policy's rule drops it: the pod may be about to go
+			return decisions[0], unclear // not dropped by a policy rule; the pod may be terminating
 		case decisions[i].Allowed:
 			return decisions[i], differ
 		}
@@ -63,7 +63,7 @@ func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Pass
 		switch {
 		case d.Allowed:
 		case namesDomains(part, d.Direction):
-			return d, unclear // what the names stand for is known to the kernel alone
+			return d, unclear // only the kernel knows which IPs the domain names resolved to
 		default:
 			return d, differ
 		}
@@ -71,7 +71,7 @@ func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Pass
 	return decisions[0], agree
 }
 
-// chainOf is the chain of a Passage's DroppedBy: node, hook, chain and rule.
+// droppingChain returns the chain in a Passage's DroppedBy, which has the form "node hook chain: rule".
 func chainOf(droppedBy string) string {
 	words := strings.Fields(droppedBy)
 	if len(words) < 3 {

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// longest bounds what is kept of a pod, a namespace or a policy, and mostInputs how many of them are.
+	// maxInputBytes limits the description of one pod, namespace or policy, and maxInputs the number of descriptions.
 	longest    = 2 << 10
 	mostInputs = 32
 )
 
-// inputs are the pods, namespaces and policies that a decision depends on, in words.
+// describeInputs returns a line of text for each pod, namespace and policy that a decision depended on.
 func inputs(part policy.Cluster) []string {
 	var out []string
 	say := func(format string, args ...any) {
@@ -44,7 +44,7 @@ func inputs(part policy.Cluster) []string {
 	return out
 }
 
-// rules are a policy's for a direction.
+// describeRules formats the rules of p for direction d.
 func rules(p policy.Policy, d policy.Direction) string {
 	if p.In(d) == nil {
 		return ""

@@ -10,10 +10,10 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// logAgain is the least time between two lines in the log, which have all inputs.
+// minLogInterval limits how often mismatches are logged, because each message includes all inputs.
 const logAgain = 10 * time.Second
 
-// keep counts a disagreement, and keeps it with what was decided on. The first of its kind is logged.
+// reportMismatch records a mismatch with the inputs of its decision, and logs it if it is the first for its flow.
 func (c *Checker) keep(d doubt, part policy.Cluster, found agentapi.Disagreement) {
 	found.Source, found.Destination, found.Protocol = asked(d.Source), asked(d.Destination), d.Protocol
 	if d.Destination.Port > 0 {
@@ -29,7 +29,7 @@ func (c *Checker) keep(d doubt, part policy.Cluster, found agentapi.Disagreement
 		"reason", found.Reason, "inputs", found.Inputs)
 }
 
-// remember counts a disagreement with those of its kind. It reports whether it is one for the log.
+// storeMismatch merges found with any earlier mismatch of the same flow and verdict. It reports whether to log it.
 func (c *Checker) remember(found *agentapi.Disagreement) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,7 +50,7 @@ func (c *Checker) remember(found *agentapi.Disagreement) bool {
 	return true
 }
 
-// asked is a party as kith why takes it.
+// whyArgument formats an endpoint as an argument for "kith why".
 func asked(p flow.Party) string {
 	switch {
 	case p.Who == nil && p.Address.Is6():
@@ -63,7 +63,7 @@ func asked(p flow.Party) string {
 	return p.Namespace + "/" + p.Pod
 }
 
-// State returns how many disagreements there were, and the last of each kind.
+// State returns the total number of mismatches, and the latest one for each recent flow.
 func (c *Checker) State() agentapi.SelfCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,7 +73,7 @@ func (c *Checker) State() agentapi.SelfCheck {
 // Problems returns Diagnostics as text.
 func (c *Checker) Problems() []string { return agentapi.ProblemTexts(c.Diagnostics()) }
 
-// Diagnostics reports for an hour what disagreed.
+// Diagnostics returns a problem for each mismatch seen in the last hour.
 func (c *Checker) Diagnostics() []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, k := range c.State().Kept {

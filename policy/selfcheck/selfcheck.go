@@ -1,13 +1,14 @@
-// Package selfcheck finds out whether a node's kernel does what the policies say.
+// Package selfcheck detects when a node's kernel does not enforce the policies as written.
 //
-// Input: records of connections with which the kernel did something else than the specification says (Take). It is asked again about
-// each of them: the compiler for its policies, and the kernel's rules for what they do, both between the same two writes. Output: what
-// disagrees, with all that was decided on, counted and kept for people (Problems, State).
+// The input is flow records whose kernel verdict differs from the reference evaluator's (Take). For each, the checker
+// reads the current policies from the compiler and simulates the flow against the kernel's rules, with no commit in
+// between. It counts the remaining mismatches and reports them with their inputs (Diagnostics, State).
 //
-// Invariants: what differed only because something changed between packet and record is no disagreement; at most so many connections are
-// looked at in a turn, and so many disagreements are kept, whatever comes.
+// Invariants:
+//   - A difference that is caused by a change between the packet and its record is not a mismatch.
+//   - The number of flows checked per batch, and of stored mismatches, is bounded.
 //
-// Out of scope: who records (policy/observe), and what puts the table right (policy/enforce).
+// Out of scope: recording flows (policy/observe) and repairing the table (policy/enforce).
 package selfcheck
 
 import (
@@ -26,34 +27,35 @@ import (
 )
 
 const (
-	// settle is how long changes that were on their way have to arrive before we look.
+	// settleDelay lets changes in flight reach the kernel before a flow is checked.
 	settle = 2 * time.Second
-	// mostAtOnce bounds what is looked at in a turn, and mostTurns how often one connection is, while the table changes all the time.
+	// maxBatchSize limits the flows checked at once. maxAttempts limits the checks of one flow while the table keeps
+	// changing.
 	mostAtOnce, mostTurns = 16, 10
-	// mostKept bounds the disagreements, and the looks at which all agreed, that are remembered.
+	// maxHistory limits both the stored mismatches and the stored passed checks.
 	mostKept = 16
-	// compareAgain is the least time between two comparisons of the whole table, and compareSeldom that to which it grows while they
-	// find nothing: each costs the node some time in which it writes nothing else.
+	// The interval between full resyncs of the table grows from minResyncInterval to maxResyncInterval while they find
+	// no drift. A resync blocks the node's other commits.
 	compareAgain, compareSeldom = 5 * time.Second, 10 * time.Minute
-	// remembered is for how long a disagreement is a problem.
+	// problemTTL is how long a mismatch is reported as a problem.
 	remembered = time.Hour
 )
 
-// Options are a Checker's surroundings.
+// Options holds the configuration and dependencies of a Checker.
 type Options struct {
 	Log  *slog.Logger
 	Node string
-	// Ask has a question answered by the owner of the compiler, between two writes.
+	// Ask runs a function on the goroutine that owns the compiler, between two commits.
 	Ask func(ctx context.Context, question func(*compile.Compiler)) error
-	// Written returns the number of the last write, and whether the kernel holds what all input asks for.
+	// Written returns the sequence number of the last commit, and whether the kernel is up to date with all input.
 	Written func() (uint64, bool)
-	// Pass takes flows through the rules that the kernel has, all of one moment.
+	// Pass simulates flows against one snapshot of the kernel's rules.
 	Pass func([]policy.Flow) ([]agentapi.Passage, error)
-	// Compare compares the whole table with what it should be, and puts it right. It reports whether something was wrong.
+	// Compare checks the whole table for drift and repairs it. It reports whether it found any.
 	Compare func(context.Context) bool
 }
 
-// Checker looks again at what was recorded.
+// Checker re-examines flows whose kernel verdict differed from the policies.
 type Checker struct {
 	Options
 	came task.Signal
@@ -65,37 +67,37 @@ type Checker struct {
 	total   uint64
 	logged  time.Time
 
-	// Of the goroutine that looks: when the table was compared, and how long it is not after that.
+	// The time of the last full resync, and the minimum interval until the next. Only the goroutine of Run uses them.
 	compared time.Time
 	rest     time.Duration
 }
 
-// doubt is a connection that may not have fared as the policies say.
+// suspectFlow is a recorded flow whose kernel verdict differed from the policies, and that awaits a check.
 type doubt struct {
 	flow.Record
 	at    end
 	turns int
 }
 
-// end is a flow at one of its ends.
+// flowKey identifies a flow and the direction in which it was evaluated.
 type end struct {
 	flow.End
 	policy.Flow
 }
 
-// calm is a look at which rules and policies agreed. If the kernel goes on to do something else, and nothing was written since, then
-// it does not do what its rules say.
+// passedCheck records that the rules matched the policies for a flow. If the kernel gives the wrong verdict again with
+// no commit in between, it is not following its own rules.
 type calm struct {
 	at      end
 	seen    time.Time
 	written uint64
 }
 
-// New makes a Checker. It looks at nothing before Run.
+// New returns a Checker. Run starts it.
 func New(o Options) *Checker { return &Checker{Options: o} }
 
-// Take takes a connection and its record, of which Verdict and Specified differ. It returns at once. What finds no room is not looked
-// at: what goes wrong for long comes again.
+// Take queues a flow whose record has a Verdict that differs from Specified. It does not block. If the queue is full,
+// it drops the flow, since a lasting fault will recur.
 func (c *Checker) Take(s flow.Sight, r flow.Record) {
 	d := doubt{Record: r, at: end{s.End, policy.Flow{
 		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.ViaService(),
@@ -108,7 +110,7 @@ func (c *Checker) Take(s flow.Sight, r flow.Record) {
 	}
 }
 
-// Run looks at what comes until ctx ends.
+// Run checks queued flows until ctx is canceled.
 func (c *Checker) Run(ctx context.Context) error {
 	came := c.came.Subscribe()
 	for {
@@ -126,7 +128,8 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// look asks about all that waits.
+// checkPending checks all queued flows, or requeues them if the table changed meanwhile. It resyncs the table if its
+// rules differ from the policies.
 func (c *Checker) look(ctx context.Context) {
 	c.mu.Lock()
 	doubts := c.waiting
@@ -145,7 +148,7 @@ func (c *Checker) look(ctx context.Context) {
 		}
 	})
 	if err != nil {
-		return // the agent ends
+		return // the agent is shutting down
 	}
 	does, err := c.Pass(flows)
 	if err != nil {
@@ -166,7 +169,7 @@ func (c *Checker) look(ctx context.Context) {
 	}
 }
 
-// again has what something was written between looked at in the next turn.
+// requeue schedules flows for the next batch, up to maxAttempts times each.
 func (c *Checker) again(doubts []doubt) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -178,7 +181,8 @@ func (c *Checker) again(doubts []doubt) {
 	}
 }
 
-// judge says what became of a doubt. It reports whether the kernel's rules differ from the policies.
+// checkFlow evaluates one suspect flow and records any mismatch. It reports whether the kernel's rules differ from the
+// policies.
 func (c *Checker) judge(d doubt, part policy.Cluster, does agentapi.Passage, written uint64) bool {
 	now := time.Now()
 	decided, found := compare(c.Node, d.at.Flow, part, does)
@@ -216,7 +220,7 @@ func (c *Checker) judge(d doubt, part policy.Cluster, does agentapi.Passage, wri
 	return false
 }
 
-// compareAll has the whole table compared, unless that was just done.
+// resyncTable checks the whole table for drift, unless that was done too recently.
 func (c *Checker) compareAll(ctx context.Context) {
 	since := time.Since(c.compared)
 	if since < c.rest {

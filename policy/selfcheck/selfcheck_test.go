@@ -25,19 +25,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// world is a node with two pods, whose policies change, and whose table somebody may change.
+// fakeNode is a node with two pods and a Checker. Tests change its policies and corrupt its simulated table.
 type world struct {
 	t *testing.T
 	*Checker
 	compiler *compile.Compiler
 	network  compile.Network
 	attached []compile.Attachment
-	table    ruleset.Ruleset // the kernel's
+	table    ruleset.Ruleset // the kernel's table
 	written  uint64
-	writes   bool // a write is in the kernel, and its writer does not know it yet
+	writes   bool // a commit has reached the kernel, but commitCount does not include it yet
 	compared int
-	found    bool   // a comparison finds something
-	between  func() // happens whenever the checker waits for somebody
+	found    bool   // result of the Compare callback
+	between  func() // called whenever the checker waits for a dependency
 }
 
 var (
@@ -86,7 +86,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// write brings the kernel to what the compiler wants; who wrote knows it later.
+// commit applies the compiler's ruleset to the table. The commit is counted only later, by ackCommit.
 func (w *world) write() {
 	w.know()
 	w.compiler.Commit()
@@ -110,7 +110,7 @@ func (w *world) put(policies ...policy.Policy) {
 	w.write()
 }
 
-// packet sends one from web to db, and returns what the kernel reports of it.
+// sendPacket simulates a packet from web to db, and returns the records that the kernel would report.
 func (w *world) packet() []flow.Record {
 	f := policy.Flow{Source: web, Destination: db, Protocol: identity.TCP, Port: 80}
 	passes, by, err := sim.Local(w.network, w.attached, sim.Whole(w.table)).Passes(f)
@@ -124,7 +124,8 @@ func (w *world) packet() []flow.Record {
 	return []flow.Record{{End: flow.End(direction.String()), Verdict: flow.Denied}}
 }
 
-// explain makes records of reports, as policy/observe does, and hands on what differs.
+// observe compares records with the current policies, as policy/observe does, and passes those that differ to the
+// Checker.
 func (w *world) explain(all []flow.Record) {
 	part := w.compiler.Part(web, db)
 	v := policy.Decide(part, policy.Flow{Source: web, Destination: db, Protocol: identity.TCP, Port: 80})
@@ -165,8 +166,8 @@ func isolated(name, app string, d policy.Direction, r ...policy.Rule) policy.Pol
 
 var everybody = policy.Rule{AllPeers: true, AllPorts: true}
 
-// TestRacesAreNoDisagreements: packets, records, looks and changes of policies come in every order, and the kernel always does what it
-// was asked for: nothing is counted. Then somebody changes the table, and the next packet shows it.
+// TestPolicyChangeRacesAreNotMismatches interleaves packets, records, checks and policy changes randomly while the
+// table is always correct, and expects no mismatch. It then corrupts the table and expects one.
 func TestRacesAreNoDisagreements(t *testing.T) {
 	states := [][]policy.Policy{
 		nil, {isolated("a", "db", policy.Ingress)}, {isolated("a", "web", policy.Egress)}, {isolated("a", "db", policy.Ingress, everybody)},
@@ -214,7 +215,8 @@ func TestRacesAreNoDisagreements(t *testing.T) {
 	}
 }
 
-// TestWhatIsSaid: a disagreement names the connection, both verdicts, the policy, and what to do. It is a problem for an hour.
+// TestMismatchIsReportedAndResyncBacksOff checks that the problem names the flow, both verdicts, the policy and a
+// remedy, and expires after an hour. It also checks that resyncs become rare while they find no drift.
 func TestWhatIsSaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -274,8 +276,8 @@ func says(t *testing.T, w *world, want ...string) {
 	}
 }
 
-// TestPacketsAgainstRules: where rules and policies agree, and the kernel goes on to do something else though nothing was written
-// since, it does not do what its rules say.
+// TestRepeatedWrongVerdictWithCorrectRulesIsMismatch checks that a wrong verdict is reported if it recurs with no
+// commit after a check found the rules correct.
 func TestPacketsAgainstRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -302,7 +304,7 @@ func TestPacketsAgainstRules(t *testing.T) {
 	})
 }
 
-// TestBounds: a flood of differences costs one look at a time, and what cannot be known ends.
+// TestBatchSizeAndAttemptsAreBounded floods the checker with flows that can never be checked.
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
