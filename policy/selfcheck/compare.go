@@ -12,17 +12,17 @@ import (
 )
 
 // checkResult is the outcome of comparing the kernel's rules with the policies for one flow.
-type finding int
+type checkResult int
 
 const (
-	unclear finding = iota // the verdict does not come from a policy, or cannot be determined
-	agree
-	differ
+	resultUnknown checkResult = iota // the verdict does not come from a policy, or cannot be determined
+	resultMatch
+	resultMismatch
 )
 
 // compareWithPolicies compares trace, the result of running f through the node's rules, with the policies of those
 // endpoints that are on the node. It also returns the decision that the result is about.
-func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Passage) (policy.Decision, finding) {
+func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace agentapi.Passage) (policy.Decision, checkResult) {
 	v := policy.Decide(part, f)
 	here := func(a netip.Addr) bool {
 		return slices.ContainsFunc(part.Nodes, func(n policy.Node) bool {
@@ -40,39 +40,39 @@ func compare(node string, f policy.Flow, part policy.Cluster, does agentapi.Pass
 		switch {
 		case !here(e.subject):
 		case !known(e.subject):
-			return e.Decision, unclear // the pod was deleted, or the IP is the node's mesh IP
+			return e.Decision, resultUnknown // the pod was deleted, or the IP is the node's mesh IP
 		default:
 			decisions = append(decisions, e.Decision)
 		}
 	}
 	if len(decisions) == 0 {
-		return policy.Decision{}, unclear
+		return policy.Decision{}, resultUnknown
 	}
-	if !does.Passes {
-		_, direction, ok := ruleset.DeciderOf(chainOf(does.DroppedBy))
+	if !trace.Passes {
+		_, direction, ok := ruleset.DeciderOf(droppingChain(trace.DroppedBy))
 		i := slices.IndexFunc(decisions, func(d policy.Decision) bool { return d.Direction == direction })
 		switch {
 		case !ok || i < 0:
-			return decisions[0], unclear // not dropped by a policy rule; the pod may be terminating
+			return decisions[0], resultUnknown // not dropped by a policy rule; the pod may be terminating
 		case decisions[i].Allowed:
-			return decisions[i], differ
+			return decisions[i], resultMismatch
 		}
-		return decisions[i], agree
+		return decisions[i], resultMatch
 	}
 	for _, d := range decisions {
 		switch {
 		case d.Allowed:
-		case namesDomains(part, d.Direction):
-			return d, unclear // only the kernel knows which IPs the domain names resolved to
+		case hasDomainRules(part, d.Direction):
+			return d, resultUnknown // only the kernel knows which IPs the domain names resolved to
 		default:
-			return d, differ
+			return d, resultMismatch
 		}
 	}
-	return decisions[0], agree
+	return decisions[0], resultMatch
 }
 
 // droppingChain returns the chain in a Passage's DroppedBy, which has the form "node hook chain: rule".
-func chainOf(droppedBy string) string {
+func droppingChain(droppedBy string) string {
 	words := strings.Fields(droppedBy)
 	if len(words) < 3 {
 		return ""
@@ -80,7 +80,7 @@ func chainOf(droppedBy string) string {
 	return strings.TrimSuffix(words[2], ":")
 }
 
-func namesDomains(part policy.Cluster, d policy.Direction) bool {
+func hasDomainRules(part policy.Cluster, d policy.Direction) bool {
 	return slices.ContainsFunc(part.Policies, func(p policy.Policy) bool {
 		return p.In(d) != nil && slices.ContainsFunc(*p.In(d), policy.Rule.NamesDomains)
 	})

@@ -28,17 +28,17 @@ import (
 
 const (
 	// settleDelay lets changes in flight reach the kernel before a flow is checked.
-	settle = 2 * time.Second
+	settleDelay = 2 * time.Second
 	// maxBatchSize limits the flows checked at once. maxAttempts limits the checks of one flow while the table keeps
 	// changing.
-	mostAtOnce, mostTurns = 16, 10
+	maxBatchSize, maxAttempts = 16, 10
 	// maxHistory limits both the stored mismatches and the stored passed checks.
-	mostKept = 16
+	maxHistory = 16
 	// The interval between full resyncs of the table grows from minResyncInterval to maxResyncInterval while they find
 	// no drift. A resync blocks the node's other commits.
-	compareAgain, compareSeldom = 5 * time.Second, 10 * time.Minute
+	minResyncInterval, maxResyncInterval = 5 * time.Second, 10 * time.Minute
 	// problemTTL is how long a mismatch is reported as a problem.
-	remembered = time.Hour
+	problemTTL = time.Hour
 )
 
 // Options holds the configuration and dependencies of a Checker.
@@ -58,39 +58,39 @@ type Options struct {
 // Checker re-examines flows whose kernel verdict differed from the policies.
 type Checker struct {
 	Options
-	came task.Signal
+	flowQueued task.Signal
 
-	mu      sync.Mutex
-	waiting []doubt
-	calm    []calm
-	kept    []agentapi.Disagreement
-	total   uint64
-	logged  time.Time
+	mu            sync.Mutex
+	pending       []suspectFlow
+	passedChecks  []passedCheck
+	mismatches    []agentapi.Disagreement
+	mismatchCount uint64
+	lastLogged    time.Time
 
 	// The time of the last full resync, and the minimum interval until the next. Only the goroutine of Run uses them.
-	compared time.Time
-	rest     time.Duration
+	lastResync     time.Time
+	resyncInterval time.Duration
 }
 
 // suspectFlow is a recorded flow whose kernel verdict differed from the policies, and that awaits a check.
-type doubt struct {
+type suspectFlow struct {
 	flow.Record
-	at    end
-	turns int
+	key      flowKey
+	attempts int
 }
 
 // flowKey identifies a flow and the direction in which it was evaluated.
-type end struct {
+type flowKey struct {
 	flow.End
 	policy.Flow
 }
 
 // passedCheck records that the rules matched the policies for a flow. If the kernel gives the wrong verdict again with
 // no commit in between, it is not following its own rules.
-type calm struct {
-	at      end
-	seen    time.Time
-	written uint64
+type passedCheck struct {
+	key       flowKey
+	settledAt time.Time
+	commitSeq uint64
 }
 
 // New returns a Checker. Run starts it.
@@ -99,50 +99,50 @@ func New(o Options) *Checker { return &Checker{Options: o} }
 // Take queues a flow whose record has a Verdict that differs from Specified. It does not block. If the queue is full,
 // it drops the flow, since a lasting fault will recur.
 func (c *Checker) Take(s flow.Sight, r flow.Record) {
-	d := doubt{Record: r, at: end{s.End, policy.Flow{
+	d := suspectFlow{Record: r, key: flowKey{s.End, policy.Flow{
 		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.ViaService(),
 	}}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.waiting) < mostAtOnce && !slices.ContainsFunc(c.waiting, func(w doubt) bool { return w.at == d.at }) {
-		c.waiting = append(c.waiting, d)
-		c.came.Notify()
+	if len(c.pending) < maxBatchSize && !slices.ContainsFunc(c.pending, func(w suspectFlow) bool { return w.key == d.key }) {
+		c.pending = append(c.pending, d)
+		c.flowQueued.Notify()
 	}
 }
 
 // Run checks queued flows until ctx is canceled.
 func (c *Checker) Run(ctx context.Context) error {
-	came := c.came.Subscribe()
+	queued := c.flowQueued.Subscribe()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-came:
+		case <-queued:
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(settle):
+		case <-time.After(settleDelay):
 		}
-		c.look(ctx)
+		c.checkPending(ctx)
 	}
 }
 
 // checkPending checks all queued flows, or requeues them if the table changed meanwhile. It resyncs the table if its
 // rules differ from the policies.
-func (c *Checker) look(ctx context.Context) {
+func (c *Checker) checkPending(ctx context.Context) {
 	c.mu.Lock()
-	doubts := c.waiting
-	c.waiting = nil
+	suspects := c.pending
+	c.pending = nil
 	c.mu.Unlock()
-	flows, parts := make([]policy.Flow, len(doubts)), make([]policy.Cluster, len(doubts))
-	for i, d := range doubts {
-		flows[i] = d.at.Flow
+	flows, parts := make([]policy.Flow, len(suspects)), make([]policy.Cluster, len(suspects))
+	for i, d := range suspects {
+		flows[i] = d.key.Flow
 	}
 	var before, after uint64
-	var holds, still bool
+	var syncedBefore, syncedAfter bool
 	err := c.Ask(ctx, func(now *compile.Compiler) {
-		before, holds = c.Written()
+		before, syncedBefore = c.Written()
 		for i, f := range flows {
 			parts[i] = now.Part(f.Source, f.Destination)
 		}
@@ -150,70 +150,70 @@ func (c *Checker) look(ctx context.Context) {
 	if err != nil {
 		return // the agent is shutting down
 	}
-	does, err := c.Pass(flows)
+	trace, err := c.Pass(flows)
 	if err != nil {
 		c.Log.Warn("self-check failed to read the kernel's rules", "error", err)
-	} else if c.Ask(ctx, func(*compile.Compiler) { after, still = c.Written() }) != nil {
+	} else if c.Ask(ctx, func(*compile.Compiler) { after, syncedAfter = c.Written() }) != nil {
 		return
 	}
-	if err != nil || !holds || !still || before != after {
-		c.again(doubts)
+	if err != nil || !syncedBefore || !syncedAfter || before != after {
+		c.requeue(suspects)
 		return
 	}
 	differs := false
-	for i, d := range doubts {
-		differs = c.judge(d, parts[i], does[i], before) || differs
+	for i, d := range suspects {
+		differs = c.checkFlow(d, parts[i], trace[i], before) || differs
 	}
 	if differs {
-		c.compareAll(ctx)
+		c.resyncTable(ctx)
 	}
 }
 
 // requeue schedules flows for the next batch, up to maxAttempts times each.
-func (c *Checker) again(doubts []doubt) {
+func (c *Checker) requeue(suspects []suspectFlow) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, d := range doubts {
-		if d.turns++; d.turns < mostTurns && len(c.waiting) < mostAtOnce {
-			c.waiting = append(c.waiting, d)
-			c.came.Notify()
+	for _, d := range suspects {
+		if d.attempts++; d.attempts < maxAttempts && len(c.pending) < maxBatchSize {
+			c.pending = append(c.pending, d)
+			c.flowQueued.Notify()
 		}
 	}
 }
 
 // checkFlow evaluates one suspect flow and records any mismatch. It reports whether the kernel's rules differ from the
 // policies.
-func (c *Checker) judge(d doubt, part policy.Cluster, does agentapi.Passage, written uint64) bool {
+func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.Passage, written uint64) bool {
 	now := time.Now()
-	decided, found := compare(c.Node, d.at.Flow, part, does)
+	decided, found := compareWithPolicies(c.Node, d.key.Flow, part, trace)
 	switch found {
-	case unclear:
+	case resultUnknown:
 		return false
-	case differ:
-		did, said := flow.Denied, flow.Allowed
-		if does.Passes {
-			did, said = said, did
+	case resultMismatch:
+		kernelVerdict, policyVerdict := flow.Denied, flow.Allowed
+		if trace.Passes {
+			kernelVerdict, policyVerdict = policyVerdict, kernelVerdict
 		}
-		c.keep(d, part, agentapi.Disagreement{
-			Kernel: string(did), Specified: string(said), End: decided.Direction.String(), Rule: does.DroppedBy, Reason: decided.Reason,
+		c.reportMismatch(d, part, agentapi.Disagreement{
+			Kernel: string(kernelVerdict), Specified: string(policyVerdict), End: decided.Direction.String(), Rule: trace.DroppedBy, Reason: decided.Reason,
 		})
 		return true
 	}
 	c.mu.Lock()
-	i := slices.IndexFunc(c.calm, func(k calm) bool { return k.at == d.at })
-	goesOn := i >= 0 && c.calm[i].written == written && d.Time.After(c.calm[i].seen)
+	i := slices.IndexFunc(c.passedChecks, func(k passedCheck) bool { return k.key == d.key })
+	recurred := i >= 0 && c.passedChecks[i].commitSeq == written && d.Time.After(c.passedChecks[i].settledAt)
 	if i >= 0 {
-		c.calm = slices.Delete(c.calm, i, i+1)
+		c.passedChecks = slices.Delete(c.passedChecks, i, i+1)
 	}
-	c.calm = append(c.calm[max(0, len(c.calm)-mostKept+1):], calm{d.at, now.Add(settle), written})
+	c.passedChecks = append(c.passedChecks[max(0, len(c.passedChecks)-maxHistory+1):], passedCheck{d.key, now.Add(settleDelay), written})
 	c.mu.Unlock()
-	if goesOn {
-		v := policy.Decide(part, d.at.Flow)
+	if recurred {
+		v := policy.Decide(part, d.key.Flow)
 		decided = v.Ingress
 		if d.End == flow.Egress {
 			decided = v.Egress
 		}
-		c.keep(d, part, agentapi.Disagreement{
+		c.reportMismatch(d, part, agentapi.Disagreement{
 			Kernel: string(d.Verdict), Specified: string(d.Specified), End: string(d.End), Reason: decided.Reason, RulesAgree: true,
 		})
 	}
@@ -221,13 +221,13 @@ func (c *Checker) judge(d doubt, part policy.Cluster, does agentapi.Passage, wri
 }
 
 // resyncTable checks the whole table for drift, unless that was done too recently.
-func (c *Checker) compareAll(ctx context.Context) {
-	since := time.Since(c.compared)
-	if since < c.rest {
+func (c *Checker) resyncTable(ctx context.Context) {
+	since := time.Since(c.lastResync)
+	if since < c.resyncInterval {
 		return
 	}
-	if c.Compare(ctx) || since > remembered {
-		c.rest = 0
+	if c.Compare(ctx) || since > problemTTL {
+		c.resyncInterval = 0
 	}
-	c.compared, c.rest = time.Now(), min(max(2*c.rest, compareAgain), compareSeldom)
+	c.lastResync, c.resyncInterval = time.Now(), min(max(2*c.resyncInterval, minResyncInterval), maxResyncInterval)
 }

@@ -26,38 +26,38 @@ import (
 )
 
 // fakeNode is a node with two pods and a Checker. Tests change its policies and corrupt its simulated table.
-type world struct {
+type fakeNode struct {
 	t *testing.T
 	*Checker
-	compiler *compile.Compiler
-	network  compile.Network
-	attached []compile.Attachment
-	table    ruleset.Ruleset // the kernel's table
-	written  uint64
-	writes   bool // a commit has reached the kernel, but commitCount does not include it yet
-	compared int
-	found    bool   // result of the Compare callback
-	between  func() // called whenever the checker waits for a dependency
+	compiler      *compile.Compiler
+	network       compile.Network
+	attached      []compile.Attachment
+	table         ruleset.Ruleset // the kernel's table
+	commitCount   uint64
+	commitUnacked bool // a commit has reached the kernel, but commitCount does not include it yet
+	resyncCount   int
+	driftFound    bool   // result of the Compare callback
+	onWait        func() // called whenever the checker waits for a dependency
 }
 
 var (
-	web = netip.MustParseAddr("10.244.1.2")
-	db  = netip.MustParseAddr("10.244.1.3")
+	webIP = netip.MustParseAddr("10.244.1.2")
+	dbIP  = netip.MustParseAddr("10.244.1.3")
 )
 
-func newWorld(t *testing.T) *world {
+func newFakeNode(t *testing.T) *fakeNode {
 	c := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Pods: []identity.Pod{
-			{Namespace: "shop", Name: "web", Addresses: []netip.Addr{web}, Labels: map[string]string{"app": "web"}},
-			{Namespace: "shop", Name: "db", Addresses: []netip.Addr{db}, Labels: map[string]string{"app": "db"}},
+			{Namespace: "shop", Name: "web", Addresses: []netip.Addr{webIP}, Labels: map[string]string{"app": "web"}},
+			{Namespace: "shop", Name: "db", Addresses: []netip.Addr{dbIP}, Labels: map[string]string{"app": "db"}},
 		},
 		Nodes: []policy.Node{{Name: "n-1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24"), Addresses: kithtest.Addrs("192.0.2.1"), Mesh: kithtest.Addrs("10.244.1.1")}},
 	}
 	in := sim.Input(c, "n-1")
 	in.Network.Reports = true
-	w := &world{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, between: func() {}}
-	w.write()
+	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onWait: func() {}}
+	w.commit()
 	node := passage.Node{
 		Network: func() compile.Network { return w.network },
 		Pods: func() (all []passage.Pod) {
@@ -69,17 +69,17 @@ func newWorld(t *testing.T) *world {
 		Look: func(look func(sim.Table) error) error { return look(sim.Whole(w.table)) },
 	}
 	w.Checker = New(Options{
-		Log: slog.New(slog.DiscardHandler), Node: "n-1", Compare: func(context.Context) bool { w.compared++; return w.found },
+		Log: slog.New(slog.DiscardHandler), Node: "n-1", Compare: func(context.Context) bool { w.resyncCount++; return w.driftFound },
 		Ask: func(_ context.Context, question func(*compile.Compiler)) error {
-			w.between()
-			w.know()
+			w.onWait()
+			w.ackCommit()
 			question(w.compiler)
 			return nil
 		},
-		Written: func() (uint64, bool) { return w.written, true },
+		Written: func() (uint64, bool) { return w.commitCount, true },
 		Pass: func(flows []policy.Flow) ([]agentapi.Passage, error) {
-			w.between()
-			defer w.between()
+			w.onWait()
+			defer w.onWait()
 			return node.Pass(flows)
 		},
 	})
@@ -87,32 +87,32 @@ func newWorld(t *testing.T) *world {
 }
 
 // commit applies the compiler's ruleset to the table. The commit is counted only later, by ackCommit.
-func (w *world) write() {
-	w.know()
+func (w *fakeNode) commit() {
+	w.ackCommit()
 	w.compiler.Commit()
-	w.table, w.writes = w.compiler.Ruleset(), true
+	w.table, w.commitUnacked = w.compiler.Ruleset(), true
 }
 
-func (w *world) know() {
-	if w.writes {
-		w.writes = false
-		w.written++
+func (w *fakeNode) ackCommit() {
+	if w.commitUnacked {
+		w.commitUnacked = false
+		w.commitCount++
 	}
 }
 
-func (w *world) put(policies ...policy.Policy) {
+func (w *fakeNode) setPolicies(policies ...policy.Policy) {
 	for _, name := range []string{"a", "b"} {
 		w.compiler.DeletePolicy(policy.Name{Namespace: "shop", Name: name})
 	}
 	for _, p := range policies {
 		w.compiler.PutPolicy(p)
 	}
-	w.write()
+	w.commit()
 }
 
 // sendPacket simulates a packet from web to db, and returns the records that the kernel would report.
-func (w *world) packet() []flow.Record {
-	f := policy.Flow{Source: web, Destination: db, Protocol: identity.TCP, Port: 80}
+func (w *fakeNode) sendPacket() []flow.Record {
+	f := policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80}
 	passes, by, err := sim.Local(w.network, w.attached, sim.Whole(w.table)).Passes(f)
 	if err != nil {
 		w.t.Fatal(err)
@@ -120,41 +120,41 @@ func (w *world) packet() []flow.Record {
 	if passes {
 		return []flow.Record{{End: flow.Egress, Verdict: flow.Allowed}, {End: flow.Ingress, Verdict: flow.Allowed}}
 	}
-	_, direction, _ := ruleset.DeciderOf(chainOf(by))
+	_, direction, _ := ruleset.DeciderOf(droppingChain(by))
 	return []flow.Record{{End: flow.End(direction.String()), Verdict: flow.Denied}}
 }
 
 // observe compares records with the current policies, as policy/observe does, and passes those that differ to the
 // Checker.
-func (w *world) explain(all []flow.Record) {
-	part := w.compiler.Part(web, db)
-	v := policy.Decide(part, policy.Flow{Source: web, Destination: db, Protocol: identity.TCP, Port: 80})
+func (w *fakeNode) observe(all []flow.Record) {
+	part := w.compiler.Part(webIP, dbIP)
+	v := policy.Decide(part, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
 	for _, r := range all {
 		decided := v.Ingress
 		if r.End == flow.Egress {
 			decided = v.Egress
 		}
-		said := flow.Denied
+		policyVerdict := flow.Denied
 		if decided.Allowed {
-			said = flow.Allowed
+			policyVerdict = flow.Allowed
 		}
-		if said != r.Verdict {
-			r.Specified = said
-			w.doubt(r)
+		if policyVerdict != r.Verdict {
+			r.Specified = policyVerdict
+			w.submitSuspect(r)
 		}
 	}
 }
 
-func (w *world) doubt(r flow.Record) {
+func (w *fakeNode) submitSuspect(r flow.Record) {
 	r.Time, r.Protocol = time.Now(), "TCP"
-	r.Source = flow.Party{Address: web, Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
-	r.Destination = flow.Party{Address: db, Port: 80, Who: &flow.Who{Namespace: "shop", Pod: "db"}}
+	r.Source = flow.Party{Address: webIP, Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
+	r.Destination = flow.Party{Address: dbIP, Port: 80, Who: &flow.Who{Namespace: "shop", Pod: "db"}}
 	w.Take(flow.Sight{At: r.Time, End: r.End, Connection: flow.Connection{
-		Protocol: 6, Source: netip.AddrPortFrom(web, 4000), Destination: netip.AddrPortFrom(db, 80),
+		Protocol: 6, Source: netip.AddrPortFrom(webIP, 4000), Destination: netip.AddrPortFrom(dbIP, 80),
 	}}, r)
 }
 
-func isolated(name, app string, d policy.Direction, r ...policy.Rule) policy.Policy {
+func isolatingPolicy(name, app string, d policy.Direction, r ...policy.Rule) policy.Policy {
 	p, rules := policy.Policy{Namespace: "shop", Name: name, Subject: labels.SelectorFromSet(labels.Set{"app": app})}, policy.Rules(r)
 	if d == policy.Egress {
 		p.Egress = &rules
@@ -164,49 +164,49 @@ func isolated(name, app string, d policy.Direction, r ...policy.Rule) policy.Pol
 	return p
 }
 
-var everybody = policy.Rule{AllPeers: true, AllPorts: true}
+var allowAllRule = policy.Rule{AllPeers: true, AllPorts: true}
 
 // TestPolicyChangeRacesAreNotMismatches interleaves packets, records, checks and policy changes randomly while the
 // table is always correct, and expects no mismatch. It then corrupts the table and expects one.
-func TestRacesAreNoDisagreements(t *testing.T) {
+func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 	states := [][]policy.Policy{
-		nil, {isolated("a", "db", policy.Ingress)}, {isolated("a", "web", policy.Egress)}, {isolated("a", "db", policy.Ingress, everybody)},
-		{isolated("a", "db", policy.Ingress), isolated("b", "web", policy.Egress)}, {isolated("a", "web", policy.Egress, everybody), isolated("b", "db", policy.Ingress)},
+		nil, {isolatingPolicy("a", "db", policy.Ingress)}, {isolatingPolicy("a", "web", policy.Egress)}, {isolatingPolicy("a", "db", policy.Ingress, allowAllRule)},
+		{isolatingPolicy("a", "db", policy.Ingress), isolatingPolicy("b", "web", policy.Egress)}, {isolatingPolicy("a", "web", policy.Egress, allowAllRule), isolatingPolicy("b", "db", policy.Ingress)},
 	}
 	differed := 0
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
-			w, random := newWorld(t), rand.New(rand.NewPCG(seed, 0))
-			change := func() { w.put(states[random.IntN(len(states))]...) }
-			w.between = func() {
+			w, random := newFakeNode(t), rand.New(rand.NewPCG(seed, 0))
+			change := func() { w.setPolicies(states[random.IntN(len(states))]...) }
+			w.onWait = func() {
 				if random.IntN(4) == 0 {
 					change()
 				}
 			}
 			for range 12 {
-				reports := w.packet()
+				reports := w.sendPacket()
 				if random.IntN(2) == 0 {
 					change()
 				}
-				w.know()
-				w.explain(reports)
-				differed += len(w.waiting)
-				time.Sleep(settle)
+				w.ackCommit()
+				w.observe(reports)
+				differed += len(w.pending)
+				time.Sleep(settleDelay)
 				synctest.Wait()
-				w.look(t.Context())
+				w.checkPending(t.Context())
 			}
 			if got := w.State(); got.Disagreements > 0 {
 				t.Fatalf("seed %d: %+v", seed, got)
 			}
-			w.between = func() {}
-			w.put(states[1]...)
-			w.know()
+			w.onWait = func() {}
+			w.setPolicies(states[1]...)
+			w.ackCommit()
 			w.table.Sets[ruleset.SetIsolatedIngress4].Elements = nil
-			w.waiting = nil
-			w.explain(w.packet())
-			w.look(t.Context())
-			if got := w.State(); got.Disagreements != 1 || w.compared != 1 {
-				t.Fatalf("seed %d: a wrong table makes %+v, and %d comparisons", seed, got, w.compared)
+			w.pending = nil
+			w.observe(w.sendPacket())
+			w.checkPending(t.Context())
+			if got := w.State(); got.Disagreements != 1 || w.resyncCount != 1 {
+				t.Fatalf("seed %d: a wrong table makes %+v, and %d comparisons", seed, got, w.resyncCount)
 			}
 		})
 	}
@@ -217,53 +217,53 @@ func TestRacesAreNoDisagreements(t *testing.T) {
 
 // TestMismatchIsReportedAndResyncBacksOff checks that the problem names the flow, both verdicts, the policy and a
 // remedy, and expires after an hour. It also checks that resyncs become rare while they find no drift.
-func TestWhatIsSaid(t *testing.T) {
+func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFakeNode(t)
 		go func() { _ = w.Run(t.Context()) }()
-		harm := func(p policy.Policy, set string) {
-			w.put(p)
-			w.know()
+		corruptSet := func(p policy.Policy, set string) {
+			w.setPolicies(p)
+			w.ackCommit()
 			w.table.Sets[set].Elements = nil
-			w.explain(w.packet())
-			time.Sleep(2 * settle)
+			w.observe(w.sendPacket())
+			time.Sleep(2 * settleDelay)
 			synctest.Wait()
 		}
-		harm(isolated("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
-		harm(isolated("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
-		says(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
+		corruptSet(isolatingPolicy("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
+		corruptSet(isolatingPolicy("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
+		checkProblemsContain(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
 		kept := w.State().Kept[0]
 		if inputs := strings.Join(kept.Inputs, "\n"); strings.Contains(inputs, "%!") || !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
 			t.Errorf("inputs\n%s", inputs)
 		}
-		time.Sleep(remembered)
+		time.Sleep(problemTTL)
 		synctest.Wait()
-		says(t, w)
-		harm(isolated("a", "db", policy.Ingress, policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}), ruleset.MapIdentity4)
-		says(t, w, "the kernel denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: ingress rule 0 of shop/a; the kernel's rule is n-1 forward in_")
+		checkProblemsContain(t, w)
+		corruptSet(isolatingPolicy("a", "db", policy.Ingress, policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}), ruleset.MapIdentity4)
+		checkProblemsContain(t, w, "the kernel denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: ingress rule 0 of shop/a; the kernel's rule is n-1 forward in_")
 		for range 300 {
-			w.explain(w.packet())
+			w.observe(w.sendPacket())
 			time.Sleep(12 * time.Second)
 			synctest.Wait()
 		}
-		if w.compared < 10 || w.compared > 15 {
-			t.Errorf("%d comparisons of the whole table in an hour, though they find nothing", w.compared)
+		if w.resyncCount < 10 || w.resyncCount > 15 {
+			t.Errorf("%d comparisons of the whole table in an hour, though they find nothing", w.resyncCount)
 		}
-		time.Sleep(compareSeldom)
+		time.Sleep(maxResyncInterval)
 		synctest.Wait()
-		w.compared, w.found = 0, true
+		w.resyncCount, w.driftFound = 0, true
 		for range 10 {
-			w.explain(w.packet())
+			w.observe(w.sendPacket())
 			time.Sleep(12 * time.Second)
 			synctest.Wait()
 		}
-		if w.compared != 10 {
-			t.Errorf("%d comparisons for 10 wrong elements", w.compared)
+		if w.resyncCount != 10 {
+			t.Errorf("%d comparisons for 10 wrong elements", w.resyncCount)
 		}
 	})
 }
 
-func says(t *testing.T, w *world, want ...string) {
+func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	t.Helper()
 	got := strings.Join(w.Problems(), "\n")
 	if len(want) == 0 && got != "" {
@@ -278,57 +278,57 @@ func says(t *testing.T, w *world, want ...string) {
 
 // TestRepeatedWrongVerdictWithCorrectRulesIsMismatch checks that a wrong verdict is reported if it recurs with no
 // commit after a check found the rules correct.
-func TestPacketsAgainstRules(t *testing.T) {
+func TestRepeatedWrongVerdictWithCorrectRulesIsMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFakeNode(t)
 		go func() { _ = w.Run(t.Context()) }()
 		wrong := flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed}
 		for range 3 {
-			w.doubt(wrong)
-			time.Sleep(3 * settle)
+			w.submitSuspect(wrong)
+			time.Sleep(3 * settleDelay)
 			synctest.Wait()
-			w.put()
+			w.setPolicies()
 		}
 		if got := w.State(); got.Disagreements > 0 {
 			t.Errorf("something was written between: %+v", got)
 		}
-		w.know()
-		w.doubt(wrong)
-		w.doubt(wrong)
-		time.Sleep(3 * settle)
+		w.ackCommit()
+		w.submitSuspect(wrong)
+		w.submitSuspect(wrong)
+		time.Sleep(3 * settleDelay)
 		synctest.Wait()
-		w.doubt(wrong)
-		time.Sleep(2 * settle)
+		w.submitSuspect(wrong)
+		time.Sleep(2 * settleDelay)
 		synctest.Wait()
-		says(t, w, "denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: no policy isolates shop/db for ingress", "The installed rules match the policies")
+		checkProblemsContain(t, w, "denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: no policy isolates shop/db for ingress", "The installed rules match the policies")
 	})
 }
 
 // TestBatchSizeAndAttemptsAreBounded floods the checker with flows that can never be checked.
-func TestBounds(t *testing.T) {
+func TestBatchSizeAndAttemptsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		looks, most := 0, 0
+		w := newFakeNode(t)
+		checks, largestBatch := 0, 0
 		w.Pass = func(flows []policy.Flow) ([]agentapi.Passage, error) {
-			looks, most = looks+1, max(most, len(flows))
+			checks, largestBatch = checks+1, max(largestBatch, len(flows))
 			return nil, errors.New("no socket")
 		}
 		go func() { _ = w.Run(t.Context()) }()
-		for i := range 10 * mostAtOnce {
+		for i := range 10 * maxBatchSize {
 			w.Take(flow.Sight{End: flow.Ingress, Connection: flow.Connection{
-				Protocol: 6, Source: netip.AddrPortFrom(web, 4000), Destination: netip.AddrPortFrom(db, uint16(i)),
+				Protocol: 6, Source: netip.AddrPortFrom(webIP, 4000), Destination: netip.AddrPortFrom(dbIP, uint16(i)),
 			}}, flow.Record{Verdict: flow.Denied, Specified: flow.Allowed})
 		}
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if looks != mostTurns || most != mostAtOnce {
-			t.Errorf("%d looks, at %d flows at once", looks, most)
+		if checks != maxAttempts || largestBatch != maxBatchSize {
+			t.Errorf("%d looks, at %d flows at once", checks, largestBatch)
 		}
 		w.Options = Options{Log: w.Log, Ask: func(context.Context, func(*compile.Compiler)) error { return errors.New("over") }}
-		w.doubt(flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed})
+		w.submitSuspect(flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed})
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if len(w.waiting) > 0 {
+		if len(w.pending) > 0 {
 			t.Error("it goes on after the enforcer's end")
 		}
 	})

@@ -6,13 +6,13 @@ func inSelfCheck() []mutant {
 	return []mutant{
 		{
 			name: "a policy that changes meanwhile is a disagreement", file: file,
-			right: "if err != nil || !holds || !still || before != after {", wrong: "if err != nil || !holds || !still || before > after {",
-			pkg: pkg, test: "TestRacesAreNoDisagreements",
+			right: "if err != nil || !syncedBefore || !syncedAfter || before != after {", wrong: "if err != nil || !syncedBefore || !syncedAfter || before > after {",
+			pkg: pkg, test: "TestPolicyChangeRacesAreNotMismatches",
 		},
 		{
 			name: "a policy that changed since the last look is a disagreement", file: file,
-			right: "c.calm[i].written == written", wrong: "c.calm[i].written <= written",
-			pkg: pkg, test: "TestPacketsAgainstRules", says: "something was written between",
+			right: "c.passedChecks[i].commitSeq == written", wrong: "c.passedChecks[i].commitSeq <= written",
+			pkg: pkg, test: "TestRepeatedWrongVerdictWithCorrectRulesIsMismatch", says: "something was written between",
 		},
 		{
 			name: "what others did to the table is put right without a word", file: "policy/enforce/drift.go",

@@ -11,17 +11,17 @@ import (
 )
 
 // minLogInterval limits how often mismatches are logged, because each message includes all inputs.
-const logAgain = 10 * time.Second
+const minLogInterval = 10 * time.Second
 
 // reportMismatch records a mismatch with the inputs of its decision, and logs it if it is the first for its flow.
-func (c *Checker) keep(d doubt, part policy.Cluster, found agentapi.Disagreement) {
-	found.Source, found.Destination, found.Protocol = asked(d.Source), asked(d.Destination), d.Protocol
+func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agentapi.Disagreement) {
+	found.Source, found.Destination, found.Protocol = whyArgument(d.Source), whyArgument(d.Destination), d.Protocol
 	if d.Destination.Port > 0 {
 		found.Destination = fmt.Sprintf("%s:%d", found.Destination, d.Destination.Port)
 	}
-	found.Last, found.Inputs = time.Now(), inputs(part)
+	found.Last, found.Inputs = time.Now(), describeInputs(part)
 	found.First = found.Last
-	if !c.remember(&found) {
+	if !c.storeMismatch(&found) {
 		return
 	}
 	c.Log.Error("the kernel's verdict differs from the policies", "source", found.Source, "destination", found.Destination,
@@ -30,28 +30,28 @@ func (c *Checker) keep(d doubt, part policy.Cluster, found agentapi.Disagreement
 }
 
 // storeMismatch merges found with any earlier mismatch of the same flow and verdict. It reports whether to log it.
-func (c *Checker) remember(found *agentapi.Disagreement) bool {
+func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.total++
+	c.mismatchCount++
 	same := func(k agentapi.Disagreement) bool {
 		return k.Source == found.Source && k.Destination == found.Destination && k.Protocol == found.Protocol && k.End == found.End && k.Kernel == found.Kernel
 	}
-	if i := slices.IndexFunc(c.kept, same); i >= 0 {
-		found.First, found.Count = c.kept[i].First, c.kept[i].Count
-		c.kept = slices.Delete(c.kept, i, i+1)
+	if i := slices.IndexFunc(c.mismatches, same); i >= 0 {
+		found.First, found.Count = c.mismatches[i].First, c.mismatches[i].Count
+		c.mismatches = slices.Delete(c.mismatches, i, i+1)
 	}
 	found.Count++
-	c.kept = append(c.kept[max(0, len(c.kept)-mostKept+1):], *found)
-	if found.Count > 1 || found.Last.Sub(c.logged) < logAgain {
+	c.mismatches = append(c.mismatches[max(0, len(c.mismatches)-maxHistory+1):], *found)
+	if found.Count > 1 || found.Last.Sub(c.lastLogged) < minLogInterval {
 		return false
 	}
-	c.logged = found.Last
+	c.lastLogged = found.Last
 	return true
 }
 
 // whyArgument formats an endpoint as an argument for "kith why".
-func asked(p flow.Party) string {
+func whyArgument(p flow.Party) string {
 	switch {
 	case p.Who == nil && p.Address.Is6():
 		return "[" + p.Address.String() + "]"
@@ -67,7 +67,7 @@ func asked(p flow.Party) string {
 func (c *Checker) State() agentapi.SelfCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return agentapi.SelfCheck{Disagreements: c.total, Kept: slices.Clone(c.kept)}
+	return agentapi.SelfCheck{Disagreements: c.mismatchCount, Kept: slices.Clone(c.mismatches)}
 }
 
 // Problems returns Diagnostics as text.
@@ -77,14 +77,14 @@ func (c *Checker) Problems() []string { return agentapi.ProblemTexts(c.Diagnosti
 func (c *Checker) Diagnostics() []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, k := range c.State().Kept {
-		if time.Since(k.Last) <= remembered {
-			out = append(out, problemOf(k))
+		if time.Since(k.Last) <= problemTTL {
+			out = append(out, mismatchProblem(k))
 		}
 	}
 	return out
 }
 
-func problemOf(k agentapi.Disagreement) agentapi.Problem {
+func mismatchProblem(k agentapi.Disagreement) agentapi.Problem {
 	specified := "deny"
 	if k.Kernel == string(flow.Denied) {
 		specified = "allow"
