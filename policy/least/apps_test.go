@@ -14,15 +14,16 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// dnsServers is in every cluster.
+// corednsSpec is the scenario line for the cluster's DNS server.
 const dnsServers = "kube-system Deployment/coredns 2 k8s-app=kube-dns metrics=9153\n"
 
-// applications has ten shapes of them.
+// applicationSpecs holds ten application topologies in the format of newScenario.
 //
 //go:embed testdata/applications.txt
 var applications string
 
-// TestApplications: what a suggestion is made of is allowed, and a hundred other connections are not, for each shape in five forms.
+// TestSuggestAllowsOnlyRecordedTraffic checks five variants of each application: the recorded connections must be
+// allowed, and 100 other random connections denied.
 func TestApplications(t *testing.T) {
 	for _, shape := range strings.Split(applications, "\n\n")[1:] {
 		name, lines, _ := strings.Cut(shape, "\n")
@@ -45,7 +46,7 @@ func TestApplications(t *testing.T) {
 	}
 }
 
-// check asks the specification, without what the result knows.
+// checkSuggestion verifies the suggested policies with policy.Decide, independently of Result.Check.
 func (s *stage) check(t *testing.T, r Result, random *rand.Rand) {
 	t.Helper()
 	with := s.Cluster
@@ -98,10 +99,11 @@ func (s *stage) anybody(random *rand.Rand, outside []netip.Addr) netip.Addr {
 	return outside[random.IntN(len(outside))]
 }
 
-// service is what a flow has in common with those that may be allowed with it: the workloads, and the port. Who may ask for names by
-// UDP may do so by TCP.
+// flowClass returns a key for the flows that one rule may allow together: the two workloads and the port. DNS over UDP
+// and TCP share a key.
 func (s *stage) service(f policy.Flow) string {
-	oneFor := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup") // no stable label tells these apart
+	// no stable label distinguishes these workloads
+	oneFor := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	name := func(a netip.Addr) string {
 		for group, pods := range s.groups {
 			if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Addresses[0] == a }) {
@@ -117,7 +119,7 @@ func (s *stage) service(f policy.Flow) string {
 	return fmt.Sprintf("%s → %s:%d/%s", name(f.Source), name(f.Destination), f.Port, protocol)
 }
 
-// concerns reports whether a policy that was suggested holds for an end of a flow between two parties.
+// coveredBySuggestion reports whether f has two distinct endpoints, at least one of which a suggested policy selects.
 func (s *stage) concerns(f policy.Flow, r Result) bool {
 	if f.Source == f.Destination {
 		return false

@@ -9,13 +9,14 @@ import (
 )
 
 const (
-	// neighbours of one small network are worth a block for all.
+	// minAddrsPerBlock is the number of IPs in one /24 or /64 from which a single CIDR replaces them.
 	neighbours = 3
-	// everywhere is how many blocks stand for clients or servers anywhere.
+	// maxBlocks is the number of CIDRs in one IP family above which a rule allows all addresses instead.
 	everywhere = 20
 )
 
-// blockPeers returns peers for the addresses among the parties, and says where they contain more than was seen.
+// blockPeers returns ipBlock peers for the endpoints that are not workloads, and a note for each CIDR that allows more
+// than was recorded.
 func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) {
 	var addresses []netip.Addr
 	for _, n := range alike {
@@ -47,7 +48,8 @@ func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) 
 	return peers, wider
 }
 
-// narrow returns each address, but one block for several of a small network: the narrowest that contains them.
+// aggregateAddrs returns one prefix per IP, but merges minAddrsPerBlock or more IPs of one /24 or /64 into their
+// narrowest common prefix.
 func narrow(sorted []netip.Addr) (blocks []netip.Prefix) {
 	for len(sorted) > 0 {
 		first := sorted[0]
@@ -73,7 +75,7 @@ func narrow(sorted []netip.Addr) (blocks []netip.Prefix) {
 	return blocks
 }
 
-// around returns the narrowest block that contains two addresses of one family.
+// commonPrefix returns the narrowest prefix that contains two IPs of one family.
 func around(a, b netip.Addr) netip.Prefix {
 	for bits := a.BitLen(); bits > 0; bits-- {
 		if p, err := a.Prefix(bits); err == nil && p.Contains(b) {
@@ -83,8 +85,8 @@ func around(a, b netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, 0).Masked()
 }
 
-// podRange returns the block of all pods' addresses, as a hole in one that stands for everybody: pods are selected by their labels.
-// There is none if it would contain an address that was seen.
+// podRangeException returns the prefix that covers all pod CIDRs, to be excepted from a /0 block, since pods are
+// selected by label. It returns nil if that prefix contains a recorded IP.
 func (w *world) podRange(seen []netip.Addr) []netip.Prefix {
 	var whole netip.Prefix
 	for _, n := range w.Nodes {

@@ -1,15 +1,18 @@
-// Package least makes policies of connections that were seen: the least that allow these, and deny the rest.
+// Package least generates least-privilege policies from recorded flows: they allow the recorded connections and deny
+// the rest.
 //
-// Input: a Question, that is a cluster, the records that its nodes have, and the workloads that the policies are for. Output: a
-// Result, with NetworkPolicies as a person would write them, a ClusterNetworkPolicy for what pods asked for by domain names, and all
-// connections that they do not allow, with why. The Name of a rule, which people alone read, says what its peers do not: which nodes, or
-// how much more it opens than was seen.
+// The input is a Question: a cluster snapshot, flow records and the target workloads. The Result has NetworkPolicies,
+// ClusterNetworkPolicies for traffic to domain names, and the connections that were left out, each with a reason. A
+// rule's Name is a comment for the reader, such as which nodes its IPs belong to or how much more it allows than was
+// recorded.
 //
-// Invariants: every connection that is not in Left is allowed at both ends with the policies in place, as policy.Decide says;
-// nothing that policies deny now is opened; a policy selects no pod but those of its workloads; names of other policies
-// are not used again, so that to apply the result takes nothing from anybody.
+// Invariants:
+//   - With the new policies added, policy.Decide allows every recorded connection of the targets that is not in Left.
+//   - Traffic that the current policies deny is not allowed by a new rule.
+//   - A policy selects only the pods of its workloads.
+//   - The names of existing policies are not reused, so applying the result overwrites nothing.
 //
-// Out of scope: where records come from, and YAML (cmd/kith).
+// Out of scope: collecting records and rendering YAML (cmd/kith).
 package least
 
 import (
@@ -24,22 +27,23 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Question is what a suggestion is made of.
+// Question is the input of Suggest.
 type Question struct {
 	Cluster    policy.Cluster
 	Records    []flow.Record
 	Targets    []Target
 	Directions []policy.Direction
-	// Rare says that what was seen only once is allowed, too.
+	// Rare also allows connections that were recorded only once.
 	Rare bool
-	// ByAddress says that policies have no domain names: only who may write ClusterNetworkPolicies can apply one that has.
+	// ByAddress uses IPs instead of domain names, for users who may not create ClusterNetworkPolicies.
 	ByAddress bool
 }
 
-// Target is workloads that policies are wanted for: all of a namespace, or those of a name, or kind/name. A * stands for any text.
+// Target selects the workloads to generate policies for. Workload is a name or kind/name, and may contain the wildcard
+// *. If it is empty, the target is the whole namespace.
 type Target struct{ Namespace, Workload string }
 
-// String is the target as people write it.
+// String returns the target as namespace or namespace/workload.
 func (t Target) String() string {
 	if t.Workload == "" {
 		return t.Namespace
@@ -47,35 +51,36 @@ func (t Target) String() string {
 	return t.Namespace + "/" + t.Workload
 }
 
-// Result is what is suggested.
+// Result is the output of Suggest.
 type Result struct {
 	Policies []Policy
-	Left     []Left   // what is not allowed, though it was seen
-	Notes    []string // what else a person should know before the policies are applied
-	Seen     uint64   // how many connections the policies were made of
+	Left     []Left   // recorded connections that the policies do not allow
+	Notes    []string // warnings to read before applying the policies
+	Seen     uint64   // number of recorded connections that the policies allow
 	Since    time.Time
 
 	world *world
 	kept  []*traffic
 }
 
-// Policy is one policy, and for whom it is.
+// Policy is a suggested policy. For describes the workloads that it selects.
 type Policy struct {
 	policy.Policy
 	For string
-	// Beside is the ClusterNetworkPolicy that allows what the workload asks for by domain names.
+	// Beside is the name of the accompanying ClusterNetworkPolicy that allows the workload's domain names, if there is
+	// one.
 	Beside string
 }
 
-// Left is connections that the policies do not allow.
+// Left describes recorded connections that the suggested policies do not allow, and the reason.
 type Left struct {
 	From, To string
-	Port     string // such as 80/TCP
+	Port     string // for example "80/TCP"
 	Count    uint64
 	Why      string
 }
 
-// String is the connections in one line.
+// String formats the connections and the reason as one line.
 func (l Left) String() string {
 	times := "once"
 	if l.Count != 1 {
@@ -84,7 +89,8 @@ func (l Left) String() string {
 	return fmt.Sprintf("%s → %s %s, %s: %s", l.From, l.To, l.Port, times, l.Why)
 }
 
-// Suggest makes policies. An error says that a target does not exist, or that no policies were found that hold what they must.
+// Suggest generates policies for q. It returns an error if a target does not exist, or if the generated policies fail
+// [Result.Check].
 func Suggest(q Question) (Result, error) {
 	w := newWorld(q)
 	subjects, err := w.targets(q.Targets)
@@ -119,7 +125,8 @@ func Suggest(q Question) (Result, error) {
 	return r, r.Check(all)
 }
 
-// Check returns an error if one of the connections that the result allows is denied with policies added to those of the cluster.
+// Check returns an error if adding the given policies to the cluster would deny a connection that the result is meant
+// to allow.
 func (r Result) Check(added []policy.Policy) error {
 	with := slices.Concat(r.world.Policies, added)
 	for _, t := range r.kept {
@@ -135,7 +142,8 @@ func (r Result) Check(added []policy.Policy) error {
 	return nil
 }
 
-// missing notes what no record can say: connections that some node forgot, and those that pods opened before.
+// noteRecordingGaps sets Since, and warns about connections that the records may lack: lost records, and connections
+// opened before the first record.
 func (r *Result) missing(records []flow.Record, subjects []*workload) {
 	for _, x := range records {
 		if x.Lost > 0 && x.Verdict != flow.Denied {
@@ -155,7 +163,7 @@ func (r *Result) missing(records []flow.Record, subjects []*workload) {
 	}
 }
 
-// sort parts what has to do with subjects into what is allowed and what is not.
+// classifyTraffic divides the subjects' traffic into connections to allow and connections to leave out.
 func (r *Result) sort(all []*traffic, q Question, subjects []*workload) {
 	concerns := func(t *traffic) bool {
 		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.end(d).workload) })
@@ -178,7 +186,7 @@ func (r *Result) sort(all []*traffic, q Question, subjects []*workload) {
 	}
 }
 
-// leave lists connections, those that differ only in what nobody is interested in as one.
+// leaveOut adds t to r.Left. It merges entries that differ only in the external client's IP or in the ports of a scan.
 func (r *Result) leave(t *traffic, why string) {
 	l := Left{From: t.from.name(), To: t.to.name(), Port: t.service(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
 	if t.from.outside() {
@@ -196,7 +204,7 @@ func (r *Result) leave(t *traffic, why string) {
 	r.Left = append(r.Left, l)
 }
 
-// policy returns the policy of a workload, if it needs one.
+// networkPolicyFor returns the NetworkPolicy for workload s, or false if it needs none or cannot be selected.
 func (r *Result) policy(s *workload, directions []policy.Direction) (Policy, bool) {
 	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, For: s.describe()}
 	concerned := slices.ContainsFunc(r.kept, func(t *traffic) bool { return t.from.workload == s || t.to.workload == s })

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// text is all that a person learns of a result, in which tests look for words.
+// fullText renders the policies, rule names, omitted connections and notes of r, for substring checks.
 func (r Result) text() string {
 	var b strings.Builder
 	b.WriteString(random.Describe(policy.Cluster{Policies: r.policies()}))
@@ -36,10 +36,10 @@ func (r Result) text() string {
 	return b.String() + strings.Join(r.Notes, "\n")
 }
 
-// two is what most tests begin with.
+// webAndDB is the base scenario of most tests: web pods that connect to a database.
 const two = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
 
-// TestWhatIsLeftOut: each way to be odd is named, and not allowed.
+// TestSuggestLeavesOutAnomalousTraffic checks each reason for leaving out a connection.
 func TestWhatIsLeftOut(t *testing.T) {
 	scan := "den Deployment/thief 1 app=thief\n"
 	for port := range 12 {
@@ -60,7 +60,7 @@ func TestWhatIsLeftOut(t *testing.T) {
 		})
 	}
 	s := newStage(t, two+"shop/db > 192.0.2.7:443 1")
-	s.records = append(s.records, s.records...) // of two files
+	s.records = append(s.records, s.records...) // as if read from two overlapping files
 	if r := s.suggest(t, Target{Namespace: "shop"}); len(r.Left) != 1 || r.Seen != 20 {
 		t.Errorf("records count twice:\n%s", r.text())
 	}
@@ -70,7 +70,8 @@ func TestWhatIsLeftOut(t *testing.T) {
 	}
 }
 
-// TestDenied: what was denied, what nobody answered, and what policies deny by now stay denied.
+// TestSuggestSkipsDeniedAndUnansweredTraffic also covers traffic that was allowed when recorded but that current
+// policies deny.
 func TestDenied(t *testing.T) {
 	s := newStage(t, two+"shop/db > shop/web:80 40")
 	for i := range s.records {
@@ -97,7 +98,8 @@ func TestDenied(t *testing.T) {
 	}
 }
 
-// TestBesideOthers: what policies of now allow needs no rule, and no name is used again.
+// TestSuggestRespectsExistingPolicies checks that traffic that is already allowed gets no rule, and that policy names
+// are not reused.
 func TestBesideOthers(t *testing.T) {
 	s := newStage(t, two+"shop/web > 198.51.100.7:443 30")
 	web := labels.SelectorFromSet(labels.Set{"app": "web"})
@@ -126,7 +128,7 @@ func TestBesideOthers(t *testing.T) {
 	}
 }
 
-// TestOneRuleForMany: where a rule opens more than was seen, it says so.
+// TestAggregatedRuleIsExplainedInItsName checks rules that allow more than was recorded, and rules for node IPs.
 func TestOneRuleForMany(t *testing.T) {
 	clients, ports := "", ""
 	for n := range 40 {
@@ -149,7 +151,8 @@ func TestOneRuleForMany(t *testing.T) {
 	}
 }
 
-// TestPodsThatAreGone: a rollout gave a pod's address to another, and records of before still say who had it.
+// TestSuggestAttributesReusedIPsByRecord checks that flows are attributed to the pod in the record, even if a rollout
+// has since given its IP to another pod.
 func TestPodsThatAreGone(t *testing.T) {
 	s := newStage(t, "shop Deployment/web 1 app=web http=80\nshop Deployment/api 1 app=api\nshop/api > shop/web:80 20\n")
 	web, api := &s.Pods[0], &s.Pods[1]
@@ -164,7 +167,7 @@ func TestPodsThatAreGone(t *testing.T) {
 	}
 }
 
-// TestWhatOnceIsEnoughFor: Jobs and who asks for names, and a node's own address instead of that in the mesh.
+// TestSingleJobOrDNSConnectionIsAllowed also checks that a node's mesh IP is replaced by its node IP.
 func TestWhatOnceIsEnoughFor(t *testing.T) {
 	s := newStage(t, two+dnsServers+`
 		shop Job/migrate 1 topology.kubernetes.io/zone=a
@@ -189,7 +192,7 @@ func TestWhatOnceIsEnoughFor(t *testing.T) {
 	if t.Failed() || len(r.Left) > 0 {
 		t.Errorf("%s", r.text())
 	}
-	// Of three that need the same, and one more in the namespace, each has its selector.
+	// Three workloads need the same port, but a fourth in the namespace does not, so each gets its own selector.
 	s = newStage(t, two+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "pods {app=a} here or pods {app=b} here or pods {app=web} here") {
 		t.Error(r.text())
@@ -205,7 +208,7 @@ func TestMistakes(t *testing.T) {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
-	// Without the rule that allows a connection, the check of what was printed fails.
+	// Check must fail if the rule that allows a recorded connection is removed.
 	r := s.suggest(t, Target{Namespace: "shop"})
 	broken := slices.Clone(r.policies())
 	broken[0].Ingress = &policy.Rules{}

@@ -10,11 +10,11 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// lastPriority is that of what every other policy of the tier Admin may overrule.
+// lowestPrecedence is the highest priority value, so that any other Admin policy can override the generated one.
 const lastPriority = 1000
 
-// calls returns the party that a record's destination is to its source: a domain name, where the pod asked for one and a policy may name
-// it, or else the address.
+// destinationFor returns the domain name that the source resolved, if a rule may use it for this external destination.
+// Otherwise it returns to.
 func (w *world) calls(from, to party, r flow.Record) party {
 	if r.Destination.Domain == "" || !to.outside() || from.workload == nil || !w.open(from.workload) {
 		return to
@@ -22,8 +22,8 @@ func (w *world) calls(from, to party, r flow.Record) party {
 	return party{domain: policy.Domain(r.Destination.Domain)}
 }
 
-// open reports whether policies of now deny a workload nothing outside the cluster. Where some do, a rule with a domain name would
-// overrule them, for addresses that nobody has seen.
+// canUseDomains reports whether a workload's rules may use domain names. They may not if a current policy can deny its
+// egress, because an Admin rule would override that for any IP that the name resolves to.
 func (w *world) open(one *workload) bool {
 	known, is := w.opened[one]
 	if !is {
@@ -47,7 +47,8 @@ func (w *world) labelsOf(namespace string) labels.Set {
 	return nil
 }
 
-// byName returns the policy for what a workload asks for by domain names, which no NetworkPolicy can have.
+// domainPolicyFor returns a ClusterNetworkPolicy for a workload's traffic to domain names, which a NetworkPolicy cannot
+// express.
 func (r *Result) byName(s *workload) (Policy, bool) {
 	rules := r.rulesFor(s, policy.Egress, func(p party) bool { return p.domain != "" })
 	if len(rules) == 0 {
@@ -59,7 +60,7 @@ func (r *Result) byName(s *workload) (Policy, bool) {
 	}}, true
 }
 
-// named returns the rule for domain names that need the same ports.
+// domainRule returns one rule for domain names that need the same ports.
 func named(alike []*need) policy.Rule {
 	rule := policy.Rule{Ports: alike[0].ports, Name: alike[0].wider}
 	var all []policy.Domain

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestDomainNames: what pods asked for by name is allowed by name, also at an address that nobody has seen; by address where something is
-// denied now, which a name would open, or where the person wants it.
+// TestSuggestUsesDomainNamesWhenSafe checks that resolved destinations are allowed by name, which covers new IPs too.
+// IPs are used instead with ByAddress, or if a name could override an existing Deny rule.
 func TestDomainNames(t *testing.T) {
 	apart := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
 		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},

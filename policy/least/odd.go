@@ -12,16 +12,19 @@ import (
 )
 
 const (
-	// brief is how long a connection lasts at most of which one alone is no habit. The kernel remembers one for two minutes after its end.
+	// shortConnection is the duration below which a single connection counts as a one-off. It exceeds the two minutes
+	// for which conntrack keeps a closed connection.
 	brief = 5 * time.Minute
-	// manyPorts are a scan, if each was tried at most few times.
+	// Traffic counts as a port scan if it uses at least manyPortsThreshold ports, each at most maxScanAttempts times.
+	// More than manyPortsThreshold ports in one rule become a range.
 	manyPorts, few = 10, 2
 )
 
-// scan is why a scan is left out.
+// reasonPortScan is the reason given for leaving out a port scan.
 const scan = "this looks like a port scan"
 
-// impossible says why no policy that only adds to those of now allows what was seen; empty if one does.
+// cannotAllowReason returns why no additional policy can or should allow t, or "". It removes the samples that current
+// policies deny.
 func (w *world) impossible(t *traffic) string {
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		if t.denied[d] > 0 && t.allowed[d] == 0 {
@@ -55,7 +58,7 @@ func (w *world) impossible(t *traffic) string {
 	return ""
 }
 
-// habits is how often something like it was seen, and who tried how many ports.
+// trafficStats counts similar connections, and the briefly used ports between each pair of endpoints.
 type habits struct {
 	like  map[way]uint64
 	ports map[way]int
@@ -72,10 +75,11 @@ func habitsOf(all []*traffic) habits {
 	return h
 }
 
-// tried reports whether the traffic is no more than a scan would make.
+// isProbe reports whether t has so few and such short connections that it could be part of a port scan.
 func (t *traffic) tried() bool { return t.port != 0 && t.count() <= few && t.lasted < brief }
 
-// like is the way with everybody outside the cluster as one client, and the servers of one network as one.
+// generalize returns the key under which similar traffic is counted. All external clients count as one, as do the
+// external servers of one /16 (IPv6: /32).
 func (w way) like() way {
 	if w.from.outside() {
 		w.from.address = netip.Addr{}
@@ -92,13 +96,13 @@ func (w way) like() way {
 	return w
 }
 
-// outside reports whether the party is neither a pod nor a node.
+// isExternal reports whether the endpoint is neither a workload nor a node.
 func (p party) outside() bool { return p.workload == nil && p.node == "" }
 
-// odd says why traffic is none that a workload needs; empty if it may be.
+// anomalyReason returns why t does not look like traffic that a workload needs, or "".
 func (h habits) odd(t *traffic) string {
 	switch {
-	case t.not && !t.answered && protocolOf(t.protocol) != identity.UDP: // by UDP some only send
+	case t.not && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
 		return "the destination did not respond"
 	case t.tried() && h.ports[way{from: t.from, to: t.to}] >= manyPorts:
 		return scan
@@ -106,7 +110,8 @@ func (h habits) odd(t *traffic) string {
 	return ""
 }
 
-// rare says that something was seen once, and may have been a person's try. Jobs do their work once, and all ask for names.
+// oneOffReason returns a reason if t is a single short connection, which may have been a manual test. It exempts Jobs,
+// which run once, and DNS.
 func (h habits) rare(t *traffic) string {
 	if h.like[t.like()] > 1 || t.lasted >= brief || t.dns() || t.from.workload != nil && t.from.isJob() {
 		return ""

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// kind is what the peers of a rule have in common. Rules stand in this order.
+// peerKind classifies the peers of a rule. Rules are emitted in this order.
 type kind int
 
 const (
@@ -22,7 +22,7 @@ const (
 	outside
 )
 
-// kind returns the kind of rule that allows traffic at its end of a direction.
+// peerKindFor returns the kind of rule that allows t in direction d.
 func (t *traffic) kind(d policy.Direction) kind {
 	other := t.other(d)
 	switch {
@@ -36,23 +36,25 @@ func (t *traffic) kind(d policy.Direction) kind {
 	return outside
 }
 
-// apiServer is the port of the Kubernetes API on nodes, as kubeadm and others have it.
+// apiServerPort is the usual port of the Kubernetes API server on a node, as with kubeadm.
 const apiServer = 6443
 
-// need is the ports that a party uses, or has.
+// peerPorts is one peer of a workload, with the ports that must be allowed for it.
 type need struct {
 	party
 	kind
 	ports []policy.Port
-	wider string // how many ports they stand for, if others are among them
+	wider string // set if ports has a range that includes unrecorded ports
 }
 
-// rules returns the rules that a workload needs in a direction: none for what would be allowed without.
+// networkPolicyRules returns the rules that workload s needs in direction d, except those for domain names. Traffic
+// that is allowed anyway gets no rule.
 func (r *Result) rules(s *workload, d policy.Direction) policy.Rules {
 	return r.rulesFor(s, d, func(p party) bool { return p.domain == "" })
 }
 
-// rulesFor returns those for some of the parties at the other end.
+// rulesForPeers returns the rules that workload s needs in direction d for the peers that match a filter. Peers of one
+// kind with the same ports share a rule.
 func (r *Result) rulesFor(s *workload, d policy.Direction, some func(party) bool) policy.Rules {
 	var needs []*need
 	for _, t := range r.kept {
@@ -87,7 +89,7 @@ func (r *Result) rulesFor(s *workload, d policy.Direction, some func(party) bool
 	return rules
 }
 
-// add adds the port of traffic, and for DNS that of the other protocol: who gets too long an answer asks again by TCP.
+// addPort adds the port of t. For DNS it adds both UDP and TCP, because clients retry truncated responses over TCP.
 func (n *need) add(t *traffic) {
 	protocols := []identity.Protocol{protocolOf(t.protocol)}
 	if n.kind == nameServers {
@@ -104,7 +106,7 @@ func (n *need) add(t *traffic) {
 	}
 }
 
-// finish puts the ports in order, and makes a range of many.
+// compactPorts sorts the ports, and replaces more than manyPortsThreshold numbers of one protocol with a range.
 func (n *need) finish() {
 	slices.SortFunc(n.ports, func(a, b policy.Port) int {
 		return cmp.Or(-cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First), cmp.Compare(a.Name, b.Name))
@@ -126,7 +128,7 @@ func (n *need) finish() {
 	}
 }
 
-// portName returns what all pods of a workload call a port, if they do.
+// portName returns the name that all pods of w give to a port, or "".
 func portName(w *workload, protocol identity.Protocol, number uint16) string {
 	if w == nil {
 		return ""
@@ -142,13 +144,13 @@ func portName(w *workload, protocol identity.Protocol, number uint16) string {
 	return ""
 }
 
-// dns reports whether the traffic asks a name server: some have a port of their own, and its name says so.
+// isDNS reports whether the traffic goes to port 53, or to a port whose name starts with "dns".
 func (w way) dns() bool {
 	p := protocolOf(w.protocol)
 	return (p == identity.UDP || p == identity.TCP) && (w.port == 53 || strings.HasPrefix(portName(w.to.workload, p, w.port), "dns"))
 }
 
-// rule returns the rule for all parties of a kind that need the same ports.
+// buildRule returns one rule for peers of the same kind that need the same ports.
 func (r *Result) rule(s *workload, d policy.Direction, alike []*need) policy.Rule {
 	if alike[0].domain != "" {
 		return named(alike)
@@ -187,8 +189,8 @@ func (r *Result) rule(s *workload, d policy.Direction, alike []*need) policy.Rul
 	return rule
 }
 
-// podPeers returns peers for the workloads among the parties: one for several of a namespace where one selector selects all
-// their pods and no other.
+// podPeers returns the peers for the workloads in a rule. Several workloads of one namespace share a peer if one
+// selector matches exactly their pods.
 func (w *world) podPeers(s *workload, alike []*need) (peers []policy.Peer, wider []string) {
 	spaces := map[string][]*workload{}
 	var order []string
@@ -222,10 +224,11 @@ func (w *world) podPeers(s *workload, alike []*need) (peers []policy.Peer, wider
 	return peers, wider
 }
 
-// enough is how many workloads are worth one selector for all.
+// minSharedWorkloads is the smallest number of workloads that are merged into one selector.
 const enough = 3
 
-// together returns the selector of several workloads of a namespace, with their names, if one selects them and no others.
+// sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names
+// them. It returns nil if there is none.
 func (w *world) together(namespace string, some []*workload) (labels.Selector, string) {
 	if len(some) < enough {
 		return nil, ""
@@ -255,7 +258,7 @@ func (w *world) together(namespace string, some []*workload) (labels.Selector, s
 	return selector, "these are " + list(names)
 }
 
-// list is names for people, a few of many.
+// joinNames joins names with commas, and abbreviates a long list.
 func list(names []string) string {
 	const most = 5
 	if len(names) > most {

@@ -15,14 +15,14 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// stage is a cluster that was described in short lines, and what its nodes recorded:
+// scenario is a cluster and its flow records, parsed from lines of these forms:
 //
-//	shop Deployment/web 2 app=web http=8080       a workload: replicas, labels, and ports, which are numbers with a name or without
-//	shop/web > shop/api:8080 40                   40 connections; with /UDP behind the port; from or to an address or a node, too
-//	shop/web > 203.0.113.7:443 1 odd              what a suggestion must leave out; "open" is a connection that is not over
+//	shop Deployment/web 2 app=web http=8080  a workload with its replicas, labels and named ports
+//	shop/web > shop/api:8080 40              40 connections; the port may end in /UDP; either side may be an IP or a node
+//	shop/web > 203.0.113.7:443 1 odd         "odd": a suggestion must leave it out; "open": it has not ended
 type stage struct {
 	policy.Cluster
-	groups  map[string][]identity.Pod // by namespace/name
+	groups  map[string][]identity.Pod // pods by namespace/workload
 	records []flow.Record
 	odd     []flow.Record
 	now     time.Time
@@ -95,10 +95,10 @@ func (s *stage) connect(t *testing.T, words []string) {
 	}
 	port, count := number(t, text), number(t, words[3])
 	from, to := s.parties(t, words[0]), s.parties(t, words[2][:colon])
-	// Each replica has its part.
+	// Spread the connections over the replicas.
 	several := min(max(len(from), len(to)), count)
 	if words[0] == words[2][:colon] {
-		to = append(to[1:], to[0]) // the next replica
+		to = append(to[1:], to[0]) // within one workload, connect each replica to the next
 	}
 	for i := range several {
 		r := flow.Record{
@@ -125,7 +125,7 @@ func (s *stage) connect(t *testing.T, words []string) {
 	}
 }
 
-// parties are the pods of a workload, or a node or address.
+// resolveEndpoints returns the flow endpoints for a workload's pods, a node or an IP.
 func (s *stage) parties(t *testing.T, text string) (all []flow.Party) {
 	t.Helper()
 	for _, p := range s.groups[text] {
@@ -161,7 +161,7 @@ func number(t *testing.T, text string) int {
 	return n
 }
 
-// suggest asks for both directions of all workloads of some namespaces.
+// suggest runs Suggest for both directions of the targets.
 func (s *stage) suggest(t *testing.T, targets ...Target) Result {
 	t.Helper()
 	r, err := Suggest(Question{

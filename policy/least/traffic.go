@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// party is an end of connections: a workload, or else an address, of a node or outside the cluster, or a domain name that the other end
-// asked for.
+// endpoint is one side of a connection as a rule would match it: a workload, a node IP, an external IP or a domain
+// name.
 type party struct {
 	*workload
 	address netip.Addr
@@ -23,7 +23,7 @@ type party struct {
 	domain  policy.Domain
 }
 
-// name is the party for people.
+// displayName returns a human-readable name for the endpoint.
 func (p party) name() string {
 	switch {
 	case p.workload != nil:
@@ -36,14 +36,14 @@ func (p party) name() string {
 	return p.address.String()
 }
 
-// way is what connections have in common that a policy allows or denies alike.
+// trafficKey identifies connections that a policy cannot distinguish.
 type way struct {
 	from, to party
-	protocol string // as records have it
+	protocol string // protocol name, as in flow records
 	port     uint16
 }
 
-// service is the port for people.
+// portText formats the port and protocol, such as "80/TCP".
 func (w way) service() string {
 	if w.port == 0 {
 		return w.protocol
@@ -51,7 +51,7 @@ func (w way) service() string {
 	return fmt.Sprintf("%d/%s", w.port, w.protocol)
 }
 
-// end is the party whose policies decide in a direction, and other the one at the other end.
+// subject returns the endpoint whose policies apply in direction d.
 func (w way) end(d policy.Direction) party {
 	if d == policy.Egress {
 		return w.from
@@ -61,27 +61,28 @@ func (w way) end(d policy.Direction) party {
 
 func (w way) other(d policy.Direction) party { return w.end(policy.Ingress + policy.Egress - d) }
 
-// traffic is all connections that went one way.
+// trafficGroup aggregates the recorded connections with one trafficKey.
 type traffic struct {
 	way
 	samples         map[pair]sample
-	allowed, denied [2]uint64 // as the end of each direction recorded
-	reason          string    // why they were denied
-	strange         string    // why nobody can say whose an end was
+	allowed, denied [2]uint64 // number of connections, by the direction that recorded them
+	reason          string    // reason of the last denial
+	strange         string    // why an endpoint cannot be attributed, or ""
 	lasted          time.Duration
-	answered, not   bool // some were, some were not
+	answered, not   bool // whether any connection got a reply, and whether any got none
 }
 
-// pair is the ends of a connection: a pod may come again under another address, and another pod under its old one.
+// sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be
+// reused.
 type pair struct {
 	from, to               identity.PodKey
 	fromAddress, toAddress netip.Addr
 }
 
-// count is how many connections there were. Both ends may have recorded them.
+// count returns the number of allowed connections, which both directions may have recorded.
 func (t *traffic) count() uint64 { return max(t.allowed[policy.Ingress], t.allowed[policy.Egress]) }
 
-// traffic gathers records by the ways of their connections.
+// groupTraffic aggregates records by trafficKey, and returns the groups sorted.
 func (w *world) traffic(records []flow.Record) []*traffic {
 	var newest time.Time
 	for _, r := range records {
@@ -93,7 +94,7 @@ func (w *world) traffic(records []flow.Record) []*traffic {
 	for r := range flow.Once(records) {
 		from, to := podOf(r.Source), podOf(r.Destination)
 		if from == to && from.Name != "" {
-			continue // a pod may always reach itself
+			continue // a pod can always reach itself
 		}
 		which := way{w.party(r.Source, policy.Egress), w.party(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
 		which.to = w.calls(which.from, which.to, r)
@@ -121,7 +122,8 @@ func podOf(p flow.Party) identity.PodKey {
 	return identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 }
 
-// party returns whose an end is. Of a node it has the address by which an ipBlock of the other end's policies knows it.
+// endpointOf converts a record's endpoint. For a node, it uses the IP that an ipBlock in the peer's policy would be
+// compared with.
 func (w *world) party(p flow.Party, at policy.Direction) party {
 	if one := w.of[podOf(p)]; one != nil {
 		return party{workload: one}
@@ -137,7 +139,7 @@ func (w *world) party(p flow.Party, at policy.Direction) party {
 	return party{address: p.Address, node: n.Name}
 }
 
-// strange says why nobody knows whose an end was.
+// attributionProblem returns why p cannot be attributed to a workload, a node or an external host, or "".
 func (w *world) strange(p flow.Party) string {
 	key := podOf(p)
 	if _, isNode := w.nodes[p.Address]; key.Name == "" && w.inside(p.Address) && !isNode {
@@ -149,7 +151,7 @@ func (w *world) strange(p flow.Party) string {
 	return ""
 }
 
-// add counts a record.
+// addRecord adds r to the counts. newest is the time of the latest record of all.
 func (t *traffic) add(r flow.Record, newest time.Time) {
 	at, count := policy.Ingress, max(r.Count, 1)
 	if r.End == flow.Egress {
@@ -163,7 +165,7 @@ func (t *traffic) add(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
-	lasted := newest.Sub(r.Time) // it may be open
+	lasted := newest.Sub(r.Time) // without an end event, assume that it is still open
 	if r.Ending != nil {
 		lasted = r.Duration
 		t.answered, t.not = t.answered || r.Answered, t.not || !r.Answered
@@ -171,7 +173,7 @@ func (t *traffic) add(r flow.Record, newest time.Time) {
 	t.lasted = max(t.lasted, lasted)
 }
 
-// sample is a record's connection as the specification takes it.
+// newSample converts a record to the input of policy.Decide.
 func (w *world) sample(r flow.Record) sample {
 	s := sample{Flow: policy.Flow{
 		Source: r.Source.Address, Destination: r.Destination.Address, Protocol: protocolOf(r.Protocol), Port: r.Destination.Port,
@@ -189,7 +191,7 @@ func (w *world) sample(r flow.Record) sample {
 	return w.named(s)
 }
 
-// protocolOf returns a protocol by the name that records have for it, 0 if it has no ports.
+// protocolOf returns the protocol with the given name, or 0 for a protocol without ports.
 func protocolOf(name string) identity.Protocol {
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		if p.String() == name {

@@ -15,27 +15,27 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// jobLabel is what the pods of all Jobs have.
+// jobLabel is set on every pod of a Job.
 const jobLabel = "batch.kubernetes.io/job-name"
 
-// workload is pods that policies can select together, and apart from all others of their namespace.
+// workload is a group of pods that one selector can separate from the other pods of their namespace.
 type workload struct {
 	namespace string
-	names     []string // kind/name; of several, no label tells their pods apart
+	names     []string // kind/name of each controller; several if no label distinguishes their pods
 	pods      []identity.Pod
-	selector  labels.Selector // nil: no label selects them
+	selector  labels.Selector // nil if the pods have no usable label
 }
 
-// String is the workload for people.
+// String returns the workload as namespace/name.
 func (w *workload) String() string { return w.namespace + "/" + w.shortName() }
 
-// shortName is the name of the workload without its kind.
+// shortName returns the workload's name without its kind.
 func (w *workload) shortName() string {
 	_, name, _ := strings.Cut(w.names[0], "/")
 	return name
 }
 
-// describe names all workloads that the selector selects.
+// describe lists the controllers whose pods the selector matches.
 func (w *workload) describe() string {
 	all := strings.Join(w.names, ", ")
 	if len(w.names) > 1 {
@@ -44,17 +44,18 @@ func (w *workload) describe() string {
 	return all
 }
 
-// isJob reports whether the pods do their work once.
+// isJob reports whether the workload includes a Job or CronJob.
 func (w *workload) isJob() bool {
 	return slices.ContainsFunc(w.names, func(n string) bool { return strings.HasPrefix(n, "Job/") || strings.HasPrefix(n, "CronJob/") })
 }
 
-// matches reports whether a pod of the workload's namespace has the labels of its selector.
+// matches reports whether the workload's selector matches p, which must be in the same namespace.
 func (w *workload) matches(p identity.Pod) bool {
 	return w.selector != nil && w.selector.Matches(labels.Set(p.Labels))
 }
 
-// workloadsOf parts the pods of one namespace. Those that no selector tells apart are one workload.
+// groupIntoWorkloads groups the pods of one namespace by controller, and merges the groups that no selector can
+// distinguish.
 func workloadsOf(namespace string, pods []identity.Pod) []*workload {
 	byName := map[string]*workload{}
 	for _, p := range pods {
@@ -86,14 +87,14 @@ func workloadsOf(namespace string, pods []identity.Pod) []*workload {
 	return all
 }
 
-// take makes another workload a part of this one.
+// merge adds the names and pods of o to w.
 func (w *workload) take(o *workload) {
 	w.names, w.pods = append(w.names, o.names...), append(w.pods, o.pods...)
-	// A workload is a better name than a pod that stands for it in manifests.
+	// List controllers before bare pods, which may only represent a controller from a manifest.
 	slices.SortStableFunc(w.names, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }
 
-// others is the pods of all workloads but some.
+// podsExcept returns the pods of all workloads except the given ones.
 func others(all []*workload, but ...*workload) []identity.Pod {
 	var pods []identity.Pod
 	for _, w := range all {
@@ -104,13 +105,14 @@ func others(all []*workload, but ...*workload) []identity.Pod {
 	return pods
 }
 
-// cronTime is what a CronJob adds to its name for each Job, and ordinal what operators add for each pod.
+// cronJobSuffix matches the timestamp that a CronJob appends to its Jobs' names. ordinalSuffix matches the index that
+// operators append to pod names.
 var (
 	cronTime = regexp.MustCompile(`-\d{8,}$`)
 	ordinal  = regexp.MustCompile(`-\d+$`)
 )
 
-// nameOf returns kind/name of the workload to which a pod belongs.
+// workloadName returns the kind/name of the workload to which p belongs.
 func nameOf(p identity.Pod) string {
 	name := flow.Workload(p.Name, p.Labels)
 	if job, ok := strings.CutPrefix(name, "Job/"); ok && cronTime.MatchString(job) {
@@ -119,12 +121,12 @@ func nameOf(p identity.Pod) string {
 	if name != "" {
 		return name
 	}
-	alone, _, _ := strings.Cut(p.Name, " ") // a second pod of a workload in manifests
+	alone, _, _ := strings.Cut(p.Name, " ") // the second pod generated from a manifest has a suffix after a space
 	return "Pod/" + ordinal.ReplaceAllString(alone, "")
 }
 
-// selectorOf returns the selector that a person would write for pods: the fewest labels that all of them have and that leave out
-// others. If there are none, it selects others, too, or is nil.
+// minimalSelector returns a selector for pods, with few of their common labels, that excludes others. If that is
+// impossible, the selector also matches some of others, or is nil.
 func selectorOf(pods, others []identity.Pod) labels.Selector {
 	shared := common(pods)
 	chosen, left := labels.Set{}, others
@@ -143,8 +145,8 @@ func selectorOf(pods, others []identity.Pod) labels.Selector {
 	return ofJobs(pods, others)
 }
 
-// ofJobs returns a selector for pods that have only what Kubernetes gives those of a Job. A CronJob names each after its time, and so
-// its pods are those of Jobs without the labels that others have.
+// jobSelector returns a selector for pods that have only the labels of the Job controller, or nil. A CronJob's Job
+// names change with every run, so its pods are selected as Job pods that lack the labels of other Jobs.
 func ofJobs(pods, others []identity.Pod) labels.Selector {
 	jobs := map[string]bool{}
 	for _, p := range pods {
@@ -176,7 +178,7 @@ func ofJobs(pods, others []identity.Pod) labels.Selector {
 	return selector
 }
 
-// common is the labels that all pods have, without those that change while the workload stays the same.
+// commonStableLabels returns the labels that all pods share, except those that change during a workload's lifetime.
 func common(pods []identity.Pod) map[string]string {
 	var shared map[string]string
 	for _, p := range pods {
@@ -189,7 +191,7 @@ func common(pods []identity.Pod) map[string]string {
 	return shared
 }
 
-// changes reports whether a label says which version a pod is of, who made it, or where it runs.
+// isVolatileLabel reports whether a label key describes a pod's version, deployment tool or location.
 func changes(key string) bool {
 	_, name, found := strings.Cut(key, "/")
 	if !found {
@@ -200,7 +202,7 @@ func changes(key string) bool {
 		func(word string) bool { return strings.Contains(name, word) })
 }
 
-// byRank orders labels by how likely a person would choose them.
+// compareLabelKeys sorts label keys with the conventional selector labels first.
 func byRank(a, b string) int {
 	rank := func(key string) int {
 		usual := []string{
@@ -215,7 +217,7 @@ func byRank(a, b string) int {
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), strings.Compare(a, b))
 }
 
-// targets returns the workloads that the targets name, each once.
+// resolveTargets returns the distinct workloads that the targets match.
 func (w *world) targets(wanted []Target) ([]*workload, error) {
 	var all []*workload
 	for _, t := range wanted {

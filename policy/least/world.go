@@ -14,14 +14,14 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// world is the cluster, with the pods of which only records know.
+// clusterSnapshot is the cluster, extended by the deleted pods that appear in flow records, and grouped into workloads.
 type world struct {
 	policy.Cluster
 	workloads []*workload
 	of        map[identity.PodKey]*workload
 	pods      map[identity.PodKey]identity.Pod
-	nodes     map[netip.Addr]policy.Node // by each of their addresses
-	opened    map[*workload]bool         // what open has found
+	nodes     map[netip.Addr]policy.Node // keyed by each of the node's IPs
+	opened    map[*workload]bool         // cache of canUseDomains
 	byAddress bool
 }
 
@@ -71,7 +71,8 @@ func (w *world) hasNamespace(name string) bool {
 	return slices.ContainsFunc(w.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
 }
 
-// lendPorts gives pods that are gone the names of ports that their workload's other pods have: no record has these.
+// inheritPorts copies the named ports of a workload's live pod to its deleted pods, because flow records do not include
+// them.
 func (w *world) lendPorts(one *workload) {
 	there := map[identity.PodKey]bool{}
 	for _, p := range w.Pods {
@@ -89,21 +90,22 @@ func (w *world) lendPorts(one *workload) {
 	}
 }
 
-// sample is one connection, with the pods that had its addresses then: others may have them now.
+// flowSample is one recorded connection, with the pods that had its IPs at the time.
 type sample struct {
 	pods []identity.Pod
 	policy.Flow
 	answers []policy.Answer
 }
 
-// decide asks the specification about a connection under policies.
+// decide evaluates a sample against the given policies.
 func (w *world) decide(s sample, with []policy.Policy) policy.Verdict {
 	c := w.Cluster
 	c.Pods, c.Policies, c.Answers = s.pods, with, slices.Concat(w.Answers, s.answers)
 	return policy.Decide(c, s.Flow)
 }
 
-// needsRule reports whether an end of a connection is denied where only the policies of now have rules and everything is isolated.
+// needsRule reports whether any connection of t would be denied in direction d if its subject were isolated, with only
+// the current policies' rules.
 func (w *world) needsRule(t *traffic, d policy.Direction) bool {
 	closed := policy.Policy{Namespace: t.end(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
 	with := slices.Concat(w.Policies, []policy.Policy{closed})
@@ -116,7 +118,7 @@ func (w *world) needsRule(t *traffic, d policy.Direction) bool {
 	return false
 }
 
-// named adds to a connection the answer of a name server that explains why it was allowed, if policies that name domains do.
+// withInferredDNSAnswer adds a DNS answer to s if the current policies allow it only through a domain name rule.
 func (w *world) named(s sample) sample {
 	if len(s.pods) == 0 || w.decide(s, w.Policies).Allowed {
 		return s
@@ -140,7 +142,7 @@ func (w *world) named(s sample) sample {
 	return s
 }
 
-// example returns a name that a rule's domain means.
+// exampleName returns a domain name that matches the pattern d.
 func example(d policy.Domain) policy.Domain {
 	if d != "" && d[0] == '*' {
 		return "any" + d[1:]
@@ -148,7 +150,7 @@ func example(d policy.Domain) policy.Domain {
 	return d
 }
 
-// isolating is the NetworkPolicies that isolate a workload's pods in a direction.
+// isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
 func (w *world) isolating(one *workload, d policy.Direction) (names []string) {
 	for _, p := range w.Policies {
 		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == one.namespace &&
@@ -167,14 +169,14 @@ func (w *world) namesInUse() map[policy.Name]bool {
 	return names
 }
 
-// inside reports whether an address is of those that pods get.
+// inPodCIDR reports whether a is in the pod CIDR of any node.
 func (w *world) inside(a netip.Addr) bool {
 	return slices.ContainsFunc(w.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
 	})
 }
 
-// unusedName returns a name that no policy has, and takes it.
+// unusedName returns base, with a numeric suffix if that name is taken, and marks the result as taken.
 func unusedName(taken map[policy.Name]bool, namespace, base string) string {
 	name := policy.Name{Namespace: namespace, Name: base}
 	for n := 2; taken[name]; n++ {
