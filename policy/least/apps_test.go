@@ -15,42 +15,42 @@ import (
 )
 
 // corednsSpec is the scenario line for the cluster's DNS server.
-const dnsServers = "kube-system Deployment/coredns 2 k8s-app=kube-dns metrics=9153\n"
+const corednsSpec = "kube-system Deployment/coredns 2 k8s-app=kube-dns metrics=9153\n"
 
 // applicationSpecs holds ten application topologies in the format of newScenario.
 //
 //go:embed testdata/applications.txt
-var applications string
+var applicationSpecs string
 
 // TestSuggestAllowsOnlyRecordedTraffic checks five variants of each application: the recorded connections must be
 // allowed, and 100 other random connections denied.
-func TestApplications(t *testing.T) {
-	for _, shape := range strings.Split(applications, "\n\n")[1:] {
+func TestSuggestAllowsOnlyRecordedTraffic(t *testing.T) {
+	for _, shape := range strings.Split(applicationSpecs, "\n\n")[1:] {
 		name, lines, _ := strings.Cut(shape, "\n")
 		for form := range 5 {
 			t.Run(fmt.Sprintf("%s/%d", name, form), func(t *testing.T) {
 				text := strings.NewReplacer(
 					"NS", []string{"shop", "prod", "team-a", "default", "x"}[form], " N ", []string{" 1 ", " 2 ", " 3 ", " 2 ", " 5 "}[form],
 					"LABEL", []string{"app", "app.kubernetes.io/name", "k8s-app", "service", "app"}[form], "PORT", []string{"http", "web", "main", "http", "p"}[form],
-				).Replace(dnsServers + lines)
-				s := newStage(t, text)
+				).Replace(corednsSpec + lines)
+				s := newScenario(t, text)
 				var targets []Target
 				for _, n := range s.Namespaces {
 					if n.Name != "kube-system" {
 						targets = append(targets, Target{Namespace: n.Name})
 					}
 				}
-				s.check(t, s.suggest(t, targets...), rand.New(rand.NewPCG(uint64(form), 7)))
+				s.checkSuggestion(t, s.suggest(t, targets...), rand.New(rand.NewPCG(uint64(form), 7)))
 			})
 		}
 	}
 }
 
 // checkSuggestion verifies the suggested policies with policy.Decide, independently of Result.Check.
-func (s *stage) check(t *testing.T, r Result, random *rand.Rand) {
+func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 	t.Helper()
 	with := s.Cluster
-	with.Policies = slices.Concat(s.Policies, r.policies())
+	with.Policies = slices.Concat(s.Policies, r.modelPolicies())
 	seen := map[string]bool{}
 	left := uint64(0)
 	for _, l := range r.Left {
@@ -58,16 +58,16 @@ func (s *stage) check(t *testing.T, r Result, random *rand.Rand) {
 	}
 	for _, x := range s.records {
 		f := policy.Flow{Source: x.Source.Address, Destination: x.Destination.Address, Protocol: protocolOf(x.Protocol), Port: x.Destination.Port}
-		isOdd := slices.ContainsFunc(s.odd, func(o flow.Record) bool {
+		isOdd := slices.ContainsFunc(s.anomalousRecords, func(o flow.Record) bool {
 			return o.Source.Address == x.Source.Address && o.Destination.Address == x.Destination.Address && o.Destination.Port == x.Destination.Port
 		})
-		seen[s.service(f)] = seen[s.service(f)] || !isOdd
+		seen[s.flowClass(f)] = seen[s.flowClass(f)] || !isOdd
 		if v := policy.Decide(with, f); v.Allowed == isOdd {
 			t.Errorf("%s → %s: odd %t\n%s\n%s", x.Source, x.Destination, isOdd, v.Egress.Reason, v.Ingress.Reason)
 		}
 	}
-	if len(s.odd) == 0 && left > 0 || len(s.odd) > 0 && left == 0 {
-		t.Errorf("%d odd records, left out: %v", len(s.odd), r.Left)
+	if len(s.anomalousRecords) == 0 && left > 0 || len(s.anomalousRecords) > 0 && left == 0 {
+		t.Errorf("%d odd records, left out: %v", len(s.anomalousRecords), r.Left)
 	}
 	ports := []uint16{22, 53, 80, 443, 3306, 8443}
 	for _, x := range s.records {
@@ -78,21 +78,21 @@ func (s *stage) check(t *testing.T, r Result, random *rand.Rand) {
 		if tries > 100_000 {
 			t.Fatalf("only %d other connections were found", denied)
 		}
-		f := policy.Flow{Source: s.anybody(random, outside), Destination: s.anybody(random, outside), Protocol: identity.TCP, Port: ports[random.IntN(len(ports))]}
+		f := policy.Flow{Source: s.randomAddr(random, outside), Destination: s.randomAddr(random, outside), Protocol: identity.TCP, Port: ports[random.IntN(len(ports))]}
 		if random.IntN(4) == 0 {
 			f.Protocol = identity.UDP
 		}
-		if seen[s.service(f)] || !s.concerns(f, r) {
+		if seen[s.flowClass(f)] || !s.coveredBySuggestion(f, r) {
 			continue
 		}
 		if v := policy.Decide(with, f); v.Allowed {
-			t.Fatalf("%s is allowed, and was not seen: %s; %s", s.service(f), v.Egress.Reason, v.Ingress.Reason)
+			t.Fatalf("%s is allowed, and was not seen: %s; %s", s.flowClass(f), v.Egress.Reason, v.Ingress.Reason)
 		}
 		denied++
 	}
 }
 
-func (s *stage) anybody(random *rand.Rand, outside []netip.Addr) netip.Addr {
+func (s *scenario) randomAddr(random *rand.Rand, outside []netip.Addr) netip.Addr {
 	if n := random.IntN(len(s.Pods) + 1); n < len(s.Pods) {
 		return s.Pods[n].Addresses[0]
 	}
@@ -101,11 +101,11 @@ func (s *stage) anybody(random *rand.Rand, outside []netip.Addr) netip.Addr {
 
 // flowClass returns a key for the flows that one rule may allow together: the two workloads and the port. DNS over UDP
 // and TCP share a key.
-func (s *stage) service(f policy.Flow) string {
+func (s *scenario) flowClass(f policy.Flow) string {
 	// no stable label distinguishes these workloads
 	oneFor := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	name := func(a netip.Addr) string {
-		for group, pods := range s.groups {
+		for group, pods := range s.podsByWorkload {
 			if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Addresses[0] == a }) {
 				return oneFor.Replace(group)
 			}
@@ -120,7 +120,7 @@ func (s *stage) service(f policy.Flow) string {
 }
 
 // coveredBySuggestion reports whether f has two distinct endpoints, at least one of which a suggested policy selects.
-func (s *stage) concerns(f policy.Flow, r Result) bool {
+func (s *scenario) coveredBySuggestion(f policy.Flow, r Result) bool {
 	if f.Source == f.Destination {
 		return false
 	}

@@ -10,14 +10,14 @@ import (
 
 const (
 	// minAddrsPerBlock is the number of IPs in one /24 or /64 from which a single CIDR replaces them.
-	neighbours = 3
+	minAddrsPerBlock = 3
 	// maxBlocks is the number of CIDRs in one IP family above which a rule allows all addresses instead.
-	everywhere = 20
+	maxBlocks = 20
 )
 
 // blockPeers returns ipBlock peers for the endpoints that are not workloads, and a note for each CIDR that allows more
 // than was recorded.
-func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) {
+func (w *clusterSnapshot) blockPeers(alike []*peerPorts) (peers []policy.Peer, wider []string) {
 	var addresses []netip.Addr
 	for _, n := range alike {
 		if n.workload == nil && !slices.Contains(addresses, n.address) {
@@ -27,13 +27,13 @@ func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) 
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	for _, four := range []bool{true, false} {
 		family := slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return a.Is4() != four })
-		blocks := narrow(family)
-		if len(blocks) > everywhere {
+		blocks := aggregateAddrs(family)
+		if len(blocks) > maxBlocks {
 			all := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 			if four {
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
-			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: w.podRange(family)}})
+			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: w.podRangeException(family)}})
 			wider = append(wider, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
 			continue
 		}
@@ -50,7 +50,7 @@ func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) 
 
 // aggregateAddrs returns one prefix per IP, but merges minAddrsPerBlock or more IPs of one /24 or /64 into their
 // narrowest common prefix.
-func narrow(sorted []netip.Addr) (blocks []netip.Prefix) {
+func aggregateAddrs(sorted []netip.Addr) (blocks []netip.Prefix) {
 	for len(sorted) > 0 {
 		first := sorted[0]
 		small := 24
@@ -63,12 +63,12 @@ func narrow(sorted []netip.Addr) (blocks []netip.Prefix) {
 			n = len(sorted)
 		}
 		some := sorted[:max(n, 1)]
-		if len(some) < neighbours {
+		if len(some) < minAddrsPerBlock {
 			for _, a := range some {
 				blocks = append(blocks, netip.PrefixFrom(a, a.BitLen()))
 			}
 		} else {
-			blocks = append(blocks, around(some[0], some[len(some)-1]))
+			blocks = append(blocks, commonPrefix(some[0], some[len(some)-1]))
 		}
 		sorted = sorted[len(some):]
 	}
@@ -76,7 +76,7 @@ func narrow(sorted []netip.Addr) (blocks []netip.Prefix) {
 }
 
 // commonPrefix returns the narrowest prefix that contains two IPs of one family.
-func around(a, b netip.Addr) netip.Prefix {
+func commonPrefix(a, b netip.Addr) netip.Prefix {
 	for bits := a.BitLen(); bits > 0; bits-- {
 		if p, err := a.Prefix(bits); err == nil && p.Contains(b) {
 			return p
@@ -87,7 +87,7 @@ func around(a, b netip.Addr) netip.Prefix {
 
 // podRangeException returns the prefix that covers all pod CIDRs, to be excepted from a /0 block, since pods are
 // selected by label. It returns nil if that prefix contains a recorded IP.
-func (w *world) podRange(seen []netip.Addr) []netip.Prefix {
+func (w *clusterSnapshot) podRangeException(seen []netip.Addr) []netip.Prefix {
 	var whole netip.Prefix
 	for _, n := range w.Nodes {
 		for _, c := range n.PodCIDRs {
@@ -96,7 +96,7 @@ func (w *world) podRange(seen []netip.Addr) []netip.Prefix {
 			case !whole.IsValid():
 				whole = c.Masked()
 			default:
-				both := around(whole.Addr(), c.Addr())
+				both := commonPrefix(whole.Addr(), c.Addr())
 				whole = netip.PrefixFrom(both.Addr(), min(both.Bits(), whole.Bits(), c.Bits())).Masked()
 			}
 		}

@@ -59,8 +59,8 @@ type Result struct {
 	Seen     uint64   // number of recorded connections that the policies allow
 	Since    time.Time
 
-	world *world
-	kept  []*traffic
+	snapshot       *clusterSnapshot
+	allowedTraffic []*trafficGroup
 }
 
 // Policy is a suggested policy. For describes the workloads that it selects.
@@ -92,22 +92,22 @@ func (l Left) String() string {
 // Suggest generates policies for q. It returns an error if a target does not exist, or if the generated policies fail
 // [Result.Check].
 func Suggest(q Question) (Result, error) {
-	w := newWorld(q)
-	subjects, err := w.targets(q.Targets)
+	w := newClusterSnapshot(q)
+	subjects, err := w.resolveTargets(q.Targets)
 	if err != nil {
 		return Result{}, err
 	}
-	r := Result{world: w}
-	r.missing(q.Records, subjects)
-	r.sort(w.traffic(q.Records), q, subjects)
+	r := Result{snapshot: w}
+	r.noteRecordingGaps(q.Records, subjects)
+	r.classifyTraffic(w.groupTraffic(q.Records), q, subjects)
 	names := w.namesInUse()
 	for _, s := range subjects {
-		p, ok := r.policy(s, q.Directions)
+		p, ok := r.networkPolicyFor(s, q.Directions)
 		if !ok {
 			continue
 		}
 		p.Name = unusedName(names, s.namespace, s.shortName())
-		if more, ok := r.byName(s); ok && slices.Contains(q.Directions, policy.Egress) {
+		if more, ok := r.domainPolicyFor(s); ok && slices.Contains(q.Directions, policy.Egress) {
 			more.Name = unusedName(names, "", s.namespace+"-"+s.shortName())
 			p.Beside = more.Name
 			r.Policies = append(r.Policies, more)
@@ -115,7 +115,7 @@ func Suggest(q Question) (Result, error) {
 		r.Policies = append(r.Policies, p)
 	}
 	if slices.ContainsFunc(r.Policies, func(p Policy) bool { return p.Beside != "" }) {
-		r.note("apply the ClusterNetworkPolicies first, and the NetworkPolicies after the pods have resolved the domain names again: agents only learn IPs from later DNS responses")
+		r.addNote("apply the ClusterNetworkPolicies first, and the NetworkPolicies after the pods have resolved the domain names again: agents only learn IPs from later DNS responses")
 	}
 	slices.SortFunc(r.Policies, func(a, b Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	var all []policy.Policy
@@ -128,13 +128,13 @@ func Suggest(q Question) (Result, error) {
 // Check returns an error if adding the given policies to the cluster would deny a connection that the result is meant
 // to allow.
 func (r Result) Check(added []policy.Policy) error {
-	with := slices.Concat(r.world.Policies, added)
-	for _, t := range r.kept {
+	with := slices.Concat(r.snapshot.Policies, added)
+	for _, t := range r.allowedTraffic {
 		for _, s := range t.samples {
-			v := r.world.decide(s, with)
+			v := r.snapshot.decide(s, with)
 			for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 				if !d.Allowed {
-					return fmt.Errorf("no policies were found that allow %s → %s %s: %s", t.from.name(), t.to.name(), t.service(), d.Reason)
+					return fmt.Errorf("no policies were found that allow %s → %s %s: %s", t.from.displayName(), t.to.displayName(), t.portText(), d.Reason)
 				}
 			}
 		}
@@ -144,55 +144,55 @@ func (r Result) Check(added []policy.Policy) error {
 
 // noteRecordingGaps sets Since, and warns about connections that the records may lack: lost records, and connections
 // opened before the first record.
-func (r *Result) missing(records []flow.Record, subjects []*workload) {
+func (r *Result) noteRecordingGaps(records []flow.Record, subjects []*workload) {
 	for _, x := range records {
 		if x.Lost > 0 && x.Verdict != flow.Denied {
-			r.note("%s lost %d flow records: %s; the policies may deny connections that were not recorded", x.Node, x.Lost, x.Cause)
+			r.addNote("%s lost %d flow records: %s; the policies may deny connections that were not recorded", x.Node, x.Lost, x.Cause)
 		} else if r.Since.IsZero() || x.Time.Before(r.Since) {
 			r.Since = x.Time
 		}
 	}
 	var older []string
 	for _, s := range subjects {
-		if slices.ContainsFunc(s.pods, func(p identity.Pod) bool { return !p.Created.IsZero() && r.Since.Sub(p.Created) > brief }) {
+		if slices.ContainsFunc(s.pods, func(p identity.Pod) bool { return !p.Created.IsZero() && r.Since.Sub(p.Created) > shortConnection }) {
 			older = append(older, s.String())
 		}
 	}
 	if len(older) > 0 {
-		r.note("workloads that started before the first record and may have unrecorded open connections: %s", list(older))
+		r.addNote("workloads that started before the first record and may have unrecorded open connections: %s", joinNames(older))
 	}
 }
 
 // classifyTraffic divides the subjects' traffic into connections to allow and connections to leave out.
-func (r *Result) sort(all []*traffic, q Question, subjects []*workload) {
-	concerns := func(t *traffic) bool {
-		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.end(d).workload) })
+func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*workload) {
+	concerns := func(t *trafficGroup) bool {
+		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.subject(d).workload) })
 	}
-	usual := habitsOf(all)
+	stats := newTrafficStats(all)
 	for _, t := range all {
 		if !concerns(t) {
 			continue
 		}
-		why := cmp.Or(r.world.impossible(t), usual.odd(t))
+		why := cmp.Or(r.snapshot.cannotAllowReason(t), stats.anomalyReason(t))
 		if why == "" && !q.Rare {
-			why = usual.rare(t)
+			why = stats.oneOffReason(t)
 		}
 		if why != "" {
-			r.leave(t, why)
+			r.leaveOut(t, why)
 			continue
 		}
 		r.Seen += t.count()
-		r.kept = append(r.kept, t)
+		r.allowedTraffic = append(r.allowedTraffic, t)
 	}
 }
 
 // leaveOut adds t to r.Left. It merges entries that differ only in the external client's IP or in the ports of a scan.
-func (r *Result) leave(t *traffic, why string) {
-	l := Left{From: t.from.name(), To: t.to.name(), Port: t.service(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
-	if t.from.outside() {
+func (r *Result) leaveOut(t *trafficGroup, why string) {
+	l := Left{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
+	if t.from.isExternal() {
 		l.From = "outside the cluster"
 	}
-	if why == scan {
+	if why == reasonPortScan {
 		l.Port = "at many ports"
 	}
 	for i, known := range r.Left {
@@ -205,22 +205,22 @@ func (r *Result) leave(t *traffic, why string) {
 }
 
 // networkPolicyFor returns the NetworkPolicy for workload s, or false if it needs none or cannot be selected.
-func (r *Result) policy(s *workload, directions []policy.Direction) (Policy, bool) {
+func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (Policy, bool) {
 	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, For: s.describe()}
-	concerned := slices.ContainsFunc(r.kept, func(t *traffic) bool { return t.from.workload == s || t.to.workload == s })
+	concerned := slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool { return t.from.workload == s || t.to.workload == s })
 	switch {
 	case !concerned:
-		r.note("no traffic was recorded for %s: no policy is suggested for it", s)
+		r.addNote("no traffic was recorded for %s: no policy is suggested for it", s)
 		return p, false
 	case s.selector == nil:
-		r.note("%s has no label that a policy could select: add one, such as app", s)
+		r.addNote("%s has no label that a policy could select: add one, such as app", s)
 		return p, false
 	}
 	for _, d := range directions {
-		isolating := r.world.isolating(s, d)
-		rules := r.rules(s, d)
+		isolating := r.snapshot.isolatingPolicies(s, d)
+		rules := r.networkPolicyRules(s, d)
 		if len(isolating) > 0 {
-			r.note("%s is isolated for %s already, by %s: traffic allowed there remains allowed", s, d, strings.Join(isolating, ", "))
+			r.addNote("%s is isolated for %s already, by %s: traffic allowed there remains allowed", s, d, strings.Join(isolating, ", "))
 			if len(rules) == 0 {
 				continue
 			}
@@ -234,6 +234,6 @@ func (r *Result) policy(s *workload, directions []policy.Direction) (Policy, boo
 	return p, p.Ingress != nil || p.Egress != nil
 }
 
-func (r *Result) note(format string, args ...any) {
+func (r *Result) addNote(format string, args ...any) {
 	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
 }

@@ -17,9 +17,9 @@ import (
 )
 
 // fullText renders the policies, rule names, omitted connections and notes of r, for substring checks.
-func (r Result) text() string {
+func (r Result) fullText() string {
 	var b strings.Builder
-	b.WriteString(random.Describe(policy.Cluster{Policies: r.policies()}))
+	b.WriteString(random.Describe(policy.Cluster{Policies: r.modelPolicies()}))
 	for _, p := range r.Policies {
 		fmt.Fprintf(&b, "for %s\n", p.For)
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
@@ -37,10 +37,10 @@ func (r Result) text() string {
 }
 
 // webAndDB is the base scenario of most tests: web pods that connect to a database.
-const two = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
+const webAndDB = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
 
 // TestSuggestLeavesOutAnomalousTraffic checks each reason for leaving out a connection.
-func TestWhatIsLeftOut(t *testing.T) {
+func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 	scan := "den Deployment/thief 1 app=thief\n"
 	for port := range 12 {
 		scan += fmt.Sprintf("den/thief > shop/db:%d 2\n", 5430+port)
@@ -53,55 +53,55 @@ func TestWhatIsLeftOut(t *testing.T) {
 		{"gone", "10.244.2.99 > shop/db:5432 50", "left out: outside the cluster → shop/db 5432/TCP, 50 times: no pod is known to have had the address 10.244.2.99"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newStage(t, two+tt.more)
-			if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), tt.want) || len(r.Left) != 1 || r.Seen != 20 {
-				t.Errorf("lacks %q\n%s", tt.want, r.text())
+			s := newScenario(t, webAndDB+tt.more)
+			if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), tt.want) || len(r.Left) != 1 || r.Seen != 20 {
+				t.Errorf("lacks %q\n%s", tt.want, r.fullText())
 			}
 		})
 	}
-	s := newStage(t, two+"shop/db > 192.0.2.7:443 1")
+	s := newScenario(t, webAndDB+"shop/db > 192.0.2.7:443 1")
 	s.records = append(s.records, s.records...) // as if read from two overlapping files
 	if r := s.suggest(t, Target{Namespace: "shop"}); len(r.Left) != 1 || r.Seen != 20 {
-		t.Errorf("records count twice:\n%s", r.text())
+		t.Errorf("records count twice:\n%s", r.fullText())
 	}
 	r, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}, Rare: true})
-	if err != nil || len(r.Left) > 0 || !strings.Contains(r.text(), "192.0.2.7/32") {
-		t.Errorf("what is rare is wanted: %v\n%s", err, r.text())
+	if err != nil || len(r.Left) > 0 || !strings.Contains(r.fullText(), "192.0.2.7/32") {
+		t.Errorf("what is rare is wanted: %v\n%s", err, r.fullText())
 	}
 }
 
 // TestSuggestSkipsDeniedAndUnansweredTraffic also covers traffic that was allowed when recorded but that current
 // policies deny.
-func TestDenied(t *testing.T) {
-	s := newStage(t, two+"shop/db > shop/web:80 40")
+func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
+	s := newScenario(t, webAndDB+"shop/db > shop/web:80 40")
 	for i := range s.records {
 		if r := &s.records[i]; r.Destination.Port == 80 && r.End == flow.Ingress {
 			r.Verdict, r.Why, r.Ending = flow.Denied, &flow.Why{Reason: "no rule"}, nil
 		}
 	}
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "shop/db → shop/web 80/TCP, 40 times: it was denied: no rule") {
-		t.Error(r.text())
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "shop/db → shop/web 80/TCP, 40 times: it was denied: no rule") {
+		t.Error(r.fullText())
 	}
-	s = newStage(t, two+"shop/db > shop/web:80 40")
+	s = newScenario(t, webAndDB+"shop/db > shop/web:80 40")
 	for i := range s.records {
 		if s.records[i].Destination.Port == 80 {
 			s.records[i].Ending = &flow.Ending{}
 		}
 	}
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "40 times: the destination did not respond") {
-		t.Error(r.text())
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "40 times: the destination did not respond") {
+		t.Error(r.fullText())
 	}
-	s = newStage(t, two)
+	s = newScenario(t, webAndDB)
 	s.Policies = []policy.Policy{{Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}}}
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "current policies deny it: shop/db-") || len(r.Policies) > 0 {
-		t.Error(r.text())
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "current policies deny it: shop/db-") || len(r.Policies) > 0 {
+		t.Error(r.fullText())
 	}
 }
 
 // TestSuggestRespectsExistingPolicies checks that traffic that is already allowed gets no rule, and that policy names
 // are not reused.
-func TestBesideOthers(t *testing.T) {
-	s := newStage(t, two+"shop/web > 198.51.100.7:443 30")
+func TestSuggestRespectsExistingPolicies(t *testing.T) {
+	s := newScenario(t, webAndDB+"shop/web > 198.51.100.7:443 30")
 	web := labels.SelectorFromSet(labels.Set{"app": "web"})
 	s.Policies = []policy.Policy{
 		{Namespace: "shop", Name: "web", Subject: web, Ingress: &policy.Rules{}},
@@ -116,20 +116,20 @@ func TestBesideOthers(t *testing.T) {
 		"policy shop/web-2 for {app=web}\n  egress\n    0: Accept pods {app=db} here", "policy shop/db for {app=db}\n  egress\n",
 		"shop/db is isolated for ingress already, by shop/open",
 	} {
-		if !strings.Contains(r.text(), want) {
+		if !strings.Contains(r.fullText(), want) {
 			t.Errorf("lacks %q", want)
 		}
 	}
-	if strings.Contains(r.text(), "198.51.100.7") || len(r.Left) > 0 {
+	if strings.Contains(r.fullText(), "198.51.100.7") || len(r.Left) > 0 {
 		t.Error("the domain name allows it already")
 	}
 	if t.Failed() {
-		t.Log(r.text())
+		t.Log(r.fullText())
 	}
 }
 
 // TestAggregatedRuleIsExplainedInItsName checks rules that allow more than was recorded, and rules for node IPs.
-func TestOneRuleForMany(t *testing.T) {
+func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
 	clients, ports := "", ""
 	for n := range 40 {
 		clients += fmt.Sprintf("%d.0.2.7 > shop/web:443 2\n", 20+n)
@@ -137,24 +137,24 @@ func TestOneRuleForMany(t *testing.T) {
 	for n := range 11 {
 		ports += fmt.Sprintf("shop/web > shop/db:%d 30\n", 7000+2*n)
 	}
-	for _, tt := range []struct{ name, more, want, says string }{
+	for _, tt := range []struct{ name, more, want, wantRuleName string }{
 		{"clients", clients, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 covers them"},
 		{"ports", ports, "{TCP 7000 7020 }", "11 ports were seen from 7000 to 7020"},
 		{"network", "shop/db > 192.0.2.1:443 9\nshop/db > 192.0.2.2:443 9\nshop/db > 192.0.2.3:443 9", "192.0.2.0/30 except []", "3 addresses of 192.0.2.0/30 were seen"},
 		{"namespace", "den Job/a 1 app=a\nden Job/b 1 app=b\nden Job/c 1 app=c\nden/a > shop/db:80 9\nden/b > shop/db:80 9\nden/c > shop/db:80 9", "pods {} of namespaces {kubernetes.io/metadata.name=den}", "all pods of den"},
 		{"nodes", "node-2 > shop/web:80 40\nshop/web > node-1:6443 40", "Accept 192.168.0.2/32", "egress: the Kubernetes API; node node-1"},
 	} {
-		r := newStage(t, two+tt.more).suggest(t, Target{Namespace: "shop"})
-		if !strings.Contains(r.text(), tt.want) || !strings.Contains(r.text(), tt.says) {
-			t.Errorf("%s: lacks %q or %q\n%s", tt.name, tt.want, tt.says, r.text())
+		r := newScenario(t, webAndDB+tt.more).suggest(t, Target{Namespace: "shop"})
+		if !strings.Contains(r.fullText(), tt.want) || !strings.Contains(r.fullText(), tt.wantRuleName) {
+			t.Errorf("%s: lacks %q or %q\n%s", tt.name, tt.want, tt.wantRuleName, r.fullText())
 		}
 	}
 }
 
 // TestSuggestAttributesReusedIPsByRecord checks that flows are attributed to the pod in the record, even if a rollout
 // has since given its IP to another pod.
-func TestPodsThatAreGone(t *testing.T) {
-	s := newStage(t, "shop Deployment/web 1 app=web http=80\nshop Deployment/api 1 app=api\nshop/api > shop/web:80 20\n")
+func TestSuggestAttributesReusedIPsByRecord(t *testing.T) {
+	s := newScenario(t, "shop Deployment/web 1 app=web http=80\nshop Deployment/api 1 app=api\nshop/api > shop/web:80 20\n")
 	web, api := &s.Pods[0], &s.Pods[1]
 	web.Name, api.Name = "web-6f-new", "api-6f-new"
 	web.Addresses, api.Addresses = api.Addresses, web.Addresses
@@ -162,14 +162,14 @@ func TestPodsThatAreGone(t *testing.T) {
 		p.Created = s.now.Add(-time.Hour)
 	}
 	r := s.suggest(t, Target{Namespace: "shop"})
-	if !strings.Contains(r.text(), "pods {app=api} here; all ports false, ports [{TCP 0 0 http}]") || !strings.Contains(r.text(), "workloads that started before the first record and may have unrecorded open connections: shop/api, shop/web") {
-		t.Error(r.text())
+	if !strings.Contains(r.fullText(), "pods {app=api} here; all ports false, ports [{TCP 0 0 http}]") || !strings.Contains(r.fullText(), "workloads that started before the first record and may have unrecorded open connections: shop/api, shop/web") {
+		t.Error(r.fullText())
 	}
 }
 
 // TestSingleJobOrDNSConnectionIsAllowed also checks that a node's mesh IP is replaced by its node IP.
-func TestWhatOnceIsEnoughFor(t *testing.T) {
-	s := newStage(t, two+dnsServers+`
+func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
+	s := newScenario(t, webAndDB+corednsSpec+`
 		shop Job/migrate 1 topology.kubernetes.io/zone=a
 		shop Deployment/idle 1 app=idle
 		shop/migrate > shop/db:5432 1
@@ -185,22 +185,22 @@ func TestWhatOnceIsEnoughFor(t *testing.T) {
 		"pods {batch.kubernetes.io/job-name=migrate} here", "pods {k8s-app=kube-dns}", "Accept 192.168.0.2/32",
 		"no traffic was recorded for shop/idle",
 	} {
-		if !strings.Contains(r.text(), want) {
+		if !strings.Contains(r.fullText(), want) {
 			t.Errorf("lacks %q", want)
 		}
 	}
 	if t.Failed() || len(r.Left) > 0 {
-		t.Errorf("%s", r.text())
+		t.Errorf("%s", r.fullText())
 	}
 	// Three workloads need the same port, but a fourth in the namespace does not, so each gets its own selector.
-	s = newStage(t, two+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "pods {app=a} here or pods {app=b} here or pods {app=web} here") {
-		t.Error(r.text())
+	s = newScenario(t, webAndDB+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "pods {app=a} here or pods {app=b} here or pods {app=web} here") {
+		t.Error(r.fullText())
 	}
 }
 
-func TestMistakes(t *testing.T) {
-	s := newStage(t, two)
+func TestUnknownTargetAndMissingRuleAreErrors(t *testing.T) {
+	s := newScenario(t, webAndDB)
 	for target, want := range map[Target]string{
 		{"shop", "wep"}: "shop/wep: there is no such workload; shop has web, db", {"den", ""}: "den: the namespace has no current or recorded pods",
 	} {
@@ -210,7 +210,7 @@ func TestMistakes(t *testing.T) {
 	}
 	// Check must fail if the rule that allows a recorded connection is removed.
 	r := s.suggest(t, Target{Namespace: "shop"})
-	broken := slices.Clone(r.policies())
+	broken := slices.Clone(r.modelPolicies())
 	broken[0].Ingress = &policy.Rules{}
 	if err := r.Check(broken); err == nil || !strings.Contains(err.Error(), "no policies were found that allow shop/web → shop/db 5432/TCP") {
 		t.Errorf("a policy without its rule passes: %v", err)

@@ -13,91 +13,91 @@ import (
 )
 
 // peerKind classifies the peers of a rule. Rules are emitted in this order.
-type kind int
+type peerKind int
 
 const (
-	nameServers kind = iota
-	pods
-	nodes
-	outside
+	dnsPeers peerKind = iota
+	workloadPeers
+	nodePeers
+	externalPeers
 )
 
 // peerKindFor returns the kind of rule that allows t in direction d.
-func (t *traffic) kind(d policy.Direction) kind {
-	other := t.other(d)
+func (t *trafficGroup) peerKindFor(d policy.Direction) peerKind {
+	other := t.peer(d)
 	switch {
-	case t.dns() && (d == policy.Egress || other.workload != nil):
-		return nameServers
+	case t.isDNS() && (d == policy.Egress || other.workload != nil):
+		return dnsPeers
 	case other.workload != nil:
-		return pods
+		return workloadPeers
 	case other.node != "":
-		return nodes
+		return nodePeers
 	}
-	return outside
+	return externalPeers
 }
 
 // apiServerPort is the usual port of the Kubernetes API server on a node, as with kubeadm.
-const apiServer = 6443
+const apiServerPort = 6443
 
 // peerPorts is one peer of a workload, with the ports that must be allowed for it.
-type need struct {
-	party
-	kind
-	ports []policy.Port
-	wider string // set if ports has a range that includes unrecorded ports
+type peerPorts struct {
+	endpoint
+	peerKind
+	ports     []policy.Port
+	rangeNote string // set if ports has a range that includes unrecorded ports
 }
 
 // networkPolicyRules returns the rules that workload s needs in direction d, except those for domain names. Traffic
 // that is allowed anyway gets no rule.
-func (r *Result) rules(s *workload, d policy.Direction) policy.Rules {
-	return r.rulesFor(s, d, func(p party) bool { return p.domain == "" })
+func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rules {
+	return r.rulesForPeers(s, d, func(p endpoint) bool { return p.domain == "" })
 }
 
 // rulesForPeers returns the rules that workload s needs in direction d for the peers that match a filter. Peers of one
 // kind with the same ports share a rule.
-func (r *Result) rulesFor(s *workload, d policy.Direction, some func(party) bool) policy.Rules {
-	var needs []*need
-	for _, t := range r.kept {
-		if t.end(d).workload != s || !some(t.other(d)) || !r.world.needsRule(t, d) {
+func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(endpoint) bool) policy.Rules {
+	var needs []*peerPorts
+	for _, t := range r.allowedTraffic {
+		if t.subject(d).workload != s || !include(t.peer(d)) || !r.snapshot.needsRule(t, d) {
 			continue
 		}
-		n := slices.IndexFunc(needs, func(n *need) bool { return n.party == t.other(d) && n.kind == t.kind(d) })
+		n := slices.IndexFunc(needs, func(n *peerPorts) bool { return n.endpoint == t.peer(d) && n.peerKind == t.peerKindFor(d) })
 		if n < 0 {
 			n = len(needs)
-			needs = append(needs, &need{party: t.other(d), kind: t.kind(d)})
+			needs = append(needs, &peerPorts{endpoint: t.peer(d), peerKind: t.peerKindFor(d)})
 		}
-		needs[n].add(t)
+		needs[n].addPort(t)
 	}
 	for _, n := range needs {
-		n.finish()
+		n.compactPorts()
 	}
-	slices.SortStableFunc(needs, func(a, b *need) int { return cmp.Compare(a.kind, b.kind) })
+	slices.SortStableFunc(needs, func(a, b *peerPorts) int { return cmp.Compare(a.peerKind, b.peerKind) })
 	rules := policy.Rules{}
 	for len(needs) > 0 {
 		first := needs[0]
-		var alike, rest []*need
+		var alike, rest []*peerPorts
 		for _, n := range needs {
-			if n.kind == first.kind && slices.Equal(n.ports, first.ports) {
+			if n.peerKind == first.peerKind && slices.Equal(n.ports, first.ports) {
 				alike = append(alike, n)
 			} else {
 				rest = append(rest, n)
 			}
 		}
-		rules = append(rules, r.rule(s, d, alike))
+		rules = append(rules, r.buildRule(s, d, alike))
 		needs = rest
 	}
 	return rules
 }
 
 // addPort adds the port of t. For DNS it adds both UDP and TCP, because clients retry truncated responses over TCP.
-func (n *need) add(t *traffic) {
+func (n *peerPorts) addPort(t *trafficGroup) {
 	protocols := []identity.Protocol{protocolOf(t.protocol)}
-	if n.kind == nameServers {
+	if n.peerKind == dnsPeers {
 		protocols = []identity.Protocol{identity.UDP, identity.TCP}
 	}
 	for _, protocol := range protocols {
 		p := policy.Port{Protocol: protocol, First: t.port, Last: t.port}
-		if name := portName(t.to.workload, protocol, t.port); name != "" && n.kind != nameServers {
+		if name := portName(t.to.workload, protocol, t.port); name != "" && n.peerKind != dnsPeers {
 			p = policy.Port{Protocol: protocol, Name: name}
 		}
 		if !slices.Contains(n.ports, p) {
@@ -107,7 +107,7 @@ func (n *need) add(t *traffic) {
 }
 
 // compactPorts sorts the ports, and replaces more than manyPortsThreshold numbers of one protocol with a range.
-func (n *need) finish() {
+func (n *peerPorts) compactPorts() {
 	slices.SortFunc(n.ports, func(a, b policy.Port) int {
 		return cmp.Or(-cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First), cmp.Compare(a.Name, b.Name))
 	})
@@ -120,9 +120,9 @@ func (n *need) finish() {
 				named = append(named, p)
 			}
 		}
-		if len(numbered) > manyPorts {
+		if len(numbered) > manyPortsThreshold {
 			last := numbered[len(numbered)-1].Last
-			n.wider = fmt.Sprintf("%d ports were seen from %d to %d", len(numbered), numbered[0].First, last)
+			n.rangeNote = fmt.Sprintf("%d ports were seen from %d to %d", len(numbered), numbered[0].First, last)
 			n.ports = append(named, policy.Port{Protocol: protocol, First: numbered[0].First, Last: last})
 		}
 	}
@@ -145,68 +145,68 @@ func portName(w *workload, protocol identity.Protocol, number uint16) string {
 }
 
 // isDNS reports whether the traffic goes to port 53, or to a port whose name starts with "dns".
-func (w way) dns() bool {
+func (w trafficKey) isDNS() bool {
 	p := protocolOf(w.protocol)
 	return (p == identity.UDP || p == identity.TCP) && (w.port == 53 || strings.HasPrefix(portName(w.to.workload, p, w.port), "dns"))
 }
 
 // buildRule returns one rule for peers of the same kind that need the same ports.
-func (r *Result) rule(s *workload, d policy.Direction, alike []*need) policy.Rule {
+func (r *Result) buildRule(s *workload, d policy.Direction, alike []*peerPorts) policy.Rule {
 	if alike[0].domain != "" {
-		return named(alike)
+		return domainRule(alike)
 	}
 	rule := policy.Rule{Ports: alike[0].ports}
-	var words []string
-	if alike[0].wider != "" {
-		words = append(words, alike[0].wider)
+	var notes []string
+	if alike[0].rangeNote != "" {
+		notes = append(notes, alike[0].rangeNote)
 	}
-	switch alike[0].kind {
-	case nameServers:
-		words = append(words, "DNS")
+	switch alike[0].peerKind {
+	case dnsPeers:
+		notes = append(notes, "DNS")
 		if d == policy.Ingress {
 			rule.Peers = []policy.Peer{{Namespaces: labels.Everything(), Pods: labels.Everything()}}
 			rule.Name = "cluster DNS"
 			return rule
 		}
-	case nodes:
+	case nodePeers:
 		var names []string
 		for _, n := range alike {
 			if !slices.Contains(names, n.node) {
 				names = append(names, n.node)
 			}
 		}
-		if n := alike[0]; d == policy.Egress && len(n.ports) == 1 && n.ports[0].First == apiServer {
-			words = append(words, "the Kubernetes API")
+		if n := alike[0]; d == policy.Egress && len(n.ports) == 1 && n.ports[0].First == apiServerPort {
+			notes = append(notes, "the Kubernetes API")
 		}
-		words = append(words, "node "+list(names))
-	case outside:
-		words = append(words, "outside the cluster")
+		notes = append(notes, "node "+joinNames(names))
+	case externalPeers:
+		notes = append(notes, "outside the cluster")
 	}
-	peers, wider := r.world.podPeers(s, alike)
-	blocks, more := r.world.blockPeers(alike)
+	peers, wider := r.snapshot.podPeers(s, alike)
+	blocks, more := r.snapshot.blockPeers(alike)
 	rule.Peers = append(peers, blocks...)
-	rule.Name = strings.Join(append(append(words, wider...), more...), "; ")
+	rule.Name = strings.Join(append(append(notes, wider...), more...), "; ")
 	return rule
 }
 
 // podPeers returns the peers for the workloads in a rule. Several workloads of one namespace share a peer if one
 // selector matches exactly their pods.
-func (w *world) podPeers(s *workload, alike []*need) (peers []policy.Peer, wider []string) {
-	spaces := map[string][]*workload{}
+func (w *clusterSnapshot) podPeers(s *workload, alike []*peerPorts) (peers []policy.Peer, wider []string) {
+	byNamespace := map[string][]*workload{}
 	var order []string
 	for _, n := range alike {
 		if n.workload == nil {
 			continue
 		}
-		if spaces[n.namespace] == nil {
+		if byNamespace[n.namespace] == nil {
 			order = append(order, n.namespace)
 		}
-		spaces[n.namespace] = append(spaces[n.namespace], n.workload)
+		byNamespace[n.namespace] = append(byNamespace[n.namespace], n.workload)
 	}
 	for _, namespace := range order {
 		var selectors []labels.Selector
-		some := spaces[namespace]
-		if one, what := w.together(namespace, some); one != nil {
+		some := byNamespace[namespace]
+		if one, what := w.sharedSelector(namespace, some); one != nil {
 			selectors, wider = []labels.Selector{one}, append(wider, what)
 		} else {
 			for _, one := range some {
@@ -225,12 +225,12 @@ func (w *world) podPeers(s *workload, alike []*need) (peers []policy.Peer, wider
 }
 
 // minSharedWorkloads is the smallest number of workloads that are merged into one selector.
-const enough = 3
+const minSharedWorkloads = 3
 
 // sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names
 // them. It returns nil if there is none.
-func (w *world) together(namespace string, some []*workload) (labels.Selector, string) {
-	if len(some) < enough {
+func (w *clusterSnapshot) sharedSelector(namespace string, some []*workload) (labels.Selector, string) {
+	if len(some) < minSharedWorkloads {
 		return nil, ""
 	}
 	var names []string
@@ -248,21 +248,21 @@ func (w *world) together(namespace string, some []*workload) (labels.Selector, s
 	if len(besides) == 0 {
 		return labels.Everything(), "all pods of " + namespace
 	}
-	if len(common(inside)) == 0 {
+	if len(commonStableLabels(inside)) == 0 {
 		return nil, ""
 	}
-	selector := selectorOf(inside, besides)
+	selector := minimalSelector(inside, besides)
 	if slices.ContainsFunc(besides, func(p identity.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }) {
 		return nil, ""
 	}
-	return selector, "these are " + list(names)
+	return selector, "these are " + joinNames(names)
 }
 
 // joinNames joins names with commas, and abbreviates a long list.
-func list(names []string) string {
-	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d others", strings.Join(names[:most], ", "), len(names)-most)
+func joinNames(names []string) string {
+	const maxNames = 5
+	if len(names) > maxNames {
+		return fmt.Sprintf("%s and %d others", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
 	}
 	return strings.Join(names, ", ")
 }

@@ -16,7 +16,7 @@ import (
 
 // endpoint is one side of a connection as a rule would match it: a workload, a node IP, an external IP or a domain
 // name.
-type party struct {
+type endpoint struct {
 	*workload
 	address netip.Addr
 	node    string
@@ -24,7 +24,7 @@ type party struct {
 }
 
 // displayName returns a human-readable name for the endpoint.
-func (p party) name() string {
+func (p endpoint) displayName() string {
 	switch {
 	case p.workload != nil:
 		return p.workload.String()
@@ -37,14 +37,14 @@ func (p party) name() string {
 }
 
 // trafficKey identifies connections that a policy cannot distinguish.
-type way struct {
-	from, to party
+type trafficKey struct {
+	from, to endpoint
 	protocol string // protocol name, as in flow records
 	port     uint16
 }
 
 // portText formats the port and protocol, such as "80/TCP".
-func (w way) service() string {
+func (w trafficKey) portText() string {
 	if w.port == 0 {
 		return w.protocol
 	}
@@ -52,70 +52,74 @@ func (w way) service() string {
 }
 
 // subject returns the endpoint whose policies apply in direction d.
-func (w way) end(d policy.Direction) party {
+func (w trafficKey) subject(d policy.Direction) endpoint {
 	if d == policy.Egress {
 		return w.from
 	}
 	return w.to
 }
 
-func (w way) other(d policy.Direction) party { return w.end(policy.Ingress + policy.Egress - d) }
+func (w trafficKey) peer(d policy.Direction) endpoint {
+	return w.subject(policy.Ingress + policy.Egress - d)
+}
 
 // trafficGroup aggregates the recorded connections with one trafficKey.
-type traffic struct {
-	way
-	samples         map[pair]sample
-	allowed, denied [2]uint64 // number of connections, by the direction that recorded them
-	reason          string    // reason of the last denial
-	strange         string    // why an endpoint cannot be attributed, or ""
-	lasted          time.Duration
-	answered, not   bool // whether any connection got a reply, and whether any got none
+type trafficGroup struct {
+	trafficKey
+	samples              map[sampleKey]flowSample
+	allowed, denied      [2]uint64 // number of connections, by the direction that recorded them
+	denialReason         string    // reason of the last denial
+	unattributedReason   string    // why an endpoint cannot be attributed, or ""
+	maxDuration          time.Duration
+	answered, unanswered bool // whether any connection got a reply, and whether any got none
 }
 
 // sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be
 // reused.
-type pair struct {
+type sampleKey struct {
 	from, to               identity.PodKey
 	fromAddress, toAddress netip.Addr
 }
 
 // count returns the number of allowed connections, which both directions may have recorded.
-func (t *traffic) count() uint64 { return max(t.allowed[policy.Ingress], t.allowed[policy.Egress]) }
+func (t *trafficGroup) count() uint64 {
+	return max(t.allowed[policy.Ingress], t.allowed[policy.Egress])
+}
 
 // groupTraffic aggregates records by trafficKey, and returns the groups sorted.
-func (w *world) traffic(records []flow.Record) []*traffic {
+func (w *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 	var newest time.Time
 	for _, r := range records {
 		if r.Time.After(newest) {
 			newest = r.Time
 		}
 	}
-	all := map[way]*traffic{}
+	all := map[trafficKey]*trafficGroup{}
 	for r := range flow.Once(records) {
-		from, to := podOf(r.Source), podOf(r.Destination)
+		from, to := podKeyOf(r.Source), podKeyOf(r.Destination)
 		if from == to && from.Name != "" {
 			continue // a pod can always reach itself
 		}
-		which := way{w.party(r.Source, policy.Egress), w.party(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
-		which.to = w.calls(which.from, which.to, r)
+		which := trafficKey{w.endpointOf(r.Source, policy.Egress), w.endpointOf(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
+		which.to = w.destinationFor(which.from, which.to, r)
 		t := all[which]
 		if t == nil {
-			t = &traffic{way: which, samples: map[pair]sample{}, strange: cmp.Or(w.strange(r.Source), w.strange(r.Destination))}
+			t = &trafficGroup{trafficKey: which, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(w.attributionProblem(r.Source), w.attributionProblem(r.Destination))}
 			all[which] = t
 		}
-		t.add(r, newest)
-		key := pair{from, to, r.Source.Address, r.Destination.Address}
+		t.addRecord(r, newest)
+		key := sampleKey{from, to, r.Source.Address, r.Destination.Address}
 		if _, known := t.samples[key]; !known && r.Verdict == flow.Allowed {
-			t.samples[key] = w.sample(r)
+			t.samples[key] = w.newSample(r)
 		}
 	}
-	return slices.SortedFunc(maps.Values(all), func(a, b *traffic) int {
-		return cmp.Or(strings.Compare(a.from.name(), b.from.name()), strings.Compare(a.to.name(), b.to.name()),
+	return slices.SortedFunc(maps.Values(all), func(a, b *trafficGroup) int {
+		return cmp.Or(strings.Compare(a.from.displayName(), b.from.displayName()), strings.Compare(a.to.displayName(), b.to.displayName()),
 			strings.Compare(a.protocol, b.protocol), cmp.Compare(a.port, b.port))
 	})
 }
 
-func podOf(p flow.Party) identity.PodKey {
+func podKeyOf(p flow.Party) identity.PodKey {
 	if p.Who == nil || p.Pod == "" {
 		return identity.PodKey{}
 	}
@@ -124,35 +128,35 @@ func podOf(p flow.Party) identity.PodKey {
 
 // endpointOf converts a record's endpoint. For a node, it uses the IP that an ipBlock in the peer's policy would be
 // compared with.
-func (w *world) party(p flow.Party, at policy.Direction) party {
-	if one := w.of[podOf(p)]; one != nil {
-		return party{workload: one}
+func (w *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
+	if one := w.workloadByPod[podKeyOf(p)]; one != nil {
+		return endpoint{workload: one}
 	}
-	n, isNode := w.nodes[p.Address]
+	n, isNode := w.nodeByAddr[p.Address]
 	if !isNode {
-		return party{address: p.Address}
+		return endpoint{address: p.Address}
 	}
 	ofFamily := func(a netip.Addr) bool { return a.Is4() == p.Address.Is4() }
 	if slices.Contains(n.Mesh, p.Address) || at == policy.Egress && slices.ContainsFunc(n.Mesh, ofFamily) {
-		return party{address: n.Behind(p.Address, policy.Accept), node: n.Name}
+		return endpoint{address: n.Behind(p.Address, policy.Accept), node: n.Name}
 	}
-	return party{address: p.Address, node: n.Name}
+	return endpoint{address: p.Address, node: n.Name}
 }
 
 // attributionProblem returns why p cannot be attributed to a workload, a node or an external host, or "".
-func (w *world) strange(p flow.Party) string {
-	key := podOf(p)
-	if _, isNode := w.nodes[p.Address]; key.Name == "" && w.inside(p.Address) && !isNode {
+func (w *clusterSnapshot) attributionProblem(p flow.Party) string {
+	key := podKeyOf(p)
+	if _, isNode := w.nodeByAddr[p.Address]; key.Name == "" && w.inPodCIDR(p.Address) && !isNode {
 		return fmt.Sprintf("no pod is known to have had the address %s", p.Address)
 	}
-	if key.Name != "" && w.of[key] == nil {
+	if key.Name != "" && w.workloadByPod[key] == nil {
 		return fmt.Sprintf("there is no namespace %s any more", key.Namespace)
 	}
 	return ""
 }
 
 // addRecord adds r to the counts. newest is the time of the latest record of all.
-func (t *traffic) add(r flow.Record, newest time.Time) {
+func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	at, count := policy.Ingress, max(r.Count, 1)
 	if r.End == flow.Egress {
 		at = policy.Egress
@@ -160,7 +164,7 @@ func (t *traffic) add(r flow.Record, newest time.Time) {
 	if r.Verdict == flow.Denied {
 		t.denied[at] += count
 		if r.Why != nil {
-			t.reason = r.Reason
+			t.denialReason = r.Reason
 		}
 		return
 	}
@@ -168,27 +172,27 @@ func (t *traffic) add(r flow.Record, newest time.Time) {
 	lasted := newest.Sub(r.Time) // without an end event, assume that it is still open
 	if r.Ending != nil {
 		lasted = r.Duration
-		t.answered, t.not = t.answered || r.Answered, t.not || !r.Answered
+		t.answered, t.unanswered = t.answered || r.Answered, t.unanswered || !r.Answered
 	}
-	t.lasted = max(t.lasted, lasted)
+	t.maxDuration = max(t.maxDuration, lasted)
 }
 
 // newSample converts a record to the input of policy.Decide.
-func (w *world) sample(r flow.Record) sample {
-	s := sample{Flow: policy.Flow{
+func (w *clusterSnapshot) newSample(r flow.Record) flowSample {
+	s := flowSample{Flow: policy.Flow{
 		Source: r.Source.Address, Destination: r.Destination.Address, Protocol: protocolOf(r.Protocol), Port: r.Destination.Port,
 		Hairpin: r.Service.IsValid(),
 	}}
 	for _, p := range []flow.Party{r.Source, r.Destination} {
-		if pod, known := w.pods[podOf(p)]; known {
+		if pod, known := w.pods[podKeyOf(p)]; known {
 			pod.Addresses = []netip.Addr{p.Address}
 			s.pods = append(s.pods, pod)
 		}
 	}
 	if name := r.Destination.Domain; name != "" && len(s.pods) > 0 {
-		s.answers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
+		s.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
 	}
-	return w.named(s)
+	return w.withInferredDNSAnswer(s)
 }
 
 // protocolOf returns the protocol with the given name, or 0 for a protocol without ports.

@@ -56,10 +56,10 @@ func (w *workload) matches(p identity.Pod) bool {
 
 // groupIntoWorkloads groups the pods of one namespace by controller, and merges the groups that no selector can
 // distinguish.
-func workloadsOf(namespace string, pods []identity.Pod) []*workload {
+func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 	byName := map[string]*workload{}
 	for _, p := range pods {
-		name := nameOf(p)
+		name := workloadName(p)
 		w := byName[name]
 		if w == nil {
 			w = &workload{namespace: namespace, names: []string{name}}
@@ -72,13 +72,13 @@ func workloadsOf(namespace string, pods []identity.Pod) []*workload {
 		all = append(all, byName[name])
 	}
 	for i := 0; i < len(all); {
-		all[i].selector = selectorOf(all[i].pods, others(all, all[i]))
+		all[i].selector = minimalSelector(all[i].pods, podsExcept(all, all[i]))
 		j := slices.IndexFunc(all, func(o *workload) bool { return o != all[i] && slices.ContainsFunc(o.pods, all[i].matches) })
 		if j < 0 {
 			i++
 			continue
 		}
-		all[i].take(all[j])
+		all[i].merge(all[j])
 		all = slices.Delete(all, j, j+1)
 		if j < i {
 			i--
@@ -88,14 +88,14 @@ func workloadsOf(namespace string, pods []identity.Pod) []*workload {
 }
 
 // merge adds the names and pods of o to w.
-func (w *workload) take(o *workload) {
+func (w *workload) merge(o *workload) {
 	w.names, w.pods = append(w.names, o.names...), append(w.pods, o.pods...)
 	// List controllers before bare pods, which may only represent a controller from a manifest.
 	slices.SortStableFunc(w.names, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }
 
 // podsExcept returns the pods of all workloads except the given ones.
-func others(all []*workload, but ...*workload) []identity.Pod {
+func podsExcept(all []*workload, but ...*workload) []identity.Pod {
 	var pods []identity.Pod
 	for _, w := range all {
 		if !slices.Contains(but, w) {
@@ -108,29 +108,29 @@ func others(all []*workload, but ...*workload) []identity.Pod {
 // cronJobSuffix matches the timestamp that a CronJob appends to its Jobs' names. ordinalSuffix matches the index that
 // operators append to pod names.
 var (
-	cronTime = regexp.MustCompile(`-\d{8,}$`)
-	ordinal  = regexp.MustCompile(`-\d+$`)
+	cronJobSuffix = regexp.MustCompile(`-\d{8,}$`)
+	ordinalSuffix = regexp.MustCompile(`-\d+$`)
 )
 
 // workloadName returns the kind/name of the workload to which p belongs.
-func nameOf(p identity.Pod) string {
+func workloadName(p identity.Pod) string {
 	name := flow.Workload(p.Name, p.Labels)
-	if job, ok := strings.CutPrefix(name, "Job/"); ok && cronTime.MatchString(job) {
-		return "CronJob/" + cronTime.ReplaceAllString(job, "")
+	if job, ok := strings.CutPrefix(name, "Job/"); ok && cronJobSuffix.MatchString(job) {
+		return "CronJob/" + cronJobSuffix.ReplaceAllString(job, "")
 	}
 	if name != "" {
 		return name
 	}
 	alone, _, _ := strings.Cut(p.Name, " ") // the second pod generated from a manifest has a suffix after a space
-	return "Pod/" + ordinal.ReplaceAllString(alone, "")
+	return "Pod/" + ordinalSuffix.ReplaceAllString(alone, "")
 }
 
 // minimalSelector returns a selector for pods, with few of their common labels, that excludes others. If that is
 // impossible, the selector also matches some of others, or is nil.
-func selectorOf(pods, others []identity.Pod) labels.Selector {
-	shared := common(pods)
+func minimalSelector(pods, others []identity.Pod) labels.Selector {
+	shared := commonStableLabels(pods)
 	chosen, left := labels.Set{}, others
-	for _, key := range slices.SortedFunc(maps.Keys(shared), byRank) {
+	for _, key := range slices.SortedFunc(maps.Keys(shared), compareLabelKeys) {
 		if len(chosen) > 0 && len(left) == 0 {
 			break
 		}
@@ -142,12 +142,12 @@ func selectorOf(pods, others []identity.Pod) labels.Selector {
 	if len(chosen) > 0 {
 		return labels.SelectorFromSet(chosen)
 	}
-	return ofJobs(pods, others)
+	return jobSelector(pods, others)
 }
 
 // jobSelector returns a selector for pods that have only the labels of the Job controller, or nil. A CronJob's Job
 // names change with every run, so its pods are selected as Job pods that lack the labels of other Jobs.
-func ofJobs(pods, others []identity.Pod) labels.Selector {
+func jobSelector(pods, others []identity.Pod) labels.Selector {
 	jobs := map[string]bool{}
 	for _, p := range pods {
 		jobs[p.Labels[jobLabel]] = true
@@ -156,13 +156,13 @@ func ofJobs(pods, others []identity.Pod) labels.Selector {
 		return nil
 	}
 	for job := range jobs {
-		if len(jobs) == 1 && !cronTime.MatchString(job) {
+		if len(jobs) == 1 && !cronJobSuffix.MatchString(job) {
 			return labels.SelectorFromSet(labels.Set{jobLabel: job})
 		}
 	}
 	without := map[string]selection.Operator{jobLabel: selection.Exists}
 	for _, p := range others {
-		keys := slices.SortedFunc(maps.Keys(common([]identity.Pod{p})), byRank)
+		keys := slices.SortedFunc(maps.Keys(commonStableLabels([]identity.Pod{p})), compareLabelKeys)
 		if p.Labels[jobLabel] != "" && len(keys) > 0 {
 			without[keys[0]] = selection.DoesNotExist
 		}
@@ -179,12 +179,12 @@ func ofJobs(pods, others []identity.Pod) labels.Selector {
 }
 
 // commonStableLabels returns the labels that all pods share, except those that change during a workload's lifetime.
-func common(pods []identity.Pod) map[string]string {
+func commonStableLabels(pods []identity.Pod) map[string]string {
 	var shared map[string]string
 	for _, p := range pods {
 		if shared == nil {
 			shared = identity.WorkloadLabels(p.Labels)
-			maps.DeleteFunc(shared, func(k, _ string) bool { return changes(k) })
+			maps.DeleteFunc(shared, func(k, _ string) bool { return isVolatileLabel(k) })
 		}
 		maps.DeleteFunc(shared, func(k, v string) bool { return p.Labels[k] != v })
 	}
@@ -192,7 +192,7 @@ func common(pods []identity.Pod) map[string]string {
 }
 
 // isVolatileLabel reports whether a label key describes a pod's version, deployment tool or location.
-func changes(key string) bool {
+func isVolatileLabel(key string) bool {
 	_, name, found := strings.Cut(key, "/")
 	if !found {
 		name = key
@@ -203,7 +203,7 @@ func changes(key string) bool {
 }
 
 // compareLabelKeys sorts label keys with the conventional selector labels first.
-func byRank(a, b string) int {
+func compareLabelKeys(a, b string) int {
 	rank := func(key string) int {
 		usual := []string{
 			"app.kubernetes.io/name", "app", "k8s-app", "run", "app.kubernetes.io/component", "component", "tier", "role",
@@ -218,7 +218,7 @@ func byRank(a, b string) int {
 }
 
 // resolveTargets returns the distinct workloads that the targets match.
-func (w *world) targets(wanted []Target) ([]*workload, error) {
+func (w *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) {
 	var all []*workload
 	for _, t := range wanted {
 		matches, before, here := flow.Glob(t.Workload), len(all), []string{}

@@ -14,36 +14,36 @@ import (
 const (
 	// shortConnection is the duration below which a single connection counts as a one-off. It exceeds the two minutes
 	// for which conntrack keeps a closed connection.
-	brief = 5 * time.Minute
+	shortConnection = 5 * time.Minute
 	// Traffic counts as a port scan if it uses at least manyPortsThreshold ports, each at most maxScanAttempts times.
 	// More than manyPortsThreshold ports in one rule become a range.
-	manyPorts, few = 10, 2
+	manyPortsThreshold, maxScanAttempts = 10, 2
 )
 
 // reasonPortScan is the reason given for leaving out a port scan.
-const scan = "this looks like a port scan"
+const reasonPortScan = "this looks like a port scan"
 
 // cannotAllowReason returns why no additional policy can or should allow t, or "". It removes the samples that current
 // policies deny.
-func (w *world) impossible(t *traffic) string {
+func (w *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		if t.denied[d] > 0 && t.allowed[d] == 0 {
-			return strings.TrimSuffix("it was denied: "+t.reason, ": ")
+			return strings.TrimSuffix("it was denied: "+t.denialReason, ": ")
 		}
 	}
-	if t.strange != "" {
-		return t.strange
+	if t.unattributedReason != "" {
+		return t.unattributedReason
 	}
-	for _, p := range []party{t.from, t.to} {
+	for _, p := range []endpoint{t.from, t.to} {
 		if p.workload != nil && p.selector == nil {
-			return p.name() + " has no label that a policy could select"
+			return p.displayName() + " has no label that a policy could select"
 		}
 	}
 	if protocolOf(t.protocol) == 0 {
 		return "only a rule for all ports would allow " + t.protocol
 	}
 	var denied []string
-	maps.DeleteFunc(t.samples, func(_ pair, s sample) bool {
+	maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool {
 		v := w.decide(s, w.Policies)
 		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 			if !d.Allowed {
@@ -59,32 +59,34 @@ func (w *world) impossible(t *traffic) string {
 }
 
 // trafficStats counts similar connections, and the briefly used ports between each pair of endpoints.
-type habits struct {
-	like  map[way]uint64
-	ports map[way]int
+type trafficStats struct {
+	similarCount map[trafficKey]uint64
+	probedPorts  map[trafficKey]int
 }
 
-func habitsOf(all []*traffic) habits {
-	h := habits{map[way]uint64{}, map[way]int{}}
+func newTrafficStats(all []*trafficGroup) trafficStats {
+	h := trafficStats{map[trafficKey]uint64{}, map[trafficKey]int{}}
 	for _, t := range all {
-		h.like[t.like()] += t.count()
-		if t.tried() {
-			h.ports[way{from: t.from, to: t.to}]++
+		h.similarCount[t.generalize()] += t.count()
+		if t.isProbe() {
+			h.probedPorts[trafficKey{from: t.from, to: t.to}]++
 		}
 	}
 	return h
 }
 
 // isProbe reports whether t has so few and such short connections that it could be part of a port scan.
-func (t *traffic) tried() bool { return t.port != 0 && t.count() <= few && t.lasted < brief }
+func (t *trafficGroup) isProbe() bool {
+	return t.port != 0 && t.count() <= maxScanAttempts && t.maxDuration < shortConnection
+}
 
 // generalize returns the key under which similar traffic is counted. All external clients count as one, as do the
 // external servers of one /16 (IPv6: /32).
-func (w way) like() way {
-	if w.from.outside() {
+func (w trafficKey) generalize() trafficKey {
+	if w.from.isExternal() {
 		w.from.address = netip.Addr{}
 	}
-	if w.to.outside() {
+	if w.to.isExternal() {
 		bits := 16
 		if w.to.address.Is6() {
 			bits = 32
@@ -97,23 +99,23 @@ func (w way) like() way {
 }
 
 // isExternal reports whether the endpoint is neither a workload nor a node.
-func (p party) outside() bool { return p.workload == nil && p.node == "" }
+func (p endpoint) isExternal() bool { return p.workload == nil && p.node == "" }
 
 // anomalyReason returns why t does not look like traffic that a workload needs, or "".
-func (h habits) odd(t *traffic) string {
+func (h trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
-	case t.not && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
+	case t.unanswered && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
 		return "the destination did not respond"
-	case t.tried() && h.ports[way{from: t.from, to: t.to}] >= manyPorts:
-		return scan
+	case t.isProbe() && h.probedPorts[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
+		return reasonPortScan
 	}
 	return ""
 }
 
 // oneOffReason returns a reason if t is a single short connection, which may have been a manual test. It exempts Jobs,
 // which run once, and DNS.
-func (h habits) rare(t *traffic) string {
-	if h.like[t.like()] > 1 || t.lasted >= brief || t.dns() || t.from.workload != nil && t.from.isJob() {
+func (h trafficStats) oneOffReason(t *trafficGroup) string {
+	if h.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnection || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
 	return "only one connection was recorded"

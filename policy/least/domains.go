@@ -11,34 +11,34 @@ import (
 )
 
 // lowestPrecedence is the highest priority value, so that any other Admin policy can override the generated one.
-const lastPriority = 1000
+const lowestPrecedence = 1000
 
 // destinationFor returns the domain name that the source resolved, if a rule may use it for this external destination.
 // Otherwise it returns to.
-func (w *world) calls(from, to party, r flow.Record) party {
-	if r.Destination.Domain == "" || !to.outside() || from.workload == nil || !w.open(from.workload) {
+func (w *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
+	if r.Destination.Domain == "" || !to.isExternal() || from.workload == nil || !w.canUseDomains(from.workload) {
 		return to
 	}
-	return party{domain: policy.Domain(r.Destination.Domain)}
+	return endpoint{domain: policy.Domain(r.Destination.Domain)}
 }
 
 // canUseDomains reports whether a workload's rules may use domain names. They may not if a current policy can deny its
 // egress, because an Admin rule would override that for any IP that the name resolves to.
-func (w *world) open(one *workload) bool {
-	known, is := w.opened[one]
+func (w *clusterSnapshot) canUseDomains(one *workload) bool {
+	known, is := w.domainsAllowed[one]
 	if !is {
 		known = !w.byAddress && one.selector != nil && !slices.ContainsFunc(w.Policies, func(p policy.Policy) bool {
 			denies := p.Egress != nil && (p.Tier == policy.NetworkPolicy || slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny }))
 			return denies && slices.ContainsFunc(one.pods, func(pod identity.Pod) bool {
-				return p.Selects(pod.Namespace, w.labelsOf(pod.Namespace), labels.Set(pod.Labels))
+				return p.Selects(pod.Namespace, w.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
 			})
 		})
-		w.opened[one] = known
+		w.domainsAllowed[one] = known
 	}
 	return known
 }
 
-func (w *world) labelsOf(namespace string) labels.Set {
+func (w *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
 	for _, n := range w.Namespaces {
 		if n.Name == namespace {
 			return n.Labels
@@ -49,20 +49,20 @@ func (w *world) labelsOf(namespace string) labels.Set {
 
 // domainPolicyFor returns a ClusterNetworkPolicy for a workload's traffic to domain names, which a NetworkPolicy cannot
 // express.
-func (r *Result) byName(s *workload) (Policy, bool) {
-	rules := r.rulesFor(s, policy.Egress, func(p party) bool { return p.domain != "" })
+func (r *Result) domainPolicyFor(s *workload) (Policy, bool) {
+	rules := r.rulesForPeers(s, policy.Egress, func(p endpoint) bool { return p.domain != "" })
 	if len(rules) == 0 {
 		return Policy{}, false
 	}
 	return Policy{For: s.describe() + ", for the domain names that it resolved", Policy: policy.Policy{
-		Tier: policy.Admin, Priority: lastPriority, Namespaces: labels.SelectorFromSet(labels.Set{identity.NameLabel: s.namespace}),
+		Tier: policy.Admin, Priority: lowestPrecedence, Namespaces: labels.SelectorFromSet(labels.Set{identity.NameLabel: s.namespace}),
 		Subject: s.selector, Egress: &rules,
 	}}, true
 }
 
 // domainRule returns one rule for domain names that need the same ports.
-func named(alike []*need) policy.Rule {
-	rule := policy.Rule{Ports: alike[0].ports, Name: alike[0].wider}
+func domainRule(alike []*peerPorts) policy.Rule {
+	rule := policy.Rule{Ports: alike[0].ports, Name: alike[0].rangeNote}
 	var all []policy.Domain
 	for _, n := range alike {
 		all = append(all, n.domain)

@@ -20,17 +20,17 @@ import (
 //	shop Deployment/web 2 app=web http=8080  a workload with its replicas, labels and named ports
 //	shop/web > shop/api:8080 40              40 connections; the port may end in /UDP; either side may be an IP or a node
 //	shop/web > 203.0.113.7:443 1 odd         "odd": a suggestion must leave it out; "open": it has not ended
-type stage struct {
+type scenario struct {
 	policy.Cluster
-	groups  map[string][]identity.Pod // pods by namespace/workload
-	records []flow.Record
-	odd     []flow.Record
-	now     time.Time
+	podsByWorkload   map[string][]identity.Pod // pods by namespace/workload
+	records          []flow.Record
+	anomalousRecords []flow.Record
+	now              time.Time
 }
 
-func newStage(t *testing.T, text string) *stage {
+func newScenario(t *testing.T, text string) *scenario {
 	t.Helper()
-	s := &stage{groups: map[string][]identity.Pod{}, now: time.Date(2026, 3, 4, 5, 0, 0, 0, time.UTC)}
+	s := &scenario{podsByWorkload: map[string][]identity.Pod{}, now: time.Date(2026, 3, 4, 5, 0, 0, 0, time.UTC)}
 	for n := range 3 {
 		s.Nodes = append(s.Nodes, policy.Node{
 			Name: fmt.Sprintf("node-%d", n+1), Addresses: kithtest.Addrs(fmt.Sprintf("192.168.0.%d", n+1)),
@@ -42,17 +42,17 @@ func newStage(t *testing.T, text string) *stage {
 			continue
 		}
 		if words := strings.Fields(line); words[1] == ">" {
-			s.connect(t, words)
+			s.addConnections(t, words)
 		} else {
-			s.add(t, words)
+			s.addWorkload(t, words)
 		}
 	}
 	return s
 }
 
-func (s *stage) add(t *testing.T, words []string) {
+func (s *scenario) addWorkload(t *testing.T, words []string) {
 	t.Helper()
-	namespace, replicas := words[0], number(t, words[2])
+	namespace, replicas := words[0], mustAtoi(t, words[2])
 	kind, name, _ := strings.Cut(words[1], "/")
 	if !slices.ContainsFunc(s.Namespaces, func(n identity.Namespace) bool { return n.Name == namespace }) {
 		s.Namespaces = append(s.Namespaces, identity.Namespace{Name: namespace})
@@ -82,19 +82,19 @@ func (s *stage) add(t *testing.T, words []string) {
 		}
 		p.Addresses = kithtest.Addrs(fmt.Sprintf("10.244.%d.%d", len(s.Pods)%3, 2+len(s.Pods)/3))
 		s.Pods = append(s.Pods, p)
-		s.groups[namespace+"/"+name] = append(s.groups[namespace+"/"+name], p)
+		s.podsByWorkload[namespace+"/"+name] = append(s.podsByWorkload[namespace+"/"+name], p)
 	}
 }
 
-func (s *stage) connect(t *testing.T, words []string) {
+func (s *scenario) addConnections(t *testing.T, words []string) {
 	t.Helper()
 	colon := strings.LastIndexByte(words[2], ':')
 	text, protocol, found := strings.Cut(words[2][colon+1:], "/")
 	if !found {
 		protocol = "TCP"
 	}
-	port, count := number(t, text), number(t, words[3])
-	from, to := s.parties(t, words[0]), s.parties(t, words[2][:colon])
+	port, count := mustAtoi(t, text), mustAtoi(t, words[3])
+	from, to := s.resolveEndpoints(t, words[0]), s.resolveEndpoints(t, words[2][:colon])
 	// Spread the connections over the replicas.
 	several := min(max(len(from), len(to)), count)
 	if words[0] == words[2][:colon] {
@@ -120,15 +120,15 @@ func (s *stage) connect(t *testing.T, words []string) {
 		}
 		s.records = append(s.records, both...)
 		if len(words) > 4 && words[4] == "odd" {
-			s.odd = append(s.odd, both...)
+			s.anomalousRecords = append(s.anomalousRecords, both...)
 		}
 	}
 }
 
 // resolveEndpoints returns the flow endpoints for a workload's pods, a node or an IP.
-func (s *stage) parties(t *testing.T, text string) (all []flow.Party) {
+func (s *scenario) resolveEndpoints(t *testing.T, text string) (all []flow.Party) {
 	t.Helper()
-	for _, p := range s.groups[text] {
+	for _, p := range s.podsByWorkload[text] {
 		who := &flow.Who{Namespace: p.Namespace, Pod: p.Name, Labels: p.Labels, Workload: flow.Workload(p.Name, p.Labels), Node: s.nodeOf(p.Addresses[0])}
 		all = append(all, flow.Party{Address: p.Addresses[0], Who: who})
 	}
@@ -143,7 +143,7 @@ func (s *stage) parties(t *testing.T, text string) (all []flow.Party) {
 	return all
 }
 
-func (s *stage) nodeOf(a netip.Addr) string {
+func (s *scenario) nodeOf(a netip.Addr) string {
 	for _, n := range s.Nodes {
 		if n.PodCIDRs[0].Contains(a) {
 			return n.Name
@@ -152,7 +152,7 @@ func (s *stage) nodeOf(a netip.Addr) string {
 	return ""
 }
 
-func number(t *testing.T, text string) int {
+func mustAtoi(t *testing.T, text string) int {
 	t.Helper()
 	n, err := strconv.Atoi(text)
 	if err != nil {
@@ -162,7 +162,7 @@ func number(t *testing.T, text string) int {
 }
 
 // suggest runs Suggest for both directions of the targets.
-func (s *stage) suggest(t *testing.T, targets ...Target) Result {
+func (s *scenario) suggest(t *testing.T, targets ...Target) Result {
 	t.Helper()
 	r, err := Suggest(Question{
 		Cluster: s.Cluster, Records: s.records, Targets: targets, Directions: []policy.Direction{policy.Ingress, policy.Egress},
@@ -173,7 +173,7 @@ func (s *stage) suggest(t *testing.T, targets ...Target) Result {
 	return r
 }
 
-func (r Result) policies() (all []policy.Policy) {
+func (r Result) modelPolicies() (all []policy.Policy) {
 	for _, p := range r.Policies {
 		all = append(all, p.Policy)
 	}

@@ -15,22 +15,22 @@ import (
 )
 
 // clusterSnapshot is the cluster, extended by the deleted pods that appear in flow records, and grouped into workloads.
-type world struct {
+type clusterSnapshot struct {
 	policy.Cluster
-	workloads []*workload
-	of        map[identity.PodKey]*workload
-	pods      map[identity.PodKey]identity.Pod
-	nodes     map[netip.Addr]policy.Node // keyed by each of the node's IPs
-	opened    map[*workload]bool         // cache of canUseDomains
-	byAddress bool
+	workloads      []*workload
+	workloadByPod  map[identity.PodKey]*workload
+	pods           map[identity.PodKey]identity.Pod
+	nodeByAddr     map[netip.Addr]policy.Node // keyed by each of the node's IPs
+	domainsAllowed map[*workload]bool         // cache of canUseDomains
+	byAddress      bool
 }
 
-func newWorld(q Question) *world {
-	w := &world{Cluster: q.Cluster, of: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodes: map[netip.Addr]policy.Node{}, opened: map[*workload]bool{},
+func newClusterSnapshot(q Question) *clusterSnapshot {
+	w := &clusterSnapshot{Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{}, domainsAllowed: map[*workload]bool{},
 		byAddress: q.ByAddress}
 	for _, n := range q.Cluster.Nodes {
 		for _, a := range n.All() {
-			w.nodes[a] = n
+			w.nodeByAddr[a] = n
 		}
 	}
 	for _, p := range q.Cluster.Pods {
@@ -47,17 +47,17 @@ func newWorld(q Question) *world {
 			}
 		}
 	}
-	spaces := map[string][]identity.Pod{}
+	byNamespace := map[string][]identity.Pod{}
 	for _, key := range slices.SortedFunc(maps.Keys(w.pods), comparePods) {
-		spaces[key.Namespace] = append(spaces[key.Namespace], w.pods[key])
+		byNamespace[key.Namespace] = append(byNamespace[key.Namespace], w.pods[key])
 	}
-	for _, name := range slices.Sorted(maps.Keys(spaces)) {
-		w.workloads = append(w.workloads, workloadsOf(name, spaces[name])...)
+	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
+		w.workloads = append(w.workloads, groupIntoWorkloads(name, byNamespace[name])...)
 	}
 	for _, one := range w.workloads {
-		w.lendPorts(one)
+		w.inheritPorts(one)
 		for _, p := range one.pods {
-			w.of[p.Key()] = one
+			w.workloadByPod[p.Key()] = one
 		}
 	}
 	return w
@@ -67,13 +67,13 @@ func comparePods(a, b identity.PodKey) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-func (w *world) hasNamespace(name string) bool {
+func (w *clusterSnapshot) hasNamespace(name string) bool {
 	return slices.ContainsFunc(w.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
 }
 
 // inheritPorts copies the named ports of a workload's live pod to its deleted pods, because flow records do not include
 // them.
-func (w *world) lendPorts(one *workload) {
+func (w *clusterSnapshot) inheritPorts(one *workload) {
 	there := map[identity.PodKey]bool{}
 	for _, p := range w.Pods {
 		there[p.Key()] = true
@@ -91,23 +91,23 @@ func (w *world) lendPorts(one *workload) {
 }
 
 // flowSample is one recorded connection, with the pods that had its IPs at the time.
-type sample struct {
+type flowSample struct {
 	pods []identity.Pod
 	policy.Flow
-	answers []policy.Answer
+	dnsAnswers []policy.Answer
 }
 
 // decide evaluates a sample against the given policies.
-func (w *world) decide(s sample, with []policy.Policy) policy.Verdict {
+func (w *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
 	c := w.Cluster
-	c.Pods, c.Policies, c.Answers = s.pods, with, slices.Concat(w.Answers, s.answers)
+	c.Pods, c.Policies, c.Answers = s.pods, with, slices.Concat(w.Answers, s.dnsAnswers)
 	return policy.Decide(c, s.Flow)
 }
 
 // needsRule reports whether any connection of t would be denied in direction d if its subject were isolated, with only
 // the current policies' rules.
-func (w *world) needsRule(t *traffic, d policy.Direction) bool {
-	closed := policy.Policy{Namespace: t.end(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
+func (w *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
+	closed := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
 	with := slices.Concat(w.Policies, []policy.Policy{closed})
 	for _, s := range t.samples {
 		v := w.decide(s, with)
@@ -119,7 +119,7 @@ func (w *world) needsRule(t *traffic, d policy.Direction) bool {
 }
 
 // withInferredDNSAnswer adds a DNS answer to s if the current policies allow it only through a domain name rule.
-func (w *world) named(s sample) sample {
+func (w *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 	if len(s.pods) == 0 || w.decide(s, w.Policies).Allowed {
 		return s
 	}
@@ -131,7 +131,7 @@ func (w *world) named(s sample) sample {
 			for _, peer := range rule.Peers {
 				for _, domain := range peer.Domains {
 					with := s
-					with.answers = []policy.Answer{{Pod: s.pods[0].Key(), Name: example(domain), Address: s.Destination}}
+					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleName(domain), Address: s.Destination}}
 					if w.decide(with, w.Policies).Allowed {
 						return with
 					}
@@ -143,7 +143,7 @@ func (w *world) named(s sample) sample {
 }
 
 // exampleName returns a domain name that matches the pattern d.
-func example(d policy.Domain) policy.Domain {
+func exampleName(d policy.Domain) policy.Domain {
 	if d != "" && d[0] == '*' {
 		return "any" + d[1:]
 	}
@@ -151,7 +151,7 @@ func example(d policy.Domain) policy.Domain {
 }
 
 // isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
-func (w *world) isolating(one *workload, d policy.Direction) (names []string) {
+func (w *clusterSnapshot) isolatingPolicies(one *workload, d policy.Direction) (names []string) {
 	for _, p := range w.Policies {
 		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == one.namespace &&
 			slices.ContainsFunc(one.pods, func(pod identity.Pod) bool { return p.Subject != nil && p.Subject.Matches(labels.Set(pod.Labels)) }) {
@@ -161,7 +161,7 @@ func (w *world) isolating(one *workload, d policy.Direction) (names []string) {
 	return names
 }
 
-func (w *world) namesInUse() map[policy.Name]bool {
+func (w *clusterSnapshot) namesInUse() map[policy.Name]bool {
 	names := map[policy.Name]bool{}
 	for _, p := range w.Policies {
 		names[p.Key()] = true
@@ -170,7 +170,7 @@ func (w *world) namesInUse() map[policy.Name]bool {
 }
 
 // inPodCIDR reports whether a is in the pod CIDR of any node.
-func (w *world) inside(a netip.Addr) bool {
+func (w *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
 	return slices.ContainsFunc(w.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
 	})

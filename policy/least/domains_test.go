@@ -14,7 +14,7 @@ import (
 
 // TestSuggestUsesDomainNamesWhenSafe checks that resolved destinations are allowed by name, which covers new IPs too.
 // IPs are used instead with ByAddress, or if a name could override an existing Deny rule.
-func TestDomainNames(t *testing.T) {
+func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 	apart := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
 		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},
 	}}}
@@ -25,7 +25,7 @@ func TestDomainNames(t *testing.T) {
 		want      bool
 	}{{"by name", nil, false, true}, {"something is denied", apart, false, false}, {"by address", nil, true, false}} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newStage(t, two+"shop/web > 203.0.113.7:443 30\nshop/web > 203.0.113.90:443 1\nshop/web > 198.51.100.1:443 30")
+			s := newScenario(t, webAndDB+"shop/web > 203.0.113.7:443 30\nshop/web > 203.0.113.90:443 1\nshop/web > 198.51.100.1:443 30")
 			s.Policies = tt.policies
 			for i := range s.records {
 				if d := &s.records[i].Destination; strings.HasPrefix(d.Address.String(), "203.") {
@@ -36,12 +36,12 @@ func TestDomainNames(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if named := strings.Contains(r.text(), "api.example.com"); named != tt.want || strings.Contains(r.text(), "203.0.113.7/32") == tt.want || !strings.Contains(r.text(), "198.51.100.1/32") {
-				t.Errorf("by name: %t\n%s", named, r.text())
+			if named := strings.Contains(r.fullText(), "api.example.com"); named != tt.want || strings.Contains(r.fullText(), "203.0.113.7/32") == tt.want || !strings.Contains(r.fullText(), "198.51.100.1/32") {
+				t.Errorf("by name: %t\n%s", named, r.fullText())
 			}
 			at := slices.IndexFunc(s.Pods, func(p identity.Pod) bool { return p.Labels["app"] == "web" })
 			c, elsewhere := s.Cluster, kithtest.Addrs("203.0.113.99")[0]
-			c.Policies = append(slices.Clone(c.Policies), r.policies()...)
+			c.Policies = append(slices.Clone(c.Policies), r.modelPolicies()...)
 			c.Answers = []policy.Answer{{Pod: s.Pods[at].Key(), Name: "api.example.com", Address: elsewhere}}
 			f := policy.Flow{Source: s.Pods[at].Addresses[0], Destination: elsewhere, Protocol: identity.TCP, Port: 443}
 			if v := policy.Decide(c, f); v.Allowed != tt.want {
