@@ -7,25 +7,27 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// question is a flow but for what no policy can see of it.
+// verdictKey is a flow reduced to the properties that policies can distinguish.
 type question struct {
-	from, to         int // kinds
+	from, to         int // equivalence class IDs
 	fromNode, toNode int
 	itself, hairpin  bool
 	port             Port
 }
 
-// maxAnswers bounds what is remembered, about 100 MB: there are as many questions as pairs of kinds and ports. Cells come
-// row by row, so that the newest answers are those that are asked for again.
+// maxCachedVerdicts limits the cache to about 100 MB. There is one key per pair of classes and port. Clearing a full
+// cache costs little, because cells are computed row by row and mostly reuse recent entries.
 const maxAnswers = 200_000
 
-// Answers are given about pods of these names, which no pod can have; a cell puts the real ones in.
+// Placeholder pod names, which no real pod can have, used in the reasons of cached verdicts. Cell.Verdict substitutes
+// the real names.
 const (
 	sourceName      = "\x01"
 	destinationName = "\x02"
 )
 
-// plain: where a pod has a node's address, Decide is asked about the whole cluster.
+// needsFullCluster reports whether the cache must be bypassed, because an endpoint is a node IP and some pod also has a
+// node's IP.
 func (m *Matrix) plain(src, dst *side) bool { return m.ambiguous && (src.ofNode || dst.ofNode) }
 
 func (m *Matrix) answer(src, dst *side, f policy.Flow) *policy.Verdict {
@@ -35,7 +37,7 @@ func (m *Matrix) answer(src, dst *side, f policy.Flow) *policy.Verdict {
 	}
 	q := question{from: src.kind, to: dst.kind, fromNode: -1, toNode: -1, port: Port{f.Protocol, f.Port}}
 	q.itself, q.hairpin = src.pod != nil && src.pod == dst.pod, f.Hairpin
-	// Between two pods nodes do not matter: a pod's own node is no pod.
+	// Nodes are irrelevant to traffic between two pods.
 	betweenPods := src.pod != nil && dst.pod != nil
 	if !betweenPods {
 		q.fromNode, q.toNode = src.node, dst.node
@@ -55,7 +57,7 @@ func (m *Matrix) answer(src, dst *side, f policy.Flow) *policy.Verdict {
 	return &v
 }
 
-// part is what of the cluster two ends have to do with.
+// minimalCluster returns a cluster with only the pods, namespaces and policies needed to evaluate f.
 func (m *Matrix) part(src, dst *side, f policy.Flow) policy.Cluster {
 	var c policy.Cluster
 	add := func(s *side, name string, addresses ...netip.Addr) {
@@ -81,8 +83,7 @@ func (m *Matrix) part(src, dst *side, f policy.Flow) policy.Cluster {
 	return c
 }
 
-// nodes are those that a flow has to do with: one end is theirs or on them, or one of them shows itself by an address
-// of theirs.
+// relevantNodes returns the nodes that have or host an endpoint of f, or that share a mesh IP with its source node.
 func (m *Matrix) nodes(f policy.Flow) []policy.Node {
 	near := map[netip.Addr]bool{f.Source: true, f.Destination: true}
 	has := func(n policy.Node) bool {

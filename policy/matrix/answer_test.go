@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestAnswersAreBounded: however many kinds of pods there are, few answers are remembered, and none is another's.
+// TestVerdictCacheIsBoundedAndCorrect uses more pairs of pod classes than the cache holds, and compares every verdict
+// with policy.Decide.
 func TestAnswersAreBounded(t *testing.T) {
 	c := policy.Cluster{Namespaces: []identity.Namespace{{Name: "n"}}}
 	var ends []End

@@ -9,14 +9,14 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Group is ends of one namespace and with the same labels that no policy can tell apart.
+// Group is a set of endpoints with the same namespace and labels that no policy distinguishes.
 type Group struct {
-	Name string // of its only member, or what the names begin with and a *
+	Name string // the name of the only member, or the members' common prefix followed by *
 	Ends []End
 }
 
-// Groups puts ends together. others are the ends at the other side: where all of them are pods, the nodes do not
-// matter.
+// Groups partitions ends into equivalent groups. others are the endpoints on the other axis of the matrix. Unless all
+// of those are pods, pods on different nodes are kept separate.
 func (m *Matrix) Groups(ends, others []End) []Group {
 	withNodes := slices.ContainsFunc(others, func(e End) bool {
 		return slices.ContainsFunc(e.Addresses, func(a netip.Addr) bool { return m.side(a).pod == nil })

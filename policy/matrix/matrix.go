@@ -1,12 +1,12 @@
-// Package matrix decides many flows of one cluster: who reaches whom.
+// Package matrix computes the connectivity matrix of a cluster: a Cell with a verdict for every pair of endpoints and
+// every port.
 //
-// Input: a policy.Cluster, ends and ports. Output: a Cell for every pair of ends and every port, with the verdict that
-// policy.Decide gives. Invariant: each verdict is, word for word, that of Decide for the same flow. It is asked once
-// for all pods that no policy can tell apart, with only those policies, namespaces and nodes that the two ends have to
-// do with; so ten thousand pods cost little more than their few hundred kinds.
+// Each verdict, including its reason text, is identical to that of policy.Decide for the same flow. Decide runs once
+// per class of pods that no policy distinguishes, on only the relevant policies, namespaces and nodes. Ten thousand
+// pods therefore cost little more than their few hundred classes.
 //
-// Out of scope: what a policy means (policy), how a matrix is shown, and what name servers answered to pods: the cluster's
-// Answers are not looked at, so that rules that name domains match nothing.
+// Out of scope: policy semantics (package policy), rendering, and DNS. Cluster.Answers is ignored, so domain name rules
+// match nothing.
 package matrix
 
 import (
@@ -19,33 +19,33 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// End is what can send and receive: a pod, or an address that is no pod's.
+// End is a traffic endpoint: a pod, or an IP that belongs to no pod.
 type End struct {
-	Name      string            // a pod's namespace/name, or the address
-	Namespace string            // a pod's
-	Labels    map[string]string // a pod's
+	Name      string            // pod namespace/name, or the IP
+	Namespace string            // empty unless it is a pod
+	Labels    map[string]string // nil unless it is a pod
 	Addresses []netip.Addr
-	// Twin are the addresses of a second pod like this, where the end stands for several: to itself, the end is asked
-	// about with it.
+	// Twin holds the IPs of a second replica, if the endpoint represents several pods. Traffic from the endpoint to
+	// itself is evaluated between the two replicas.
 	Twin []netip.Addr
 }
 
-// Cell is one question of a matrix and its answer.
+// Cell is the verdict for one pair of endpoints and one port.
 type Cell struct {
 	From, To *End
 	Flow     policy.Flow
-	// Family is set where the ends have addresses of both families and the answers differ.
+	// Family is "IPv4" or "IPv6" if the verdict differs between the IP families, and otherwise empty.
 	Family  string
 	Allowed bool
 
 	answer   *policy.Verdict
-	src, dst string // the names of the pods, without their namespace
+	src, dst string // pod names, without namespace
 }
 
-// Verdict is what policy.Decide says about the flow.
+// Verdict returns the result of policy.Decide for the cell's flow.
 func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.src, c.dst) }
 
-// VerdictAs is the same with other names of the two pods in its reasons: those of the groups that they are in.
+// VerdictAs is like Verdict, but uses from and to, such as group names, for the two pods in the reason text.
 func (c Cell) VerdictAs(from, to string) policy.Verdict {
 	v := *c.answer
 	names := strings.NewReplacer(sourceName, from, destinationName, to)
@@ -53,22 +53,22 @@ func (c Cell) VerdictAs(from, to string) policy.Verdict {
 	return v
 }
 
-// Matrix answers questions about one cluster, which must not change.
+// Matrix evaluates flows in one cluster, which the caller must not modify.
 type Matrix struct {
 	cluster   policy.Cluster
 	spaces    map[string]identity.Namespace
 	owner     map[netip.Addr]*identity.Pod
-	ofNodes   map[netip.Addr]bool // what nodes send from
-	ambiguous bool                // a pod has such an address
+	ofNodes   map[netip.Addr]bool // the IPs of all nodes
+	ambiguous bool                // some pod has a node's IP
 	blocks    []policy.Block
 	kinds     map[string]int
-	selecting map[identity.Key][]int // the policies that select an identity
+	selecting map[identity.Key][]int // indexes of the policies that select each identity
 	sides     map[netip.Addr]*side
 	answers   map[question]*policy.Verdict
-	most      int // answers
+	most      int // size limit of verdictCache
 }
 
-// New prepares a matrix of a cluster.
+// New returns a Matrix for c.
 func New(c policy.Cluster) *Matrix {
 	m := &Matrix{
 		cluster: c, spaces: map[string]identity.Namespace{}, owner: map[netip.Addr]*identity.Pod{},
@@ -94,7 +94,7 @@ func New(c policy.Cluster) *Matrix {
 	return m
 }
 
-// Owner is the pod that an address belongs to, or false.
+// Owner returns the newest pod with IP a, or false if there is none.
 func (m *Matrix) Owner(a netip.Addr) (identity.PodKey, bool) {
 	p := m.owner[a]
 	if p == nil {
@@ -103,8 +103,8 @@ func (m *Matrix) Owner(a netip.Addr) (identity.PodKey, bool) {
 	return p.Key(), true
 }
 
-// Cells are the answers for every pair and every port, in the order given. A pair without a common address family has
-// none.
+// Cells iterates over the cells for every source, destination and port, in the given order. It skips pairs without a
+// common IP family.
 func (m *Matrix) Cells(from, to []End, ports []Port) iter.Seq[Cell] {
 	return func(yield func(Cell) bool) {
 		for i := range from {
@@ -121,8 +121,8 @@ func (m *Matrix) Cells(from, to []End, ports []Port) iter.Seq[Cell] {
 	}
 }
 
-// Between is the answer for a pair and a port: one cell, two where the address families differ in it, none without a
-// common family.
+// Between returns the cells for one pair and port: one normally, two if the verdict differs between IP families, and
+// none if the endpoints have no family in common.
 func (m *Matrix) Between(from, to *End, p Port) []Cell {
 	var cells []Cell
 	for i, src := range from.Addresses {
@@ -147,7 +147,8 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 	return cells
 }
 
-// apart are two pods of an end, of which one has an address; without a twin that is both.
+// distinctReplicas returns the source and destination IP for traffic from IP a to itself. It substitutes the Twin's IP
+// on one side, if there is one.
 func apart(from, to *End, a netip.Addr) (src, dst netip.Addr) {
 	if twin, ok := ofFamily(to.Twin, a); ok {
 		return a, twin
@@ -158,8 +159,8 @@ func apart(from, to *End, a netip.Addr) (src, dst netip.Addr) {
 	return a, a
 }
 
-// Hairpin is the cell of a pod that reaches itself by a Service, where the pod's cell to its own address is given and
-// its answer differs.
+// Hairpin takes the cell for a pod's traffic to its own IP, and returns the cell for the same traffic through a
+// Service. It returns false if c is another kind of cell or the verdict is the same.
 func (m *Matrix) Hairpin(c Cell) (other Cell, ok bool) {
 	src, dst := m.side(c.Flow.Source), m.side(c.Flow.Destination)
 	if src.pod == nil || src.pod != dst.pod || c.Flow.Hairpin {
@@ -172,7 +173,7 @@ func (m *Matrix) Hairpin(c Cell) (other Cell, ok bool) {
 	return other, other.Allowed != c.Allowed
 }
 
-// ofFamily is the first address of the family that another has.
+// firstOfFamily returns the first IP in all that has the same family as other.
 func ofFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 	i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == other.Is4() })
 	if i < 0 {

@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// oddities are states that a real cluster passes through and that random ones lack.
+// addEdgeCases modifies c with transient states that real clusters have and random ones lack, such as shared IPs or an
+// unknown namespace.
 func oddities(r *rand.Rand, c *policy.Cluster) {
 	for i := range c.Policies {
 		tier(r, &c.Policies[i])
@@ -37,7 +38,7 @@ func oddities(r *rand.Rand, c *policy.Cluster) {
 	}
 }
 
-// tier makes a ClusterNetworkPolicy of some of the NetworkPolicies.
+// maybeMakeClusterPolicy converts a NetworkPolicy to a random ClusterNetworkPolicy, half of the time.
 func tier(r *rand.Rand, p *policy.Policy) {
 	if p.Tier != policy.NetworkPolicy || r.IntN(2) == 0 {
 		return
@@ -58,7 +59,7 @@ func tier(r *rand.Rand, p *policy.Policy) {
 	}
 }
 
-// ends are all addresses of a cluster, and some outside of it.
+// allEndpoints returns an endpoint for each pod and node IP of c, and for a few other IPs.
 func ends(c policy.Cluster) []matrix.End {
 	var out []matrix.End
 	for _, p := range c.Pods {
@@ -77,7 +78,8 @@ func ends(c policy.Cluster) []matrix.End {
 	return out
 }
 
-// TestMatrixIsDecide: every cell of random clusters is what Decide says about its flow, to the word.
+// TestMatrixAgreesWithDecide checks on random clusters that every cell has the same verdict and reason as
+// policy.Decide.
 func TestMatrixIsDecide(t *testing.T) {
 	ports := []matrix.Port{{Protocol: identity.TCP, Number: 80}, {Protocol: identity.UDP, Number: 53}, {Protocol: 1}}
 	cells, twice, hairpins := 0, 0, 0
@@ -110,7 +112,8 @@ func TestMatrixIsDecide(t *testing.T) {
 	}
 }
 
-// TestTwin: an end that stands for several pods is asked about with another of them, to itself only.
+// TestTwinIsUsedOnlyForTrafficToSelf checks that an endpoint with several replicas uses the second one only when it is
+// both source and destination.
 func TestTwin(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
@@ -139,7 +142,7 @@ func TestTwin(t *testing.T) {
 	}
 }
 
-// TestGroupsAreAlike: all members of a group reach, and are reached by, the same.
+// TestGroupMembersHaveEqualConnectivity checks both directions on random clusters.
 func TestGroupsAreAlike(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	grouped := 0
@@ -180,7 +183,7 @@ func alike(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, others []matrix.
 	}
 }
 
-// samePod: through whichever of their addresses.
+// shareIPOrPod reports whether two endpoints have an IP in common, or IPs of the same pod.
 func samePod(m *matrix.Matrix, a, b *matrix.End) bool {
 	for _, x := range a.Addresses {
 		for _, y := range b.Addresses {
@@ -237,7 +240,7 @@ func TestParsePort(t *testing.T) {
 	}
 }
 
-// big is a cluster as large as they are checked: ten thousand pods of five hundred kinds, a thousand policies.
+// largeCluster returns a cluster of 10,000 pods in 500 classes, with 1,000 policies.
 func big(t testing.TB) (policy.Cluster, []matrix.End) {
 	t.Helper()
 	selector := func(app int) labels.Selector {
@@ -262,7 +265,7 @@ func big(t testing.TB) (policy.Cluster, []matrix.End) {
 	return c, ends(c)[:10_000]
 }
 
-// BenchmarkMatrix: ten thousand pods against the two hundred of a namespace.
+// BenchmarkMatrix evaluates 10,000 source pods against the 200 pods of one namespace.
 func BenchmarkMatrix(b *testing.B) {
 	c, all := big(b)
 	to := slices.DeleteFunc(slices.Clone(all), func(e matrix.End) bool { return e.Namespace != "ns7" })

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Port is a destination's port.
+// Port is a destination port with its protocol.
 type Port struct {
 	Protocol identity.Protocol
 	Number   uint16
@@ -23,10 +23,10 @@ func (p Port) Compare(q Port) int {
 	return cmp.Or(cmp.Compare(p.Protocol, q.Protocol), cmp.Compare(p.Number, q.Number))
 }
 
-// String is the port as people write it: 80/TCP.
+// String formats the port as in "80/TCP".
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
-// ParsePort reads 80/TCP; without a protocol it is TCP.
+// ParsePort parses a port such as "80/TCP". The protocol defaults to TCP.
 func ParsePort(s string) (Port, error) {
 	number, protocol, given := strings.Cut(strings.TrimSpace(s), "/")
 	p := Port{Protocol: identity.TCP}
@@ -47,8 +47,8 @@ func ParsePort(s string) (Port, error) {
 	return Port{}, fmt.Errorf("read port %q: the protocol must be TCP, UDP or SCTP", s)
 }
 
-// Ports are those that the cluster's policies name, in order: of a range the first, for a name the numbers that pods
-// give it.
+// Ports returns the sorted ports that the cluster's policies refer to. It uses the first port of a range, and resolves
+// named ports on all pods.
 func Ports(c policy.Cluster) []Port {
 	found := map[Port]bool{}
 	for _, r := range rules(c.Policies) {
@@ -64,7 +64,7 @@ func Ports(c policy.Cluster) []Port {
 func numbers(c policy.Cluster, p policy.Port) []uint16 {
 	switch {
 	case p.Name == "" && p.First == 0:
-		return nil // all of the protocol
+		return nil // the rule allows all ports of the protocol
 	case p.Name == "":
 		return []uint16{p.First}
 	}

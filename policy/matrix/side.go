@@ -9,13 +9,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// side is an address as policies see it. Sides of one kind differ only in the node they belong to.
+// addrInfo describes an IP as policies see it. IPs of one equivalence class differ only in their node.
 type side struct {
-	pod      *identity.Pod // nil: not a pod
-	ofNode   bool          // the address is a node's
+	pod      *identity.Pod // nil if the IP is not a pod's
+	ofNode   bool          // the IP belongs to a node
 	kind     int
-	node     int   // the index of the node on which the pod runs, or -1
-	policies []int // the indexes of those that select the pod
+	node     int   // index of the node whose pod CIDRs contain the IP, or -1
+	policies []int // indexes of the policies that select the pod
 }
 
 func (s *side) name() string {
@@ -25,7 +25,7 @@ func (s *side) name() string {
 	return s.pod.Name
 }
 
-// side finds out about an address, once.
+// lookupAddr returns the addrInfo for a, and caches it.
 func (m *Matrix) side(a netip.Addr) *side {
 	if s := m.sides[a]; s != nil {
 		return s
@@ -49,7 +49,7 @@ func (m *Matrix) side(a netip.Addr) *side {
 	return s
 }
 
-// kind numbers the kinds.
+// internClass returns the ID of the equivalence class with the given key.
 func (m *Matrix) kind(name string) int {
 	n, known := m.kinds[name]
 	if !known {
@@ -73,7 +73,7 @@ func (m *Matrix) selectingPolicies(id *identity.Identity) []int {
 	return found
 }
 
-// inBlocks says which blocks contain an address.
+// blockMembershipKey encodes which of the policies' CIDR blocks contain a.
 func (m *Matrix) inBlocks(a netip.Addr) string {
 	var in []byte
 	for i, b := range m.blocks {
@@ -84,7 +84,7 @@ func (m *Matrix) inBlocks(a netip.Addr) string {
 	return string(in)
 }
 
-// blocks are the different ones of all policies.
+// distinctBlocks returns the distinct CIDR blocks of all policies.
 func blocks(policies []policy.Policy) []policy.Block {
 	var out []policy.Block
 	seen := map[string]bool{}
@@ -102,7 +102,7 @@ func blocks(policies []policy.Policy) []policy.Block {
 	return out
 }
 
-// rules are those of both directions of all policies.
+// allRules returns the ingress and egress rules of all policies.
 func rules(policies []policy.Policy) []policy.Rule {
 	var out []policy.Rule
 	for _, p := range policies {
