@@ -19,17 +19,17 @@ type Group struct {
 // of those are pods, pods on different nodes are kept separate.
 func (m *Matrix) Groups(ends, others []End) []Group {
 	withNodes := slices.ContainsFunc(others, func(e End) bool {
-		return slices.ContainsFunc(e.Addresses, func(a netip.Addr) bool { return m.side(a).pod == nil })
+		return slices.ContainsFunc(e.Addresses, func(a netip.Addr) bool { return m.lookupAddr(a).pod == nil })
 	})
 	index := map[string]int{}
 	var out []Group
 	for _, e := range ends {
 		key := e.Namespace + " " + identity.MakeLabels(e.Labels).String()
 		for _, a := range e.Addresses {
-			s := m.side(a)
-			key += " " + family(a) + strconv.Itoa(s.kind)
+			s := m.lookupAddr(a)
+			key += " " + familyName(a) + strconv.Itoa(s.classID)
 			if withNodes {
-				key += "@" + strconv.Itoa(s.node)
+				key += "@" + strconv.Itoa(s.nodeIndex)
 			}
 		}
 		i, known := index[key]

@@ -38,7 +38,7 @@ type Cell struct {
 	Family  string
 	Allowed bool
 
-	answer   *policy.Verdict
+	verdict  *policy.Verdict
 	src, dst string // pod names, without namespace
 }
 
@@ -47,47 +47,47 @@ func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.src, c.dst) }
 
 // VerdictAs is like Verdict, but uses from and to, such as group names, for the two pods in the reason text.
 func (c Cell) VerdictAs(from, to string) policy.Verdict {
-	v := *c.answer
-	names := strings.NewReplacer(sourceName, from, destinationName, to)
+	v := *c.verdict
+	names := strings.NewReplacer(sourcePlaceholder, from, destinationPlaceholder, to)
 	v.Egress.Reason, v.Ingress.Reason = names.Replace(v.Egress.Reason), names.Replace(v.Ingress.Reason)
 	return v
 }
 
 // Matrix evaluates flows in one cluster, which the caller must not modify.
 type Matrix struct {
-	cluster   policy.Cluster
-	spaces    map[string]identity.Namespace
-	owner     map[netip.Addr]*identity.Pod
-	ofNodes   map[netip.Addr]bool // the IPs of all nodes
-	ambiguous bool                // some pod has a node's IP
-	blocks    []policy.Block
-	kinds     map[string]int
-	selecting map[identity.Key][]int // indexes of the policies that select each identity
-	sides     map[netip.Addr]*side
-	answers   map[question]*policy.Verdict
-	most      int // size limit of verdictCache
+	cluster            policy.Cluster
+	namespaces         map[string]identity.Namespace
+	podByAddr          map[netip.Addr]*identity.Pod
+	nodeAddrs          map[netip.Addr]bool // the IPs of all nodes
+	podHasNodeAddr     bool                // some pod has a node's IP
+	blocks             []policy.Block
+	classIDs           map[string]int
+	policiesByIdentity map[identity.Key][]int // indexes of the policies that select each identity
+	addrInfos          map[netip.Addr]*addrInfo
+	verdictCache       map[verdictKey]*policy.Verdict
+	maxCached          int // size limit of verdictCache
 }
 
 // New returns a Matrix for c.
 func New(c policy.Cluster) *Matrix {
 	m := &Matrix{
-		cluster: c, spaces: map[string]identity.Namespace{}, owner: map[netip.Addr]*identity.Pod{},
-		ofNodes: map[netip.Addr]bool{}, blocks: blocks(c.Policies), kinds: map[string]int{},
-		selecting: map[identity.Key][]int{}, sides: map[netip.Addr]*side{}, answers: map[question]*policy.Verdict{}, most: maxAnswers,
+		cluster: c, namespaces: map[string]identity.Namespace{}, podByAddr: map[netip.Addr]*identity.Pod{},
+		nodeAddrs: map[netip.Addr]bool{}, blocks: distinctBlocks(c.Policies), classIDs: map[string]int{},
+		policiesByIdentity: map[identity.Key][]int{}, addrInfos: map[netip.Addr]*addrInfo{}, verdictCache: map[verdictKey]*policy.Verdict{}, maxCached: maxCachedVerdicts,
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
-		m.spaces[ns.Name] = ns
+		m.namespaces[ns.Name] = ns
 	}
 	for _, n := range c.Nodes {
 		for _, a := range n.All() {
-			m.ofNodes[a] = true
+			m.nodeAddrs[a] = true
 		}
 	}
 	for i, p := range c.Pods {
 		for _, a := range p.Addresses {
-			m.ambiguous = m.ambiguous || m.ofNodes[a]
-			if m.owner[a] == nil || p.Newer(*m.owner[a]) {
-				m.owner[a] = &c.Pods[i]
+			m.podHasNodeAddr = m.podHasNodeAddr || m.nodeAddrs[a]
+			if m.podByAddr[a] == nil || p.Newer(*m.podByAddr[a]) {
+				m.podByAddr[a] = &c.Pods[i]
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func New(c policy.Cluster) *Matrix {
 
 // Owner returns the newest pod with IP a, or false if there is none.
 func (m *Matrix) Owner(a netip.Addr) (identity.PodKey, bool) {
-	p := m.owner[a]
+	p := m.podByAddr[a]
 	if p == nil {
 		return identity.PodKey{}, false
 	}
@@ -129,31 +129,31 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 		if slices.ContainsFunc(from.Addresses[:i], func(a netip.Addr) bool { return a.Is4() == src.Is4() }) {
 			continue
 		}
-		dst, ok := ofFamily(to.Addresses, src)
+		dst, ok := firstOfFamily(to.Addresses, src)
 		if !ok {
 			continue
 		}
 		if src == dst {
-			src, dst = apart(from, to, src)
+			src, dst = distinctReplicas(from, to, src)
 		}
-		cells = append(cells, m.cell(from, to, policy.Flow{Source: src, Destination: dst, Protocol: p.Protocol, Port: p.Number}))
+		cells = append(cells, m.newCell(from, to, policy.Flow{Source: src, Destination: dst, Protocol: p.Protocol, Port: p.Number}))
 	}
 	if len(cells) < 2 || cells[0].Allowed == cells[1].Allowed {
 		return cells[:min(1, len(cells))]
 	}
 	for i := range cells {
-		cells[i].Family = family(cells[i].Flow.Source)
+		cells[i].Family = familyName(cells[i].Flow.Source)
 	}
 	return cells
 }
 
 // distinctReplicas returns the source and destination IP for traffic from IP a to itself. It substitutes the Twin's IP
 // on one side, if there is one.
-func apart(from, to *End, a netip.Addr) (src, dst netip.Addr) {
-	if twin, ok := ofFamily(to.Twin, a); ok {
+func distinctReplicas(from, to *End, a netip.Addr) (src, dst netip.Addr) {
+	if twin, ok := firstOfFamily(to.Twin, a); ok {
 		return a, twin
 	}
-	if twin, ok := ofFamily(from.Twin, a); ok {
+	if twin, ok := firstOfFamily(from.Twin, a); ok {
 		return twin, a
 	}
 	return a, a
@@ -162,19 +162,19 @@ func apart(from, to *End, a netip.Addr) (src, dst netip.Addr) {
 // Hairpin takes the cell for a pod's traffic to its own IP, and returns the cell for the same traffic through a
 // Service. It returns false if c is another kind of cell or the verdict is the same.
 func (m *Matrix) Hairpin(c Cell) (other Cell, ok bool) {
-	src, dst := m.side(c.Flow.Source), m.side(c.Flow.Destination)
+	src, dst := m.lookupAddr(c.Flow.Source), m.lookupAddr(c.Flow.Destination)
 	if src.pod == nil || src.pod != dst.pod || c.Flow.Hairpin {
 		return Cell{}, false
 	}
 	f := c.Flow
 	f.Hairpin = true
-	other = m.cell(c.From, c.To, f)
+	other = m.newCell(c.From, c.To, f)
 	other.Family = c.Family
 	return other, other.Allowed != c.Allowed
 }
 
 // firstOfFamily returns the first IP in all that has the same family as other.
-func ofFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
+func firstOfFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 	i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == other.Is4() })
 	if i < 0 {
 		return netip.Addr{}, false
@@ -182,15 +182,15 @@ func ofFamily(all []netip.Addr, other netip.Addr) (netip.Addr, bool) {
 	return all[i], true
 }
 
-func family(a netip.Addr) string {
+func familyName(a netip.Addr) string {
 	if a.Is4() {
 		return "IPv4"
 	}
 	return "IPv6"
 }
 
-func (m *Matrix) cell(from, to *End, f policy.Flow) Cell {
-	src, dst := m.side(f.Source), m.side(f.Destination)
-	v := m.answer(src, dst, f)
-	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, answer: v, src: src.name(), dst: dst.name()}
+func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {
+	src, dst := m.lookupAddr(f.Source), m.lookupAddr(f.Destination)
+	v := m.cachedVerdict(src, dst, f)
+	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, verdict: v, src: src.podName(), dst: dst.podName()}
 }

@@ -19,9 +19,9 @@ import (
 
 // addEdgeCases modifies c with transient states that real clusters have and random ones lack, such as shared IPs or an
 // unknown namespace.
-func oddities(r *rand.Rand, c *policy.Cluster) {
+func addEdgeCases(r *rand.Rand, c *policy.Cluster) {
 	for i := range c.Policies {
-		tier(r, &c.Policies[i])
+		maybeMakeClusterPolicy(r, &c.Policies[i])
 	}
 	some := func() *identity.Pod { return &c.Pods[r.IntN(len(c.Pods))] }
 	switch r.IntN(8) {
@@ -39,7 +39,7 @@ func oddities(r *rand.Rand, c *policy.Cluster) {
 }
 
 // maybeMakeClusterPolicy converts a NetworkPolicy to a random ClusterNetworkPolicy, half of the time.
-func tier(r *rand.Rand, p *policy.Policy) {
+func maybeMakeClusterPolicy(r *rand.Rand, p *policy.Policy) {
 	if p.Tier != policy.NetworkPolicy || r.IntN(2) == 0 {
 		return
 	}
@@ -60,7 +60,7 @@ func tier(r *rand.Rand, p *policy.Policy) {
 }
 
 // allEndpoints returns an endpoint for each pod and node IP of c, and for a few other IPs.
-func ends(c policy.Cluster) []matrix.End {
+func allEndpoints(c policy.Cluster) []matrix.End {
 	var out []matrix.End
 	for _, p := range c.Pods {
 		out = append(out, matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses})
@@ -80,15 +80,15 @@ func ends(c policy.Cluster) []matrix.End {
 
 // TestMatrixAgreesWithDecide checks on random clusters that every cell has the same verdict and reason as
 // policy.Decide.
-func TestMatrixIsDecide(t *testing.T) {
+func TestMatrixAgreesWithDecide(t *testing.T) {
 	ports := []matrix.Port{{Protocol: identity.TCP, Number: 80}, {Protocol: identity.UDP, Number: 53}, {Protocol: 1}}
 	cells, twice, hairpins := 0, 0, 0
 	for seed := range uint64(60) {
 		r := random.New(seed)
 		c := random.Cluster(r)
 		c.Answers = nil
-		oddities(r, &c)
-		all := ends(c)
+		addEdgeCases(r, &c)
+		all := allEndpoints(c)
 		m := matrix.New(c)
 		for cell := range m.Cells(all, all, ports) {
 			cells++
@@ -114,7 +114,7 @@ func TestMatrixIsDecide(t *testing.T) {
 
 // TestTwinIsUsedOnlyForTrafficToSelf checks that an endpoint with several replicas uses the second one only when it is
 // both source and destination.
-func TestTwin(t *testing.T) {
+func TestTwinIsUsedOnlyForTrafficToSelf(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
 	db := matrix.End{Name: "a/db", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.3")}}
@@ -143,18 +143,18 @@ func TestTwin(t *testing.T) {
 }
 
 // TestGroupMembersHaveEqualConnectivity checks both directions on random clusters.
-func TestGroupsAreAlike(t *testing.T) {
+func TestGroupMembersHaveEqualConnectivity(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	grouped := 0
 	for seed := range uint64(100) {
 		r := random.New(seed)
 		c := random.Replicated(r)
-		m, all := matrix.New(c), ends(c)
+		m, all := matrix.New(c), allEndpoints(c)
 		for _, others := range [][]matrix.End{all, all[:len(c.Pods)]} {
 			for _, g := range m.Groups(all, others) {
 				for i := range g.Ends[1:] {
 					grouped++
-					alike(t, m, [2]*matrix.End{&g.Ends[0], &g.Ends[i+1]}, others, port)
+					checkSameConnectivity(t, m, [2]*matrix.End{&g.Ends[0], &g.Ends[i+1]}, others, port)
 				}
 			}
 		}
@@ -164,18 +164,18 @@ func TestGroupsAreAlike(t *testing.T) {
 	}
 }
 
-func alike(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, others []matrix.End, port matrix.Port) {
+func checkSameConnectivity(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, others []matrix.End, port matrix.Port) {
 	t.Helper()
 	for i := range others {
 		other := &others[i]
-		if samePod(m, other, pair[0]) || samePod(m, other, pair[1]) {
+		if shareIPOrPod(m, other, pair[0]) || shareIPOrPod(m, other, pair[1]) {
 			continue
 		}
-		for _, way := range []func(e *matrix.End) []matrix.Cell{
+		for _, direction := range []func(e *matrix.End) []matrix.Cell{
 			func(e *matrix.End) []matrix.Cell { return m.Between(e, other, port) },
 			func(e *matrix.End) []matrix.Cell { return m.Between(other, e, port) },
 		} {
-			a, b := way(pair[0]), way(pair[1])
+			a, b := direction(pair[0]), direction(pair[1])
 			if !slices.EqualFunc(a, b, func(a, b matrix.Cell) bool { return a.Allowed == b.Allowed && a.Family == b.Family }) {
 				t.Fatalf("%s and %s differ towards %s", pair[0].Name, pair[1].Name, other.Name)
 			}
@@ -184,7 +184,7 @@ func alike(t *testing.T, m *matrix.Matrix, pair [2]*matrix.End, others []matrix.
 }
 
 // shareIPOrPod reports whether two endpoints have an IP in common, or IPs of the same pod.
-func samePod(m *matrix.Matrix, a, b *matrix.End) bool {
+func shareIPOrPod(m *matrix.Matrix, a, b *matrix.End) bool {
 	for _, x := range a.Addresses {
 		for _, y := range b.Addresses {
 			p, isPod := m.Owner(x)
@@ -196,7 +196,7 @@ func samePod(m *matrix.Matrix, a, b *matrix.End) bool {
 	return false
 }
 
-func TestGroupNames(t *testing.T) {
+func TestGroupIsNamedByCommonPrefix(t *testing.T) {
 	end := func(namespace, name, app string, i int) matrix.End {
 		return matrix.End{Name: namespace + "/" + name, Namespace: namespace, Labels: map[string]string{"app": app}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})}}
 	}
@@ -215,7 +215,7 @@ func TestGroupNames(t *testing.T) {
 	}
 }
 
-func TestPorts(t *testing.T) {
+func TestPortsListsThoseInPolicies(t *testing.T) {
 	tcp := func(first, last uint16) policy.Port {
 		return policy.Port{Protocol: identity.TCP, First: first, Last: last}
 	}
@@ -231,7 +231,7 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-func TestParsePort(t *testing.T) {
+func TestParsePortDefaultsToTCPAndRejectsInvalid(t *testing.T) {
 	for in, want := range map[string]string{"80": "80/TCP", " 53/udp": "53/UDP", "9/SCTP": "9/SCTP", "0": "", "65536": "", "x": "", "80/": "", "80/ICMP": "", "": ""} {
 		p, err := matrix.ParsePort(in)
 		if (err != nil) != (want == "") || err == nil && p.String() != want {
@@ -241,7 +241,7 @@ func TestParsePort(t *testing.T) {
 }
 
 // largeCluster returns a cluster of 10,000 pods in 500 classes, with 1,000 policies.
-func big(t testing.TB) (policy.Cluster, []matrix.End) {
+func largeCluster(t testing.TB) (policy.Cluster, []matrix.End) {
 	t.Helper()
 	selector := func(app int) labels.Selector {
 		return labels.SelectorFromSet(labels.Set{"app": fmt.Sprint("app", app)})
@@ -262,12 +262,12 @@ func big(t testing.TB) (policy.Cluster, []matrix.End) {
 			Ingress: &policy.Rules{{Peers: []policy.Peer{{Namespaces: labels.Everything(), Pods: selector(i % 10)}}, AllPorts: true}},
 		})
 	}
-	return c, ends(c)[:10_000]
+	return c, allEndpoints(c)[:10_000]
 }
 
 // BenchmarkMatrix evaluates 10,000 source pods against the 200 pods of one namespace.
 func BenchmarkMatrix(b *testing.B) {
-	c, all := big(b)
+	c, all := largeCluster(b)
 	to := slices.DeleteFunc(slices.Clone(all), func(e matrix.End) bool { return e.Namespace != "ns7" })
 	port := []matrix.Port{{Protocol: identity.TCP, Number: 80}}
 	for b.Loop() {

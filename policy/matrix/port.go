@@ -51,9 +51,9 @@ func ParsePort(s string) (Port, error) {
 // named ports on all pods.
 func Ports(c policy.Cluster) []Port {
 	found := map[Port]bool{}
-	for _, r := range rules(c.Policies) {
+	for _, r := range allRules(c.Policies) {
 		for _, port := range r.Ports {
-			for _, n := range numbers(c, port) {
+			for _, n := range representativePorts(c, port) {
 				found[Port{port.Protocol, n}] = true
 			}
 		}
@@ -61,7 +61,7 @@ func Ports(c policy.Cluster) []Port {
 	return slices.SortedFunc(maps.Keys(found), Port.Compare)
 }
 
-func numbers(c policy.Cluster, p policy.Port) []uint16 {
+func representativePorts(c policy.Cluster, p policy.Port) []uint16 {
 	switch {
 	case p.Name == "" && p.First == 0:
 		return nil // the rule allows all ports of the protocol

@@ -10,15 +10,15 @@ import (
 )
 
 // addrInfo describes an IP as policies see it. IPs of one equivalence class differ only in their node.
-type side struct {
-	pod      *identity.Pod // nil if the IP is not a pod's
-	ofNode   bool          // the IP belongs to a node
-	kind     int
-	node     int   // index of the node whose pod CIDRs contain the IP, or -1
-	policies []int // indexes of the policies that select the pod
+type addrInfo struct {
+	pod        *identity.Pod // nil if the IP is not a pod's
+	isNodeAddr bool          // the IP belongs to a node
+	classID    int
+	nodeIndex  int   // index of the node whose pod CIDRs contain the IP, or -1
+	policies   []int // indexes of the policies that select the pod
 }
 
-func (s *side) name() string {
+func (s *addrInfo) podName() string {
 	if s.pod == nil {
 		return ""
 	}
@@ -26,41 +26,41 @@ func (s *side) name() string {
 }
 
 // lookupAddr returns the addrInfo for a, and caches it.
-func (m *Matrix) side(a netip.Addr) *side {
-	if s := m.sides[a]; s != nil {
+func (m *Matrix) lookupAddr(a netip.Addr) *addrInfo {
+	if s := m.addrInfos[a]; s != nil {
 		return s
 	}
-	s := &side{ofNode: m.ofNodes[a], node: m.nodeOf(a)}
-	m.sides[a] = s
-	p := m.owner[a]
+	s := &addrInfo{isNodeAddr: m.nodeAddrs[a], nodeIndex: m.nodeIndexOf(a)}
+	m.addrInfos[a] = s
+	p := m.podByAddr[a]
 	if p == nil {
-		s.kind = m.kind("address " + a.String())
+		s.classID = m.internClass("address " + a.String())
 		return s
 	}
-	ns, known := m.spaces[p.Namespace]
+	ns, known := m.namespaces[p.Namespace]
 	if !known {
-		s.kind = m.kind("address " + a.String())
+		s.classID = m.internClass("address " + a.String())
 		return s
 	}
 	id := identity.New(ns, *p)
 	key := id.Key()
 	s.pod, s.policies = p, m.selectingPolicies(id)
-	s.kind = m.kind("pod " + string(key[:]) + m.inBlocks(a))
+	s.classID = m.internClass("pod " + string(key[:]) + m.blockMembershipKey(a))
 	return s
 }
 
 // internClass returns the ID of the equivalence class with the given key.
-func (m *Matrix) kind(name string) int {
-	n, known := m.kinds[name]
+func (m *Matrix) internClass(name string) int {
+	n, known := m.classIDs[name]
 	if !known {
-		n = len(m.kinds)
-		m.kinds[name] = n
+		n = len(m.classIDs)
+		m.classIDs[name] = n
 	}
 	return n
 }
 
 func (m *Matrix) selectingPolicies(id *identity.Identity) []int {
-	found, known := m.selecting[id.Key()]
+	found, known := m.policiesByIdentity[id.Key()]
 	if known {
 		return found
 	}
@@ -69,12 +69,12 @@ func (m *Matrix) selectingPolicies(id *identity.Identity) []int {
 			found = append(found, i)
 		}
 	}
-	m.selecting[id.Key()] = found
+	m.policiesByIdentity[id.Key()] = found
 	return found
 }
 
 // blockMembershipKey encodes which of the policies' CIDR blocks contain a.
-func (m *Matrix) inBlocks(a netip.Addr) string {
+func (m *Matrix) blockMembershipKey(a netip.Addr) string {
 	var in []byte
 	for i, b := range m.blocks {
 		if b.Contains(a) {
@@ -85,15 +85,15 @@ func (m *Matrix) inBlocks(a netip.Addr) string {
 }
 
 // distinctBlocks returns the distinct CIDR blocks of all policies.
-func blocks(policies []policy.Policy) []policy.Block {
+func distinctBlocks(policies []policy.Policy) []policy.Block {
 	var out []policy.Block
 	seen := map[string]bool{}
-	for _, r := range rules(policies) {
+	for _, r := range allRules(policies) {
 		for _, peer := range r.Peers {
 			if peer.Block == nil {
 				continue
 			}
-			if name := blockName(*peer.Block); !seen[name] {
+			if name := blockKey(*peer.Block); !seen[name] {
 				seen[name] = true
 				out = append(out, *peer.Block)
 			}
@@ -103,7 +103,7 @@ func blocks(policies []policy.Policy) []policy.Block {
 }
 
 // allRules returns the ingress and egress rules of all policies.
-func rules(policies []policy.Policy) []policy.Rule {
+func allRules(policies []policy.Policy) []policy.Rule {
 	var out []policy.Rule
 	for _, p := range policies {
 		for _, in := range []*policy.Rules{p.Ingress, p.Egress} {
@@ -115,7 +115,7 @@ func rules(policies []policy.Policy) []policy.Rule {
 	return out
 }
 
-func blockName(b policy.Block) string {
+func blockKey(b policy.Block) string {
 	name := b.CIDR.String()
 	for _, e := range b.Except {
 		name += " " + e.String()
@@ -123,7 +123,7 @@ func blockName(b policy.Block) string {
 	return name
 }
 
-func (m *Matrix) nodeOf(a netip.Addr) int {
+func (m *Matrix) nodeIndexOf(a netip.Addr) int {
 	return slices.IndexFunc(m.cluster.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})

@@ -13,7 +13,7 @@ import (
 
 // TestVerdictCacheIsBoundedAndCorrect uses more pairs of pod classes than the cache holds, and compares every verdict
 // with policy.Decide.
-func TestAnswersAreBounded(t *testing.T) {
+func TestVerdictCacheIsBoundedAndCorrect(t *testing.T) {
 	c := policy.Cluster{Namespaces: []identity.Namespace{{Name: "n"}}}
 	var ends []End
 	for i := range 30 {
@@ -27,11 +27,11 @@ func TestAnswersAreBounded(t *testing.T) {
 		})
 	}
 	m := New(c)
-	m.most = 100
+	m.maxCached = 100
 	cells := 0
 	for cell := range m.Cells(ends, ends, []Port{{identity.TCP, 80}, {identity.UDP, 53}}) {
-		if cells++; len(m.answers) > m.most {
-			t.Fatalf("%d answers are remembered", len(m.answers))
+		if cells++; len(m.verdictCache) > m.maxCached {
+			t.Fatalf("%d answers are remembered", len(m.verdictCache))
 		}
 		if want := policy.Decide(c, cell.Flow); cell.Verdict() != want {
 			t.Fatalf("%v: %+v, want %+v", cell.Flow, cell.Verdict(), want)
