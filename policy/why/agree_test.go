@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// TestNoFalseAlarm: where each node's kernel has the rules that the policies ask for, none is said to differ from them, and the
-// verdict is the specification's.
+// TestCorrectRulesAreNeverReportedAsDiffering traces random flows through correctly compiled rulesets, and checks that
+// no hop reports a difference between the kernel and the policies.
 func TestNoFalseAlarm(t *testing.T) {
 	asked := 0
 	for s := range uint64(60) {

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// heard is what agents answered.
+// agentResponses holds the requests to the agents on a path, and their responses in the same order.
 type heard struct {
 	asks    []Ask
 	answers []Answer
@@ -31,7 +31,7 @@ func (h heard) of(node string) Answer {
 	return h.at(slices.IndexFunc(h.asks, func(a Ask) bool { return a.Node == node }))
 }
 
-// verified reports whether the agent responded, and is recent enough to check the node.
+// hasNodeChecks reports whether the agent responded, and is recent enough to check its node.
 func (a Answer) verified() bool { return a.Passage != nil && len(a.Passage.Checks) > 0 }
 
 func (a Answer) checks(kinds ...agentapi.CheckKind) []agentapi.Check {
@@ -41,7 +41,7 @@ func (a Answer) checks(kinds ...agentapi.CheckKind) []agentapi.Check {
 	return slices.DeleteFunc(slices.Clone(a.Passage.Checks), func(c agentapi.Check) bool { return !slices.Contains(kinds, c.Kind) })
 }
 
-// verify applies some kinds of an agent's checks to the station.
+// applyChecks updates the hop's verdict and notes from an agent's checks of the given kinds.
 func (s *Station) verify(a Answer, kinds ...agentapi.CheckKind) {
 	checks := a.checks(kinds...)
 	if !a.verified() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && a.interrupted() {
@@ -55,7 +55,7 @@ func (s *Station) verify(a Answer, kinds ...agentapi.CheckKind) {
 		case agentapi.CheckFailed:
 			s.stop(s.Node + ": " + s.note("%s", c.Detail))
 			if c.Kind == agentapi.CheckFirewall {
-				s.Notes = append(s.Notes, a.Passage.Obstacles...) // they have the remedy
+				s.Notes = append(s.Notes, a.Passage.Obstacles...) // the obstacles include the remedy
 			}
 		case agentapi.CheckDiverted:
 			s.divert(s.Node + ": " + s.note("%s", c.Detail))
@@ -68,12 +68,12 @@ func (s *Station) verify(a Answer, kinds ...agentapi.CheckKind) {
 	}
 }
 
-// interrupted reports whether a finding may have kept the agent from checking the rest of the path.
+// checksCutShort reports whether a check that did not pass may have kept the agent from checking the rest of the path.
 func (a Answer) interrupted() bool {
 	return slices.ContainsFunc(a.Passage.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
-// explainUnverified gives the reason if the station's node was not checked.
+// explainUnverified marks the hop as unclear, with the reason, if its node's agent did not respond or is too old.
 func (h heard) explainUnverified(s *Station, a Answer) {
 	switch {
 	case a.Passage == nil:
@@ -89,7 +89,7 @@ func (h heard) explainUnverified(s *Station, a Answer) {
 	}
 }
 
-// against is what the API server has against a node, to be added to why its agent does not answer.
+// nodeConditionsSuffix returns a node's unhealthy conditions as a suffix for a message, or "".
 func (h heard) against(node string) string {
 	if h.unfit[node] == "" {
 		return ""
@@ -97,7 +97,7 @@ func (h heard) against(node string) string {
 	return "; Node conditions: " + h.unfit[node]
 }
 
-// hears reports whether another node hears this one through the tunnel.
+// respondsToTunnelProbes reports whether any agent currently gets responses to its tunnel probes from node.
 func (h heard) hears(node string) bool {
 	return slices.ContainsFunc(h.answers, func(a Answer) bool {
 		return a.Report != nil && slices.ContainsFunc(a.Report.Ways, func(w agentapi.Way) bool {

@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// decisive returns the overall verdict with its station and cause: the first that stops the connection, or else is unclear.
+// overallVerdict returns the verdict of a trace, with the deciding hop and cause. That is the first hop that stops the
+// connection, or else the first unclear hop that has a cause.
 func decisive(all []Station) (v Verdict, at Kind, cause string) {
 	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Stops }); i >= 0 {
 		return Stops, all[i].Kind, cmp.Or(all[i].cause, all[i].Says)
@@ -20,10 +21,11 @@ func decisive(all []Station) (v Verdict, at Kind, cause string) {
 	return Passes, "", ""
 }
 
-// mostSeen bounds the records that are shown.
+// maxRecentFlows limits the flow records in a Result.
 const mostSeen = 4
 
-// seen are the last records of this connection at both ends. Those of pods that had an address before are of others.
+// recentFlows returns the newest flow records of this connection from all agents. It skips records of pods that
+// previously had one of the IPs.
 func (c *course) seen(answers []Answer) []flow.Record {
 	var all []flow.Record
 	for _, a := range answers {
@@ -37,7 +39,7 @@ func (c *course) seen(answers []Answer) []flow.Record {
 	return all[max(0, len(all)-mostSeen):]
 }
 
-// was reports whether a record can be of who is there now.
+// matchesRecord reports whether a recorded endpoint could be the pod that has this IP now.
 func (p place) was(recorded flow.Party) bool {
 	if p.pod == nil || recorded.Who == nil || recorded.Pod == "" {
 		return true
@@ -45,8 +47,8 @@ func (p place) was(recorded flow.Party) bool {
 	return recorded.Pod == p.pod.Name && recorded.Namespace == p.pod.Namespace
 }
 
-// problems are what a node says of itself that has to do with an end of the connection; all of it, if its kernel does not do what the
-// policies say.
+// relevantProblems returns the problems in a node's report that mention the source or destination pod. If the kernel's
+// verdict differs from the policies, it returns all of them.
 func (c *course) problems(r *agentapi.Report, k *Kernel) []string {
 	if r == nil {
 		return nil

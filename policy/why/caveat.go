@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// caveats are sentences about the policies that decide an end, where these are enforced for a time only, or not as they are written.
+// policyCaveats returns a note for each policy behind decision d that has an expiry time or is not enforced as written.
 func (c *course) caveats(f policy.Flow, d policy.Decision) (notes []string) {
 	subject := f.Destination
 	if d.Direction == policy.Egress {

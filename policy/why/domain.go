@@ -7,11 +7,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// clusterDomain is the end of Services' names, unless somebody has chosen another.
+// clusterDomain is the default DNS suffix of Service names.
 const clusterDomain = "svc.cluster.local"
 
-// domain is the name by which the sender learns the destination's own address: a domain's, or that of a headless Service. It is
-// empty for all others.
+// destinationDomain returns the DNS name that the source resolves to the destination's IP: an external domain or a
+// headless Service. Otherwise it returns "".
 func (c *course) domain(to Target) string {
 	switch {
 	case len(to.Resolved) > 0:
@@ -22,7 +22,7 @@ func (c *course) domain(to Target) string {
 	return ""
 }
 
-// answered is the cluster in which a name server has answered the sender that a domain has the destination's address.
+// withDNSAnswer returns a copy of the cluster in which the source pod has resolved domain to the destination's IP.
 func (c *course) answered(world policy.Cluster, domain policy.Domain) policy.Cluster {
 	world.Answers = append(world.Answers[:len(world.Answers):len(world.Answers)], policy.Answer{
 		Pod: c.from.pod.PodKey, Name: domain, Address: c.to.address,
@@ -30,8 +30,9 @@ func (c *course) answered(world policy.Cluster, domain policy.Domain) policy.Clu
 	return world
 }
 
-// hear returns the way as the sender's kernel knows it: what name servers have answered a pod nobody else knows. If the kernel lets
-// through what only a domain name allows, a name server has answered with it.
+// inferDNSAnswer returns the path, updated with the DNS answer that the source's kernel must have. Only that kernel
+// knows what a pod has resolved. If it allows traffic that only a domain name rule could allow, the pod must have
+// resolved that name.
 func (c course) hear(p *agentapi.Passage) *course {
 	if p == nil || !p.Passes || c.Egress.Allowed || c.from.pod == nil {
 		return &c

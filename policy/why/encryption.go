@@ -11,7 +11,8 @@ const (
 	EncryptionUnknown Encryption = "unknown"
 )
 
-// encryption combines the route lookups of the nodes that send the connection on.
+// encryption determines whether the connection is encrypted, from the route lookups of the nodes that send or forward
+// it.
 func (c *course) encryption(h heard) Encryption {
 	switch {
 	case c.from.node == "" || c.to.node == "":

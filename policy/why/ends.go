@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// departure is the station of the source.
+// sourceHop returns the hop for the connection's source.
 func (c *course) departure(h heard) Station {
 	s := Station{Kind: Source, Node: c.from.node, Verdict: Passes, Says: c.from.String()}
 	for _, end := range []place{c.from, c.to} {
@@ -38,7 +38,8 @@ func (c *course) departure(h heard) Station {
 	return s
 }
 
-// verifyPod compares a pod of the API with its node's attachments, pod CIDRs and problems.
+// verifyPod checks that a pod from the API matches its node's CNI attachment, is within the node's pod CIDRs, and has
+// no reported errors.
 func (c *course) verifyPod(s *Station, p place, attached string, r *agentapi.Report) {
 	if p.pod == nil || p.pod.HostNetwork {
 		return
@@ -72,7 +73,7 @@ func (c *course) outsidePodCIDR(p place) bool {
 	})
 }
 
-// balancing is the station of a Service or hostPort.
+// serviceHop returns the hop for a Service or hostPort.
 func (c *course) balancing(h heard) Station {
 	s := Station{Kind: Balancing, Verdict: Passes}
 	backend := fmt.Sprintf("%s port %s", c.to, Port{Number: c.in.Port, Protocol: c.in.Protocol})
@@ -101,13 +102,13 @@ func (c *course) balancing(h heard) Station {
 	return s
 }
 
-// verifyEntry adds the findings of the node that translates the destination.
+// verifyDNATNode adds the checks of the node that performs the DNAT.
 func (c *course) verifyEntry(s *Station, h heard) {
 	a := h.of(c.entry)
 	s.Node = c.entry
 	s.verify(a, agentapi.CheckNAT)
 	switch {
-	case len(s.Checks) == 0: // the agent did not get that far
+	case len(s.Checks) == 0: // the agent stopped before it checked NAT
 		s.doubt("")
 	case s.Verdict != Stops:
 	case c.via.entrance == byOuter:
@@ -123,7 +124,7 @@ func (c *course) verifyEntry(s *Station, h heard) {
 	}
 }
 
-// arrival is the station of the destination.
+// destinationHop returns the hop for the connection's destination.
 func (c *course) arrival(h heard) Station {
 	s := Station{Kind: Destination, Node: c.to.node, Verdict: Passes, Says: c.to.String()}
 	switch {

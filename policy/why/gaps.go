@@ -8,22 +8,23 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Gaps describes a World that was read with limited permissions.
+// Gaps describes what is missing from a World because the user has limited permissions.
 type Gaps struct {
-	// Unchecked is what could not be read, each entry with the missing permission.
+	// Unchecked lists what could not be read, each entry with the missing permission.
 	Unchecked []string
-	// Addresses reports that pods, Services or nodes are missing, so that an unknown IP need not be external.
+	// Addresses is true if pods, Services or nodes are missing, so that an unknown IP need not be external.
 	Addresses bool
 }
 
-// mayOwn reports whether an object that is missing from the World may have the address. Public addresses count as external.
+// mayBeUnreadable reports whether an object that is missing from the World could have the endpoint's IP. Public IPs
+// count as external.
 func (g Gaps) mayOwn(p place) bool {
 	shared := netip.MustParsePrefix("100.64.0.0/10")
 	return g.Addresses && p.pod == nil && (p.node != "" || p.free != "" || p.address.IsPrivate() || shared.Contains(p.address))
 }
 
-// WithUnreadable adds a placeholder for a pod or workload in a namespace that the user may not read, so that the policies of the
-// other end can still be evaluated. It returns the target that names the placeholder.
+// WithUnreadable adds a placeholder for a pod or workload in a namespace that the user may not read, so that the other
+// endpoint's policies can still be evaluated. It returns the target that refers to the placeholder.
 func (w World) WithUnreadable(t Target) (World, Target) {
 	dummies := []netip.Addr{netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")}
 	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, hidden: true})
@@ -33,7 +34,8 @@ func (w World) WithUnreadable(t Target) (World, Target) {
 
 func (p place) hidden() bool { return p.pod != nil && p.pod.hidden }
 
-// dependsOnHiddenPeer reports whether a decision could change with the labels, ports or IP of a placeholder.
+// dependsOnHiddenPeer reports whether decision d could change with the labels, ports or IP of a pod that the user may
+// not read.
 func (c *course) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
 	if !c.from.hidden() && !c.to.hidden() {
 		return false

@@ -11,36 +11,37 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// course is one way that a connection can take. The node of each end may see another flow, where a Service is between them.
+// connectionPath is one path that a connection can take. If a Service translates it, the source's and destination's
+// nodes may see different flows.
 type course struct {
 	from, to place
 	out, in  policy.Flow
 	via      *access
-	sender   string         // the node from which it goes to the destination's
-	dialed   netip.AddrPort // what the client connects to
-	entry    string         // the node that translates dialed to the destination, if any
+	sender   string         // the node that sends the traffic to the destination's node
+	dialed   netip.AddrPort // the IP and port that the client connects to
+	entry    string         // the node that DNATs dialed to the destination, if any
 	world    policy.Cluster
-	refused  map[policy.Name]string // of the World
+	refused  map[policy.Name]string // from World.Refused
 	policy.Verdict
-	heard policy.Domain // by which the sender's kernel knows the destination, as hear found
+	heard policy.Domain // the domain that the source has resolved to the destination, as inferred by inferDNSAnswer
 }
 
-// Journey is the way that is shown, as far as it can be known without the nodes' agents.
+// Journey is a planned trace: the path of a connection as far as it is known without querying the agents.
 type Journey struct {
 	question     Question
-	course       *course // nil: it ends before anything is sent
+	course       *course // nil if the connection fails before a packet is sent
 	end          []Station
 	others       string
-	unfit        map[string]string // of the World
+	unfit        map[string]string // from World.Unfit
 	gaps         Gaps
-	alternatives []course // from the same source to other pods
-	attempt      *Ask     // the probe of a journey without a course
+	alternatives []course // paths from the same source to other destination pods
+	attempt      *Ask     // the probe to run if path is nil
 }
 
-// most bounds the ways that the policies are asked about: many pods to many.
+// maxPaths limits the paths that are evaluated, since both source and destination can be many pods.
 const most = 200
 
-// Plan finds the way of a connection. An error says what in the question names nothing, or more than one thing.
+// Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
 func (w World) Plan(q Question) (Journey, error) {
 	q.From, q.To = w.named(q.From), w.named(q.To)
 	for _, t := range []Target{q.From, q.To} {
@@ -77,7 +78,8 @@ func isGroupAddress(a netip.Addr) bool {
 	return a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255})
 }
 
-// ways is every way from some places to a target. Trouble says why there is none, and kind where the connection ends then.
+// findPaths returns every path from the given endpoints to the target of q. If there is none, it returns the hop at
+// which the connection stops, and the reason.
 func (w World) ways(q Question, from []place) (all []course, kind Kind, trouble string, err error) {
 	if len(q.To.Resolved) > 0 {
 		return w.straight(q, from)
@@ -103,13 +105,13 @@ func (w World) ways(q Question, from []place) (all []course, kind Kind, trouble 
 	return all, Balancing, fmt.Sprintf("Service %s %s", a.Service, trouble), nil
 }
 
-// stopped is a journey that ends at once.
+// stoppedAt returns j as a trace that consists of one failed hop.
 func (j Journey) stopped(at Kind, trouble string) Journey {
 	j.end = []Station{{Kind: at, Verdict: Stops, Says: trouble}}
 	return j
 }
 
-// straight is every way to what is no Service.
+// directPaths returns every path to a target that is not a Service.
 func (w World) straight(q Question, from []place) (all []course, kind Kind, trouble string, err error) {
 	to, trouble, err := w.places(q.To)
 	if err != nil || trouble != "" {
@@ -131,7 +133,8 @@ func (w World) straight(q Question, from []place) (all []course, kind Kind, trou
 	return all, Destination, "the source and destination have no IP family in common", nil
 }
 
-// at is the port's number and protocol at a place: the only one that the pod there declares, if none is named.
+// resolveFor returns the port's number and protocol at an endpoint. If no port is specified, it uses the only one that
+// the pod declares.
 func (p Port) at(t place) (Port, error) {
 	switch {
 	case p.Protocol == icmp:
@@ -151,7 +154,7 @@ func (p Port) at(t place) (Port, error) {
 	return Port{Number: number, Protocol: protocol}, nil
 }
 
-// choose has the policies decide every way, and takes the first that they stop, or else the first.
+// choosePath evaluates the policies on each path, and selects the first that they deny, or else the first path.
 func (w World) choose(j Journey, all []course) Journey {
 	of, stopped := fmt.Sprint(len(all)), 0
 	if len(all) > most {
@@ -182,7 +185,7 @@ func (w World) choose(j Journey, all []course) Journey {
 	return j
 }
 
-// Alternatives returns the journeys from the same source to the other pods that the destination stands for.
+// Alternatives returns the traces from the same source to the other pods that the destination target matches.
 func (j Journey) Alternatives() []Journey {
 	all := make([]Journey, len(j.alternatives))
 	for i := range all {
@@ -192,7 +195,8 @@ func (j Journey) Alternatives() []Journey {
 	return all
 }
 
-// decide asks for both ends. A domain name is taken to be known: the pod asks for it before it sends anything.
+// evaluatePolicies sets the path's egress and ingress decisions. It assumes that the source has resolved the
+// destination's domain name, as it must before it connects.
 func (c *course) decide(world policy.Cluster, to Target) {
 	for _, f := range []*policy.Flow{&c.out, &c.in} {
 		if f.Protocol == icmp && f.Destination.Is6() {
@@ -210,23 +214,23 @@ func (c *course) decide(world policy.Cluster, to Target) {
 	}
 }
 
-// Ask is a question for a node's agent.
+// Ask is a request to the agent of a node to trace a flow.
 type Ask struct {
 	Node string
 	Flow agentapi.Flow
 }
 
-// Answer is what became of it.
+// Answer is an agent's response to an Ask.
 type Answer struct {
-	// Error says why the agent does not answer.
+	// Error is the reason why the agent did not respond.
 	Error   string
 	Report  *agentapi.Report
 	Passage *agentapi.Passage
-	// Flows are the node's last records of such a connection.
+	// Flows holds the node's latest flow records for the connection.
 	Flows []flow.Record
 }
 
-// Asks are the questions that the journey has for agents: one for each node on the path, in order.
+// Asks returns the requests for the agents: one for each node on the path, in order.
 func (j Journey) Asks() []Ask {
 	c := j.course
 	if c == nil {
@@ -254,7 +258,7 @@ func (j Journey) Asks() []Ask {
 	return all
 }
 
-// relayed reports whether a node without either end forwards the connection from its NodePort.
+// isRelayed reports whether a third node, which hosts neither endpoint, forwards the connection from its NodePort.
 func (c *course) relayed() bool {
 	return c.entry != "" && c.entry != c.from.node && c.entry != c.to.node
 }
@@ -263,7 +267,7 @@ func asked(f policy.Flow) agentapi.Flow {
 	return agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: uint8(f.Protocol), Port: f.Port}
 }
 
-// Flow is the connection that a question names by two addresses and a number: what a node's agent can be asked.
+// Flow converts q to a request for an agent. It returns false unless q specifies two IPs and a port number or ICMP.
 func (q Question) Flow() (f agentapi.Flow, ok bool) {
 	port, err := q.Port.at(place{address: q.To.Address})
 	ok = q.From.Address.IsValid() && q.To.Address.IsValid() && err == nil

@@ -19,7 +19,8 @@ func TestMulticastFromAPodStops(t *testing.T) {
 	}
 }
 
-// Only the destination's node is queried, so a forwarding pod on another node cannot be ruled out.
+// TestPrivateExternalSourceMentionsForwardingPods checks for a note about masquerading. Only the destination's node is
+// queried, so a forwarding pod on another node cannot be ruled out.
 func TestPrivateExternalSourceMentionsForwardingPods(t *testing.T) {
 	j, err := ask(t, shop(), "192.168.82.5", "api-0:8080")
 	if err != nil {

@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// station is what the policies and the node of one end do with the connection.
+// policyHop returns the egress or ingress hop, which combines the policies' decision with the node's kernel verdict and
+// checks.
 func (c *course) station(kind Kind, h heard) Station {
 	d, f, node, a := c.Egress, c.out, c.from.node, h.first()
 	if kind == Ingress {
@@ -15,7 +16,7 @@ func (c *course) station(kind Kind, h heard) Station {
 	}
 	s := c.byPolicy(d, f)
 	s.Kind, s.Node = kind, node
-	// If one request covered both ends, its findings appear at the second.
+	// If one request covered both endpoints, its findings appear at the ingress hop.
 	shared := len(h.asks) == 1 && c.from.node == c.to.node
 	if shared && kind == Egress {
 		if !a.verified() {
@@ -48,7 +49,7 @@ func (c *course) station(kind Kind, h heard) Station {
 	return s
 }
 
-// byPolicy returns a station with the verdict of the policies alone.
+// hopFromDecision returns a hop whose verdict is based on the policies alone.
 func (c *course) byPolicy(d policy.Decision, f policy.Flow) Station {
 	s := Station{Verdict: Passes, Says: d.Reason, Policy: c.decision(d, f, d.Direction), Notes: c.caveats(f, d)}
 	switch {
@@ -75,12 +76,14 @@ func (c *course) byPolicy(d policy.Decision, f policy.Flow) Station {
 	return s
 }
 
-// awaitsDNS reports whether the kernel at a station may drop the connection only because the source has not resolved its name yet.
+// awaitsDNS reports whether the kernel at a hop may drop the connection only because the source has not resolved the
+// destination's name yet.
 func (c *course) awaitsDNS(kind Kind, h heard) bool {
 	return (kind == Egress || len(h.asks) == 1 && c.Allowed) && c.byNameAlone()
 }
 
-// byNameAlone reports whether the policies allow a connection only since they know a domain's name.
+// allowedOnlyByDomain reports whether egress is allowed only because the source is assumed to have resolved a domain
+// name.
 func (c *course) byNameAlone() bool {
 	without := c.world
 	without.Answers = nil

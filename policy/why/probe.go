@@ -10,23 +10,23 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Probing is the value of Result.At when a real connection failed although no station stops it.
+// Probing is the value of Result.At if a real connection failed although no hop was predicted to stop it.
 const Probing Kind = "probe"
 
 // Probe is a real connection attempt, compared with the prediction.
 type Probe struct {
 	agentapi.Probe
-	// Flow is what was attempted, if anything.
+	// Flow is the connection that was attempted, if any.
 	Flow agentapi.Flow `json:"flow,omitzero"`
 	// Predicted, PredictedAt and PredictedCause are the result's Verdict, At and Cause without the probe.
 	Predicted      Verdict `json:"predicted"`
 	PredictedAt    Kind    `json:"predictedAt,omitempty"`
 	PredictedCause string  `json:"predictedCause,omitempty"`
-	// Differs reports that the outcome contradicts the prediction.
+	// Differs is true if the outcome contradicts the prediction.
 	Differs bool `json:"differs"`
 }
 
-// ProbeRequest returns the connection that the source's agent should attempt, or why there is none.
+// ProbeRequest returns the connection that the source's agent should attempt, or an error if no probe is possible.
 func (j Journey) ProbeRequest() (Ask, error) {
 	switch c := j.course; {
 	case j.attempt != nil:
@@ -44,7 +44,7 @@ func attempt(from place, protocol identity.Protocol, to netip.AddrPort) Ask {
 	return Ask{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
 }
 
-// serviceAttempt returns the probe for a Service that is not expected to forward the connection.
+// serviceProbe returns the probe for a Service that is not expected to forward the connection, or nil.
 func (w World) serviceAttempt(q Question, from []place) *Ask {
 	a, _, err := w.access(q.To, q.Port)
 	if a == nil || err != nil {
@@ -59,7 +59,7 @@ func (w World) serviceAttempt(q Question, from []place) *Ask {
 	return nil
 }
 
-// Probed adds the outcome of ProbeRequest to the journey's result. A conclusive outcome replaces the predicted verdict.
+// Probed adds the outcome of ProbeRequest to r. A conclusive outcome replaces the predicted verdict.
 func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 	request, _ := j.ProbeRequest()
 	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedAt: r.At, PredictedCause: r.Cause}

@@ -9,20 +9,20 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Verdict is what becomes of a connection, in the whole or at a station.
+// Verdict is the outcome of a connection, overall or at one hop.
 type Verdict string
 
-// The verdicts. Unclear: nobody could say.
+// The verdicts. Unclear means that the outcome could not be determined.
 const (
 	Passes  Verdict = "passes"
 	Stops   Verdict = "stops"
 	Unclear Verdict = "unclear"
 )
 
-// Kind is what a station is.
+// Kind is the type of a hop (Station).
 type Kind string
 
-// The kinds of stations, in the order in which a connection comes to them.
+// The kinds of hops, in the order in which a connection traverses them.
 const (
 	Source      Kind = "from"
 	Balancing   Kind = "service"
@@ -32,62 +32,64 @@ const (
 	Destination Kind = "to"
 )
 
-// Result is a journey with all that is known of it.
+// Result is a completed trace.
 type Result struct {
 	From string `json:"from"`
 	To   string `json:"to"`
-	// Protocol and Port are what the destination sees; absent if nothing is sent.
+	// Protocol and Port are as the destination sees them. They are empty if no packet is sent.
 	Protocol string  `json:"protocol,omitempty"`
 	Port     uint16  `json:"port,omitempty"`
 	Verdict  Verdict `json:"verdict"`
-	// At and Cause are the station that stops it, and why in one sentence; or what nobody could say. Absent if it passes.
+	// At and Cause are the hop that stops the connection or is unclear, and a one-sentence reason. They are empty if it
+	// passes.
 	At         Kind       `json:"at,omitempty"`
 	Cause      string     `json:"cause,omitempty"`
 	Encryption Encryption `json:"encryption,omitempty"`
 	Others     string     `json:"others,omitempty"`
 	Stations   []Station  `json:"stations"`
-	// Seen are the last records that the nodes have of such a connection between the two, as kith flows shows them.
+	// Seen holds the nodes' latest flow records for the connection, as "kith flows" shows them.
 	Seen []flow.Record `json:"seen,omitempty"`
-	// Unchecked is what the user may not read, each entry with the missing permission.
+	// Unchecked lists what the user may not read, each entry with the missing permission.
 	Unchecked []string `json:"unchecked,omitempty"`
 	// Probe is the real connection attempt, if one was requested.
 	Probe *Probe `json:"probe,omitempty"`
 }
 
-// Station is a place on the way.
+// Station is one hop of a trace.
 type Station struct {
 	Kind    Kind    `json:"station"`
 	Node    string  `json:"node,omitempty"`
 	Verdict Verdict `json:"verdict"`
-	// Says is what there is, for people.
+	// Says is a human-readable summary of the hop.
 	Says  string   `json:"says"`
 	Notes []string `json:"notes,omitempty"`
-	// Policy is what the policies say, and Kernel what the node's kernel does: those of egress and ingress.
+	// Policy is the policies' decision, and Kernel is the verdict of the node's rules. Only egress and ingress hops
+	// have them.
 	Policy *Decision `json:"policy,omitempty"`
 	Kernel *Kernel   `json:"kernel,omitempty"`
-	// Checks are the findings of the node's agent. Notes has them as text.
+	// Checks holds the findings of the node's agent. Notes includes them as text.
 	Checks []agentapi.Check `json:"checks,omitempty"`
 
-	// cause is why it stops here, if Says does not tell, or why it is unclear. An unclear station without a cause does not decide
-	// the result: it lies outside the cluster, or another station has the reason.
+	// cause is why the hop is unclear, or why it stops the connection if Says does not explain that. An unclear hop
+	// without a cause does not decide the result: it is outside the cluster, or another hop has the reason.
 	cause    string
 	diverted bool
 }
 
-// Decision is what the policies say at one end.
+// Decision is the policies' decision for one direction.
 type Decision struct {
 	Allowed bool   `json:"allowed"`
 	Tier    string `json:"tier,omitempty"`
-	// Policy and Rule are those that decided, if a rule did.
+	// Policy and Rule identify the deciding rule, if there is one.
 	Policy string `json:"policy,omitempty"`
 	Rule   *int   `json:"rule,omitempty"`
-	// Isolating are the policies that hold for the pod, where none of their rules allows the connection.
+	// Isolating lists the policies that isolate the pod, if none of their rules allows the connection.
 	Isolating []string `json:"isolating,omitempty"`
-	// Nearest is the rule from which the connection differs least, of those that could have allowed it.
+	// Nearest is the rule that came closest to allowing a denied connection.
 	Nearest *Nearest `json:"nearest,omitempty"`
 }
 
-// Nearest is a rule, and all in what the connection differs from it.
+// Nearest is a rule that nearly matched, with a description of each mismatch.
 type Nearest struct {
 	Policy  string   `json:"policy"`
 	Rule    int      `json:"rule"`
@@ -95,15 +97,15 @@ type Nearest struct {
 	Differs []string `json:"differs"`
 }
 
-// Kernel is what the rules in a node's kernel do with the connection now.
+// Kernel is the verdict of a node's current nftables rules for the connection.
 type Kernel struct {
 	Passes    bool   `json:"passes"`
 	DroppedBy string `json:"droppedBy,omitempty"`
-	// Differs says that this is not what the policies say.
+	// Differs is true if the verdict contradicts the policies.
 	Differs bool `json:"differs"`
 }
 
-// Arrive joins a journey and the answers to its questions, each at its question's place.
+// Arrive completes the trace with the agents' responses, which must be in the order of [Journey.Asks].
 func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 	r := Result{From: j.question.From.Text, To: j.question.To.Text, Others: j.others, Stations: j.end, Unchecked: j.gaps.Unchecked}
 	if c := j.course; c != nil {
@@ -142,26 +144,26 @@ func (c *course) stations(h heard) []Station {
 	return all
 }
 
-// stop records a reason why the connection ends here. The first is the cause.
+// markStopped records that the connection stops at this hop. The first reason becomes the cause.
 func (s *Station) stop(reason string) {
 	if s.Verdict != Stops && !s.diverted {
 		s.Verdict, s.cause = Stops, reason
 	}
 }
 
-// doubt records a reason why the station could not be verified.
+// markUnclear records why the hop could not be verified, unless it already has a cause.
 func (s *Station) doubt(reason string) {
 	if s.Verdict == Passes || s.Verdict == Unclear && s.cause == "" {
 		s.Verdict, s.cause = Unclear, reason
 	}
 }
 
-// divert records that the connection may take another path from here on, so that no later finding is certain.
+// markDiverted records that the connection may take another path from this hop on, which makes all later hops unclear.
 func (s *Station) divert(reason string) {
 	s.Verdict, s.cause, s.diverted = Unclear, reason, true
 }
 
-// note adds a line to the station's details, and returns it.
+// addNote appends a line to the hop's notes, and returns it.
 func (s *Station) note(format string, args ...any) string {
 	text := fmt.Sprintf(format, args...)
 	s.Notes = append(s.Notes, text)

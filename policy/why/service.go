@@ -13,28 +13,29 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// entrance is by what a connection comes to a Service.
+// frontendType is the kind of address through which a connection enters a Service.
 type entrance uint8
 
 const (
-	byAddress  entrance = iota // the cluster's own
-	byPods                     // a headless Service's name, which stands for its pods
-	byNodePort                 // a port of a node
-	byOuter                    // an address for others
-	byHostPort                 // a port of a node that belongs to a pod, without a Service
+	byAddress  entrance = iota // the Service's ClusterIP
+	byPods                     // a headless Service's name, which resolves to its pods
+	byNodePort                 // a NodePort
+	byOuter                    // an external IP or load balancer IP
+	byHostPort                 // a pod's hostPort, without a Service
 )
 
-// access is a connection's way into a Service.
+// serviceAccess describes how a connection enters a Service: through which frontend and port.
 type access struct {
 	*Service
 	entrance
 	port    ServicePort
-	address netip.Addr // which was asked, if one was
-	node    string     // whose port it is
-	direct  bool       // by a pod's own port, which a headless Service does not translate
+	address netip.Addr // the IP that the user specified, if any
+	node    string     // the node of a NodePort or hostPort
+	direct  bool       // the client uses a pod's own port, which a headless Service does not translate
 }
 
-// named gives a name without a kind the one of what there is: a pod, or else a Service, or else a domain, which has none.
+// inferKind resolves a target that has no kind. It prefers a pod of that name, then a Service. A domain name keeps an
+// empty kind.
 func (w World) named(t Target) Target {
 	if t.Kind != "" || t.Address.IsValid() || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
@@ -43,7 +44,7 @@ func (w World) named(t Target) Target {
 		t.Kind = kindService
 		return t
 	}
-	// As a pod's own search path has it, NAME.NS is a Service before it is a domain.
+	// As with a pod's DNS search path, NAME.NS is tried as a Service before it is treated as a domain.
 	inner := t
 	if inner.Name, inner.Namespace, _ = strings.Cut(t.Name, "."); inner.Namespace != "" {
 		if _, err := w.service(inner); err == nil {
@@ -54,7 +55,7 @@ func (w World) named(t Target) Target {
 	return t
 }
 
-// Domain is the name that a name server must be asked for before a target can be found, if there is one.
+// Domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
 func (w World) Domain(t Target) (name string, ask bool) {
 	t = w.named(t)
 	if s, err := w.service(t); t.Kind == kindService && err == nil {
@@ -78,7 +79,7 @@ func (w World) service(t Target) (*Service, error) {
 	return nil, fmt.Errorf("service %s/%s: %w", t.Namespace, t.Name, ErrNobody)
 }
 
-// behind are the pods that a Service selects.
+// selectedPods returns the pods that a Service selects.
 func (w World) behind(s *Service) []Pod {
 	var out []Pod
 	for _, p := range w.Pods {
@@ -89,7 +90,8 @@ func (w World) behind(s *Service) []Pod {
 	return out
 }
 
-// access finds the Service that a target is, if it is one. Trouble says why the Service does not take the port.
+// findServiceAccess returns the Service that t refers to, or nil. reason is set if the Service does not accept the
+// port.
 func (w World) access(t Target, asked Port) (a *access, trouble string, err error) {
 	if t.Kind == kindService {
 		s, err := w.service(t)
@@ -118,7 +120,8 @@ func (w World) access(t Target, asked Port) (a *access, trouble string, err erro
 	return a, trouble, err
 }
 
-// choose finds the Service's port that is asked for: the only one, if none is named.
+// selectPort sets a.port to the requested Service port, or to the only port if none is specified. reason is set if
+// there is no such port.
 func (a *access) choose(asked Port) (trouble string, err error) {
 	if a.direct = a.entrance == byPods && (asked.Number > 0 || asked.Protocol == icmp); a.direct {
 		a.port = ServicePort{Number: asked.Number, Protocol: asked.Protocol}
@@ -141,7 +144,7 @@ func (a *access) choose(asked Port) (trouble string, err error) {
 	return fmt.Sprintf("has no port %s: it has %s", asked, strings.Join(all, ", ")), nil
 }
 
-// nodePort is the Service that has a port of a node.
+// findNodePort returns the Service that has the requested NodePort, if t is a node. Otherwise it returns nil.
 func (w World) nodePort(t Target, asked Port) *access {
 	for _, n := range w.Cluster.Nodes {
 		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.KnownBy(policy.Deny), t.Address) {
@@ -158,12 +161,12 @@ func (w World) nodePort(t Target, asked Port) *access {
 	return nil
 }
 
-// through is every way from a place through a Service. Trouble says why there is none.
+// servicePaths returns every path from an endpoint through a Service. If there is none, it returns the reason.
 func (w World) through(a access, from place) (all []course, trouble string) {
 	if from.node == "" && a.entrance == byAddress {
 		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
 	}
-	entry := from.node // the node that puts a backend in the Service's place
+	entry := from.node // the node that DNATs to a backend
 	if a.entrance == byNodePort {
 		entry = a.node
 	}
@@ -180,7 +183,7 @@ func (w World) through(a access, from place) (all []course, trouble string) {
 			continue
 		}
 		if c := w.lead(a, from, b, entry); !slices.ContainsFunc(all, func(known course) bool { return known.in == c.in }) {
-			all = append(all, c) // a pod with several ports is there several times
+			all = append(all, c) // a pod with several ports appears as several backends
 		}
 	}
 	switch {
@@ -194,8 +197,8 @@ func (w World) through(a access, from place) (all []course, trouble string) {
 	return nil, w.empty(a)
 }
 
-// lead is the way to one backend. A node that hands on what comes to a port of it shows its own address to pods of other nodes,
-// unless the Service keeps to the node's own pods.
+// backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
+// masquerades it with its own IP.
 func (w World) lead(a access, from place, b Backend, entry string) course {
 	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
 	if a.entrance == byPods {
@@ -210,7 +213,8 @@ func (w World) lead(a access, from place, b Backend, entry string) course {
 	}
 	c.dialed, c.entry = w.frontend(a, from.address), cmp.Or(entry, c.to.node)
 	if from.node == c.entry {
-		return c // Kith keeps a pod's source address in the tunnel, although kube-proxy asks to masquerade it
+		// Kith preserves a pod's source IP in the tunnel, although kube-proxy marks the packet for masquerading
+		return c
 	}
 	c.sender = c.entry
 	if from.node != "" {
@@ -223,7 +227,7 @@ func (w World) lead(a access, from place, b Backend, entry string) course {
 	return c
 }
 
-// frontend is the address and port that a client connects to.
+// frontendAddr returns the IP and port that a client connects to.
 func (w World) frontend(a access, client netip.Addr) netip.AddrPort {
 	if a.node != "" {
 		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.Node)
@@ -236,7 +240,7 @@ func (w World) frontend(a access, client netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(a.address, a.port.Number)
 }
 
-// toHostPort returns the paths to the pod that has the destination as a hostPort, if there is one.
+// hostPortPaths returns the paths to the pod that has the destination as a hostPort, if there is one.
 func (w World) toHostPort(q Question, from []place) (all []course) {
 	node := w.at(q.To.Address)
 	if q.To.Kind == kindNode {
@@ -263,7 +267,7 @@ func (w World) toHostPort(q Question, from []place) (all []course) {
 	return all
 }
 
-// empty says why nothing is behind a Service's port.
+// noEndpointsReason explains why a Service port has no ready endpoints.
 func (w World) empty(a access) string {
 	if len(a.Selector) == 0 {
 		return "has no ready endpoint and no selector: its EndpointSlices must be managed separately"
@@ -286,7 +290,7 @@ func (w World) empty(a access) string {
 	return "has no endpoint yet"
 }
 
-// declared finds a port of a pod by its name. A number is good without being declared.
+// findContainerPort resolves a port name or number on a pod. A number need not be declared.
 func declared(p Pod, target string, protocol identity.Protocol) (number uint16, known identity.Protocol, found bool) {
 	if port, err := parsePort(target); err == nil && port.Number > 0 {
 		return port.Number, protocol, true
@@ -299,7 +303,7 @@ func declared(p Pod, target string, protocol identity.Protocol) (number uint16, 
 	return 0, 0, false
 }
 
-// portsOf are the ports that a pod declares.
+// formatPodPorts lists the ports that a pod declares.
 func portsOf(p Pod) string {
 	var all []string
 	for _, port := range p.Ports {

@@ -10,20 +10,20 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Suggestion is the smallest NetworkPolicy that allows a connection at one end.
+// Suggestion describes the smallest NetworkPolicy that allows a connection in one direction.
 type Suggestion struct {
 	Direction policy.Direction
-	Pod       identity.PodKey   // whose end it is
-	Labels    map[string]string // by which the policy selects it
-	// Peer is the other end, with its labels; or else Block is its address.
+	Pod       identity.PodKey   // the pod that the policy applies to
+	Labels    map[string]string // labels for the policy's pod selector
+	// Peer and PeerLabels identify the other endpoint if it can be selected by label. Otherwise Block holds its IP.
 	Peer       identity.PodKey
 	PeerLabels map[string]string
 	Block      netip.Prefix
 	Protocol   identity.Protocol
-	Port       uint16 // 0: the protocol has none, and only a rule for all ports allows it
+	Port       uint16 // 0 for a protocol without ports, which needs a rule for all ports
 }
 
-// Suggest returns a policy for each end that denies the connection. An error says why none would do.
+// Suggest returns a policy for each direction that denies the connection, or an error if no NetworkPolicy can allow it.
 func (j Journey) Suggest() ([]Suggestion, error) {
 	c := j.course
 	if c == nil || c.Allowed {
@@ -54,7 +54,7 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			other = end.Destination
 		}
 		s.Block = netip.PrefixFrom(other, other.BitLen())
-		// Where a node stands between the ends, its address is what is seen.
+		// After SNAT, the policy sees a node's IP, so the peer cannot be selected by label.
 		if end.peer != nil && !end.peer.HostNetwork && slices.Contains(end.peer.Addresses, other) && len(identity.WorkloadLabels(end.peer.Labels)) > 0 {
 			s.Peer, s.PeerLabels, s.Block = end.peer.PodKey, identity.WorkloadLabels(end.peer.Labels), netip.Prefix{}
 		}
@@ -63,7 +63,7 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 	return all, nil
 }
 
-// AllowedIn reports whether the policies of another cluster allow the connection: this one with what was suggested.
+// AllowedIn reports whether the policies of c allow the connection. Callers use it to verify the policies from Suggest.
 func (j Journey) AllowedIn(c policy.Cluster) bool {
 	if j.course == nil {
 		return false

@@ -9,25 +9,25 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Target is one end of a connection as a person names it: by its address, or by name and kind. Without a kind the name is that of
-// a pod, a Service, or in DNS, whichever there is.
+// Target is an endpoint as the user specified it: an IP, or a name with a kind. A name without a kind may be a pod, a
+// Service or a domain name.
 type Target struct {
-	Text            string // as it was written
+	Text            string // the user's original input
 	Address         netip.Addr
 	Kind            string
 	Namespace, Name string
-	// Resolved are the addresses that a name server has for a domain name.
+	// Resolved holds the IPs that a domain name resolves to.
 	Resolved []netip.Addr
 }
 
-// The kinds that are no workloads.
+// Target kinds other than workload controllers.
 const (
 	kindPod     = "Pod"
 	kindService = "Service"
 	kindNode    = "Node"
 )
 
-// kinds are those of targets, by the words that kubectl takes for them.
+// canonicalKind returns the kind for one of kubectl's resource names or abbreviations, or "".
 func kinds(word string) string {
 	switch strings.ToLower(word) {
 	case "po", "pod", "pods":
@@ -52,7 +52,7 @@ func kinds(word string) string {
 	return ""
 }
 
-// ParseTarget reads NS/POD, KIND/NAME, NS/KIND/NAME, an address or a name. What names no namespace is in the one given.
+// ParseTarget parses NS/POD, KIND/NAME, NS/KIND/NAME, an IP or a bare name. namespace is the default namespace.
 func ParseTarget(text, namespace string) (Target, error) {
 	t := Target{Text: text, Namespace: namespace}
 	if a, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")); err == nil {
@@ -68,7 +68,7 @@ func ParseTarget(text, namespace string) (Target, error) {
 	switch {
 	case len(words) == 1:
 		t.Name = text
-		// In a cluster's DNS a Service is NAME.NS.svc, with the cluster's domain behind it.
+		// In cluster DNS, a Service is NAME.NS.svc, optionally followed by the cluster domain.
 		if parts := strings.SplitN(text, ".", 4); len(parts) > 2 && parts[2] == "svc" {
 			t.Name, t.Namespace, t.Kind = parts[0], parts[1], kindService
 		}
@@ -84,13 +84,13 @@ func ParseTarget(text, namespace string) (Target, error) {
 	return t, nil
 }
 
-// means reports whether a pod of the target's namespace is one that it names.
+// matchesPod reports whether t refers to p. It does not compare namespaces.
 func (t Target) means(p Pod) bool {
 	switch t.Kind {
 	case "", kindPod:
 		return p.Name == t.Name
 	case "Deployment", "CronJob":
-		// What is between has the name and a word behind it.
+		// The pod's owner is a ReplicaSet or Job, named after the target plus one suffix.
 		between := map[string]string{"Deployment": "ReplicaSet", "CronJob": "Job"}[t.Kind]
 		word, ok := strings.CutPrefix(p.OwnerName, t.Name+"-")
 		return ok && p.OwnerKind == between && !strings.Contains(word, "-")
@@ -98,14 +98,14 @@ func (t Target) means(p Pod) bool {
 	return p.OwnerKind == t.Kind && p.OwnerName == t.Name
 }
 
-// Port is the port that a connection goes to, as far as a person names it.
+// Port is a destination port as the user specified it, by name or number.
 type Port struct {
 	Name     string
 	Number   uint16
-	Protocol identity.Protocol // 0: not said
+	Protocol identity.Protocol // 0 if not specified
 }
 
-// The protocols of ping, which have no ports.
+// The ICMP protocol numbers, used to trace a ping.
 const (
 	icmp   identity.Protocol = 1
 	icmpv6 identity.Protocol = 58
@@ -113,7 +113,8 @@ const (
 
 func (p Port) given() bool { return p != Port{} }
 
-// ParseDestination reads a target and what stands behind a colon: a port's number or name, with a protocol, or icmp.
+// ParseDestination parses a target with an optional suffix: ":PORT", ":PORT/PROTOCOL" or ":icmp". The port may be a
+// number or a name.
 func ParseDestination(text, namespace string) (Target, Port, error) {
 	target, port, given := text, "", false
 	if address, rest, ok := strings.Cut(text, "]"); ok && strings.HasPrefix(text, "[") {

@@ -9,16 +9,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// tunnelled reports whether the destination is in another node's pod CIDR, which is always reached through the mesh.
+// usesTunnel reports whether the destination is in another node's pod CIDR, which is always reached through the mesh.
 func (c *course) tunnelled() bool {
 	meshAddress := slices.ContainsFunc(c.world.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
 	return c.sender != "" && c.to.node != "" && c.sender != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
 }
 
-// tunnel is the station between two nodes, as the first sees it, or else the second.
+// tunnelHop returns the hop between two nodes, based on the sender's status or else the receiver's.
 //
-// It has two sources. The agents' periodic probes lag by seconds, and also fail when only the other agent is down. The sender's
-// ping is current, but may be lost. The tunnel is therefore down only if both fail.
+// It has two sources. The agents' periodic probes lag by seconds, and also fail when only the other agent is down. The
+// sender's ping is current, but may be lost. The tunnel is therefore down only if both fail.
 func (c *course) tunnel(h heard) Station {
 	from, to := c.sender, c.to.node
 	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
@@ -71,7 +71,8 @@ func (c *course) tunnel(h heard) Station {
 	return s
 }
 
-// ping returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not block pings.
+// tunnelPing returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not
+// block pings.
 func (h heard) ping(sender string) (result agentapi.Check) {
 	for _, c := range slices.Concat(h.of(sender).checks(agentapi.CheckTunnel), h.last().checks(agentapi.CheckTunnel)) {
 		if result.Result != agentapi.CheckPassed {
@@ -81,7 +82,8 @@ func (h heard) ping(sender string) (result agentapi.Check) {
 	return result
 }
 
-// describeTunnel summarizes what a node reports about a peer.
+// describeTunnel summarizes what a node reports about a WireGuard peer. It returns the probe statistics and whether the
+// peer exists.
 func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.Way, configured bool) {
 	i := slices.IndexFunc(r.Peers, func(p agentapi.Peer) bool { return p.Node == peer })
 	if i < 0 {

@@ -16,7 +16,7 @@ func (a Answer) add(kind agentapi.CheckKind, result agentapi.CheckResult) {
 	a.Passage.Checks = append(a.Passage.Checks, agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprint(kind, " ", result)})
 }
 
-// open is the shop without policies, in which api-0 has two hostPorts.
+// worldWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
 func open() World {
 	w := shop()
 	w.Cluster.Policies = nil
@@ -36,7 +36,8 @@ func planned(t *testing.T, w World, from, to string) Journey {
 	return j
 }
 
-// TestOnlyVerifiedPathsPass: on every kind of path, any node's missing, outdated, failed or unknown check reaches the verdict.
+// TestOnlyVerifiedPathsPass checks on every kind of path that a missing, outdated, failed or unknown check of any node
+// changes the verdict.
 func TestOnlyVerifiedPathsPass(t *testing.T) {
 	results := map[agentapi.CheckResult]Verdict{
 		agentapi.CheckPassed: Passes, agentapi.CheckFailed: Stops, agentapi.CheckUnknown: Unclear, agentapi.CheckDiverted: Unclear, "future": Unclear,
@@ -132,7 +133,8 @@ func TestProbed(t *testing.T) {
 		{"deploy/web", "svc/api", "10.96.0.1:80", agentapi.ProbeInconclusive, Passes, false},
 		{"deploy/web", "svc/api:81", "10.96.0.1:81", agentapi.ProbeFailed, Stops, false},
 		{"den/thief-0", "api-0:http", "10.244.2.7:8080", agentapi.ProbeConnected, Passes, true},
-		{"den/thief-0", "node/n-2:30080", "192.0.2.2:30080", agentapi.ProbeConnected, Stops, false}, // it has two endpoints
+		// inconclusive, because the Service has two endpoints
+		{"den/thief-0", "node/n-2:30080", "192.0.2.2:30080", agentapi.ProbeConnected, Stops, false},
 	} {
 		j := planned(t, shop(), tt.from, tt.to)
 		r := j.Probed(j.Arrive(good(j), time.Time{}), agentapi.Probe{Outcome: tt.outcome})

@@ -1,12 +1,15 @@
-// Package why follows one connection through the cluster, and says what stops it.
+// Package why traces one connection through the cluster and reports what stops it. It implements "kith why".
 //
-// Input: a World, that is what the API server knows as values; two Targets and a Port, as a person names them; and what the agents
-// of the nodes on the way answered. Output: first a Journey, with the questions that it has for agents, then a Result: a Station
-// for each place that the connection comes to, with a verdict and its reasons. Invariants: what the policies say of each end is
-// what policy.Decide says; of several pods or backends the first that the policies stop is shown, if there is one; a station
-// passes only if an agent verified it on the node, and is Unclear with the reason otherwise.
+// World.Plan takes a snapshot of the API objects, two Targets and a Port, and returns a Journey: the path and the
+// requests for the agents on it. Journey.Arrive takes their responses and returns a Result, with a verdict and reasons
+// for each hop (Station).
 //
-// Out of scope: asking the API server, agents and name servers, and how a Result is shown (cmd/kith).
+// Invariants:
+//   - The policy decision for each direction is that of policy.Decide.
+//   - Among several pods or backends, the trace shows the first that the policies deny, if any.
+//   - A hop passes only if an agent verified it on the node. Otherwise it is Unclear, with the reason.
+//
+// Out of scope: querying the API server, agents and DNS, and rendering the result (cmd/kith).
 package why
 
 import (
@@ -20,36 +23,37 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// World is what a connection can meet.
+// World is a snapshot of the cluster objects that can affect a connection.
 type World struct {
 	Cluster  policy.Cluster
 	Pods     []Pod
 	Services []Service
-	// ServiceCIDRs are the ranges of Services' own addresses, as far as they are known.
+	// ServiceCIDRs holds the ClusterIP ranges, if they are known.
 	ServiceCIDRs []netip.Prefix
-	// Unfit is what the API server has against nodes, by their names: that one does not answer, or has too little of something.
+	// Unfit describes unhealthy Node conditions, such as NotReady or resource pressure, by node name.
 	Unfit map[string]string
-	// Refused is what the agents refuse of policies. Cluster has these as they are enforced.
+	// Refused holds the validation problems of policies. Cluster has such policies in their fail-closed form.
 	Refused map[policy.Name]string
-	// Gaps is what the user may not read.
+	// Gaps describes what the user may not read.
 	Gaps Gaps
 }
 
-// Pod is a pod as far as policies do not look at it.
+// Pod holds the properties of a pod that a trace needs, beyond those that policies use.
 type Pod struct {
 	identity.PodKey
 	Labels map[string]string
-	// Owner is who made the pod, such as ReplicaSet web-5d9.
+	// OwnerKind and OwnerName identify the pod's controller, such as ReplicaSet web-5d9.
 	OwnerKind, OwnerName string
 	Node                 string
 	HostNetwork          bool
 	Addresses            []netip.Addr
-	// Trouble says why the pod cannot be reached at all; empty: it runs.
+	// Trouble is the reason why the pod is unreachable. It is empty for a running pod.
 	Trouble string
 	Ready   bool
-	// Unready says which of its containers does not run, and why; empty: all do, or nobody knows.
+	// Unready names a container that is not running, and the reason. It is empty if all are running or their state is
+	// unknown.
 	Unready string
-	// Ports are all that it declares, also those without a name.
+	// Ports lists all container ports, including unnamed ones.
 	Ports     []identity.NamedPort
 	HostPorts []HostPort
 	hidden    bool // a placeholder for pods that the user may not read
@@ -57,28 +61,28 @@ type Pod struct {
 
 // HostPort is a port of a pod's node that is forwarded to the pod.
 type HostPort struct {
-	// Address is the hostIP; the zero value stands for all addresses of the node.
+	// Address is the hostIP. The zero value means all IPs of the node.
 	Address        netip.Addr
 	Protocol       identity.Protocol
 	Number, Target uint16
 }
 
-// Service is a Service with what is behind it.
+// Service is a Kubernetes Service with its endpoints.
 type Service struct {
 	identity.PodKey
 	Selector map[string]string
-	// Addresses are the cluster's own, Outer those for others: external IPs and a load balancer's.
+	// Addresses holds the ClusterIPs. Outer holds the external IPs and load balancer IPs.
 	Addresses, Outer []netip.Addr
 	Headless         bool
-	// External is the domain name that an ExternalName stands for.
+	// External is the domain name of an ExternalName Service.
 	External string
-	// NearOnly and OuterNearOnly say that a node leads only to its own pods, for what comes from inside and outside.
+	// NearOnly and OuterNearOnly are true if internalTrafficPolicy and externalTrafficPolicy, respectively, are Local.
 	NearOnly, OuterNearOnly bool
 	Ports                   []ServicePort
 	Backends                []Backend
 }
 
-// ServicePort is a port of a Service. Target is a pod's port, its number or name; Node is that of every node, or 0.
+// ServicePort is a port of a Service. Target is the targetPort, as a number or name. Node is the nodePort, or 0.
 type ServicePort struct {
 	Name     string
 	Protocol identity.Protocol
@@ -94,7 +98,7 @@ func (p ServicePort) String() string {
 	return fmt.Sprintf("%d/%s (%s)", p.Number, p.Protocol, p.Name)
 }
 
-// Backend is an address and port to which a Service's port of a name leads.
+// Backend is a Service endpoint. Port is the name of the Service port, and Number is the port on the endpoint.
 type Backend struct {
 	Port    string
 	Address netip.Addr
@@ -103,21 +107,21 @@ type Backend struct {
 	Ready   bool
 }
 
-// Question is a connection that somebody asks about.
+// Question specifies the connection to trace.
 type Question struct {
 	From, To Target
 	Port     Port
 }
 
-// ErrNobody is why there is nothing to say: a name that nobody has.
+// ErrNobody means that a target names no existing pod, workload, Service or node.
 var ErrNobody = errors.New("not found")
 
-// place is one address that a target stands for, and the pod and node that have it, if they are in the cluster.
+// endpoint is one IP that a target resolves to, with its pod and node if it is in the cluster.
 type place struct {
 	pod     *Pod
 	address netip.Addr
 	node    string
-	free    string // what the address is for, a pod or a Service, and none is known to have it
+	free    string // "pod" or "Service" if the IP is in that range but unassigned
 }
 
 func (p place) String() string {
@@ -134,7 +138,8 @@ func (p place) String() string {
 	return p.address.String()
 }
 
-// placesOf are the addresses of pods that run. Trouble is that of the others, if none does.
+// podEndpoints returns the endpoints of the running pods. If there are none, it returns the reason why one of the pods
+// is not running.
 func placesOf(pods []Pod) (all []place, trouble string) {
 	for i := range pods {
 		p := &pods[i]
@@ -152,8 +157,8 @@ func placesOf(pods []Pod) (all []place, trouble string) {
 	return nil, trouble
 }
 
-// at is who has an address: a pod that runs, a node, or somebody outside of the cluster. A pod on its node's network has its
-// node's.
+// endpointAt returns the endpoint for IP a: a running pod, a node, an unassigned cluster IP or an external host. The IP
+// of a hostNetwork pod resolves to its node.
 func (w World) at(a netip.Addr) place {
 	for i, p := range w.Pods {
 		if p.Trouble == "" && !p.HostNetwork && slices.Contains(p.Addresses, a) {
@@ -176,7 +181,7 @@ func (w World) at(a netip.Addr) place {
 	return place{address: a}
 }
 
-// places are where a target is, which is no Service.
+// resolveTarget returns the endpoints of t. A Service resolves to the pods that it selects.
 func (w World) places(t Target) (all []place, trouble string, err error) {
 	switch {
 	case t.Address.IsValid():
@@ -220,7 +225,7 @@ func (w World) places(t Target) (all []place, trouble string, err error) {
 	return all, trouble, nil
 }
 
-// nobody says that a target names no pod, and whose names are near.
+// podNotFoundError returns the error for a target that matches no pod, with similar names as suggestions.
 func (w World) nobody(t Target) error {
 	var near []string
 	for _, p := range w.Pods {
@@ -244,7 +249,7 @@ func (w World) nobody(t Target) error {
 	}
 }
 
-// nodeAddress is a node's own address of a family, under which it asks others.
+// nodeAddress returns a node's IP in the family of like, or like itself if it has none.
 func (w World) nodeAddress(node string, like netip.Addr) netip.Addr {
 	for _, n := range w.Cluster.Nodes {
 		for _, a := range n.KnownBy(policy.Deny) {

@@ -18,7 +18,8 @@ import (
 
 func key(name string) identity.PodKey { return identity.PodKey{Namespace: "shop", Name: name} }
 
-// shop is a cluster of two nodes: only pods web reach port 8080 of pods api, and pods shy reach example.com alone.
+// shopWorld returns a two-node cluster. Only web pods may reach the api pods, on port 8080, and shy pods may reach only
+// example.com.
 func shop() World {
 	w := World{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "den"}},
@@ -91,7 +92,7 @@ func ask(t *testing.T, w World, from, to string) (Journey, error) {
 	return w.Plan(Question{f, d, port})
 }
 
-// good are the answers of agents whose kernels do what the policies say, and where everybody listens.
+// healthyResponses returns the responses of agents whose kernels follow the policies and whose checks all pass.
 func good(j Journey) []Answer {
 	var all []Answer
 	for i, a := range j.Asks() {
@@ -114,7 +115,7 @@ func good(j Journey) []Answer {
 	return all
 }
 
-// read is a result in one text.
+// resultText renders r as text for substring checks.
 func read(r Result) string {
 	text := fmt.Sprintf("%s %s at %s: %s", r.Verdict, r.Others, r.At, r.Cause)
 	for _, s := range r.Stations {
@@ -129,7 +130,8 @@ func read(r Result) string {
 	return text
 }
 
-// TestSituations: what stops a connection, or that nothing does, in all the ways in which two ends can be apart.
+// TestTraceVerdictForEachKindOfTarget covers pods, workloads, Services, NodePorts, nodes, domain names and external
+// IPs.
 func TestSituations(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
@@ -186,7 +188,7 @@ func TestSituations(t *testing.T) {
 	}
 }
 
-// TestMistakes: questions that name nothing, or too much, are refused with what there is.
+// TestPlanRejectsUnknownOrAmbiguousTargets also checks that the errors suggest alternatives.
 func TestMistakes(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"web", "api-0:80", "pod shop/web: not found: did you mean shop/web-5d9-x?"},
@@ -212,7 +214,8 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestAudit: a policy in audit mode stops nothing, and a note says what it would do.
+// TestAuditedPolicyOnlyAddsNote checks that a policy in audit mode does not stop a connection, and that a note gives
+// its decision.
 func TestAudit(t *testing.T) {
 	w := shop()
 	for i := range w.Cluster.Policies {
@@ -228,7 +231,8 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// TestAgents: what the nodes' agents answer counts beside the policies, and what they do not answer is never taken for good.
+// TestAgentResponsesAffectVerdict checks that the agents' findings are combined with the policies, and that a missing
+// response never counts as a pass.
 func TestAgents(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, tt := range []struct {
@@ -278,7 +282,6 @@ func TestAgents(t *testing.T) {
 	}
 }
 
-// TestCause: one sentence says where a connection ends, and why.
 func TestCause(t *testing.T) {
 	w := shop()
 	w.Pods[1].Unready = "its container c waits: CrashLoopBackOff"
@@ -309,7 +312,8 @@ func TestCause(t *testing.T) {
 	}
 }
 
-// TestSeen: the last records of both nodes are shown in order, and none of a pod that had the address before.
+// TestRecentFlowsAreSortedAndExcludeFormerPods checks that the newest records of both nodes are merged, without those
+// of a pod that previously had the IP.
 func TestSeen(t *testing.T) {
 	j, err := ask(t, shop(), "deploy/web", "api-0:http")
 	if err != nil {
@@ -330,7 +334,7 @@ func TestSeen(t *testing.T) {
 	}
 }
 
-// TestSuggest: a suggestion names the pods' own labels, and only what is seen of the other end.
+// TestSuggestSelectsPeerByLabelsOrIP also checks that no policy is suggested against an Admin Deny rule.
 func TestSuggest(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"deploy/web", "api-0:8080", "[]"},
@@ -363,7 +367,6 @@ func TestSuggest(t *testing.T) {
 	}
 }
 
-// TestTermsAreSaid: who asks hears that the policy that decides does so for a time only.
 func TestTermsAreSaid(t *testing.T) {
 	w := shop()
 	for i := range w.Cluster.Policies {
