@@ -15,8 +15,8 @@ import (
 
 // TestCorrectRulesAreNeverReportedAsDiffering traces random flows through correctly compiled rulesets, and checks that
 // no hop reports a difference between the kernel and the policies.
-func TestNoFalseAlarm(t *testing.T) {
-	asked := 0
+func TestCorrectRulesAreNeverReportedAsDiffering(t *testing.T) {
+	requests := 0
 	for s := range uint64(60) {
 		r := random.New(s)
 		c := random.Cluster(r)
@@ -32,8 +32,8 @@ func TestNoFalseAlarm(t *testing.T) {
 		}
 		for range 40 {
 			f := random.Flow(r, c)
-			j := w.choose(Journey{}, []course{{from: w.at(f.Source), to: w.at(f.Destination), out: f, in: f}})
-			for _, end := range []*place{&j.course.from, &j.course.to} {
+			j := w.choosePath(Journey{}, []connectionPath{{from: w.endpointAt(f.Source), to: w.endpointAt(f.Destination), egressFlow: f, ingressFlow: f}})
+			for _, end := range []*endpoint{&j.path.from, &j.path.to} {
 				i := slices.IndexFunc(c.Nodes, func(n policy.Node) bool {
 					return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(end.address) })
 				})
@@ -43,7 +43,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 			var answers []Answer
 			for _, a := range j.Asks() {
-				asked++
+				requests++
 				passes, by, err := local[a.Node].Passes(f)
 				if err != nil {
 					t.Fatal(err)
@@ -57,7 +57,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			}
 		}
 	}
-	if asked < 1000 {
-		t.Errorf("only %d questions were asked", asked)
+	if requests < 1000 {
+		t.Errorf("only %d questions were asked", requests)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 // overallVerdict returns the verdict of a trace, with the deciding hop and cause. That is the first hop that stops the
 // connection, or else the first unclear hop that has a cause.
-func decisive(all []Station) (v Verdict, at Kind, cause string) {
+func overallVerdict(all []Station) (v Verdict, at Kind, cause string) {
 	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Stops }); i >= 0 {
 		return Stops, all[i].Kind, cmp.Or(all[i].cause, all[i].Says)
 	}
@@ -22,25 +22,25 @@ func decisive(all []Station) (v Verdict, at Kind, cause string) {
 }
 
 // maxRecentFlows limits the flow records in a Result.
-const mostSeen = 4
+const maxRecentFlows = 4
 
 // recentFlows returns the newest flow records of this connection from all agents. It skips records of pods that
 // previously had one of the IPs.
-func (c *course) seen(answers []Answer) []flow.Record {
+func (c *connectionPath) recentFlows(answers []Answer) []flow.Record {
 	var all []flow.Record
 	for _, a := range answers {
 		for _, r := range a.Flows {
-			if r.Lost == 0 && c.from.was(r.Source) && c.to.was(r.Destination) {
+			if r.Lost == 0 && c.from.matchesRecord(r.Source) && c.to.matchesRecord(r.Destination) {
 				all = append(all, r)
 			}
 		}
 	}
 	flow.Sort(all)
-	return all[max(0, len(all)-mostSeen):]
+	return all[max(0, len(all)-maxRecentFlows):]
 }
 
 // matchesRecord reports whether a recorded endpoint could be the pod that has this IP now.
-func (p place) was(recorded flow.Party) bool {
+func (p endpoint) matchesRecord(recorded flow.Party) bool {
 	if p.pod == nil || recorded.Who == nil || recorded.Pod == "" {
 		return true
 	}
@@ -49,7 +49,7 @@ func (p place) was(recorded flow.Party) bool {
 
 // relevantProblems returns the problems in a node's report that mention the source or destination pod. If the kernel's
 // verdict differs from the policies, it returns all of them.
-func (c *course) problems(r *agentapi.Report, k *Kernel) []string {
+func (c *connectionPath) relevantProblems(r *agentapi.Report, k *Kernel) []string {
 	if r == nil {
 		return nil
 	}

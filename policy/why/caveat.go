@@ -8,17 +8,17 @@ import (
 )
 
 // policyCaveats returns a note for each policy behind decision d that has an expiry time or is not enforced as written.
-func (c *course) caveats(f policy.Flow, d policy.Decision) (notes []string) {
+func (c *connectionPath) policyCaveats(f policy.Flow, d policy.Decision) (notes []string) {
 	subject := f.Destination
 	if d.Direction == policy.Egress {
 		subject = f.Source
 	}
-	names := append(c.world.Isolating(subject, d.Direction), d.Policy)
-	for _, p := range c.world.Policies {
+	names := append(c.cluster.Isolating(subject, d.Direction), d.Policy)
+	for _, p := range c.cluster.Policies {
 		if !p.Term.Until.IsZero() && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is enforced until "+p.Term.Until.Format(time.RFC3339))
 		}
-		if why := c.refused[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
+		if why := c.refusedPolicies[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is not enforced as written: "+why)
 		}
 	}

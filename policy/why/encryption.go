@@ -13,16 +13,16 @@ const (
 
 // encryption determines whether the connection is encrypted, from the route lookups of the nodes that send or forward
 // it.
-func (c *course) encryption(h heard) Encryption {
+func (c *connectionPath) encryption(h agentResponses) Encryption {
 	switch {
 	case c.from.node == "" || c.to.node == "":
 		return Unencrypted
-	case c.from.node == c.to.node && (c.entry == "" || c.entry == c.from.node):
+	case c.from.node == c.to.node && (c.dnatNode == "" || c.dnatNode == c.from.node):
 		return SameNode
 	}
 	result := Encrypted
-	for i := range len(h.asks) - 1 {
-		switch p := h.at(i).Passage; {
+	for i := range len(h.requests) - 1 {
+		switch p := h.byIndex(i).Passage; {
 		case p == nil || p.Encrypted == nil:
 			result = EncryptionUnknown
 		case !*p.Encrypted:

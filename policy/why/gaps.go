@@ -18,9 +18,9 @@ type Gaps struct {
 
 // mayBeUnreadable reports whether an object that is missing from the World could have the endpoint's IP. Public IPs
 // count as external.
-func (g Gaps) mayOwn(p place) bool {
+func (g Gaps) mayBeUnreadable(p endpoint) bool {
 	shared := netip.MustParsePrefix("100.64.0.0/10")
-	return g.Addresses && p.pod == nil && (p.node != "" || p.free != "" || p.address.IsPrivate() || shared.Contains(p.address))
+	return g.Addresses && p.pod == nil && (p.node != "" || p.unassignedKind != "" || p.address.IsPrivate() || shared.Contains(p.address))
 }
 
 // WithUnreadable adds a placeholder for a pod or workload in a namespace that the user may not read, so that the other
@@ -32,12 +32,12 @@ func (w World) WithUnreadable(t Target) (World, Target) {
 	return w, t
 }
 
-func (p place) hidden() bool { return p.pod != nil && p.pod.hidden }
+func (p endpoint) isPlaceholder() bool { return p.pod != nil && p.pod.hidden }
 
 // dependsOnHiddenPeer reports whether decision d could change with the labels, ports or IP of a pod that the user may
 // not read.
-func (c *course) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
-	if !c.from.hidden() && !c.to.hidden() {
+func (c *connectionPath) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
+	if !c.from.isPlaceholder() && !c.to.isPlaceholder() {
 		return false
 	}
 	outsider := func(p policy.Peer) bool { return !p.OwnNamespace }
@@ -45,7 +45,7 @@ func (c *course) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
 		return p.Protocol == f.Protocol && (p.Name != "" || p.First <= f.Port && f.Port <= p.Last)
 	}
 	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
-		for _, p := range policy.Isolating(c.world, f, d.Direction, tier) {
+		for _, p := range policy.Isolating(c.cluster, f, d.Direction, tier) {
 			for _, r := range *p.In(d.Direction) {
 				mayMatch := r.AllPorts || slices.ContainsFunc(r.Ports, port)
 				if mayMatch && (slices.ContainsFunc(r.Peers, outsider) || r.AllPeers && !d.Allowed) {

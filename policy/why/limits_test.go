@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-func TestMulticastFromAPodStops(t *testing.T) {
+func TestMulticastFromPodIsNotForwarded(t *testing.T) {
 	for _, to := range []string{"224.0.0.251:5353/UDP", "239.1.2.3", "255.255.255.255:67/UDP", "[ff05::2]:9/UDP"} {
-		j, err := ask(t, shop(), "deploy/web", to)
+		j, err := planTrace(t, shopWorld(), "deploy/web", to)
 		if err != nil {
 			t.Fatalf("%s: %v", to, err)
 		}
-		if r := j.Arrive(good(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "multicast or broadcast") {
+		if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "multicast or broadcast") {
 			t.Errorf("%s: got verdict %s and cause %q, want it to stop as multicast", to, r.Verdict, r.Cause)
 		}
 	}
@@ -22,11 +22,11 @@ func TestMulticastFromAPodStops(t *testing.T) {
 // TestPrivateExternalSourceMentionsForwardingPods checks for a note about masquerading. Only the destination's node is
 // queried, so a forwarding pod on another node cannot be ruled out.
 func TestPrivateExternalSourceMentionsForwardingPods(t *testing.T) {
-	j, err := ask(t, shop(), "192.168.82.5", "api-0:8080")
+	j, err := planTrace(t, shopWorld(), "192.168.82.5", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprint(j.Arrive(good(j), time.Time{}).Stations[0].Notes); !strings.Contains(got, "without masquerading") {
+	if got := fmt.Sprint(j.Arrive(healthyResponses(j), time.Time{}).Stations[0].Notes); !strings.Contains(got, "without masquerading") {
 		t.Errorf("got notes %s, want one about forwarding pods", got)
 	}
 }

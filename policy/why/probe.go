@@ -28,32 +28,32 @@ type Probe struct {
 
 // ProbeRequest returns the connection that the source's agent should attempt, or an error if no probe is possible.
 func (j Journey) ProbeRequest() (Ask, error) {
-	switch c := j.course; {
-	case j.attempt != nil:
-		return *j.attempt, nil
-	case c == nil || c.from.hidden() || c.to.hidden():
+	switch c := j.path; {
+	case j.fallbackProbe != nil:
+		return *j.fallbackProbe, nil
+	case c == nil || c.from.isPlaceholder() || c.to.isPlaceholder():
 		return Ask{}, errors.New("the source or destination has no known IP address")
 	case c.from.node == "":
 		return Ask{}, errors.New("the source is outside the cluster")
 	default:
-		return attempt(c.from, c.out.Protocol, c.dialed), nil
+		return newProbeRequest(c.from, c.egressFlow.Protocol, c.dialed), nil
 	}
 }
 
-func attempt(from place, protocol identity.Protocol, to netip.AddrPort) Ask {
+func newProbeRequest(from endpoint, protocol identity.Protocol, to netip.AddrPort) Ask {
 	return Ask{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
 }
 
 // serviceProbe returns the probe for a Service that is not expected to forward the connection, or nil.
-func (w World) serviceAttempt(q Question, from []place) *Ask {
-	a, _, err := w.access(q.To, q.Port)
+func (w World) serviceProbe(q Question, from []endpoint) *Ask {
+	a, _, err := w.findServiceAccess(q.To, q.Port)
 	if a == nil || err != nil {
 		return nil
 	}
 	a.port.Number = cmp.Or(a.port.Number, q.Port.Number)
 	for _, f := range from {
-		if to := w.frontend(*a, f.address); f.node != "" && to.IsValid() && to.Addr().Is4() == f.address.Is4() {
-			return new(attempt(f, cmp.Or(a.port.Protocol, q.Port.Protocol, identity.TCP), to))
+		if to := w.frontendAddr(*a, f.address); f.node != "" && to.IsValid() && to.Addr().Is4() == f.address.Is4() {
+			return new(newProbeRequest(f, cmp.Or(a.port.Protocol, q.Port.Protocol, identity.TCP), to))
 		}
 	}
 	return nil
@@ -64,9 +64,9 @@ func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 	request, _ := j.ProbeRequest()
 	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedAt: r.At, PredictedCause: r.Cause}
 	r.Probe = p
-	unresolved := slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kernel != nil && !s.Kernel.Passes }) && j.course.byNameAlone()
+	unresolved := slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kernel != nil && !s.Kernel.Passes }) && j.path.allowedOnlyByDomain()
 	switch {
-	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Stops && len(j.alternatives) > 0 && j.course.entry != "":
+	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Stops && len(j.alternatives) > 0 && j.path.dnatNode != "":
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but possibly from another endpoint of the Service"
 	case p.Outcome == agentapi.ProbeConnected:

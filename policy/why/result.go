@@ -107,35 +107,35 @@ type Kernel struct {
 
 // Arrive completes the trace with the agents' responses, which must be in the order of [Journey.Asks].
 func (j Journey) Arrive(answers []Answer, now time.Time) Result {
-	r := Result{From: j.question.From.Text, To: j.question.To.Text, Others: j.others, Stations: j.end, Unchecked: j.gaps.Unchecked}
-	if c := j.course; c != nil {
-		r.Protocol, r.Port = Port{Protocol: c.in.Protocol}.protocol(), c.in.Port
+	r := Result{From: j.query.From.Text, To: j.query.To.Text, Others: j.otherPathsSummary, Stations: j.failedHops, Unchecked: j.gaps.Unchecked}
+	if c := j.path; c != nil {
+		r.Protocol, r.Port = Port{Protocol: c.ingressFlow.Protocol}.protocolName(), c.ingressFlow.Port
 		if c.from.node != "" {
-			c = c.hear(answers[0].Passage)
+			c = c.inferDNSAnswer(answers[0].Passage)
 		}
-		h := heard{asks: j.Asks(), answers: answers, now: now, unfit: j.unfit, gaps: j.gaps}
-		r.Stations, r.Encryption = c.stations(h), c.encryption(h)
-		r.Seen = c.seen(answers)
+		h := agentResponses{requests: j.Asks(), responses: answers, now: now, nodeConditions: j.nodeConditions, gaps: j.gaps}
+		r.Stations, r.Encryption = c.buildHops(h), c.encryption(h)
+		r.Seen = c.recentFlows(answers)
 	}
-	r.Verdict, r.At, r.Cause = decisive(r.Stations)
+	r.Verdict, r.At, r.Cause = overallVerdict(r.Stations)
 	return r
 }
 
-func (c *course) stations(h heard) []Station {
-	all := []Station{c.departure(h)}
-	if c.via != nil {
-		all = append(all, c.balancing(h))
+func (c *connectionPath) buildHops(h agentResponses) []Station {
+	all := []Station{c.sourceHop(h)}
+	if c.service != nil {
+		all = append(all, c.serviceHop(h))
 	}
 	if c.from.node != "" {
-		all = append(all, c.station(Egress, h))
+		all = append(all, c.policyHop(Egress, h))
 	}
-	if c.tunnelled() || c.sender == c.from.node && c.encryption(h) == Encrypted {
-		all = append(all, c.tunnel(h))
+	if c.usesTunnel() || c.sendingNode == c.from.node && c.encryption(h) == Encrypted {
+		all = append(all, c.tunnelHop(h))
 	}
 	if c.to.node != "" {
-		all = append(all, c.station(Ingress, h))
+		all = append(all, c.policyHop(Ingress, h))
 	}
-	all = append(all, c.arrival(h))
+	all = append(all, c.destinationHop(h))
 	if first := slices.IndexFunc(all, func(s Station) bool { return s.diverted }); first >= 0 {
 		for i := first; i < len(all); i++ {
 			all[i].Verdict = Unclear
@@ -145,26 +145,26 @@ func (c *course) stations(h heard) []Station {
 }
 
 // markStopped records that the connection stops at this hop. The first reason becomes the cause.
-func (s *Station) stop(reason string) {
+func (s *Station) markStopped(reason string) {
 	if s.Verdict != Stops && !s.diverted {
 		s.Verdict, s.cause = Stops, reason
 	}
 }
 
 // markUnclear records why the hop could not be verified, unless it already has a cause.
-func (s *Station) doubt(reason string) {
+func (s *Station) markUnclear(reason string) {
 	if s.Verdict == Passes || s.Verdict == Unclear && s.cause == "" {
 		s.Verdict, s.cause = Unclear, reason
 	}
 }
 
 // markDiverted records that the connection may take another path from this hop on, which makes all later hops unclear.
-func (s *Station) divert(reason string) {
+func (s *Station) markDiverted(reason string) {
 	s.Verdict, s.cause, s.diverted = Unclear, reason, true
 }
 
 // addNote appends a line to the hop's notes, and returns it.
-func (s *Station) note(format string, args ...any) string {
+func (s *Station) addNote(format string, args ...any) string {
 	text := fmt.Sprintf(format, args...)
 	s.Notes = append(s.Notes, text)
 	return text

@@ -14,40 +14,40 @@ import (
 )
 
 // frontendType is the kind of address through which a connection enters a Service.
-type entrance uint8
+type frontendType uint8
 
 const (
-	byAddress  entrance = iota // the Service's ClusterIP
-	byPods                     // a headless Service's name, which resolves to its pods
-	byNodePort                 // a NodePort
-	byOuter                    // an external IP or load balancer IP
-	byHostPort                 // a pod's hostPort, without a Service
+	viaClusterIP  frontendType = iota // the Service's ClusterIP
+	viaHeadless                       // a headless Service's name, which resolves to its pods
+	viaNodePort                       // a NodePort
+	viaExternalIP                     // an external IP or load balancer IP
+	viaHostPort                       // a pod's hostPort, without a Service
 )
 
 // serviceAccess describes how a connection enters a Service: through which frontend and port.
-type access struct {
+type serviceAccess struct {
 	*Service
-	entrance
-	port    ServicePort
-	address netip.Addr // the IP that the user specified, if any
-	node    string     // the node of a NodePort or hostPort
-	direct  bool       // the client uses a pod's own port, which a headless Service does not translate
+	frontendType
+	port        ServicePort
+	address     netip.Addr // the IP that the user specified, if any
+	node        string     // the node of a NodePort or hostPort
+	usesPodPort bool       // the client uses a pod's own port, which a headless Service does not translate
 }
 
 // inferKind resolves a target that has no kind. It prefers a pod of that name, then a Service. A domain name keeps an
 // empty kind.
-func (w World) named(t Target) Target {
+func (w World) inferKind(t Target) Target {
 	if t.Kind != "" || t.Address.IsValid() || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
 	}
-	if _, err := w.service(t); err == nil {
+	if _, err := w.findService(t); err == nil {
 		t.Kind = kindService
 		return t
 	}
 	// As with a pod's DNS search path, NAME.NS is tried as a Service before it is treated as a domain.
 	inner := t
 	if inner.Name, inner.Namespace, _ = strings.Cut(t.Name, "."); inner.Namespace != "" {
-		if _, err := w.service(inner); err == nil {
+		if _, err := w.findService(inner); err == nil {
 			inner.Kind = kindService
 			return inner
 		}
@@ -57,15 +57,15 @@ func (w World) named(t Target) Target {
 
 // Domain returns the DNS name that the caller must resolve for t before calling Plan, and whether there is one.
 func (w World) Domain(t Target) (name string, ask bool) {
-	t = w.named(t)
-	if s, err := w.service(t); t.Kind == kindService && err == nil {
+	t = w.inferKind(t)
+	if s, err := w.findService(t); t.Kind == kindService && err == nil {
 		return s.External, s.External != ""
 	}
 	isPod := slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name })
 	return t.Name, t.Kind == "" && !isPod && strings.Contains(t.Name, ".")
 }
 
-func (w World) service(t Target) (*Service, error) {
+func (w World) findService(t Target) (*Service, error) {
 	for i, s := range w.Services {
 		if s.Namespace == t.Namespace && s.Name == t.Name {
 			return &w.Services[i], nil
@@ -80,7 +80,7 @@ func (w World) service(t Target) (*Service, error) {
 }
 
 // selectedPods returns the pods that a Service selects.
-func (w World) behind(s *Service) []Pod {
+func (w World) selectedPods(s *Service) []Pod {
 	var out []Pod
 	for _, p := range w.Pods {
 		if len(s.Selector) > 0 && p.Namespace == s.Namespace && labels.SelectorFromSet(s.Selector).Matches(labels.Set(p.Labels)) {
@@ -92,68 +92,68 @@ func (w World) behind(s *Service) []Pod {
 
 // findServiceAccess returns the Service that t refers to, or nil. reason is set if the Service does not accept the
 // port.
-func (w World) access(t Target, asked Port) (a *access, trouble string, err error) {
+func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
 	if t.Kind == kindService {
-		s, err := w.service(t)
+		s, err := w.findService(t)
 		if err != nil {
 			return nil, "", err
 		}
-		a = &access{Service: s}
+		a = &serviceAccess{Service: s}
 		if s.Headless {
-			a.entrance = byPods
+			a.frontendType = viaHeadless
 		}
 	}
 	for i, s := range w.Services {
 		if slices.Contains(s.Addresses, t.Address) {
-			a = &access{Service: &w.Services[i], address: t.Address}
+			a = &serviceAccess{Service: &w.Services[i], address: t.Address}
 		} else if slices.Contains(s.Outer, t.Address) {
-			a = &access{Service: &w.Services[i], address: t.Address, entrance: byOuter}
+			a = &serviceAccess{Service: &w.Services[i], address: t.Address, frontendType: viaExternalIP}
 		}
 	}
 	if a == nil {
-		return w.nodePort(t, asked), "", nil
+		return w.findNodePort(t, requested), "", nil
 	}
-	if asked.Protocol == icmp && a.entrance != byPods {
+	if requested.Protocol == icmp && a.frontendType != viaHeadless {
 		return a, "forwards only its own ports and does not respond to ping", nil
 	}
-	trouble, err = a.choose(asked)
-	return a, trouble, err
+	reason, err = a.selectPort(requested)
+	return a, reason, err
 }
 
 // selectPort sets a.port to the requested Service port, or to the only port if none is specified. reason is set if
 // there is no such port.
-func (a *access) choose(asked Port) (trouble string, err error) {
-	if a.direct = a.entrance == byPods && (asked.Number > 0 || asked.Protocol == icmp); a.direct {
-		a.port = ServicePort{Number: asked.Number, Protocol: asked.Protocol}
-		if asked.Number > 0 {
-			a.port.Protocol = max(asked.Protocol, identity.TCP)
+func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
+	if a.usesPodPort = a.frontendType == viaHeadless && (requested.Number > 0 || requested.Protocol == icmp); a.usesPodPort {
+		a.port = ServicePort{Number: requested.Number, Protocol: requested.Protocol}
+		if requested.Number > 0 {
+			a.port.Protocol = max(requested.Protocol, identity.TCP)
 		}
 		return "", nil
 	}
 	var all []string
 	for _, p := range a.Ports {
 		all = append(all, p.String())
-		if (asked.Protocol == 0 || asked.Protocol == p.Protocol) && (asked.Number == p.Number || asked.Number == 0 && asked.Name == p.Name || !asked.given() && len(a.Ports) == 1) {
+		if (requested.Protocol == 0 || requested.Protocol == p.Protocol) && (requested.Number == p.Number || requested.Number == 0 && requested.Name == p.Name || !requested.isSet() && len(a.Ports) == 1) {
 			a.port = p
 			return "", nil
 		}
 	}
-	if !asked.given() {
+	if !requested.isSet() {
 		return "", fmt.Errorf("specify a port of Service %s: %s", a.Service, strings.Join(all, ", "))
 	}
-	return fmt.Sprintf("has no port %s: it has %s", asked, strings.Join(all, ", ")), nil
+	return fmt.Sprintf("has no port %s: it has %s", requested, strings.Join(all, ", ")), nil
 }
 
 // findNodePort returns the Service that has the requested NodePort, if t is a node. Otherwise it returns nil.
-func (w World) nodePort(t Target, asked Port) *access {
+func (w World) findNodePort(t Target, requested Port) *serviceAccess {
 	for _, n := range w.Cluster.Nodes {
 		if !(t.Kind == kindNode && t.Name == n.Name) && !slices.Contains(n.KnownBy(policy.Deny), t.Address) {
 			continue
 		}
 		for i, s := range w.Services {
 			for _, p := range s.Ports {
-				if p.Node > 0 && p.Node == asked.Number && p.Protocol == max(asked.Protocol, identity.TCP) {
-					return &access{Service: &w.Services[i], entrance: byNodePort, port: p, address: t.Address, node: n.Name}
+				if p.Node > 0 && p.Node == requested.Number && p.Protocol == max(requested.Protocol, identity.TCP) {
+					return &serviceAccess{Service: &w.Services[i], frontendType: viaNodePort, port: p, address: t.Address, node: n.Name}
 				}
 			}
 		}
@@ -162,27 +162,27 @@ func (w World) nodePort(t Target, asked Port) *access {
 }
 
 // servicePaths returns every path from an endpoint through a Service. If there is none, it returns the reason.
-func (w World) through(a access, from place) (all []course, trouble string) {
-	if from.node == "" && a.entrance == byAddress {
+func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, reason string) {
+	if from.node == "" && a.frontendType == viaClusterIP {
 		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
 	}
 	entry := from.node // the node that DNATs to a backend
-	if a.entrance == byNodePort {
+	if a.frontendType == viaNodePort {
 		entry = a.node
 	}
-	near := a.entrance == byAddress && a.NearOnly || a.entrance == byNodePort && a.OuterNearOnly && from.node != entry
+	localOnly := a.frontendType == viaClusterIP && a.NearOnly || a.frontendType == viaNodePort && a.OuterNearOnly && from.node != entry
 	family, there := 0, 0
 	for _, b := range a.Backends {
-		if !b.Ready || !a.direct && b.Port != a.port.Name {
+		if !b.Ready || !a.usesPodPort && b.Port != a.port.Name {
 			continue
 		}
 		if there++; b.Address.Is4() != from.address.Is4() || a.address.IsValid() && a.address.Is4() != b.Address.Is4() {
 			continue
 		}
-		if family++; near && b.Node != entry {
+		if family++; localOnly && b.Node != entry {
 			continue
 		}
-		if c := w.lead(a, from, b, entry); !slices.ContainsFunc(all, func(known course) bool { return known.in == c.in }) {
+		if c := w.backendPath(a, from, b, entry); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
 			all = append(all, c) // a pod with several ports appears as several backends
 		}
 	}
@@ -194,41 +194,41 @@ func (w World) through(a access, from place) (all []course, trouble string) {
 	case there > 0:
 		return nil, "has no endpoint of the source's IP family"
 	}
-	return nil, w.empty(a)
+	return nil, w.noEndpointsReason(a)
 }
 
 // backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
 // masquerades it with its own IP.
-func (w World) lead(a access, from place, b Backend, entry string) course {
+func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry string) connectionPath {
 	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
-	if a.entrance == byPods {
+	if a.frontendType == viaHeadless {
 		f.Hairpin = false
-		if a.direct {
+		if a.usesPodPort {
 			f.Port = a.port.Number
 		}
 	}
-	c := course{from: from, to: w.at(b.Address), out: f, in: f, sender: from.node, via: &a, dialed: netip.AddrPortFrom(b.Address, f.Port)}
-	if a.entrance == byPods {
+	c := connectionPath{from: from, to: w.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialed: netip.AddrPortFrom(b.Address, f.Port)}
+	if a.frontendType == viaHeadless {
 		return c
 	}
-	c.dialed, c.entry = w.frontend(a, from.address), cmp.Or(entry, c.to.node)
-	if from.node == c.entry {
+	c.dialed, c.dnatNode = w.frontendAddr(a, from.address), cmp.Or(entry, c.to.node)
+	if from.node == c.dnatNode {
 		// Kith preserves a pod's source IP in the tunnel, although kube-proxy marks the packet for masquerading
 		return c
 	}
-	c.sender = c.entry
+	c.sendingNode = c.dnatNode
 	if from.node != "" {
-		c.out.Destination, c.out.Port, c.out.Hairpin = c.dialed.Addr(), c.dialed.Port(), false
-		c.in.Source, c.in.Hairpin = w.nodeAddress(from.node, from.address), false
+		c.egressFlow.Destination, c.egressFlow.Port, c.egressFlow.Hairpin = c.dialed.Addr(), c.dialed.Port(), false
+		c.ingressFlow.Source, c.ingressFlow.Hairpin = w.nodeAddress(from.node, from.address), false
 	}
-	if c.to.node != c.entry {
-		c.in.Source = w.nodeAddress(c.entry, from.address)
+	if c.to.node != c.dnatNode {
+		c.ingressFlow.Source = w.nodeAddress(c.dnatNode, from.address)
 	}
 	return c
 }
 
 // frontendAddr returns the IP and port that a client connects to.
-func (w World) frontend(a access, client netip.Addr) netip.AddrPort {
+func (w World) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
 	if a.node != "" {
 		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.Node)
 	}
@@ -241,25 +241,25 @@ func (w World) frontend(a access, client netip.Addr) netip.AddrPort {
 }
 
 // hostPortPaths returns the paths to the pod that has the destination as a hostPort, if there is one.
-func (w World) toHostPort(q Question, from []place) (all []course) {
-	node := w.at(q.To.Address)
+func (w World) hostPortPaths(q Question, from []endpoint) (all []connectionPath) {
+	node := w.endpointAt(q.To.Address)
 	if q.To.Kind == kindNode {
-		node = place{node: q.To.Name}
+		node = endpoint{node: q.To.Name}
 	}
-	if node.pod != nil || node.free != "" {
+	if node.pod != nil || node.unassignedKind != "" {
 		return nil
 	}
-	pods, _ := placesOf(w.Pods)
+	pods, _ := podEndpoints(w.Pods)
 	for _, to := range pods {
 		for _, p := range to.pod.HostPorts {
 			if to.node != node.node || to.pod.HostNetwork || p.Number != q.Port.Number || p.Protocol != max(q.Port.Protocol, identity.TCP) {
 				continue
 			}
-			a := access{entrance: byHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, Node: p.Number}}
+			a := serviceAccess{frontendType: viaHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, Node: p.Number}}
 			for _, f := range from {
-				dialed := w.frontend(a, f.address).Addr()
+				dialed := w.frontendAddr(a, f.address).Addr()
 				if f.address.Is4() == to.address.Is4() && dialed.Is4() == to.address.Is4() && cmp.Or(p.Address, dialed) == dialed {
-					all = append(all, w.lead(a, f, Backend{Address: to.address, Number: p.Target}, to.node))
+					all = append(all, w.backendPath(a, f, Backend{Address: to.address, Number: p.Target}, to.node))
 				}
 			}
 		}
@@ -268,30 +268,30 @@ func (w World) toHostPort(q Question, from []place) (all []course) {
 }
 
 // noEndpointsReason explains why a Service port has no ready endpoints.
-func (w World) empty(a access) string {
+func (w World) noEndpointsReason(a serviceAccess) string {
 	if len(a.Selector) == 0 {
 		return "has no ready endpoint and no selector: its EndpointSlices must be managed separately"
 	}
-	selected := w.behind(a.Service)
+	selected := w.selectedPods(a.Service)
 	if len(selected) == 0 {
 		return fmt.Sprintf("has no endpoint: no pod in namespace %s has the labels %s", a.Namespace, labels.Set(a.Selector))
 	}
 	for _, p := range selected {
-		_, _, found := declared(p, a.port.Target, a.port.Protocol)
+		_, _, found := findContainerPort(p, a.port.Target, a.port.Protocol)
 		switch {
 		case p.Trouble != "":
 			return fmt.Sprintf("has no ready endpoint: %s %s", p, p.Trouble)
 		case !p.Ready:
 			return fmt.Sprintf("has no ready endpoint: %s %s", p, cmp.Or(p.Unready, "is running but not ready"))
 		case !found:
-			return fmt.Sprintf("has no endpoint: its targetPort is %s, and %s declares %s", a.port.Target, p, portsOf(p))
+			return fmt.Sprintf("has no endpoint: its targetPort is %s, and %s declares %s", a.port.Target, p, formatPodPorts(p))
 		}
 	}
 	return "has no endpoint yet"
 }
 
 // findContainerPort resolves a port name or number on a pod. A number need not be declared.
-func declared(p Pod, target string, protocol identity.Protocol) (number uint16, known identity.Protocol, found bool) {
+func findContainerPort(p Pod, target string, protocol identity.Protocol) (number uint16, known identity.Protocol, found bool) {
 	if port, err := parsePort(target); err == nil && port.Number > 0 {
 		return port.Number, protocol, true
 	}
@@ -304,7 +304,7 @@ func declared(p Pod, target string, protocol identity.Protocol) (number uint16, 
 }
 
 // formatPodPorts lists the ports that a pod declares.
-func portsOf(p Pod) string {
+func formatPodPorts(p Pod) string {
 	var all []string
 	for _, port := range p.Ports {
 		all = append(all, ServicePort{Name: port.Name, Protocol: port.Protocol, Number: port.Number}.String())

@@ -25,7 +25,7 @@ type Suggestion struct {
 
 // Suggest returns a policy for each direction that denies the connection, or an error if no NetworkPolicy can allow it.
 func (j Journey) Suggest() ([]Suggestion, error) {
-	c := j.course
+	c := j.path
 	if c == nil || c.Allowed {
 		return nil, nil
 	}
@@ -34,13 +34,13 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 		policy.Decision
 		policy.Flow
 		pod, peer *Pod
-	}{{c.Egress, c.out, c.from.pod, c.to.pod}, {c.Ingress, c.in, c.to.pod, c.from.pod}} {
+	}{{c.Egress, c.egressFlow, c.from.pod, c.to.pod}, {c.Ingress, c.ingressFlow, c.to.pod, c.from.pod}} {
 		switch {
 		case end.Decision.Allowed:
 			continue
 		case end.Tier != policy.NetworkPolicy.String():
 			return nil, fmt.Errorf("%s policy %s denies it, which a NetworkPolicy cannot override: change its rule %d", end.Tier, end.Policy, end.Rule)
-		case c.from.hidden() || c.to.hidden():
+		case c.from.isPlaceholder() || c.to.isPlaceholder():
 			return nil, errors.New("the labels of the pod in the other namespace could not be read")
 		case end.pod == nil:
 			return nil, errors.New("the denied IP address belongs to no known pod: try again")
@@ -65,10 +65,10 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 
 // AllowedIn reports whether the policies of c allow the connection. Callers use it to verify the policies from Suggest.
 func (j Journey) AllowedIn(c policy.Cluster) bool {
-	if j.course == nil {
+	if j.path == nil {
 		return false
 	}
-	again := *j.course
-	again.decide(c, j.question.To)
+	again := *j.path
+	again.evaluatePolicies(c, j.query.To)
 	return again.Allowed
 }

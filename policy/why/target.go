@@ -28,7 +28,7 @@ const (
 )
 
 // canonicalKind returns the kind for one of kubectl's resource names or abbreviations, or "".
-func kinds(word string) string {
+func canonicalKind(word string) string {
 	switch strings.ToLower(word) {
 	case "po", "pod", "pods":
 		return kindPod
@@ -72,12 +72,12 @@ func ParseTarget(text, namespace string) (Target, error) {
 		if parts := strings.SplitN(text, ".", 4); len(parts) > 2 && parts[2] == "svc" {
 			t.Name, t.Namespace, t.Kind = parts[0], parts[1], kindService
 		}
-	case len(words) == 2 && kinds(words[0]) != "":
-		t.Kind, t.Name = kinds(words[0]), words[1]
+	case len(words) == 2 && canonicalKind(words[0]) != "":
+		t.Kind, t.Name = canonicalKind(words[0]), words[1]
 	case len(words) == 2:
 		t.Namespace, t.Kind, t.Name = words[0], kindPod, words[1]
-	case len(words) == 3 && kinds(words[1]) != "":
-		t.Namespace, t.Kind, t.Name = words[0], kinds(words[1]), words[2]
+	case len(words) == 3 && canonicalKind(words[1]) != "":
+		t.Namespace, t.Kind, t.Name = words[0], canonicalKind(words[1]), words[2]
 	default:
 		return t, fmt.Errorf("invalid endpoint %q: the kind must be pod, svc, deploy, sts, ds, rs, job, cronjob or node", text)
 	}
@@ -85,15 +85,15 @@ func ParseTarget(text, namespace string) (Target, error) {
 }
 
 // matchesPod reports whether t refers to p. It does not compare namespaces.
-func (t Target) means(p Pod) bool {
+func (t Target) matchesPod(p Pod) bool {
 	switch t.Kind {
 	case "", kindPod:
 		return p.Name == t.Name
 	case "Deployment", "CronJob":
 		// The pod's owner is a ReplicaSet or Job, named after the target plus one suffix.
-		between := map[string]string{"Deployment": "ReplicaSet", "CronJob": "Job"}[t.Kind]
+		ownerKind := map[string]string{"Deployment": "ReplicaSet", "CronJob": "Job"}[t.Kind]
 		word, ok := strings.CutPrefix(p.OwnerName, t.Name+"-")
-		return ok && p.OwnerKind == between && !strings.Contains(word, "-")
+		return ok && p.OwnerKind == ownerKind && !strings.Contains(word, "-")
 	}
 	return p.OwnerKind == t.Kind && p.OwnerName == t.Name
 }
@@ -111,7 +111,7 @@ const (
 	icmpv6 identity.Protocol = 58
 )
 
-func (p Port) given() bool { return p != Port{} }
+func (p Port) isSet() bool { return p != Port{} }
 
 // ParseDestination parses a target with an optional suffix: ":PORT", ":PORT/PROTOCOL" or ":icmp". The port may be a
 // number or a name.
@@ -155,7 +155,7 @@ func parsePort(text string) (Port, error) {
 	return p, nil
 }
 
-func (p Port) protocol() string {
+func (p Port) protocolName() string {
 	if p.Protocol == icmp || p.Protocol == icmpv6 {
 		return "ICMP"
 	}
@@ -165,11 +165,11 @@ func (p Port) protocol() string {
 func (p Port) String() string {
 	switch {
 	case p.Protocol == icmp || p.Protocol == icmpv6:
-		return p.protocol()
+		return p.protocolName()
 	case p.Name != "" && p.Protocol == 0:
 		return p.Name
 	case p.Name != "":
 		return fmt.Sprintf("%s/%s", p.Name, p.Protocol)
 	}
-	return fmt.Sprintf("%d/%s", p.Number, p.protocol())
+	return fmt.Sprintf("%d/%s", p.Number, p.protocolName())
 }

@@ -10,62 +10,62 @@ import (
 )
 
 // usesTunnel reports whether the destination is in another node's pod CIDR, which is always reached through the mesh.
-func (c *course) tunnelled() bool {
-	meshAddress := slices.ContainsFunc(c.world.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
-	return c.sender != "" && c.to.node != "" && c.sender != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
+func (c *connectionPath) usesTunnel() bool {
+	meshAddress := slices.ContainsFunc(c.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
+	return c.sendingNode != "" && c.to.node != "" && c.sendingNode != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
 }
 
 // tunnelHop returns the hop between two nodes, based on the sender's status or else the receiver's.
 //
 // It has two sources. The agents' periodic probes lag by seconds, and also fail when only the other agent is down. The
 // sender's ping is current, but may be lost. The tunnel is therefore down only if both fail.
-func (c *course) tunnel(h heard) Station {
-	from, to := c.sender, c.to.node
+func (c *connectionPath) tunnelHop(h agentResponses) Station {
+	from, to := c.sendingNode, c.to.node
 	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
-	ping := h.ping(from)
+	ping := h.tunnelPing(from)
 	if ping.Result != "" {
 		s.Checks = []agentapi.Check{ping}
 	}
-	r := h.of(from).Report
+	r := h.byNode(from).Report
 	if r == nil {
 		from, to, r = to, from, h.last().Report
 	}
 	if r == nil {
 		s.Says = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
-		s.doubt(s.Says)
+		s.markUnclear(s.Says)
 		return s
 	}
 	if slices.ContainsFunc(r.Diagnostics, func(p agentapi.Problem) bool {
 		return p.Code == agentapi.CodeMigrationUnencrypted && p.Object == "node "+to
 	}) {
 		s.Says = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
-		s.doubt(s.Says)
+		s.markUnclear(s.Says)
 		return s
 	}
 	probes, configured := s.describeTunnel(r, from+" → "+to, to, h.now)
 	silent := !probes.SilentSince.IsZero()
-	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, h.now.Sub(probes.SilentSince).Round(time.Second), h.against(to))
+	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, h.now.Sub(probes.SilentSince).Round(time.Second), h.nodeConditionsSuffix(to))
 	switch {
 	case ping.Result == agentapi.CheckPassed:
-		s.note("verified: %s", ping.Detail)
+		s.addNote("verified: %s", ping.Detail)
 		return s
 	case !configured:
-		s.stop(fmt.Sprintf("%s has no tunnel to %s", from, to))
+		s.markStopped(fmt.Sprintf("%s has no tunnel to %s", from, to))
 	case silent && ping.Result == agentapi.CheckFailed:
-		s.stop(silence)
+		s.markStopped(silence)
 	case silent:
-		s.doubt(silence)
+		s.markUnclear(silence)
 	case ping.Result == agentapi.CheckFailed:
-		s.doubt(ping.Detail)
+		s.markUnclear(ping.Detail)
 	case probes.RoundTrip == 0:
-		s.doubt(s.note("%s has not probed the tunnel to %s yet", from, to))
+		s.markUnclear(s.addNote("%s has not probed the tunnel to %s yet", from, to))
 	}
 	if ping.Detail != "" {
-		s.note("%s", ping.Detail)
+		s.addNote("%s", ping.Detail)
 	}
 	for _, problem := range r.Diagnostics {
 		if problem.Object == "node "+to {
-			s.note("%s", problem)
+			s.addNote("%s", problem)
 		}
 	}
 	return s
@@ -73,8 +73,8 @@ func (c *course) tunnel(h heard) Station {
 
 // tunnelPing returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not
 // block pings.
-func (h heard) ping(sender string) (result agentapi.Check) {
-	for _, c := range slices.Concat(h.of(sender).checks(agentapi.CheckTunnel), h.last().checks(agentapi.CheckTunnel)) {
+func (h agentResponses) tunnelPing(sender string) (result agentapi.Check) {
+	for _, c := range slices.Concat(h.byNode(sender).checksOfKind(agentapi.CheckTunnel), h.last().checksOfKind(agentapi.CheckTunnel)) {
 		if result.Result != agentapi.CheckPassed {
 			result = c
 		}
@@ -90,7 +90,7 @@ func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.
 		s.Says = hop + ": the agent reports no WireGuard peer"
 		return w, false
 	}
-	s.Says = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, handshake(r.Peers[i].LastHandshake, now))
+	s.Says = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, describeHandshake(r.Peers[i].LastHandshake, now))
 	relayed := r.Peers[i].Via != ""
 	if relayed {
 		s.Says += ", relayed by " + r.Peers[i].Via
@@ -107,12 +107,12 @@ func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.
 		s.Says += fmt.Sprintf(", MTU %d", w.MTU)
 	}
 	if w.MTU > 0 && w.MTU < r.Device.MTU && !relayed {
-		s.note("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets", r.Device.MTU)
+		s.addNote("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets", r.Device.MTU)
 	}
 	return w, true
 }
 
-func handshake(at, now time.Time) string {
+func describeHandshake(at, now time.Time) string {
 	if at.IsZero() {
 		return "no handshake yet"
 	}

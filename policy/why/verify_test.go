@@ -12,13 +12,13 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func (a Answer) add(kind agentapi.CheckKind, result agentapi.CheckResult) {
+func (a Answer) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {
 	a.Passage.Checks = append(a.Passage.Checks, agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprint(kind, " ", result)})
 }
 
 // worldWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
-func open() World {
-	w := shop()
+func worldWithoutPolicies() World {
+	w := shopWorld()
 	w.Cluster.Policies = nil
 	w.Pods[1].HostPorts = []HostPort{
 		{Protocol: identity.TCP, Number: 81, Target: 8080},
@@ -27,9 +27,9 @@ func open() World {
 	return w
 }
 
-func planned(t *testing.T, w World, from, to string) Journey {
+func mustPlan(t *testing.T, w World, from, to string) Journey {
 	t.Helper()
-	j, err := ask(t, w, from, to)
+	j, err := planTrace(t, w, from, to)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,21 +44,21 @@ func TestOnlyVerifiedPathsPass(t *testing.T) {
 	}
 	for _, from := range []string{"deploy/web", "api-0", "node/n-1", "node/n-2", "203.0.113.7"} {
 		for _, to := range []string{"api-0:8080", "api-1:8080", "node/n-1:30080", "node/n-2:30080", "node/n-2:81", "node/n-1:22"} {
-			j := planned(t, open(), from, to)
+			j := mustPlan(t, worldWithoutPolicies(), from, to)
 			for i := range j.Asks() {
 				expect := func(want Verdict, change func(*Answer)) {
 					t.Helper()
-					answers := good(j)
+					answers := healthyResponses(j)
 					change(&answers[i])
 					if r := j.Arrive(answers, time.Time{}); r.Verdict != want || (r.Cause == "") != (want == Passes) {
-						t.Errorf("%s → %s, answer %d is %+v: want %s\n%s", from, to, i, answers[i].Passage, want, read(r))
+						t.Errorf("%s → %s, answer %d is %+v: want %s\n%s", from, to, i, answers[i].Passage, want, resultText(r))
 					}
 				}
 				expect(Unclear, func(a *Answer) { *a = Answer{Error: "timeout"} })
 				expect(Unclear, func(a *Answer) { a.Passage.Checks = nil })
 				for _, kind := range []agentapi.CheckKind{agentapi.CheckNAT, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack} {
 					for result, want := range results {
-						expect(want, func(a *Answer) { a.add(kind, result) })
+						expect(want, func(a *Answer) { a.addCheck(kind, result) })
 					}
 				}
 			}
@@ -66,10 +66,10 @@ func TestOnlyVerifiedPathsPass(t *testing.T) {
 	}
 }
 
-func TestFindings(t *testing.T) {
+func TestAgentChecksDetermineVerdict(t *testing.T) {
 	silent := func(a []Answer, ping agentapi.CheckResult) {
 		a[0].Report.Ways = []agentapi.Way{{Node: "n-2", SilentSince: time.Unix(1, 0)}}
-		a[0].add(agentapi.CheckTunnel, ping)
+		a[0].addCheck(agentapi.CheckTunnel, ping)
 	}
 	for _, tt := range []struct {
 		change func([]Answer)
@@ -81,47 +81,50 @@ func TestFindings(t *testing.T) {
 		{func(a []Answer) { a[1].Passage.Listening = nil }, Unclear, "could not check whether a process listens"},
 		{func(a []Answer) { a[0].Passage.SourcePod = "" }, Unclear, "Kith did not attach shop/web-5d9-x"},
 		{func(a []Answer) { a[1].Passage.DestinationPod = "den/other" }, Unclear, "belongs to pod den/other"},
-		{func(a []Answer) { a[1].add(agentapi.CheckDestination, agentapi.CheckFailed) }, Stops, "at to"},
-		{func(a []Answer) { a[0].add(agentapi.CheckSource, agentapi.CheckDiverted); a[1].Passage.Passes = false }, Unclear, "at from"},
-		{func(a []Answer) { a[0].add(agentapi.CheckTunnel, agentapi.CheckFailed) }, Unclear, "at tunnel"},
+		{func(a []Answer) { a[1].addCheck(agentapi.CheckDestination, agentapi.CheckFailed) }, Stops, "at to"},
+		{func(a []Answer) {
+			a[0].addCheck(agentapi.CheckSource, agentapi.CheckDiverted)
+			a[1].Passage.Passes = false
+		}, Unclear, "at from"},
+		{func(a []Answer) { a[0].addCheck(agentapi.CheckTunnel, agentapi.CheckFailed) }, Unclear, "at tunnel"},
 		{func(a []Answer) { silent(a, agentapi.CheckFailed) }, Stops, "at tunnel"},
 		{func(a []Answer) { silent(a, agentapi.CheckPassed); a[1] = Answer{} }, Unclear, "at ingress"},
 		{func(a []Answer) {
 			silent(a, agentapi.CheckFailed)
-			a[1].add(agentapi.CheckTunnel, agentapi.CheckUnknown)
+			a[1].addCheck(agentapi.CheckTunnel, agentapi.CheckUnknown)
 		}, Unclear, "at tunnel"},
 		{func(a []Answer) {
 			a[1].Report.Diagnostics = []agentapi.Problem{{Code: "Broken", Severity: agentapi.SeverityError, Object: "pod shop/api-0"}}
 		}, Unclear, "n-2 reports Broken for shop/api-0"},
 	} {
-		j := planned(t, open(), "deploy/web", "api-0:8080")
-		answers := good(j)
+		j := mustPlan(t, worldWithoutPolicies(), "deploy/web", "api-0:8080")
+		answers := healthyResponses(j)
 		tt.change(answers)
-		if r := j.Arrive(answers, time.Unix(9, 0)); r.Verdict != tt.want || !strings.Contains(read(r), tt.text) {
-			t.Errorf("want %s, %q\n%s", tt.want, tt.text, read(r))
+		if r := j.Arrive(answers, time.Unix(9, 0)); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
+			t.Errorf("want %s, %q\n%s", tt.want, tt.text, resultText(r))
 		}
 	}
 }
 
-func TestPodOutsideItsNodesCIDR(t *testing.T) {
-	w := open()
+func TestPodOutsideNodeCIDRIsUnreachable(t *testing.T) {
+	w := worldWithoutPolicies()
 	w.Cluster.Nodes[1].PodCIDRs = kithtest.Prefixes("10.244.9.0/24")
-	j := planned(t, w, "deploy/web", "api-0:8080")
-	if r := j.Arrive(good(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "outside the pod CIDR of n-2") {
-		t.Error(read(r))
+	j := mustPlan(t, w, "deploy/web", "api-0:8080")
+	if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "outside the pod CIDR of n-2") {
+		t.Error(resultText(r))
 	}
 }
 
-func TestHostPorts(t *testing.T) {
+func TestHostPortMatchesNodeProtocolAndHostIP(t *testing.T) {
 	for to, forwarded := range map[string]bool{"node/n-2:81": true, "192.0.2.2:81": true, "node/n-2:81/UDP": false, "node/n-2:82": false, "node/n-1:81": false} {
-		asks := planned(t, open(), "deploy/web", to).Asks()
+		asks := mustPlan(t, worldWithoutPolicies(), "deploy/web", to).Asks()
 		if got := fmt.Sprint(asks[len(asks)-1]); (got == "{n-2 {192.0.2.1 10.244.2.7 6 8080 192.0.2.2:81}}") != forwarded || !forwarded && strings.Contains(got, "8080") {
 			t.Errorf("%s: the last request is %s", to, got)
 		}
 	}
 }
 
-func TestProbed(t *testing.T) {
+func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 	for _, tt := range []struct {
 		from, to, dialed string
 		outcome          agentapi.ProbeOutcome
@@ -136,8 +139,8 @@ func TestProbed(t *testing.T) {
 		// inconclusive, because the Service has two endpoints
 		{"den/thief-0", "node/n-2:30080", "192.0.2.2:30080", agentapi.ProbeConnected, Stops, false},
 	} {
-		j := planned(t, shop(), tt.from, tt.to)
-		r := j.Probed(j.Arrive(good(j), time.Time{}), agentapi.Probe{Outcome: tt.outcome})
+		j := mustPlan(t, shopWorld(), tt.from, tt.to)
+		r := j.Probed(j.Arrive(healthyResponses(j), time.Time{}), agentapi.Probe{Outcome: tt.outcome})
 		if r.Verdict != tt.want || r.Probe.Differs != tt.differs || r.Probe.Flow.Dialed().String() != tt.dialed {
 			t.Errorf("%+v: %s, %+v", tt, r.Verdict, r.Probe)
 		}

@@ -82,7 +82,7 @@ type Service struct {
 	Backends                []Backend
 }
 
-// ServicePort is a port of a Service. Target is the targetPort, as a number or name. Node is the nodePort, or 0.
+// ServicePort is a port of a Service. Target is the targetPort, as a number or name. Node is the findNodePort, or 0.
 type ServicePort struct {
 	Name     string
 	Protocol identity.Protocol
@@ -117,18 +117,18 @@ type Question struct {
 var ErrNobody = errors.New("not found")
 
 // endpoint is one IP that a target resolves to, with its pod and node if it is in the cluster.
-type place struct {
-	pod     *Pod
-	address netip.Addr
-	node    string
-	free    string // "pod" or "Service" if the IP is in that range but unassigned
+type endpoint struct {
+	pod            *Pod
+	address        netip.Addr
+	node           string
+	unassignedKind string // "pod" or "Service" if the IP is in that range but unassigned
 }
 
-func (p place) String() string {
+func (p endpoint) String() string {
 	switch {
-	case p.free != "":
-		return fmt.Sprintf("%s, which belongs to no %s", p.address, p.free)
-	case p.hidden():
+	case p.unassignedKind != "":
+		return fmt.Sprintf("%s, which belongs to no %s", p.address, p.unassignedKind)
+	case p.isPlaceholder():
 		return p.pod.String()
 	case p.pod != nil:
 		return fmt.Sprintf("%s (%s)", p.pod, p.address)
@@ -140,72 +140,72 @@ func (p place) String() string {
 
 // podEndpoints returns the endpoints of the running pods. If there are none, it returns the reason why one of the pods
 // is not running.
-func placesOf(pods []Pod) (all []place, trouble string) {
+func podEndpoints(pods []Pod) (all []endpoint, reason string) {
 	for i := range pods {
 		p := &pods[i]
 		if p.Trouble != "" {
-			trouble = fmt.Sprintf("%s %s", p, p.Trouble)
+			reason = fmt.Sprintf("%s %s", p, p.Trouble)
 			continue
 		}
 		for _, a := range p.Addresses {
-			all = append(all, place{pod: p, address: a, node: p.Node})
+			all = append(all, endpoint{pod: p, address: a, node: p.Node})
 		}
 	}
 	if len(all) > 0 {
 		return all, ""
 	}
-	return nil, trouble
+	return nil, reason
 }
 
 // endpointAt returns the endpoint for IP a: a running pod, a node, an unassigned cluster IP or an external host. The IP
 // of a hostNetwork pod resolves to its node.
-func (w World) at(a netip.Addr) place {
+func (w World) endpointAt(a netip.Addr) endpoint {
 	for i, p := range w.Pods {
 		if p.Trouble == "" && !p.HostNetwork && slices.Contains(p.Addresses, a) {
-			return place{pod: &w.Pods[i], address: a, node: p.Node}
+			return endpoint{pod: &w.Pods[i], address: a, node: p.Node}
 		}
 	}
 	for _, n := range w.Cluster.Nodes {
 		own := slices.Contains(n.All(), a)
 		if own || slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
-			p := place{address: a, node: n.Name}
+			p := endpoint{address: a, node: n.Name}
 			if !own {
-				p.free = "pod"
+				p.unassignedKind = "pod"
 			}
 			return p
 		}
 	}
 	if slices.ContainsFunc(w.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
-		return place{address: a, free: "Service"}
+		return endpoint{address: a, unassignedKind: "Service"}
 	}
-	return place{address: a}
+	return endpoint{address: a}
 }
 
 // resolveTarget returns the endpoints of t. A Service resolves to the pods that it selects.
-func (w World) places(t Target) (all []place, trouble string, err error) {
+func (w World) resolveTarget(t Target) (all []endpoint, reason string, err error) {
 	switch {
 	case t.Address.IsValid():
-		return []place{w.at(t.Address)}, "", nil
+		return []endpoint{w.endpointAt(t.Address)}, "", nil
 	case len(t.Resolved) > 0:
 		for _, a := range t.Resolved {
-			all = append(all, w.at(a))
+			all = append(all, w.endpointAt(a))
 		}
 		return all, "", nil
 	case t.Kind == kindService:
-		s, err := w.service(t)
+		s, err := w.findService(t)
 		if err != nil {
 			return nil, "", err
 		}
-		all, trouble = placesOf(w.behind(s))
-		if len(all) == 0 && trouble == "" {
-			trouble = fmt.Sprintf("Service %s selects no pods", s)
+		all, reason = podEndpoints(w.selectedPods(s))
+		if len(all) == 0 && reason == "" {
+			reason = fmt.Sprintf("Service %s selects no pods", s)
 		}
-		return all, trouble, nil
+		return all, reason, nil
 	case t.Kind == kindNode:
 		for _, n := range w.Cluster.Nodes {
 			if n.Name == t.Name {
 				for _, a := range n.KnownBy(policy.Deny) {
-					all = append(all, place{address: a, node: n.Name})
+					all = append(all, endpoint{address: a, node: n.Name})
 				}
 				return all, "", nil
 			}
@@ -214,19 +214,19 @@ func (w World) places(t Target) (all []place, trouble string, err error) {
 	}
 	var pods []Pod
 	for _, p := range w.Pods {
-		if p.Namespace == t.Namespace && t.means(p) {
+		if p.Namespace == t.Namespace && t.matchesPod(p) {
 			pods = append(pods, p)
 		}
 	}
 	if len(pods) == 0 {
-		return nil, "", w.nobody(t)
+		return nil, "", w.podNotFoundError(t)
 	}
-	all, trouble = placesOf(pods)
-	return all, trouble, nil
+	all, reason = podEndpoints(pods)
+	return all, reason, nil
 }
 
 // podNotFoundError returns the error for a target that matches no pod, with similar names as suggestions.
-func (w World) nobody(t Target) error {
+func (w World) podNotFoundError(t Target) error {
 	var near []string
 	for _, p := range w.Pods {
 		if p.Namespace == t.Namespace && strings.HasPrefix(p.Name, t.Name) || p.Name == t.Name {
@@ -237,7 +237,7 @@ func (w World) nobody(t Target) error {
 	switch what := fmt.Sprintf("pod %s/%s", t.Namespace, t.Name); {
 	case t.Kind != "" && t.Kind != kindPod:
 		for _, p := range w.Pods {
-			if t.means(p) {
+			if t.matchesPod(p) {
 				return fmt.Errorf("a pod of %s %s/%s: %w: is it in namespace %s?", t.Kind, t.Namespace, t.Name, ErrNobody, p.Namespace)
 			}
 		}

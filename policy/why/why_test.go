@@ -16,11 +16,11 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-func key(name string) identity.PodKey { return identity.PodKey{Namespace: "shop", Name: name} }
+func shopPodKey(name string) identity.PodKey { return identity.PodKey{Namespace: "shop", Name: name} }
 
 // shopWorld returns a two-node cluster. Only web pods may reach the api pods, on port 8080, and shy pods may reach only
 // example.com.
-func shop() World {
+func shopWorld() World {
 	w := World{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "den"}},
 		Nodes: []policy.Node{
@@ -43,13 +43,13 @@ func shop() World {
 	}}
 	api := []identity.NamedPort{{Name: "http", Protocol: identity.TCP, Number: 8080}, {Protocol: identity.TCP, Number: 9090}}
 	for _, p := range []Pod{
-		{PodKey: key("web-5d9-x"), OwnerKind: "ReplicaSet", OwnerName: "web-5d9", Node: "n-1", Addresses: kithtest.Addrs("10.244.1.5"), Ports: api[1:]},
-		{PodKey: key("api-0"), OwnerKind: "StatefulSet", OwnerName: "api", Node: "n-2", Addresses: kithtest.Addrs("10.244.2.7"), Ports: api},
-		{PodKey: key("api-1"), OwnerKind: "StatefulSet", OwnerName: "api", Node: "n-1", Addresses: kithtest.Addrs("10.244.1.7"), Ports: api},
-		{PodKey: key("shy-0"), Node: "n-1", Addresses: kithtest.Addrs("10.244.1.8")},
+		{PodKey: shopPodKey("web-5d9-x"), OwnerKind: "ReplicaSet", OwnerName: "web-5d9", Node: "n-1", Addresses: kithtest.Addrs("10.244.1.5"), Ports: api[1:]},
+		{PodKey: shopPodKey("api-0"), OwnerKind: "StatefulSet", OwnerName: "api", Node: "n-2", Addresses: kithtest.Addrs("10.244.2.7"), Ports: api},
+		{PodKey: shopPodKey("api-1"), OwnerKind: "StatefulSet", OwnerName: "api", Node: "n-1", Addresses: kithtest.Addrs("10.244.1.7"), Ports: api},
+		{PodKey: shopPodKey("shy-0"), Node: "n-1", Addresses: kithtest.Addrs("10.244.1.8")},
 		{PodKey: identity.PodKey{Namespace: "den", Name: "thief-0"}, Node: "n-1", Addresses: kithtest.Addrs("10.244.1.9")},
-		{PodKey: key("host-0"), Node: "n-2", HostNetwork: true, Addresses: kithtest.Addrs("192.0.2.2")},
-		{PodKey: key("done-0"), Trouble: "has ended: Succeeded"},
+		{PodKey: shopPodKey("host-0"), Node: "n-2", HostNetwork: true, Addresses: kithtest.Addrs("192.0.2.2")},
+		{PodKey: shopPodKey("done-0"), Trouble: "has ended: Succeeded"},
 	} {
 		app, _, _ := strings.Cut(p.Name, "-")
 		p.Labels, p.Ready = map[string]string{"app": app}, true
@@ -64,19 +64,19 @@ func shop() World {
 	typo := ServicePort{Protocol: identity.TCP, Number: 80, Target: "htp"}
 	w.ServiceCIDRs = kithtest.Prefixes("10.96.0.0/16")
 	w.Services = []Service{
-		{PodKey: key("api"), Selector: selector, Addresses: kithtest.Addrs("10.96.0.1"), Outer: kithtest.Addrs("198.51.100.1"), Ports: []ServicePort{http}, Backends: backends},
-		{PodKey: key("heads"), Selector: selector, Headless: true, Ports: []ServicePort{http}, Backends: backends[:1]},
-		{PodKey: key("lone"), Selector: map[string]string{"app": "none"}, Ports: []ServicePort{http}},
-		{PodKey: key("ended"), Selector: map[string]string{"app": "done"}, Ports: []ServicePort{http}},
-		{PodKey: key("typo"), Selector: selector, Ports: []ServicePort{typo}},
-		{PodKey: key("near"), NearOnly: true, Ports: []ServicePort{http}, Backends: backends[:1]},
-		{PodKey: key("ext"), External: "example.com"},
-		{PodKey: key("keeps"), OuterNearOnly: true, Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, Target: "8080", Node: 30081}}, Backends: []Backend{{"", backends[0].Address, 8080, "n-2", true}}},
+		{PodKey: shopPodKey("api"), Selector: selector, Addresses: kithtest.Addrs("10.96.0.1"), Outer: kithtest.Addrs("198.51.100.1"), Ports: []ServicePort{http}, Backends: backends},
+		{PodKey: shopPodKey("heads"), Selector: selector, Headless: true, Ports: []ServicePort{http}, Backends: backends[:1]},
+		{PodKey: shopPodKey("lone"), Selector: map[string]string{"app": "none"}, Ports: []ServicePort{http}},
+		{PodKey: shopPodKey("ended"), Selector: map[string]string{"app": "done"}, Ports: []ServicePort{http}},
+		{PodKey: shopPodKey("typo"), Selector: selector, Ports: []ServicePort{typo}},
+		{PodKey: shopPodKey("near"), NearOnly: true, Ports: []ServicePort{http}, Backends: backends[:1]},
+		{PodKey: shopPodKey("ext"), External: "example.com"},
+		{PodKey: shopPodKey("keeps"), OuterNearOnly: true, Ports: []ServicePort{{Protocol: identity.TCP, Number: 80, Target: "8080", Node: 30081}}, Backends: []Backend{{"", backends[0].Address, 8080, "n-2", true}}},
 	}
 	return w
 }
 
-func ask(t *testing.T, w World, from, to string) (Journey, error) {
+func planTrace(t *testing.T, w World, from, to string) (Journey, error) {
 	t.Helper()
 	f, err := ParseTarget(from, "shop")
 	if err != nil {
@@ -93,7 +93,7 @@ func ask(t *testing.T, w World, from, to string) (Journey, error) {
 }
 
 // healthyResponses returns the responses of agents whose kernels follow the policies and whose checks all pass.
-func good(j Journey) []Answer {
+func healthyResponses(j Journey) []Answer {
 	var all []Answer
 	for i, a := range j.Asks() {
 		report := agentapi.Report{Node: a.Node}
@@ -101,22 +101,22 @@ func good(j Journey) []Answer {
 			report.Peers = append(report.Peers, agentapi.Peer{Node: other})
 			report.Ways = append(report.Ways, agentapi.Way{Node: other, RoundTrip: time.Millisecond})
 		}
-		c := j.course
+		c := j.path
 		p := agentapi.Passage{Passes: true, Listening: new(true), SourcePod: fmt.Sprint(c.from.pod), DestinationPod: fmt.Sprint(c.to.pod)}
 		if i == 0 && !c.Egress.Allowed || i == len(j.Asks())-1 && !c.Ingress.Allowed {
 			p.Passes = false
 		}
 		all = append(all, Answer{Report: &report, Passage: &p})
-		all[i].add(agentapi.CheckRoute, agentapi.CheckPassed)
+		all[i].addCheck(agentapi.CheckRoute, agentapi.CheckPassed)
 		if a.Flow.Via.IsValid() {
-			all[i].add(agentapi.CheckNAT, agentapi.CheckPassed)
+			all[i].addCheck(agentapi.CheckNAT, agentapi.CheckPassed)
 		}
 	}
 	return all
 }
 
 // resultText renders r as text for substring checks.
-func read(r Result) string {
+func resultText(r Result) string {
 	text := fmt.Sprintf("%s %s at %s: %s", r.Verdict, r.Others, r.At, r.Cause)
 	for _, s := range r.Stations {
 		text += fmt.Sprintf("\n%s %s %s: %s; %s", s.Kind, s.Node, s.Verdict, s.Says, strings.Join(s.Notes, "; "))
@@ -132,11 +132,11 @@ func read(r Result) string {
 
 // TestTraceVerdictForEachKindOfTarget covers pods, workloads, Services, NodePorts, nodes, domain names and external
 // IPs.
-func TestSituations(t *testing.T) {
+func TestTraceVerdictForEachKindOfTarget(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
 		verdict  Verdict
-		says     string
+		wantText string
 	}{
 		{"deploy/web", "api-0:8080", Passes, "to n-2 passes: shop/api-0 (10.244.2.7) listens on 8080/TCP"},
 		{"web-5d9-x", "sts/api:http", Passes, "one of 2 paths, of which the policies deny 0"},
@@ -176,20 +176,20 @@ func TestSituations(t *testing.T) {
 		{"svc/api", "deploy/web", Passes, "from n-2 passes: shop/api-0"},
 		{"deploy/web", "[fd00::1]:80", Stops, "no IP family in common"},
 	} {
-		j, err := ask(t, shop(), tt.from, tt.to)
+		j, err := planTrace(t, shopWorld(), tt.from, tt.to)
 		if err != nil {
 			t.Errorf("%s → %s: %v", tt.from, tt.to, err)
 			continue
 		}
-		r := j.Arrive(good(j), time.Unix(0, 0))
-		if text := read(r); r.Verdict != tt.verdict || !strings.Contains(text, tt.says) || strings.Contains(text, "DIFFERS") {
-			t.Errorf("%s → %s: want %s, %q\n%s", tt.from, tt.to, tt.verdict, tt.says, text)
+		r := j.Arrive(healthyResponses(j), time.Unix(0, 0))
+		if text := resultText(r); r.Verdict != tt.verdict || !strings.Contains(text, tt.wantText) || strings.Contains(text, "DIFFERS") {
+			t.Errorf("%s → %s: want %s, %q\n%s", tt.from, tt.to, tt.verdict, tt.wantText, text)
 		}
 	}
 }
 
 // TestPlanRejectsUnknownOrAmbiguousTargets also checks that the errors suggest alternatives.
-func TestMistakes(t *testing.T) {
+func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"web", "api-0:80", "pod shop/web: not found: did you mean shop/web-5d9-x?"},
 		{"deploy/api", "api-0:80", "a pod of Deployment shop/api: not found"},
@@ -208,7 +208,7 @@ func TestMistakes(t *testing.T) {
 		{"a/b/c", "api-0:80", `"a/b/c": the kind must be pod, svc`},
 		{"", "api-0:80", `"": use NS/POD`},
 	} {
-		if _, err := ask(t, shop(), tt.from, tt.to); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := planTrace(t, shopWorld(), tt.from, tt.to); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%q → %q: %v, want %q", tt.from, tt.to, err, tt.want)
 		}
 	}
@@ -216,30 +216,30 @@ func TestMistakes(t *testing.T) {
 
 // TestAuditedPolicyOnlyAddsNote checks that a policy in audit mode does not stop a connection, and that a note gives
 // its decision.
-func TestAudit(t *testing.T) {
-	w := shop()
+func TestAuditedPolicyOnlyAddsNote(t *testing.T) {
+	w := shopWorld()
 	for i := range w.Cluster.Policies {
 		w.Cluster.Policies[i].Mode = policy.Audit
 	}
 	w.Cluster = w.Cluster.SetAside(time.Time{})
-	j, err := ask(t, w, "den/thief-0", "api-0:8080")
+	j, err := planTrace(t, w, "den/thief-0", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := read(j.Arrive(good(j), time.Now())); !strings.HasPrefix(got, "passes") || !strings.Contains(got, "if the policies in audit mode were enforced: shop/api-0 is isolated for ingress by") {
+	if got := resultText(j.Arrive(healthyResponses(j), time.Now())); !strings.HasPrefix(got, "passes") || !strings.Contains(got, "if the policies in audit mode were enforced: shop/api-0 is isolated for ingress by") {
 		t.Error(got)
 	}
 }
 
 // TestAgentResponsesAffectVerdict checks that the agents' findings are combined with the policies, and that a missing
 // response never counts as a pass.
-func TestAgents(t *testing.T) {
+func TestAgentResponsesAffectVerdict(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, tt := range []struct {
 		name, from, to string
 		change         func([]Answer)
 		verdict        Verdict
-		says           string
+		wantText       string
 	}{
 		{"no agent", "deploy/web", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Unclear, "node n-2 was not checked: there is no pod"},
 		{"no agent, denied", "den/thief-0", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Stops, "there is no pod"},
@@ -250,7 +250,7 @@ func TestAgents(t *testing.T) {
 		{"not yet asked", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel will allow 203.0.113.80 once shop/shy-0 has received it"},
 		{"deaf", "deploy/web", "api-0:http", func(a []Answer) { *a[1].Passage.Listening = false }, Stops, "does not listen on 8080/TCP"},
 		{"named", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
-		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].add(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
+		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].addCheck(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
 		{"limited", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
 		}, Passes, "; pod shop/web-5d9-x opened 9\n"},
@@ -267,23 +267,23 @@ func TestAgents(t *testing.T) {
 		{"no tunnel", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report.Peers = nil }, Stops, "n-1 has no tunnel to n-2"},
 		{"seen from there", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
 	} {
-		w := shop()
+		w := shopWorld()
 		w.Unfit = map[string]string{"n-2": "Ready is Unknown, Kubelet stopped posting node status"}
-		j, err := ask(t, w, tt.from, tt.to)
+		j, err := planTrace(t, w, tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answers := good(j)
+		answers := healthyResponses(j)
 		tt.change(answers)
 		r := j.Arrive(answers, now)
-		if text := read(r); r.Verdict != tt.verdict || !strings.Contains(text, tt.says) {
-			t.Errorf("%s: want %s, %q\n%s", tt.name, tt.verdict, tt.says, text)
+		if text := resultText(r); r.Verdict != tt.verdict || !strings.Contains(text, tt.wantText) {
+			t.Errorf("%s: want %s, %q\n%s", tt.name, tt.verdict, tt.wantText, text)
 		}
 	}
 }
 
-func TestCause(t *testing.T) {
-	w := shop()
+func TestCauseNamesFailingHopAndReason(t *testing.T) {
+	w := shopWorld()
 	w.Pods[1].Unready = "its container c waits: CrashLoopBackOff"
 	for _, tt := range []struct {
 		from, to, want string
@@ -298,11 +298,11 @@ func TestCause(t *testing.T) {
 		{"deploy/web", "api-0:http", "egress: the kernel of n-1 drops traffic that the policies allow", func(a []Answer) { a[0].Passage.Passes = false }},
 		{"deploy/web", "api-0:http", "ingress: node n-2 was not checked: away", func(a []Answer) { a[1] = Answer{Error: "away"} }},
 	} {
-		j, err := ask(t, w, tt.from, tt.to)
+		j, err := planTrace(t, w, tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answers := good(j)
+		answers := healthyResponses(j)
 		if tt.change != nil {
 			tt.change(answers)
 		}
@@ -314,15 +314,15 @@ func TestCause(t *testing.T) {
 
 // TestRecentFlowsAreSortedAndExcludeFormerPods checks that the newest records of both nodes are merged, without those
 // of a pod that previously had the IP.
-func TestSeen(t *testing.T) {
-	j, err := ask(t, shop(), "deploy/web", "api-0:http")
+func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
+	j, err := planTrace(t, shopWorld(), "deploy/web", "api-0:http")
 	if err != nil {
 		t.Fatal(err)
 	}
 	record := func(second int64, pod string) flow.Record {
 		return flow.Record{Time: time.Unix(second, 0), Source: flow.Party{Who: &flow.Who{Namespace: "shop", Pod: pod}}}
 	}
-	answers := good(j)
+	answers := healthyResponses(j)
 	answers[0].Flows = []flow.Record{record(1, "web-5d9-x"), record(3, "web-5d9-x"), record(5, "web-5d9-x"), {Lost: 7}}
 	answers[1].Flows = []flow.Record{record(2, "web-5d9-x"), record(4, "former"), {Time: time.Unix(6, 0)}}
 	var got []int64
@@ -335,14 +335,14 @@ func TestSeen(t *testing.T) {
 }
 
 // TestSuggestSelectsPeerByLabelsOrIP also checks that no policy is suggested against an Admin Deny rule.
-func TestSuggest(t *testing.T) {
+func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"deploy/web", "api-0:8080", "[]"},
 		{"den/thief-0", "svc/api", "[{ingress shop/api-0 map[app:api] den/thief-0 map[app:thief] invalid Prefix TCP 8080}]"},
 		{"shy-0", "api-0:9090", "[{egress shop/shy-0 map[app:shy] shop/api-0 map[app:api] invalid Prefix TCP 9090} {ingress shop/api-0 map[app:api] shop/shy-0 map[app:shy] invalid Prefix TCP 9090}]"},
 		{"203.0.113.7", "node/n-1:30080", "[{ingress shop/api-0 map[app:api] / map[] 192.0.2.1/32 TCP 8080}]"},
 	} {
-		j, err := ask(t, shop(), tt.from, tt.to)
+		j, err := planTrace(t, shopWorld(), tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -351,32 +351,32 @@ func TestSuggest(t *testing.T) {
 			t.Errorf("%s → %s: %s, %v, want %s", tt.from, tt.to, got, err, tt.want)
 		}
 	}
-	w := shop()
+	w := shopWorld()
 	w.Cluster.Policies = append(w.Cluster.Policies, policy.Policy{
 		Tier: policy.Admin, Name: "never", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}},
 	})
-	j, err := ask(t, w, "deploy/web", "api-0:8080")
+	j, err := planTrace(t, w, "deploy/web", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := j.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
 		t.Error(err)
 	}
-	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shop().Cluster) {
+	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shopWorld().Cluster) {
 		t.Error("the policies of another cluster do not decide again")
 	}
 }
 
-func TestTermsAreSaid(t *testing.T) {
-	w := shop()
+func TestTraceNotesExpiryOfDecidingPolicy(t *testing.T) {
+	w := shopWorld()
 	for i := range w.Cluster.Policies {
 		w.Cluster.Policies[i].Term.Until = time.Unix(2000, 0).UTC()
 	}
-	j, err := ask(t, w, "den/thief-0", "api-0:8080")
+	j, err := planTrace(t, w, "den/thief-0", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := read(j.Arrive(good(j), time.Unix(1000, 0))); !strings.Contains(got, " is enforced until 1970-01-01T00:33:20Z") {
+	if got := resultText(j.Arrive(healthyResponses(j), time.Unix(1000, 0))); !strings.Contains(got, " is enforced until 1970-01-01T00:33:20Z") {
 		t.Error(got)
 	}
 }

@@ -77,8 +77,8 @@ const soakTests = "^(" +
 	"TestAgentKillKeepsConnectionsAndPolicy|" +
 	"TestConnectionsSurviveWireGuardKills|" +
 	"TestKeyRotationLosesNoPackets|" +
-	"TestSuggest|" +
-	"TestAudit|" +
+	"TestSuggestSelectsPeerByLabelsOrIP|" +
+	"TestAuditedPolicyOnlyAddsNote|" +
 	"TestDryRunReportsAffectedConnections|" +
 	"TestWhyAgrees.*|" +
 	"TestNoDeniedPacketLeaksDuringCommits|" +

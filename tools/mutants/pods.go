@@ -97,9 +97,9 @@ func inPodReports() []mutant {
 			pkg: "./internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
 		},
 		{
-			name: "kith why takes a multicast group for an external host", file: "policy/why/journey.go",
+			name: "kith why takes a multicast group for an external host", file: "policy/why/plan.go",
 			right: "return a.IsMulticast() || ", wrong: "return ",
-			pkg: "./policy/why", test: "TestMulticastFromAPodStops",
+			pkg: "./policy/why", test: "TestMulticastFromPodIsNotForwarded",
 		},
 		{
 			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/unsupported_traffic.go", tags: inKernel,

@@ -13,65 +13,66 @@ import (
 
 // connectionPath is one path that a connection can take. If a Service translates it, the source's and destination's
 // nodes may see different flows.
-type course struct {
-	from, to place
-	out, in  policy.Flow
-	via      *access
-	sender   string         // the node that sends the traffic to the destination's node
-	dialed   netip.AddrPort // the IP and port that the client connects to
-	entry    string         // the node that DNATs dialed to the destination, if any
-	world    policy.Cluster
-	refused  map[policy.Name]string // from World.Refused
+type connectionPath struct {
+	from, to                endpoint
+	egressFlow, ingressFlow policy.Flow
+	service                 *serviceAccess
+	sendingNode             string         // the node that sends the traffic to the destination's node
+	dialed                  netip.AddrPort // the IP and port that the client connects to
+	dnatNode                string         // the node that DNATs dialed to the destination, if any
+	cluster                 policy.Cluster
+	refusedPolicies         map[policy.Name]string // from World.Refused
 	policy.Verdict
-	heard policy.Domain // the domain that the source has resolved to the destination, as inferred by inferDNSAnswer
+	// the domain that the source has resolved to the destination, as inferred by inferDNSAnswer
+	resolvedDomain policy.Domain
 }
 
 // Journey is a planned trace: the path of a connection as far as it is known without querying the agents.
 type Journey struct {
-	question     Question
-	course       *course // nil if the connection fails before a packet is sent
-	end          []Station
-	others       string
-	unfit        map[string]string // from World.Unfit
-	gaps         Gaps
-	alternatives []course // paths from the same source to other destination pods
-	attempt      *Ask     // the probe to run if path is nil
+	query             Question
+	path              *connectionPath // nil if the connection fails before a packet is sent
+	failedHops        []Station
+	otherPathsSummary string
+	nodeConditions    map[string]string // from World.Unfit
+	gaps              Gaps
+	alternatives      []connectionPath // paths from the same source to other destination pods
+	fallbackProbe     *Ask             // the probe to run if path is nil
 }
 
 // maxPaths limits the paths that are evaluated, since both source and destination can be many pods.
-const most = 200
+const maxPaths = 200
 
 // Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
 func (w World) Plan(q Question) (Journey, error) {
-	q.From, q.To = w.named(q.From), w.named(q.To)
+	q.From, q.To = w.inferKind(q.From), w.inferKind(q.To)
 	for _, t := range []Target{q.From, q.To} {
 		if t.Address.IsLoopback() {
 			return Journey{}, fmt.Errorf("%s is a loopback address: traffic to it never leaves the pod or node", t.Address)
 		}
 	}
-	j := Journey{question: q, unfit: w.Unfit, gaps: w.Gaps}
-	from, trouble, err := w.places(q.From)
+	j := Journey{query: q, nodeConditions: w.Unfit, gaps: w.Gaps}
+	from, reason, err := w.resolveTarget(q.From)
 	if err != nil {
 		return j, err
 	}
-	if trouble != "" {
-		return j.stopped(Source, trouble), nil
+	if reason != "" {
+		return j.stoppedAt(Source, reason), nil
 	}
-	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(p place) bool { return p.pod != nil && !p.pod.HostNetwork }) {
-		return j.stopped(Destination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
+	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(p endpoint) bool { return p.pod != nil && !p.pod.HostNetwork }) {
+		return j.stoppedAt(Destination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
 	}
-	all, kind, trouble, err := w.ways(q, from)
+	all, kind, reason, err := w.findPaths(q, from)
 	if err != nil {
 		return j, err
 	}
 	switch {
 	case len(all) == 0:
-		j.attempt = w.serviceAttempt(q, from)
-		return j.stopped(kind, trouble), nil
+		j.fallbackProbe = w.serviceProbe(q, from)
+		return j.stoppedAt(kind, reason), nil
 	case all[0].from.node == "" && all[0].to.node == "":
 		return j, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
 	}
-	return w.choose(j, all), nil
+	return w.choosePath(j, all), nil
 }
 
 func isGroupAddress(a netip.Addr) bool {
@@ -80,45 +81,45 @@ func isGroupAddress(a netip.Addr) bool {
 
 // findPaths returns every path from the given endpoints to the target of q. If there is none, it returns the hop at
 // which the connection stops, and the reason.
-func (w World) ways(q Question, from []place) (all []course, kind Kind, trouble string, err error) {
+func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kind Kind, reason string, err error) {
 	if len(q.To.Resolved) > 0 {
-		return w.straight(q, from)
+		return w.directPaths(q, from)
 	}
-	if all := w.toHostPort(q, from); len(all) > 0 {
+	if all := w.hostPortPaths(q, from); len(all) > 0 {
 		return all, Balancing, "", nil
 	}
-	a, trouble, err := w.access(q.To, q.Port)
+	a, reason, err := w.findServiceAccess(q.To, q.Port)
 	switch {
 	case err != nil:
 		return nil, Balancing, "", err
 	case a == nil:
-		return w.straight(q, from)
-	case trouble == "" && a.entrance == byOuter && from[0].node == "" && !a.OuterNearOnly:
+		return w.directPaths(q, from)
+	case reason == "" && a.frontendType == viaExternalIP && from[0].node == "" && !a.OuterNearOnly:
 		return nil, Balancing, "", fmt.Errorf("the load balancer of Service %s chooses a node, and pods see that node's address: trace a NodePort instead, such as node/NAME:%d", a.Service, a.port.Node)
-	case trouble == "":
+	case reason == "":
 		for _, f := range from {
-			some, why := w.through(*a, f)
+			some, why := w.servicePaths(*a, f)
 			all = append(all, some...)
-			trouble = why
+			reason = why
 		}
 	}
-	return all, Balancing, fmt.Sprintf("Service %s %s", a.Service, trouble), nil
+	return all, Balancing, fmt.Sprintf("Service %s %s", a.Service, reason), nil
 }
 
 // stoppedAt returns j as a trace that consists of one failed hop.
-func (j Journey) stopped(at Kind, trouble string) Journey {
-	j.end = []Station{{Kind: at, Verdict: Stops, Says: trouble}}
+func (j Journey) stoppedAt(at Kind, reason string) Journey {
+	j.failedHops = []Station{{Kind: at, Verdict: Stops, Says: reason}}
 	return j
 }
 
 // directPaths returns every path to a target that is not a Service.
-func (w World) straight(q Question, from []place) (all []course, kind Kind, trouble string, err error) {
-	to, trouble, err := w.places(q.To)
-	if err != nil || trouble != "" {
-		return nil, Destination, trouble, err
+func (w World) directPaths(q Question, from []endpoint) (all []connectionPath, kind Kind, reason string, err error) {
+	to, reason, err := w.resolveTarget(q.To)
+	if err != nil || reason != "" {
+		return nil, Destination, reason, err
 	}
 	for _, t := range to {
-		port, err := q.Port.at(t)
+		port, err := q.Port.resolveFor(t)
 		if err != nil {
 			return nil, Destination, "", err
 		}
@@ -127,7 +128,7 @@ func (w World) straight(q Question, from []place) (all []course, kind Kind, trou
 				continue
 			}
 			flow := policy.Flow{Source: f.address, Destination: t.address, Protocol: port.Protocol, Port: port.Number}
-			all = append(all, course{from: f, to: t, out: flow, in: flow, sender: f.node, dialed: netip.AddrPortFrom(t.address, port.Number)})
+			all = append(all, connectionPath{from: f, to: t, egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialed: netip.AddrPortFrom(t.address, port.Number)})
 		}
 	}
 	return all, Destination, "the source and destination have no IP family in common", nil
@@ -135,7 +136,7 @@ func (w World) straight(q Question, from []place) (all []course, kind Kind, trou
 
 // resolveFor returns the port's number and protocol at an endpoint. If no port is specified, it uses the only one that
 // the pod declares.
-func (p Port) at(t place) (Port, error) {
+func (p Port) resolveFor(t endpoint) (Port, error) {
 	switch {
 	case p.Protocol == icmp:
 		return p, nil
@@ -147,40 +148,40 @@ func (p Port) at(t place) (Port, error) {
 	case p.Name == "" && len(t.pod.Ports) == 1:
 		return Port{Number: t.pod.Ports[0].Number, Protocol: t.pod.Ports[0].Protocol}, nil
 	}
-	number, protocol, found := declared(*t.pod, p.Name, p.Protocol)
+	number, protocol, found := findContainerPort(*t.pod, p.Name, p.Protocol)
 	if !found || p.Name == "" {
-		return p, fmt.Errorf("specify a port of %s: it declares %s", t.pod, portsOf(*t.pod))
+		return p, fmt.Errorf("specify a port of %s: it declares %s", t.pod, formatPodPorts(*t.pod))
 	}
 	return Port{Number: number, Protocol: protocol}, nil
 }
 
 // choosePath evaluates the policies on each path, and selects the first that they deny, or else the first path.
-func (w World) choose(j Journey, all []course) Journey {
+func (w World) choosePath(j Journey, all []connectionPath) Journey {
 	of, stopped := fmt.Sprint(len(all)), 0
-	if len(all) > most {
-		all, of = all[:most], fmt.Sprint("the first ", most)
+	if len(all) > maxPaths {
+		all, of = all[:maxPaths], fmt.Sprint("the first ", maxPaths)
 	}
 	for i := range all {
 		c := &all[i]
-		c.refused = w.Refused
-		c.decide(w.Cluster, j.question.To)
+		c.refusedPolicies = w.Refused
+		c.evaluatePolicies(w.Cluster, j.query.To)
 		if c.Allowed {
 			continue
 		}
 		if stopped++; stopped == 1 {
-			j.course = c
+			j.path = c
 		}
 	}
-	if j.course == nil {
-		j.course = &all[0]
+	if j.path == nil {
+		j.path = &all[0]
 	}
 	for _, c := range all {
-		if c.from.address == j.course.from.address && c.to.address != j.course.to.address && c.to.node != "" {
+		if c.from.address == j.path.from.address && c.to.address != j.path.to.address && c.to.node != "" {
 			j.alternatives = append(j.alternatives, c)
 		}
 	}
 	if len(all) > 1 {
-		j.others = fmt.Sprintf("one of %s paths, of which the policies deny %d", of, stopped)
+		j.otherPathsSummary = fmt.Sprintf("one of %s paths, of which the policies deny %d", of, stopped)
 	}
 	return j
 }
@@ -190,26 +191,26 @@ func (j Journey) Alternatives() []Journey {
 	all := make([]Journey, len(j.alternatives))
 	for i := range all {
 		all[i] = j
-		all[i].course = &j.alternatives[i]
+		all[i].path = &j.alternatives[i]
 	}
 	return all
 }
 
 // evaluatePolicies sets the path's egress and ingress decisions. It assumes that the source has resolved the
 // destination's domain name, as it must before it connects.
-func (c *course) decide(world policy.Cluster, to Target) {
-	for _, f := range []*policy.Flow{&c.out, &c.in} {
+func (c *connectionPath) evaluatePolicies(cluster policy.Cluster, to Target) {
+	for _, f := range []*policy.Flow{&c.egressFlow, &c.ingressFlow} {
 		if f.Protocol == icmp && f.Destination.Is6() {
 			f.Protocol = icmpv6
 		}
 	}
-	if name := c.domain(to); name != "" && c.from.pod != nil {
-		world = c.answered(world, policy.MakeDomain(name))
+	if name := c.destinationDomain(to); name != "" && c.from.pod != nil {
+		cluster = c.withDNSAnswer(cluster, policy.MakeDomain(name))
 	}
-	c.world = world
-	c.Verdict = policy.Decide(world, c.out)
-	if c.in != c.out {
-		c.Ingress = policy.Decide(world, c.in).Ingress
+	c.cluster = cluster
+	c.Verdict = policy.Decide(cluster, c.egressFlow)
+	if c.ingressFlow != c.egressFlow {
+		c.Ingress = policy.Decide(cluster, c.ingressFlow).Ingress
 		c.Allowed = c.Egress.Allowed && c.Ingress.Allowed
 	}
 }
@@ -232,44 +233,44 @@ type Answer struct {
 
 // Asks returns the requests for the agents: one for each node on the path, in order.
 func (j Journey) Asks() []Ask {
-	c := j.course
+	c := j.path
 	if c == nil {
 		return nil
 	}
 	var all []Ask
 	ask := func(node string, f policy.Flow) {
-		a := Ask{node, asked(f)}
-		if node == c.entry {
+		a := Ask{node, toAgentFlow(f)}
+		if node == c.dnatNode {
 			a.Flow.Via = c.dialed
 		}
 		all = append(all, a)
 	}
 	if c.from.node != "" {
-		ask(c.from.node, c.out)
+		ask(c.from.node, c.egressFlow)
 	}
-	if c.relayed() {
-		f := c.in
+	if c.isRelayed() {
+		f := c.ingressFlow
 		f.Source = c.from.address
-		ask(c.entry, f)
+		ask(c.dnatNode, f)
 	}
-	if c.to.node != "" && (c.to.node != c.from.node || c.in != c.out) {
-		ask(c.to.node, c.in)
+	if c.to.node != "" && (c.to.node != c.from.node || c.ingressFlow != c.egressFlow) {
+		ask(c.to.node, c.ingressFlow)
 	}
 	return all
 }
 
 // isRelayed reports whether a third node, which hosts neither endpoint, forwards the connection from its NodePort.
-func (c *course) relayed() bool {
-	return c.entry != "" && c.entry != c.from.node && c.entry != c.to.node
+func (c *connectionPath) isRelayed() bool {
+	return c.dnatNode != "" && c.dnatNode != c.from.node && c.dnatNode != c.to.node
 }
 
-func asked(f policy.Flow) agentapi.Flow {
+func toAgentFlow(f policy.Flow) agentapi.Flow {
 	return agentapi.Flow{Source: f.Source, Destination: f.Destination, Protocol: uint8(f.Protocol), Port: f.Port}
 }
 
 // Flow converts q to a request for an agent. It returns false unless q specifies two IPs and a port number or ICMP.
 func (q Question) Flow() (f agentapi.Flow, ok bool) {
-	port, err := q.Port.at(place{address: q.To.Address})
+	port, err := q.Port.resolveFor(endpoint{address: q.To.Address})
 	ok = q.From.Address.IsValid() && q.To.Address.IsValid() && err == nil
 	if port.Protocol == icmp && q.To.Address.Is6() {
 		port.Protocol = icmpv6

@@ -1,0 +1,107 @@
+package why
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// agentResponses holds the requests to the agents on a path, and their responses in the same order.
+type agentResponses struct {
+	requests       []Ask
+	responses      []Answer
+	now            time.Time
+	nodeConditions map[string]string
+	gaps           Gaps
+}
+
+func (h agentResponses) byIndex(i int) Answer {
+	if i < 0 || i >= len(h.responses) {
+		return Answer{}
+	}
+	return h.responses[i]
+}
+
+func (h agentResponses) first() Answer { return h.byIndex(0) }
+func (h agentResponses) last() Answer  { return h.byIndex(len(h.requests) - 1) }
+
+func (h agentResponses) byNode(node string) Answer {
+	return h.byIndex(slices.IndexFunc(h.requests, func(a Ask) bool { return a.Node == node }))
+}
+
+// hasNodeChecks reports whether the agent responded, and is recent enough to check its node.
+func (a Answer) hasNodeChecks() bool { return a.Passage != nil && len(a.Passage.Checks) > 0 }
+
+func (a Answer) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
+	if a.Passage == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(a.Passage.Checks), func(c agentapi.Check) bool { return !slices.Contains(kinds, c.Kind) })
+}
+
+// applyChecks updates the hop's verdict and notes from an agent's checks of the given kinds.
+func (s *Station) applyChecks(a Answer, kinds ...agentapi.CheckKind) {
+	checks := a.checksOfKind(kinds...)
+	if !a.hasNodeChecks() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && a.checksCutShort() {
+		s.markUnclear("")
+	}
+	var passed []string
+	for _, c := range checks {
+		switch c.Result {
+		case agentapi.CheckPassed:
+			passed = append(passed, c.Detail)
+		case agentapi.CheckFailed:
+			s.markStopped(s.Node + ": " + s.addNote("%s", c.Detail))
+			if c.Kind == agentapi.CheckFirewall {
+				s.Notes = append(s.Notes, a.Passage.Obstacles...) // the obstacles include the remedy
+			}
+		case agentapi.CheckDiverted:
+			s.markDiverted(s.Node + ": " + s.addNote("%s", c.Detail))
+		default:
+			s.markUnclear(s.Node + ": " + s.addNote("%s", c.Detail))
+		}
+	}
+	if s.Checks = append(s.Checks, checks...); len(passed) > 0 && s.Verdict != Stops {
+		s.addNote("verified: %s", strings.Join(passed, ", "))
+	}
+}
+
+// checksCutShort reports whether a check that did not pass may have kept the agent from checking the rest of the path.
+func (a Answer) checksCutShort() bool {
+	return slices.ContainsFunc(a.Passage.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
+}
+
+// explainUnverified marks the hop as unclear, with the reason, if its node's agent did not respond or is too old.
+func (h agentResponses) explainUnverified(s *Station, a Answer) {
+	switch {
+	case a.Passage == nil:
+		s.markUnclear(s.addNote("node %s was not checked: %s%s", s.Node, a.Error, h.nodeConditionsSuffix(s.Node)))
+		if h.respondsToTunnelProbes(s.Node) {
+			s.addNote("%s responds to tunnel probes; if its kubelet accepts no connections, its conntrack table may be full", s.Node)
+		}
+	case !a.hasNodeChecks():
+		for _, obstacle := range a.Passage.Obstacles {
+			s.markUnclear(s.Node + ": " + s.addNote("%s", obstacle))
+		}
+		s.markUnclear(s.addNote("the agent on %s is too old to check routes, interfaces and NAT rules; upgrade Kith", s.Node))
+	}
+}
+
+// nodeConditionsSuffix returns a node's unhealthy conditions as a suffix for a message, or "".
+func (h agentResponses) nodeConditionsSuffix(node string) string {
+	if h.nodeConditions[node] == "" {
+		return ""
+	}
+	return "; Node conditions: " + h.nodeConditions[node]
+}
+
+// respondsToTunnelProbes reports whether any agent currently gets responses to its tunnel probes from node.
+func (h agentResponses) respondsToTunnelProbes(node string) bool {
+	return slices.ContainsFunc(h.responses, func(a Answer) bool {
+		return a.Report != nil && slices.ContainsFunc(a.Report.Ways, func(w agentapi.Way) bool {
+			return w.Node == node && w.SilentSince.IsZero() && w.RoundTrip > 0
+		})
+	})
+}
