@@ -11,14 +11,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// external reports whether an address belongs to no node, pod CIDR or local pod.
+// isExternal reports whether a belongs to no node, pod CIDR or local pod.
 func (n Node) external(a netip.Addr) bool {
 	return podAt(n.Pods(), a) == nil && !slices.ContainsFunc(n.Network().Nodes, func(node policy.Node) bool {
 		return slices.Contains(node.All(), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
 }
 
-// checkDirect evaluates a packet that an external host addresses to a pod IP. Pass assumes instead that it arrives at a node's port.
+// checkDirectToPod evaluates a packet that an external host sends straight to a pod IP. Pass assumes instead that it
+// arrives at a NodePort or hostPort.
 func (n Node) checkDirect(f agentapi.Flow) (agentapi.Check, error) {
 	packet := sim.Packet{
 		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,

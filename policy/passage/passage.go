@@ -1,10 +1,14 @@
-// Package passage answers what a node would do with a flow that begins now: GET agentapi.PassagePath.
+// Package passage implements the agent's part of "kith why": it reports what this node would do with a new connection.
+// It serves GET agentapi.PassagePath.
 //
-// Input: a flow, from anybody who may open the agent's socket; the table that the kernel has; the pods attached here, and the
-// sockets of these and of the node. Output: an agentapi.Passage. Invariants: nothing is changed, and no lock of those who write the table is taken; one
-// request reads the table at a time, few wait, and the others are refused with a reason.
+// The inputs are a flow from any client of the agent's socket, the kernel's nftables table, the local pods, and the
+// listening sockets. The output is an agentapi.Passage.
 //
-// Out of scope: what the policies say of the flow (policy), and what other nodes do with it.
+// Invariants:
+//   - A request changes nothing, and takes no lock that the table's writers use.
+//   - One request reads the table at a time. A few more may wait, and the rest are rejected.
+//
+// Out of scope: the policies' verdict (package policy), and other nodes.
 package passage
 
 import (
@@ -26,32 +30,33 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// Pod is a pod's interface, as the CNI operations and as the rules know it.
+// Pod is a local pod's attachment, both as the CNI recorded it and as the compiler sees it (Seen).
 type Pod struct {
 	cni.Attachment
 	Seen compile.Attachment
 }
 
-// Node is this node, as far as a flow meets it.
+// Node gives access to the state of the local node that a trace needs.
 type Node struct {
 	Network func() compile.Network
 	Pods    func() []Pod
-	// Look gives the kernel's table to a function, which may be called again if the table changes meanwhile.
+	// Look calls a function with the kernel's table. It may call it again if the table changes meanwhile.
 	Look func(func(sim.Table) error) error
-	// Firewalls are others of the node that drop what it forwards, Full says that no connection finds room.
+	// Firewalls describes other firewalls that drop forwarded traffic. Full returns a message if the conntrack table is
+	// full.
 	Firewalls, Full func() []string
-	// Listening reports whether a socket in a pod waits for what is sent to an address and port; without a pod, on the node's own
-	// network.
+	// Listening reports whether a socket in the given pod listens on a protocol, IP and port. The zero Attachment means
+	// the host's network namespace.
 	Listening func(cni.Attachment, uint8, netip.AddrPort) (bool, error)
-	// Inspect, if set, completes a passage with checks of the node's interfaces, routes, NAT rules and other firewalls.
+	// Inspect, if set, adds checks of the node's interfaces, routes, NAT rules and other firewalls to the result.
 	Inspect func(context.Context, agentapi.Flow, *agentapi.Passage)
 	Log     *slog.Logger
 }
 
-// mostWaiting is how many questions may be there at a time, the one that is being answered included.
+// maxConcurrentRequests limits the requests in progress, including those that wait to read the table.
 const mostWaiting = 8
 
-// Handler answers questions about the node.
+// Handler returns an HTTP handler that traces flows through n.
 func Handler(n Node) http.Handler {
 	waiting, one := make(chan struct{}, mostWaiting), make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -76,7 +81,7 @@ func Handler(n Node) http.Handler {
 			return
 		}
 		p, err := func() (agentapi.Passage, error) {
-			defer func() { <-one }() // Inspect may wait for another node
+			defer func() { <-one }() // release before Inspect, which may wait for another node
 			return n.passage(f)
 		}()
 		if err != nil {
@@ -93,7 +98,7 @@ func Handler(n Node) http.Handler {
 	})
 }
 
-// passage takes a flow through the table that the kernel has, and asks who waits for it.
+// traceFlow simulates f against the kernel's table, and checks whether the destination is listening.
 func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 	flow := policy.Flow{Source: f.Source, Destination: f.Destination, Protocol: identity.Protocol(f.Protocol), Port: f.Port}
 	all, err := n.Pass([]policy.Flow{flow})
@@ -129,7 +134,7 @@ func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 	return p, nil
 }
 
-// has reports whether an address is the node's own.
+// isLocalAddr reports whether address is one of this node's IPs.
 func (n Node) has(address netip.Addr) bool {
 	network := n.Network()
 	return slices.ContainsFunc(network.Nodes, func(other policy.Node) bool {
@@ -137,7 +142,7 @@ func (n Node) has(address netip.Addr) bool {
 	})
 }
 
-// Pass takes flows through the table that the kernel has, as it is at one moment.
+// Pass simulates flows against one consistent snapshot of the kernel's table.
 func (n Node) Pass(flows []policy.Flow) ([]agentapi.Passage, error) {
 	all := n.Pods()
 	seen := make([]compile.Attachment, len(all))
@@ -149,7 +154,7 @@ func (n Node) Pass(flows []policy.Flow) ([]agentapi.Passage, error) {
 		paths := sim.Local(n.Network(), seen, t).At(time.Now())
 		for i, f := range flows {
 			from, to := podAt(all, f.Source), podAt(all, f.Destination)
-			f.Hairpin = from != nil && from == to // what does not leave the pod nobody asks about
+			f.Hairpin = from != nil && from == to // a pod's traffic to itself reaches the node only through a Service
 			if out[i].Passes, out[i].DroppedBy, err = paths.Passes(f); err != nil {
 				return err
 			}
@@ -162,7 +167,7 @@ func (n Node) Pass(flows []policy.Flow) ([]agentapi.Passage, error) {
 	return out, nil
 }
 
-// podAt returns the pod that has an address, if one does.
+// podAt returns the pod with the given IP, or nil.
 func podAt(all []Pod, address netip.Addr) *Pod {
 	i := slices.IndexFunc(all, func(p Pod) bool { return slices.Contains(p.Addresses, address) })
 	if i < 0 {

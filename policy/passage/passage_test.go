@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// node is one with two pods, of which the policies of the namespace close one but for port 80.
+// newTestNode returns a node with the pods web and api. A policy allows ingress to api only on TCP port 80.
 func node() Node {
 	c := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
@@ -67,7 +67,7 @@ func query(port uint16, protocol uint8) string {
 	return agentapi.Flow{Source: netip.MustParseAddr("10.244.1.2"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: protocol, Port: port}.Query().Encode()
 }
 
-// TestPassage: the answer is what the rules do, and whether somebody listens where that can be known.
+// TestHandlerReportsKernelVerdictAndListener also checks that Listening is omitted if it cannot be determined.
 func TestPassage(t *testing.T) {
 	broken := node()
 	broken.Listening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
@@ -97,8 +97,8 @@ func TestPassage(t *testing.T) {
 	}
 }
 
-// TestNodeItself: what listens on the node's own network is known, too; another node is seen by its address in the mesh; and a
-// firewall at the forward hook is in the way of what the node forwards.
+// TestHandlerReportsNodeTrafficAndObstacles covers listeners in the host namespace, the mesh IP of another node, a full
+// conntrack table, and other firewalls, which affect only forwarded traffic.
 func TestNodeItself(t *testing.T) {
 	full := node()
 	full.Full = func() []string { return []string{"no room"} }
@@ -119,7 +119,8 @@ func TestNodeItself(t *testing.T) {
 	}
 }
 
-// TestPassageRefuses: what is no flow, a table that cannot be read, and more questions than may wait.
+// TestHandlerRejectsBadAndExcessRequests covers an invalid flow, an unreadable table, and more than
+// maxConcurrentRequests.
 func TestPassageRefuses(t *testing.T) {
 	if code, body := ask(Handler(node()), "source=x"); code != http.StatusBadRequest || !strings.HasPrefix(body, "source: ") {
 		t.Errorf("%d %s", code, body)
@@ -152,7 +153,8 @@ func TestPassageRefuses(t *testing.T) {
 	}
 }
 
-// TestExternalHostToPodIP: the prerouting rules drop it unless it was sent to a port of the node.
+// TestExternalHostCannotReachPodIPDirectly checks that the prerouting rules drop such traffic unless it was sent to a
+// NodePort.
 func TestExternalHostToPodIP(t *testing.T) {
 	f := agentapi.Flow{Source: netip.MustParseAddr("203.0.113.7"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: 6, Port: 80}
 	if _, body := ask(Handler(node()), f.Query().Encode()); !strings.Contains(body, `"result":"failed"`) {
