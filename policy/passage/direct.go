@@ -12,7 +12,7 @@ import (
 )
 
 // isExternal reports whether a belongs to no node, pod CIDR or local pod.
-func (n Node) external(a netip.Addr) bool {
+func (n Node) isExternal(a netip.Addr) bool {
 	return podAt(n.Pods(), a) == nil && !slices.ContainsFunc(n.Network().Nodes, func(node policy.Node) bool {
 		return slices.Contains(node.All(), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
@@ -20,7 +20,7 @@ func (n Node) external(a netip.Addr) bool {
 
 // checkDirectToPod evaluates a packet that an external host sends straight to a pod IP. Pass assumes instead that it
 // arrives at a NodePort or hostPort.
-func (n Node) checkDirect(f agentapi.Flow) (agentapi.Check, error) {
+func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	packet := sim.Packet{
 		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,
 		Conn: sim.Conn{State: ruleset.StateNew, Direction: ruleset.Original, Original: f.Source, Reply: f.Destination},

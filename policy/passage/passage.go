@@ -54,11 +54,11 @@ type Node struct {
 }
 
 // maxConcurrentRequests limits the requests in progress, including those that wait to read the table.
-const mostWaiting = 8
+const maxConcurrentRequests = 8
 
 // Handler returns an HTTP handler that traces flows through n.
 func Handler(n Node) http.Handler {
-	waiting, one := make(chan struct{}, mostWaiting), make(chan struct{}, 1)
+	admitted, tableLock := make(chan struct{}, maxConcurrentRequests), make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f, err := agentapi.ParseFlow(r.URL.Query())
 		if err == nil && (f.Source.Is4() != f.Destination.Is4() || f.Source.Is4() != f.Dialed().Addr().Is4()) {
@@ -69,20 +69,20 @@ func Handler(n Node) http.Handler {
 			return
 		}
 		select {
-		case waiting <- struct{}{}:
-			defer func() { <-waiting }()
+		case admitted <- struct{}{}:
+			defer func() { <-admitted }()
 		default:
-			http.Error(w, fmt.Sprintf("%d requests are already in progress: try again", mostWaiting), http.StatusTooManyRequests)
+			http.Error(w, fmt.Sprintf("%d requests are already in progress: try again", maxConcurrentRequests), http.StatusTooManyRequests)
 			return
 		}
 		select {
-		case one <- struct{}{}:
+		case tableLock <- struct{}{}:
 		case <-r.Context().Done():
 			return
 		}
 		p, err := func() (agentapi.Passage, error) {
-			defer func() { <-one }() // release before Inspect, which may wait for another node
-			return n.passage(f)
+			defer func() { <-tableLock }() // release before Inspect, which may wait for another node
+			return n.traceFlow(f)
 		}()
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -99,7 +99,7 @@ func Handler(n Node) http.Handler {
 }
 
 // traceFlow simulates f against the kernel's table, and checks whether the destination is listening.
-func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
+func (n Node) traceFlow(f agentapi.Flow) (agentapi.Passage, error) {
 	flow := policy.Flow{Source: f.Source, Destination: f.Destination, Protocol: identity.Protocol(f.Protocol), Port: f.Port}
 	all, err := n.Pass([]policy.Flow{flow})
 	if err != nil {
@@ -108,24 +108,24 @@ func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 	p, to := all[0], podAt(n.Pods(), f.Destination)
 	p.Source = policy.Cluster{Nodes: n.Network().Nodes}.Shown(f.Source, f.Destination)
 	p.Obstacles = n.Full()
-	if !n.has(f.Source) && !n.has(f.Destination) {
+	if !n.isLocalAddr(f.Source) && !n.isLocalAddr(f.Destination) {
 		p.Obstacles = append(p.Obstacles, n.Firewalls()...)
 	}
-	if to != nil && !f.Via.IsValid() && n.external(f.Source) {
-		check, err := n.checkDirect(f)
+	if to != nil && !f.Via.IsValid() && n.isExternal(f.Source) {
+		check, err := n.checkDirectToPod(f)
 		if err != nil {
 			return p, err
 		}
 		p.Checks = append(p.Checks, check)
 	}
-	waits := cni.Attachment{}
+	listener := cni.Attachment{}
 	if to != nil {
-		waits = to.Attachment
+		listener = to.Attachment
 	}
-	if to == nil && !n.has(f.Destination) || flow.Protocol != identity.TCP && flow.Protocol != identity.UDP {
+	if to == nil && !n.isLocalAddr(f.Destination) || flow.Protocol != identity.TCP && flow.Protocol != identity.UDP {
 		return p, nil
 	}
-	listening, err := n.Listening(waits, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
+	listening, err := n.Listening(listener, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
 	if err != nil {
 		n.Log.Debug("failed to list listening sockets", "error", err)
 		return p, nil
@@ -135,7 +135,7 @@ func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 }
 
 // isLocalAddr reports whether address is one of this node's IPs.
-func (n Node) has(address netip.Addr) bool {
+func (n Node) isLocalAddr(address netip.Addr) bool {
 	network := n.Network()
 	return slices.ContainsFunc(network.Nodes, func(other policy.Node) bool {
 		return other.Name == network.Node && slices.Contains(other.All(), address)

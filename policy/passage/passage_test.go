@@ -23,7 +23,7 @@ import (
 )
 
 // newTestNode returns a node with the pods web and api. A policy allows ingress to api only on TCP port 80.
-func node() Node {
+func newTestNode() Node {
 	c := policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}},
 		Pods: []identity.Pod{
@@ -57,19 +57,19 @@ func node() Node {
 	}
 }
 
-func ask(h http.Handler, query string) (int, string) {
+func getTrace(h http.Handler, query string) (int, string) {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, agentapi.PassagePath+"?"+query, nil))
 	return w.Code, strings.TrimSpace(w.Body.String())
 }
 
-func query(port uint16, protocol uint8) string {
+func webToAPIQuery(port uint16, protocol uint8) string {
 	return agentapi.Flow{Source: netip.MustParseAddr("10.244.1.2"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: protocol, Port: port}.Query().Encode()
 }
 
 // TestHandlerReportsKernelVerdictAndListener also checks that Listening is omitted if it cannot be determined.
-func TestPassage(t *testing.T) {
-	broken := node()
+func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
+	broken := newTestNode()
 	broken.Listening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
 	for _, tt := range []struct {
 		name      string
@@ -79,12 +79,12 @@ func TestPassage(t *testing.T) {
 		dropped   string
 		listening string
 	}{
-		{"open", node(), query(80, 6), true, "", "true"},
-		{"closed", node(), query(81, 6), false, "n-1 ", "false"},
-		{"without ports", node(), query(0, 1), false, "n-1 ", "null"},
-		{"no sandbox", broken, query(80, 6), true, "", "null"},
+		{"open", newTestNode(), webToAPIQuery(80, 6), true, "", "true"},
+		{"closed", newTestNode(), webToAPIQuery(81, 6), false, "n-1 ", "false"},
+		{"without ports", newTestNode(), webToAPIQuery(0, 1), false, "n-1 ", "null"},
+		{"no sandbox", broken, webToAPIQuery(80, 6), true, "", "null"},
 	} {
-		code, body := ask(Handler(tt.node), tt.query)
+		code, body := getTrace(Handler(tt.node), tt.query)
 		var p agentapi.Passage
 		if err := json.Unmarshal([]byte(body), &p); err != nil || code != http.StatusOK {
 			t.Errorf("%s: %d %s", tt.name, code, body)
@@ -99,21 +99,21 @@ func TestPassage(t *testing.T) {
 
 // TestHandlerReportsNodeTrafficAndObstacles covers listeners in the host namespace, the mesh IP of another node, a full
 // conntrack table, and other firewalls, which affect only forwarded traffic.
-func TestNodeItself(t *testing.T) {
-	full := node()
+func TestHandlerReportsNodeTrafficAndObstacles(t *testing.T) {
+	full := newTestNode()
 	full.Full = func() []string { return []string{"no room"} }
 	for _, tt := range []struct {
 		name, from, to string
 		node           Node
 		want           string
 	}{
-		{"to the node", "10.244.1.2", "192.0.2.1", node(), `{"passes":true,"source":"10.244.1.2","listening":true}`},
-		{"forwarded", "10.244.1.2", "192.0.2.9", node(), `{"passes":true,"source":"10.244.1.2","obstacles":["a firewall drops"]}`},
+		{"to the node", "10.244.1.2", "192.0.2.1", newTestNode(), `{"passes":true,"source":"10.244.1.2","listening":true}`},
+		{"forwarded", "10.244.1.2", "192.0.2.9", newTestNode(), `{"passes":true,"source":"10.244.1.2","obstacles":["a firewall drops"]}`},
 		{"from the node, no room", "192.0.2.1", "10.244.1.3", full, `{"passes":true,"source":"192.0.2.1","obstacles":["no room"],"listening":true}`},
-		{"another node", "192.0.2.2", "10.244.1.3", node(), `{"passes":true,"source":"10.244.2.1","obstacles":["a firewall drops"],"listening":true}`},
+		{"another node", "192.0.2.2", "10.244.1.3", newTestNode(), `{"passes":true,"source":"10.244.2.1","obstacles":["a firewall drops"],"listening":true}`},
 	} {
 		f := agentapi.Flow{Source: netip.MustParseAddr(tt.from), Destination: netip.MustParseAddr(tt.to), Protocol: 6, Port: 80}
-		if code, got := ask(Handler(tt.node), f.Query().Encode()); code != http.StatusOK || got != tt.want {
+		if code, got := getTrace(Handler(tt.node), f.Query().Encode()); code != http.StatusOK || got != tt.want {
 			t.Errorf("%s: %d %s, want %s", tt.name, code, got, tt.want)
 		}
 	}
@@ -121,32 +121,32 @@ func TestNodeItself(t *testing.T) {
 
 // TestHandlerRejectsBadAndExcessRequests covers an invalid flow, an unreadable table, and more than
 // maxConcurrentRequests.
-func TestPassageRefuses(t *testing.T) {
-	if code, body := ask(Handler(node()), "source=x"); code != http.StatusBadRequest || !strings.HasPrefix(body, "source: ") {
+func TestHandlerRejectsBadAndExcessRequests(t *testing.T) {
+	if code, body := getTrace(Handler(newTestNode()), "source=x"); code != http.StatusBadRequest || !strings.HasPrefix(body, "source: ") {
 		t.Errorf("%d %s", code, body)
 	}
-	broken := node()
+	broken := newTestNode()
 	broken.Look = func(func(sim.Table) error) error { return errors.New("no permission") }
-	if code, body := ask(Handler(broken), query(80, 6)); code != http.StatusInternalServerError || !strings.Contains(body, "no permission") {
+	if code, body := getTrace(Handler(broken), webToAPIQuery(80, 6)); code != http.StatusInternalServerError || !strings.Contains(body, "no permission") {
 		t.Errorf("%d %s", code, body)
 	}
-	slow, began, end := node(), make(chan struct{}, mostWaiting), make(chan struct{})
-	slow.Look = func(func(sim.Table) error) error { began <- struct{}{}; <-end; return nil }
+	slow, started, release := newTestNode(), make(chan struct{}, maxConcurrentRequests), make(chan struct{})
+	slow.Look = func(func(sim.Table) error) error { started <- struct{}{}; <-release; return nil }
 	h := Handler(slow)
-	codes := make(chan int, mostWaiting+1)
+	codes := make(chan int, maxConcurrentRequests+1)
 	var all sync.WaitGroup
-	for range mostWaiting + 1 {
-		all.Go(func() { code, _ := ask(h, query(80, 6)); codes <- code })
+	for range maxConcurrentRequests + 1 {
+		all.Go(func() { code, _ := getTrace(h, webToAPIQuery(80, 6)); codes <- code })
 	}
 	if code := <-codes; code != http.StatusTooManyRequests {
 		t.Errorf("the first that ended has code %d", code)
 	}
-	if <-began; len(began) > 0 {
+	if <-started; len(started) > 0 {
 		t.Error("two are answered at the same time")
 	}
-	close(end)
+	close(release)
 	all.Wait()
-	for range mostWaiting {
+	for range maxConcurrentRequests {
 		if code := <-codes; code != http.StatusOK {
 			t.Errorf("one that waited has code %d", code)
 		}
@@ -155,13 +155,13 @@ func TestPassageRefuses(t *testing.T) {
 
 // TestExternalHostCannotReachPodIPDirectly checks that the prerouting rules drop such traffic unless it was sent to a
 // NodePort.
-func TestExternalHostToPodIP(t *testing.T) {
+func TestExternalHostCannotReachPodIPDirectly(t *testing.T) {
 	f := agentapi.Flow{Source: netip.MustParseAddr("203.0.113.7"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: 6, Port: 80}
-	if _, body := ask(Handler(node()), f.Query().Encode()); !strings.Contains(body, `"result":"failed"`) {
+	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"result":"failed"`) {
 		t.Errorf("to the pod IP: %s", body)
 	}
 	f.Via = netip.MustParseAddrPort("192.0.2.1:30080")
-	if _, body := ask(Handler(node()), f.Query().Encode()); !strings.Contains(body, `"passes":true`) || strings.Contains(body, "checks") {
+	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"passes":true`) || strings.Contains(body, "checks") {
 		t.Errorf("to a NodePort: %s", body)
 	}
 }
