@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Describe is a cluster for people.
+// Describe formats c as text for test failure messages.
 func Describe(c policy.Cluster) string {
 	var b strings.Builder
 	for _, n := range c.Nodes {

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Forged puts the cluster's pods on the nodes of their addresses, and adds others, newer and on another node or on none, whose
-// statuses name addresses of these nodes' pods, known and not.
+// Forged returns the cluster's pods, each assigned to the node whose pod CIDR has its IP, plus forged pods. A forged
+// pod claims the IPs of a real one, is newer, and is on another node or on none.
 func Forged(r *rand.Rand, c policy.Cluster) []identity.Pod {
 	s := source{r}
 	pods := make([]identity.Pod, 0, 2*len(c.Pods))

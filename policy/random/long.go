@@ -6,10 +6,10 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// oneIn is how seldom a rule becomes long in each of the ways in which it may.
+// largeRuleOdds is the inverse of the probability of each kind of enlargement of a rule.
 const oneIn = 20
 
-// lengthen makes some rules long: many ports, many networks, many holes in one. What else they name stays among it.
+// maybeEnlargeRule occasionally adds many ports, many CIDRs, or a CIDR with many exceptions to r.
 func (s source) lengthen(r *policy.Rule) {
 	if s.IntN(oneIn) == 0 {
 		for i := range uint16(1 + s.IntN(30)) {
@@ -33,8 +33,8 @@ func (s source) lengthen(r *policy.Rule) {
 	}
 }
 
-// multiply adds, now and then, rules like those that are there, each with ports of its own, and some with a peer of their own:
-// of the same peers only one class is made.
+// maybeAddSimilarRules occasionally appends copies of existing rules with other ports. Some also get a new peer,
+// because the compiler puts rules with equal peers in one class.
 func (s source) multiply(t policy.Tier, rules policy.Rules) *policy.Rules {
 	if len(rules) > 0 && s.IntN(oneIn) == 0 {
 		for range 3 + s.IntN(12) {
@@ -55,7 +55,8 @@ func (s source) multiply(t policy.Tier, rules policy.Rules) *policy.Rules {
 	return &rules
 }
 
-// networks are many small ones among the pods' addresses and the nodes', now and then more than are entered with each port.
+// smallNetworks returns many small CIDRs, mostly around pod and node IPs. Occasionally it returns more than the
+// compiler combines with each port.
 func (s source) networks() []netip.Prefix {
 	var out []netip.Prefix
 	n := 4 + s.IntN(40)

@@ -1,7 +1,5 @@
-// Package random makes small clusters and flows for tests: from one seed always the same. The words are few, so that
-// selectors, ports and blocks often meet, and every field of a policy is used.
-//
-// Out of scope: judging the flows.
+// Package random generates small clusters and flows for property tests, deterministically from a seed. It draws labels,
+// ports and CIDRs from small sets, so that rules often match, and it covers every kind of rule, peer and port.
 package random
 
 import (
@@ -17,13 +15,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// source makes a cluster of random numbers.
+// generator creates random cluster objects.
 type source struct{ *rand.Rand }
 
-// New is the source for a seed.
+// New returns a random number generator for seed.
 func New(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
-// Cluster is a random cluster of two or three nodes.
+// Cluster returns a random cluster with two or three nodes.
 func Cluster(r *rand.Rand) policy.Cluster {
 	s := source{r}
 	var c policy.Cluster
@@ -45,7 +43,7 @@ func Cluster(r *rand.Rand) policy.Cluster {
 	return c
 }
 
-// Replicated is a random cluster in which every pod has a second one like it, at the next addresses.
+// Replicated returns a random cluster in which every pod has a replica at the next IPs.
 func Replicated(r *rand.Rand) policy.Cluster {
 	c := Cluster(r)
 	for _, p := range slices.Clone(c.Pods) {
@@ -59,7 +57,7 @@ func Replicated(r *rand.Rand) policy.Cluster {
 	return c
 }
 
-// Flow is a random flow of a cluster.
+// Flow returns a random flow in c, with a pod as at least one endpoint.
 func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 	s := source{r}
 	f := policy.Flow{Source: s.address(c), Destination: s.address(c)}
@@ -79,8 +77,8 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 	return f
 }
 
-// sensible: one end is a pod, and nobody sends from outside to a node. What no pod is known to have is on another node: its
-// own knows it.
+// isRealisticFlow reports whether f can occur: at least one endpoint is a pod, and an unknown pod IP is not on the same
+// node as its peer, because a node always knows its own pods.
 func (s source) sensible(c policy.Cluster, f policy.Flow) bool {
 	source, destination := podHas(c, f.Source), podHas(c, f.Destination)
 	if source != destination {
@@ -101,7 +99,7 @@ func hosts(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// nobodyHas says whether an address is one for the node's pods that no pod is known to have.
+// isUnassignedPodIP reports whether a is in the pod CIDRs of n but belongs to neither a known pod nor the node.
 func nobodyHas(c policy.Cluster, n policy.Node, a netip.Addr) bool {
 	return hosts(n, a) && !slices.Contains(n.Mesh, a) && !podHas(c, a)
 }
@@ -131,9 +129,9 @@ func (s source) pod(c policy.Cluster, i int) identity.Pod {
 	for range s.IntN(3) {
 		p.Ports = append(p.Ports, identity.NamedPort{Name: pick(s, portNames()), Protocol: s.protocol(), Number: pick(s, numbers())})
 	}
-	// Two pods in sixteen meet at one address: an old one that ended and whose address was given out again.
+	// The small range makes some pods share an IP, as when a terminated pod's IP is reused.
 	node, host := 1+s.IntN(len(c.Nodes)), 16+s.IntN(32)
-	if s.IntN(8) > 0 || i == 0 { // somebody must have an address, or there are no flows
+	if s.IntN(8) > 0 || i == 0 { // the first pod always gets an IP, so that flows exist
 		p.Addresses = append(p.Addresses, netip.MustParseAddr(fmt.Sprintf("10.244.%d.%d", node, host)))
 	}
 	if s.IntN(3) > 0 {
@@ -152,7 +150,7 @@ func (s source) address(c policy.Cluster) netip.Addr {
 		n := pick(s, c.Nodes)
 		return pick(s, slices.Concat(n.Addresses, n.Stated))
 	case 3:
-		if s.IntN(2) == 0 { // of pods that nobody knows
+		if s.IntN(2) == 0 { // an IP of an unknown pod
 			return netip.MustParseAddr(fmt.Sprintf(pick(s, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+s.IntN(len(c.Nodes)), 56+s.IntN(8)))
 		}
 	}
@@ -162,7 +160,7 @@ func (s source) address(c policy.Cluster) netip.Addr {
 	return pick(s, outside())
 }
 
-// names are what pods ask for: the domains of rules mean some of them.
+// queriedNames returns the names that pods resolve. The patterns in ruleDomains match them in different combinations.
 func names() []policy.Domain {
 	return []policy.Domain{"example.com", "a.example.com", "b.a.example.com", "example.org"}
 }
@@ -171,7 +169,7 @@ func domains() []policy.Domain {
 	return []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"}
 }
 
-// NodeLocal is an address that every node has for its own pods.
+// NodeLocal is a link-local IP that every node serves to its own pods, as with NodeLocal DNSCache.
 const NodeLocal = "169.254.20.10"
 
 func outside() []netip.Addr {
@@ -222,14 +220,14 @@ func (s source) rules(t policy.Tier, d policy.Direction) *policy.Rules {
 			r.Ports = nil
 		}
 		if s.IntN(20) == 0 {
-			r = policy.Rule{} // what is left of one that could not be translated
+			r = policy.Rule{} // the fail-closed form of an invalid rule
 		}
 		rules = append(rules, r)
 	}
 	return s.multiply(t, rules)
 }
 
-// peer is one that a policy of the tier can have: only ClusterNetworkPolicies select nodes.
+// randomPeer returns a peer for a policy of tier t. Only ClusterNetworkPolicies can select nodes.
 func (s source) peer(t policy.Tier) policy.Peer {
 	switch s.IntN(4) {
 	case 0:
@@ -290,7 +288,7 @@ func (s source) labels(keys ...string) map[string]string {
 	return m
 }
 
-// selector uses every operator.
+// randomSelector returns a selector on the given label keys, using any of the operators.
 func (s source) selector(keys ...string) labels.Selector {
 	text := ""
 	for _, k := range keys {

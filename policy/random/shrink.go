@@ -6,7 +6,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Shrink takes out of a cluster whatever it can while fails still says yes: what is left is small enough to read.
+// Shrink minimizes a failing test case: it removes objects from c for as long as fails still returns true.
 func Shrink(c policy.Cluster, fails func(policy.Cluster) bool) policy.Cluster {
 	for {
 		smaller, ok := shrinkOnce(c, fails)
@@ -17,7 +17,8 @@ func Shrink(c policy.Cluster, fails func(policy.Cluster) bool) policy.Cluster {
 	}
 }
 
-// shrinkOnce tries the large parts first.
+// shrinkOnce returns the first smaller cluster that still fails. It tries removing whole objects before parts of
+// policies.
 func shrinkOnce(c policy.Cluster, fails func(policy.Cluster) bool) (policy.Cluster, bool) {
 	for _, without := range []func(policy.Cluster, int) (policy.Cluster, bool){
 		func(c policy.Cluster, i int) (policy.Cluster, bool) {
@@ -57,7 +58,8 @@ func remove[T any](all []T, i int) ([]T, bool) {
 	return slices.Delete(slices.Clone(all), i, i+1), true
 }
 
-// withoutPart takes the i-th part out of all policies' parts: a direction, a rule, a peer or a port.
+// withoutPolicyPart returns c without the ith part of its policies, counting directions, rules, peers and ports. It
+// returns false if there are not that many.
 func withoutPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 	c.Policies = slices.Clone(c.Policies)
 	for n := range c.Policies {
@@ -82,7 +84,8 @@ func withoutPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 	return c, false
 }
 
-// withoutPartOf returns how many parts are still to be passed by, or -1 when the part was here.
+// withoutRulePart removes the ith rule, peer or port from a copy of rules and returns -1. If rules has fewer parts, it
+// returns i minus their number.
 func withoutPartOf(rules policy.Rules, i int) (policy.Rules, int) {
 	for n, r := range rules {
 		if i == 0 {

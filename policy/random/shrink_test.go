@@ -6,7 +6,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestShrink: a cluster that fails because of one rule's one peer is left with little else.
+// TestShrinkKeepsOnlyTheFailingPeer also checks that Shrink does not modify its input.
 func TestShrink(t *testing.T) {
 	for seed := range uint64(30) {
 		c := Cluster(New(seed))
