@@ -25,9 +25,9 @@ func Describe(c policy.Cluster) string {
 		fmt.Fprintf(&b, "a name server answered %s that %s is %s\n", a.Pod, a.Name, a.Address)
 	}
 	for _, p := range c.Policies {
-		fmt.Fprintf(&b, "policy %s for %s\n", p.Key(), words(p.Subject))
+		fmt.Fprintf(&b, "policy %s for %s\n", p.Key(), describeSelector(p.Subject))
 		if p.Tier != policy.NetworkPolicy {
-			fmt.Fprintf(&b, "  %s %d, of namespaces %s\n", p.Tier, p.Priority, words(p.Namespaces))
+			fmt.Fprintf(&b, "  %s %d, of namespaces %s\n", p.Tier, p.Priority, describeSelector(p.Namespaces))
 		}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			if rules := p.In(d); rules != nil {
@@ -52,18 +52,18 @@ func describeRules(b *strings.Builder, rules policy.Rules) {
 			case len(p.Domains) > 0:
 				peers = append(peers, fmt.Sprintf("domains %v", p.Domains))
 			case p.Nodes != nil:
-				peers = append(peers, "nodes "+words(p.Nodes))
+				peers = append(peers, "nodes "+describeSelector(p.Nodes))
 			case p.OwnNamespace:
-				peers = append(peers, "pods "+words(p.Pods)+" here")
+				peers = append(peers, "pods "+describeSelector(p.Pods)+" here")
 			default:
-				peers = append(peers, "pods "+words(p.Pods)+" of namespaces "+words(p.Namespaces))
+				peers = append(peers, "pods "+describeSelector(p.Pods)+" of namespaces "+describeSelector(p.Namespaces))
 			}
 		}
 		fmt.Fprintf(b, "    %d: %s %s; all ports %t, ports %v\n", i, r.Action, strings.Join(peers, " or "), r.AllPorts, r.Ports)
 	}
 }
 
-func words(s labels.Selector) string {
+func describeSelector(s labels.Selector) string {
 	if s == nil {
 		return "{nothing}"
 	}

@@ -12,24 +12,24 @@ import (
 // Forged returns the cluster's pods, each assigned to the node whose pod CIDR has its IP, plus forged pods. A forged
 // pod claims the IPs of a real one, is newer, and is on another node or on none.
 func Forged(r *rand.Rand, c policy.Cluster) []identity.Pod {
-	s := source{r}
+	s := generator{r}
 	pods := make([]identity.Pod, 0, 2*len(c.Pods))
 	for _, p := range c.Pods {
 		for _, n := range c.Nodes {
-			if len(p.Addresses) > 0 && hosts(n, p.Addresses[0]) {
+			if len(p.Addresses) > 0 && inPodCIDR(n, p.Addresses[0]) {
 				p.Node = n.Name
 			}
 		}
 		pods = append(pods, p)
 	}
 	for i := range 1 + s.IntN(len(c.Pods)) {
-		victim := pick(s, pods[:len(c.Pods)])
+		victim := pickRandom(s, pods[:len(c.Pods)])
 		p := identity.Pod{
-			Namespace: pick(s, c.Namespaces).Name, Name: fmt.Sprintf("forged%d", i), UID: fmt.Sprintf("f%d", i),
-			Created: time.Unix(2000, 0), Labels: s.labels("app", "role"), Ports: victim.Ports, Addresses: victim.Addresses,
+			Namespace: pickRandom(s, c.Namespaces).Name, Name: fmt.Sprintf("forged%d", i), UID: fmt.Sprintf("f%d", i),
+			Created: time.Unix(2000, 0), Labels: s.randomLabels("app", "role"), Ports: victim.Ports, Addresses: victim.Addresses,
 		}
 		if s.IntN(3) > 0 {
-			p.Node = pick(s, c.Nodes).Name
+			p.Node = pickRandom(s, c.Nodes).Name
 		}
 		if p.Node == victim.Node {
 			p.Node = ""

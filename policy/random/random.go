@@ -16,29 +16,29 @@ import (
 )
 
 // generator creates random cluster objects.
-type source struct{ *rand.Rand }
+type generator struct{ *rand.Rand }
 
 // New returns a random number generator for seed.
 func New(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
 // Cluster returns a random cluster with two or three nodes.
 func Cluster(r *rand.Rand) policy.Cluster {
-	s := source{r}
+	s := generator{r}
 	var c policy.Cluster
 	for i := range 2 + s.IntN(2) {
-		c.Nodes = append(c.Nodes, s.node(i+1))
+		c.Nodes = append(c.Nodes, s.randomNode(i+1))
 	}
 	for i := range 1 + s.IntN(4) {
-		c.Namespaces = append(c.Namespaces, identity.Namespace{Name: fmt.Sprintf("ns%d", i), Labels: s.labels("team", "env")})
+		c.Namespaces = append(c.Namespaces, identity.Namespace{Name: fmt.Sprintf("ns%d", i), Labels: s.randomLabels("team", "env")})
 	}
 	for i := range 2 + s.IntN(10) {
-		c.Pods = append(c.Pods, s.pod(c, i))
+		c.Pods = append(c.Pods, s.randomPod(c, i))
 	}
 	for i := range s.IntN(9) {
-		c.Policies = append(c.Policies, s.policy(c, i))
+		c.Policies = append(c.Policies, s.randomPolicy(c, i))
 	}
 	for range s.IntN(12) {
-		c.Answers = append(c.Answers, policy.Answer{Pod: pick(s, c.Pods).Key(), Name: pick(s, names()), Address: s.address(c)})
+		c.Answers = append(c.Answers, policy.Answer{Pod: pickRandom(s, c.Pods).Key(), Name: pickRandom(s, queriedNames()), Address: s.randomAddr(c)})
 	}
 	return c
 }
@@ -59,13 +59,13 @@ func Replicated(r *rand.Rand) policy.Cluster {
 
 // Flow returns a random flow in c, with a pod as at least one endpoint.
 func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
-	s := source{r}
-	f := policy.Flow{Source: s.address(c), Destination: s.address(c)}
-	for f.Source.Is4() != f.Destination.Is4() || !s.sensible(c, f) {
-		f.Source, f.Destination = s.address(c), s.address(c)
+	s := generator{r}
+	f := policy.Flow{Source: s.randomAddr(c), Destination: s.randomAddr(c)}
+	for f.Source.Is4() != f.Destination.Is4() || !s.isRealisticFlow(c, f) {
+		f.Source, f.Destination = s.randomAddr(c), s.randomAddr(c)
 	}
-	f.Protocol = s.protocol()
-	f.Port = pick(s, numbers())
+	f.Protocol = s.randomProtocol()
+	f.Port = pickRandom(s, portNumbers())
 	f.Hairpin = f.Source == f.Destination && s.IntN(2) == 0
 	if s.IntN(6) == 0 {
 		f.Port = 0
@@ -79,11 +79,11 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 
 // isRealisticFlow reports whether f can occur: at least one endpoint is a pod, and an unknown pod IP is not on the same
 // node as its peer, because a node always knows its own pods.
-func (s source) sensible(c policy.Cluster, f policy.Flow) bool {
-	source, destination := podHas(c, f.Source), podHas(c, f.Destination)
+func (s generator) isRealisticFlow(c policy.Cluster, f policy.Flow) bool {
+	source, destination := isPodIP(c, f.Source), isPodIP(c, f.Destination)
 	if source != destination {
 		for _, n := range c.Nodes {
-			if nobodyHas(c, n, f.Source) && hosts(n, f.Destination) || nobodyHas(c, n, f.Destination) && hosts(n, f.Source) {
+			if isUnassignedPodIP(c, n, f.Source) && inPodCIDR(n, f.Destination) || isUnassignedPodIP(c, n, f.Destination) && inPodCIDR(n, f.Source) {
 				return false
 			}
 		}
@@ -91,25 +91,25 @@ func (s source) sensible(c policy.Cluster, f policy.Flow) bool {
 	return source || destination
 }
 
-func podHas(c policy.Cluster, a netip.Addr) bool {
+func isPodIP(c policy.Cluster, a netip.Addr) bool {
 	return slices.ContainsFunc(c.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, a) })
 }
 
-func hosts(n policy.Node, a netip.Addr) bool {
+func inPodCIDR(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // isUnassignedPodIP reports whether a is in the pod CIDRs of n but belongs to neither a known pod nor the node.
-func nobodyHas(c policy.Cluster, n policy.Node, a netip.Addr) bool {
-	return hosts(n, a) && !slices.Contains(n.Mesh, a) && !podHas(c, a)
+func isUnassignedPodIP(c policy.Cluster, n policy.Node, a netip.Addr) bool {
+	return inPodCIDR(n, a) && !slices.Contains(n.Mesh, a) && !isPodIP(c, a)
 }
 
-func (s source) node(i int) policy.Node {
+func (s generator) randomNode(i int) policy.Node {
 	addr := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
 	prefix := func(format string) netip.Prefix { return netip.MustParsePrefix(fmt.Sprintf(format, i)) }
 	n := policy.Node{
 		Name:      fmt.Sprintf("node%d", i),
-		Labels:    s.labels("zone", "disk"),
+		Labels:    s.randomLabels("zone", "disk"),
 		PodCIDRs:  []netip.Prefix{prefix("10.244.%d.0/24"), prefix("fd00:%d::/64")},
 		Addresses: []netip.Addr{addr("172.18.0.%d"), addr("fc00::%d")},
 		Stated:    []netip.Addr{addr("198.18.0.%d")},
@@ -121,13 +121,13 @@ func (s source) node(i int) policy.Node {
 	return n
 }
 
-func (s source) pod(c policy.Cluster, i int) identity.Pod {
+func (s generator) randomPod(c policy.Cluster, i int) identity.Pod {
 	p := identity.Pod{
-		Namespace: pick(s, c.Namespaces).Name, Name: fmt.Sprintf("pod%d", i), UID: fmt.Sprint(i),
-		Created: time.Unix(int64(1000+s.IntN(3)), 0), Labels: s.labels("app", "role"),
+		Namespace: pickRandom(s, c.Namespaces).Name, Name: fmt.Sprintf("pod%d", i), UID: fmt.Sprint(i),
+		Created: time.Unix(int64(1000+s.IntN(3)), 0), Labels: s.randomLabels("app", "role"),
 	}
 	for range s.IntN(3) {
-		p.Ports = append(p.Ports, identity.NamedPort{Name: pick(s, portNames()), Protocol: s.protocol(), Number: pick(s, numbers())})
+		p.Ports = append(p.Ports, identity.NamedPort{Name: pickRandom(s, portNames()), Protocol: s.randomProtocol(), Number: pickRandom(s, portNumbers())})
 	}
 	// The small range makes some pods share an IP, as when a terminated pod's IP is reused.
 	node, host := 1+s.IntN(len(c.Nodes)), 16+s.IntN(32)
@@ -140,79 +140,79 @@ func (s source) pod(c policy.Cluster, i int) identity.Pod {
 	return p
 }
 
-func (s source) address(c policy.Cluster) netip.Addr {
+func (s generator) randomAddr(c policy.Cluster) netip.Addr {
 	switch s.IntN(12) {
 	case 0:
-		return pick(s, outside())
+		return pickRandom(s, externalAddrs())
 	case 1:
-		return pick(s, pick(s, c.Nodes).Mesh)
+		return pickRandom(s, pickRandom(s, c.Nodes).Mesh)
 	case 2:
-		n := pick(s, c.Nodes)
-		return pick(s, slices.Concat(n.Addresses, n.Stated))
+		n := pickRandom(s, c.Nodes)
+		return pickRandom(s, slices.Concat(n.Addresses, n.Stated))
 	case 3:
 		if s.IntN(2) == 0 { // an IP of an unknown pod
-			return netip.MustParseAddr(fmt.Sprintf(pick(s, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+s.IntN(len(c.Nodes)), 56+s.IntN(8)))
+			return netip.MustParseAddr(fmt.Sprintf(pickRandom(s, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+s.IntN(len(c.Nodes)), 56+s.IntN(8)))
 		}
 	}
-	if p := pick(s, c.Pods); len(p.Addresses) > 0 {
-		return pick(s, p.Addresses)
+	if p := pickRandom(s, c.Pods); len(p.Addresses) > 0 {
+		return pickRandom(s, p.Addresses)
 	}
-	return pick(s, outside())
+	return pickRandom(s, externalAddrs())
 }
 
 // queriedNames returns the names that pods resolve. The patterns in ruleDomains match them in different combinations.
-func names() []policy.Domain {
+func queriedNames() []policy.Domain {
 	return []policy.Domain{"example.com", "a.example.com", "b.a.example.com", "example.org"}
 }
 
-func domains() []policy.Domain {
+func ruleDomains() []policy.Domain {
 	return []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"}
 }
 
 // NodeLocal is a link-local IP that every node serves to its own pods, as with NodeLocal DNSCache.
 const NodeLocal = "169.254.20.10"
 
-func outside() []netip.Addr {
+func externalAddrs() []netip.Addr {
 	return []netip.Addr{
 		netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("203.0.113.130"), netip.MustParseAddr("10.9.8.7"),
 		netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("2001:db8::8000:0"), netip.MustParseAddr(NodeLocal),
 	}
 }
 
-func (s source) policy(c policy.Cluster, i int) policy.Policy {
-	p := policy.Policy{Namespace: pick(s, c.Namespaces).Name, Name: fmt.Sprintf("policy%d", i), Subject: s.selector("app", "role")}
+func (s generator) randomPolicy(c policy.Cluster, i int) policy.Policy {
+	p := policy.Policy{Namespace: pickRandom(s, c.Namespaces).Name, Name: fmt.Sprintf("policy%d", i), Subject: s.randomSelector("app", "role")}
 	if s.IntN(2) == 0 {
-		p.Namespace, p.Namespaces = "", s.selector("team", "env", identity.NameLabel)
-		p.Tier, p.Priority = pick(s, []policy.Tier{policy.Admin, policy.Baseline}), int32(s.IntN(3))
+		p.Namespace, p.Namespaces = "", s.randomSelector("team", "env", identity.NameLabel)
+		p.Tier, p.Priority = pickRandom(s, []policy.Tier{policy.Admin, policy.Baseline}), int32(s.IntN(3))
 	}
 	switch s.IntN(3) {
 	case 0:
-		p.Ingress = s.rules(p.Tier, policy.Ingress)
+		p.Ingress = s.randomRules(p.Tier, policy.Ingress)
 	case 1:
-		p.Egress = s.rules(p.Tier, policy.Egress)
+		p.Egress = s.randomRules(p.Tier, policy.Egress)
 	case 2:
-		p.Ingress, p.Egress = s.rules(p.Tier, policy.Ingress), s.rules(p.Tier, policy.Egress)
+		p.Ingress, p.Egress = s.randomRules(p.Tier, policy.Ingress), s.randomRules(p.Tier, policy.Egress)
 	}
 	return p
 }
 
-func (s source) rules(t policy.Tier, d policy.Direction) *policy.Rules {
+func (s generator) randomRules(t policy.Tier, d policy.Direction) *policy.Rules {
 	var rules policy.Rules
 	for range s.IntN(4) {
 		r := policy.Rule{AllPeers: s.IntN(6) == 0, AllPorts: s.IntN(3) == 0}
 		if t != policy.NetworkPolicy {
-			r.Action = pick(s, []policy.Action{policy.Accept, policy.Deny, policy.Pass})
+			r.Action = pickRandom(s, []policy.Action{policy.Accept, policy.Deny, policy.Pass})
 		}
 		for range 1 + s.IntN(3) {
-			r.Peers = append(r.Peers, s.peer(t))
+			r.Peers = append(r.Peers, s.randomPeer(t))
 		}
 		if d == policy.Egress && r.Action == policy.Accept && t != policy.NetworkPolicy && s.IntN(2) == 0 {
-			r.Peers = append(r.Peers, policy.Peer{Domains: []policy.Domain{pick(s, domains()), pick(s, domains())}})
+			r.Peers = append(r.Peers, policy.Peer{Domains: []policy.Domain{pickRandom(s, ruleDomains()), pickRandom(s, ruleDomains())}})
 		}
 		for range 1 + s.IntN(3) {
-			r.Ports = append(r.Ports, s.port())
+			r.Ports = append(r.Ports, s.randomPort())
 		}
-		s.lengthen(&r)
+		s.maybeEnlargeRule(&r)
 		if r.AllPeers {
 			r.Peers = nil
 		}
@@ -224,32 +224,32 @@ func (s source) rules(t policy.Tier, d policy.Direction) *policy.Rules {
 		}
 		rules = append(rules, r)
 	}
-	return s.multiply(t, rules)
+	return s.maybeAddSimilarRules(t, rules)
 }
 
 // randomPeer returns a peer for a policy of tier t. Only ClusterNetworkPolicies can select nodes.
-func (s source) peer(t policy.Tier) policy.Peer {
+func (s generator) randomPeer(t policy.Tier) policy.Peer {
 	switch s.IntN(4) {
 	case 0:
 		if t != policy.NetworkPolicy {
-			return policy.Peer{Nodes: s.selector("zone", "disk")}
+			return policy.Peer{Nodes: s.randomSelector("zone", "disk")}
 		}
-		return policy.Peer{OwnNamespace: true, Pods: s.selector("app", "role")}
+		return policy.Peer{OwnNamespace: true, Pods: s.randomSelector("app", "role")}
 	case 1:
-		return policy.Peer{Namespaces: s.selector("team", "env"), Pods: labels.Everything()}
+		return policy.Peer{Namespaces: s.randomSelector("team", "env"), Pods: labels.Everything()}
 	case 2:
-		return policy.Peer{Namespaces: s.selector("team", "env", identity.NameLabel), Pods: s.selector("app", "role")}
+		return policy.Peer{Namespaces: s.randomSelector("team", "env", identity.NameLabel), Pods: s.randomSelector("app", "role")}
 	}
-	b := policy.Block{CIDR: netip.MustParsePrefix(pick(s, blocks()))}
+	b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(s, ruleCIDRs()))}
 	for range s.IntN(3) {
-		if e := netip.MustParsePrefix(pick(s, blocks())); b.CIDR.Bits() < e.Bits() && b.CIDR.Contains(e.Addr()) {
+		if e := netip.MustParsePrefix(pickRandom(s, ruleCIDRs())); b.CIDR.Bits() < e.Bits() && b.CIDR.Contains(e.Addr()) {
 			b.Except = append(b.Except, e)
 		}
 	}
 	return policy.Peer{Block: &b}
 }
 
-func blocks() []string {
+func ruleCIDRs() []string {
 	return []string{
 		"0.0.0.0/0", "10.244.0.0/16", "10.244.1.0/24", "10.244.2.16/28", "10.244.1.24/29", "172.18.0.0/16", "172.18.0.2/32",
 		"203.0.113.0/24", "203.0.113.128/25", "::/0", "fd00::/16", "fd00:1::/64", "fd00:2::10/124", "2001:db8::/32", "fc00::1/128",
@@ -257,28 +257,28 @@ func blocks() []string {
 	}
 }
 
-func (s source) port() policy.Port {
-	p := policy.Port{Protocol: s.protocol()}
+func (s generator) randomPort() policy.Port {
+	p := policy.Port{Protocol: s.randomProtocol()}
 	switch s.IntN(5) {
 	case 0:
 		p.Last = 65535
 	case 1:
-		p.First = pick(s, numbers())
+		p.First = pickRandom(s, portNumbers())
 		p.Last = p.First + uint16(s.IntN(40))
 	case 2:
-		p.Name = pick(s, portNames())
+		p.Name = pickRandom(s, portNames())
 	default:
-		p.First = pick(s, numbers())
+		p.First = pickRandom(s, portNumbers())
 		p.Last = p.First
 	}
 	return p
 }
 
-func (s source) protocol() identity.Protocol {
-	return pick(s, []identity.Protocol{identity.TCP, identity.TCP, identity.TCP, identity.UDP, identity.SCTP})
+func (s generator) randomProtocol() identity.Protocol {
+	return pickRandom(s, []identity.Protocol{identity.TCP, identity.TCP, identity.TCP, identity.UDP, identity.SCTP})
 }
 
-func (s source) labels(keys ...string) map[string]string {
+func (s generator) randomLabels(keys ...string) map[string]string {
 	m := map[string]string{}
 	for _, k := range keys {
 		if v := s.IntN(4); v > 0 {
@@ -289,7 +289,7 @@ func (s source) labels(keys ...string) map[string]string {
 }
 
 // randomSelector returns a selector on the given label keys, using any of the operators.
-func (s source) selector(keys ...string) labels.Selector {
+func (s generator) randomSelector(keys ...string) labels.Selector {
 	text := ""
 	for _, k := range keys {
 		v, w := string(rune('b'+s.IntN(3))), string(rune('b'+s.IntN(3)))
@@ -309,8 +309,8 @@ func (s source) selector(keys ...string) labels.Selector {
 	return sel
 }
 
-func numbers() []uint16 { return []uint16{53, 80, 81, 90, 8080, 8081} }
+func portNumbers() []uint16 { return []uint16{53, 80, 81, 90, 8080, 8081} }
 
 func portNames() []string { return []string{"http", "dns", "metrics"} }
 
-func pick[T any](s source, from []T) T { return from[s.IntN(len(from))] }
+func pickRandom[T any](s generator, from []T) T { return from[s.IntN(len(from))] }

@@ -23,20 +23,20 @@ func shrinkOnce(c policy.Cluster, fails func(policy.Cluster) bool) (policy.Clust
 	for _, without := range []func(policy.Cluster, int) (policy.Cluster, bool){
 		func(c policy.Cluster, i int) (policy.Cluster, bool) {
 			var ok bool
-			c.Policies, ok = remove(c.Policies, i)
+			c.Policies, ok = withoutIndex(c.Policies, i)
 			return c, ok
 		},
 		func(c policy.Cluster, i int) (policy.Cluster, bool) {
 			var ok bool
-			c.Pods, ok = remove(c.Pods, i)
+			c.Pods, ok = withoutIndex(c.Pods, i)
 			return c, ok
 		},
 		func(c policy.Cluster, i int) (policy.Cluster, bool) {
 			var ok bool
-			c.Answers, ok = remove(c.Answers, i)
+			c.Answers, ok = withoutIndex(c.Answers, i)
 			return c, ok
 		},
-		withoutPart,
+		withoutPolicyPart,
 	} {
 		for i := 0; ; i++ {
 			smaller, ok := without(c, i)
@@ -51,7 +51,7 @@ func shrinkOnce(c policy.Cluster, fails func(policy.Cluster) bool) (policy.Clust
 	return c, false
 }
 
-func remove[T any](all []T, i int) ([]T, bool) {
+func withoutIndex[T any](all []T, i int) ([]T, bool) {
 	if i >= len(all) {
 		return nil, false
 	}
@@ -60,7 +60,7 @@ func remove[T any](all []T, i int) ([]T, bool) {
 
 // withoutPolicyPart returns c without the ith part of its policies, counting directions, rules, peers and ports. It
 // returns false if there are not that many.
-func withoutPart(c policy.Cluster, i int) (policy.Cluster, bool) {
+func withoutPolicyPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 	c.Policies = slices.Clone(c.Policies)
 	for n := range c.Policies {
 		p := &c.Policies[n]
@@ -73,7 +73,7 @@ func withoutPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 				return c, true
 			}
 			i--
-			fewer, left := withoutPartOf(**rules, i)
+			fewer, left := withoutRulePart(**rules, i)
 			if left < 0 {
 				*rules = &fewer
 				return c, true
@@ -86,7 +86,7 @@ func withoutPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 
 // withoutRulePart removes the ith rule, peer or port from a copy of rules and returns -1. If rules has fewer parts, it
 // returns i minus their number.
-func withoutPartOf(rules policy.Rules, i int) (policy.Rules, int) {
+func withoutRulePart(rules policy.Rules, i int) (policy.Rules, int) {
 	for n, r := range rules {
 		if i == 0 {
 			return slices.Delete(slices.Clone(rules), n, n+1), -1
@@ -95,9 +95,9 @@ func withoutPartOf(rules policy.Rules, i int) (policy.Rules, int) {
 		if i < len(r.Peers)+len(r.Ports) {
 			fewer := slices.Clone(rules)
 			if i < len(r.Peers) {
-				fewer[n].Peers, _ = remove(r.Peers, i)
+				fewer[n].Peers, _ = withoutIndex(r.Peers, i)
 			} else {
-				fewer[n].Ports, _ = remove(r.Ports, i-len(r.Peers))
+				fewer[n].Ports, _ = withoutIndex(r.Ports, i-len(r.Peers))
 			}
 			return fewer, -1
 		}

@@ -7,7 +7,7 @@ import (
 )
 
 // TestShrinkKeepsOnlyTheFailingPeer also checks that Shrink does not modify its input.
-func TestShrink(t *testing.T) {
+func TestShrinkKeepsOnlyTheFailingPeer(t *testing.T) {
 	for seed := range uint64(30) {
 		c := Cluster(New(seed))
 		nodes := func(c policy.Cluster) int {

@@ -7,24 +7,24 @@ import (
 )
 
 // largeRuleOdds is the inverse of the probability of each kind of enlargement of a rule.
-const oneIn = 20
+const largeRuleOdds = 20
 
 // maybeEnlargeRule occasionally adds many ports, many CIDRs, or a CIDR with many exceptions to r.
-func (s source) lengthen(r *policy.Rule) {
-	if s.IntN(oneIn) == 0 {
+func (s generator) maybeEnlargeRule(r *policy.Rule) {
+	if s.IntN(largeRuleOdds) == 0 {
 		for i := range uint16(1 + s.IntN(30)) {
 			first := 60 + 3*i
-			r.Ports = append(r.Ports, policy.Port{Protocol: s.protocol(), First: first, Last: first + uint16(s.IntN(3))})
+			r.Ports = append(r.Ports, policy.Port{Protocol: s.randomProtocol(), First: first, Last: first + uint16(s.IntN(3))})
 		}
 	}
-	if s.IntN(oneIn) == 0 {
-		for _, p := range s.networks() {
+	if s.IntN(largeRuleOdds) == 0 {
+		for _, p := range s.smallNetworks() {
 			r.Peers = append(r.Peers, policy.Peer{Block: &policy.Block{CIDR: p}})
 		}
 	}
-	if s.IntN(oneIn) == 0 {
-		b := policy.Block{CIDR: netip.MustParsePrefix(pick(s, []string{"0.0.0.0/0", "::/0"}))}
-		for _, p := range s.networks() {
+	if s.IntN(largeRuleOdds) == 0 {
+		b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(s, []string{"0.0.0.0/0", "::/0"}))}
+		for _, p := range s.smallNetworks() {
 			if p.Addr().Is4() == b.CIDR.Addr().Is4() {
 				b.Except = append(b.Except, p)
 			}
@@ -35,19 +35,19 @@ func (s source) lengthen(r *policy.Rule) {
 
 // maybeAddSimilarRules occasionally appends copies of existing rules with other ports. Some also get a new peer,
 // because the compiler puts rules with equal peers in one class.
-func (s source) multiply(t policy.Tier, rules policy.Rules) *policy.Rules {
-	if len(rules) > 0 && s.IntN(oneIn) == 0 {
+func (s generator) maybeAddSimilarRules(t policy.Tier, rules policy.Rules) *policy.Rules {
+	if len(rules) > 0 && s.IntN(largeRuleOdds) == 0 {
 		for range 3 + s.IntN(12) {
-			r := pick(s, rules)
+			r := pickRandom(s, rules)
 			if r.Ports = nil; len(r.Peers) == 0 || r.AllPorts {
 				continue
 			}
 			if s.IntN(2) == 0 {
-				r.Peers = []policy.Peer{s.peer(t)}
+				r.Peers = []policy.Peer{s.randomPeer(t)}
 			}
 			for range 5 + s.IntN(5) {
 				first := 50 + uint16(s.IntN(50))
-				r.Ports = append(r.Ports, policy.Port{Protocol: s.protocol(), First: first, Last: first + uint16(s.IntN(3))})
+				r.Ports = append(r.Ports, policy.Port{Protocol: s.randomProtocol(), First: first, Last: first + uint16(s.IntN(3))})
 			}
 			rules = append(rules, r)
 		}
@@ -57,14 +57,14 @@ func (s source) multiply(t policy.Tier, rules policy.Rules) *policy.Rules {
 
 // smallNetworks returns many small CIDRs, mostly around pod and node IPs. Occasionally it returns more than the
 // compiler combines with each port.
-func (s source) networks() []netip.Prefix {
+func (s generator) smallNetworks() []netip.Prefix {
 	var out []netip.Prefix
 	n := 4 + s.IntN(40)
 	if s.IntN(8) == 0 {
 		n = 600
 	}
 	for i := range n {
-		base := pick(s, []netip.Addr{
+		base := pickRandom(s, []netip.Addr{
 			netip.AddrFrom4([4]byte{10, 244, byte(1 + s.IntN(3)), byte(s.IntN(64))}), netip.AddrFrom4([4]byte{172, 18, 0, byte(s.IntN(4))}),
 			netip.AddrFrom4([4]byte{198, 18 + byte(i>>8), byte(i), byte(s.IntN(256))}), netip.AddrFrom16([16]byte{0xfd, 0, 0, byte(1 + s.IntN(3)), 15: byte(s.IntN(64))}),
 		})
