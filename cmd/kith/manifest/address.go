@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// addAddresses gives pods without an address one for each family: of their node's pod CIDRs, or else of podCIDRs where
-// they belong to no node. It says how many there were.
-// A pod keeps the address that it has in the other version, and gets none that something else has there.
+// assignPlaceholderIPs gives each pod without an IP one placeholder per IP family, and returns the number of such pods.
+// The IPs come from the pod CIDRs of the pod's node, or else from the parts of podCIDRs that belong to no node. When
+// two versions are compared, a pod gets the same IP as in other, and never an IP that something else uses there.
 func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 	a := addresses{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	byNode := map[string][]netip.Prefix{}
@@ -39,7 +39,7 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 		}
 		same := counterparts[p.Key()]
 		if same.node != p.node && len(byNode[p.node]) > 0 {
-			same = pod{} // it moved to a node with another pod CIDR
+			same = pod{} // the pod moved to a node with a different pod CIDR
 		}
 		p.Addresses = a.each(same.Addresses, cidrs, nodes)
 		if p.several {
@@ -57,7 +57,7 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 	return added
 }
 
-// addresses gives out addresses that nobody has.
+// ipAllocator allocates unused placeholder IPs.
 type addresses struct {
 	taken map[netip.Addr]bool
 	next  map[netip.Prefix]netip.Addr
@@ -78,7 +78,7 @@ func (a *addresses) takeAll(r *reader) {
 	}
 }
 
-// each returns the known addresses, or else an address of each range that has any left.
+// allocateEach returns known if it is not empty, and otherwise allocates one IP from each of cidrs that has a free one.
 func (a *addresses) each(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
 	if len(known) > 0 {
 		return known
@@ -92,7 +92,7 @@ func (a *addresses) each(known []netip.Addr, cidrs []netip.Prefix, nodes []polic
 	return out
 }
 
-// free is the next address of a range that is in no node's pod CIDR.
+// allocate returns the next unused IP of cidr that is outside the pod CIDRs of nodes.
 func (a *addresses) free(cidr netip.Prefix, nodes []policy.Node) (netip.Addr, bool) {
 	address, begun := a.next[cidr]
 	if !begun {
@@ -114,7 +114,7 @@ func (a *addresses) free(cidr netip.Prefix, nodes []policy.Node) (netip.Addr, bo
 	return netip.Addr{}, false
 }
 
-// nodeRange is the last address of the pod CIDR that an address lies in.
+// endOfNodeCIDR returns the last IP of the node pod CIDR that contains a, and whether there is such a CIDR.
 func nodeRange(a netip.Addr, nodes []policy.Node) (netip.Addr, bool) {
 	for _, n := range nodes {
 		for _, cidr := range n.PodCIDRs {

@@ -7,14 +7,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The notes on ipBlocks that have the cluster's own addresses in them.
+// Notes about ipBlocks that contain the cluster's own IPs.
 const (
 	podBlocks  = "policies whose ingress ipBlock allows any pod with a matching IP, regardless of labels (use podSelector or namespaceSelector for pods)"
 	nodeBlocks = "policies whose ingress ipBlock allows nodes, and therefore all NodePort clients (externalTrafficPolicy: Local preserves client IPs)"
 )
 
-// ownBlocks returns the policies that let in pods by an ipBlock, and those that let in nodes by one. A block of all addresses
-// is not counted: it says itself that everybody is meant.
+// policiesAllowingClusterIPs returns the policies whose ingress ipBlocks allow pods, and those whose ipBlocks allow
+// nodes. It ignores /0 blocks, which clearly intend to allow everything.
 func (r *reader) ownBlocks(podCIDRs []netip.Prefix) (pods, nodes []string) {
 	var ranges []netip.Prefix
 	for _, n := range r.cluster.Nodes {
@@ -35,7 +35,7 @@ func (r *reader) ownBlocks(podCIDRs []netip.Prefix) (pods, nodes []string) {
 	return pods, nodes
 }
 
-// ingressBlocks returns the blocks, but for those of all addresses, from which a policy accepts.
+// allowedIngressBlocks returns the ipBlocks from which a policy accepts ingress, except for /0 blocks.
 func ingressBlocks(p policy.Policy) []policy.Block {
 	if p.Ingress == nil {
 		return nil
@@ -51,15 +51,15 @@ func ingressBlocks(p policy.Policy) []policy.Block {
 	return blocks
 }
 
-// hasPods reports whether a pod here is in the block, or may come to be: then the block overlaps the pods' ranges, and
-// nothing of them is excepted.
+// blockContainsPods reports whether b contains the IP of a known pod, or may contain future pods because it overlaps a
+// pod range with no exception in that range.
 func (r *reader) hasPods(b policy.Block, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
 	}) || slices.ContainsFunc(r.pods, func(p pod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
 }
 
-// hasNodes reports whether rules that accept take a node for one of the block, when it comes through the mesh.
+// blockContainsNodes reports whether an Accept rule with b matches traffic that a node sends through the mesh.
 func (r *reader) hasNodes(b policy.Block) bool {
 	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.Mesh, func(mesh netip.Addr) bool { return b.Contains(n.Behind(mesh, policy.Accept)) })

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// contradictions are the pairs of ClusterNetworkPolicies of one tier and priority that both hold for a pod here, in one
-// direction, and do not act alike: "the implementation can apply any of the matching policies".
+// priorityConflicts returns the pairs of ClusterNetworkPolicies that have the same tier and priority, select a common
+// pod, and have different actions in one direction. The API leaves their order to the implementation.
 func (r *reader) contradictions() []string {
 	var pairs []string
 	spaces := map[string]identity.Namespace{}
@@ -39,7 +39,7 @@ func selectsPod(p policy.Policy, ns identity.Namespace, pod identity.Pod) bool {
 	return p.Selects(ns.Name, ns.LabelSet(), labels.Set(pod.Labels))
 }
 
-// actsOtherwise says whether in some direction two policies have rules of different actions.
+// haveDifferentActions reports whether p and q have rules with different actions for the same direction.
 func actsOtherwise(p, q policy.Policy) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		a, b := p.In(d), q.In(d)

@@ -15,7 +15,8 @@ const (
 	unknownUID    = "00000000-0000-0000-0000-000000000000"
 )
 
-// podLabels returns the labels of a workload's pod with an index: those of the template, and those that the controller adds.
+// podLabels returns the labels of a workload's pod with the given index: those of the template, and those that the
+// controller adds.
 func (o *workloadObject) podLabels(kind string, template map[string]string, index int32) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, template)

@@ -15,23 +15,24 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// decoder fills API types from YAML, as strictly as the API server does: no unknown field, no field twice, no value of
-// another type. Unlike a decoder of JSON it knows the line and the whole path of what is wrong.
+// strictDecoder decodes YAML into API types as strictly as the API server: it rejects unknown fields and values of the
+// wrong type. Unlike a JSON decoder, it reports the line and the full field path of each error.
 type decoder struct {
 	fields map[reflect.Type]map[string][]int
-	// open are the fields below which unknown ones may stand: newer API servers know more than this program.
+	// lenientFields are the fields below which unknown fields are allowed, because a newer API server may have added
+	// them.
 	open    []string
 	unknown func(line int, field string)
 	fail    func(line int, field, problem string)
-	// A small text can stand for a very large one: inside counts the aliases on the way here, aliased the values
-	// behind any.
+	// Aliases can expand a small text enormously. aliasDepth is the number of aliases that enclose the current value,
+	// and aliasedValues counts the values decoded through any alias.
 	inside, aliased int
 }
 
-// maxAliased bounds what the aliases of an object may stand for.
+// maxAliasedValues is the maximum number of values that an object's YAML aliases may expand to.
 const maxAliased = 100_000
 
-// decode fills to, a pointer, from node.
+// decode decodes node into the value that to points to.
 func (d *decoder) decode(node *yaml.Node, to any) {
 	d.value("", node, reflect.ValueOf(to).Elem())
 }
@@ -72,7 +73,7 @@ func (d *decoder) value(field string, node *yaml.Node, to reflect.Value) {
 	}
 }
 
-// byJSON leaves a value to the type's own reading of JSON.
+// decodeUnmarshaler decodes node into a type that implements json.Unmarshaler, by converting it to JSON.
 func (d *decoder) byJSON(field string, node *yaml.Node, to json.Unmarshaler) {
 	var v any
 	err := node.Decode(&v)
@@ -87,7 +88,7 @@ func (d *decoder) byJSON(field string, node *yaml.Node, to json.Unmarshaler) {
 	}
 }
 
-// wanted says what a type that reads JSON by itself takes.
+// expectedFormat describes the values that a json.Unmarshaler type accepts, for error messages.
 func wanted(to json.Unmarshaler) string {
 	switch to.(type) {
 	case *intstr.IntOrString:
@@ -137,7 +138,7 @@ func (d *decoder) mapping(field string, node *yaml.Node, to reflect.Value) {
 	})
 }
 
-// pairs calls each for every key of a mapping, but for those that come twice, which are refused already.
+// forEachKey calls each for every key of a mapping. It skips duplicate keys, which have already been reported.
 func (d *decoder) pairs(field string, node *yaml.Node, each func(key, value *yaml.Node, full string)) {
 	given := make(map[string]bool, len(node.Content)/2)
 	for i := 0; i+1 < len(node.Content); i += 2 {
@@ -196,7 +197,8 @@ func (d *decoder) scalar(field string, node *yaml.Node, to reflect.Value) {
 	}
 }
 
-// tagOf is the type of a scalar as Kubernetes' tools read it: by YAML 1.1, where an unquoted yes is true.
+// yaml11Tag returns the tag of a node as Kubernetes tools resolve it. They use YAML 1.1, in which an unquoted yes is a
+// boolean.
 func tagOf(node *yaml.Node) string {
 	if node.Kind == yaml.ScalarNode && node.Tag == "!!str" && node.Style == 0 && isOldBoolean(node.Value) {
 		return "!!bool"
@@ -216,7 +218,7 @@ func truth(s string) bool {
 	return slices.Contains([]string{"true", "y", "yes", "on"}, strings.ToLower(s))
 }
 
-// shown is a value for messages.
+// describeValue describes a YAML value for an error message.
 func shown(node *yaml.Node) string {
 	node = follow(node)
 	switch {
@@ -238,7 +240,7 @@ func (d *decoder) isOpen(field string) bool {
 	})
 }
 
-// fieldsOf are a type's fields by their JSON names.
+// jsonFields maps the JSON names of a struct type's fields to their index paths.
 func (d *decoder) fieldsOf(t reflect.Type) map[string][]int {
 	if known := d.fields[t]; known != nil {
 		return known
@@ -261,7 +263,7 @@ func (d *decoder) fieldsOf(t reflect.Type) map[string][]int {
 	return known
 }
 
-// suggestion says what may have been meant.
+// suggestField returns the known field that differs from key only in case, or else a list of all known fields.
 func suggestion(key string, known map[string][]int) string {
 	names := slices.Sorted(maps.Keys(known))
 	for _, name := range names {

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// finish fills in what the manifests lack, and makes the ends of all pods. other is the version to compare with, or empty.
+// finish adds the namespaces, pods and IPs that the manifests lack, and returns the result with its notes. other is the
+// version to compare with, or an empty reader.
 func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes := r.omissions()
 	notes.list("empty input", r.emptyFiles)
@@ -87,7 +88,7 @@ func (n *notes) count(what string, number int) {
 	}
 }
 
-// list names a few.
+// addList adds a note that lists the first few names, unless there are none.
 func (n *notes) list(what string, names []string) {
 	if len(names) == 0 {
 		return
@@ -107,14 +108,15 @@ func (r *reader) sort() {
 	slices.SortFunc(r.cluster.Policies, func(a, b policy.Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 }
 
-// otherNamespaces: not all that is in a namespace is in that of objects that name none.
+// usesOtherNamespaces reports whether any pod, workload or policy is outside the default namespace.
 func (r *reader) otherNamespaces() bool {
 	return slices.ContainsFunc(r.pods, func(p pod) bool { return p.Namespace != r.home }) ||
 		slices.ContainsFunc(r.workloads, func(w workload) bool { return w.template.Namespace != r.home }) ||
 		slices.ContainsFunc(r.cluster.Policies, func(p policy.Policy) bool { return p.Namespace != "" && p.Namespace != r.home })
 }
 
-// addNamespaces adds those that only pods name; a selector that looks at their labels finds none.
+// addMissingNamespaces adds the namespaces that pods refer to but that have no manifest, and returns their names. They
+// have no labels of their own.
 func (r *reader) addNamespaces() []string {
 	known := map[string]bool{}
 	for _, ns := range r.cluster.Namespaces {
@@ -131,7 +133,8 @@ func (r *reader) addNamespaces() []string {
 	return added
 }
 
-// ends makes the cluster's pods and their ends, and says how many have ended.
+// buildEndpoints adds the pods to the cluster and their endpoints to to. It returns the number of terminated pods,
+// which it skips.
 func (r *reader) ends(to *Manifests) (finished int) {
 	nodes := map[string]policy.Node{}
 	for _, n := range r.cluster.Nodes {
@@ -162,7 +165,7 @@ func (r *reader) ends(to *Manifests) (finished int) {
 	return finished
 }
 
-// owners are the pods that addresses belong to: of several the newest.
+// ipOwners maps each IP to its pod. If several pods have the same IP, the newest one owns it.
 func (r *reader) owners() map[netip.Addr]identity.Pod {
 	owner := map[netip.Addr]identity.Pod{}
 	for _, p := range r.pods {
@@ -175,7 +178,7 @@ func (r *reader) owners() map[netip.Addr]identity.Pod {
 	return owner
 }
 
-// idle are the policies that hold for no pod, and apart from them those whose namespace nobody has.
+// unusedPolicies returns the policies that select no pod and, separately, those whose namespace is not in the input.
 func (r *reader) idle() (nobody, nowhere []string) {
 	spaces := map[string]identity.Namespace{}
 	for _, ns := range r.cluster.Namespaces {

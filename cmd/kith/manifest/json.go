@@ -9,10 +9,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// parseJSON returns the tree of a text in JSON, or nil if it is none. Not all JSON is YAML, whose keys end after 1,024 characters
-// (YAML 1.2, 7.4.2) and whose strings have no raw DEL (5.1). The API server writes both, where an object has them.
+// parseJSON parses JSON into a YAML node tree, and returns nil if text is not valid JSON. It is needed because not all
+// JSON is YAML: implicit keys are limited to 1,024 characters (YAML 1.2, section 7.4.2), and strings cannot contain a
+// raw DEL (section 5.1). The API server emits both if an object has them.
 func parseJSON(text []byte) *yaml.Node {
-	if !json.Valid(text) { // which also bounds the depth
+	if !json.Valid(text) { // this also limits the nesting depth
 		return nil
 	}
 	p := jsonParser{Decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
@@ -20,16 +21,16 @@ func parseJSON(text []byte) *yaml.Node {
 	return p.value()
 }
 
-// jsonParser reads valid JSON.
+// jsonParser converts valid JSON to YAML nodes, and tracks line numbers.
 type jsonParser struct {
 	*json.Decoder
 	text    []byte
 	line    int
-	counted int64 // the offset up to which lines are counted
+	counted int64 // offset up to which line breaks have been counted
 }
 
 func (p *jsonParser) token() json.Token {
-	token, _ := p.Token() // the text is valid
+	token, _ := p.Token() // cannot fail, because the text has been validated
 	p.line += bytes.Count(p.text[p.counted:p.InputOffset()], []byte("\n"))
 	p.counted = p.InputOffset()
 	return token

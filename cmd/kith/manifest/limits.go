@@ -15,7 +15,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// limits are what a definition (CRD) allows of a value, besides its type, which the decoder holds.
+// crdSchema holds the constraints of a CRD's OpenAPI schema for one value. The value's type is checked by the decoder
+// instead.
 type limits struct {
 	Properties    map[string]*limits `yaml:"properties"`
 	Required      []string           `yaml:"required"`
@@ -33,7 +34,7 @@ type limits struct {
 	Enum          []string           `yaml:"enum"`
 }
 
-// limitsOf reads the limits of a version's spec from a definition.
+// parseSpecSchema returns the schema of the spec of one version in a CRD manifest.
 func limitsOf(definition, version string) (*limits, error) {
 	var d struct {
 		Spec struct {
@@ -56,7 +57,7 @@ func limitsOf(definition, version string) (*limits, error) {
 	return nil, fmt.Errorf("read CRD: it has no %s with a spec", version)
 }
 
-// clusterLimits are those of a ClusterNetworkPolicy's spec, read when the first is met.
+// clusterPolicySchema returns the schema of a ClusterNetworkPolicy's spec. It parses the CRD on first use.
 func (r *reader) clusterLimits() *limits {
 	if r.limits == nil {
 		found, err := limitsOf(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
@@ -69,7 +70,8 @@ func (r *reader) clusterLimits() *limits {
 	return r.limits
 }
 
-// hold refuses what is beyond the limits, but for fields of which a mistake since is known already.
+// validateSpec reports the schema violations in the object's spec. It skips fields that already have an error in
+// r.mistakes[since:].
 func (r *reader) hold(at place, l *limits, since int) {
 	var beyond []Mistake
 	_, spec := child(at.node, "spec")
@@ -83,13 +85,13 @@ func (r *reader) hold(at place, l *limits, since int) {
 	}
 }
 
-// isBelow: a field is another or within it.
+// isSubfield reports whether the path field equals other or lies within it.
 func isBelow(field, other string) bool {
 	rest, ok := strings.CutPrefix(field, other)
 	return ok && (rest == "" || rest[0] == '.' || rest[0] == '[')
 }
 
-// check tells of all in a value that is beyond its limits.
+// validate calls fail for every violation of the schema in node, recursively.
 func (l *limits) check(field string, node *yaml.Node, fail func(field, problem string)) {
 	node = follow(node)
 	say := func(format string, args ...any) { fail(field, fmt.Sprintf(format, args...)) }
@@ -169,7 +171,8 @@ func (l *limits) checkScalar(node *yaml.Node, say func(format string, args ...an
 	}
 }
 
-// matches: what Go cannot compile the API server, which is written in Go, does not hold either.
+// matchesPattern reports whether text matches pattern. A pattern that Go cannot compile matches everything, because the
+// API server, which also uses Go, cannot enforce it either.
 func matches(pattern, text string) bool {
 	compiled, err := regexp.Compile(pattern)
 	return err != nil || compiled.MatchString(text)

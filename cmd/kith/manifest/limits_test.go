@@ -23,7 +23,7 @@ func definition(t *testing.T) *limits {
 	return l
 }
 
-// TestVersionsHaveTheSameLimits: a policy is read the same, whichever version it names.
+// TestAllCRDVersionsHaveTheSameSchema checks that a policy is validated in the same way, whichever API version it uses.
 func TestVersionsHaveTheSameLimits(t *testing.T) {
 	for _, version := range policykube.ClusterVersions() {
 		l, err := limitsOf(deploy.ClusterNetworkPolicies(), version)
@@ -36,8 +36,8 @@ func TestVersionsHaveTheSameLimits(t *testing.T) {
 	}
 }
 
-// TestEveryLimitHolds: for every limit in the definition of ClusterNetworkPolicy a value that just keeps it is taken,
-// and one that just breaks it is refused, at its field.
+// TestEverySchemaConstraintIsEnforced checks, for each constraint in the ClusterNetworkPolicy CRD, that a value just
+// inside it is accepted, and that one just outside it is rejected at the right field.
 func TestEveryLimitHolds(t *testing.T) {
 	spec := definition(t)
 	tried := map[string]int{}
@@ -53,10 +53,10 @@ func TestEveryLimitHolds(t *testing.T) {
 			}
 		}
 	})
-	// The definition is searched once more, without our types.
+	// Count the constraints again from the raw CRD, independently of crdSchema, to show that none was missed.
 	stated := map[string]int{}
 	known := strings.Fields("additionalProperties default description format items properties type x-kubernetes-list-map-keys x-kubernetes-map-type " +
-		"x-kubernetes-validations") // the last are for the translation
+		"x-kubernetes-validations") // CEL rules are checked by the policy translation instead
 	keywords(t, func(keyword string, value any) {
 		switch list, _ := value.([]any); {
 		case slices.Contains(known, keyword) || keyword == "x-kubernetes-list-type" && value != "set":
@@ -71,7 +71,7 @@ func TestEveryLimitHolds(t *testing.T) {
 	}
 }
 
-// keywords calls found for all in the definition's spec.
+// forEachKeyword calls found for every keyword in the schema of the CRD's spec, recursively.
 func keywords(t *testing.T, found func(keyword string, value any)) {
 	var d map[string]any
 	if err := yaml.Unmarshal([]byte(deploy.ClusterNetworkPolicies()), &d); err != nil {
@@ -104,7 +104,7 @@ func keywords(t *testing.T, found func(keyword string, value any)) {
 	}
 }
 
-// shownWay is a way to a value, of fields and, for the entries of a list, "".
+// formatPath formats a field path. Each element is a field name, or "" for a list entry.
 func shownWay(way []string) string {
 	text := "spec"
 	for _, field := range way {
@@ -117,7 +117,7 @@ func shownWay(way []string) string {
 	return text
 }
 
-// each calls found for all limits with the way there.
+// walkSchema calls found for l and every schema below it, with the path that leads there.
 func each(l *limits, way []string, found func(way []string, l *limits)) {
 	found(way, l)
 	if l.Items != nil {
@@ -128,7 +128,8 @@ func each(l *limits, way []string, found func(way []string, l *limits)) {
 	}
 }
 
-// limitCase is a value that keeps one limit and one that breaks it; below is where in it.
+// boundaryCase has one value that satisfies a constraint and one that violates it. errorSuffix is the path of the
+// expected error, relative to the value.
 type limitCase struct {
 	limit, below  string
 	keeps, breaks any
@@ -191,7 +192,7 @@ func (l *limits) cases() []limitCase {
 	return out
 }
 
-// sample is a small value that keeps all limits, with leaf at the end of the way.
+// sampleValue returns a small value that satisfies the schema, with leaf at the end of path.
 func sample(l *limits, way []string, leaf any) any {
 	switch {
 	case len(way) == 0 && leaf != nil:

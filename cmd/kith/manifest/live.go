@@ -8,11 +8,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Live returns the source of what an API server has listed.
+// Live returns a Source for object lists that were read from an API server.
 func Live(lists io.Reader) Source { return Source{Paths: []string{"-"}, Stdin: lists, Live: true} }
 
-// tolerate turns the mistakes since a count into notes, if they are those of an object. A file with a mistake can be mended before it
-// is used, but a cluster runs with what it has: no tenant and no kubelet must keep others from reading it.
+// downgradeToNotes turns the errors in r.mistakes[since:] that concern an object into notes. A file can be fixed before
+// it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop others from
+// reading the cluster.
 func (r *reader) tolerate(since int) {
 	left := slices.DeleteFunc(r.mistakes[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
@@ -25,14 +26,14 @@ func (r *reader) tolerate(since int) {
 	r.mistakes = r.mistakes[:since+len(left)]
 }
 
-// dropWaiting leaves out the pods of a cluster for which no address was found, and returns how many they are.
+// dropPodsWithoutIP removes the live pods for which no IP was found, and returns their number.
 func (r *reader) dropWaiting() int {
 	all := len(r.pods)
 	r.pods = slices.DeleteFunc(r.pods, func(p pod) bool { return p.live && len(p.Addresses) == 0 && !p.host && !p.finished })
 	return all - len(r.pods)
 }
 
-// listed reads what an API server has listed.
+// readLiveObjects reads object lists from an API server.
 func (r *reader) listed(data []byte) {
 	defer r.tolerate(len(r.mistakes))
 	r.documents(file{name: "the cluster", live: true}, data)

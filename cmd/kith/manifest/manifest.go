@@ -1,16 +1,20 @@
-// Package manifest reads Kubernetes manifests, as they lie in a repository or as kubectl prints them, into the cluster
-// that they describe.
+// Package manifest reads Kubernetes manifests, from a repository or from the output of kubectl, into a model of the
+// cluster that they describe.
 //
-// Input: files, folders (with all that is below) or standard input, each with any number of YAML or JSON documents,
-// Lists among them. Output: the policy.Cluster, and all ends that a flow between its pods can have. Invariants: nothing
-// that is wrong in what decides (policies, names, labels, addresses) is passed over in silence, nor what the definition of
-// ClusterNetworkPolicy refuses; every Mistake names file, line and field; the order of files and objects does not change the
-// result.
+// Input: files, directories (recursively) or standard input, each with any number of YAML or JSON documents, including
+// Lists. Output: the policy.Cluster, and the endpoints that flows between its pods can have.
 //
-// What manifests lack is filled in, and a note says so: namespaces that only pods name, addresses of pods that have none
-// yet, and for each workload (Deployment and so on) whose pods are not there a pod, or two of a workload of several.
+// Invariants:
+//   - No error in anything that affects verdicts (policies, names, labels, addresses) is silently ignored, and neither
+//     is a violation of the ClusterNetworkPolicy CRD's schema.
+//   - Every validation error ([Mistake]) names its file, line and field.
+//   - The order of files and objects does not affect the result.
 //
-// Out of scope: what the cluster's policies decide (policy, policy/matrix); rendering templates.
+// What the manifests lack is filled in, with a note: namespaces that only pods refer to, IPs for pods that have none
+// yet, and a representative pod for each workload (such as a Deployment) whose pods are not in the input. A replicated
+// workload gets two.
+//
+// Out of scope: evaluating the policies (policy, policy/matrix), and rendering templates.
 package manifest
 
 import (
@@ -33,46 +37,47 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Source is where manifests come from.
+// Source specifies the manifests to read, and how to read them.
 type Source struct {
-	Paths []string // files and folders; - is Stdin
+	Paths []string // files and directories; "-" means Stdin
 	Stdin io.Reader
-	// StdinName is what messages call Stdin; standard input, if it is empty.
+	// StdinName is the name of Stdin in messages. It defaults to "standard input".
 	StdinName string
-	// Live says that Stdin is what an API server has listed. What is wrong in an object there is a note and no error, and a
-	// policy means what the agents make of it.
+	// Live indicates that Stdin has object lists from an API server. An invalid object then causes a note instead of an
+	// error, and a policy is interpreted as the agents interpret it.
 	Live bool
-	// Listed holds more objects that an API server has listed. It leaves Stdin free for manifests.
+	// Listed holds additional object lists from an API server, which leaves Stdin free for manifests.
 	Listed []byte
-	// Namespace is that of objects that name none; default, if it is empty.
+	// Namespace is the namespace of objects that specify none. It defaults to "default".
 	Namespace string
-	// PodCIDRs are where pods without an address get one from, where no node says better; one of a family.
+	// PodCIDRs supply placeholder IPs for pods that have no IP and whose node has no known pod CIDR. There is one per
+	// IP family.
 	PodCIDRs []netip.Prefix
-	// Keep has the policies' own manifests kept.
+	// Keep makes Read return each policy's manifest in Manifests.Sources.
 	Keep bool
 	// Intercept, if set, is called with every object. Those for which it returns true are not read.
 	Intercept func(Object) bool
 }
 
-// Manifests are what was read.
+// Manifests is the result of reading a Source.
 type Manifests struct {
 	Cluster policy.Cluster
-	// Ends are the pods that can send and receive, sorted by name. Hosts are those of their node's network: to policies
-	// they are no pods but their node.
+	// Ends are the endpoints of the pods on the pod network, sorted by name. Hosts are those of the hostNetwork pods,
+	// which policies treat as their node.
 	Ends, Hosts []matrix.End
-	// Services are those with addresses, sorted by name: an address of theirs is none that policies see.
+	// Services are the Services that have IPs, sorted by name. Policies never see those IPs.
 	Services []Service
-	// Sources are the manifests of the policies, where they were to be kept.
+	// Sources holds the manifest of each policy, if Source.Keep is set.
 	Sources map[policy.Name][]byte
-	// Refused is the first thing that agents refuse of each policy that they do not take whole.
+	// Refused holds the first error of each policy that the agents would not enforce in full.
 	Refused map[policy.Name]string
-	// Notes say what was passed over and what was filled in.
+	// Notes describe what was skipped and what was filled in.
 	Notes []string
 	// Omissions are the Notes about input that may affect connections and was not evaluated.
 	Omissions []string
 }
 
-// Read reads all manifests of a source. The error joins a *Mistake for everything that is wrong in them.
+// Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.
 func Read(s Source) (Manifests, error) {
 	files, err := list(s.Paths)
 	if err != nil {
@@ -134,7 +139,7 @@ func load(s Source, files []file, once streams) (*reader, error) {
 
 func (s Source) stdinName() string { return cmp.Or(s.StdinName, "standard input") }
 
-// streams keeps the contents of standard input and of pipes, which cannot be read twice.
+// pipeCache holds the contents of standard input and of pipes, which cannot be read twice.
 type streams map[string][]byte
 
 func (known streams) read(name string, s Source) (data []byte, err error) {
@@ -156,14 +161,14 @@ func (known streams) read(name string, s Source) (data []byte, err error) {
 	return data, err
 }
 
-// file is one to read. In one that was found in a folder there may be what is no manifest.
+// inputFile is a file to read. One that was found by walking a directory may contain documents that are not manifests.
 type file struct {
 	name  string
 	found bool
 	live  bool
 }
 
-// list is all files to read: each once, and those of a folder by name.
+// listFiles expands paths into the files to read, without duplicates. The files of a directory are in name order.
 func list(paths []string) ([]file, error) {
 	var files []file
 	var refused []error
@@ -185,7 +190,7 @@ func list(paths []string) ([]file, error) {
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			path += string(filepath.Separator) // follows a link
+			path += string(filepath.Separator) // makes WalkDir follow a symbolic link
 		}
 		err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 			switch {
@@ -217,7 +222,8 @@ func isManifest(name string) bool {
 	return !strings.HasPrefix(name, ".") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
 }
 
-// file reads a file. A broken one that was found in a directory is skipped, unless it may contain objects that affect policy.
+// readFile reads the objects in a file. An invalid file that was found in a directory is skipped, unless it may contain
+// objects that affect policy.
 func (r *reader) file(f file, data []byte) {
 	if !f.found && len(bytes.TrimSpace(data)) == 0 {
 		r.emptyFiles = append(r.emptyFiles, f.name)
@@ -230,7 +236,7 @@ func (r *reader) file(f file, data []byte) {
 	}
 }
 
-// documents reads all documents of a file and gathers their mistakes.
+// readDocuments reads all documents of a file, and collects their errors.
 func (r *reader) documents(f file, data []byte) {
 	for p := range parse(data) {
 		if p.tooLarge != nil {

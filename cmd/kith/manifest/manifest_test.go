@@ -21,7 +21,7 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// read reads one text.
+// readText reads manifests from a string.
 func read(text string) (Manifests, error) {
 	return Read(Source{Paths: []string{"-"}, Stdin: strings.NewReader(text), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}})
 }
@@ -35,7 +35,7 @@ func mustRead(t *testing.T, text string) Manifests {
 	return found
 }
 
-// TestMistakes: every mistake is refused with its line and its field.
+// TestErrorsNameLineAndField checks that each kind of invalid manifest is rejected with its line and field.
 func TestMistakes(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
@@ -112,7 +112,8 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestAliases: small texts that stand for large ones end soon.
+// TestAliasExpansionIsBounded checks that a small text whose aliases expand enormously is rejected, and that ordinary
+// aliases work.
 func TestAliases(t *testing.T) {
 	text := "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - &c\n    env: &e [" + strings.Repeat("{name: x},", 1000) + "]\n"
 	text += strings.Repeat("  - *c\n", 1000)
@@ -202,7 +203,7 @@ func TestRead(t *testing.T) {
 	for _, e := range found.Ends {
 		ends = append(ends, fmt.Sprint(e.Name, e.Addresses))
 	}
-	// What is on no node gets an address outside of the nodes' ranges.
+	// A pod without a node gets an IP outside the nodes' pod CIDRs.
 	want := []string{
 		"a/absent[10.244.0.1]", "a/absent-deployment[10.244.0.2]", "a/placed[10.244.1.3 fd00:1::3]",
 		"a/running[10.244.1.2 fd00:1::2]", "default/nowhere[10.244.0.3]",
@@ -239,7 +240,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestOrderOfFilesDoesNotMatter: documents in any order and in any number of files describe one cluster.
+// TestOrderOfFilesDoesNotMatter checks that the same documents give the same cluster, in any order and split over any
+// files.
 func TestOrderOfFilesDoesNotMatter(t *testing.T) {
 	documents := regexp.MustCompile(`(?m)^---$`).Split(everything, -1)
 	want := mustRead(t, everything)
@@ -274,7 +276,8 @@ func write(t *testing.T, file, text string) {
 	}
 }
 
-// TestFiles: a folder is read whole, but for what is hidden and what is no manifest by its name.
+// TestListFilesSkipsHiddenAndNonManifestFiles checks that a directory is read recursively, except for hidden files and
+// those with other extensions.
 func TestFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml", "b/c.json", "b/d.yml", "b/.hidden.yaml", ".git/e.yaml", "README.md"} {
@@ -294,8 +297,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestFolders: what a repository has besides manifests is passed over with a note, unless its file is named; a link to a
-// folder is that folder.
+// TestNonManifestsInDirectoryAreSkipped checks that documents that are not manifests are skipped with a note, unless
+// their file is named explicitly, and that a symbolic link to a directory is followed.
 func TestFolders(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/real/pod.yaml", "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n")
@@ -344,7 +347,8 @@ func TestNoAddressLeft(t *testing.T) {
 	}
 }
 
-// TestAddressesOfTwoPods: an address given out again is the newer pod's, as in the kernel.
+// TestReusedIPBelongsToNewerPod checks that an IP that two pods have belongs to the newer one, as it does in the
+// datapath.
 func TestAddressesOfTwoPods(t *testing.T) {
 	found := mustRead(t, `
 {apiVersion: v1, kind: Pod, metadata: {name: new, creationTimestamp: "2026-01-02T00:00:00Z"}, status: {podIP: 10.0.0.1}}
@@ -356,7 +360,8 @@ func TestAddressesOfTwoPods(t *testing.T) {
 	}
 }
 
-// TestChunks: long lists are cut where that is safe, and nothing is lost by it.
+// TestListsAreSplitOnlyWhereSafe checks the starting line of each chunk, and that a list stays whole if splitting could
+// change its meaning.
 func TestChunks(t *testing.T) {
 	tests := []struct {
 		name, text string
@@ -388,7 +393,7 @@ func TestChunks(t *testing.T) {
 	}
 }
 
-// TestNewerFields: what a newer API server may add to pods and nodes is no mistake.
+// TestUnknownPodFieldsAreOnlyNoted checks that a field that a newer API server may have added to a pod is not an error.
 func TestNewerFields(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - {name: a}\n  - {name: b, novelty: 1}\n")
 	if want := "standard input:7: ignored unknown field Pod spec.containers[].novelty"; !slices.Contains(found.Notes, want) {
@@ -396,7 +401,7 @@ func TestNewerFields(t *testing.T) {
 	}
 }
 
-// FuzzRead: no text makes Read fail otherwise than by a Mistake with a line, and what is read can be decided.
+// FuzzRead checks that every Mistake has a line number, and that whatever Read accepts can be evaluated.
 func FuzzRead(f *testing.F) {
 	f.Add(everything)
 	for _, file := range []string{"../../../examples/policies.yaml", "../../../deploy/kith.yaml"} {
@@ -430,7 +435,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// BenchmarkRead: ten thousand pods and a thousand policies.
+// BenchmarkRead reads 10,000 pods and 1,000 policies.
 func BenchmarkRead(b *testing.B) {
 	var text strings.Builder
 	for i := range 10_000 {
@@ -451,8 +456,8 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// TestNamespace: an object without a namespace is in that of -n, or else in default. A note counts such objects if others
-// name another namespace.
+// TestObjectsWithoutNamespaceGetDefault checks that an object without a namespace gets that of -n, or else "default". A
+// note counts such objects if other objects are in a different namespace.
 func TestNamespace(t *testing.T) {
 	const here, elsewhere = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n---\n", "{apiVersion: v1, kind: Pod, metadata: {name: b, namespace: m}}\n"
 	const note = "objects without metadata.namespace, assigned to namespace default (change with -n): 1"
@@ -473,7 +478,8 @@ func TestNamespace(t *testing.T) {
 	}
 }
 
-// TestAuditedPoliciesDecideNothing: notes name them, and what has a mode that nobody knows is enforced.
+// TestAuditedPoliciesAreNotEnforced checks that policies in audit mode are listed in a note, and that a policy with an
+// unknown mode is enforced.
 func TestAuditedPoliciesDecideNothing(t *testing.T) {
 	const mode = "annotations: {kith.network/mode: %s}"
 	policy := func(namespace, name, mode string) string {
@@ -491,7 +497,8 @@ func TestAuditedPoliciesDecideNothing(t *testing.T) {
 	}
 }
 
-// TestIdlePolicies: a note names each policy that selects no pod, as its selector or namespace may be mistyped.
+// TestPoliciesThatSelectNoPodAreNoted checks that a note lists each policy that selects no pod, because its selector or
+// namespace may be mistyped.
 func TestIdlePolicies(t *testing.T) {
 	policy := func(namespace, name, selector string) string {
 		return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %s, name: %s}, spec: {podSelector: {matchLabels: {%s}}}}\n", namespace, name, selector)

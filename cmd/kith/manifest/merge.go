@@ -2,8 +2,8 @@ package manifest
 
 import "go.yaml.in/yaml/v3"
 
-// merger puts into mappings what their merge keys (<<) stand for, as kubectl's reading of YAML does: a key of the
-// mapping itself goes before a merged one, and of merged ones the first.
+// mergeKeyExpander expands YAML merge keys (<<) in place, as kubectl does. A mapping's own key takes precedence over a
+// merged one, and among merged keys the first one wins.
 type merger struct {
 	fail  func(line int, problem string)
 	state map[*yaml.Node]mergeState
@@ -23,10 +23,10 @@ func (r *reader) merge(at place) {
 	m.merge(at.node)
 }
 
-// merge goes through a document, anchored mappings before those that merge them.
+// expand expands the merge keys in node recursively. A mapping is expanded before it is merged into another.
 func (m *merger) merge(node *yaml.Node) {
 	if node.Kind == yaml.AliasNode || m.state[node] != untouched {
-		return // what an alias stands for is in the document, too
+		return // an alias's target is visited where it is defined
 	}
 	m.state[node] = underWay
 	defer func() { m.state[node] = merged }()
@@ -56,7 +56,7 @@ func (m *merger) merge(node *yaml.Node) {
 	node.Content = own
 }
 
-// mappings are what a merge key names: one, or a list of them.
+// sourceMappings returns the mappings that a merge key refers to: either one, or a list.
 func (m *merger) mappings(value *yaml.Node) []*yaml.Node {
 	target := follow(value)
 	if target.Kind == yaml.SequenceNode {
@@ -77,8 +77,8 @@ func (m *merger) mappings(value *yaml.Node) []*yaml.Node {
 	return []*yaml.Node{target}
 }
 
-// missing are another mapping's keys that are not given, with aliases for the values: so the decoder counts what a
-// small text makes it read.
+// missingEntries returns the entries of other whose keys are not in given, and adds those keys to given. The values are
+// wrapped in aliases, so that the decoder counts them against its expansion limit.
 func (m *merger) missing(given map[string]bool, other *yaml.Node) []*yaml.Node {
 	if m.state[other] == underWay {
 		m.fail(other.Line, "is merged into itself")

@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestMerges: merge keys are read as kubectl does.
+// TestMergeKeysFollowKubectlPrecedence checks that merge keys expand as they do in kubectl.
 func TestMerges(t *testing.T) {
 	for text, want := range map[string]string{
 		"{<<: {a: x}}":                       "map[a:x]",
@@ -38,7 +38,7 @@ func TestMerges(t *testing.T) {
 	}
 }
 
-// TestMergesAreBounded: small texts that merge much end soon.
+// TestMergeKeyExpansionIsBounded checks that a small text whose merge keys expand enormously is rejected.
 func TestMergesAreBounded(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  k0: &k0 {a0: 1}\n")

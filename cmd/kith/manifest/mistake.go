@@ -9,12 +9,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Mistake is one thing that is wrong in a manifest.
+// Mistake is a validation error in a manifest.
 type Mistake struct {
 	File string
 	Line int
-	// Object is the kind and the name of the object, Field the way to the field in it; empty where the text is not
-	// understood as far as that.
+	// Object is the object's kind and name, and Field is the path of the invalid field. They are empty if parsing did
+	// not get that far.
 	Object, Field string
 	Problem       string
 }
@@ -30,10 +30,10 @@ func (m *Mistake) Error() string {
 	return oneLine(b.String() + m.Problem)
 }
 
-// oneLine keeps names from a manifest from starting a line of output.
+// escapeNewlines escapes line breaks, so that a name from a manifest cannot start a new line of output.
 func oneLine(text string) string { return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text) }
 
-// syntaxMistake brings the YAML library's error ("yaml: line 3: …") into our form.
+// yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a Mistake.
 func syntaxMistake(file string, err error) *Mistake {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	m := &Mistake{File: file, Line: 1, Problem: "not YAML: " + text}
@@ -46,14 +46,14 @@ func syntaxMistake(file string, err error) *Mistake {
 	return m
 }
 
-// step is a part of a field's path: a key, or an index in brackets.
+// pathSegment matches one segment of a field path: a key, or an index in brackets.
 var step = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
 
-// lineOf is the line of a field, or of what comes nearest to it on the way there.
+// lineOf returns the line of a field or, if it is absent, the line of its closest existing parent.
 func lineOf(node *yaml.Node, field string) int {
 	line := node.Line
 	for _, at := range step.FindAllStringIndex(field, -1) {
-		key, value := child(node, field[at[0]:]) // a label's key has dots
+		key, value := child(node, field[at[0]:]) // try the rest of the path as one key, because label keys contain dots
 		if value != nil {
 			return key.Line
 		}
@@ -65,7 +65,7 @@ func lineOf(node *yaml.Node, field string) int {
 	return line
 }
 
-// child is where a step leads to, and the node that names it; nil if there is none.
+// childNode returns the key and value nodes for one path segment below node, or nil if there are none.
 func child(node *yaml.Node, s string) (key, value *yaml.Node) {
 	node = follow(node)
 	if index, ok := strings.CutPrefix(s, "["); ok {
@@ -86,7 +86,7 @@ func child(node *yaml.Node, s string) (key, value *yaml.Node) {
 	return nil, nil
 }
 
-// follow is what an alias stands for.
+// resolveAlias returns the target of node if it is an alias, and node itself otherwise.
 func follow(node *yaml.Node) *yaml.Node {
 	if node.Kind == yaml.AliasNode {
 		return node.Alias

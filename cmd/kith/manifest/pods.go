@@ -11,21 +11,22 @@ import (
 	identitykube "github.com/kithnet/kith/identity/kube"
 )
 
-// pod is a pod with what the model does not say of it.
+// parsedPod is a pod, with the details that identity.Pod does not have.
 type pod struct {
 	identity.Pod
-	live       bool // in a cluster
+	live       bool // read from an API server
 	node       string
-	host       bool         // on its node's network
-	hostIPs    []netip.Addr // if host: its node's addresses as the pod knows them
+	host       bool         // uses hostNetwork
+	hostIPs    []netip.Addr // for a hostNetwork pod, the node IPs in its status
 	finished   bool
-	owner      *metav1.OwnerReference // the controller that made it
-	several    bool                   // it stands for more than one
-	twin       []netip.Addr           // if several: the addresses of another
+	owner      *metav1.OwnerReference // the controller that created the pod
+	several    bool                   // represents a workload with more than one replica
+	twin       []netip.Addr           // if replicated, the IPs of the second replica
 	twinLabels map[string]string
 }
 
-// another is a second pod of a workload. No pod can have its name.
+// secondReplica returns the second pod of a replicated workload. Its name is invalid in Kubernetes, so it cannot
+// collide with a real pod.
 func (p pod) another() identity.Pod {
 	p.Pod.Name += " (another)"
 	p.Pod.Addresses, p.Pod.Labels = p.twin, p.twinLabels

@@ -12,7 +12,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// isPolicy: a kind that is a policy's but for capital letters is meant to be one.
+// isPolicyKind reports whether kind is NetworkPolicy or ClusterNetworkPolicy. It ignores case, so that a mistyped kind
+// is reported instead of skipped.
 func isPolicy(kind string) bool {
 	return strings.EqualFold(kind, "NetworkPolicy") || strings.EqualFold(kind, "ClusterNetworkPolicy")
 }
@@ -58,13 +59,16 @@ func has(node *yaml.Node, field string) bool {
 	return value != nil && follow(value).Tag != "!!null"
 }
 
-// policy takes what a policy means. Of a field in which there is a mistake already, nothing more is said.
+// addPolicy adds a translated policy to the cluster, and reports its problems. It skips fields that already have an
+// error in r.mistakes[since:].
 func (r *reader) policy(at place, p policy.Policy, problems []policykube.Problem, since int) {
 	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem
 	for _, problem := range slices.Concat(problems, large) {
 		switch {
-		case problem.Field == policykube.ModeField: // the API server takes any: a tenant must not keep others from reading the cluster
+		// only a note: the API server accepts any value, and a tenant must not be able to stop others from reading the
+		// cluster
+		case problem.Field == policykube.ModeField:
 			r.unknownModes = append(r.unknownModes, p.Key().String())
 		case strings.HasPrefix(problem.Field, policykube.TermFields):
 			r.unknownTimes = append(r.unknownTimes, p.Key().String())

@@ -22,44 +22,44 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// place is where an object stands.
+// objectLocation is an object's YAML node, and where it came from.
 type place struct {
 	file   string
-	found  bool // in a folder
-	live   bool // in a cluster
+	found  bool // the file was found by walking a directory
+	live   bool // the object was read from an API server
 	node   *yaml.Node
-	before int    // how many lines are before those that the node counts
-	name   string // kind and name, once they are known
+	before int    // added to the node's line numbers to get lines of the file
+	name   string // the object's kind and name, once they are known
 }
 
-// reader gathers what the documents say.
+// reader accumulates the objects, errors and notes of all documents.
 type reader struct {
-	home       string // the namespace of what names none
-	unnamed    int    // how many name none
+	home       string // namespace for objects that specify none
+	unnamed    int    // number of objects that specify no namespace
 	mistakes   []error
 	fields     map[reflect.Type]map[string][]int
-	seen       map[string]seenObject // by objectKey
-	seed       maphash.Seed          // of the objects' digests
-	again      int                   // objects that were there before, the same to the letter
-	idleRules  []string              // directions of policies that have rules and are left out of their types
+	seen       map[string]seenObject // keyed by objectKey
+	seed       maphash.Seed          // seed for the objects' content hashes
+	again      int                   // number of objects that are identical to an earlier one
+	idleRules  []string              // directions of policies that have rules but are missing from policyTypes
 	cluster    policy.Cluster
 	pods       []pod
 	workloads  []workload
 	services   []service
-	scaled     map[string]bool // objectKey of what autoscalers make several pods of
+	scaled     map[string]bool // objectKeys of the workloads that an autoscaler may scale above one pod
 	limits     *limits
-	late       []string          // pods whose addresses newer ones have
-	others     []string          // where in folders what is no object is
-	passedOver map[string]int    // kinds
-	newer      map[string]string // fields that are not known, by kind → where first
+	late       []string          // pods whose IPs belong to newer pods
+	others     []string          // FILE:LINE of documents in directories that are not Kubernetes objects
+	passedOver map[string]int    // number of ignored objects, by kind
+	newer      map[string]string // maps each unknown field, with its kind, to the FILE:LINE of its first use
 
 	foreign, unreadWorkloads, unreadFiles, emptyFiles []string
 
-	unknownModes []string // whose
+	unknownModes []string // objects with an invalid mode annotation
 	unknownTimes []string
-	tolerated    []string // mistakes in a cluster's objects
+	tolerated    []string // errors in objects that the API server has already accepted
 	refused      map[policy.Name]string
-	keep         bool // the policies' own manifests
+	keep         bool // whether to store each policy's manifest in sources
 	intercept    func(Object) bool
 	sources      map[policy.Name][]byte
 }
@@ -79,14 +79,15 @@ func (r *reader) failLine(at place, line int, field, problem string) {
 	r.mistakes = append(r.mistakes, &Mistake{File: at.file, Line: at.before + max(line, 1), Object: at.name, Field: field, Problem: problem})
 }
 
-// document reads an object or a list of them.
+// readDocument reads an object or a list of objects. It skips an empty document.
 func (r *reader) document(at place, preset metav1.TypeMeta) {
 	if at.node.Tag != "!!null" || preset.APIVersion != "" {
 		r.object(at, preset)
 	}
 }
 
-// object reads an object. preset is what its list says of its type, if it does not say so itself.
+// readObject reads one object or list. preset is the type to assume if the object has none, taken from its enclosing
+// list.
 func (r *reader) object(at place, preset metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
 		r.fail(at, "", "is a YAML alias: replace it with the object")
@@ -124,7 +125,7 @@ func (r *reader) object(at place, preset metav1.TypeMeta) {
 	}
 }
 
-// nameOf is an object's kind and name for messages.
+// kindAndName returns an object's kind and name, for messages.
 func nameOf(node *yaml.Node, kind string) string {
 	_, meta := child(node, "metadata")
 	if meta == nil || kind == "" {
@@ -133,7 +134,8 @@ func nameOf(node *yaml.Node, kind string) string {
 	return strings.TrimSuffix(kind+" "+strings.TrimPrefix(text(meta, "namespace")+"/"+text(meta, "name"), "/"), " ")
 }
 
-// noManifest refuses what is no object, but passes over what lies in a folder: patches, and values for templates.
+// rejectNonManifest reports a document that is not a Kubernetes object. In a file found in a directory it is only
+// noted, unless it looks like a policy, because repositories also contain patches and template values.
 func (r *reader) noManifest(at place, field, problem string) {
 	policy := strings.Contains(text(at.node, "apiVersion"), "networking.k8s.io") || strings.HasSuffix(text(at.node, "kind"), "NetworkPolicy")
 	if !at.found || policy || isPolicy(text(at.node, "kind")) {
@@ -153,7 +155,7 @@ func (r *reader) list(at place, items *yaml.Node, preset metav1.TypeMeta) {
 	}
 }
 
-// text is the value of a field that holds text.
+// stringField returns the value of a string field, or "" if it is absent or not a string.
 func text(node *yaml.Node, field string) string {
 	if _, value := child(node, field); value != nil && follow(value).Tag == "!!str" {
 		return follow(value).Value
@@ -161,7 +163,7 @@ func text(node *yaml.Node, field string) string {
 	return ""
 }
 
-// kind reads an object of a kind that decides, and passes over the others.
+// readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise.
 func (r *reader) kind(at place, t metav1.TypeMeta) {
 	group, version, _ := strings.Cut(t.APIVersion, "/")
 	if !at.live && decides(t, group) && isTemplate(at.node) {
@@ -200,13 +202,13 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 	}
 }
 
-// otherNetworking are the kinds of networking.k8s.io that no policy looks at. What else is in that group is a policy's kind
-// written wrong.
+// nonPolicyNetworkingKinds returns the kinds of networking.k8s.io that are unrelated to policies. Any other unknown
+// kind in that group is taken for a mistyped policy kind.
 func otherNetworking() []string {
 	return []string{"Ingress", "IngressClass", "IPAddress", "ServiceCIDR"}
 }
 
-// decides says whether an object of this type is read.
+// affectsVerdicts reports whether objects of this type can affect policy verdicts.
 func decides(t metav1.TypeMeta, group string) bool {
 	return strings.HasSuffix(group, "networking.k8s.io") || isPolicy(t.Kind) || isWorkload(t) ||
 		t.APIVersion == "v1" && slices.Contains([]string{"Namespace", "Pod", "Node"}, t.Kind)
@@ -214,8 +216,8 @@ func decides(t metav1.TypeMeta, group string) bool {
 
 const knownPolicies = "Kith supports networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
 
-// take decodes an object strictly, except below the fields in open, and says whether it can be used. One that was there
-// before, the same to the letter, cannot, and is no mistake.
+// decodeObject decodes an object strictly, except below the fields in lenient, and reports whether it can be used. An
+// identical duplicate of an earlier object cannot be used, but is not an error.
 func (r *reader) take(at *place, kind string, to metav1.Object, open ...string) bool {
 	before := len(r.mistakes)
 	at.name = nameOf(at.node, kind)
@@ -234,7 +236,7 @@ func (r *reader) take(at *place, kind string, to metav1.Object, open ...string) 
 	return !again && (at.live || len(r.mistakes) == before)
 }
 
-// withoutIndex makes spec.containers[].image of spec.containers[3].image.
+// withoutIndex removes the indexes from a field path: spec.containers[3].image becomes spec.containers[].image.
 func withoutIndex(field string) string {
 	return step.ReplaceAllStringFunc(field, func(s string) string {
 		if strings.HasPrefix(s, "[") {
@@ -244,13 +246,13 @@ func withoutIndex(field string) string {
 	})
 }
 
-// metadata checks what the API server would, but for fields of which a mistake since is known already. It says whether
-// the same object, to the letter, was there before.
+// validateMetadata validates an object's metadata as the API server would, except for fields that already have an error
+// in r.mistakes[since:]. It reports whether the object is an identical duplicate of an earlier one.
 func (r *reader) metadata(at place, kind string, o metav1.Object, since int) (again bool) {
 	_, makesPods := o.(*workloadObject)
 	generated := makesPods && o.GetName() == "" && o.GetGenerateName() != ""
 	if generated {
-		o.SetName(strings.TrimRight(o.GetGenerateName(), "-")) // the API server puts a word behind it
+		o.SetName(strings.TrimRight(o.GetGenerateName(), "-")) // the API server would append a random suffix
 	}
 	if o.GetName() == "" {
 		if !r.isKnown("metadata.name", since) {
@@ -281,7 +283,8 @@ func (r *reader) metadata(at place, kind string, o metav1.Object, since int) (ag
 	return false
 }
 
-// isKnown says whether a mistake since is one of a field, or of what is in it or around it.
+// alreadyReported reports whether r.mistakes[since:] has an error for field, for one of its parents, or for one of its
+// subfields.
 func (r *reader) isKnown(field string, since int) bool {
 	return slices.ContainsFunc(r.mistakes[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
@@ -291,7 +294,8 @@ func (r *reader) isKnown(field string, since int) bool {
 
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
-// setNamespace gives what names no namespace the one that kubectl would, and takes it from what is in none.
+// setNamespace gives a namespaced object without a namespace the default one, as kubectl does, and clears the namespace
+// of a cluster-scoped object.
 func (r *reader) setNamespace(kind string, o metav1.Object) {
 	switch {
 	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy":
@@ -340,7 +344,7 @@ func (r *reader) node(at place) {
 	if !r.take(&at, "Node", &o, "spec", "status") {
 		return
 	}
-	// What is not an address the agent leaves out, which nobody would see here.
+	// Report invalid addresses here, because the agent would silently ignore them.
 	for i, cidr := range o.Spec.PodCIDRs {
 		r.prefix(at, fmt.Sprintf("spec.podCIDRs[%d]", i), cidr)
 	}
@@ -352,7 +356,8 @@ func (r *reader) node(at place) {
 			r.address(at, fmt.Sprintf("status.addresses[%d].address", i), a.Address, nil)
 		}
 	}
-	// One manifest does not say which nodes there are: what it asks for is taken as granted.
+	// Assume that the requested pod CIDRs are granted: the manifests may not include all nodes, so conflicts cannot be
+	// checked.
 	n := overlaykube.Node(&o)
 	addresses, stated := n.Tell(n.All())
 	r.cluster.Nodes = append(r.cluster.Nodes, policy.Node{

@@ -13,14 +13,14 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
-// What has to be rendered is refused: read as it lies there, a patch would be an object, and objects would bear other
-// names, namespaces and labels than in a cluster.
+// Input that must be rendered first is rejected. Read as it is, a patch would be taken for an object, and objects would
+// have different names, namespaces and labels than in the cluster.
 
 func isKustomization(name string) bool {
 	return slices.Contains([]string{"kustomization.yaml", "kustomization.yml", "Kustomization"}, filepath.Base(name))
 }
 
-// isChart says whether a folder is a Helm chart.
+// isChart reports whether dir is a Helm chart.
 func isChart(dir string) bool {
 	if _, err := os.Stat(filepath.Join(dir, "Chart.yaml")); err != nil {
 		return false
@@ -39,10 +39,10 @@ func chartMistake(dir string) *Mistake {
 
 const templateProblem = "is a template: render it first, with helm template CHART | kith policy … -f -"
 
-// helm is what templates of Helm have, and those of other programs have not.
+// helmDirective matches expressions that occur in Helm templates, but not in the templates of other programs.
 var helm = regexp.MustCompile(`\{\{[^}]*(\.Values|\.Release|\.Chart|\.Capabilities|\binclude\s+"|\btemplate\s+"|\bdefine\s+")`)
 
-// isTemplate says whether an object has a part that Helm would fill in.
+// isTemplate reports whether an object contains an unrendered Helm expression.
 func isTemplate(node *yaml.Node) bool {
 	switch node.Kind {
 	case yaml.ScalarNode:
@@ -50,7 +50,7 @@ func isTemplate(node *yaml.Node) bool {
 	case yaml.AliasNode:
 		return false
 	case yaml.MappingNode:
-		// YAML takes {{ … }} without quotes for a mapping that is a key.
+		// YAML parses an unquoted {{ … }} as a mapping whose key is a flow mapping.
 		for i := 0; i+1 < len(node.Content); i += 2 {
 			if node.Content[i].Kind == yaml.MappingNode && node.Content[i].Style == yaml.FlowStyle {
 				return true

@@ -11,15 +11,16 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Service is what stands before pods. No policy sees its addresses: the nodes put a pod's in their place before any
-// decides.
+// Service is a Kubernetes Service with its backend pods. Policies never see its IPs, because nodes apply DNAT before
+// they evaluate policies.
 type Service struct {
-	Name      string // its namespace/name
+	Name      string // namespace/name
 	Addresses []netip.Addr
-	Pods      []string // the names of those behind it
+	Pods      []string // names of the backend pods
 }
 
-// service is a Service as it was read. It decides nothing: what is wrong in it is passed over.
+// serviceManifest holds the fields of a Service that are needed here. Services do not affect verdicts, so invalid ones
+// are ignored.
 type service struct {
 	Metadata struct {
 		Namespace string `yaml:"namespace"`
@@ -52,7 +53,7 @@ func (r *reader) service(at place) {
 	r.services = append(r.services, s)
 }
 
-// behind are the Services with an address that no node has besides, and which ends are behind each.
+// resolveServices returns the Services that have an IP other than a node's, each with its backend pods among ends.
 func (r *reader) behind(ends []matrix.End) []Service {
 	var out []Service
 	for _, s := range r.services {

@@ -16,15 +16,15 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
-// chunk is a piece of a file that can be parsed alone: a document, or an object of a long list. A cluster's pods in
-// one list would else be held in memory whole, as a tree many times their size.
+// chunk is a part of a file that can be parsed on its own: a document, or one item of a list. Splitting lists avoids
+// holding the YAML tree of all of a cluster's pods in memory, which is many times the size of their text.
 type chunk struct {
 	text   []byte
-	line   int             // how many lines of the file are before it
-	preset metav1.TypeMeta // what the list says of its objects
+	line   int             // number of lines in the file before this chunk
+	preset metav1.TypeMeta // item type implied by the enclosing list
 }
 
-// parsed is what became of a chunk.
+// parsedChunk is the result of parsing a chunk.
 type parsed struct {
 	chunk
 	documents []*yaml.Node
@@ -32,7 +32,7 @@ type parsed struct {
 	tooLarge  error
 }
 
-// parse parses the chunks of a file at once and gives them in order.
+// parseChunks parses the chunks of a file in parallel, and yields them in order.
 func parse(data []byte) iter.Seq[parsed] {
 	return func(yield func(parsed) bool) {
 		stop := make(chan struct{})
@@ -81,7 +81,7 @@ func (c chunk) parse() parsed {
 	}
 }
 
-// chunks are the documents of a file, lists as their objects.
+// splitChunks yields the documents of a file, with each list split into its items.
 func chunks(data []byte) iter.Seq[chunk] {
 	return func(yield func(chunk) bool) {
 		for _, doc := range concatenated(documents(data)) {
@@ -101,8 +101,8 @@ func chunks(data []byte) iter.Seq[chunk] {
 	}
 }
 
-// documents cuts a file at the lines that begin with ---, which nothing inside of a document can. Directives belong to
-// the document behind that line: a file with any stays whole.
+// splitDocuments splits a file at the lines that start with ---, which cannot occur inside a document. A file with YAML
+// directives stays whole, because a directive belongs to the document after that line.
 func documents(data []byte) []chunk {
 	if regexp.MustCompile(`(?m)^%`).Match(data) {
 		return []chunk{{text: data}}
@@ -117,7 +117,7 @@ func documents(data []byte) []chunk {
 	return append(out, chunk{text: data[begin:], line: line})
 }
 
-// concatenated cuts documents that are several objects in JSON, one after the other, as jq writes them.
+// splitConcatenatedJSON splits the documents that consist of several consecutive JSON objects, as in the output of jq.
 func concatenated(docs []chunk) []chunk {
 	var out []chunk
 	for _, doc := range docs {
@@ -126,7 +126,7 @@ func concatenated(docs []chunk) []chunk {
 	return out
 }
 
-// values are the objects in JSON that a chunk is, or the chunk itself.
+// jsonValues returns the consecutive JSON objects in c, or c itself if it is anything else.
 func (c chunk) values() []chunk {
 	if text := bytes.TrimSpace(c.text); len(text) == 0 || text[0] != '{' || !bytes.Contains(text, []byte("}")) {
 		return []chunk{c}
@@ -147,13 +147,13 @@ func (c chunk) values() []chunk {
 	}
 }
 
-// isList says whether a document's kind is that of a list, and what its objects are.
+// listItemType reports whether t is a list type, and returns the type of its items.
 func isList(t metav1.TypeMeta) (preset metav1.TypeMeta, ok bool) {
 	kind, ok := strings.CutSuffix(t.Kind, "List")
 	return metav1.TypeMeta{APIVersion: t.APIVersion, Kind: kind}, ok && t.APIVersion != ""
 }
 
-// objectsOfJSON are the objects of a list in JSON. What is not plainly one is not cut.
+// splitJSONList returns the items of a JSON list object. It returns false for anything that is not clearly such a list.
 func (c chunk) objectsOfJSON() (objects []chunk, ok bool) {
 	dec := json.NewDecoder(bytes.NewReader(c.text))
 	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
@@ -192,7 +192,7 @@ func (c chunk) objectsOfJSON() (objects []chunk, ok bool) {
 	return objects, ok && len(objects) > 0
 }
 
-// items are the elements of a list in JSON.
+// jsonArrayItems reads a JSON array from dec, and returns its elements as chunks.
 func (c chunk) items(dec *json.Decoder) (objects []chunk, ok bool) {
 	if t, err := dec.Token(); err != nil || t != json.Delim('[') {
 		return nil, false
@@ -211,8 +211,8 @@ func (c chunk) items(dec *json.Decoder) (objects []chunk, ok bool) {
 	return objects, err == nil
 }
 
-// objectsOfYAML are the objects of a list as kubectl prints it: every line of theirs is indented but the first, which
-// begins with a dash. Where anchors may be, or anything else stands in the way, the list is not cut.
+// splitYAMLList returns the items of a YAML list in kubectl's layout, in which each item starts with an unindented dash
+// and its other lines are indented. It returns false for any other layout, or if the list may contain anchors.
 func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
 	begin := regexp.MustCompile(`(?m)^items:[ \t]*\n`).FindIndex(c.text)
 	if begin == nil || regexp.MustCompile(`[:\-\[{,?]\s+&[^\s&]`).Match(c.text) {
@@ -245,8 +245,8 @@ func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
 	return objects, ok && len(objects) > 0
 }
 
-// listType is what the rest of a list, without its objects, says of them. A list that gives a key twice is not cut: the
-// reader refuses it.
+// yamlListItemType returns the item type of a list, given its text without the items. It returns false if a key is
+// duplicated, so that the list stays whole and the reader reports the error.
 func listType(rest []byte) (preset metav1.TypeMeta, ok bool) {
 	var doc yaml.Node
 	if yaml.Unmarshal(rest, &doc) != nil || len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {

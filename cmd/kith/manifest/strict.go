@@ -10,7 +10,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// strict refuses what the API server does not take, though an agent that finds it would: older API servers did.
+// validateStrictly reports what current API servers reject in a NetworkPolicy. Agents accept such policies, because
+// older API servers stored them.
 func (r *reader) strict(at place, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {
@@ -48,7 +49,8 @@ func (r *reader) strictPeers(at place, field string, peers []networkingv1.Networ
 	}
 }
 
-// strictPrefix is a range of addresses, refused if it has bits behind its length. What is no range the translation refuses.
+// validateBlockCIDR parses a CIDR, and reports an error if it has host bits set. A malformed CIDR is reported by the
+// policy translation instead.
 func (r *reader) strictPrefix(at place, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
@@ -57,14 +59,14 @@ func (r *reader) strictPrefix(at place, field, s string) netip.Prefix {
 	return p.Masked()
 }
 
-// seenObject is where an object stands, and what is in it.
+// seenObject is the location and content hash of an object that has been read.
 type seenObject struct {
 	where  string
 	digest uint64
 }
 
-// digest is that of an object as it is written, whatever its order and its layout. Aliases are not followed: a small text
-// can stand for a very large one.
+// contentHash hashes an object independently of its key order and formatting. It does not follow aliases, which can
+// expand a small text enormously.
 func digest(seed maphash.Seed, node *yaml.Node) uint64 {
 	sum := maphash.Comparable(seed, [2]string{node.Tag, node.Value})
 	if node.Kind != yaml.MappingNode {

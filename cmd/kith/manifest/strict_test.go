@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// TestAllMistakes: these are refused, each mistake with its line, and nothing else is said.
+// TestExactlyTheExpectedErrorsAreReported checks that each invalid manifest gives all of its errors, with their lines,
+// and no others.
 func TestAllMistakes(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\nspec:\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
@@ -80,7 +81,8 @@ func TestAllMistakes(t *testing.T) {
 	}
 }
 
-// TestTaken: these are read as kubectl reads them, and a note says what is worth knowing.
+// TestUnusualManifestsAreAcceptedWithNotes checks that input that kubectl accepts is accepted, with a note where it is
+// likely to surprise.
 func TestTaken(t *testing.T) {
 	const deny = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: a}, spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}]}}\n"
 	const pod = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "a"}}` + "\n"
@@ -112,7 +114,8 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestBlocksOfTheCluster: who writes an ipBlock of the cluster's own addresses hears whom it lets in.
+// TestIPBlocksWithClusterIPsAreNoted checks that a note warns of an ipBlock that allows the cluster's own pods or
+// nodes.
 func TestBlocksOfTheCluster(t *testing.T) {
 	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}, status: {podIP: 10.9.0.7}}\n"
 	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: one}, spec: {podCIDRs: [10.8.1.0/24, 'fd00:1::/64']}, status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}}\n"
@@ -148,7 +151,7 @@ func TestBlocksOfTheCluster(t *testing.T) {
 	}
 }
 
-// TestOldKeys: keys are text as YAML 1.1 and kubectl make it.
+// TestKeysAreResolvedAsYAML11 checks that mapping keys become the same strings as in kubectl, which uses YAML 1.1.
 func TestOldKeys(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: {on: '1', n: '2', 010: '3', 1.50: '4', \"off\": '5', yEs: '6', 0x1F: '7'}\n")
 	want := map[string]string{"true": "1", "false": "2", "8": "3", "1.5": "4", "off": "5", "yEs": "6", "31": "7"}
@@ -162,7 +165,8 @@ func TestOldKeys(t *testing.T) {
 	}
 }
 
-// TestToRender: what has to be rendered first is refused, with the command that does.
+// TestUnrenderedInputIsRejected checks that kustomizations and Helm charts are rejected, with the command that renders
+// them.
 func TestToRender(t *testing.T) {
 	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n"
 	dir := t.TempDir()
@@ -181,7 +185,7 @@ func TestToRender(t *testing.T) {
 	}
 	for path, want := range map[string]string{
 		"plain":                   "",
-		"over/pod.yaml":           "", // who names a file means it as it is
+		"over/pod.yaml":           "", // a file that is named explicitly is read as it is
 		"over":                    "over/kustomization.yaml:1: is a kustomization, which must be rendered first: kubectl kustomize DIR/over | kith policy … -f -",
 		"over/kustomization.yaml": "over/kustomization.yaml:1: is a kustomization, which must be rendered first: kubectl kustomize DIR/over | kith policy … -f -",
 		"deep":                    "deep/x/Kustomization:1: is a kustomization, which must be rendered first: kubectl kustomize DIR/deep/x | kith policy … -f -",

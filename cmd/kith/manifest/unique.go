@@ -8,17 +8,18 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// unique refuses keys that a mapping gives twice, of whatever kind the object is: behind a forgotten --- the keys of the
-// next object follow, and YAML's readers keep the last of each in silence. The objects of a list are looked at alone.
+// rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. After a missing ---, the next object's
+// keys follow in the same mapping, and many YAML parsers silently keep only the last value. The items in list are
+// skipped, because they are checked separately.
 func (r *reader) unique(at place, list *yaml.Node) {
 	r.uniqueBelow(at, nil, at.node, list)
 }
 
-// way is the way to a field, from its end; it is written out only where there is a mistake.
+// fieldPath is the path of a field, as a list linked from its last segment. It is formatted only if there is an error.
 type way struct {
 	up    *way
-	key   string // of a mapping
-	index int    // in a list, if there is no key
+	key   string // key in a mapping
+	index int    // index in a list, if key is empty
 }
 
 func (w *way) String() string {
@@ -41,7 +42,7 @@ func (r *reader) uniqueBelow(at place, up *way, node, except *yaml.Node) {
 		}
 	}
 	if node.Kind != yaml.MappingNode {
-		return // what an alias stands for is in the document, too
+		return // an alias's target is checked where it is defined
 	}
 	lines := make(map[string]int, len(node.Content)/2)
 	for i := 0; i+1 < len(node.Content); i += 2 {
@@ -59,7 +60,7 @@ func (r *reader) uniqueBelow(at place, up *way, node, except *yaml.Node) {
 	}
 }
 
-// forgotten says what an object's own keys given twice most often mean.
+// missingSeparatorHint returns a hint about a missing --- if the duplicated key is a top-level key of an object.
 func forgotten(field, key string) string {
 	if field == "" && (key == "apiVersion" || key == "kind" || key == "metadata") {
 		return ": is a --- missing between two objects?"
@@ -67,7 +68,8 @@ func forgotten(field, key string) string {
 	return ""
 }
 
-// keyOf is a mapping's key as kubectl reads it: by YAML 1.1, and then as text, so that on is "true" and 010 is "8".
+// normalizeKey returns a mapping key as kubectl reads it: resolved by YAML 1.1, and then converted to a string. For
+// example, on becomes "true" and 010 becomes "8".
 func keyOf(key *yaml.Node) string {
 	switch tagOf(key) {
 	case "!!bool":

@@ -14,15 +14,15 @@ import (
 type Object struct {
 	metav1.TypeMeta
 	File       string
-	LineOffset int // what to add to the lines of Node
+	LineOffset int // added to the line numbers of Node to get lines of File
 	Node       *yaml.Node
 }
 
 // IsForeignPolicy reports whether the object is a policy of another network plugin.
 func (o Object) IsForeignPolicy() bool { return isForeignPolicy(o.GroupVersionKind().Group, o.Kind) }
 
-// isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group are
-// probably typing errors, so they do not count.
+// isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group
+// are probably typing errors, so they do not count.
 func isForeignPolicy(group, kind string) bool {
 	if isPolicy(kind) {
 		return slices.Contains([]string{"projectcalico.org", "crd.projectcalico.org", "crd.antrea.io", "networking.k8s.aws"}, group)
@@ -30,16 +30,16 @@ func isForeignPolicy(group, kind string) bool {
 	return !strings.HasSuffix(group, "networking.k8s.io") && (strings.HasSuffix(kind, "NetworkPolicy") || kind == "EgressFirewall")
 }
 
-// located names an object with its file and line.
+// describe returns the object's kind and name, with its file and line.
 func (at place) located(kind string) string {
 	return fmt.Sprintf("%s (%s:%d)", nameOf(at.node, kind), at.file, at.before+at.node.Line)
 }
 
-// otherKind reads a custom resource as a workload if it has a pod template where a Deployment does.
+// readOtherKind reads a custom resource as a workload if it has a pod template in the same place as a Deployment.
 func (r *reader) otherKind(at place, kind string) {
 	switch since := len(r.mistakes); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
-		if r.workload(at, kind); len(r.mistakes) > since { // its schema is not a Deployment's after all
+		if r.workload(at, kind); len(r.mistakes) > since { // it is not shaped like a Deployment after all
 			r.mistakes = r.mistakes[:since]
 			r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
 		}
@@ -64,7 +64,8 @@ func hasContainers(node *yaml.Node) bool {
 	return valueAt(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
 }
 
-// These find objects in text that cannot be parsed. Helm values also have keys such as kind and podSelector, but no apiVersion.
+// Patterns that detect objects in text that cannot be parsed. Helm values also have keys such as kind and podSelector,
+// but no apiVersion.
 var (
 	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic)|(networking|kustomize\.config)\.k8s\.io/v`)
 	objectText = regexp.MustCompile(`apiVersion`)

@@ -14,17 +14,18 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// workload makes pods; template is what they are like, and bears its name.
+// workload is a controller that creates pods, such as a Deployment. Its template pod has the workload's name.
 type workload struct {
 	kind     string
 	owner    *metav1.OwnerReference
 	template pod
-	labels   [2]map[string]string // of its first two pods
+	labels   [2]map[string]string // labels of its first two pods
 	pods     int32
 	ended    bool
 }
 
-// workloadObject is what Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and CronJobs have in common.
+// workloadObject holds the fields of Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and CronJobs that are
+// needed here.
 type workloadObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
@@ -74,7 +75,7 @@ func (r *reader) workload(at place, kind string) {
 	case "CronJob":
 		template, w.pods = o.Spec.JobTemplate.Spec.Template, max(1, count(o.Spec.JobTemplate.Spec.Parallelism))
 	case "DaemonSet":
-		w.pods = 2 // or more: one on each node
+		w.pods = 2 // one per node; any number above 1 has the same effect
 	}
 	p, err := modelPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
@@ -86,7 +87,7 @@ func (r *reader) workload(at place, kind string) {
 	r.workloads = append(r.workloads, w)
 }
 
-// ended: a Job is not run again.
+// jobFinished reports whether the object is a Job that has completed or failed.
 func (o *workloadObject) ended() bool {
 	for _, c := range o.Status.Conditions {
 		if (c.Type == "Complete" || c.Type == "Failed") && c.Status == "True" {
@@ -96,7 +97,7 @@ func (o *workloadObject) ended() bool {
 	return false
 }
 
-// count is a number of pods, one if it is not given.
+// replicasOrDefault returns *n, or 1 if n is nil.
 func count(n *int32) int32 {
 	if n == nil {
 		return 1
@@ -104,7 +105,7 @@ func count(n *int32) int32 {
 	return *n
 }
 
-// standIns adds a pod for every workload none of whose pods is there.
+// addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input.
 func (r *reader) standIns() notes {
 	slices.SortFunc(r.workloads, func(a, b workload) int { return strings.Compare(a.order(), b.order()) })
 	names := map[identity.PodKey]bool{}
@@ -141,7 +142,7 @@ func (r *reader) standIns() notes {
 	return out
 }
 
-// standIn is a pod of the workload's name, or if that is taken of its name and kind.
+// placeholderPod returns a representative pod with the workload's name. If that name is taken, it appends the kind.
 func (w workload) standIn(names map[identity.PodKey]bool) pod {
 	p := w.template
 	p.Labels, p.twinLabels = w.labels[0], w.labels[1]
@@ -155,12 +156,12 @@ func (w workload) standIn(names map[identity.PodKey]bool) pod {
 	return p
 }
 
-// order sorts by name, and those that will have a name by what they are.
+// sortKey orders workloads by name. Workloads with the same generateName are ordered by their content.
 func (w workload) order() string {
 	return fmt.Sprint(w.template.Key(), " ", w.kind, " ", identity.MakeLabels(w.template.Labels), " ", w.pods, w.template.Ports)
 }
 
-// autoscaler notes what may be several pods. What is wrong in it decides nothing.
+// readAutoscaler records that an autoscaler's target may have several pods. An invalid autoscaler is ignored.
 func (r *reader) autoscaler(at place) {
 	var o struct {
 		Metadata struct {
@@ -179,13 +180,14 @@ func (r *reader) autoscaler(at place) {
 	}
 }
 
-// ownerIsHere: a workload's owner stands for it.
+// ownerInInput reports whether the workload's owner is in the input, and therefore represents it.
 func (r *reader) ownerIsHere(w workload) bool {
 	return w.owner != nil && r.seen[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].where != ""
 }
 
-// made tells whether a pod is one of the workload's. A pod that names its maker bears at least the labels of the
-// template, as admission may add some; one that names none bears these alone, besides a controller's.
+// createdPod reports whether p is one of the workload's pods. A pod with an owner reference must have at least the
+// template's labels, because admission may add more. A pod without one must have exactly those, apart from the labels
+// that controllers add.
 func (w workload) made(p pod) bool {
 	template := w.template.Labels
 	switch {
@@ -204,8 +206,8 @@ func (w workload) made(p pod) bool {
 	return true
 }
 
-// owns tells whether a pod's maker is the workload, or what a Deployment or CronJob made for it: that has its name and a
-// word behind.
+// matchesOwner reports whether a pod's owner is the workload, or the ReplicaSet or Job that the workload created. The
+// name of that intermediate object is the workload's name plus one suffix.
 func (w workload) owns(maker metav1.OwnerReference) bool {
 	between := map[string]string{"Deployment": "ReplicaSet", "Rollout": "ReplicaSet", "DeploymentConfig": "ReplicationController", "CronJob": "Job"}[w.kind]
 	if between == "" {

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestSeveral: a workload of several pods is more than a pod that reaches itself.
+// TestReplicatedWorkloadsGetTwoPods checks that a workload with several replicas gets a second pod, so that traffic
+// between replicas differs from a pod reaching itself.
 func TestSeveral(t *testing.T) {
 	for _, tt := range []struct {
 		kind, spec string
@@ -30,7 +31,8 @@ func TestSeveral(t *testing.T) {
 	}
 }
 
-// TestAutoscaled: a workload that leaves its number to an autoscaler is several pods.
+// TestAutoscaledWorkloadGetsTwoPods checks that a workload counts as replicated if an autoscaler may scale it above one
+// pod.
 func TestAutoscaled(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}\n---\n"
 	const scaler = "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: %s}, spec: {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: %d}}"
@@ -46,7 +48,8 @@ func TestAutoscaled(t *testing.T) {
 	}
 }
 
-// TestWorkloadsDoNotVanish: a workload is left out for pods of its own that run, and for no others; and that is said.
+// TestWorkloadIsReplacedOnlyByItsOwnPods checks that a workload gets no placeholder only if it has finished or its own
+// running pods are in the input, and that a note reports this.
 func TestWorkloadsDoNotVanish(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}"
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: once, namespace: a}, spec: {template: {metadata: {labels: {app: once}}}}, status: {conditions: [{type: %s, status: 'True'}]}}"
@@ -81,13 +84,13 @@ func TestWorkloadsDoNotVanish(t *testing.T) {
 	}
 }
 
-// TestGeneratedName: a Job may leave its name to the API server, a policy may not.
+// TestGenerateNameIsAllowedOnlyForWorkloads checks that a Job may use generateName, but a policy may not.
 func TestGeneratedName(t *testing.T) {
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {generateName: migrate-, namespace: a}, spec: {template: {metadata: {labels: {app: m}}}}}"
 	if found := mustRead(t, job); len(found.Ends) != 1 || found.Ends[0].Name != "a/migrate" {
 		t.Errorf("ends %v", found.Ends)
 	}
-	// Two of one name are two, whichever comes first.
+	// Two Jobs with the same generateName get the same distinct names in either order.
 	other := strings.Replace(job, "app: m", "app: a", 1)
 	for _, text := range []string{job + "\n---\n" + other, other + "\n---\n" + job} {
 		found := mustRead(t, text)
