@@ -14,9 +14,9 @@ func inFiles() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "a policy behind a forgotten --- is lost", file: "cmd/kith/manifest/unique.go",
-			right: "twice && key.Kind == yaml.ScalarNode {", wrong: "twice && key.Kind == yaml.ScalarNode && up != nil {",
-			pkg: "./cmd/kith/manifest", test: "TestAllMistakes",
+			name: "a policy behind a forgotten --- is lost", file: "cmd/kith/manifest/duplicate_keys.go",
+			right: "twice && key.Kind == yaml.ScalarNode {", wrong: "twice && key.Kind == yaml.ScalarNode && parent != nil {",
+			pkg: "./cmd/kith/manifest", test: "TestExactlyTheExpectedErrorsAreReported",
 		},
 		{
 			name: "a tenant's policy keeps everybody from reading the cluster", file: "cmd/kith/manifest/live.go",

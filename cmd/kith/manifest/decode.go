@@ -17,37 +17,37 @@ import (
 
 // strictDecoder decodes YAML into API types as strictly as the API server: it rejects unknown fields and values of the
 // wrong type. Unlike a JSON decoder, it reports the line and the full field path of each error.
-type decoder struct {
-	fields map[reflect.Type]map[string][]int
+type strictDecoder struct {
+	fieldCache map[reflect.Type]map[string][]int
 	// lenientFields are the fields below which unknown fields are allowed, because a newer API server may have added
 	// them.
-	open    []string
-	unknown func(line int, field string)
-	fail    func(line int, field, problem string)
+	lenientFields  []string
+	onUnknownField func(line int, field string)
+	fail           func(line int, field, problem string)
 	// Aliases can expand a small text enormously. aliasDepth is the number of aliases that enclose the current value,
 	// and aliasedValues counts the values decoded through any alias.
-	inside, aliased int
+	aliasDepth, aliasedValues int
 }
 
 // maxAliasedValues is the maximum number of values that an object's YAML aliases may expand to.
-const maxAliased = 100_000
+const maxAliasedValues = 100_000
 
 // decode decodes node into the value that to points to.
-func (d *decoder) decode(node *yaml.Node, to any) {
-	d.value("", node, reflect.ValueOf(to).Elem())
+func (d *strictDecoder) decode(node *yaml.Node, to any) {
+	d.decodeValue("", node, reflect.ValueOf(to).Elem())
 }
 
-func (d *decoder) value(field string, node *yaml.Node, to reflect.Value) {
+func (d *strictDecoder) decodeValue(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind == yaml.AliasNode {
-		d.inside++
-		defer func() { d.inside-- }()
+		d.aliasDepth++
+		defer func() { d.aliasDepth-- }()
 		node = node.Alias
 	}
-	if d.inside > 0 {
-		if d.aliased++; d.aliased == maxAliased {
+	if d.aliasDepth > 0 {
+		if d.aliasedValues++; d.aliasedValues == maxAliasedValues {
 			d.fail(node.Line, field, "YAML aliases expand to too many values: inline them")
 		}
-		if d.aliased >= maxAliased {
+		if d.aliasedValues >= maxAliasedValues {
 			return
 		}
 	}
@@ -55,26 +55,26 @@ func (d *decoder) value(field string, node *yaml.Node, to reflect.Value) {
 		return
 	}
 	if own, ok := to.Addr().Interface().(json.Unmarshaler); ok {
-		d.byJSON(field, node, own)
+		d.decodeUnmarshaler(field, node, own)
 		return
 	}
 	switch to.Kind() {
 	case reflect.Pointer:
 		to.Set(reflect.New(to.Type().Elem()))
-		d.value(field, node, to.Elem())
+		d.decodeValue(field, node, to.Elem())
 	case reflect.Struct:
-		d.object(field, node, to)
+		d.decodeStruct(field, node, to)
 	case reflect.Map:
-		d.mapping(field, node, to)
+		d.decodeMap(field, node, to)
 	case reflect.Slice:
-		d.list(field, node, to)
+		d.decodeSlice(field, node, to)
 	default:
-		d.scalar(field, node, to)
+		d.decodeScalar(field, node, to)
 	}
 }
 
 // decodeUnmarshaler decodes node into a type that implements json.Unmarshaler, by converting it to JSON.
-func (d *decoder) byJSON(field string, node *yaml.Node, to json.Unmarshaler) {
+func (d *strictDecoder) decodeUnmarshaler(field string, node *yaml.Node, to json.Unmarshaler) {
 	var v any
 	err := node.Decode(&v)
 	if err == nil {
@@ -84,12 +84,12 @@ func (d *decoder) byJSON(field string, node *yaml.Node, to json.Unmarshaler) {
 		}
 	}
 	if err != nil {
-		d.fail(node.Line, field, "is "+shown(node)+", want "+wanted(to))
+		d.fail(node.Line, field, "is "+describeValue(node)+", want "+expectedFormat(to))
 	}
 }
 
 // expectedFormat describes the values that a json.Unmarshaler type accepts, for error messages.
-func wanted(to json.Unmarshaler) string {
+func expectedFormat(to json.Unmarshaler) string {
 	switch to.(type) {
 	case *intstr.IntOrString:
 		return "a number, or a name in quotes"
@@ -103,50 +103,50 @@ func wanted(to json.Unmarshaler) string {
 	return "another value"
 }
 
-func (d *decoder) object(field string, node *yaml.Node, to reflect.Value) {
+func (d *strictDecoder) decodeStruct(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+shown(node)+", want a mapping")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want a mapping")
 		return
 	}
-	known := d.fieldsOf(to.Type())
-	d.pairs(field, node, func(key, value *yaml.Node, full string) {
-		index, ok := known[keyOf(key)]
+	known := d.jsonFields(to.Type())
+	d.forEachKey(field, node, func(key, value *yaml.Node, full string) {
+		index, ok := known[normalizeKey(key)]
 		switch {
 		case ok:
-			d.value(full, value, to.FieldByIndex(index))
-		case d.isOpen(field):
-			d.unknown(key.Line, full)
+			d.decodeValue(full, value, to.FieldByIndex(index))
+		case d.isLenient(field):
+			d.onUnknownField(key.Line, full)
 		default:
-			d.fail(key.Line, full, "unknown field; "+suggestion(keyOf(key), known))
+			d.fail(key.Line, full, "unknown field; "+suggestField(normalizeKey(key), known))
 		}
 	})
 }
 
-func (d *decoder) mapping(field string, node *yaml.Node, to reflect.Value) {
+func (d *strictDecoder) decodeMap(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+shown(node)+", want a mapping")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want a mapping")
 		return
 	}
 	if to.Type().Key().Kind() != reflect.String {
 		return
 	}
 	to.Set(reflect.MakeMapWithSize(to.Type(), len(node.Content)/2))
-	d.pairs(field, node, func(key, value *yaml.Node, full string) {
+	d.forEachKey(field, node, func(key, value *yaml.Node, full string) {
 		v := reflect.New(to.Type().Elem()).Elem()
-		d.value(full, value, v)
-		to.SetMapIndex(reflect.ValueOf(keyOf(key)).Convert(to.Type().Key()), v)
+		d.decodeValue(full, value, v)
+		to.SetMapIndex(reflect.ValueOf(normalizeKey(key)).Convert(to.Type().Key()), v)
 	})
 }
 
 // forEachKey calls each for every key of a mapping. It skips duplicate keys, which have already been reported.
-func (d *decoder) pairs(field string, node *yaml.Node, each func(key, value *yaml.Node, full string)) {
+func (d *strictDecoder) forEachKey(field string, node *yaml.Node, each func(key, value *yaml.Node, full string)) {
 	given := make(map[string]bool, len(node.Content)/2)
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		key, value := follow(node.Content[i]), node.Content[i+1]
-		name := keyOf(key)
+		key, value := resolveAlias(node.Content[i]), node.Content[i+1]
+		name := normalizeKey(key)
 		switch {
 		case key.Kind != yaml.ScalarNode:
-			d.fail(node.Content[i].Line, field, "a key is "+shown(key)+", want a name")
+			d.fail(node.Content[i].Line, field, "a key is "+describeValue(key)+", want a name")
 		case !given[name]:
 			given[name] = true
 			each(key, value, strings.TrimPrefix(field+"."+name, "."))
@@ -154,59 +154,59 @@ func (d *decoder) pairs(field string, node *yaml.Node, each func(key, value *yam
 	}
 }
 
-func (d *decoder) list(field string, node *yaml.Node, to reflect.Value) {
+func (d *strictDecoder) decodeSlice(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.SequenceNode {
-		d.fail(node.Line, field, "is "+shown(node)+", want a list")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want a list")
 		return
 	}
 	to.Set(reflect.MakeSlice(to.Type(), len(node.Content), len(node.Content)))
 	for i, n := range node.Content {
-		d.value(fmt.Sprintf("%s[%d]", field, i), n, to.Index(i))
+		d.decodeValue(fmt.Sprintf("%s[%d]", field, i), n, to.Index(i))
 	}
 }
 
-func (d *decoder) scalar(field string, node *yaml.Node, to reflect.Value) {
-	tag := tagOf(node)
+func (d *strictDecoder) decodeScalar(field string, node *yaml.Node, to reflect.Value) {
+	tag := yaml11Tag(node)
 	switch to.Kind() {
 	case reflect.String:
 		if tag == "!!str" || tag == "!!timestamp" {
 			to.SetString(node.Value)
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want a string: quote it")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want a string: quote it")
 	case reflect.Bool:
 		if tag == "!!bool" {
-			to.SetBool(truth(node.Value))
+			to.SetBool(isYAML11True(node.Value))
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want true or false")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want true or false")
 	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
 		var n int64
 		if tag == "!!int" && node.Decode(&n) == nil && !to.OverflowInt(n) {
 			to.SetInt(n)
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want an integer")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want an integer")
 	case reflect.Float32, reflect.Float64:
 		var n float64
 		if node.Decode(&n) == nil {
 			to.SetFloat(n)
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want a number")
+		d.fail(node.Line, field, "is "+describeValue(node)+", want a number")
 	}
 }
 
 // yaml11Tag returns the tag of a node as Kubernetes tools resolve it. They use YAML 1.1, in which an unquoted yes is a
 // boolean.
-func tagOf(node *yaml.Node) string {
-	if node.Kind == yaml.ScalarNode && node.Tag == "!!str" && node.Style == 0 && isOldBoolean(node.Value) {
+func yaml11Tag(node *yaml.Node) string {
+	if node.Kind == yaml.ScalarNode && node.Tag == "!!str" && node.Style == 0 && isYAML11Boolean(node.Value) {
 		return "!!bool"
 	}
 	return node.Tag
 }
 
-func isOldBoolean(s string) bool {
+func isYAML11Boolean(s string) bool {
 	switch s {
 	case "y", "Y", "n", "N", "yes", "Yes", "YES", "no", "No", "NO", "on", "On", "ON", "off", "Off", "OFF":
 		return true
@@ -214,35 +214,35 @@ func isOldBoolean(s string) bool {
 	return false
 }
 
-func truth(s string) bool {
+func isYAML11True(s string) bool {
 	return slices.Contains([]string{"true", "y", "yes", "on"}, strings.ToLower(s))
 }
 
 // describeValue describes a YAML value for an error message.
-func shown(node *yaml.Node) string {
-	node = follow(node)
+func describeValue(node *yaml.Node) string {
+	node = resolveAlias(node)
 	switch {
 	case node.Kind == yaml.MappingNode:
 		return "a mapping"
 	case node.Kind == yaml.SequenceNode:
 		return "a list"
-	case tagOf(node) == "!!bool":
+	case yaml11Tag(node) == "!!bool":
 		return node.Value + ", which YAML parses as a boolean"
-	case tagOf(node) == "!!int" || tagOf(node) == "!!float":
+	case yaml11Tag(node) == "!!int" || yaml11Tag(node) == "!!float":
 		return "the number " + node.Value
 	}
 	return strconv.Quote(node.Value)
 }
 
-func (d *decoder) isOpen(field string) bool {
-	return slices.ContainsFunc(d.open, func(open string) bool {
+func (d *strictDecoder) isLenient(field string) bool {
+	return slices.ContainsFunc(d.lenientFields, func(open string) bool {
 		return field == open || strings.HasPrefix(field, open+".")
 	})
 }
 
 // jsonFields maps the JSON names of a struct type's fields to their index paths.
-func (d *decoder) fieldsOf(t reflect.Type) map[string][]int {
-	if known := d.fields[t]; known != nil {
+func (d *strictDecoder) jsonFields(t reflect.Type) map[string][]int {
+	if known := d.fieldCache[t]; known != nil {
 		return known
 	}
 	known := map[string][]int{}
@@ -252,19 +252,19 @@ func (d *decoder) fieldsOf(t reflect.Type) map[string][]int {
 		switch {
 		case !f.IsExported() || name == "-":
 		case name == "" && f.Anonymous && f.Type.Kind() == reflect.Struct:
-			for inner, index := range d.fieldsOf(f.Type) {
+			for inner, index := range d.jsonFields(f.Type) {
 				known[inner] = append([]int{i}, index...)
 			}
 		case name != "":
 			known[name] = []int{i}
 		}
 	}
-	d.fields[t] = known
+	d.fieldCache[t] = known
 	return known
 }
 
 // suggestField returns the known field that differs from key only in case, or else a list of all known fields.
-func suggestion(key string, known map[string][]int) string {
+func suggestField(key string, known map[string][]int) string {
 	names := slices.Sorted(maps.Keys(known))
 	for _, name := range names {
 		if strings.EqualFold(name, key) {

@@ -17,50 +17,50 @@ import (
 // version to compare with, or an empty reader.
 func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes := r.omissions()
-	notes.list("empty input", r.emptyFiles)
-	if r.home == "default" && r.otherNamespaces() {
-		notes.count("objects without metadata.namespace, assigned to namespace default (change with -n)", r.unnamed)
+	notes.addList("empty input", r.emptyFiles)
+	if r.defaultNamespace == "default" && r.usesOtherNamespaces() {
+		notes.addCount("objects without metadata.namespace, assigned to namespace default (change with -n)", r.defaultedCount)
 	}
-	notes = append(notes, r.standIns()...)
-	r.sort()
-	notes.list("namespaces without a manifest, assumed to have only their name label", r.addNamespaces())
+	notes = append(notes, r.addPlaceholderPods()...)
+	r.sortObjects()
+	notes.addList("namespaces without a manifest, assumed to have only their name label", r.addMissingNamespaces())
 	now := time.Now()
 	r.cluster = r.cluster.SetAside(now)
-	notes.list("policies in audit mode (not enforced)", policyNames(r.cluster.Audited, now))
-	notes.list("policies that are always enforced because enforce-from or enforce-until is invalid", r.unknownTimes)
-	notes.list("enforced because "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
-	notes.count("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", r.addAddresses(podCIDRs, other))
-	notes.count("skipped pods that have no IP yet", r.dropWaiting())
-	notes.list("invalid objects stored in the cluster", r.tolerated)
+	notes.addList("policies in audit mode (not enforced)", policyNames(r.cluster.Audited, now))
+	notes.addList("policies that are always enforced because enforce-from or enforce-until is invalid", r.invalidWindows)
+	notes.addList("enforced because "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
+	notes.addCount("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", r.assignPlaceholderIPs(podCIDRs, other))
+	notes.addCount("skipped pods that have no IP yet", r.dropPodsWithoutIP())
+	notes.addList("invalid objects stored in the cluster", r.toleratedErrors)
 	found := Manifests{Sources: r.sources, Refused: r.refused, Omissions: r.omissions()}
-	finished := r.ends(&found)
-	notes.count("skipped terminated pods", finished)
-	for _, late := range r.late {
+	finished := r.buildEndpoints(&found)
+	notes.addCount("skipped terminated pods", finished)
+	for _, late := range r.supersededPods {
 		notes.add("pod %s is skipped because a newer pod has its IP", late)
 	}
-	notes.count("hostNetwork pods, shown in a matrix only when selected by name", len(found.Hosts))
-	nobody, nowhere := r.idle()
-	notes.list("policies whose namespace has no Namespace object or pod in the input", nowhere)
-	notes.list("policies that select no pod in the input", nobody)
-	slices.Sort(r.others)
-	notes.list("skipped documents without kind or apiVersion", r.others)
-	notes.count("ignored identical duplicates of objects", r.again)
-	notes.list("rules that have no effect because policyTypes omits their direction", r.idleRules)
-	notes.list("policies with the same tier and priority but different actions for a pod (the API leaves their order undefined; Kith sorts by name)", r.contradictions())
-	pods, nodes := r.ownBlocks(podCIDRs)
-	notes.list(podBlocks, pods)
-	notes.list(nodeBlocks, nodes)
+	notes.addCount("hostNetwork pods, shown in a matrix only when selected by name", len(found.Hosts))
+	selectNoPod, noNamespace := r.unusedPolicies()
+	notes.addList("policies whose namespace has no Namespace object or pod in the input", noNamespace)
+	notes.addList("policies that select no pod in the input", selectNoPod)
+	slices.Sort(r.nonManifests)
+	notes.addList("skipped documents without kind or apiVersion", r.nonManifests)
+	notes.addCount("ignored identical duplicates of objects", r.duplicateCount)
+	notes.addList("rules that have no effect because policyTypes omits their direction", r.ineffectiveRules)
+	notes.addList("policies with the same tier and priority but different actions for a pod (the API leaves their order undefined; Kith sorts by name)", r.priorityConflicts())
+	pods, nodes := r.policiesAllowingClusterIPs(podCIDRs)
+	notes.addList(podIPBlockNote, pods)
+	notes.addList(nodeIPBlockNote, nodes)
 	var kinds []string
-	for _, kind := range slices.Sorted(maps.Keys(r.passedOver)) {
-		kinds = append(kinds, fmt.Sprintf("%s %d", kind, r.passedOver[kind]))
+	for _, kind := range slices.Sorted(maps.Keys(r.ignoredKinds)) {
+		kinds = append(kinds, fmt.Sprintf("%s %d", kind, r.ignoredKinds[kind]))
 	}
 	if len(kinds) > 0 {
 		notes.add("ignored kinds that do not affect network policy: %s", strings.Join(kinds, ", "))
 	}
-	for _, field := range slices.Sorted(maps.Keys(r.newer)) {
-		notes.add("%s: ignored unknown field %s", r.newer[field], field)
+	for _, field := range slices.Sorted(maps.Keys(r.unknownFields)) {
+		notes.add("%s: ignored unknown field %s", r.unknownFields[field], field)
 	}
-	found.Services = r.behind(slices.Concat(found.Ends, found.Hosts))
+	found.Services = r.resolveServices(slices.Concat(found.Ends, found.Hosts))
 	found.Cluster, found.Notes = r.cluster, notes
 	return found
 }
@@ -68,56 +68,56 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 func policyNames(all []policy.Policy, now time.Time) (names []string) {
 	for _, p := range all {
 		name := p.Key().String()
-		if says := p.Term.Says(now); says != "" {
-			name += " (" + says + ")"
+		if window := p.Term.Says(now); window != "" {
+			name += " (" + window + ")"
 		}
 		names = append(names, name)
 	}
 	return names
 }
 
-type notes []string
+type noteList []string
 
-func (n *notes) add(format string, args ...any) {
-	*n = append(*n, oneLine(fmt.Sprintf(format, args...)))
+func (n *noteList) add(format string, args ...any) {
+	*n = append(*n, escapeNewlines(fmt.Sprintf(format, args...)))
 }
 
-func (n *notes) count(what string, number int) {
+func (n *noteList) addCount(what string, number int) {
 	if number > 0 {
 		n.add("%s: %d", what, number)
 	}
 }
 
 // addList adds a note that lists the first few names, unless there are none.
-func (n *notes) list(what string, names []string) {
+func (n *noteList) addList(what string, names []string) {
 	if len(names) == 0 {
 		return
 	}
-	const most = 5
-	text := strings.Join(names[:min(most, len(names))], ", ")
-	if len(names) > most {
-		text += fmt.Sprintf(" and %d others", len(names)-most)
+	const maxNames = 5
+	text := strings.Join(names[:min(maxNames, len(names))], ", ")
+	if len(names) > maxNames {
+		text += fmt.Sprintf(" and %d others", len(names)-maxNames)
 	}
 	n.add("%s: %s", what, text)
 }
 
-func (r *reader) sort() {
-	slices.SortFunc(r.pods, func(a, b pod) int { return strings.Compare(a.Key().String(), b.Key().String()) })
+func (r *reader) sortObjects() {
+	slices.SortFunc(r.pods, func(a, b parsedPod) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	slices.SortFunc(r.cluster.Namespaces, func(a, b identity.Namespace) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(r.cluster.Nodes, func(a, b policy.Node) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(r.cluster.Policies, func(a, b policy.Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 }
 
 // usesOtherNamespaces reports whether any pod, workload or policy is outside the default namespace.
-func (r *reader) otherNamespaces() bool {
-	return slices.ContainsFunc(r.pods, func(p pod) bool { return p.Namespace != r.home }) ||
-		slices.ContainsFunc(r.workloads, func(w workload) bool { return w.template.Namespace != r.home }) ||
-		slices.ContainsFunc(r.cluster.Policies, func(p policy.Policy) bool { return p.Namespace != "" && p.Namespace != r.home })
+func (r *reader) usesOtherNamespaces() bool {
+	return slices.ContainsFunc(r.pods, func(p parsedPod) bool { return p.Namespace != r.defaultNamespace }) ||
+		slices.ContainsFunc(r.workloads, func(w workload) bool { return w.template.Namespace != r.defaultNamespace }) ||
+		slices.ContainsFunc(r.cluster.Policies, func(p policy.Policy) bool { return p.Namespace != "" && p.Namespace != r.defaultNamespace })
 }
 
 // addMissingNamespaces adds the namespaces that pods refer to but that have no manifest, and returns their names. They
 // have no labels of their own.
-func (r *reader) addNamespaces() []string {
+func (r *reader) addMissingNamespaces() []string {
 	known := map[string]bool{}
 	for _, ns := range r.cluster.Namespaces {
 		known[ns.Name] = true
@@ -135,29 +135,29 @@ func (r *reader) addNamespaces() []string {
 
 // buildEndpoints adds the pods to the cluster and their endpoints to to. It returns the number of terminated pods,
 // which it skips.
-func (r *reader) ends(to *Manifests) (finished int) {
+func (r *reader) buildEndpoints(to *Manifests) (finished int) {
 	nodes := map[string]policy.Node{}
 	for _, n := range r.cluster.Nodes {
 		nodes[n.Name] = n
 	}
-	owner := r.owners()
+	owner := r.ipOwners()
 	for _, p := range r.pods {
 		p.Addresses = slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool { return owner[a].Key() != p.Key() })
-		end := matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses, Twin: p.twin}
+		end := matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses, Twin: p.replicaIPs}
 		switch {
 		case p.finished:
 			finished++
-		case p.host:
+		case p.hostNetwork:
 			if end.Addresses = p.hostIPs; len(end.Addresses) == 0 {
 				end.Addresses = nodes[p.node].KnownBy(policy.Deny)
 			}
 			to.Hosts = append(to.Hosts, end)
 		case len(p.Addresses) == 0:
-			r.late = append(r.late, end.Name)
+			r.supersededPods = append(r.supersededPods, end.Name)
 		default:
 			r.cluster.Pods = append(r.cluster.Pods, p.Pod)
-			if len(p.twin) > 0 {
-				r.cluster.Pods = append(r.cluster.Pods, p.another())
+			if len(p.replicaIPs) > 0 {
+				r.cluster.Pods = append(r.cluster.Pods, p.secondReplica())
 			}
 			to.Ends = append(to.Ends, end)
 		}
@@ -166,7 +166,7 @@ func (r *reader) ends(to *Manifests) (finished int) {
 }
 
 // ipOwners maps each IP to its pod. If several pods have the same IP, the newest one owns it.
-func (r *reader) owners() map[netip.Addr]identity.Pod {
+func (r *reader) ipOwners() map[netip.Addr]identity.Pod {
 	owner := map[netip.Addr]identity.Pod{}
 	for _, p := range r.pods {
 		for _, a := range p.Addresses {
@@ -179,25 +179,25 @@ func (r *reader) owners() map[netip.Addr]identity.Pod {
 }
 
 // unusedPolicies returns the policies that select no pod and, separately, those whose namespace is not in the input.
-func (r *reader) idle() (nobody, nowhere []string) {
-	spaces := map[string]identity.Namespace{}
+func (r *reader) unusedPolicies() (selectNoPod, noNamespace []string) {
+	namespaces := map[string]identity.Namespace{}
 	for _, ns := range r.cluster.Namespaces {
-		spaces[ns.Name] = ns
+		namespaces[ns.Name] = ns
 	}
 	kinds := map[identity.Key]*identity.Identity{}
 	for _, p := range r.cluster.Pods {
-		id := identity.New(spaces[p.Namespace], p)
+		id := identity.New(namespaces[p.Namespace], p)
 		kinds[id.Key()] = id
 	}
 	all := slices.Collect(maps.Values(kinds))
 	for _, p := range r.cluster.Policies {
-		_, known := spaces[p.Namespace]
+		_, known := namespaces[p.Namespace]
 		switch {
 		case p.Namespace != "" && !known:
-			nowhere = append(nowhere, p.Key().String())
+			noNamespace = append(noNamespace, p.Key().String())
 		case !slices.ContainsFunc(all, func(id *identity.Identity) bool { return p.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) }):
-			nobody = append(nobody, p.Key().String())
+			selectNoPod = append(selectNoPod, p.Key().String())
 		}
 	}
-	return nobody, nowhere
+	return selectNoPod, noNamespace
 }

@@ -18,7 +18,7 @@ func parseJSON(text []byte) *yaml.Node {
 	}
 	p := jsonParser{Decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
 	p.UseNumber()
-	return p.value()
+	return p.parseValue()
 }
 
 // jsonParser converts valid JSON to YAML nodes, and tracks line numbers.
@@ -29,15 +29,15 @@ type jsonParser struct {
 	counted int64 // offset up to which line breaks have been counted
 }
 
-func (p *jsonParser) token() json.Token {
+func (p *jsonParser) nextToken() json.Token {
 	token, _ := p.Token() // cannot fail, because the text has been validated
 	p.line += bytes.Count(p.text[p.counted:p.InputOffset()], []byte("\n"))
 	p.counted = p.InputOffset()
 	return token
 }
 
-func (p *jsonParser) value() *yaml.Node {
-	token := p.token()
+func (p *jsonParser) parseValue() *yaml.Node {
+	token := p.nextToken()
 	node := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null", Line: p.line}
 	switch t := token.(type) {
 	case string:
@@ -53,9 +53,9 @@ func (p *jsonParser) value() *yaml.Node {
 			node.Kind, node.Tag = yaml.MappingNode, "!!map"
 		}
 		for p.More() {
-			node.Content = append(node.Content, p.value())
+			node.Content = append(node.Content, p.parseValue())
 		}
-		p.token()
+		p.nextToken()
 	}
 	return node
 }

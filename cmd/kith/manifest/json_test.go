@@ -10,24 +10,24 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const allOfJSON = "{\"a\": [1, -2.5, 1e3, true,\n null, \"yes\", {}\n],\n\"b\":\n {\"c\": []}}"
+const jsonWithAllTypes = "{\"a\": [1, -2.5, 1e3, true,\n null, \"yes\", {}\n],\n\"b\":\n {\"c\": []}}"
 
 func TestJSONIsReadLikeYAML(t *testing.T) {
 	var want yaml.Node
-	if err := yaml.Unmarshal([]byte(allOfJSON), &want); err != nil {
+	if err := yaml.Unmarshal([]byte(jsonWithAllTypes), &want); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want.Content[0], parseJSON([]byte(allOfJSON)), cmpopts.IgnoreFields(yaml.Node{}, "Column")); diff != "" {
+	if diff := cmp.Diff(want.Content[0], parseJSON([]byte(jsonWithAllTypes)), cmpopts.IgnoreFields(yaml.Node{}, "Column")); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestJSONThatIsNoYAML(t *testing.T) {
+func TestReadAcceptsJSONThatIsInvalidYAML(t *testing.T) {
 	for name, metadata := range map[string]string{
 		"control characters": "\"annotations\": {\"a\": \"\x7f\u0080\ufffe\"}",
 		"a long key":         `"managedFields": [{"fieldsV1": {"` + strings.Repeat("k", 1100) + `": {}}}]`,
 	} {
-		found, err := read(`{"apiVersion": "v1", "kind": "PodList", "items": [{"metadata": {"name": "a", ` + metadata + `}}]}`)
+		found, err := readText(`{"apiVersion": "v1", "kind": "PodList", "items": [{"metadata": {"name": "a", ` + metadata + `}}]}`)
 		if err != nil || len(found.Ends) != 1 {
 			t.Errorf("%s: %d pods, %v", name, len(found.Ends), err)
 		}
@@ -35,7 +35,7 @@ func TestJSONThatIsNoYAML(t *testing.T) {
 }
 
 func FuzzParseJSON(f *testing.F) {
-	f.Add([]byte(allOfJSON))
+	f.Add([]byte(jsonWithAllTypes))
 	f.Add([]byte(`{"a": [}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if node := parseJSON(text); (node != nil) != json.Valid(text) {

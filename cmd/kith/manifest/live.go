@@ -14,29 +14,29 @@ func Live(lists io.Reader) Source { return Source{Paths: []string{"-"}, Stdin: l
 // downgradeToNotes turns the errors in r.mistakes[since:] that concern an object into notes. A file can be fixed before
 // it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop others from
 // reading the cluster.
-func (r *reader) tolerate(since int) {
+func (r *reader) downgradeToNotes(since int) {
 	left := slices.DeleteFunc(r.mistakes[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
 		if !ok || m.Object == "" {
 			return false
 		}
-		r.tolerated = append(r.tolerated, m.Object+" ("+strings.TrimPrefix(m.Field+": "+m.Problem, ": ")+")")
+		r.toleratedErrors = append(r.toleratedErrors, m.Object+" ("+strings.TrimPrefix(m.Field+": "+m.Problem, ": ")+")")
 		return true
 	})
 	r.mistakes = r.mistakes[:since+len(left)]
 }
 
 // dropPodsWithoutIP removes the live pods for which no IP was found, and returns their number.
-func (r *reader) dropWaiting() int {
+func (r *reader) dropPodsWithoutIP() int {
 	all := len(r.pods)
-	r.pods = slices.DeleteFunc(r.pods, func(p pod) bool { return p.live && len(p.Addresses) == 0 && !p.host && !p.finished })
+	r.pods = slices.DeleteFunc(r.pods, func(p parsedPod) bool { return p.live && len(p.Addresses) == 0 && !p.hostNetwork && !p.finished })
 	return all - len(r.pods)
 }
 
 // readLiveObjects reads object lists from an API server.
-func (r *reader) listed(data []byte) {
-	defer r.tolerate(len(r.mistakes))
-	r.documents(file{name: "the cluster", live: true}, data)
+func (r *reader) readLiveObjects(data []byte) {
+	defer r.downgradeToNotes(len(r.mistakes))
+	r.readDocuments(inputFile{name: "the cluster", live: true}, data)
 }
 
 // isStored reports whether an object was exported from an API server, which therefore accepted it.

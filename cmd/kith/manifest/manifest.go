@@ -79,14 +79,14 @@ type Manifests struct {
 
 // Read reads all manifests of a source. If they are invalid, the error joins a *Mistake for each validation error.
 func Read(s Source) (Manifests, error) {
-	files, err := list(s.Paths)
+	files, err := listFiles(s.Paths)
 	if err != nil {
 		return Manifests{}, err
 	}
 	if len(files) == 0 {
 		return Manifests{}, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(s.Paths, ", "))
 	}
-	r, err := load(s, files, streams{})
+	r, err := loadFiles(s, files, pipeCache{})
 	if err != nil {
 		return Manifests{}, err
 	}
@@ -98,13 +98,13 @@ func Read(s Source) (Manifests, error) {
 // directory. Pipes are read only once, and a pod without status.podIP has the same address in both versions.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
-	once := streams{}
+	once := pipeCache{}
 	for v, path := range paths {
-		files, err := list(append(slices.Clone(shared.Paths), path))
+		files, err := listFiles(append(slices.Clone(shared.Paths), path))
 		if err != nil {
 			return out, err
 		}
-		if readers[v], err = load(shared, files, once); err != nil {
+		if readers[v], err = loadFiles(shared, files, once); err != nil {
 			return out, err
 		}
 	}
@@ -116,22 +116,22 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 	return out, nil
 }
 
-func load(s Source, files []file, once streams) (*reader, error) {
+func loadFiles(s Source, files []inputFile, once pipeCache) (*reader, error) {
 	r := newReader(cmp.Or(s.Namespace, "default"))
-	r.keep, r.sources = s.Keep, map[policy.Name][]byte{}
+	r.keepSources, r.sources = s.Keep, map[policy.Name][]byte{}
 	r.intercept = s.Intercept
-	r.listed(s.Listed)
+	r.readLiveObjects(s.Listed)
 	for _, f := range files {
 		data, err := once.read(f.name, s)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("read manifests: %w", err)
 		case f.name == "-" && s.Live:
-			r.listed(data)
+			r.readLiveObjects(data)
 		case f.name == "-":
-			r.file(file{name: s.stdinName()}, data)
+			r.readFile(inputFile{name: s.stdinName()}, data)
 		default:
-			r.file(f, data)
+			r.readFile(f, data)
 		}
 	}
 	return r, nil
@@ -140,9 +140,9 @@ func load(s Source, files []file, once streams) (*reader, error) {
 func (s Source) stdinName() string { return cmp.Or(s.StdinName, "standard input") }
 
 // pipeCache holds the contents of standard input and of pipes, which cannot be read twice.
-type streams map[string][]byte
+type pipeCache map[string][]byte
 
-func (known streams) read(name string, s Source) (data []byte, err error) {
+func (known pipeCache) read(name string, s Source) (data []byte, err error) {
 	if data, ok := known[name]; ok {
 		return data, nil
 	}
@@ -162,31 +162,31 @@ func (known streams) read(name string, s Source) (data []byte, err error) {
 }
 
 // inputFile is a file to read. One that was found by walking a directory may contain documents that are not manifests.
-type file struct {
-	name  string
-	found bool
-	live  bool
+type inputFile struct {
+	name        string
+	inDirectory bool
+	live        bool
 }
 
 // listFiles expands paths into the files to read, without duplicates. The files of a directory are in name order.
-func list(paths []string) ([]file, error) {
-	var files []file
+func listFiles(paths []string) ([]inputFile, error) {
+	var files []inputFile
 	var refused []error
-	add := func(f file) {
+	add := func(f inputFile) {
 		if isKustomization(f.name) {
-			refused = append(refused, kustomizationMistake(f.name))
+			refused = append(refused, kustomizationError(f.name))
 			return
 		}
 		f.name = filepath.Clean(f.name)
-		if i := slices.IndexFunc(files, func(known file) bool { return known.name == f.name }); i >= 0 {
-			files[i].found = files[i].found && f.found
+		if i := slices.IndexFunc(files, func(known inputFile) bool { return known.name == f.name }); i >= 0 {
+			files[i].inDirectory = files[i].inDirectory && f.inDirectory
 			return
 		}
 		files = append(files, f)
 	}
 	for _, path := range paths {
 		if path == "-" {
-			add(file{name: path})
+			add(inputFile{name: path})
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -197,14 +197,14 @@ func list(paths []string) ([]file, error) {
 			case err != nil:
 				return err
 			case name == path && !entry.IsDir():
-				add(file{name: name})
+				add(inputFile{name: name})
 			case entry.IsDir() && name != path && strings.HasPrefix(entry.Name(), "."):
 				return filepath.SkipDir
 			case entry.IsDir() && isChart(name):
-				refused = append(refused, chartMistake(filepath.Clean(name)))
+				refused = append(refused, helmChartError(filepath.Clean(name)))
 				return filepath.SkipDir
 			case !entry.IsDir() && (isManifest(entry.Name()) || isKustomization(entry.Name())):
-				add(file{name: name, found: true})
+				add(inputFile{name: name, inDirectory: true})
 			}
 			return nil
 		})
@@ -224,34 +224,34 @@ func isManifest(name string) bool {
 
 // readFile reads the objects in a file. An invalid file that was found in a directory is skipped, unless it may contain
 // objects that affect policy.
-func (r *reader) file(f file, data []byte) {
-	if !f.found && len(bytes.TrimSpace(data)) == 0 {
+func (r *reader) readFile(f inputFile, data []byte) {
+	if !f.inDirectory && len(bytes.TrimSpace(data)) == 0 {
 		r.emptyFiles = append(r.emptyFiles, f.name)
 	}
-	mistakes, objects := len(r.mistakes), len(r.seen)
-	r.documents(f, data)
-	if f.found && len(r.mistakes) > mistakes && len(r.seen) == objects && !mayAffectPolicy(data) {
+	mistakes, objects := len(r.mistakes), len(r.seenObjects)
+	r.readDocuments(f, data)
+	if f.inDirectory && len(r.mistakes) > mistakes && len(r.seenObjects) == objects && !mayAffectPolicy(data) {
 		r.mistakes = r.mistakes[:mistakes]
 		r.unreadFiles = append(r.unreadFiles, f.name)
 	}
 }
 
 // readDocuments reads all documents of a file, and collects their errors.
-func (r *reader) documents(f file, data []byte) {
-	for p := range parse(data) {
+func (r *reader) readDocuments(f inputFile, data []byte) {
+	for p := range parseChunks(data) {
 		if p.tooLarge != nil {
-			r.failLine(place{file: f.name, before: p.line}, 1, "", p.tooLarge.Error()+"; split it with ---")
+			r.failLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
 		}
 		for _, node := range p.documents {
-			at := place{file: f.name, found: f.found && p.preset == (metav1.TypeMeta{}), live: f.live, node: node, before: p.line}
+			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), live: f.live, node: node, lineOffset: p.lineOffset}
 			if bytes.Contains(p.text, []byte("<<")) {
-				r.merge(at)
+				r.expandMergeKeys(at)
 			}
-			r.document(at, p.preset)
+			r.readDocument(at, p.preset)
 		}
 		if p.err != nil {
-			m := syntaxMistake(f.name, p.err)
-			if m.Line += p.line; bytes.Contains(p.text, []byte("{{")) {
+			m := yamlSyntaxError(f.name, p.err)
+			if m.Line += p.lineOffset; bytes.Contains(p.text, []byte("{{")) {
 				m.Problem = templateProblem
 			}
 			r.mistakes = append(r.mistakes, m)

@@ -22,13 +22,13 @@ import (
 )
 
 // readText reads manifests from a string.
-func read(text string) (Manifests, error) {
+func readText(text string) (Manifests, error) {
 	return Read(Source{Paths: []string{"-"}, Stdin: strings.NewReader(text), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}})
 }
 
 func mustRead(t *testing.T, text string) Manifests {
 	t.Helper()
-	found, err := read(text)
+	found, err := readText(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func mustRead(t *testing.T, text string) Manifests {
 }
 
 // TestErrorsNameLineAndField checks that each kind of invalid manifest is rejected with its line and field.
-func TestMistakes(t *testing.T) {
+func TestErrorsNameLineAndField(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
 	const pod = "apiVersion: v1\nkind: Pod\n"
@@ -104,7 +104,7 @@ func TestMistakes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := read(tt.text)
+			_, err := readText(tt.text)
 			if err == nil || !strings.Contains(err.Error(), "standard input"+tt.want) {
 				t.Errorf("error %v, want %q", err, tt.want)
 			}
@@ -114,10 +114,10 @@ func TestMistakes(t *testing.T) {
 
 // TestAliasExpansionIsBounded checks that a small text whose aliases expand enormously is rejected, and that ordinary
 // aliases work.
-func TestAliases(t *testing.T) {
+func TestAliasExpansionIsBounded(t *testing.T) {
 	text := "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - &c\n    env: &e [" + strings.Repeat("{name: x},", 1000) + "]\n"
 	text += strings.Repeat("  - *c\n", 1000)
-	if _, err := read(text); err == nil || strings.Count(err.Error(), "YAML aliases expand to too many values") != 1 {
+	if _, err := readText(text); err == nil || strings.Count(err.Error(), "YAML aliases expand to too many values") != 1 {
 		t.Errorf("error %v", err)
 	}
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: &l {app: b}\n---\napiVersion: v1\nkind: Pod\nmetadata: &m\n  name: c\n  annotations: &x {d: e}\n  labels: *x\n")
@@ -126,7 +126,7 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-const everything = `
+const allKindsYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: a, labels: {team: x}}
@@ -190,8 +190,8 @@ metadata: {name: s}
 spec: {whatever: 1}
 `
 
-func TestRead(t *testing.T) {
-	found := mustRead(t, everything)
+func TestReadBuildsClusterAndNotes(t *testing.T) {
+	found := mustRead(t, allKindsYAML)
 	prefix, addr := netip.MustParsePrefix, netip.MustParseAddr
 	nodes := []policy.Node{{Name: "one", Labels: map[string]string{"zone": "z"}, PodCIDRs: []netip.Prefix{prefix("10.244.1.0/24"), prefix("fd00:1::/64")},
 		Addresses: []netip.Addr{addr("192.0.2.1")}, Mesh: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")}}}
@@ -243,14 +243,14 @@ func TestRead(t *testing.T) {
 // TestOrderOfFilesDoesNotMatter checks that the same documents give the same cluster, in any order and split over any
 // files.
 func TestOrderOfFilesDoesNotMatter(t *testing.T) {
-	documents := regexp.MustCompile(`(?m)^---$`).Split(everything, -1)
-	want := mustRead(t, everything)
+	documents := regexp.MustCompile(`(?m)^---$`).Split(allKindsYAML, -1)
+	want := mustRead(t, allKindsYAML)
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 20 {
 		dir := t.TempDir()
 		r.Shuffle(len(documents), func(i, j int) { documents[i], documents[j] = documents[j], documents[i] })
 		for i, d := range documents {
-			write(t, filepath.Join(dir, fmt.Sprint(i%3), fmt.Sprint(i, ".yml")), d)
+			writeFile(t, filepath.Join(dir, fmt.Sprint(i%3), fmt.Sprint(i, ".yml")), d)
 		}
 		got, err := Read(Source{Paths: []string{dir, dir + "/0"}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}})
 		if err != nil {
@@ -266,7 +266,7 @@ func TestOrderOfFilesDoesNotMatter(t *testing.T) {
 	}
 }
 
-func write(t *testing.T, file, text string) {
+func writeFile(t *testing.T, file, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		t.Fatal(err)
@@ -278,16 +278,16 @@ func write(t *testing.T, file, text string) {
 
 // TestListFilesSkipsHiddenAndNonManifestFiles checks that a directory is read recursively, except for hidden files and
 // those with other extensions.
-func TestFiles(t *testing.T) {
+func TestListFilesSkipsHiddenAndNonManifestFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml", "b/c.json", "b/d.yml", "b/.hidden.yaml", ".git/e.yaml", "README.md"} {
-		write(t, filepath.Join(dir, name), "")
+		writeFile(t, filepath.Join(dir, name), "")
 	}
-	files, err := list([]string{dir, filepath.Join(dir, "b", "c.json"), filepath.Join(dir, "README.md"), "-"})
+	files, err := listFiles([]string{dir, filepath.Join(dir, "b", "c.json"), filepath.Join(dir, "README.md"), "-"})
 	for i := range files {
 		files[i].name = strings.TrimPrefix(files[i].name, dir+"/")
 	}
-	if want := []file{{name: "a.yaml", found: true}, {name: "b/c.json"}, {name: "b/d.yml", found: true}, {name: "README.md"}, {name: "-"}}; err != nil || !slices.Equal(files, want) {
+	if want := []inputFile{{name: "a.yaml", inDirectory: true}, {name: "b/c.json"}, {name: "b/d.yml", inDirectory: true}, {name: "README.md"}, {name: "-"}}; err != nil || !slices.Equal(files, want) {
 		t.Errorf("%v, %v, want %v", files, err, want)
 	}
 	for _, paths := range [][]string{{dir + "/nothing"}, {dir + "/.git/none"}, {t.TempDir()}} {
@@ -299,14 +299,14 @@ func TestFiles(t *testing.T) {
 
 // TestNonManifestsInDirectoryAreSkipped checks that documents that are not manifests are skipped with a note, unless
 // their file is named explicitly, and that a symbolic link to a directory is followed.
-func TestFolders(t *testing.T) {
+func TestNonManifestsInDirectoryAreSkipped(t *testing.T) {
 	dir := t.TempDir()
-	write(t, dir+"/real/pod.yaml", "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n")
+	writeFile(t, dir+"/real/pod.yaml", "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n")
 	others := []string{"Chart.yaml:2", "patch.json:1", "text.yaml:1", "values.yaml:3"}
-	write(t, dir+"/real/Chart.yaml", "\napiVersion: v2\nname: shop\n")
-	write(t, dir+"/real/patch.json", `[{"op": "replace", "path": "/spec/replicas", "value": 2}]`)
-	write(t, dir+"/real/text.yaml", "text\n")
-	write(t, dir+"/real/values.yaml", "{apiVersion: v1, kind: Service, metadata: {name: a}}\n---\nkind: DaemonSet\n")
+	writeFile(t, dir+"/real/Chart.yaml", "\napiVersion: v2\nname: shop\n")
+	writeFile(t, dir+"/real/patch.json", `[{"op": "replace", "path": "/spec/replicas", "value": 2}]`)
+	writeFile(t, dir+"/real/text.yaml", "text\n")
+	writeFile(t, dir+"/real/values.yaml", "{apiVersion: v1, kind: Service, metadata: {name: a}}\n---\nkind: DaemonSet\n")
 	if err := os.Symlink("real", dir+"/link"); err != nil {
 		t.Fatal(err)
 	}
@@ -329,14 +329,14 @@ func TestFolders(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"apiVersion: networking.k8s.io/v1\n", "kind: ClusterNetworkPolicy\n", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"} {
-		write(t, dir+"/real/policy.yaml", text)
+		writeFile(t, dir+"/real/policy.yaml", text)
 		if _, err := Read(Source{Paths: []string{dir}, PodCIDRs: cidrs}); err == nil {
 			t.Errorf("a folder's policy is passed over: %s", text)
 		}
 	}
 }
 
-func TestNoAddressLeft(t *testing.T) {
+func TestExhaustedPodCIDRIsAnError(t *testing.T) {
 	text := ""
 	for i := range 4 {
 		text += fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: p%d}}\n", i)
@@ -349,7 +349,7 @@ func TestNoAddressLeft(t *testing.T) {
 
 // TestReusedIPBelongsToNewerPod checks that an IP that two pods have belongs to the newer one, as it does in the
 // datapath.
-func TestAddressesOfTwoPods(t *testing.T) {
+func TestReusedIPBelongsToNewerPod(t *testing.T) {
 	found := mustRead(t, `
 {apiVersion: v1, kind: Pod, metadata: {name: new, creationTimestamp: "2026-01-02T00:00:00Z"}, status: {podIP: 10.0.0.1}}
 ---
@@ -362,7 +362,7 @@ func TestAddressesOfTwoPods(t *testing.T) {
 
 // TestListsAreSplitOnlyWhereSafe checks the starting line of each chunk, and that a list stays whole if splitting could
 // change its meaning.
-func TestChunks(t *testing.T) {
+func TestListsAreSplitOnlyWhereSafe(t *testing.T) {
 	tests := []struct {
 		name, text string
 		lines      []int
@@ -384,8 +384,8 @@ func TestChunks(t *testing.T) {
 	}
 	for _, tt := range tests {
 		var lines []int
-		for c := range chunks([]byte(tt.text)) {
-			lines = append(lines, c.line)
+		for c := range splitChunks([]byte(tt.text)) {
+			lines = append(lines, c.lineOffset)
 		}
 		if !slices.Equal(lines, tt.lines) {
 			t.Errorf("%s: %v, want %v", tt.name, lines, tt.lines)
@@ -394,7 +394,7 @@ func TestChunks(t *testing.T) {
 }
 
 // TestUnknownPodFieldsAreOnlyNoted checks that a field that a newer API server may have added to a pod is not an error.
-func TestNewerFields(t *testing.T) {
+func TestUnknownPodFieldsAreOnlyNoted(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - {name: a}\n  - {name: b, novelty: 1}\n")
 	if want := "standard input:7: ignored unknown field Pod spec.containers[].novelty"; !slices.Contains(found.Notes, want) {
 		t.Errorf("notes %q, want %q", found.Notes, want)
@@ -403,7 +403,7 @@ func TestNewerFields(t *testing.T) {
 
 // FuzzRead checks that every Mistake has a line number, and that whatever Read accepts can be evaluated.
 func FuzzRead(f *testing.F) {
-	f.Add(everything)
+	f.Add(allKindsYAML)
 	for _, file := range []string{"../../../examples/policies.yaml", "../../../deploy/kith.yaml"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -417,7 +417,7 @@ func FuzzRead(f *testing.F) {
 	f.Add("x: &x [*x]\napiVersion: v1\nkind: Pod\nmetadata: &m {name: a, <<: [*x, *m, {<<: *x}], labels: {<<: *m}}")
 	f.Add("apiVersion: v1\nkind: Pod\nmetadata: {name: a, creationTimestamp: {a: *b}, ? [a] : b}\nspec: {containers: [{resources: {limits: {cpu: 1}}}]}")
 	f.Fuzz(func(t *testing.T, text string) {
-		found, err := read(text)
+		found, err := readText(text)
 		if err != nil {
 			var m *Mistake
 			if errors.As(err, &m) && m.Line < 1 {
@@ -449,7 +449,7 @@ func BenchmarkRead(b *testing.B) {
 	}
 	b.SetBytes(int64(text.Len()))
 	for b.Loop() {
-		found, err := read(text.String())
+		found, err := readText(text.String())
 		if err != nil || len(found.Ends) != 10_000 || len(found.Cluster.Policies) != 1_000 {
 			b.Fatal(len(found.Ends), err)
 		}
@@ -458,12 +458,12 @@ func BenchmarkRead(b *testing.B) {
 
 // TestObjectsWithoutNamespaceGetDefault checks that an object without a namespace gets that of -n, or else "default". A
 // note counts such objects if other objects are in a different namespace.
-func TestNamespace(t *testing.T) {
+func TestObjectsWithoutNamespaceGetDefault(t *testing.T) {
 	const here, elsewhere = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n---\n", "{apiVersion: v1, kind: Pod, metadata: {name: b, namespace: m}}\n"
 	const note = "objects without metadata.namespace, assigned to namespace default (change with -n): 1"
 	for _, tt := range []struct {
 		text, namespace, pod string
-		told                 bool
+		wantNote             bool
 	}{
 		{here, "", "default/a", false}, {here + elsewhere, "", "default/a", true}, {here + elsewhere, "z", "z/a", false},
 	} {
@@ -472,7 +472,7 @@ func TestNamespace(t *testing.T) {
 			t.Fatal(err)
 		}
 		named := slices.ContainsFunc(found.Ends, func(e matrix.End) bool { return e.Name == tt.pod })
-		if told := slices.Contains(found.Notes, note); !named || told != tt.told {
+		if noted := slices.Contains(found.Notes, note); !named || noted != tt.wantNote {
 			t.Errorf("-n %q: ends %v, notes %q", tt.namespace, found.Ends, found.Notes)
 		}
 	}
@@ -480,7 +480,7 @@ func TestNamespace(t *testing.T) {
 
 // TestAuditedPoliciesAreNotEnforced checks that policies in audit mode are listed in a note, and that a policy with an
 // unknown mode is enforced.
-func TestAuditedPoliciesDecideNothing(t *testing.T) {
+func TestAuditedPoliciesAreNotEnforced(t *testing.T) {
 	const mode = "annotations: {kith.network/mode: %s}"
 	policy := func(namespace, name, mode string) string {
 		return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %s, name: %s, %s}, spec: {podSelector: {}}}\n", namespace, name, mode)
@@ -499,7 +499,7 @@ func TestAuditedPoliciesDecideNothing(t *testing.T) {
 
 // TestPoliciesThatSelectNoPodAreNoted checks that a note lists each policy that selects no pod, because its selector or
 // namespace may be mistyped.
-func TestIdlePolicies(t *testing.T) {
+func TestPoliciesThatSelectNoPodAreNoted(t *testing.T) {
 	policy := func(namespace, name, selector string) string {
 		return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: %s, name: %s}, spec: {podSelector: {matchLabels: {%s}}}}\n", namespace, name, selector)
 	}

@@ -12,58 +12,58 @@ import (
 )
 
 // parsedPod is a pod, with the details that identity.Pod does not have.
-type pod struct {
+type parsedPod struct {
 	identity.Pod
-	live       bool // read from an API server
-	node       string
-	host       bool         // uses hostNetwork
-	hostIPs    []netip.Addr // for a hostNetwork pod, the node IPs in its status
-	finished   bool
-	owner      *metav1.OwnerReference // the controller that created the pod
-	several    bool                   // represents a workload with more than one replica
-	twin       []netip.Addr           // if replicated, the IPs of the second replica
-	twinLabels map[string]string
+	live          bool // read from an API server
+	node          string
+	hostNetwork   bool         // uses hostNetwork
+	hostIPs       []netip.Addr // for a hostNetwork pod, the node IPs in its status
+	finished      bool
+	owner         *metav1.OwnerReference // the controller that created the pod
+	replicated    bool                   // represents a workload with more than one replica
+	replicaIPs    []netip.Addr           // if replicated, the IPs of the second replica
+	replicaLabels map[string]string
 }
 
 // secondReplica returns the second pod of a replicated workload. Its name is invalid in Kubernetes, so it cannot
 // collide with a real pod.
-func (p pod) another() identity.Pod {
+func (p parsedPod) secondReplica() identity.Pod {
 	p.Pod.Name += " (another)"
-	p.Pod.Addresses, p.Pod.Labels = p.twin, p.twinLabels
+	p.Pod.Addresses, p.Pod.Labels = p.replicaIPs, p.replicaLabels
 	return p.Pod
 }
 
-func (r *reader) pod(at place) {
+func (r *reader) readPod(at objectLocation) {
 	var o corev1.Pod
-	if !r.take(&at, "Pod", &o, "spec", "status") {
+	if !r.decodeObject(&at, "Pod", &o, "spec", "status") {
 		return
 	}
 	var addresses []netip.Addr
 	for i, ip := range o.Status.PodIPs {
-		addresses = r.address(at, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
+		addresses = r.appendParsedIP(at, fmt.Sprintf("status.podIPs[%d].ip", i), ip.IP, addresses)
 	}
 	if o.Status.PodIP != "" && len(o.Status.PodIPs) == 0 {
-		addresses = r.address(at, "status.podIP", o.Status.PodIP, addresses)
+		addresses = r.appendParsedIP(at, "status.podIP", o.Status.PodIP, addresses)
 	}
-	p, err := modelPod(&o)
+	p, err := convertPod(&o)
 	if err != nil {
 		r.fail(at, "", err.Error())
 		return
 	}
-	if p.host {
+	if p.hostNetwork {
 		p.hostIPs = addresses
 	}
 	p.live = at.live
 	r.pods = append(r.pods, p)
 }
 
-func modelPod(o *corev1.Pod) (pod, error) {
+func convertPod(o *corev1.Pod) (parsedPod, error) {
 	p, err := identitykube.Pod(o)
 	if err != nil {
-		return pod{}, err
+		return parsedPod{}, err
 	}
-	return pod{
-		Pod: p, node: o.Spec.NodeName, host: o.Spec.HostNetwork, owner: metav1.GetControllerOf(o),
+	return parsedPod{
+		Pod: p, node: o.Spec.NodeName, hostNetwork: o.Spec.HostNetwork, owner: metav1.GetControllerOf(o),
 		finished: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed,
 	}, nil
 }

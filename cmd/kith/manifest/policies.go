@@ -14,54 +14,54 @@ import (
 
 // isPolicyKind reports whether kind is NetworkPolicy or ClusterNetworkPolicy. It ignores case, so that a mistyped kind
 // is reported instead of skipped.
-func isPolicy(kind string) bool {
+func isPolicyKind(kind string) bool {
 	return strings.EqualFold(kind, "NetworkPolicy") || strings.EqualFold(kind, "ClusterNetworkPolicy")
 }
 
-func (r *reader) networkPolicy(at place) {
+func (r *reader) readNetworkPolicy(at objectLocation) {
 	var o networkingv1.NetworkPolicy
 	before := len(r.mistakes)
-	if !r.take(&at, "NetworkPolicy", &o, "status") && len(r.mistakes) == before {
+	if !r.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.mistakes) == before {
 		return
 	}
 	if isStored(&o) {
-		defer r.tolerate(len(r.mistakes))
+		defer r.downgradeToNotes(len(r.mistakes))
 	}
 	p, problems := policykube.Translate(&o)
-	r.policy(at, p, problems, before)
-	r.strict(at, &o)
+	r.addPolicy(at, p, problems, before)
+	r.validateStrictly(at, &o)
 }
 
-func (r *reader) clusterNetworkPolicy(at place) {
+func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	var o policyv1alpha2.ClusterNetworkPolicy
 	before := len(r.mistakes)
-	if !r.take(&at, "ClusterNetworkPolicy", &o, "status") && len(r.mistakes) == before {
+	if !r.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.mistakes) == before {
 		return
 	}
-	_, spec := child(at.node, "spec")
+	_, spec := childNode(at.node, "spec")
 	for _, field := range []string{"tier", "priority", "subject"} {
-		if spec == nil || !has(spec, field) {
+		if spec == nil || !hasField(spec, field) {
 			r.fail(at, "spec."+field, "is missing")
 		}
 	}
 	if isStored(&o) {
-		defer r.tolerate(len(r.mistakes))
+		defer r.downgradeToNotes(len(r.mistakes))
 	}
 	p, problems := policykube.TranslateCluster(&o)
-	r.policy(at, p, problems, before)
+	r.addPolicy(at, p, problems, before)
 	if spec != nil {
-		r.hold(at, r.clusterLimits(), before)
+		r.validateSpec(at, r.clusterPolicySchema(), before)
 	}
 }
 
-func has(node *yaml.Node, field string) bool {
-	_, value := child(node, field)
-	return value != nil && follow(value).Tag != "!!null"
+func hasField(node *yaml.Node, field string) bool {
+	_, value := childNode(node, field)
+	return value != nil && resolveAlias(value).Tag != "!!null"
 }
 
 // addPolicy adds a translated policy to the cluster, and reports its problems. It skips fields that already have an
 // error in r.mistakes[since:].
-func (r *reader) policy(at place, p policy.Policy, problems []policykube.Problem, since int) {
+func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
 	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem
 	for _, problem := range slices.Concat(problems, large) {
@@ -71,8 +71,8 @@ func (r *reader) policy(at place, p policy.Policy, problems []policykube.Problem
 		case problem.Field == policykube.ModeField:
 			r.unknownModes = append(r.unknownModes, p.Key().String())
 		case strings.HasPrefix(problem.Field, policykube.TermFields):
-			r.unknownTimes = append(r.unknownTimes, p.Key().String())
-		case !r.isKnown(problem.Field, since):
+			r.invalidWindows = append(r.invalidWindows, p.Key().String())
+		case !r.alreadyReported(problem.Field, since):
 			fresh = append(fresh, problem)
 		}
 	}
@@ -83,7 +83,7 @@ func (r *reader) policy(at place, p policy.Policy, problems []policykube.Problem
 		r.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix
 	}
 	r.cluster.Policies = append(r.cluster.Policies, p)
-	if text, err := yaml.Marshal(at.node); err == nil && r.keep {
+	if text, err := yaml.Marshal(at.node); err == nil && r.keepSources {
 		r.sources[p.Key()] = text
 	}
 }

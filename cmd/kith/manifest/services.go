@@ -21,7 +21,7 @@ type Service struct {
 
 // serviceManifest holds the fields of a Service that are needed here. Services do not affect verdicts, so invalid ones
 // are ignored.
-type service struct {
+type serviceManifest struct {
 	Metadata struct {
 		Namespace string `yaml:"namespace"`
 		Name      string `yaml:"name"`
@@ -41,20 +41,20 @@ type service struct {
 	} `yaml:"status"`
 }
 
-func (r *reader) service(at place) {
-	r.passedOver["Service"]++
-	var s service
+func (r *reader) readService(at objectLocation) {
+	r.ignoredKinds["Service"]++
+	var s serviceManifest
 	if err := at.node.Decode(&s); err != nil {
 		return
 	}
 	if s.Metadata.Namespace == "" {
-		s.Metadata.Namespace = r.home
+		s.Metadata.Namespace = r.defaultNamespace
 	}
 	r.services = append(r.services, s)
 }
 
 // resolveServices returns the Services that have an IP other than a node's, each with its backend pods among ends.
-func (r *reader) behind(ends []matrix.End) []Service {
+func (r *reader) resolveServices(ends []matrix.End) []Service {
 	var out []Service
 	for _, s := range r.services {
 		found := Service{Name: s.Metadata.Namespace + "/" + s.Metadata.Name}
@@ -63,7 +63,7 @@ func (r *reader) behind(ends []matrix.End) []Service {
 			all = append(all, ingress.IP)
 		}
 		for _, text := range all {
-			if a, err := netip.ParseAddr(text); err == nil && !r.isNode(a.Unmap()) {
+			if a, err := netip.ParseAddr(text); err == nil && !r.isNodeIP(a.Unmap()) {
 				found.Addresses = append(found.Addresses, a.Unmap())
 			}
 		}
@@ -81,6 +81,6 @@ func (r *reader) behind(ends []matrix.End) []Service {
 	return out
 }
 
-func (r *reader) isNode(a netip.Addr) bool {
+func (r *reader) isNodeIP(a netip.Addr) bool {
 	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool { return slices.Contains(n.All(), a) })
 }

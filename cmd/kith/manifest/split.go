@@ -19,13 +19,13 @@ import (
 // chunk is a part of a file that can be parsed on its own: a document, or one item of a list. Splitting lists avoids
 // holding the YAML tree of all of a cluster's pods in memory, which is many times the size of their text.
 type chunk struct {
-	text   []byte
-	line   int             // number of lines in the file before this chunk
-	preset metav1.TypeMeta // item type implied by the enclosing list
+	text       []byte
+	lineOffset int             // number of lines in the file before this chunk
+	preset     metav1.TypeMeta // item type implied by the enclosing list
 }
 
 // parsedChunk is the result of parsing a chunk.
-type parsed struct {
+type parsedChunk struct {
 	chunk
 	documents []*yaml.Node
 	err       error
@@ -33,15 +33,15 @@ type parsed struct {
 }
 
 // parseChunks parses the chunks of a file in parallel, and yields them in order.
-func parse(data []byte) iter.Seq[parsed] {
-	return func(yield func(parsed) bool) {
+func parseChunks(data []byte) iter.Seq[parsedChunk] {
+	return func(yield func(parsedChunk) bool) {
 		stop := make(chan struct{})
 		defer close(stop)
-		queue := make(chan chan parsed, 4*runtime.GOMAXPROCS(0))
+		queue := make(chan chan parsedChunk, 4*runtime.GOMAXPROCS(0))
 		go func() {
 			defer close(queue)
-			for c := range chunks(data) {
-				done := make(chan parsed, 1)
+			for c := range splitChunks(data) {
+				done := make(chan parsedChunk, 1)
 				select {
 				case queue <- done:
 				case <-stop:
@@ -58,8 +58,8 @@ func parse(data []byte) iter.Seq[parsed] {
 	}
 }
 
-func (c chunk) parse() parsed {
-	p := parsed{chunk: c, tooLarge: input.MaxDocument.Check("the document", int64(len(c.text)))}
+func (c chunk) parse() parsedChunk {
+	p := parsedChunk{chunk: c, tooLarge: input.MaxDocument.Check("the document", int64(len(c.text)))}
 	if p.tooLarge != nil {
 		return p
 	}
@@ -72,7 +72,7 @@ func (c chunk) parse() parsed {
 		}
 		if err != nil {
 			if node := parseJSON(c.text); node != nil {
-				return parsed{chunk: c, documents: []*yaml.Node{node}}
+				return parsedChunk{chunk: c, documents: []*yaml.Node{node}}
 			}
 			p.err = err
 			return p
@@ -82,12 +82,12 @@ func (c chunk) parse() parsed {
 }
 
 // splitChunks yields the documents of a file, with each list split into its items.
-func chunks(data []byte) iter.Seq[chunk] {
+func splitChunks(data []byte) iter.Seq[chunk] {
 	return func(yield func(chunk) bool) {
-		for _, doc := range concatenated(documents(data)) {
-			objects, ok := doc.objectsOfJSON()
+		for _, doc := range splitConcatenatedJSON(splitDocuments(data)) {
+			objects, ok := doc.splitJSONList()
 			if !ok {
-				objects, ok = doc.objectsOfYAML()
+				objects, ok = doc.splitYAMLList()
 			}
 			if !ok {
 				objects = []chunk{doc}
@@ -103,7 +103,7 @@ func chunks(data []byte) iter.Seq[chunk] {
 
 // splitDocuments splits a file at the lines that start with ---, which cannot occur inside a document. A file with YAML
 // directives stays whole, because a directive belongs to the document after that line.
-func documents(data []byte) []chunk {
+func splitDocuments(data []byte) []chunk {
 	if regexp.MustCompile(`(?m)^%`).Match(data) {
 		return []chunk{{text: data}}
 	}
@@ -111,29 +111,29 @@ func documents(data []byte) []chunk {
 	begin, line := 0, 0
 	for _, at := range regexp.MustCompile(`(?m)^---(\s|$)`).FindAllIndex(data, -1) {
 		text := data[begin:at[0]]
-		out = append(out, chunk{text: text, line: line})
+		out = append(out, chunk{text: text, lineOffset: line})
 		begin, line = at[0], line+bytes.Count(text, []byte("\n"))
 	}
-	return append(out, chunk{text: data[begin:], line: line})
+	return append(out, chunk{text: data[begin:], lineOffset: line})
 }
 
 // splitConcatenatedJSON splits the documents that consist of several consecutive JSON objects, as in the output of jq.
-func concatenated(docs []chunk) []chunk {
+func splitConcatenatedJSON(docs []chunk) []chunk {
 	var out []chunk
 	for _, doc := range docs {
-		out = append(out, doc.values()...)
+		out = append(out, doc.jsonValues()...)
 	}
 	return out
 }
 
 // jsonValues returns the consecutive JSON objects in c, or c itself if it is anything else.
-func (c chunk) values() []chunk {
+func (c chunk) jsonValues() []chunk {
 	if text := bytes.TrimSpace(c.text); len(text) == 0 || text[0] != '{' || !bytes.Contains(text, []byte("}")) {
 		return []chunk{c}
 	}
 	dec := json.NewDecoder(bytes.NewReader(c.text))
 	var out []chunk
-	line, counted := c.line, 0
+	line, counted := c.lineOffset, 0
 	for {
 		var raw json.RawMessage
 		if err := dec.Decode(&raw); errors.Is(err, io.EOF) && len(out) > 1 {
@@ -143,31 +143,31 @@ func (c chunk) values() []chunk {
 		}
 		begin := int(dec.InputOffset()) - len(raw)
 		line, counted = line+bytes.Count(c.text[counted:begin], []byte("\n")), begin
-		out = append(out, chunk{text: raw, line: line})
+		out = append(out, chunk{text: raw, lineOffset: line})
 	}
 }
 
 // listItemType reports whether t is a list type, and returns the type of its items.
-func isList(t metav1.TypeMeta) (preset metav1.TypeMeta, ok bool) {
+func listItemType(t metav1.TypeMeta) (preset metav1.TypeMeta, ok bool) {
 	kind, ok := strings.CutSuffix(t.Kind, "List")
 	return metav1.TypeMeta{APIVersion: t.APIVersion, Kind: kind}, ok && t.APIVersion != ""
 }
 
 // splitJSONList returns the items of a JSON list object. It returns false for anything that is not clearly such a list.
-func (c chunk) objectsOfJSON() (objects []chunk, ok bool) {
+func (c chunk) splitJSONList() (objects []chunk, ok bool) {
 	dec := json.NewDecoder(bytes.NewReader(c.text))
 	if t, err := dec.Token(); err != nil || t != json.Delim('{') {
 		return nil, false
 	}
-	words := map[string]json.RawMessage{}
+	members := map[string]json.RawMessage{}
 	for dec.More() {
 		key, err := dec.Token()
 		name, isText := key.(string)
-		if _, twice := words[name]; err != nil || !isText || twice {
+		if _, twice := members[name]; err != nil || !isText || twice {
 			return nil, false
 		}
-		if words[name] = nil; name == "items" {
-			if objects, ok = c.items(dec); !ok {
+		if members[name] = nil; name == "items" {
+			if objects, ok = c.jsonArrayItems(dec); !ok {
 				return nil, false
 			}
 			continue
@@ -176,16 +176,16 @@ func (c chunk) objectsOfJSON() (objects []chunk, ok bool) {
 		if dec.Decode(&value) != nil {
 			return nil, false
 		}
-		words[name] = value
+		members[name] = value
 	}
 	if _, err := dec.Token(); err != nil || len(bytes.TrimSpace(c.text[dec.InputOffset():])) > 0 {
 		return nil, false
 	}
 	var t metav1.TypeMeta
-	if json.Unmarshal(words["kind"], &t.Kind) != nil || json.Unmarshal(words["apiVersion"], &t.APIVersion) != nil {
+	if json.Unmarshal(members["kind"], &t.Kind) != nil || json.Unmarshal(members["apiVersion"], &t.APIVersion) != nil {
 		return nil, false
 	}
-	preset, ok := isList(t)
+	preset, ok := listItemType(t)
 	for i := range objects {
 		objects[i].preset = preset
 	}
@@ -193,11 +193,11 @@ func (c chunk) objectsOfJSON() (objects []chunk, ok bool) {
 }
 
 // jsonArrayItems reads a JSON array from dec, and returns its elements as chunks.
-func (c chunk) items(dec *json.Decoder) (objects []chunk, ok bool) {
+func (c chunk) jsonArrayItems(dec *json.Decoder) (objects []chunk, ok bool) {
 	if t, err := dec.Token(); err != nil || t != json.Delim('[') {
 		return nil, false
 	}
-	line, counted := c.line, 0
+	line, counted := c.lineOffset, 0
 	for dec.More() {
 		var raw json.RawMessage
 		if dec.Decode(&raw) != nil {
@@ -205,7 +205,7 @@ func (c chunk) items(dec *json.Decoder) (objects []chunk, ok bool) {
 		}
 		begin := int(dec.InputOffset()) - len(raw)
 		line, counted = line+bytes.Count(c.text[counted:begin], []byte("\n")), begin
-		objects = append(objects, chunk{text: raw, line: line})
+		objects = append(objects, chunk{text: raw, lineOffset: line})
 	}
 	_, err := dec.Token()
 	return objects, err == nil
@@ -213,7 +213,7 @@ func (c chunk) items(dec *json.Decoder) (objects []chunk, ok bool) {
 
 // splitYAMLList returns the items of a YAML list in kubectl's layout, in which each item starts with an unindented dash
 // and its other lines are indented. It returns false for any other layout, or if the list may contain anchors.
-func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
+func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
 	begin := regexp.MustCompile(`(?m)^items:[ \t]*\n`).FindIndex(c.text)
 	if begin == nil || regexp.MustCompile(`[:\-\[{,?]\s+&[^\s&]`).Match(c.text) {
 		return nil, false
@@ -226,8 +226,8 @@ func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
 	if at := regexp.MustCompile(`(?m)^[^\s#-]`).FindIndex(body); at != nil {
 		end = at[0]
 	}
-	preset, ok := listType(append(bytes.Clone(c.text[:begin[0]]), body[end:]...))
-	line := c.line + bytes.Count(c.text[:begin[1]], []byte("\n"))
+	preset, ok := yamlListItemType(append(bytes.Clone(c.text[:begin[0]]), body[end:]...))
+	line := c.lineOffset + bytes.Count(c.text[:begin[1]], []byte("\n"))
 	starts := regexp.MustCompile(`(?m)^- `).FindAllIndex(body[:end], -1)
 	for i, at := range starts {
 		next := end
@@ -239,7 +239,7 @@ func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
 		if i == 0 {
 			line += bytes.Count(body[:at[0]], []byte("\n"))
 		}
-		objects = append(objects, chunk{text: text, line: line, preset: preset})
+		objects = append(objects, chunk{text: text, lineOffset: line, preset: preset})
 		line += bytes.Count(text, []byte("\n"))
 	}
 	return objects, ok && len(objects) > 0
@@ -247,7 +247,7 @@ func (c chunk) objectsOfYAML() (objects []chunk, ok bool) {
 
 // yamlListItemType returns the item type of a list, given its text without the items. It returns false if a key is
 // duplicated, so that the list stays whole and the reader reports the error.
-func listType(rest []byte) (preset metav1.TypeMeta, ok bool) {
+func yamlListItemType(rest []byte) (preset metav1.TypeMeta, ok bool) {
 	var doc yaml.Node
 	if yaml.Unmarshal(rest, &doc) != nil || len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {
 		return metav1.TypeMeta{}, false
@@ -260,5 +260,5 @@ func listType(rest []byte) (preset metav1.TypeMeta, ok bool) {
 		}
 		given[key] = true
 	}
-	return isList(metav1.TypeMeta{Kind: text(doc.Content[0], "kind"), APIVersion: text(doc.Content[0], "apiVersion")})
+	return listItemType(metav1.TypeMeta{Kind: stringField(doc.Content[0], "kind"), APIVersion: stringField(doc.Content[0], "apiVersion")})
 }

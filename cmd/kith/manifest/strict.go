@@ -12,7 +12,7 @@ import (
 
 // validateStrictly reports what current API servers reject in a NetworkPolicy. Agents accept such policies, because
 // older API servers stored them.
-func (r *reader) strict(at place, o *networkingv1.NetworkPolicy) {
+func (r *reader) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {
 		r.fail(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
@@ -22,27 +22,27 @@ func (r *reader) strict(at place, o *networkingv1.NetworkPolicy) {
 		rules     int
 	}{{networkingv1.PolicyTypeIngress, len(s.Ingress)}, {networkingv1.PolicyTypeEgress, len(s.Egress)}} {
 		if d.rules > 0 && len(s.PolicyTypes) > 0 && !slices.Contains(s.PolicyTypes, d.direction) {
-			r.idleRules = append(r.idleRules, fmt.Sprintf("%s of %s/%s", d.direction, o.Namespace, o.Name))
+			r.ineffectiveRules = append(r.ineffectiveRules, fmt.Sprintf("%s of %s/%s", d.direction, o.Namespace, o.Name))
 		}
 	}
 	for i, rule := range s.Ingress {
-		r.strictPeers(at, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
+		r.validateIPBlocks(at, fmt.Sprintf("spec.ingress[%d].from", i), rule.From)
 	}
 	for i, rule := range s.Egress {
-		r.strictPeers(at, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
+		r.validateIPBlocks(at, fmt.Sprintf("spec.egress[%d].to", i), rule.To)
 	}
 }
 
-func (r *reader) strictPeers(at place, field string, peers []networkingv1.NetworkPolicyPeer) {
+func (r *reader) validateIPBlocks(at objectLocation, field string, peers []networkingv1.NetworkPolicyPeer) {
 	for i, p := range peers {
 		if p.IPBlock == nil {
 			continue
 		}
 		field := fmt.Sprintf("%s[%d].ipBlock", field, i)
-		whole := r.strictPrefix(at, field+".cidr", p.IPBlock.CIDR)
+		whole := r.validateBlockCIDR(at, field+".cidr", p.IPBlock.CIDR)
 		for j, e := range p.IPBlock.Except {
 			field := fmt.Sprintf("%s.except[%d]", field, j)
-			if except := r.strictPrefix(at, field, e); except.IsValid() && except == whole {
+			if except := r.validateBlockCIDR(at, field, e); except.IsValid() && except == whole {
 				r.fail(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
 			}
 		}
@@ -51,7 +51,7 @@ func (r *reader) strictPeers(at place, field string, peers []networkingv1.Networ
 
 // validateBlockCIDR parses a CIDR, and reports an error if it has host bits set. A malformed CIDR is reported by the
 // policy translation instead.
-func (r *reader) strictPrefix(at place, field, s string) netip.Prefix {
+func (r *reader) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
 		r.fail(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
@@ -61,22 +61,22 @@ func (r *reader) strictPrefix(at place, field, s string) netip.Prefix {
 
 // seenObject is the location and content hash of an object that has been read.
 type seenObject struct {
-	where  string
-	digest uint64
+	location string
+	hash     uint64
 }
 
 // contentHash hashes an object independently of its key order and formatting. It does not follow aliases, which can
 // expand a small text enormously.
-func digest(seed maphash.Seed, node *yaml.Node) uint64 {
+func contentHash(seed maphash.Seed, node *yaml.Node) uint64 {
 	sum := maphash.Comparable(seed, [2]string{node.Tag, node.Value})
 	if node.Kind != yaml.MappingNode {
 		for _, n := range node.Content {
-			sum = maphash.Comparable(seed, [2]uint64{sum, digest(seed, n)})
+			sum = maphash.Comparable(seed, [2]uint64{sum, contentHash(seed, n)})
 		}
 		return sum
 	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		sum += maphash.Comparable(seed, [2]uint64{digest(seed, node.Content[i]), digest(seed, node.Content[i+1])})
+		sum += maphash.Comparable(seed, [2]uint64{contentHash(seed, node.Content[i]), contentHash(seed, node.Content[i+1])})
 	}
 	return sum
 }

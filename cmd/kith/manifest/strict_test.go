@@ -10,7 +10,7 @@ import (
 
 // TestExactlyTheExpectedErrorsAreReported checks that each invalid manifest gives all of its errors, with their lines,
 // and no others.
-func TestAllMistakes(t *testing.T) {
+func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\nspec:\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
 	const config = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n"
@@ -29,9 +29,9 @@ func TestAllMistakes(t *testing.T) {
 		{"an object of a list", "apiVersion: v1\nkind: List\nitems:\n- " + strings.ReplaceAll(config, "\n", "\n  ") + "kind: X\n", []string{":7: ConfigMap c: kind: is already defined on line 5: is a --- missing between two objects?"}},
 		{"an object of a list that is not cut", "apiVersion: v1\nkind: List\nitems:\n  - {kind: X, apiVersion: v1, data: 1, data: 2}\n", []string{":4: X: data: is already defined on line 4"}},
 		{"keys that are one", np + "  podSelector: {matchLabels: {on: a, true: b}}\n", []string{":5: NetworkPolicy m/p: spec.podSelector.matchLabels.true: is already defined on line 5"}},
-		{"a kind with a small letter", "apiVersion: networking.k8s.io/v1\nkind: Networkpolicy\nmetadata: {name: p}\n", []string{":1: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + knownPolicies}},
-		{"a kind with a letter more", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicys\n", []string{":1: NetworkPolicys: apiVersion: networking.k8s.io/v1 NetworkPolicys is not a supported policy type: " + knownPolicies}},
-		{"a kind in a list", "apiVersion: networking.k8s.io/v1\nkind: NetworkpolicyList\nitems:\n- metadata: {name: p}\n", []string{":4: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + knownPolicies}},
+		{"a kind with a small letter", "apiVersion: networking.k8s.io/v1\nkind: Networkpolicy\nmetadata: {name: p}\n", []string{":1: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
+		{"a kind with a letter more", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicys\n", []string{":1: NetworkPolicys: apiVersion: networking.k8s.io/v1 NetworkPolicys is not a supported policy type: " + supportedPoliciesHint}},
+		{"a kind in a list", "apiVersion: networking.k8s.io/v1\nkind: NetworkpolicyList\nitems:\n- metadata: {name: p}\n", []string{":4: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
 		{"a list of item", "apiVersion: v1\nkind: List\nitem:\n- {kind: Pod}\n", []string{":1: items: is missing"}},
 		{"a list of policies of item", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicyList\nitem: []\n", []string{":1: items: is missing"}},
 		{"no kind", "spec: {podSelector: {}}\n", []string{":1: kind: is missing"}},
@@ -68,7 +68,7 @@ func TestAllMistakes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := read(tt.text)
+			_, err := readText(tt.text)
 			if err == nil {
 				t.Fatal("is taken")
 			}
@@ -83,7 +83,7 @@ func TestAllMistakes(t *testing.T) {
 
 // TestUnusualManifestsAreAcceptedWithNotes checks that input that kubectl accepts is accepted, with a note where it is
 // likely to surprise.
-func TestTaken(t *testing.T) {
+func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 	const deny = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: a}, spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}]}}\n"
 	const pod = `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "a"}}` + "\n"
 	cluster := func(name, priority, action string) string {
@@ -116,13 +116,13 @@ func TestTaken(t *testing.T) {
 
 // TestIPBlocksWithClusterIPsAreNoted checks that a note warns of an ipBlock that allows the cluster's own pods or
 // nodes.
-func TestBlocksOfTheCluster(t *testing.T) {
+func TestIPBlocksWithClusterIPsAreNoted(t *testing.T) {
 	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}, status: {podIP: 10.9.0.7}}\n"
 	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: one}, spec: {podCIDRs: [10.8.1.0/24, 'fd00:1::/64']}, status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}}\n"
 	policy := func(block string) string {
 		return "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: b, namespace: a}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {" + block + "}}]}]}}\n"
 	}
-	const pods, nodes = podBlocks + ": a/b", nodeBlocks + ": a/b"
+	const pods, nodes = podIPBlockNote + ": a/b", nodeIPBlockNote + ": a/b"
 	for _, tt := range []struct {
 		name, text string
 		want       []string
@@ -152,7 +152,7 @@ func TestBlocksOfTheCluster(t *testing.T) {
 }
 
 // TestKeysAreResolvedAsYAML11 checks that mapping keys become the same strings as in kubectl, which uses YAML 1.1.
-func TestOldKeys(t *testing.T) {
+func TestKeysAreResolvedAsYAML11(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: {on: '1', n: '2', 010: '3', 1.50: '4', \"off\": '5', yEs: '6', 0x1F: '7'}\n")
 	want := map[string]string{"true": "1", "false": "2", "8": "3", "1.5": "4", "off": "5", "yEs": "6", "31": "7"}
 	if got := found.Ends[0].Labels; len(got) != len(want) {
@@ -167,7 +167,7 @@ func TestOldKeys(t *testing.T) {
 
 // TestUnrenderedInputIsRejected checks that kustomizations and Helm charts are rejected, with the command that renders
 // them.
-func TestToRender(t *testing.T) {
+func TestUnrenderedInputIsRejected(t *testing.T) {
 	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n"
 	dir := t.TempDir()
 	for file, text := range map[string]string{
@@ -181,7 +181,7 @@ func TestToRender(t *testing.T) {
 		"charts/c/templates/a.yaml": "{{ if .Values.a }}\n" + pod + "{{ end }}\n",
 		"charts/pod.yaml":           pod,
 	} {
-		write(t, filepath.Join(dir, file), text)
+		writeFile(t, filepath.Join(dir, file), text)
 	}
 	for path, want := range map[string]string{
 		"plain":                   "",

@@ -24,36 +24,36 @@ func (o Object) IsForeignPolicy() bool { return isForeignPolicy(o.GroupVersionKi
 // isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group
 // are probably typing errors, so they do not count.
 func isForeignPolicy(group, kind string) bool {
-	if isPolicy(kind) {
+	if isPolicyKind(kind) {
 		return slices.Contains([]string{"projectcalico.org", "crd.projectcalico.org", "crd.antrea.io", "networking.k8s.aws"}, group)
 	}
 	return !strings.HasSuffix(group, "networking.k8s.io") && (strings.HasSuffix(kind, "NetworkPolicy") || kind == "EgressFirewall")
 }
 
 // describe returns the object's kind and name, with its file and line.
-func (at place) located(kind string) string {
-	return fmt.Sprintf("%s (%s:%d)", nameOf(at.node, kind), at.file, at.before+at.node.Line)
+func (at objectLocation) describe(kind string) string {
+	return fmt.Sprintf("%s (%s:%d)", kindAndName(at.node, kind), at.file, at.lineOffset+at.node.Line)
 }
 
 // readOtherKind reads a custom resource as a workload if it has a pod template in the same place as a Deployment.
-func (r *reader) otherKind(at place, kind string) {
+func (r *reader) readOtherKind(at objectLocation, kind string) {
 	switch since := len(r.mistakes); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
-		if r.workload(at, kind); len(r.mistakes) > since { // it is not shaped like a Deployment after all
+		if r.readWorkload(at, kind); len(r.mistakes) > since { // it is not shaped like a Deployment after all
 			r.mistakes = r.mistakes[:since]
-			r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
+			r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
 		}
 	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
-		r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
+		r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
 	default:
-		r.passedOver[kind]++
+		r.ignoredKinds[kind]++
 	}
 }
 
 // valueAt returns the value at a path of keys, or nil.
 func valueAt(node *yaml.Node, path ...string) *yaml.Node {
 	for _, key := range path {
-		if _, node = child(node, key); node == nil {
+		if _, node = childNode(node, key); node == nil {
 			return nil
 		}
 	}
@@ -78,10 +78,10 @@ func mayAffectPolicy(data []byte) bool {
 }
 
 // omissions lists the input that may affect connections and was not evaluated.
-func (r *reader) omissions() (out notes) {
+func (r *reader) omissions() (out noteList) {
 	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
-	out.list("policies of another network plugin, which Kith does not enforce", sorted(r.foreign))
-	out.list("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(r.unreadWorkloads))
-	out.list("skipped files that are encrypted or are not valid YAML or JSON", sorted(r.unreadFiles))
+	out.addList("policies of another network plugin, which Kith does not enforce", sorted(r.foreignPolicies))
+	out.addList("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(r.unreadWorkloads))
+	out.addList("skipped files that are encrypted or are not valid YAML or JSON", sorted(r.unreadFiles))
 	return out
 }

@@ -18,10 +18,10 @@ import (
 type workload struct {
 	kind     string
 	owner    *metav1.OwnerReference
-	template pod
+	template parsedPod
 	labels   [2]map[string]string // labels of its first two pods
-	pods     int32
-	ended    bool
+	replicas int32
+	finished bool
 }
 
 // workloadObject holds the fields of Deployments, StatefulSets, DaemonSets, ReplicaSets, Jobs and CronJobs that are
@@ -62,22 +62,22 @@ func isWorkload(t metav1.TypeMeta) bool {
 	return t.APIVersion == "v1" && t.Kind == "ReplicationController"
 }
 
-func (r *reader) workload(at place, kind string) {
+func (r *reader) readWorkload(at objectLocation, kind string) {
 	var o workloadObject
-	if !r.take(&at, kind, &o, "spec", "status") {
+	if !r.decodeObject(&at, kind, &o, "spec", "status") {
 		return
 	}
-	w := workload{kind: kind, owner: metav1.GetControllerOf(&o), pods: count(o.Spec.Replicas)}
+	w := workload{kind: kind, owner: metav1.GetControllerOf(&o), replicas: replicasOrDefault(o.Spec.Replicas)}
 	template := o.Spec.Template
 	switch kind {
 	case "Job":
-		w.pods, w.ended = max(1, count(o.Spec.Parallelism)), o.ended()
+		w.replicas, w.finished = max(1, replicasOrDefault(o.Spec.Parallelism)), o.jobFinished()
 	case "CronJob":
-		template, w.pods = o.Spec.JobTemplate.Spec.Template, max(1, count(o.Spec.JobTemplate.Spec.Parallelism))
+		template, w.replicas = o.Spec.JobTemplate.Spec.Template, max(1, replicasOrDefault(o.Spec.JobTemplate.Spec.Parallelism))
 	case "DaemonSet":
-		w.pods = 2 // one per node; any number above 1 has the same effect
+		w.replicas = 2 // one per node; any number above 1 has the same effect
 	}
-	p, err := modelPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
+	p, err := convertPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
 		r.fail(at, "", err.Error())
 		return
@@ -88,7 +88,7 @@ func (r *reader) workload(at place, kind string) {
 }
 
 // jobFinished reports whether the object is a Job that has completed or failed.
-func (o *workloadObject) ended() bool {
+func (o *workloadObject) jobFinished() bool {
 	for _, c := range o.Status.Conditions {
 		if (c.Type == "Complete" || c.Type == "Failed") && c.Status == "True" {
 			return true
@@ -98,7 +98,7 @@ func (o *workloadObject) ended() bool {
 }
 
 // replicasOrDefault returns *n, or 1 if n is nil.
-func count(n *int32) int32 {
+func replicasOrDefault(n *int32) int32 {
 	if n == nil {
 		return 1
 	}
@@ -106,46 +106,46 @@ func count(n *int32) int32 {
 }
 
 // addPlaceholderPods adds a representative pod for each workload that has none of its pods in the input.
-func (r *reader) standIns() notes {
-	slices.SortFunc(r.workloads, func(a, b workload) int { return strings.Compare(a.order(), b.order()) })
+func (r *reader) addPlaceholderPods() noteList {
+	slices.SortFunc(r.workloads, func(a, b workload) int { return strings.Compare(a.sortKey(), b.sortKey()) })
 	names := map[identity.PodKey]bool{}
-	inNamespace := map[string][]pod{}
+	inNamespace := map[string][]parsedPod{}
 	for _, p := range r.pods {
 		names[p.Key()] = true
 		inNamespace[p.Namespace] = append(inNamespace[p.Namespace], p)
 	}
 	var alone, several, there, none int
 	for _, w := range r.workloads {
-		scaled := r.scaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
-		w.template.several = !w.template.host && (w.pods > 1 || scaled)
+		scaled := r.autoscaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
+		w.template.replicated = !w.template.hostNetwork && (w.replicas > 1 || scaled)
 		switch {
-		case r.ownerIsHere(w):
+		case r.ownerInInput(w):
 			continue
-		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.made):
+		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.createdPod):
 			there++
 			continue
-		case w.pods == 0 || w.ended:
+		case w.replicas == 0 || w.finished:
 			none++
 			continue
-		case w.template.several:
+		case w.template.replicated:
 			several++
 		default:
 			alone++
 		}
-		r.pods = append(r.pods, w.standIn(names))
+		r.pods = append(r.pods, w.placeholderPod(names))
 	}
-	var out notes
-	out.count("workloads without pods in the input, each represented by one pod", alone)
-	out.count("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", several)
-	out.count("workloads represented by their pods in the input", there)
-	out.count("skipped workloads that have finished or have zero replicas", none)
+	var out noteList
+	out.addCount("workloads without pods in the input, each represented by one pod", alone)
+	out.addCount("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", several)
+	out.addCount("workloads represented by their pods in the input", there)
+	out.addCount("skipped workloads that have finished or have zero replicas", none)
 	return out
 }
 
 // placeholderPod returns a representative pod with the workload's name. If that name is taken, it appends the kind.
-func (w workload) standIn(names map[identity.PodKey]bool) pod {
+func (w workload) placeholderPod(names map[identity.PodKey]bool) parsedPod {
 	p := w.template
-	p.Labels, p.twinLabels = w.labels[0], w.labels[1]
+	p.Labels, p.replicaLabels = w.labels[0], w.labels[1]
 	withKind := p.Name + "-" + strings.ToLower(w.kind)
 	for i := 1; names[p.Key()]; i++ {
 		if p.Name = withKind; i > 1 {
@@ -157,12 +157,12 @@ func (w workload) standIn(names map[identity.PodKey]bool) pod {
 }
 
 // sortKey orders workloads by name. Workloads with the same generateName are ordered by their content.
-func (w workload) order() string {
-	return fmt.Sprint(w.template.Key(), " ", w.kind, " ", identity.MakeLabels(w.template.Labels), " ", w.pods, w.template.Ports)
+func (w workload) sortKey() string {
+	return fmt.Sprint(w.template.Key(), " ", w.kind, " ", identity.MakeLabels(w.template.Labels), " ", w.replicas, w.template.Ports)
 }
 
 // readAutoscaler records that an autoscaler's target may have several pods. An invalid autoscaler is ignored.
-func (r *reader) autoscaler(at place) {
+func (r *reader) readAutoscaler(at objectLocation) {
 	var o struct {
 		Metadata struct {
 			Namespace string `yaml:"namespace"`
@@ -176,26 +176,26 @@ func (r *reader) autoscaler(at place) {
 		} `yaml:"spec"`
 	}
 	if err := at.node.Decode(&o); err == nil && o.Spec.MaxReplicas > 1 {
-		r.scaled[objectKey(o.Spec.Target.Kind, cmp.Or(o.Metadata.Namespace, r.home), o.Spec.Target.Name)] = true
+		r.autoscaled[objectKey(o.Spec.Target.Kind, cmp.Or(o.Metadata.Namespace, r.defaultNamespace), o.Spec.Target.Name)] = true
 	}
 }
 
 // ownerInInput reports whether the workload's owner is in the input, and therefore represents it.
-func (r *reader) ownerIsHere(w workload) bool {
-	return w.owner != nil && r.seen[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].where != ""
+func (r *reader) ownerInInput(w workload) bool {
+	return w.owner != nil && r.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
 }
 
 // createdPod reports whether p is one of the workload's pods. A pod with an owner reference must have at least the
 // template's labels, because admission may add more. A pod without one must have exactly those, apart from the labels
 // that controllers add.
-func (w workload) made(p pod) bool {
+func (w workload) createdPod(p parsedPod) bool {
 	template := w.template.Labels
 	switch {
 	case p.finished:
 		return false
 	case p.owner == nil:
 		return len(template) > 0 && maps.Equal(identity.WorkloadLabels(p.Labels), identity.WorkloadLabels(template))
-	case !w.owns(*p.owner):
+	case !w.matchesOwner(*p.owner):
 		return false
 	}
 	for key, value := range template {
@@ -208,11 +208,11 @@ func (w workload) made(p pod) bool {
 
 // matchesOwner reports whether a pod's owner is the workload, or the ReplicaSet or Job that the workload created. The
 // name of that intermediate object is the workload's name plus one suffix.
-func (w workload) owns(maker metav1.OwnerReference) bool {
+func (w workload) matchesOwner(owner metav1.OwnerReference) bool {
 	between := map[string]string{"Deployment": "ReplicaSet", "Rollout": "ReplicaSet", "DeploymentConfig": "ReplicationController", "CronJob": "Job"}[w.kind]
 	if between == "" {
-		return maker.Kind == w.kind && maker.Name == w.template.Name
+		return owner.Kind == w.kind && owner.Name == w.template.Name
 	}
-	word, ok := strings.CutPrefix(maker.Name, w.template.Name+"-")
-	return ok && maker.Kind == between && !strings.Contains(word, "-")
+	suffix, ok := strings.CutPrefix(owner.Name, w.template.Name+"-")
+	return ok && owner.Kind == between && !strings.Contains(suffix, "-")
 }

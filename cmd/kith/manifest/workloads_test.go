@@ -9,7 +9,7 @@ import (
 
 // TestReplicatedWorkloadsGetTwoPods checks that a workload with several replicas gets a second pod, so that traffic
 // between replicas differs from a pod reaching itself.
-func TestSeveral(t *testing.T) {
+func TestReplicatedWorkloadsGetTwoPods(t *testing.T) {
 	for _, tt := range []struct {
 		kind, spec string
 		several    bool
@@ -33,15 +33,15 @@ func TestSeveral(t *testing.T) {
 
 // TestAutoscaledWorkloadGetsTwoPods checks that a workload counts as replicated if an autoscaler may scale it above one
 // pod.
-func TestAutoscaled(t *testing.T) {
+func TestAutoscaledWorkloadGetsTwoPods(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}\n---\n"
 	const scaler = "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: web, namespace: %s}, spec: {scaleTargetRef: {kind: Deployment, name: web}, maxReplicas: %d}}"
 	for _, tt := range []struct {
-		namespace string
-		most      int
-		several   bool
+		namespace   string
+		maxReplicas int
+		several     bool
 	}{{"a", 5, true}, {"a", 1, false}, {"b", 5, false}} {
-		found := mustRead(t, web+fmt.Sprintf(scaler, tt.namespace, tt.most))
+		found := mustRead(t, web+fmt.Sprintf(scaler, tt.namespace, tt.maxReplicas))
 		if several := len(found.Ends[0].Twin) > 0; several != tt.several {
 			t.Errorf("%v: twin %v", tt, found.Ends[0].Twin)
 		}
@@ -50,7 +50,7 @@ func TestAutoscaled(t *testing.T) {
 
 // TestWorkloadIsReplacedOnlyByItsOwnPods checks that a workload gets no placeholder only if it has finished or its own
 // running pods are in the input, and that a note reports this.
-func TestWorkloadsDoNotVanish(t *testing.T) {
+func TestWorkloadIsReplacedOnlyByItsOwnPods(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}"
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: once, namespace: a}, spec: {template: {metadata: {labels: {app: once}}}}, status: {conditions: [{type: %s, status: 'True'}]}}"
 	const set = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: web-5f, namespace: a, ownerReferences: [{kind: Deployment, name: web, controller: true}]}, spec: {template: {metadata: {labels: {app: web, pod-template-hash: 5f}}}}}"
@@ -85,7 +85,7 @@ func TestWorkloadsDoNotVanish(t *testing.T) {
 }
 
 // TestGenerateNameIsAllowedOnlyForWorkloads checks that a Job may use generateName, but a policy may not.
-func TestGeneratedName(t *testing.T) {
+func TestGenerateNameIsAllowedOnlyForWorkloads(t *testing.T) {
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {generateName: migrate-, namespace: a}, spec: {template: {metadata: {labels: {app: m}}}}}"
 	if found := mustRead(t, job); len(found.Ends) != 1 || found.Ends[0].Name != "a/migrate" {
 		t.Errorf("ends %v", found.Ends)
@@ -98,7 +98,7 @@ func TestGeneratedName(t *testing.T) {
 			t.Errorf("ends %s", got)
 		}
 	}
-	if _, err := read("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {generateName: a-}}"); err == nil || !strings.Contains(err.Error(), "metadata.name: is missing") {
+	if _, err := readText("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {generateName: a-}}"); err == nil || !strings.Contains(err.Error(), "metadata.name: is missing") {
 		t.Errorf("error %v", err)
 	}
 }

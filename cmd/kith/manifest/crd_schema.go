@@ -17,31 +17,31 @@ import (
 
 // crdSchema holds the constraints of a CRD's OpenAPI schema for one value. The value's type is checked by the decoder
 // instead.
-type limits struct {
-	Properties    map[string]*limits `yaml:"properties"`
-	Required      []string           `yaml:"required"`
-	MinProperties *int               `yaml:"minProperties"`
-	MaxProperties *int               `yaml:"maxProperties"`
-	Items         *limits            `yaml:"items"`
-	MinItems      *int               `yaml:"minItems"`
-	MaxItems      *int               `yaml:"maxItems"`
-	ListType      string             `yaml:"x-kubernetes-list-type"`
-	Minimum       *int               `yaml:"minimum"`
-	Maximum       *int               `yaml:"maximum"`
-	MinLength     *int               `yaml:"minLength"`
-	MaxLength     *int               `yaml:"maxLength"`
-	Pattern       string             `yaml:"pattern"`
-	Enum          []string           `yaml:"enum"`
+type crdSchema struct {
+	Properties    map[string]*crdSchema `yaml:"properties"`
+	Required      []string              `yaml:"required"`
+	MinProperties *int                  `yaml:"minProperties"`
+	MaxProperties *int                  `yaml:"maxProperties"`
+	Items         *crdSchema            `yaml:"items"`
+	MinItems      *int                  `yaml:"minItems"`
+	MaxItems      *int                  `yaml:"maxItems"`
+	ListType      string                `yaml:"x-kubernetes-list-type"`
+	Minimum       *int                  `yaml:"minimum"`
+	Maximum       *int                  `yaml:"maximum"`
+	MinLength     *int                  `yaml:"minLength"`
+	MaxLength     *int                  `yaml:"maxLength"`
+	Pattern       string                `yaml:"pattern"`
+	Enum          []string              `yaml:"enum"`
 }
 
 // parseSpecSchema returns the schema of the spec of one version in a CRD manifest.
-func limitsOf(definition, version string) (*limits, error) {
+func parseSpecSchema(definition, version string) (*crdSchema, error) {
 	var d struct {
 		Spec struct {
 			Versions []struct {
 				Name   string `yaml:"name"`
 				Schema struct {
-					Object limits `yaml:"openAPIV3Schema"`
+					Object crdSchema `yaml:"openAPIV3Schema"`
 				} `yaml:"schema"`
 			} `yaml:"versions"`
 		} `yaml:"spec"`
@@ -58,84 +58,84 @@ func limitsOf(definition, version string) (*limits, error) {
 }
 
 // clusterPolicySchema returns the schema of a ClusterNetworkPolicy's spec. It parses the CRD on first use.
-func (r *reader) clusterLimits() *limits {
-	if r.limits == nil {
-		found, err := limitsOf(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
+func (r *reader) clusterPolicySchema() *crdSchema {
+	if r.specSchema == nil {
+		found, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
 		if err != nil {
 			r.mistakes = append(r.mistakes, err)
-			found = &limits{}
+			found = &crdSchema{}
 		}
-		r.limits = found
+		r.specSchema = found
 	}
-	return r.limits
+	return r.specSchema
 }
 
 // validateSpec reports the schema violations in the object's spec. It skips fields that already have an error in
 // r.mistakes[since:].
-func (r *reader) hold(at place, l *limits, since int) {
-	var beyond []Mistake
-	_, spec := child(at.node, "spec")
-	l.check("spec", spec, func(field, problem string) {
-		if !r.isKnown(field, since) {
-			beyond = append(beyond, Mistake{Field: field, Problem: problem})
+func (r *reader) validateSpec(at objectLocation, l *crdSchema, since int) {
+	var violations []Mistake
+	_, spec := childNode(at.node, "spec")
+	l.validate("spec", spec, func(field, problem string) {
+		if !r.alreadyReported(field, since) {
+			violations = append(violations, Mistake{Field: field, Problem: problem})
 		}
 	})
-	for _, m := range beyond {
+	for _, m := range violations {
 		r.fail(at, m.Field, m.Problem)
 	}
 }
 
 // isSubfield reports whether the path field equals other or lies within it.
-func isBelow(field, other string) bool {
+func isSubfield(field, other string) bool {
 	rest, ok := strings.CutPrefix(field, other)
 	return ok && (rest == "" || rest[0] == '.' || rest[0] == '[')
 }
 
 // validate calls fail for every violation of the schema in node, recursively.
-func (l *limits) check(field string, node *yaml.Node, fail func(field, problem string)) {
-	node = follow(node)
-	say := func(format string, args ...any) { fail(field, fmt.Sprintf(format, args...)) }
+func (l *crdSchema) validate(field string, node *yaml.Node, fail func(field, problem string)) {
+	node = resolveAlias(node)
+	failf := func(format string, args ...any) { fail(field, fmt.Sprintf(format, args...)) }
 	switch node.Kind {
 	case yaml.MappingNode:
-		l.checkObject(field, node, fail)
+		l.validateObject(field, node, fail)
 	case yaml.SequenceNode:
 		n := len(node.Content)
 		switch {
 		case l.MinItems != nil && n < *l.MinItems:
-			say("has %d entries, at least %d", n, *l.MinItems)
+			failf("has %d entries, at least %d", n, *l.MinItems)
 		case l.MaxItems != nil && n > *l.MaxItems:
-			say("has %d entries, at most %d", n, *l.MaxItems)
+			failf("has %d entries, at most %d", n, *l.MaxItems)
 		}
 		seen := map[string]bool{}
 		for i, entry := range node.Content {
 			at := fmt.Sprintf("%s[%d]", field, i)
-			if value := follow(entry).Value; l.ListType == "set" && seen[value] {
+			if value := resolveAlias(entry).Value; l.ListType == "set" && seen[value] {
 				fail(at, fmt.Sprintf("%q is a duplicate entry", value))
 			} else {
 				seen[value] = true
 			}
 			if l.Items != nil {
-				l.Items.check(at, entry, fail)
+				l.Items.validate(at, entry, fail)
 			}
 		}
 	case yaml.ScalarNode:
-		l.checkScalar(node, say)
+		l.validateScalar(node, failf)
 	}
 }
 
-func (l *limits) checkObject(field string, node *yaml.Node, fail func(field, problem string)) {
+func (l *crdSchema) validateObject(field string, node *yaml.Node, fail func(field, problem string)) {
 	given := map[string]*yaml.Node{}
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		name, value := keyOf(follow(node.Content[i])), follow(node.Content[i+1])
+		name, value := normalizeKey(resolveAlias(node.Content[i])), resolveAlias(node.Content[i+1])
 		if given[name] = value; value.Tag == "!!null" && l.Properties[name] != nil {
 			fail(field+"."+name, "is null, which the API server rejects: omit the field or set a value")
 		}
 	}
 	switch n := len(given); {
 	case l.MinProperties != nil && n < *l.MinProperties:
-		fail(field, fmt.Sprintf("has %d fields, at least %d of %s", n, *l.MinProperties, l.names()))
+		fail(field, fmt.Sprintf("has %d fields, at least %d of %s", n, *l.MinProperties, l.propertyNames()))
 	case l.MaxProperties != nil && n > *l.MaxProperties:
-		fail(field, fmt.Sprintf("has %d fields, at most %d of %s", n, *l.MaxProperties, l.names()))
+		fail(field, fmt.Sprintf("has %d fields, at most %d of %s", n, *l.MaxProperties, l.propertyNames()))
 	}
 	for _, name := range l.Required {
 		if given[name] == nil {
@@ -144,36 +144,38 @@ func (l *limits) checkObject(field string, node *yaml.Node, fail func(field, pro
 	}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if below := l.Properties[name]; below != nil && given[name].Tag != "!!null" {
-			below.check(field+"."+name, given[name], fail)
+			below.validate(field+"."+name, given[name], fail)
 		}
 	}
 }
 
-func (l *limits) names() string { return strings.Join(slices.Sorted(maps.Keys(l.Properties)), ", ") }
+func (l *crdSchema) propertyNames() string {
+	return strings.Join(slices.Sorted(maps.Keys(l.Properties)), ", ")
+}
 
-func (l *limits) checkScalar(node *yaml.Node, say func(format string, args ...any)) {
+func (l *crdSchema) validateScalar(node *yaml.Node, failf func(format string, args ...any)) {
 	number, err := strconv.Atoi(node.Value)
 	isNumber, length := err == nil && node.Tag == "!!int", utf8.RuneCountInString(node.Value)
 	switch {
 	case isNumber && l.Minimum != nil && number < *l.Minimum:
-		say("is %d, at least %d", number, *l.Minimum)
+		failf("is %d, at least %d", number, *l.Minimum)
 	case isNumber && l.Maximum != nil && number > *l.Maximum:
-		say("is %d, at most %d", number, *l.Maximum)
+		failf("is %d, at most %d", number, *l.Maximum)
 	case isNumber:
 	case l.MinLength != nil && length < *l.MinLength:
-		say("has %d characters, at least %d", length, *l.MinLength)
+		failf("has %d characters, at least %d", length, *l.MinLength)
 	case l.MaxLength != nil && length > *l.MaxLength:
-		say("has %d characters, at most %d", length, *l.MaxLength)
+		failf("has %d characters, at most %d", length, *l.MaxLength)
 	case len(l.Enum) > 0 && !slices.Contains(l.Enum, node.Value):
-		say("is %q: use %s", node.Value, strings.Join(l.Enum, " or "))
-	case l.Pattern != "" && !matches(l.Pattern, node.Value):
-		say("is %q, which does not match %s", node.Value, l.Pattern)
+		failf("is %q: use %s", node.Value, strings.Join(l.Enum, " or "))
+	case l.Pattern != "" && !matchesPattern(l.Pattern, node.Value):
+		failf("is %q, which does not match %s", node.Value, l.Pattern)
 	}
 }
 
 // matchesPattern reports whether text matches pattern. A pattern that Go cannot compile matches everything, because the
 // API server, which also uses Go, cannot enforce it either.
-func matches(pattern, text string) bool {
+func matchesPattern(pattern, text string) bool {
 	compiled, err := regexp.Compile(pattern)
 	return err != nil || compiled.MatchString(text)
 }

@@ -11,34 +11,34 @@ import (
 // rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. After a missing ---, the next object's
 // keys follow in the same mapping, and many YAML parsers silently keep only the last value. The items in list are
 // skipped, because they are checked separately.
-func (r *reader) unique(at place, list *yaml.Node) {
-	r.uniqueBelow(at, nil, at.node, list)
+func (r *reader) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
+	r.checkKeysBelow(at, nil, at.node, list)
 }
 
 // fieldPath is the path of a field, as a list linked from its last segment. It is formatted only if there is an error.
-type way struct {
-	up    *way
-	key   string // key in a mapping
-	index int    // index in a list, if key is empty
+type fieldPath struct {
+	parent *fieldPath
+	key    string // key in a mapping
+	index  int    // index in a list, if key is empty
 }
 
-func (w *way) String() string {
+func (w *fieldPath) String() string {
 	switch {
 	case w == nil:
 		return ""
 	case w.key == "":
-		return fmt.Sprintf("%s[%d]", w.up, w.index)
+		return fmt.Sprintf("%s[%d]", w.parent, w.index)
 	}
-	return strings.TrimPrefix(w.up.String()+"."+w.key, ".")
+	return strings.TrimPrefix(w.parent.String()+"."+w.key, ".")
 }
 
-func (r *reader) uniqueBelow(at place, up *way, node, except *yaml.Node) {
+func (r *reader) checkKeysBelow(at objectLocation, parent *fieldPath, node, except *yaml.Node) {
 	if node == except {
 		return
 	}
 	if node.Kind == yaml.SequenceNode {
 		for i, n := range node.Content {
-			r.uniqueBelow(at, &way{up: up, index: i}, n, except)
+			r.checkKeysBelow(at, &fieldPath{parent: parent, index: i}, n, except)
 		}
 	}
 	if node.Kind != yaml.MappingNode {
@@ -46,22 +46,22 @@ func (r *reader) uniqueBelow(at place, up *way, node, except *yaml.Node) {
 	}
 	lines := make(map[string]int, len(node.Content)/2)
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		key, value := follow(node.Content[i]), node.Content[i+1]
-		name := keyOf(key)
+		key, value := resolveAlias(node.Content[i]), node.Content[i+1]
+		name := normalizeKey(key)
 		if first, twice := lines[name]; twice && key.Kind == yaml.ScalarNode {
-			full := &way{up: up, key: name}
-			r.failLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.before+first, forgotten(up.String(), name)))
+			full := &fieldPath{parent: parent, key: name}
+			r.failLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
 			continue
 		}
 		lines[name] = key.Line
 		if value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode {
-			r.uniqueBelow(at, &way{up: up, key: name}, value, except)
+			r.checkKeysBelow(at, &fieldPath{parent: parent, key: name}, value, except)
 		}
 	}
 }
 
 // missingSeparatorHint returns a hint about a missing --- if the duplicated key is a top-level key of an object.
-func forgotten(field, key string) string {
+func missingSeparatorHint(field, key string) string {
 	if field == "" && (key == "apiVersion" || key == "kind" || key == "metadata") {
 		return ": is a --- missing between two objects?"
 	}
@@ -70,10 +70,10 @@ func forgotten(field, key string) string {
 
 // normalizeKey returns a mapping key as kubectl reads it: resolved by YAML 1.1, and then converted to a string. For
 // example, on becomes "true" and 010 becomes "8".
-func keyOf(key *yaml.Node) string {
-	switch tagOf(key) {
+func normalizeKey(key *yaml.Node) string {
+	switch yaml11Tag(key) {
 	case "!!bool":
-		return strconv.FormatBool(truth(key.Value))
+		return strconv.FormatBool(isYAML11True(key.Value))
 	case "!!int":
 		if n, err := strconv.ParseInt(strings.ReplaceAll(key.Value, "_", ""), 0, 64); err == nil {
 			return strconv.FormatInt(n, 10)

@@ -12,25 +12,25 @@ import (
 // assignPlaceholderIPs gives each pod without an IP one placeholder per IP family, and returns the number of such pods.
 // The IPs come from the pod CIDRs of the pod's node, or else from the parts of podCIDRs that belong to no node. When
 // two versions are compared, a pod gets the same IP as in other, and never an IP that something else uses there.
-func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
-	a := addresses{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
+func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) int {
+	a := ipAllocator{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	byNode := map[string][]netip.Prefix{}
 	for _, n := range r.cluster.Nodes {
 		byNode[n.Name] = n.PodCIDRs
 	}
-	a.takeAll(r)
-	counterparts := map[identity.PodKey]pod{}
+	a.reserveAll(r)
+	counterparts := map[identity.PodKey]parsedPod{}
 	for _, p := range other.pods {
-		if !slices.ContainsFunc(slices.Concat(p.Addresses, p.twin), func(address netip.Addr) bool { return a.taken[address] }) {
+		if !slices.ContainsFunc(slices.Concat(p.Addresses, p.replicaIPs), func(address netip.Addr) bool { return a.taken[address] }) {
 			counterparts[p.Key()] = p
 		}
 	}
-	a.takeAll(other)
+	a.reserveAll(other)
 	allNodes := slices.Concat(r.cluster.Nodes, other.cluster.Nodes)
 	added := 0
 	for i := range r.pods {
 		p := &r.pods[i]
-		if len(p.Addresses) > 0 || p.host || p.finished {
+		if len(p.Addresses) > 0 || p.hostNetwork || p.finished {
 			continue
 		}
 		cidrs, nodes := byNode[p.node], []policy.Node(nil)
@@ -39,11 +39,11 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 		}
 		same := counterparts[p.Key()]
 		if same.node != p.node && len(byNode[p.node]) > 0 {
-			same = pod{} // the pod moved to a node with a different pod CIDR
+			same = parsedPod{} // the pod moved to a node with a different pod CIDR
 		}
-		p.Addresses = a.each(same.Addresses, cidrs, nodes)
-		if p.several {
-			p.twin = a.each(same.twin, cidrs, nodes)
+		p.Addresses = a.allocateEach(same.Addresses, cidrs, nodes)
+		if p.replicated {
+			p.replicaIPs = a.allocateEach(same.replicaIPs, cidrs, nodes)
 		}
 		if len(p.Addresses) == 0 && p.live {
 			continue
@@ -58,34 +58,34 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 }
 
 // ipAllocator allocates unused placeholder IPs.
-type addresses struct {
+type ipAllocator struct {
 	taken map[netip.Addr]bool
 	next  map[netip.Prefix]netip.Addr
 }
 
-func (a *addresses) take(all []netip.Addr) {
+func (a *ipAllocator) reserve(all []netip.Addr) {
 	for _, address := range all {
 		a.taken[address] = true
 	}
 }
 
-func (a *addresses) takeAll(r *reader) {
+func (a *ipAllocator) reserveAll(r *reader) {
 	for _, n := range r.cluster.Nodes {
-		a.take(n.All())
+		a.reserve(n.All())
 	}
 	for _, p := range r.pods {
-		a.take(slices.Concat(p.Addresses, p.hostIPs, p.twin))
+		a.reserve(slices.Concat(p.Addresses, p.hostIPs, p.replicaIPs))
 	}
 }
 
 // allocateEach returns known if it is not empty, and otherwise allocates one IP from each of cidrs that has a free one.
-func (a *addresses) each(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
+func (a *ipAllocator) allocateEach(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
 	if len(known) > 0 {
 		return known
 	}
 	var out []netip.Addr
 	for _, cidr := range cidrs {
-		if address, ok := a.free(cidr, nodes); ok {
+		if address, ok := a.allocate(cidr, nodes); ok {
 			out = append(out, address)
 		}
 	}
@@ -93,13 +93,13 @@ func (a *addresses) each(known []netip.Addr, cidrs []netip.Prefix, nodes []polic
 }
 
 // allocate returns the next unused IP of cidr that is outside the pod CIDRs of nodes.
-func (a *addresses) free(cidr netip.Prefix, nodes []policy.Node) (netip.Addr, bool) {
-	address, begun := a.next[cidr]
-	if !begun {
+func (a *ipAllocator) allocate(cidr netip.Prefix, nodes []policy.Node) (netip.Addr, bool) {
+	address, started := a.next[cidr]
+	if !started {
 		address = cidr.Masked().Addr().Next()
 	}
 	for cidr.Contains(address) {
-		switch end, inside := nodeRange(address, nodes); {
+		switch end, inside := endOfNodeCIDR(address, nodes); {
 		case inside:
 			address = end.Next()
 		case a.taken[address]:
@@ -115,18 +115,18 @@ func (a *addresses) free(cidr netip.Prefix, nodes []policy.Node) (netip.Addr, bo
 }
 
 // endOfNodeCIDR returns the last IP of the node pod CIDR that contains a, and whether there is such a CIDR.
-func nodeRange(a netip.Addr, nodes []policy.Node) (netip.Addr, bool) {
+func endOfNodeCIDR(a netip.Addr, nodes []policy.Node) (netip.Addr, bool) {
 	for _, n := range nodes {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Contains(a) {
-				return last(cidr), true
+				return lastAddress(cidr), true
 			}
 		}
 	}
 	return netip.Addr{}, false
 }
 
-func last(cidr netip.Prefix) netip.Addr {
+func lastAddress(cidr netip.Prefix) netip.Addr {
 	b := cidr.Masked().Addr().AsSlice()
 	for bit := cidr.Bits(); bit < len(b)*8; bit++ {
 		b[bit/8] |= 0x80 >> (bit % 8)

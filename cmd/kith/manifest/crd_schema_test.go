@@ -14,9 +14,9 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-func definition(t *testing.T) *limits {
+func clusterPolicySpecSchema(t *testing.T) *crdSchema {
 	t.Helper()
-	l, err := limitsOf(deploy.ClusterNetworkPolicies(), "v1beta1")
+	l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), "v1beta1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,13 +24,13 @@ func definition(t *testing.T) *limits {
 }
 
 // TestAllCRDVersionsHaveTheSameSchema checks that a policy is validated in the same way, whichever API version it uses.
-func TestVersionsHaveTheSameLimits(t *testing.T) {
+func TestAllCRDVersionsHaveTheSameSchema(t *testing.T) {
 	for _, version := range policykube.ClusterVersions() {
-		l, err := limitsOf(deploy.ClusterNetworkPolicies(), version)
+		l, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), version)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !reflect.DeepEqual(l, definition(t)) {
+		if !reflect.DeepEqual(l, clusterPolicySpecSchema(t)) {
 			t.Errorf("%s has other limits than the newest", version)
 		}
 	}
@@ -38,18 +38,18 @@ func TestVersionsHaveTheSameLimits(t *testing.T) {
 
 // TestEverySchemaConstraintIsEnforced checks, for each constraint in the ClusterNetworkPolicy CRD, that a value just
 // inside it is accepted, and that one just outside it is rejected at the right field.
-func TestEveryLimitHolds(t *testing.T) {
-	spec := definition(t)
+func TestEverySchemaConstraintIsEnforced(t *testing.T) {
+	spec := clusterPolicySpecSchema(t)
 	tried := map[string]int{}
-	each(spec, nil, func(way []string, l *limits) {
-		for _, c := range l.cases() {
-			tried[c.limit]++
-			if found := mistakesOf(spec, sample(spec, way, c.keeps)); len(found) > 0 {
-				t.Errorf("%s of %s: %v is refused: %v", c.limit, shownWay(way), c.keeps, found)
+	walkSchema(spec, nil, func(path []string, l *crdSchema) {
+		for _, c := range l.boundaryCases() {
+			tried[c.keyword]++
+			if found := violationsOf(spec, sampleValue(spec, path, c.valid)); len(found) > 0 {
+				t.Errorf("%s of %s: %v is refused: %v", c.keyword, formatPath(path), c.valid, found)
 			}
-			found := mistakesOf(spec, sample(spec, way, c.breaks))
-			if want := shownWay(way) + c.below; len(found) != 1 || !strings.HasPrefix(found[0], want+": ") {
-				t.Errorf("%s of %s: %v leads to %v", c.limit, want, c.breaks, found)
+			found := violationsOf(spec, sampleValue(spec, path, c.invalid))
+			if want := formatPath(path) + c.errorSuffix; len(found) != 1 || !strings.HasPrefix(found[0], want+": ") {
+				t.Errorf("%s of %s: %v leads to %v", c.keyword, want, c.invalid, found)
 			}
 		}
 	})
@@ -57,7 +57,7 @@ func TestEveryLimitHolds(t *testing.T) {
 	stated := map[string]int{}
 	known := strings.Fields("additionalProperties default description format items properties type x-kubernetes-list-map-keys x-kubernetes-map-type " +
 		"x-kubernetes-validations") // CEL rules are checked by the policy translation instead
-	keywords(t, func(keyword string, value any) {
+	forEachKeyword(t, func(keyword string, value any) {
 		switch list, _ := value.([]any); {
 		case slices.Contains(known, keyword) || keyword == "x-kubernetes-list-type" && value != "set":
 		case keyword == "required":
@@ -72,13 +72,13 @@ func TestEveryLimitHolds(t *testing.T) {
 }
 
 // forEachKeyword calls found for every keyword in the schema of the CRD's spec, recursively.
-func keywords(t *testing.T, found func(keyword string, value any)) {
+func forEachKeyword(t *testing.T, found func(keyword string, value any)) {
 	var d map[string]any
 	if err := yaml.Unmarshal([]byte(deploy.ClusterNetworkPolicies()), &d); err != nil {
 		t.Fatal(err)
 	}
-	in := func(v any, way ...string) any {
-		for _, name := range way {
+	in := func(v any, path ...string) any {
+		for _, name := range path {
 			v = v.(map[string]any)[name]
 		}
 		return v
@@ -105,9 +105,9 @@ func keywords(t *testing.T, found func(keyword string, value any)) {
 }
 
 // formatPath formats a field path. Each element is a field name, or "" for a list entry.
-func shownWay(way []string) string {
+func formatPath(path []string) string {
 	text := "spec"
-	for _, field := range way {
+	for _, field := range path {
 		if field == "" {
 			text += "[0]"
 		} else {
@@ -118,30 +118,30 @@ func shownWay(way []string) string {
 }
 
 // walkSchema calls found for l and every schema below it, with the path that leads there.
-func each(l *limits, way []string, found func(way []string, l *limits)) {
-	found(way, l)
+func walkSchema(l *crdSchema, path []string, found func(path []string, l *crdSchema)) {
+	found(path, l)
 	if l.Items != nil {
-		each(l.Items, append(slices.Clone(way), ""), found)
+		walkSchema(l.Items, append(slices.Clone(path), ""), found)
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.Properties)) {
-		each(l.Properties[name], append(slices.Clone(way), name), found)
+		walkSchema(l.Properties[name], append(slices.Clone(path), name), found)
 	}
 }
 
 // boundaryCase has one value that satisfies a constraint and one that violates it. errorSuffix is the path of the
 // expected error, relative to the value.
-type limitCase struct {
-	limit, below  string
-	keeps, breaks any
+type boundaryCase struct {
+	keyword, errorSuffix string
+	valid, invalid       any
 }
 
-func (l *limits) cases() []limitCase {
-	var out []limitCase
-	add := func(limit string, keeps, breaks any) { out = append(out, limitCase{limit, "", keeps, breaks}) }
+func (l *crdSchema) boundaryCases() []boundaryCase {
+	var out []boundaryCase
+	add := func(limit string, keeps, breaks any) { out = append(out, boundaryCase{limit, "", keeps, breaks}) }
 	entries := func(n int) []any {
 		list := make([]any, n)
 		for i := range list {
-			if list[i] = sample(l.Items, nil, nil); l.Items.Pattern != "" || l.Items.MaxLength != nil {
+			if list[i] = sampleValue(l.Items, nil, nil); l.Items.Pattern != "" || l.Items.MaxLength != nil {
 				list[i] = fmt.Sprintf("x%d.example.com", i)
 			}
 		}
@@ -150,7 +150,7 @@ func (l *limits) cases() []limitCase {
 	fields := func(n int) map[string]any {
 		object := map[string]any{}
 		for _, name := range slices.Sorted(maps.Keys(l.Properties))[:n] {
-			object[name] = sample(l.Properties[name], nil, nil)
+			object[name] = sampleValue(l.Properties[name], nil, nil)
 		}
 		return object
 	}
@@ -161,7 +161,7 @@ func (l *limits) cases() []limitCase {
 		add("maxItems", entries(*l.MaxItems), entries(*l.MaxItems+1))
 	}
 	if l.ListType == "set" {
-		out = append(out, limitCase{"x-kubernetes-list-type", "[1]", []any{"a.example", "b.example"}, []any{"a.example", "a.example"}})
+		out = append(out, boundaryCase{"x-kubernetes-list-type", "[1]", []any{"a.example", "b.example"}, []any{"a.example", "a.example"}})
 	}
 	if l.MinProperties != nil {
 		add("minProperties", fields(*l.MinProperties), fields(*l.MinProperties-1))
@@ -185,21 +185,21 @@ func (l *limits) cases() []limitCase {
 		add("enum", l.Enum[len(l.Enum)-1], "x"+l.Enum[0])
 	}
 	for _, name := range l.Required {
-		without := sample(l, nil, nil).(map[string]any)
+		without := sampleValue(l, nil, nil).(map[string]any)
 		delete(without, name)
-		out = append(out, limitCase{"required", "." + name, sample(l, nil, nil), without})
+		out = append(out, boundaryCase{"required", "." + name, sampleValue(l, nil, nil), without})
 	}
 	return out
 }
 
 // sampleValue returns a small value that satisfies the schema, with leaf at the end of path.
-func sample(l *limits, way []string, leaf any) any {
+func sampleValue(l *crdSchema, path []string, leaf any) any {
 	switch {
-	case len(way) == 0 && leaf != nil:
+	case len(path) == 0 && leaf != nil:
 		return leaf
 	case l.Items != nil:
 		list := make([]any, 1)
-		list[0] = sample(l.Items, below(way), leaf)
+		list[0] = sampleValue(l.Items, pathTail(path), leaf)
 		return list
 	case l.Minimum != nil:
 		return *l.Minimum
@@ -210,25 +210,25 @@ func sample(l *limits, way []string, leaf any) any {
 	}
 	object := map[string]any{}
 	for _, name := range l.Required {
-		object[name] = sample(l.Properties[name], nil, nil)
+		object[name] = sampleValue(l.Properties[name], nil, nil)
 	}
-	if len(way) > 0 {
-		object[way[0]] = sample(l.Properties[way[0]], below(way), leaf)
+	if len(path) > 0 {
+		object[path[0]] = sampleValue(l.Properties[path[0]], pathTail(path), leaf)
 	} else if l.MinProperties != nil && len(object) < *l.MinProperties {
 		first := slices.Sorted(maps.Keys(l.Properties))[0]
-		object[first] = sample(l.Properties[first], nil, nil)
+		object[first] = sampleValue(l.Properties[first], nil, nil)
 	}
 	return object
 }
 
-func below(way []string) []string { return way[min(1, len(way)):] }
+func pathTail(path []string) []string { return path[min(1, len(path)):] }
 
-func mistakesOf(l *limits, value any) []string {
+func violationsOf(l *crdSchema, value any) []string {
 	var node yaml.Node
 	if err := node.Encode(value); err != nil {
 		return []string{err.Error()}
 	}
 	var found []string
-	l.check("spec", &node, func(field, problem string) { found = append(found, field+": "+problem) })
+	l.validate("spec", &node, func(field, problem string) { found = append(found, field+": "+problem) })
 	return found
 }

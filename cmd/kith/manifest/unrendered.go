@@ -29,24 +29,24 @@ func isChart(dir string) bool {
 	return err == nil && info.IsDir()
 }
 
-func kustomizationMistake(file string) *Mistake {
+func kustomizationError(file string) *Mistake {
 	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s | kith policy … -f -", input.Quote(filepath.Dir(file)))}
 }
 
-func chartMistake(dir string) *Mistake {
+func helmChartError(dir string) *Mistake {
 	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s | kith policy … -f -", input.Quote(dir))}
 }
 
 const templateProblem = "is a template: render it first, with helm template CHART | kith policy … -f -"
 
 // helmDirective matches expressions that occur in Helm templates, but not in the templates of other programs.
-var helm = regexp.MustCompile(`\{\{[^}]*(\.Values|\.Release|\.Chart|\.Capabilities|\binclude\s+"|\btemplate\s+"|\bdefine\s+")`)
+var helmDirective = regexp.MustCompile(`\{\{[^}]*(\.Values|\.Release|\.Chart|\.Capabilities|\binclude\s+"|\btemplate\s+"|\bdefine\s+")`)
 
 // isTemplate reports whether an object contains an unrendered Helm expression.
 func isTemplate(node *yaml.Node) bool {
 	switch node.Kind {
 	case yaml.ScalarNode:
-		return strings.Contains(node.Value, "{{") && helm.MatchString(node.Value)
+		return strings.Contains(node.Value, "{{") && helmDirective.MatchString(node.Value)
 	case yaml.AliasNode:
 		return false
 	case yaml.MappingNode:

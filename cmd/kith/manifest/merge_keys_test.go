@@ -10,7 +10,7 @@ import (
 )
 
 // TestMergeKeysFollowKubectlPrecedence checks that merge keys expand as they do in kubectl.
-func TestMerges(t *testing.T) {
+func TestMergeKeysFollowKubectlPrecedence(t *testing.T) {
 	for text, want := range map[string]string{
 		"{<<: {a: x}}":                       "map[a:x]",
 		"{<<: {a: x, b: x}, a: w}":           "map[a:w b:x]",
@@ -26,11 +26,11 @@ func TestMerges(t *testing.T) {
 		if err := yaml.Unmarshal([]byte("outer: &outer {o: p}\nlabels: "+text), &node); err != nil {
 			t.Fatal(err)
 		}
-		m := merger{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { t.Errorf("%s: line %d: %s", text, line, problem) }}
-		m.merge(node.Content[0])
+		m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { t.Errorf("%s: line %d: %s", text, line, problem) }}
+		m.expand(node.Content[0])
 		var got struct{ Labels map[string]string }
-		d := decoder{fields: map[reflect.Type]map[string][]int{}, unknown: func(int, string) {}, fail: func(int, string, string) {}}
-		_, labels := child(node.Content[0], "labels")
+		d := strictDecoder{fieldCache: map[reflect.Type]map[string][]int{}, onUnknownField: func(int, string) {}, fail: func(int, string, string) {}}
+		_, labels := childNode(node.Content[0], "labels")
 		d.decode(labels, &got.Labels)
 		if fmt.Sprint(got.Labels) != want {
 			t.Errorf("%s: %v, want %s", text, got.Labels, want)
@@ -39,13 +39,13 @@ func TestMerges(t *testing.T) {
 }
 
 // TestMergeKeyExpansionIsBounded checks that a small text whose merge keys expand enormously is rejected.
-func TestMergesAreBounded(t *testing.T) {
+func TestMergeKeyExpansionIsBounded(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  k0: &k0 {a0: 1}\n")
 	for i := range 2000 {
 		fmt.Fprintf(&text, "  k%d: &k%d {<<: [*k%d, *k%d], a%d: 1}\n", i+1, i+1, i, i, i+1)
 	}
-	if _, err := read(text.String()); err == nil || !strings.Contains(err.Error(), "expand to too many values") {
+	if _, err := readText(text.String()); err == nil || !strings.Contains(err.Error(), "expand to too many values") {
 		t.Errorf("error %v", err)
 	}
 }

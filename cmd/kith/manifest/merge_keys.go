@@ -4,34 +4,34 @@ import "go.yaml.in/yaml/v3"
 
 // mergeKeyExpander expands YAML merge keys (<<) in place, as kubectl does. A mapping's own key takes precedence over a
 // merged one, and among merged keys the first one wins.
-type merger struct {
-	fail  func(line int, problem string)
-	state map[*yaml.Node]mergeState
-	added int
+type mergeKeyExpander struct {
+	fail         func(line int, problem string)
+	state        map[*yaml.Node]mergeState
+	addedEntries int
 }
 
 type mergeState int
 
 const (
-	untouched mergeState = iota
-	underWay
-	merged
+	mergeNotStarted mergeState = iota
+	mergeInProgress
+	mergeDone
 )
 
-func (r *reader) merge(at place) {
-	m := merger{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { r.failLine(at, line, "", problem) }}
-	m.merge(at.node)
+func (r *reader) expandMergeKeys(at objectLocation) {
+	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { r.failLine(at, line, "", problem) }}
+	m.expand(at.node)
 }
 
 // expand expands the merge keys in node recursively. A mapping is expanded before it is merged into another.
-func (m *merger) merge(node *yaml.Node) {
-	if node.Kind == yaml.AliasNode || m.state[node] != untouched {
+func (m *mergeKeyExpander) expand(node *yaml.Node) {
+	if node.Kind == yaml.AliasNode || m.state[node] != mergeNotStarted {
 		return // an alias's target is visited where it is defined
 	}
-	m.state[node] = underWay
-	defer func() { m.state[node] = merged }()
+	m.state[node] = mergeInProgress
+	defer func() { m.state[node] = mergeDone }()
 	for _, inside := range node.Content {
-		m.merge(inside)
+		m.expand(inside)
 	}
 	if node.Kind != yaml.MappingNode {
 		return
@@ -41,37 +41,37 @@ func (m *merger) merge(node *yaml.Node) {
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key, value := node.Content[i], node.Content[i+1]
 		if key.Tag == "!!merge" {
-			from = append(from, m.mappings(value)...)
+			from = append(from, m.sourceMappings(value)...)
 			continue
 		}
 		own = append(own, key, value)
-		given[follow(key).Value] = true
+		given[resolveAlias(key).Value] = true
 	}
 	if len(own) == len(node.Content) {
 		return
 	}
 	for _, other := range from {
-		own = append(own, m.missing(given, other)...)
+		own = append(own, m.missingEntries(given, other)...)
 	}
 	node.Content = own
 }
 
 // sourceMappings returns the mappings that a merge key refers to: either one, or a list.
-func (m *merger) mappings(value *yaml.Node) []*yaml.Node {
-	target := follow(value)
+func (m *mergeKeyExpander) sourceMappings(value *yaml.Node) []*yaml.Node {
+	target := resolveAlias(value)
 	if target.Kind == yaml.SequenceNode {
 		var all []*yaml.Node
 		for _, each := range target.Content {
-			if follow(each).Kind != yaml.MappingNode {
-				m.fail(each.Line, "merges "+shown(each)+", want a mapping")
+			if resolveAlias(each).Kind != yaml.MappingNode {
+				m.fail(each.Line, "merges "+describeValue(each)+", want a mapping")
 				continue
 			}
-			all = append(all, follow(each))
+			all = append(all, resolveAlias(each))
 		}
 		return all
 	}
 	if target.Kind != yaml.MappingNode {
-		m.fail(value.Line, "merges "+shown(value)+", want a mapping")
+		m.fail(value.Line, "merges "+describeValue(value)+", want a mapping")
 		return nil
 	}
 	return []*yaml.Node{target}
@@ -79,24 +79,24 @@ func (m *merger) mappings(value *yaml.Node) []*yaml.Node {
 
 // missingEntries returns the entries of other whose keys are not in given, and adds those keys to given. The values are
 // wrapped in aliases, so that the decoder counts them against its expansion limit.
-func (m *merger) missing(given map[string]bool, other *yaml.Node) []*yaml.Node {
-	if m.state[other] == underWay {
+func (m *mergeKeyExpander) missingEntries(given map[string]bool, other *yaml.Node) []*yaml.Node {
+	if m.state[other] == mergeInProgress {
 		m.fail(other.Line, "is merged into itself")
 		return nil
 	}
-	m.merge(other)
+	m.expand(other)
 	var out []*yaml.Node
 	for i := 0; i+1 < len(other.Content); i += 2 {
 		key, value := other.Content[i], other.Content[i+1]
-		name := follow(key).Value
+		name := resolveAlias(key).Value
 		if given[name] {
 			continue
 		}
 		given[name] = true
-		if m.added++; m.added == maxAliased {
+		if m.addedEntries++; m.addedEntries == maxAliasedValues {
 			m.fail(other.Line, "YAML merge keys expand to too many values: inline them")
 		}
-		if m.added >= maxAliased {
+		if m.addedEntries >= maxAliasedValues {
 			return nil
 		}
 		if value.Kind != yaml.AliasNode {

@@ -9,13 +9,13 @@ import (
 
 // Notes about ipBlocks that contain the cluster's own IPs.
 const (
-	podBlocks  = "policies whose ingress ipBlock allows any pod with a matching IP, regardless of labels (use podSelector or namespaceSelector for pods)"
-	nodeBlocks = "policies whose ingress ipBlock allows nodes, and therefore all NodePort clients (externalTrafficPolicy: Local preserves client IPs)"
+	podIPBlockNote  = "policies whose ingress ipBlock allows any pod with a matching IP, regardless of labels (use podSelector or namespaceSelector for pods)"
+	nodeIPBlockNote = "policies whose ingress ipBlock allows nodes, and therefore all NodePort clients (externalTrafficPolicy: Local preserves client IPs)"
 )
 
 // policiesAllowingClusterIPs returns the policies whose ingress ipBlocks allow pods, and those whose ipBlocks allow
 // nodes. It ignores /0 blocks, which clearly intend to allow everything.
-func (r *reader) ownBlocks(podCIDRs []netip.Prefix) (pods, nodes []string) {
+func (r *reader) policiesAllowingClusterIPs(podCIDRs []netip.Prefix) (pods, nodes []string) {
 	var ranges []netip.Prefix
 	for _, n := range r.cluster.Nodes {
 		ranges = append(ranges, n.PodCIDRs...)
@@ -24,11 +24,11 @@ func (r *reader) ownBlocks(podCIDRs []netip.Prefix) (pods, nodes []string) {
 		ranges = podCIDRs
 	}
 	for _, p := range r.cluster.Policies {
-		blocks := ingressBlocks(p)
-		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return r.hasPods(b, ranges) }) {
+		blocks := allowedIngressBlocks(p)
+		if slices.ContainsFunc(blocks, func(b policy.Block) bool { return r.blockContainsPods(b, ranges) }) {
 			pods = append(pods, p.Key().String())
 		}
-		if slices.ContainsFunc(blocks, r.hasNodes) {
+		if slices.ContainsFunc(blocks, r.blockContainsNodes) {
 			nodes = append(nodes, p.Key().String())
 		}
 	}
@@ -36,7 +36,7 @@ func (r *reader) ownBlocks(podCIDRs []netip.Prefix) (pods, nodes []string) {
 }
 
 // allowedIngressBlocks returns the ipBlocks from which a policy accepts ingress, except for /0 blocks.
-func ingressBlocks(p policy.Policy) []policy.Block {
+func allowedIngressBlocks(p policy.Policy) []policy.Block {
 	if p.Ingress == nil {
 		return nil
 	}
@@ -53,14 +53,14 @@ func ingressBlocks(p policy.Policy) []policy.Block {
 
 // blockContainsPods reports whether b contains the IP of a known pod, or may contain future pods because it overlaps a
 // pod range with no exception in that range.
-func (r *reader) hasPods(b policy.Block, ranges []netip.Prefix) bool {
+func (r *reader) blockContainsPods(b policy.Block, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
-	}) || slices.ContainsFunc(r.pods, func(p pod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
+	}) || slices.ContainsFunc(r.pods, func(p parsedPod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
 }
 
 // blockContainsNodes reports whether an Accept rule with b matches traffic that a node sends through the mesh.
-func (r *reader) hasNodes(b policy.Block) bool {
+func (r *reader) blockContainsNodes(b policy.Block) bool {
 	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.Mesh, func(mesh netip.Addr) bool { return b.Contains(n.Behind(mesh, policy.Accept)) })
 	})

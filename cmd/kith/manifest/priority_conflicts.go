@@ -11,11 +11,11 @@ import (
 
 // priorityConflicts returns the pairs of ClusterNetworkPolicies that have the same tier and priority, select a common
 // pod, and have different actions in one direction. The API leaves their order to the implementation.
-func (r *reader) contradictions() []string {
+func (r *reader) priorityConflicts() []string {
 	var pairs []string
-	spaces := map[string]identity.Namespace{}
+	namespaces := map[string]identity.Namespace{}
 	for _, ns := range r.cluster.Namespaces {
-		spaces[ns.Name] = ns
+		namespaces[ns.Name] = ns
 	}
 	all := slices.Clone(r.cluster.Policies)
 	slices.SortFunc(all, policy.Policy.Compare)
@@ -24,8 +24,8 @@ func (r *reader) contradictions() []string {
 			if p.Tier == policy.NetworkPolicy || q.Tier != p.Tier || q.Priority != p.Priority {
 				break
 			}
-			if actsOtherwise(p, q) && slices.ContainsFunc(r.cluster.Pods, func(pod identity.Pod) bool {
-				ns := spaces[pod.Namespace]
+			if haveDifferentActions(p, q) && slices.ContainsFunc(r.cluster.Pods, func(pod identity.Pod) bool {
+				ns := namespaces[pod.Namespace]
 				return selectsPod(p, ns, pod) && selectsPod(q, ns, pod)
 			}) {
 				pairs = append(pairs, p.Name+" and "+q.Name)
@@ -40,7 +40,7 @@ func selectsPod(p policy.Policy, ns identity.Namespace, pod identity.Pod) bool {
 }
 
 // haveDifferentActions reports whether p and q have rules with different actions for the same direction.
-func actsOtherwise(p, q policy.Policy) bool {
+func haveDifferentActions(p, q policy.Policy) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		a, b := p.In(d), q.In(d)
 		if a == nil || b == nil {

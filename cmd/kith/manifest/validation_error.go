@@ -27,14 +27,16 @@ func (m *Mistake) Error() string {
 			b.WriteString(part + ": ")
 		}
 	}
-	return oneLine(b.String() + m.Problem)
+	return escapeNewlines(b.String() + m.Problem)
 }
 
 // escapeNewlines escapes line breaks, so that a name from a manifest cannot start a new line of output.
-func oneLine(text string) string { return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text) }
+func escapeNewlines(text string) string {
+	return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text)
+}
 
 // yamlSyntaxError converts an error of the YAML library ("yaml: line 3: …") to a Mistake.
-func syntaxMistake(file string, err error) *Mistake {
+func yamlSyntaxError(file string, err error) *Mistake {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	m := &Mistake{File: file, Line: 1, Problem: "not YAML: " + text}
 	if part := regexp.MustCompile(`^line (\d+): (.*)`).FindStringSubmatch(text); part != nil {
@@ -47,17 +49,18 @@ func syntaxMistake(file string, err error) *Mistake {
 }
 
 // pathSegment matches one segment of a field path: a key, or an index in brackets.
-var step = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
+var pathSegment = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
 
 // lineOf returns the line of a field or, if it is absent, the line of its closest existing parent.
 func lineOf(node *yaml.Node, field string) int {
 	line := node.Line
-	for _, at := range step.FindAllStringIndex(field, -1) {
-		key, value := child(node, field[at[0]:]) // try the rest of the path as one key, because label keys contain dots
+	for _, at := range pathSegment.FindAllStringIndex(field, -1) {
+		// try the rest of the path as one key, because label keys contain dots
+		key, value := childNode(node, field[at[0]:])
 		if value != nil {
 			return key.Line
 		}
-		if key, value = child(node, field[at[0]:at[1]]); value == nil {
+		if key, value = childNode(node, field[at[0]:at[1]]); value == nil {
 			break
 		}
 		node, line = value, key.Line
@@ -66,8 +69,8 @@ func lineOf(node *yaml.Node, field string) int {
 }
 
 // childNode returns the key and value nodes for one path segment below node, or nil if there are none.
-func child(node *yaml.Node, s string) (key, value *yaml.Node) {
-	node = follow(node)
+func childNode(node *yaml.Node, s string) (key, value *yaml.Node) {
+	node = resolveAlias(node)
 	if index, ok := strings.CutPrefix(s, "["); ok {
 		n, err := strconv.Atoi(strings.TrimSuffix(index, "]"))
 		if err != nil || node.Kind != yaml.SequenceNode || n >= len(node.Content) {
@@ -79,7 +82,7 @@ func child(node *yaml.Node, s string) (key, value *yaml.Node) {
 		return nil, nil
 	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		if keyOf(follow(node.Content[i])) == s {
+		if normalizeKey(resolveAlias(node.Content[i])) == s {
 			return node.Content[i], node.Content[i+1]
 		}
 	}
@@ -87,7 +90,7 @@ func child(node *yaml.Node, s string) (key, value *yaml.Node) {
 }
 
 // resolveAlias returns the target of node if it is an alias, and node itself otherwise.
-func follow(node *yaml.Node) *yaml.Node {
+func resolveAlias(node *yaml.Node) *yaml.Node {
 	if node.Kind == yaml.AliasNode {
 		return node.Alias
 	}
