@@ -31,7 +31,7 @@ func TestAllCRDVersionsHaveTheSameSchema(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !reflect.DeepEqual(l, clusterPolicySpecSchema(t)) {
-			t.Errorf("%s has other limits than the newest", version)
+			t.Errorf("the schema of %s differs from that of the newest version", version)
 		}
 	}
 }
@@ -45,11 +45,11 @@ func TestEverySchemaConstraintIsEnforced(t *testing.T) {
 		for _, c := range l.boundaryCases() {
 			tried[c.keyword]++
 			if found := violationsOf(spec, sampleValue(spec, path, c.valid)); len(found) > 0 {
-				t.Errorf("%s of %s: %v is refused: %v", c.keyword, formatPath(path), c.valid, found)
+				t.Errorf("%s of %s: valid value %v was rejected: %v", c.keyword, formatPath(path), c.valid, found)
 			}
 			found := violationsOf(spec, sampleValue(spec, path, c.invalid))
 			if want := formatPath(path) + c.errorSuffix; len(found) != 1 || !strings.HasPrefix(found[0], want+": ") {
-				t.Errorf("%s of %s: %v leads to %v", c.keyword, want, c.invalid, found)
+				t.Errorf("%s of %s: invalid value %v: got %v, want one error for that field", c.keyword, want, c.invalid, found)
 			}
 		}
 	})
@@ -67,7 +67,7 @@ func TestEverySchemaConstraintIsEnforced(t *testing.T) {
 		}
 	})
 	if !maps.Equal(tried, stated) || tried["maximum"] < 10 || tried["maxItems"] < 6 {
-		t.Errorf("tried %v of %v", tried, stated)
+		t.Errorf("tested constraints %v, want %v", tried, stated)
 	}
 }
 

@@ -106,7 +106,7 @@ func TestErrorsNameLineAndField(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := readText(tt.text)
 			if err == nil || !strings.Contains(err.Error(), "standard input"+tt.want) {
-				t.Errorf("error %v, want %q", err, tt.want)
+				t.Errorf("got error %v, want %q", err, tt.want)
 			}
 		})
 	}
@@ -122,7 +122,7 @@ func TestAliasExpansionIsBounded(t *testing.T) {
 	}
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: &l {app: b}\n---\napiVersion: v1\nkind: Pod\nmetadata: &m\n  name: c\n  annotations: &x {d: e}\n  labels: *x\n")
 	if got := found.Ends[1].Labels["d"]; got != "e" {
-		t.Errorf("label by alias is %q", got)
+		t.Errorf("got aliased label %q, want e", got)
 	}
 }
 
@@ -325,13 +325,13 @@ func TestNonManifestsInDirectoryAreSkipped(t *testing.T) {
 	}
 	for _, name := range []string{"Chart.yaml", "patch.json", "text.yaml", "values.yaml"} {
 		if _, err := Read(Source{Paths: []string{dir + "/real", dir + "/real/" + name}, PodCIDRs: cidrs}); err == nil {
-			t.Errorf("%s is taken though it is named", name)
+			t.Errorf("%s was named explicitly: got no error, want one", name)
 		}
 	}
 	for _, text := range []string{"apiVersion: networking.k8s.io/v1\n", "kind: ClusterNetworkPolicy\n", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"} {
 		writeFile(t, dir+"/real/policy.yaml", text)
 		if _, err := Read(Source{Paths: []string{dir}, PodCIDRs: cidrs}); err == nil {
-			t.Errorf("a folder's policy is passed over: %s", text)
+			t.Errorf("an invalid policy in a directory was skipped: %s", text)
 		}
 	}
 }
@@ -388,7 +388,7 @@ func TestListsAreSplitOnlyWhereSafe(t *testing.T) {
 			lines = append(lines, c.lineOffset)
 		}
 		if !slices.Equal(lines, tt.lines) {
-			t.Errorf("%s: %v, want %v", tt.name, lines, tt.lines)
+			t.Errorf("%s: got lines %v, want %v", tt.name, lines, tt.lines)
 		}
 	}
 }

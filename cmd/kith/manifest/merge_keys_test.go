@@ -46,6 +46,6 @@ func TestMergeKeyExpansionIsBounded(t *testing.T) {
 		fmt.Fprintf(&text, "  k%d: &k%d {<<: [*k%d, *k%d], a%d: 1}\n", i+1, i+1, i, i, i+1)
 	}
 	if _, err := readText(text.String()); err == nil || !strings.Contains(err.Error(), "expand to too many values") {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want one about too many values", err)
 	}
 }

@@ -70,12 +70,12 @@ func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := readText(tt.text)
 			if err == nil {
-				t.Fatal("is taken")
+				t.Fatal("got no error, want some")
 			}
 			got := strings.Split(err.Error(), "\n")
 			same := slices.EqualFunc(got, tt.want, func(got, want string) bool { return strings.HasPrefix(got, "standard input"+want) })
 			if !same {
-				t.Errorf("%d mistakes, want %d:\n%s\nwant\n%s", len(got), len(tt.want), err, strings.Join(tt.want, "\n"))
+				t.Errorf("got %d errors, want %d:\n%s\nwant\n%s", len(got), len(tt.want), err, strings.Join(tt.want, "\n"))
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 				t.Errorf("ends %v, notes %q, want %q", found.Ends, found.Notes, tt.note)
 			}
 			if tt.not != "" && strings.Contains(strings.Join(found.Notes, "\n"), tt.not) {
-				t.Errorf("notes %q", found.Notes)
+				t.Errorf("got notes %q, want none with %q", found.Notes, tt.not)
 			}
 		})
 	}

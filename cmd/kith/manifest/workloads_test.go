@@ -99,6 +99,6 @@ func TestGenerateNameIsAllowedOnlyForWorkloads(t *testing.T) {
 		}
 	}
 	if _, err := readText("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {generateName: a-}}"); err == nil || !strings.Contains(err.Error(), "metadata.name: is missing") {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want a missing name", err)
 	}
 }
