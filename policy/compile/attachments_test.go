@@ -60,14 +60,14 @@ func TestAttachmentOpensOnlyWhenPodIsKnown(t *testing.T) {
 			if e.Opens() {
 				opens++
 			} else if opens > 0 {
-				t.Errorf("%s: %s comes after what opens", s.name, e.Set)
+				t.Errorf("%s: an element of %s comes after the elements that open the interface", s.name, e.Set)
 			}
 			if e.Set == ruleset.MapIngress4 {
 				chains++
 			}
 		}
 		if opens > 0 && chains == 0 {
-			t.Errorf("%s: opens in a transaction without the pod's chain:\n%s", s.name, tx)
+			t.Errorf("%s: the transaction opens the interface without the pod's chain:\n%s", s.name, tx)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestNamedPortResolvesPerPodInIPBlock(t *testing.T) {
 	}
 	c.DeletePod(in.Pods[2].Key())
 	if d := cmp.Diff(want[:1], set()); d != "" {
-		t.Errorf("after the pod went (-want +got)\n%s", d)
+		t.Errorf("after the pod was deleted (-want +got)\n%s", d)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestDeletingAllInputLeavesNoState(t *testing.T) {
 		left := len(c.policies) + len(c.policiesByNamespace) + len(c.subjects) + len(c.attachments) + len(c.addressClaims) + len(c.chains) + len(c.chainsByPolicy) +
 			len(c.namedPortChains) + len(c.identityRefs) + c.podDenyGroups + len(c.peers.byName) + len(c.peers.byNamespace) + len(c.peers.clusterWide) + len(c.peers.setsByIdentity)
 		if left > 0 {
-			t.Fatalf("seed %d: %d things stay: %+v", seed, left, c)
+			t.Fatalf("seed %d: got %d index entries, want none: %+v", seed, left, c)
 		}
 	}
 }
@@ -173,12 +173,12 @@ func TestUnselectedPodAddsNoElements(t *testing.T) {
 	c.Commit()
 	c.PutPod(identity.Pod{Namespace: "tea", Name: "far", UID: "9", Labels: map[string]string{"app": "tea"}, Addresses: mustAddrs("10.244.2.99")})
 	if tx := c.Commit(); !tx.Empty() {
-		t.Errorf("a pod nobody names:\n%s", tx)
+		t.Errorf("got a transaction for a pod that no rule selects, want none:\n%s", tx)
 	}
 	c.PutPod(identity.Pod{Namespace: "coffee", Name: "shop2", UID: "10", Labels: map[string]string{"app": "coffeeshop"}, Addresses: mustAddrs("10.244.2.98")})
 	tx := c.Commit()
 	if len(tx.AddElements) != 1 || len(tx.DeleteElements)+len(tx.SetRules)+len(tx.AddSets) != 0 {
-		t.Errorf("a pod with a known identity is not one element:\n%s", tx)
+		t.Errorf("got this transaction for a pod with a known identity, want one added element:\n%s", tx)
 	}
 }
 

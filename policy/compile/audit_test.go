@@ -62,7 +62,7 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 		}
 		applyTransaction(t, kernel, c.Commit())
 		if d := cmp.Diff(strings.Split(want.String(), "\n"), strings.Split(kernel.String(), "\n")); d != "" {
-			t.Fatalf("seed %d: (-without what is audited +table):\n%s", seed, d)
+			t.Fatalf("seed %d: (-enforced policies only +got):\n%s", seed, d)
 		}
 		if n := c.Counts(); n.Policies != len(in.Policies) || n.Audited != len(withAudited.Audited) {
 			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited", seed, n, len(in.Policies), len(withAudited.Audited))
@@ -72,7 +72,7 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 		differ += checkAuditVerdicts(t, c, withAudited, r)
 	}
 	if audited < 50 || differ < 50 {
-		t.Errorf("%d policies are audited, and decide %d times otherwise: this shows little", audited, differ)
+		t.Errorf("got %d audited policies and %d differing verdicts, want at least 50 of each", audited, differ)
 	}
 }
 
@@ -90,7 +90,7 @@ func checkAuditVerdicts(t *testing.T, c *Compiler, withAudited policy.Cluster, r
 			now, want := at(policy.Decide(withAudited, f)), at(policy.Decide(enforced, f))
 			would, differs := part.Audit(f, at(policy.Decide(part, f)))
 			if would.Allowed != want.Allowed || differs != (now.Allowed != want.Allowed) {
-				t.Fatalf("%+v: would decide %+v, enforced it decides %+v", f, would, want)
+				t.Fatalf("%+v: got the audit verdict %+v, want %+v", f, would, want)
 			}
 			if differs {
 				differ++

@@ -94,7 +94,7 @@ func BenchmarkRemotePod(b *testing.B) {
 	for b.Loop() {
 		c.PutPod(p)
 		if c.Commit().Empty() {
-			b.Fatal("nothing to write for a new pod that policies name")
+			b.Fatal("got an empty transaction for a new pod that policies select")
 		}
 		c.DeletePod(p.Key())
 		c.Commit()
@@ -204,7 +204,7 @@ func BenchmarkDisjoint(b *testing.B) {
 	}
 	for b.Loop() {
 		if cut, ok := makeDisjoint(boxes); !ok || len(cut) != len(boxes) {
-			b.Fatalf("%d boxes became %d", len(boxes), len(cut))
+			b.Fatalf("%d disjoint ranges were split into %d", len(boxes), len(cut))
 		}
 	}
 }

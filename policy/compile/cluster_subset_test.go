@@ -38,6 +38,6 @@ func TestPartGivesSameVerdictAsWholeCluster(t *testing.T) {
 		}
 	}
 	if denied < 100 {
-		t.Errorf("only %d flows are denied", denied)
+		t.Errorf("got %d denied flows, want at least 100", denied)
 	}
 }

@@ -126,13 +126,13 @@ func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
 			elements += len(s.Elements)
 		}
 		if got := c.Counts().Elements; got != elements || elements == 0 {
-			t.Fatalf("seed %d: %d elements are counted, there are %d", seed, got, elements)
+			t.Fatalf("seed %d: got an element count of %d, want %d", seed, got, elements)
 		}
 		if tx := c.Commit(); !tx.Empty() {
-			t.Fatalf("seed %d: a commit after nothing is\n%s", seed, tx)
+			t.Fatalf("seed %d: got a transaction without any change:\n%s", seed, tx)
 		}
 		if tx := ruleset.Diff(kernel, want); !tx.Empty() {
-			t.Fatalf("seed %d: Diff of equals is\n%s", seed, tx)
+			t.Fatalf("seed %d: got a difference between equal rulesets:\n%s", seed, tx)
 		}
 	}
 }
@@ -154,10 +154,10 @@ func TestDiffReplacesTableWhenSetTypeChanges(t *testing.T) {
 	have.Sets[ruleset.SetOwn4].Interval = false
 	tx := ruleset.Diff(have, want)
 	if !tx.Replace {
-		t.Error("a set of another shape: Replace is not set")
+		t.Error("Replace is not set, although a set changes its type")
 	}
 	if len(tx.AddSets) != len(want.Sets) || len(tx.AddChains) != len(want.Chains) {
-		t.Errorf("Replace brings %d sets and %d chains, want %d and %d", len(tx.AddSets), len(tx.AddChains), len(want.Sets), len(want.Chains))
+		t.Errorf("the replacement has %d sets and %d chains, want %d and %d", len(tx.AddSets), len(tx.AddChains), len(want.Sets), len(want.Chains))
 	}
 }
 
@@ -211,7 +211,7 @@ func checkConsistency(t *testing.T, r ruleset.Ruleset) {
 		for _, rule := range c.Rules {
 			for _, e := range rule.Exprs {
 				if l, ok := e.(ruleset.Lookup); ok && r.Sets[l.Set] == nil {
-					t.Fatalf("chain %s names set %s", c.Name, l.Set)
+					t.Fatalf("chain %s refers to the missing set %s", c.Name, l.Set)
 				}
 			}
 		}
@@ -219,7 +219,7 @@ func checkConsistency(t *testing.T, r ruleset.Ruleset) {
 	for _, s := range r.Sets {
 		for k, v := range s.Elements {
 			if v.Verdict.Kind == ruleset.Jump && r.Chains[v.Verdict.Chain] == nil {
-				t.Fatalf("set %s names chain %s", s.Name, v.Verdict.Chain)
+				t.Fatalf("set %s refers to the missing chain %s", s.Name, v.Verdict.Chain)
 			}
 			for o := range s.Elements {
 				if s.Interval && o != k && keysOverlap(s.SetSpec, k, o) {
@@ -269,7 +269,7 @@ func TestPolicyChangeEvaluatesFewSelectors(t *testing.T) {
 	c.PutPolicy(in.Policies[200])
 	c.Commit()
 	if times > 100 {
-		t.Errorf("%d selectors are asked when a policy for no pod changes", times)
+		t.Errorf("got %d selector evaluations for a policy that selects no pod, want at most 100", times)
 	}
 }
 
@@ -293,9 +293,9 @@ func TestNodeSelectorIsEvaluatedOncePerNode(t *testing.T) {
 	c := CompilerOf(in)
 	c.Commit()
 	if n := len(in.Network.Nodes); times != n {
-		t.Errorf("the selector of %d nodes is asked %d times", n, times)
+		t.Errorf("the selector for %d nodes was evaluated %d times, want once per node", n, times)
 	}
 	if got := c.Counts().Chains; got < 50 {
-		t.Errorf("there are %d chains: this shows nothing", got)
+		t.Errorf("got %d chains, want at least 50", got)
 	}
 }

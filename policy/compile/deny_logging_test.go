@@ -14,16 +14,16 @@ func TestDenyLoggingCanBeToggled(t *testing.T) {
 	without.Network.Reports = false
 	want := Compile(without).String()
 	if !strings.Contains(with, "log prefix") || strings.Contains(want, "log prefix") || strings.Contains(want, "_denied_") {
-		t.Error("the rules do not report as they should")
+		t.Error("want log rules if and only if Reports is set")
 	}
 	c := CompilerOf(in)
 	c.Ruleset()
 	c.SetNetwork(without.Network)
 	if got := c.Ruleset().String(); got != want {
-		t.Error("a compiler that reported before leaves something behind")
+		t.Error("after Reports was turned off, the ruleset differs from one compiled without it")
 	}
 	c.SetNetwork(in.Network)
 	if got := c.Ruleset().String(); got != with {
-		t.Error("a compiler that did not report before does not report all")
+		t.Error("after Reports was turned on, the ruleset differs from one compiled with it")
 	}
 }

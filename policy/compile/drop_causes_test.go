@@ -54,13 +54,13 @@ func TestEveryDropHasACause(t *testing.T) {
 	}
 	slices.Sort(got)
 	if d := cmp.Diff(want, got); d != "" {
-		t.Errorf("whose policies deny (-want +got):\n%s", d)
+		t.Errorf("tiers and directions with drop rules (-want +got):\n%s", d)
 	}
 	if tier, direction, ok := ruleset.DeciderOf("input"); ok {
-		t.Errorf("the chain input is one of %s for %s", tier, direction)
+		t.Errorf("DeciderOf(input) = %s, %s; want no policy chain", tier, direction)
 	}
 	if tier, direction, ok := ruleset.DeciderOf(ruleset.ChainName(policy.Baseline, policy.Egress, "0") + untrackedSuffix); tier != policy.Baseline || direction != policy.Egress || !ok {
-		t.Errorf("a chain of the Baseline tier for egress is one of %s for %s", tier, direction)
+		t.Errorf("DeciderOf = %s, %s; want Baseline, egress", tier, direction)
 	}
 }
 

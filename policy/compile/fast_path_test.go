@@ -23,9 +23,9 @@ func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
 		policy policy.Policy
 		want   []string
 	}{
-		"a plain policy":          {policy.Policy{Ingress: &policy.Rules{}, Egress: &policy.Rules{}}, all},
-		"one with a term":         {policy.Policy{Ingress: &policy.Rules{}, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
-		"one that names a domain": {policy.Policy{Egress: &domain}, all[1:]},
+		"a plain policy":     {policy.Policy{Ingress: &policy.Rules{}, Egress: &policy.Rules{}}, all},
+		"a scheduled policy": {policy.Policy{Ingress: &policy.Rules{}, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
+		"an FQDN rule":       {policy.Policy{Egress: &domain}, all[1:]},
 	} {
 		c.policy.Namespace, c.policy.Name, c.policy.Subject = "coffee", "one", labels.Everything()
 		in.Policies = []policy.Policy{c.policy}

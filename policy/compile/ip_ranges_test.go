@@ -74,7 +74,7 @@ func TestSubtractRangesRemovesExactlyTheHoles(t *testing.T) {
 				}
 			}
 			if got > 1 || (got == 1) != want {
-				t.Fatalf("%v without %v is %v: %s is in %d of it", whole, holes, left, a, got)
+				t.Fatalf("%v minus %v = %v, in which %s wrongly occurs %d times", whole, holes, left, a, got)
 			}
 		}
 	}
@@ -94,7 +94,7 @@ func TestMakeDisjointKeepsCoverageWithoutOverlap(t *testing.T) {
 				for _, proto := range []uint8{6, 17} {
 					in, out := countCovering(boxes, lowAddr(i), proto, port), countCovering(cut, lowAddr(i), proto, port)
 					if out > 1 || (in > 0) != (out == 1) {
-						t.Fatalf("%v cut into %v: %d %d/%d is in %d and %d", boxes, cut, i, port, proto, in, out)
+						t.Fatalf("%v split into %v: address %d, port %d/%d is in %d input and %d output ranges", boxes, cut, i, port, proto, in, out)
 					}
 				}
 			}

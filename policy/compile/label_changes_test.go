@@ -42,7 +42,7 @@ func TestPodStakeReportsOnlyPoliciesThatCanWidenAccess(t *testing.T) {
 			p.Labels = maps.Clone(p.Labels)
 			p.Labels["more"] = "yes"
 			if _, got := CompilerOf(in).PodStake(p); got != c.want {
-				t.Errorf("at stake: %t, want %t", got, c.want)
+				t.Errorf("PodStake = %t, want %t", got, c.want)
 			}
 		})
 	}

@@ -38,7 +38,7 @@ func TestMemoryPerRemotePodIsBelowOneKilobyte(t *testing.T) {
 		})
 	}
 	if tx := c.Commit(); len(tx.AddElements) < pods {
-		t.Errorf("%d elements for %d pods that a rule names", len(tx.AddElements), pods)
+		t.Errorf("got %d elements for %d selected pods, want at least one each", len(tx.AddElements), pods)
 	}
 	if got := (liveHeapBytes() - before) / pods; got > limit {
 		t.Errorf("%d bytes for each pod, want at most %d", got, limit)

@@ -29,15 +29,15 @@ func TestSetProvedReplacesEarlierPathMTUs(t *testing.T) {
 		fresh.SetProved(all)
 		want := fresh.Ruleset()
 		if got := ruleset.Diff(c.Ruleset(), want); !got.Empty() {
-			t.Fatalf("%v proved: not as if it were the first:\n%s", all, got)
+			t.Fatalf("SetProved(%v): the ruleset differs from that of a new compiler:\n%s", all, got)
 		}
 		if tx.Empty() != ruleset.Diff(have, want).Empty() {
-			t.Fatalf("%v proved: a write of\n%s", all, tx)
+			t.Fatalf("SetProved(%v): want a transaction exactly if the ruleset changed, got\n%s", all, tx)
 		}
 		have = want
 		c.SetProved(all)
 		if again := c.Commit(); !again.Empty() {
-			t.Fatalf("%v proved twice:\n%s", all, again)
+			t.Fatalf("repeating SetProved(%v): want no transaction, got\n%s", all, again)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestSetProvedKeepsSmallerMTUOfSharedIP(t *testing.T) {
 		c.SetProved(all)
 		text := c.Ruleset().String()
 		if !slices.Equal(c.Ruleset().Proofs(), []ruleset.Proof{{Address: shared, Size: 1400}}) || strings.Contains(text, "1500") {
-			t.Errorf("%v:\n%s", all, text)
+			t.Errorf("SetProved(%v): want only the MTU 1400, got\n%s", all, text)
 		}
 	}
 }

@@ -103,7 +103,7 @@ func BenchmarkPublishedUpdates(b *testing.B) {
 				pod := identity.Pod{Namespace: "ns0", Name: "new", Labels: kind.labels, Addresses: []netip.Addr{netip.MustParseAddr("11.1.0.1")}}
 				for b.Loop() {
 					if c.PutPod(pod); c.Commit().Empty() {
-						b.Fatal("no selector takes the pod")
+						b.Fatal("no selector matches the pod")
 					}
 					c.DeletePod(pod.Key())
 					c.Commit()

@@ -30,7 +30,7 @@ func TestEachRateLimitHasItsOwnChain(t *testing.T) {
 	c.SetLimits(nil)
 	c.Commit()
 	if left := chainNamesWithPrefix(c, limitPodPrefix); len(left) > 0 {
-		t.Errorf("without limits there are the chains %v", left)
+		t.Errorf("got the chains %v without limits, want none", left)
 	}
 	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {
 		if n := len(c.Ruleset().Sets[set].Elements); n > 0 {
@@ -72,12 +72,12 @@ func TestLimitsDoNotDependOnOrder(t *testing.T) {
 		}
 	}
 	if a, b := chainNamesWithPrefix(first, limitPodPrefix), chainNamesWithPrefix(then, limitPodPrefix); !slices.Equal(a, b) || len(a) != 3 {
-		t.Errorf("chains %v and %v", a, b)
+		t.Errorf("got the chains %v and %v, want the same three", a, b)
 	}
 	then.Commit()
 	then.SetLimits(slices.Clone(some))
 	then.SetRate(100)
 	if tx := then.Commit(); !tx.Empty() {
-		t.Errorf("the same limits write\n%s", tx)
+		t.Errorf("setting the same limits again: want no transaction, got\n%s", tx)
 	}
 }

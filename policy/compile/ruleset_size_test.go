@@ -84,26 +84,26 @@ func TestElementCountIsLinearInPeersAndPorts(t *testing.T) {
 		eachClass = append(eachClass, policy.Rule{Peers: []policy.Peer{nthCIDRPeer(i), stranger}, Ports: nonAdjacentPorts(5 * many)[5*i : 5*i+5]})
 	}
 	for name, in := range map[string]Input{
-		"a class for each":              clusterWithEgressRules(distinctRemotePods(many), eachClass...),
-		"networks and ports":            clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(many)}),
-		"identities and ports":          clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: nonAdjacentPorts(many)}),
-		"identities and ranges":         clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(1, 9), tcpPorts(20, 29), tcpPorts(40, 49)}}),
-		"holes and ports":               clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
-		"a rule for each port":          clusterWithEgressRules(distinctRemotePods(many), eachPort...),
-		"a rule for each network":       clusterWithEgressRules(nil, eachNetwork...),
-		"a rule for each, of each":      clusterWithEgressRules(nil, eachPair...),
-		"networks under few ports each": clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(maxExpandedPorts)}),
+		"a port class per rule":       clusterWithEgressRules(distinctRemotePods(many), eachClass...),
+		"networks and ports":          clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(many)}),
+		"identities and ports":        clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: nonAdjacentPorts(many)}),
+		"identities and ranges":       clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(1, 9), tcpPorts(20, 29), tcpPorts(40, 49)}}),
+		"holes and ports":             clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
+		"a rule for each port":        clusterWithEgressRules(distinctRemotePods(many), eachPort...),
+		"a rule for each network":     clusterWithEgressRules(nil, eachNetwork...),
+		"a rule per network and port": clusterWithEgressRules(nil, eachPair...),
+		"networks with few ports":     clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(maxExpandedPorts)}),
 	} {
 		in.Policies[0].Subject = mustSelector(t, "*")
 		empty := in
 		empty.Policies = nil
 		r := Compile(in)
 		if got, limit := countElements(r)-countElements(Compile(empty)), maxExpandedPorts*4*many; got > limit {
-			t.Errorf("%s: %d elements, more than %d", name, got, limit)
+			t.Errorf("%s: got %d elements, want at most %d", name, got, limit)
 		}
 		for chain, c := range r.Chains {
 			if len(c.Rules) > 25 {
-				t.Errorf("%s: chain %s has %d rules", name, chain, len(c.Rules))
+				t.Errorf("%s: chain %s has %d rules, want at most 25", name, chain, len(c.Rules))
 			}
 		}
 	}
@@ -120,7 +120,7 @@ func TestSubtractRangesDoesNotAllocatePerHole(t *testing.T) {
 		return testing.AllocsPerRun(1, func() { subtractRanges(whole, holes) })
 	}
 	if few, many := cost(100), cost(1600); many > 4*few+100 {
-		t.Errorf("%.0f allocations for 100 holes are %.0f for 1600", few, many)
+		t.Errorf("got %.0f allocations for 100 holes and %.0f for 1600, want sublinear growth", few, many)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 			tx := c.Commit()
 			for _, e := range tx.DeleteElements {
 				if specs[e.Set] == nil || specs[e.Set].Interval {
-					t.Fatalf("%s, %s: an element is taken out of %s", name, tier, e.Set)
+					t.Fatalf("%s, %s: an element is deleted from the interval set %s", name, tier, e.Set)
 				}
 			}
 			if len(tx.DeleteSets) == 0 {
@@ -180,15 +180,15 @@ func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 		return out
 	}
 	if got := lists(); got["net4"] != 1 || got["ports"] != 2 {
-		t.Errorf("two policies have the lists %v", got)
+		t.Errorf("got the lists %v for two policies, want one net4 and two ports", got)
 	}
 	c.DeletePolicy(in.Policies[0].Key())
 	if got := lists(); got["net4"] != 1 || got["ports"] != 1 {
-		t.Errorf("the policy that is left has the lists %v", got)
+		t.Errorf("got the lists %v for one policy, want one net4 and one ports", got)
 	}
 	c.DeletePolicy(in.Policies[1].Key())
 	if got := lists(); len(got) > 0 || len(c.lists) > 0 {
-		t.Errorf("no policy has the lists %v", got)
+		t.Errorf("got the lists %v without policies, want none", got)
 	}
 }
 
@@ -229,7 +229,7 @@ func checkSameRulesWithHash(t *testing.T, in Input, hash func(string) string) {
 	got := expandedRulesBySubject(c.Ruleset())
 	for key, rules := range want {
 		if got[key] != rules {
-			t.Fatalf("%s is sent to\n%s\nnot to\n%s", key, got[key], rules)
+			t.Fatalf("%s: got the rules\n%s\nwant\n%s", key, got[key], rules)
 		}
 	}
 }

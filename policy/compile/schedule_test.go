@@ -56,15 +56,15 @@ func TestPastSchedulesLeaveNoTimedChains(t *testing.T) {
 			enforced.Policies[i].Term = policy.Term{}
 		}
 		if d := cmp.Diff(strings.Split(Compile(enforced).String(), "\n"), strings.Split(kernel.String(), "\n")); d != "" {
-			t.Fatalf("seed %d: (-without what has lapsed +table):\n%s", seed, d)
+			t.Fatalf("seed %d: (-unexpired policies only +got):\n%s", seed, d)
 		}
 		if n := c.Counts(); n.Policies != len(in.Policies) || n.Audited != len(withAudited.Audited) || countTimedChains(c) > 0 || !c.NextSwitchover().IsZero() {
-			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited; %d chains ask for the time", seed, n, len(in.Policies), len(withAudited.Audited), countTimedChains(c))
+			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited; %d timed chains, want none", seed, n, len(in.Policies), len(withAudited.Audited), countTimedChains(c))
 		}
 		lapsed += len(withAudited.Audited)
 	}
 	if lapsed < 20 {
-		t.Errorf("%d policies lapsed: this shows little", lapsed)
+		t.Errorf("got %d expired policies, want at least 20", lapsed)
 	}
 }
 
@@ -103,6 +103,6 @@ func TestPodHasAtMostTwoSwitchovers(t *testing.T) {
 		t.Errorf("switchovers at %v, want %v", got, want)
 	}
 	if l := c.Listeners()[a.Addresses[0]]; !slices.Equal(l.Domains, []policy.Domain{"api.example.com"}) {
-		t.Errorf("the pod's name servers are heard for %v", l.Domains)
+		t.Errorf("got the domains %v, want api.example.com", l.Domains)
 	}
 }

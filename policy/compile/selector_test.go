@@ -37,7 +37,7 @@ func FuzzSelector(f *testing.F) {
 			}
 		}
 		if selectorKey(a) == selectorKey(b) && a.Matches(plain) != b.Matches(plain) {
-			t.Errorf("%q and %q go by the name %q and do not match %v alike", one, other, selectorKey(a), m)
+			t.Errorf("%q and %q have the same key %q, but differ on %v", one, other, selectorKey(a), m)
 		}
 	})
 }
@@ -48,6 +48,6 @@ func TestSelectorKeyDistinguishesNilNothingAndEverything(t *testing.T) {
 		names[selectorKey(s)] = true
 	}
 	if len(names) != 3 {
-		t.Errorf("no selector, nothing and everything share a name: %v", names)
+		t.Errorf("got the keys %v for nil, Nothing and Everything, want three", names)
 	}
 }

@@ -69,7 +69,7 @@ func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
 	c.DeletePolicy(policy.Name{Name: "all-ports"})
 	c.Commit()
 	if d := cmp.Diff(Compile(clusterWithNodeLabels()).String(), c.Ruleset().String()); d != "" {
-		t.Errorf("something stays (-never there +deleted)\n%s", d)
+		t.Errorf("after the policies were deleted (-want +got)\n%s", d)
 	}
 }
 
@@ -133,11 +133,11 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 	in.Policies[0] = last
 	tx := ruleset.Diff(before, Compile(in))
 	if len(tx.DeleteElements)+len(tx.DeleteSets)+len(tx.DeleteChains) > 0 {
-		t.Errorf("a new first rule takes something away:\n%s", tx)
+		t.Errorf("adding a rule deletes objects:\n%s", tx)
 	}
 	for _, e := range tx.AddElements {
 		if before.Sets[e.Set] != nil {
-			t.Errorf("a new rule that passes adds to %s", e.Set)
+			t.Errorf("adding a Pass rule adds elements to the existing set %s", e.Set)
 		}
 	}
 }
@@ -156,12 +156,12 @@ func TestRestrainsIsFalseForAcceptSets(t *testing.T) {
 			if strings.Contains(name, "_accept_") || strings.HasPrefix(name, "in_") {
 				accept++
 				if c.Restrains() {
-					t.Errorf("an element of %s restrains", name)
+					t.Errorf("Restrains is true for an element of %s, want false", name)
 				}
 			}
 		}
 	}
 	if restrain == 0 || accept == 0 {
-		t.Errorf("%d elements restrain, %d accept", restrain, accept)
+		t.Errorf("got %d restraining and %d accepting elements, want some of each", restrain, accept)
 	}
 }
