@@ -29,7 +29,7 @@ func TestInAuditRequiresExactAnnotation(t *testing.T) {
 			p.Mode, _ = ParseMode(tt.policy)
 		}
 		if got := p.InAudit(tt.namespace); got != tt.audit {
-			t.Errorf("%+v: in audit mode %t", tt, got)
+			t.Errorf("%+v: InAudit = %t, want %t", tt, got, tt.audit)
 		}
 	}
 }
@@ -50,18 +50,18 @@ func TestAuditReportsDenialWithoutEnforcing(t *testing.T) {
 	}
 	audited, enforced := Decide(c, to(1)), Decide(c, to(0))
 	if !audited.Allowed || enforced.Allowed {
-		t.Errorf("to b %+v, to a %+v", audited, enforced)
+		t.Errorf("got %+v for the audited namespace and %+v for the enforced one, want allowed and denied", audited, enforced)
 	}
 	if would, differs := c.Audit(to(1), audited.Ingress); !differs || would.Allowed || would.Direction != Ingress {
-		t.Errorf("would decide %+v, %t", would, differs)
+		t.Errorf("Audit = %+v, %t, want an ingress denial that differs", would, differs)
 	}
-	for name, same := range map[string]Decision{"the other end": audited.Egress, "what is enforced": enforced.Ingress} {
+	for name, same := range map[string]Decision{"other direction": audited.Egress, "enforced policy": enforced.Ingress} {
 		f := to(1)
 		if !same.Allowed {
 			f = to(0)
 		}
 		if would, differs := c.Audit(f, same); differs {
-			t.Errorf("%s would decide %+v", name, would)
+			t.Errorf("%s: Audit = %+v, want no difference", name, would)
 		}
 	}
 }

@@ -148,7 +148,7 @@ func TestDecideRequiresEgressAndIngressToAllow(t *testing.T) {
 		}
 		v := policy.Decide(c, policy.Flow{Source: addr("10.244.1.5"), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80})
 		if v.Allowed != tt.want {
-			t.Errorf("egress %v, ingress %v: allowed is %t", tt.egress, tt.ingress, v.Allowed)
+			t.Errorf("egress %v, ingress %v: got allowed %t, want %t", tt.egress, tt.ingress, v.Allowed, tt.want)
 		}
 	}
 }
@@ -160,7 +160,7 @@ func TestDecideAttributesReusedIPToNewestPod(t *testing.T) {
 	c.Pods = append(c.Pods, ghost)
 	c.Policies = []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}})}
 	if v := policy.Decide(c, policy.Flow{Source: addr("10.244.2.6"), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80}); v.Allowed {
-		t.Errorf("the address's former owner is let in: %+v", v.Ingress)
+		t.Errorf("got %+v, want a denial: the IP's previous pod must not count", v.Ingress)
 	}
 }
 
@@ -169,6 +169,6 @@ func TestDecideIgnoresPodOfUnknownNamespace(t *testing.T) {
 	c.Namespaces = c.Namespaces[:1]
 	c.Policies = []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustParseSelector(t, "!team"), Pods: labels.Everything()}}})}
 	if v := policy.Decide(c, policy.Flow{Source: addr("10.244.2.6"), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80}); v.Allowed {
-		t.Errorf("a pod whose namespace's labels are not known is taken for one without them: %+v", v.Ingress)
+		t.Errorf("got %+v, want a denial: an unknown namespace must not match as if it had no labels", v.Ingress)
 	}
 }

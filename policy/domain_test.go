@@ -22,7 +22,7 @@ func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 	} {
 		for name, want := range names {
 			if got := policy.MakeDomain(rule).Matches(policy.MakeDomain(name)); got != want {
-				t.Errorf("%s means %s: %t, want %t", rule, name, got, want)
+				t.Errorf("%s matches %s: got %t, want %t", rule, name, got, want)
 			}
 		}
 	}

@@ -21,19 +21,19 @@ func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
 			for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 				m, found := policy.Nearest(c, f, d)
 				if d.Allowed && found {
-					t.Fatalf("seed %d: %v is allowed, and near is %+v", s, f, m)
+					t.Fatalf("seed %d: %v is allowed, but got the near miss %+v", s, f, m)
 				}
 				if !found {
 					continue
 				}
 				near++
 				if len(m.Differs) == 0 || strings.Contains(strings.Join(m.Differs, ";"), "%!") {
-					t.Fatalf("seed %d: %v is denied (%s), and differs from %+v in nothing\n%s", s, f, d.Reason, m, random.Describe(c))
+					t.Fatalf("seed %d: %v is denied (%s), but the near miss %+v has no valid mismatch text\n%s", s, f, d.Reason, m, random.Describe(c))
 				}
 			}
 		}
 	}
 	if near < 500 {
-		t.Errorf("only %d rules were near: this shows little", near)
+		t.Errorf("got %d near misses, want at least 500 for a meaningful test", near)
 	}
 }

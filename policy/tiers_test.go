@@ -110,7 +110,7 @@ func checkSelfTrafficAllowed(t *testing.T, c policy.Cluster, f policy.Flow) {
 	t.Helper()
 	f.Hairpin = false
 	if v := policy.Decide(c, f); !v.Allowed || v.Ingress.Tier+v.Egress.Tier != "" {
-		t.Errorf("a pod to its own address: %+v", v)
+		t.Errorf("pod to its own IP: got %+v, want allowed with no deciding tier", v)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestHolderAttributesConnectionToClientOrServerPod(t *testing.T) {
 	} {
 		got, ok := testAddresses().Holder(Connection{Opener: addr(tt.from), Answerer: addr(tt.to)})
 		if got != tt.want || ok != (tt.want != Holder{}) {
-			t.Errorf("%s: held by %v, want %v", tt.name, got, tt.want)
+			t.Errorf("%s: got owner %v, want %v", tt.name, got, tt.want)
 		}
 	}
 }
@@ -90,20 +90,20 @@ func TestJudgeLimitsAndEvictsAboveFairShare(t *testing.T) {
 		{"one has nearly all", newTestCensus(tcpEstablished, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{clientHolder(0): 250}},
 		{"two have nearly all", newTestCensus(tcpEstablished, 450, 20, 480), Watch{},
 			[]Excess{limited(2, 480, 340), limited(0, 450, 340)}, map[Holder]int{clientHolder(0): 110, clientHolder(2): 140}},
-		{"nobody has more than others", newTestCensus(tcpEstablished, 200, 200, 200, 200), Watch{},
+		{"equal usage", newTestCensus(tcpEstablished, 200, 200, 200, 200), Watch{},
 			[]Excess{limited(0, 200, 175), limited(1, 200, 175), limited(2, 200, 175), limited(3, 200, 175)},
 			map[Holder]int{clientHolder(0): 25, clientHolder(1): 25, clientHolder(2): 25, clientHolder(3): 25}},
 		{"all fit", newTestCensus(tcpEstablished, 500, 100), Watch{}, nil, map[Holder]int{}},
-		{"nobody has any", newTestCensus(tcpEstablished), Watch{}, nil, map[Holder]int{}},
-		{"what is closing ends first", newTestCensus(tcpTimeWait, 900, 30), Watch{}, nil, map[Holder]int{clientHolder(0): 230}},
-		{"what is closing, soon again", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow), evicted: map[Holder]int{clientHolder(0): 9}},
+		{"empty table", newTestCensus(tcpEstablished), Watch{}, nil, map[Holder]int{}},
+		{"closing connections are evicted without a limit", newTestCensus(tcpTimeWait, 900, 30), Watch{}, nil, map[Holder]int{clientHolder(0): 230}},
+		{"closing connections, repeated soon", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow), evicted: map[Holder]int{clientHolder(0): 9}},
 			[]Excess{limited(0, 900, 670)}, map[Holder]int{clientHolder(0): 230}},
-		{"what is closing, again much later", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Holder]int{clientHolder(0): 9}},
+		{"closing connections, repeated much later", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Holder]int{clientHolder(0): 9}},
 			nil, map[Holder]int{clientHolder(0): 230}},
 		{"limited, and at its share", newTestCensus(tcpEstablished, 650, 30), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 650, 650)}, map[Holder]int{}},
-		{"limited, and gave back half", newTestCensus(tcpEstablished, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
-		{"limited, and gave back most", newTestCensus(tcpEstablished, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and gone", newTestCensus(tcpEstablished, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
+		{"limited, and at half its share", newTestCensus(tcpEstablished, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
+		{"limited, and below half its share", newTestCensus(tcpEstablished, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
+		{"limited, and without entries", newTestCensus(tcpEstablished, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
 		{"limited, and more is closing", newTestCensus(tcpTimeWait, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
 			[]Excess{limited(0, 900, 700)}, map[Holder]int{clientHolder(0): 200}},
 	} {
@@ -120,7 +120,7 @@ func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 	c := newTestCensus(tcpEstablished, 100, 50)
 	c.addConnections(addr("192.0.2.1"), tcpEstablished, 700)
 	if j := c.Judge(1000, Watch{}, testNow); len(j.Limited)+len(j.End) > 0 {
-		t.Errorf("the node holds most, and limited are %v, ended %v", j.Limited, j.End)
+		t.Errorf("got limits %v and evictions %v, want none", j.Limited, j.End)
 	}
 }
 
@@ -141,19 +141,19 @@ func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
 			left -= n
 			held := counts[int(h.Address.As4()[3])-2]
 			if n <= 0 || held-n < capacity/minShareDivisor {
-				t.Fatalf("capacity %d, %v: of %v, which holds %d, %d end", capacity, counts, h, held, n)
+				t.Fatalf("capacity %d, counts %v: %v has %d entries and loses %d, want it to keep the minimum share", capacity, counts, h, held, n)
 			}
 		}
 		if room := capacity * LowWater / 100; total-left < MostEnds-len(counts) && left > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
-			t.Fatalf("capacity %d, %v: %d are left", capacity, counts, left)
+			t.Fatalf("capacity %d, counts %v: %d entries remain, which is above the target", capacity, counts, left)
 		}
 		if len(j.Limited) < len(j.End) {
-			t.Fatalf("limited %v, ended %v", j.Limited, j.End)
+			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.Limited, j.End)
 		}
 	}
 	j := newTestCensus(tcpEstablished, 60000, 90000).Judge(100000, Watch{}, testNow)
 	if sum := j.End[clientHolder(0)] + j.End[clientHolder(1)]; sum > MostEnds || sum < MostEnds-2 {
-		t.Errorf("%d end at once", sum)
+		t.Errorf("got %d evictions at once, want about %d", sum, MostEnds)
 	}
 }
 
@@ -169,24 +169,24 @@ func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
 		{"at the high water", Watch{}, 800, Rest},
 		{"above", Watch{}, 801, Look},
 		{"full", Watch{}, 1000, Look},
-		{"just looked", Watch{lastScan: late.Add(-scanInterval + 1), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Rest},
-		{"looked before", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},
-		{"looked in vain", Watch{lastScan: late.Add(-scanInterval)}, 1000, Rest},
-		{"looked in vain before", Watch{lastScan: late.Add(-idleScanInterval)}, 1000, Look},
+		{"just scanned", Watch{lastScan: late.Add(-scanInterval + 1), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Rest},
+		{"scan interval elapsed", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},
+		{"last scan evicted nothing", Watch{lastScan: late.Add(-scanInterval)}, 1000, Rest},
+		{"idle scan interval elapsed", Watch{lastScan: late.Add(-idleScanInterval)}, 1000, Look},
 		{"limited", Watch{Limited: some}, 750, Rest},
-		{"limited and more again", Watch{Limited: some}, 751, Look},
-		{"limited, not calm yet", Watch{Limited: some}, 600, Rest},
-		{"limited and calm", Watch{Limited: some}, 599, Release},
+		{"limited, above AgainWater", Watch{Limited: some}, 751, Look},
+		{"limited, at CalmWater", Watch{Limited: some}, 600, Rest},
+		{"limited, below CalmWater", Watch{Limited: some}, 599, Release},
 	} {
 		if got := tt.watch.Due(tt.count, 1000, late); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}
 	if got := (Watch{}).Due(5, 0, late); got != Rest {
-		t.Errorf("a table without capacity: %v", got)
+		t.Errorf("zero capacity: got %v, want Rest", got)
 	}
 	if got := (Watch{Limited: some}).Released(); got.Limited != nil {
-		t.Errorf("released: %v", got)
+		t.Errorf("Released = %v, want no limits", got)
 	}
 }
 
@@ -203,13 +203,13 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 		timeout time.Duration
 	}{
 		{"fresh", podIP(0), tcpEstablished, day},
-		{"silent for an hour", podIP(0), tcpEstablished, day - time.Hour},
-		{"silent for a minute", podIP(0), tcpEstablished, day - time.Minute},
+		{"idle for an hour", podIP(0), tcpEstablished, day - time.Hour},
+		{"idle for a minute", podIP(0), tcpEstablished, day - time.Minute},
 		{"fresh datagrams", podIP(0), stream, 2 * time.Minute},
 		{"datagrams of a minute ago", podIP(0), stream, 58 * time.Second},
-		{"waits", podIP(0), tcpTimeWait, 2 * time.Minute},
+		{"TIME_WAIT", podIP(0), tcpTimeWait, 2 * time.Minute},
 		{"unanswered", podIP(0), unanswered, 2 * time.Minute},
-		{"of another, for long", podIP(1), tcpEstablished, time.Hour},
+		{"idle, of another pod", podIP(1), tcpEstablished, time.Hour},
 		{"of the node", addr("192.0.2.1"), tcpEstablished, time.Hour},
 	}
 	c := NewCensus(testAddresses())
@@ -219,7 +219,7 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 	for _, x := range all {
 		c.Count(of(x.from, x.class, x.timeout))
 	}
-	order := []string{"unanswered", "waits", "silent for an hour", "datagrams of a minute ago", "silent for a minute", "fresh", "fresh datagrams"}
+	order := []string{"unanswered", "TIME_WAIT", "idle for an hour", "datagrams of a minute ago", "idle for a minute", "fresh", "fresh datagrams"}
 	for n := range len(order) + 2 {
 		s := Select[string](c, Judgement{End: map[Holder]int{clientHolder(0): n, clientHolder(9): 5}})
 		for _, x := range all {
@@ -232,7 +232,7 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 		slices.Sort(want)
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			t.Errorf("%d end: %q, want %q", n, got, want)
+			t.Errorf("evicting %d: got %q, want %q", n, got, want)
 		}
 	}
 }
@@ -248,7 +248,7 @@ func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
 	}
 	c.Count(Connection{Opener: addr("10.0.0.7"), Answerer: from})
 	if len(c.counts) != maxHolders || c.total != maxHolders+1001 || c.counts[Holder{addr("10.0.0.7"), Opens}].total != 2 {
-		t.Errorf("%d holders, %d connections", len(c.counts), c.total)
+		t.Errorf("got %d owners and %d connections, want %d and %d", len(c.counts), c.total, maxHolders, maxHolders+1001)
 	}
 	s := Select[string](c, Judgement{End: map[Holder]int{{addr("10.0.0.7"), Opens}: 5}})
 	names := 0
@@ -256,7 +256,7 @@ func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
 		s.Offer(Connection{Opener: addr("10.0.0.7")}, func() string { names++; return fmt.Sprint(names) })
 	}
 	if len(s.Picked()) != 5 || names != 5 {
-		t.Errorf("%d picked, %d named", len(s.Picked()), names)
+		t.Errorf("got %d selected entries and %d keys built, want 5 of each", len(s.Picked()), names)
 	}
 }
 
@@ -267,14 +267,14 @@ func TestJudgeIgnoresConnectionOrder(t *testing.T) {
 	}
 	a, b := forth.Judge(1000, Watch{}, testNow), back.Judge(1000, Watch{}, testNow)
 	if !slices.Equal(a.Limited, b.Limited) || !maps.Equal(a.End, b.End) {
-		t.Errorf("%v and %v", a, b)
+		t.Errorf("got %v and %v for different orders, want equal results", a, b)
 	}
 }
 
 func TestPerSecondSplitsRateAmongLimitedPods(t *testing.T) {
 	for _, tt := range []struct{ capacity, limited, want int }{{262144, 0, 512}, {262144, 1, 512}, {262144, 4, 128}, {262144, 1000, 1}, {100, 1, 1}} {
 		if got := PerSecond(tt.capacity, tt.limited); got != tt.want {
-			t.Errorf("%d limited of %d: %d in a second, want %d", tt.limited, tt.capacity, got, tt.want)
+			t.Errorf("%d limited pods, capacity %d: got %d per second, want %d", tt.limited, tt.capacity, got, tt.want)
 		}
 	}
 }

@@ -134,7 +134,7 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, chan
 					found = append(found, l)
 				}
 				if holds := l.Holds(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
-					return cells, changes, fmt.Errorf("Holds says %v of %s to %s", holds, from.Name, to.Name)
+					return cells, changes, fmt.Errorf("Holds = %v for %s to %s, which contradicts Pairs", holds, from.Name, to.Name)
 				}
 			}
 			cells++
@@ -143,7 +143,7 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, chan
 			}
 			switch {
 			case allowed[0] == allowed[1] && len(found) > 0, allowed[0] != allowed[1] && (len(found) != 1 || found[0].Allowed != allowed[1]):
-				return cells, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide says %v, the diff has %d lines, of %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), turnsOf(found))
+				return cells, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide allows %v before and after, but got %d lines with changes %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), turnsOf(found))
 			}
 		}
 	}
@@ -201,7 +201,7 @@ func TestBetweenAgreesWithDecide(t *testing.T) {
 		}
 	})
 	if cells.Load() < 100*int64(seeds) || changes.Load() < 10*int64(seeds) {
-		t.Errorf("%d cells, %d of which change: too few", cells.Load(), changes.Load())
+		t.Errorf("checked %d flows with %d changes, too few for a meaningful test", cells.Load(), changes.Load())
 	}
 }
 

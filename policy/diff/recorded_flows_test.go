@@ -80,7 +80,7 @@ func TestJudgeAgreesWithDecide(t *testing.T) {
 			s, was, is := seen[0], policy.Decide(before, f), policy.Decide(after, f)
 			switch {
 			case len(seen) != 1 || s.Count != 1:
-				t.Fatalf("seed %d: %d connections", seed, len(seen))
+				t.Fatalf("seed %d: got %d connections, want one with a count of 1", seed, len(seen))
 			case s.Doubt != "":
 				doubts++
 				continue
@@ -93,6 +93,6 @@ func TestJudgeAgreesWithDecide(t *testing.T) {
 		}
 	}
 	if sure < 4000 || turned < 500 || doubts == 0 || doubts > sure/10 {
-		t.Errorf("%d sure, %d of which change, %d doubts", sure, turned, doubts)
+		t.Errorf("got %d certain results, %d changes and %d uncertain ones, want at least 4000, at least 500, and between 1 and 10%%", sure, turned, doubts)
 	}
 }

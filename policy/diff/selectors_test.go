@@ -138,7 +138,7 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 			after.Policies = append(after.Policies, p)
 		}
 		if r := Compare(before, after); len(r.Selectors) > 0 || r.TooComplex {
-			t.Fatalf("seed %d: %+v", seed, r.Selectors)
+			t.Fatalf("seed %d: got changes %+v (too complex: %t), want none", seed, r.Selectors, r.TooComplex)
 		}
 	}
 }
@@ -157,6 +157,6 @@ func TestCompareReportsTooComplex(t *testing.T) {
 		t.Error("the limit was not reported")
 	}
 	if Compare(c, c).TooComplex {
-		t.Error("identical policies need no comparison")
+		t.Error("got TooComplex for identical policies, want false")
 	}
 }

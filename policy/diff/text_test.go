@@ -30,12 +30,12 @@ func TestBlocksCoverExactlyTheGivenNetworks(t *testing.T) {
 			sample := e.sampleAddrs[familyIndex(e.prefix.Addr())]
 			in := slices.ContainsFunc(blocks, func(b policy.Block) bool { return b.Contains(sample) })
 			if in != slices.Contains(some, e) && !e.unreferenced {
-				t.Fatalf("seed %d: %s (%s) is in %v: %v", seed, e.Name, sample, blocks, in)
+				t.Fatalf("seed %d: %s (%s) in %v: got %t, want %t", seed, e.Name, sample, blocks, in, !in)
 			}
 		}
 	}
 	if networks < 1000 {
-		t.Errorf("only %d networks", networks)
+		t.Errorf("checked %d networks, want at least 1000", networks)
 	}
 }
 
@@ -67,9 +67,9 @@ func TestBetweenListsAddedAndRemovedObjects(t *testing.T) {
 	after.Pods, after.Nodes = []identity.Pod{pod("stays", "10.0.0.2"), pod("comes", "10.0.0.1"), pod("six", "fd00::3")}, nil
 	r := Between(before, after)
 	if want := []string{"node one", "pod a/goes", "pod a/six"}; !slices.Equal(r.Gone, want) {
-		t.Errorf("gone: %v", r.Gone)
+		t.Errorf("Gone = %v, want %v", r.Gone, want)
 	}
 	if want := []string{"pod a/comes", "pod a/six"}; !slices.Equal(r.Fresh, want) || len(r.Lines) > 0 {
-		t.Errorf("fresh: %v, lines: %v", r.Fresh, r.Lines)
+		t.Errorf("got Fresh %v and lines %v, want %v and no lines", r.Fresh, r.Lines, want)
 	}
 }

@@ -157,7 +157,7 @@ func FuzzRead(f *testing.F) {
 		records, _ := Read(b)
 		for _, x := range records {
 			if x.Name == "" || x.Name != policy.MakeDomain(string(x.Name)) || !isAllowableAddr(x.Address) || x.TTL < 0 {
-				t.Errorf("Read returns %+v", x)
+				t.Errorf("Read returned the invalid record %+v", x)
 			}
 		}
 		if _, messages, err := Unwrap(b); err == nil {

@@ -71,7 +71,7 @@ func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 	}
 	if text, err = json.Marshal(auditedRecord()); !strings.Contains(string(text),
 		`,"audit":{"verdict":"denied","tier":"NetworkPolicy","isolatedBy":["data/tried"],"reason":"no rule would allow it"},`) {
-		t.Errorf("in audit mode: %s, %v", text, err)
+		t.Errorf("got %s, %v, want JSON with the audit verdict", text, err)
 	}
 	text, err = json.Marshal(Record{Time: testTime, Node: "two", Lost: 7, Cause: "slow"})
 	if want := `{"time":"2026-05-04T12:00:00Z","node":"two","lost":7,"cause":"slow"}`; err != nil || string(text) != want {
@@ -135,30 +135,30 @@ func TestQueryMatcherAppliesEachFilter(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m(&allowed) != tt.matchesAllowed || m(&denied) != tt.matchesDenied {
-			t.Errorf("%+v: allowed %t, denied %t", tt.query, m(&allowed), m(&denied))
+			t.Errorf("%+v: matches allowed %t and denied %t, want %t and %t", tt.query, m(&allowed), m(&denied), tt.matchesAllowed, tt.matchesDenied)
 		}
 	}
 	would := auditedRecord()
 	for policy, want := range map[string]bool{"": true, "tried": true, "db": true, "default-deny": false} {
 		m, _ := (Query{Filter: Filter{Audit: true, Policy: policy}}).Matcher()
 		if m(&would) != want || m(&allowed) || m(&denied) {
-			t.Errorf("what policies in audit mode would decide otherwise, by %q: %t, allowed %t, denied %t", policy, m(&would), m(&allowed), m(&denied))
+			t.Errorf("audit filter for policy %q: matches audited %t, allowed %t, denied %t; want %t, false, false", policy, m(&would), m(&allowed), m(&denied), want)
 		}
 	}
 	for verdict, want := range map[Verdict]bool{"": true, Denied: true, Allowed: false} {
 		lost := Record{Time: testTime, Lost: 1, Verdict: Denied}
 		if m, _ := (Query{Filter: Filter{Verdict: verdict}}).Matcher(); m(&lost) != want {
-			t.Errorf("missing records of what was denied, asked for what was %q: %t", verdict, m(&lost))
+			t.Errorf("verdict filter %q on lost denials: got %t, want %t", verdict, m(&lost), want)
 		}
 	}
 	for _, since := range []time.Time{testTime, testTime.Add(time.Second)} {
 		lost := Record{Time: testTime, Lost: 1}
 		if m, _ := (Query{Since: since, Filter: Filter{Verdict: Denied, Namespace: "shop", Not: true}}).Matcher(); m(&lost) != since.Equal(testTime) {
-			t.Errorf("missing records of %s, asked for since %s: %t", testTime, since, m(&lost))
+			t.Errorf("loss at %s, query since %s: got match %t, want the opposite", testTime, since, m(&lost))
 		}
 	}
 	if _, err := (Query{Filter: Filter{From: []string{"shop/a b c"}}}).Matcher(); err == nil || !strings.Contains(err.Error(), "shop/a b c") {
-		t.Errorf("a selector that is none: %v", err)
+		t.Errorf("invalid selector: got %v, want an error that quotes it", err)
 	}
 }
 
@@ -178,17 +178,17 @@ func TestRingStaysWithinMemoryLimit(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	if got := int(after.HeapAlloc) - int(before.HeapAlloc); got > bytes {
-		t.Errorf("a ring of %d bytes takes %d", bytes, got)
+		t.Errorf("a ring limited to %d bytes uses %d", bytes, got)
 	}
 	some, next, missed := r.After(0)
 	if next != 100_000 || missed+uint64(len(some)) != next || len(some) < 1000 {
-		t.Errorf("%d records, %d missed, next %d", len(some), missed, next)
+		t.Errorf("got %d records, %d missed and next position %d, want at least 1000 records and 100000 in total", len(some), missed, next)
 	}
 	if last := some[len(some)-1].Source.Address; last != netip.AddrFrom4([4]byte{10, 1, 134, 159}) {
-		t.Errorf("the newest is %s", last)
+		t.Errorf("got newest source %s, want 10.1.134.159", last)
 	}
 	if len(r.refCounts) != 3*len(some) || len(r.openConnections) != len(some) || len(r.repeatGroups) > maxRepeatGroups {
-		t.Errorf("%d parts, %d open, %d groups of %d records", len(r.refCounts), len(r.openConnections), len(r.repeatGroups), len(some))
+		t.Errorf("indexes leak: %d shared parts, %d open connections and %d repeat groups for %d records", len(r.refCounts), len(r.openConnections), len(r.repeatGroups), len(some))
 	}
 	runtime.KeepAlive(r)
 }
@@ -221,18 +221,18 @@ func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	r.Settle(testTime.Add(Window / 2))
 	expect("too early", "[]")
 	r.Settle(testTime.Add(Window))
-	expect("when the time is over", "[9]")
+	expect("after the window", "[9]")
 	x.Time = testTime.Add(Window + time.Second)
 	r.Add(x)
 	expect("one more", "[]")
 	r.Flush()
-	expect("when somebody reads", "[1]")
+	expect("after Flush", "[1]")
 	r.Settle(testTime.Add(2 * Window))
 	other := x
 	other.Destination.Port++
 	r.Add(other)
 	r.Add(x)
-	expect("another, and the same after a time without it", "[1 1]")
+	expect("another flow, and the first after an idle window", "[1 1]")
 }
 
 // TestRingEndUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to the
@@ -253,10 +253,10 @@ func TestRingEndUpdatesMatchingRecord(t *testing.T) {
 	r.End(Ingress, over)
 	some, _, _ := r.After(0)
 	if got := some[0].Ending; got == nil || *got != (Ending{true, time.Minute, 5, 500}) {
-		t.Errorf("%+v", got)
+		t.Errorf("got ending %+v, want answered, 1m, 5 packets and 500 bytes", got)
 	}
 	if len(r.openConnections) > 0 {
-		t.Errorf("%d are open still", len(r.openConnections))
+		t.Errorf("got %d open connections, want none", len(r.openConnections))
 	}
 }
 
@@ -302,7 +302,7 @@ func TestGlobMatchesWildcards(t *testing.T) {
 	} {
 		m := Glob(tt.pattern)
 		if !m(tt.matching) || tt.pattern != "*" && m(tt.nonMatching) {
-			t.Errorf("%s: %s %t, %s %t", tt.pattern, tt.matching, m(tt.matching), tt.nonMatching, m(tt.nonMatching))
+			t.Errorf("pattern %s: got %s %t and %s %t, want true and false", tt.pattern, tt.matching, m(tt.matching), tt.nonMatching, m(tt.nonMatching))
 		}
 	}
 }

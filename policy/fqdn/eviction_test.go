@@ -70,13 +70,13 @@ func TestFullSetEvictsFromLargestPods(t *testing.T) {
 		for i := greedy; i < pods; i++ {
 			for _, records := range [][]dns.Telling{manyRecords(0, 500), manyRecords(1000, 1)} {
 				if l.handleResponse(t.Context(), at(i), records); knows(i, records) != len(records) {
-					t.Fatalf("pod %d knows %d of the %d addresses in its answers", i, knows(i, records), len(records))
+					t.Fatalf("pod %d learned %d IPs, want %d", i, knows(i, records), len(records))
 				}
 			}
 		}
 		for i := range greedy {
 			if n := knows(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].countBySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
-				t.Errorf("greedy pod %d knows %d addresses, as is counted: %v", i, n, l.podCaches[fmt.Sprint("kith", i)].countBySet)
+				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].countBySet)
 			}
 		}
 		time.Sleep(ttlGrace + time.Second)
@@ -84,11 +84,11 @@ func TestFullSetEvictsFromLargestPods(t *testing.T) {
 			clear(set) // simulate the kernel's garbage collection
 		}
 		if l.handleResponse(t.Context(), at(0), manyRecords(0, maxEntriesPerPod)); knows(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
-			t.Errorf("when all is over, a pod learns %d addresses", knows(0, manyRecords(0, maxEntriesPerPod)))
+			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", knows(0, manyRecords(0, maxEntriesPerPod)))
 		}
 		l.Listen(nil)
 		if len(l.totalBySet) > 0 || len(l.podCaches) > 0 {
-			t.Errorf("without pods, %v is held", l.totalBySet)
+			t.Errorf("without pods: got counts %v, want none and no caches", l.totalBySet)
 		}
 	})
 }

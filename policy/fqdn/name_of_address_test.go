@@ -32,20 +32,20 @@ func TestNameOfReturnsLastQueriedName(t *testing.T) {
 		}
 		l.handleResponse(t.Context(), pod, records)
 		if got := l.NameOf(pod, address); got != tt.want {
-			t.Errorf("answered with %q, the pod asked for %q, want %q", tt.names, got, tt.want)
+			t.Errorf("after a response with names %q: NameOf = %q, want %q", tt.names, got, tt.want)
 		}
 	}
 	if got := l.NameOf(netip.MustParseAddr("10.244.1.6"), address); got != "" {
-		t.Errorf("another pod asked for %s", got)
+		t.Errorf("another pod: NameOf = %q, want none", got)
 	}
 	for i := range 1000 {
 		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: policy.Domain(fmt.Sprintf("n%d.example.org", i)), Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
 	}
 	if n := len(l.podCaches[""].queriedNames); n > maxNamesPerPod {
-		t.Errorf("the names of %d addresses are remembered", n)
+		t.Errorf("stored names for %d IPs, want at most %d", n, maxNamesPerPod)
 	}
 	l.Listen(map[netip.Addr]compile.Listener{})
 	if got := l.NameOf(pod, address); got != "" {
-		t.Errorf("who is not heard any more asked for %s", got)
+		t.Errorf("pod no longer monitored: NameOf = %q, want none", got)
 	}
 }

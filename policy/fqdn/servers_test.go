@@ -33,7 +33,7 @@ func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if d := cmp.Diff(c.want, Servers{Known: true, Cluster: c.cluster, Node: c.nodeResolvers}.captureFilter(), cmpopts.EquateComparable(netip.Addr{}), cmpopts.SortSlices(netip.Addr.Less)); d != "" {
-				t.Errorf("heard (-want +got)\n%s", d)
+				t.Errorf("filter (-want +got)\n%s", d)
 			}
 		})
 	}
@@ -46,17 +46,17 @@ func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
 	go func() { _ = l.Run(t.Context()) }()
 	l.Listen(dualStackListener("example.com"))
 	if a := <-filter; !a.AnyServer || len(a.Pods) != 2 {
-		t.Errorf("before servers are known it hears %+v", a)
+		t.Errorf("before SetServers: got filter %+v, want any server and two pod IPs", a)
 	}
 	server := netip.MustParseAddr("10.96.0.10")
 	for range 2 { // the second call must not update the tap
 		l.SetServers(Servers{Known: true, Cluster: []netip.Addr{server}})
 	}
 	if a := <-filter; a.AnyServer || len(a.Pods) != 2 || len(a.Servers) != 1 || a.Servers[0] != server {
-		t.Errorf("when servers are known it hears %+v", a)
+		t.Errorf("after SetServers: got filter %+v, want one server and two pod IPs", a)
 	}
 	if len(filter) > 0 {
-		t.Errorf("hears %+v though nothing has changed", <-filter)
+		t.Errorf("got filter update %+v although nothing changed", <-filter)
 	}
 }
 
@@ -79,17 +79,17 @@ func TestMissedResponsesAreReportedOnceAndExpire(t *testing.T) {
 			got = append(got, string(problem.Code)+": "+problem.Detail)
 		}
 		if !slices.Equal(slices.Sorted(slices.Values(got)), want) || logged != 2 {
-			t.Errorf("%d lines logged, problems %q", logged, got)
+			t.Errorf("got %d log lines and problems %q, want 2 and %q", logged, got, want)
 		}
 		for i := range 1000 {
 			p.record(dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod})
 		}
 		if n := len(p.problems()); n != maxProblems || int(logged) != maxProblems {
-			t.Errorf("%d problems and %d lines of a thousand servers", n, logged)
+			t.Errorf("got %d problems and %d log lines for 1000 servers, want %d of each", n, logged, maxProblems)
 		}
 		time.Sleep(problemTTL + time.Second)
 		if got := p.problems(); len(got) > 0 {
-			t.Errorf("after all is over, %q", got)
+			t.Errorf("after problemTTL: got problems %q, want none", got)
 		}
 	})
 }

@@ -68,19 +68,19 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	l.Listen(nil)
 	select {
 	case <-opened:
-		t.Error("open for nobody")
+		t.Error("a tap was opened without monitored pods")
 	default:
 	}
 	for range 2 {
 		l.Listen(dualStackListener("example.com"))
 		filter := <-opened
 		if got := <-filter.podUpdates; len(got) != 2 {
-			t.Errorf("listens to %v", got)
+			t.Errorf("got monitored IPs %v, want two", got)
 		}
 		l.Listen(dualStackListener("example.com"))
 		l.Listen(map[netip.Addr]compile.Listener{})
 		if got, exists := <-filter.podUpdates; exists {
-			t.Errorf("listens to %v, though nobody is to be heard", got)
+			t.Errorf("got filter update %v, want the tap to be closed", got)
 		}
 	}
 	cancel()
@@ -124,7 +124,7 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	got := <-whole.podUpdates
 	slices.SortFunc(got, netip.Addr.Compare)
 	if d := cmp.Diff([]netip.Addr{pod, other}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
-		t.Errorf("hears (-want +got)\n%s", d)
+		t.Errorf("monitored IPs (-want +got)\n%s", d)
 	}
 	cancel()
 	if err := <-done; err != nil {
@@ -153,7 +153,7 @@ func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 		l.handleResponse(t.Context(), pod, exists)
 	}
 	if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-3+10 {
-		t.Errorf("learned %d of a flood, and what was known already; want %d", got, maxEntriesPerPod-3+10)
+		t.Errorf("wrote %d elements for a flood and a refresh, want %d", got, maxEntriesPerPod-3+10)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 		l.handleResponse(t.Context(), pod, records)
 		p.removed = 0
 		if l.Listen(c.next); p.removed != c.want {
-			t.Errorf("%s: %d forgotten, want %d", name, p.removed, c.want)
+			t.Errorf("%s: removed %d elements, want %d", name, p.removed, c.want)
 		}
 	}
 }
@@ -218,7 +218,7 @@ func TestFullCacheLogsAndScansRarely(t *testing.T) {
 			l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod+75*i, 75))
 		}
 		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1 || logged != 1 {
-			t.Errorf("of a flood %d learned, %d lines logged; want %d and 1", got, logged, maxEntriesPerPod-1)
+			t.Errorf("flood: got %d elements and %d log lines, want %d and 1", got, logged, maxEntriesPerPod-1)
 		}
 		time.Sleep(ttlGrace)
 		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
@@ -227,13 +227,13 @@ func TestFullCacheLogsAndScansRarely(t *testing.T) {
 		}
 		for _, known := range l.podCaches {
 			if _, there := known.entries[unseen]; !there {
-				t.Error("looked for what is over though nothing could be")
+				t.Error("scanned for expired entries before any could have expired")
 			}
 		}
 		time.Sleep(time.Nanosecond)
 		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
 		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1+75 {
-			t.Errorf("%d learned when all before was over, want %d", got, maxEntriesPerPod-1+75)
+			t.Errorf("after expiry: got %d elements in total, want %d", got, maxEntriesPerPod-1+75)
 		}
 	})
 }
@@ -316,7 +316,7 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 				old := []dns.Telling{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
 				l.handleResponse(t.Context(), pod, old)
 				if got := p.addedByTimeout[time.Hour]; got != c.wantLaterWrites || len(p.addedByTimeout) > 1 {
-					t.Errorf("learned of old answers %v, want %d", p.addedByTimeout, c.wantLaterWrites)
+					t.Errorf("after shorter records: got writes %v, want %d", p.addedByTimeout, c.wantLaterWrites)
 				}
 			})
 		})

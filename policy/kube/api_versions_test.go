@@ -86,7 +86,7 @@ func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
 		}
 	})
 	if c := nextChange(t, changes); c.Put == nil {
-		t.Fatalf("first change is %+v", c)
+		t.Fatalf("got first change %+v, want an added policy", c)
 	}
 	kithtest.Eventually(t, "the first watch", func() bool { return d.watchedVersion() != "" })
 	for i, step := range []struct {
@@ -114,7 +114,7 @@ func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
 		for seen := false; !seen; {
 			c := nextChange(t, changes)
 			if c.Put == nil {
-				t.Fatalf("%v: policy is taken away: %+v", step.serve, c)
+				t.Fatalf("%v: got deletion %+v, want the policy to stay", step.serve, c)
 			}
 			seen = c.Object.Generation == changed.GetGeneration()
 		}
@@ -137,7 +137,7 @@ func TestSetStatusUsesServedAPIVersion(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := w.SetStatus(t.Context(), Status{Name: "a", Version: "5"}); err != nil || len(wrote) != 1 {
-			t.Errorf("%s: %v, written %q", version, err, wrote)
+			t.Errorf("%s: got error %v and patches %q, want one patch", version, err, wrote)
 		}
 	}
 }

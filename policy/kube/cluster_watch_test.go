@@ -104,7 +104,7 @@ func startClusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Obje
 // between a list and the following watch.
 func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int) {
 	t.Helper()
-	kithtest.Eventually(t, "all is watched", func() bool {
+	kithtest.Eventually(t, "all watches have started", func() bool {
 		watches := 0
 		for _, a := range actions() {
 			if a.GetVerb() == "watch" {
@@ -134,7 +134,7 @@ func TestSetStatusPatchesOnlyObservedVersion(t *testing.T) {
 		}
 		p, ok := action.(clienttesting.PatchActionImpl)
 		if !ok || p.Name != "a" || p.Subresource != "status" || p.PatchType != types.ApplyPatchType {
-			t.Errorf("action %+v", action)
+			t.Errorf("got action %+v, want an apply patch of the status of a", action)
 		}
 		patches <- string(p.Patch)
 		return true, parseUnstructured(t, denyAllYAML), apiErr
@@ -160,7 +160,7 @@ func TestSetStatusPatchesOnlyObservedVersion(t *testing.T) {
 	} {
 		apiErr = step.apiErr
 		if err := w.SetStatus(t.Context(), status); (err != nil) != step.wantErr {
-			t.Errorf("API answers %v: %v", step.apiErr, err)
+			t.Errorf("API error %v: got %v, want an error: %t", step.apiErr, err, step.wantErr)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	w, client, changes := startClusterWatch(t, &known, parseUnstructured(t, denyAllYAML))
 	c := nextChange(t, changes)
 	if c.Name.String() != "a" || c.Put == nil || c.Object == nil || c.Object.Generation != 7 || c.Object.UID != "u1" || c.Object.Version != "1" || c.Put.Tier != policy.Admin || c.Put.Priority != 5 || len(c.Problems) != 0 {
-		t.Errorf("first change is %+v", c)
+		t.Errorf("got first change %+v, want policy a as created", c)
 	}
 	kithtest.Eventually(t, "synced", w.HasSynced)
 	awaitWatches(t, client.Actions, 2) // the first watch is for v1beta1, which is not served
@@ -183,13 +183,13 @@ func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Put == nil || len(c.Problems) != 1 {
-		t.Errorf("after the update: %+v", c)
+		t.Errorf("after the update: got %+v, want a policy with one problem", c)
 	}
 	if err := client.Resource(v1alpha2Resource).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Name.String() != "a" || c.Put != nil {
-		t.Errorf("after the deletion: %+v", c)
+		t.Errorf("got %+v, want the deletion of a", c)
 	}
 }
 
@@ -198,18 +198,18 @@ func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 func TestClusterWatchStartsWhenCRDAppears(t *testing.T) {
 	var known atomic.Bool
 	w, _, changes := startClusterWatch(t, &known, parseUnstructured(t, denyAllYAML))
-	kithtest.Eventually(t, "synced without the kind", w.HasSynced)
+	kithtest.Eventually(t, "synced without the CRD", w.HasSynced)
 	if err := w.CatchUp(t.Context(), identity.PodKey{}); err != nil {
-		t.Errorf("ADD without the kind: %v", err)
+		t.Errorf("CatchUp without the CRD: %v", err)
 	}
 	known.Store(true)
 	if err := w.CatchUp(t.Context(), identity.PodKey{}); err != nil {
-		t.Errorf("ADD with the kind: %v", err)
+		t.Errorf("CatchUp with the CRD: %v", err)
 	}
 	select {
 	case c := <-changes:
 		if c.Name.String() != "a" || c.Put == nil {
-			t.Errorf("change %+v", c)
+			t.Errorf("got change %+v, want policy a", c)
 		}
 	default:
 		t.Error("CatchUp returned before the policy came")
@@ -234,10 +234,10 @@ func TestClusterWatchIsNotSyncedWhileListFails(t *testing.T) {
 	<-listed
 	<-listed // a second request proves that the first failure was handled
 	if w.HasSynced() {
-		t.Error("synced without an answer")
+		t.Error("HasSynced = true although the list failed")
 	}
 	if err := w.CatchUp(ctx, identity.PodKey{}); err == nil {
-		t.Error("ADD caught up without an answer")
+		t.Error("CatchUp succeeded although the list failed")
 	}
 	cancel()
 	if err := <-done; err != nil {

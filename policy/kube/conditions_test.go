@@ -75,10 +75,10 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 func TestAuditedPolicyIsReportedAsNotEnforced(t *testing.T) {
 	o := Object{Name: "a", UID: "1", Generation: 2, Audited: true}
 	if c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
-		t.Errorf("condition %+v", c)
+		t.Errorf("got condition %+v, want Enforced=False with reason Audit", c)
 	}
 	if enforced := (Object{Name: "a", UID: "1", Generation: 2}); Digest([]Object{o}) == Digest([]Object{enforced}) {
-		t.Error("both modes have one digest")
+		t.Error("audit and enforce mode have the same digest")
 	}
 }
 
@@ -86,7 +86,7 @@ func TestAcceptedConditionMessageIsTruncated(t *testing.T) {
 	problems := slices.Repeat([]Problem{{Field: "spec", Message: strings.Repeat("ä", 5000), Fix: "shorten it"}}, 100)
 	message := acceptedCondition(problems).Message
 	if len(message) > maxMessageBytes+100 || !strings.HasSuffix(message, "\nand 93 more") || strings.ToValidUTF8(message, "") != message {
-		t.Errorf("%d bytes: ...%s", len(message), message[len(message)-50:])
+		t.Errorf("got a message of %d bytes ending in %q, want it truncated to valid UTF-8", len(message), message[len(message)-50:])
 	}
 }
 
@@ -99,7 +99,7 @@ func TestDigestDependsOnIdentityNotOrderOrStatus(t *testing.T) {
 		seen[Digest(set)] = true
 	}
 	if len(seen) != 6 {
-		t.Errorf("digests %v", seen)
+		t.Errorf("got digests %v, want 6 distinct ones", seen)
 	}
 	other := a
 	other.Conditions, other.Problems = []metav1.Condition{{}}, []Problem{{}}

@@ -30,7 +30,7 @@ func TestCRDSchemaMatchesGoTypes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if channel := d.Metadata.Annotations["policy.networking.k8s.io/channel"]; channel != "experimental" {
-		t.Errorf("the definition's channel is %s: it has no nodes", channel)
+		t.Errorf("got CRD channel %s, want experimental, which has node peers", channel)
 	}
 	read := map[string]bool{}
 	collectTypeFields(reflect.TypeFor[policyv1alpha2.ClusterNetworkPolicySpec](), "spec", read)

@@ -43,10 +43,10 @@ func TestUndecodableFieldsFailClosed(t *testing.T) {
 		t.Run(tt.field, func(t *testing.T) {
 			p, decodeProblems, problems := translateUnstructured(parseUnstructured(t, tt.text))
 			if len(decodeProblems) != 1 || decodeProblems[0].Field != tt.field || decodeProblems[0].Fix == "" || decodeProblems[0].Policy.String() != "b" {
-				t.Errorf("unread %+v, want %s", decodeProblems, tt.field)
+				t.Errorf("got decoding problems %+v, want one for %s", decodeProblems, tt.field)
 			}
 			if d := cmp.Diff(decodeProblems, problems); d != "" {
-				t.Errorf("problems (-unread +all)\n%s", d)
+				t.Errorf("problems (-decoding +all)\n%s", d)
 			}
 			if d := cmp.Diff(tt.want, describePolicy(p)); d != "" {
 				t.Errorf("(-want +got)\n%s", d)
@@ -82,34 +82,34 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 		t.Helper()
 		c := nextChange(t, changes)
 		if c.Put == nil || c.Put.Priority != priority || (*c.Put.Ingress)[0].Action != policy.Deny || len(c.Problems) != problems {
-			t.Fatalf("%s: %+v", when, c)
+			t.Fatalf("%s: got %+v, want a Deny policy with priority %d and %d problems", when, c, priority, problems)
 		}
 		if err := w.CatchUp(t.Context(), identity.PodKey{}); err != nil {
-			t.Fatalf("%s: ADD: %v", when, err)
+			t.Fatalf("%s: CatchUp: %v", when, err)
 		}
 		want := map[int]metav1.ConditionStatus{0: metav1.ConditionTrue, 1: metav1.ConditionFalse}[problems]
 		if accepted := Conditions([]Object{*c.Object}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
-			t.Errorf("%s: condition %+v", when, accepted)
+			t.Errorf("%s: got condition %+v, want Accepted=%s", when, accepted, want)
 		}
 		if problems > 0 && c.Problems[0].Field != "spec.priority" {
-			t.Errorf("%s: %+v", when, c.Problems)
+			t.Errorf("%s: got problems %+v, want one for spec.priority", when, c.Problems)
 		}
 	}
 	expectChange("bad at start", 0, 1)
 	kithtest.Eventually(t, "synced", w.HasSynced)
 	update(withPriority(t, "2", int64(5)))
-	expectChange("healed", 5, 0)
+	expectChange("corrected", 5, 0)
 	update(withPriority(t, "3", "five"))
-	expectChange("bad, and known", 5, 1)
+	expectChange("bad, with a previous version", 5, 1)
 	update(withPriority(t, "4", int64(6)))
-	expectChange("healed again", 6, 0)
+	expectChange("corrected again", 6, 0)
 	// the mode annotation applies even if the spec cannot be decoded
 	for i, mode := range []string{"audit", "enforce"} {
 		u := withPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
 		u.SetAnnotations(map[string]string{identity.ModeKey: mode})
 		update(u)
 		if c := nextChange(t, changes); c.Put == nil || c.Put.Priority != 6 || c.Object.Audited != (mode == "audit") || c.Put.InAudit("") != c.Object.Audited {
-			t.Errorf("in mode %s: %+v", mode, c)
+			t.Errorf("got a change that is not in mode %s with priority 6: %+v", mode, c)
 		}
 	}
 	other := withPriority(t, "5", "five")
@@ -122,7 +122,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Name.String() != "a" || c.Put != nil || len(c.Problems) != 0 {
-		t.Errorf("after the deletion: %+v", c)
+		t.Errorf("got %+v, want the deletion of a", c)
 	}
 	if _, err := client.Resource(v1alpha2Resource).Create(t.Context(), withPriority(t, "7", "five"), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestReadConditionsSkipsMalformedEntries(t *testing.T) {
 		t.Error(d)
 	}
 	if got := readConditions(parseUnstructured(t, `{status: later}`)); got != nil {
-		t.Errorf("conditions %v", got)
+		t.Errorf("got conditions %v, want none", got)
 	}
 }
 
@@ -153,7 +153,7 @@ func FuzzReadObject(f *testing.F) {
 		u := &unstructured.Unstructured{Object: fields}
 		p, decodeProblems, problems := translateUnstructured(u)
 		if p.Subject == nil || p.Namespaces == nil || len(decodeProblems) > len(problems) {
-			t.Fatalf("subject %v of %v, unread %v of %v", p.Subject, p.Namespaces, decodeProblems, problems)
+			t.Fatalf("got subject %v in namespaces %v, and decoding problems %v among %v; want both selectors, and all problems listed", p.Subject, p.Namespaces, decodeProblems, problems)
 		}
 		spec, err := json.Marshal(map[string]any{"spec": u.Object["spec"]})
 		if err != nil {
@@ -162,7 +162,7 @@ func FuzzReadObject(f *testing.F) {
 		var cnp policyv1alpha2.ClusterNetworkPolicy
 		err = runtime.DefaultUnstructuredConverter.FromUnstructured(map[string]any{"spec": u.Object["spec"]}, &cnp)
 		if (err != nil) != (len(decodeProblems) > 0) {
-			t.Fatalf("%s: read whole: %v; unread %v", spec, err, decodeProblems)
+			t.Fatalf("%s: decoding the whole object returned %v, but got decoding problems %v", spec, err, decodeProblems)
 		}
 		if err != nil {
 			return

@@ -39,7 +39,7 @@ func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Client
 		}
 	})
 	if c := nextChange(t, changes); c.Put == nil {
-		t.Fatalf("%+v", c)
+		t.Fatalf("unexpected change %+v", c)
 	}
 	awaitWatch(t, client, "networkpolicies")
 	return client, changes
@@ -50,7 +50,7 @@ func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Client
 func awaitWatch(t *testing.T, client *fake.Clientset, resource string) {
 	t.Helper()
 	watching := func(a clienttesting.Action) bool { return a.Matches("watch", resource) }
-	kithtest.Eventually(t, "somebody watches "+resource, func() bool { return slices.ContainsFunc(client.Actions(), watching) })
+	kithtest.Eventually(t, "a watch has started for "+resource, func() bool { return slices.ContainsFunc(client.Actions(), watching) })
 }
 
 func newNamespace(terminating bool) *corev1.Namespace {
@@ -66,7 +66,7 @@ func expectNoChange(t *testing.T, changes <-chan Change) {
 	t.Helper()
 	select {
 	case c := <-changes:
-		t.Fatalf("%+v", c)
+		t.Fatalf("unexpected change %+v", c)
 	case <-time.After(300 * time.Millisecond):
 	}
 }
@@ -84,7 +84,7 @@ func TestPolicyStaysUntilTerminatingNamespaceIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Put != nil || c.Name.String() != "a/b" {
-		t.Errorf("%+v", c)
+		t.Errorf("unexpected change %+v", c)
 	}
 }
 
@@ -99,7 +99,7 @@ func TestRecreatedPolicyCancelsDeferredDeletion(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Put == nil {
-		t.Errorf("%+v", c)
+		t.Errorf("unexpected change %+v", c)
 	}
 	if err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 	expectNoChange(t, changes)
 	close(away)
 	if c := nextChange(t, changes); c.Put != nil {
-		t.Errorf("%+v", c)
+		t.Errorf("unexpected change %+v", c)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 // a namespace may be terminating forever.
 func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
 	client := fake.NewClientset(newNamespace(true))
-	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("%+v", c) })
+	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("unexpected change %+v", c) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
 		w.delivered.put("a", name, "7")
 		w.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
 		if err := w.CatchUpIn(ctx, "a"); err != nil {
-			t.Errorf("with %s held: %v", name, err)
+			t.Errorf("CatchUpIn with the deletion of %s deferred: %v", name, err)
 		}
 	}
 	cancel()
@@ -171,7 +171,7 @@ func TestOrderedDeletionSkipsNamespaceCheck(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
 			go func() { d.run(ctx); close(done) }()
-			kithtest.Eventually(t, "the order is asked for", func() bool {
+			kithtest.Eventually(t, "the server version was requested", func() bool {
 				d.mu.Lock()
 				defer d.mu.Unlock()
 				return d.orderedDeletion || !deletesPodsFirst(c.server) && len(client.Actions()) > 0
@@ -179,16 +179,16 @@ func TestOrderedDeletionSkipsNamespaceCheck(t *testing.T) {
 			d.enqueue(policy.Name{Namespace: "a", Name: "b"})
 			if c.terminating {
 				watching := func(a clienttesting.Action) bool { return a.Matches("watch", "namespaces") }
-				kithtest.Eventually(t, "the deletion waits", func() bool { return len(gone) > 0 || slices.ContainsFunc(client.Actions(), watching) })
+				kithtest.Eventually(t, "the deletion is deferred", func() bool { return len(gone) > 0 || slices.ContainsFunc(client.Actions(), watching) })
 				if len(gone) > 0 {
-					t.Error("the policy goes before its namespace")
+					t.Error("the policy was deleted before its namespace")
 				}
 			} else if n := <-gone; n.Name != "b" {
-				t.Errorf("%s goes", n)
+				t.Errorf("got deletion of %s, want a/b", n)
 			}
 			requested := slices.ContainsFunc(client.Actions(), func(a clienttesting.Action) bool { return a.Matches("list", "namespaces") })
 			if requested != c.wantRequest {
-				t.Errorf("asked about the namespace: %t", requested)
+				t.Errorf("listed the namespace: got %t, want %t", requested, c.wantRequest)
 			}
 			cancel()
 			<-done

@@ -49,7 +49,7 @@ func TestFindStaleComparesDeliveredWithListedVersions(t *testing.T) {
 				want = "a/" + want
 			}
 			if got, _ := l.findStale(listResult{byNamespace: map[string]namespaceListing{"a": tt.listed}}); got != want {
-				t.Errorf("%q is behind, want %q", got, want)
+				t.Errorf("findStale = %q, want %q", got, want)
 			}
 		})
 	}
@@ -165,18 +165,18 @@ func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := w.CatchUp(ctx, pod); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("with a policy that the watch never brings: %v", err)
+		t.Errorf("undelivered policy: got %v, want DeadlineExceeded", err)
 	}
 	w.delivered.put("a", "b", "7")
 	if err := w.CatchUp(t.Context(), pod); err != nil {
-		t.Errorf("with nothing behind: %v", err)
+		t.Errorf("everything delivered: got %v, want nil", err)
 	}
 	if actions := client.Actions(); len(actions) > 0 {
-		t.Errorf("whole policies are asked for: %v", actions)
+		t.Errorf("got requests for full objects %v, want only metadata", actions)
 	}
 	refusal = errors.New("away")
 	if err := w.CatchUp(t.Context(), pod); !errors.Is(err, refusal) {
-		t.Errorf("without the API server: %v", err)
+		t.Errorf("failing list: got %v, want the list's error", err)
 	}
 }
 

@@ -31,7 +31,7 @@ func TestNameServersTrackDNSServiceAndEndpoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, known := n.Addresses(); known {
-		t.Error("known before anybody was asked")
+		t.Error("Addresses reports synced before Run")
 	}
 	go func() { _ = n.Run(t.Context()) }()
 	await := func(want ...string) {

@@ -24,9 +24,9 @@ func TestTranslateParsesEnforcementWindow(t *testing.T) {
 		{"until", "", "2026-03-04T05:00:00Z", policy.Term{Until: at(5)}, false},
 		{"another zone, and parts of a second", "", "2026-03-04T07:00:00.9+02:00", policy.Term{Until: at(5)}, false},
 		{"both", "2026-03-04T04:00:00Z", "2026-03-04T05:00:00Z", policy.Term{From: at(4), Until: at(5)}, false},
-		{"no time", "2026-03-04T04:00:00Z", "soon", policy.Term{}, true},
-		{"a day", "", "2026-03-04", policy.Term{}, true},
-		{"the wrong way round", "2026-03-04T05:00:00Z", "2026-03-04T04:00:00Z", policy.Term{}, true},
+		{"not a time", "2026-03-04T04:00:00Z", "soon", policy.Term{}, true},
+		{"date only", "", "2026-03-04", policy.Term{}, true},
+		{"end before start", "2026-03-04T05:00:00Z", "2026-03-04T04:00:00Z", policy.Term{}, true},
 		{"long ago", "", "0001-01-01T00:00:00Z", policy.Term{Until: time.Unix(0, 0).UTC()}, false},
 		{"far away", "", "9999-12-31T23:59:59Z", policy.Term{Until: time.Unix(1<<33, 0).UTC()}, false},
 		{"long", "", strings.Repeat("9", 1<<17), policy.Term{}, true},
@@ -65,10 +65,10 @@ func TestExpiryIsReportedInEventsAndConditions(t *testing.T) {
 	for after, want := range map[time.Duration]string{0: "enforced on 1 of 1 nodes, until ", time.Minute: "expired at "} {
 		c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow.Add(after))[0].Conditions[1]
 		if !strings.HasPrefix(c.Message, want) || (c.Status == metav1.ConditionTrue) != (after == 0) {
-			t.Errorf("after %v: %+v", after, c)
+			t.Errorf("after %v: got condition %+v, want a message that starts with %q", after, c, want)
 		}
 	}
 	if Digest([]Object{o}) == Digest([]Object{{Name: "a", UID: "1", Generation: 2}}) {
-		t.Error("a policy on trial has the digest of one that is kept")
+		t.Error("the digest does not depend on the end time")
 	}
 }

@@ -19,7 +19,7 @@ func nextChange(t *testing.T, changes <-chan Change) Change {
 	case c := <-changes:
 		return c
 	case <-time.After(30 * time.Second):
-		t.Fatal("no change came")
+		t.Fatal("timed out waiting for a change")
 		return Change{}
 	}
 }
@@ -51,7 +51,7 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Put == nil || len(c.Problems) != 0 || !(*c.Put.Ingress)[0].AllPeers {
-		t.Errorf("after the update: %+v", c)
+		t.Errorf("after the update: got %+v, want a valid rule for all peers", c)
 	}
 	for text, want := range map[string]policy.Mode{"audit": policy.Audit, "audti": policy.Enforce} {
 		np.Annotations = map[string]string{identity.ModeKey: text}
@@ -59,14 +59,14 @@ func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 			t.Fatal(err)
 		}
 		if c := nextChange(t, changes); c.Put == nil || c.Put.Mode != want || (want == policy.Enforce) != (len(c.Problems) == 1 && c.Problems[0].Field == ModeField) {
-			t.Errorf("in mode %s: %+v", text, c)
+			t.Errorf("annotation %s: got %+v, want mode %v, with a problem only if it is invalid", text, c, want)
 		}
 	}
 	if err := policies.Delete(ctx, "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if c := nextChange(t, changes); c.Name.String() != "a/b" || c.Put != nil {
-		t.Errorf("after the deletion: %+v", c)
+		t.Errorf("got %+v, want the deletion of a/b", c)
 	}
 	cancel()
 	if err := <-done; err != nil {

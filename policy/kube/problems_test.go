@@ -13,7 +13,7 @@ func TestProblemsReplaceKeepsLatestPerPolicy(t *testing.T) {
 	change := func(namespace, name, uid string, fields ...string) Change {
 		c := Change{Name: policy.Name{Namespace: namespace, Name: name}, UID: uid}
 		for _, field := range fields {
-			c.Problems = append(c.Problems, Problem{c.Name, field, "wrong", "mend it"})
+			c.Problems = append(c.Problems, Problem{c.Name, field, "wrong", "fix it"})
 		}
 		return c
 	}
@@ -23,20 +23,20 @@ func TestProblemsReplaceKeepsLatestPerPolicy(t *testing.T) {
 		wantEach  []string
 		wantTotal int
 	}{
-		{change("shop", "b", "1", "x", "y"), 2, []string{"shop b 1 x: wrong; mend it; y: wrong; mend it"}, 2},
-		{change("shop", "b", "1", "y", "z"), 1, []string{"shop b 1 y: wrong; mend it; z: wrong; mend it"}, 2},
-		{change("", "a", "2", "x"), 1, []string{" a 2 x: wrong; mend it", "shop b 1 y: wrong; mend it; z: wrong; mend it"}, 3},
-		{change("shop", "b", ""), 0, []string{" a 2 x: wrong; mend it"}, 1},
+		{change("shop", "b", "1", "x", "y"), 2, []string{"shop b 1 x: wrong; fix it; y: wrong; fix it"}, 2},
+		{change("shop", "b", "1", "y", "z"), 1, []string{"shop b 1 y: wrong; fix it; z: wrong; fix it"}, 2},
+		{change("", "a", "2", "x"), 1, []string{" a 2 x: wrong; fix it", "shop b 1 y: wrong; fix it; z: wrong; fix it"}, 3},
+		{change("shop", "b", ""), 0, []string{" a 2 x: wrong; fix it"}, 1},
 	} {
 		if added := p.Replace(step.change); len(added) != step.wantNew {
-			t.Errorf("%s: news %v, want %d", step.change.Name, added, step.wantNew)
+			t.Errorf("%s: got new problems %v, want %d", step.change.Name, added, step.wantNew)
 		}
 		var got []string
 		p.Each(func(of policy.Name, uid, _, text string) {
 			got = append(got, of.Namespace+" "+of.Name+" "+uid+" "+text)
 		})
 		if !slices.Equal(got, step.wantEach) || len(p.List()) != step.wantTotal {
-			t.Errorf("%s: %q", step.change.Name, got)
+			t.Errorf("%s: got %q, want %q and %d problems in total", step.change.Name, got, step.wantEach, step.wantTotal)
 		}
 	}
 }

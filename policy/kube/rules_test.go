@@ -21,7 +21,7 @@ func TestRulesBeyondMaxRulesAreDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := cap(kept.(*networkingv1.NetworkPolicy).Spec.Ingress); n > 2*policy.MaxRules {
-		t.Errorf("%d rules are kept", n)
+		t.Errorf("%d rules are kept, want at most %d", n, 2*policy.MaxRules)
 	}
 	p, problems := Translate(kept.(*networkingv1.NetworkPolicy))
 	if len(*p.Ingress) != policy.MaxRules || len(*p.Egress) != policy.MaxRules {
@@ -31,6 +31,6 @@ func TestRulesBeyondMaxRulesAreDropped(t *testing.T) {
 		t.Errorf("problems %v, want one of %s", problems, want)
 	}
 	if (*p.Ingress)[0].AllPeers != true {
-		t.Error("the rules before allow nothing")
+		t.Error("the first rule allows nothing, want it unchanged")
 	}
 }

@@ -26,13 +26,13 @@ func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 	c := in.Bounded(2)
 	got := *c.Put.Egress
 	if got[0].Action != policy.Pass || got[1].Action != policy.Deny || !got[1].AllPeers || !got[2].AllPeers {
-		t.Errorf("the rules are %+v", got)
+		t.Errorf("got rules %+v, want Pass and two deny-all rules", got)
 	}
 	if rules[1].AllPeers || len(in.Object.Problems) > 0 {
-		t.Error("what it was made of has changed")
+		t.Error("Bounded modified its input")
 	}
 	if len(c.Problems) != 1 {
-		t.Fatalf("problems: %v", c.Problems)
+		t.Fatalf("got problems %v, want one", c.Problems)
 	}
 	for _, part := range []string{"cluster network policy large", "spec.egress[1]", "3 elements", "over the limit of 2", "denies all", "1 later rules", "policy.maxElements"} {
 		if !strings.Contains(c.Problems[0].Error(), part) {
@@ -41,12 +41,12 @@ func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 	}
 	status := Conditions([]Object{*c.Object}, nil, time.Unix(0, 0))
 	if cond := meta.FindStatusCondition(status[0].Conditions, ConditionAccepted); cond == nil || cond.Status != "False" || !strings.Contains(cond.Message, "spec.egress[1]") {
-		t.Errorf("the condition is %v", cond)
+		t.Errorf("got condition %v, want Accepted=False that names spec.egress[1]", cond)
 	}
 	if same := in.Bounded(7); same.Put != in.Put || len(same.Problems) > 0 {
-		t.Errorf("at the limit there are problems: %v", same.Problems)
+		t.Errorf("at the limit: got problems %v, want the change unmodified", same.Problems)
 	}
 	if gone := (Change{Name: p.Key()}).Bounded(2); gone.Put != nil || len(gone.Problems) > 0 {
-		t.Errorf("a policy that is gone has problems: %v", gone.Problems)
+		t.Errorf("deletion: got problems %v, want the change unmodified", gone.Problems)
 	}
 }

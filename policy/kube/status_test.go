@@ -25,10 +25,10 @@ func TestStatusWriterDebouncesAndRetries(t *testing.T) {
 	poll := func(what string, n int) {
 		t.Helper()
 		if err := w.poll(t.Context()); !errors.Is(err, refuse) || len(writes) != n {
-			t.Errorf("%s: writes %q, error %v", what, writes, err)
+			t.Errorf("%s: got writes %q and error %v, want %d and %v", what, writes, err, n, refuse)
 		}
 	}
-	poll("first look", 0)
+	poll("first poll", 0)
 	nodes = map[string]string{"n": digest}
 	poll("a node changed", 0)
 	refuse = errors.New("away")
@@ -37,9 +37,9 @@ func TestStatusWriterDebouncesAndRetries(t *testing.T) {
 	refuse = nil
 	poll("the API is back", 3)
 	policies = nil
-	poll("for another to write", 3)
+	poll("another node is the writer", 3)
 	if len(writes) > 0 && writes[0] != "enforced on 1 of 1 nodes" {
-		t.Errorf("writes %q", writes)
+		t.Errorf("got writes %q, want the first to report 1 of 1 nodes", writes)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if polls > 13 {
-			t.Errorf("%d looks in a minute without policies", polls)
+			t.Errorf("got %d polls in a minute without policies, want at most 13", polls)
 		}
 		policies = []Object{object}
 		changed <- struct{}{}

@@ -38,10 +38,10 @@ spec:
   - {action: Deny, to: [{namespaces: {matchLabels: {team: b}}}], protocols: [{destinationNamedPort: web}]}
 `))
 	if len(problems) > 0 {
-		t.Errorf("problems %v", problems)
+		t.Errorf("got problems %v, want none", problems)
 	}
 	if p.Key().String() != "all-fields" || p.Tier != policy.Baseline || p.Priority != 1000 || describeSelector(p.Namespaces) != "team=a" {
-		t.Errorf("policy %s, tier %s, priority %d, subject's namespaces %s", p.Key(), p.Tier, p.Priority, describeSelector(p.Namespaces))
+		t.Errorf("got policy %s, tier %s, priority %d, namespaces %s; want all-fields, Baseline, 1000, team=a", p.Key(), p.Tier, p.Priority, describeSelector(p.Namespaces))
 	}
 	want := `all-fields on app=bar
 ingress: isolated, 1 rules
@@ -59,7 +59,7 @@ egress: isolated, 3 rules
 func TestClusterPolicyWithoutRulesAffectsNoDirection(t *testing.T) {
 	p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}}}`))
 	if len(problems) > 0 || p.Ingress != nil || p.Egress != nil || describeSelector(p.Namespaces) != "everything" || describeSelector(p.Subject) != "everything" {
-		t.Errorf("problems %v in\n%s", problems, describePolicy(p))
+		t.Errorf("got problems %v, want none, and a policy for all pods without rules:\n%s", problems, describePolicy(p))
 	}
 }
 
@@ -105,7 +105,7 @@ spec: {tier: Admin, subject: {namespaces: {}}, egress: [{name: bad, action: `+ac
 					t.Errorf("rule (-want +got)\n%s", d)
 				}
 				if good := (*p.Egress)[1]; good.Action != policy.Accept || len(good.Peers) != 1 || !good.AllPorts {
-					t.Errorf("the next rule is %+v", good)
+					t.Errorf("got next rule %+v, want it unchanged", good)
 				}
 			})
 		}
@@ -128,15 +128,15 @@ func TestInvalidSubjectOrTierMakesPolicyDenyOnly(t *testing.T) {
 				t.Errorf("problems %+v, want one", problems)
 			}
 			if describeSelector(p.Namespaces) != "everything" || describeSelector(p.Subject) != "everything" {
-				t.Errorf("subject %s of namespaces %s", describeSelector(p.Subject), describeSelector(p.Namespaces))
+				t.Errorf("got subject %s in namespaces %s, want everything", describeSelector(p.Subject), describeSelector(p.Namespaces))
 			}
 			for i, r := range *p.Ingress {
 				if matches := r.AllPeers || len(r.Peers) > 0; matches && r.Action != policy.Deny {
-					t.Errorf("rule %d is %+v", i, r)
+					t.Errorf("rule %d: got %+v, want it to deny or match nothing", i, r)
 				}
 			}
 			if pass := (*p.Ingress)[1]; pass.Action != policy.Deny || len(pass.Peers) != 1 {
-				t.Errorf("the rule that passed is %+v", pass)
+				t.Errorf("got %+v for the Pass rule, want a Deny rule with the same peer", pass)
 			}
 		})
 	}
@@ -149,7 +149,7 @@ func TestDomainNamesRequireAcceptAction(t *testing.T) {
 		p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}, egress: [{action: `+action+`, to: [{domainNames: [example.com]}]}]}}`))
 		r := (*p.Egress)[0]
 		if len(problems) != 1 || problems[0].Field != "spec.egress[0].action" || r.Action != policy.Deny || !r.AllPeers || !r.AllPorts {
-			t.Errorf("problems %v, rule %+v", problems, r)
+			t.Errorf("got problems %v and rule %+v, want one problem and a deny-all rule", problems, r)
 		}
 	}
 }
@@ -157,7 +157,7 @@ func TestDomainNamesRequireAcceptAction(t *testing.T) {
 func TestUnknownActionDeniesAllTraffic(t *testing.T) {
 	p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}, ingress: [{action: Log, from: [{namespaces: {}}]}]}}`))
 	if r := (*p.Ingress)[0]; len(problems) != 1 || r.Action != policy.Deny || !r.AllPeers || !r.AllPorts {
-		t.Errorf("problems %v, rule %+v", problems, r)
+		t.Errorf("got problems %v and rule %+v, want one problem and a deny-all rule", problems, r)
 	}
 }
 
@@ -172,7 +172,7 @@ func FuzzTranslateCluster(f *testing.F) {
 		}
 		p, problems := TranslateCluster(cnp)
 		if p.Tier == policy.NetworkPolicy || p.Subject == nil || p.Namespaces == nil {
-			t.Fatalf("tier %s, subject %v of %v", p.Tier, p.Subject, p.Namespaces)
+			t.Fatalf("got tier %s and subject %v in namespaces %v, want a cluster tier and both selectors", p.Tier, p.Subject, p.Namespaces)
 		}
 		for _, problem := range problems {
 			if problem.Field == "" || problem.Fix == "" {

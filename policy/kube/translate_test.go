@@ -35,7 +35,7 @@ func parseNetworkPolicy(t testing.TB, text string) *networkingv1.NetworkPolicy {
 func TestTranslateMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no recipes: %v", err)
+		t.Fatalf("no example policies in testdata: %v", err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
@@ -166,7 +166,7 @@ func TestInvalidRuleAllowsNothing(t *testing.T) {
 				t.Errorf("the rule still allows (-nothing +got)\n%s", d)
 			}
 			if !good.AllPeers || len(good.Ports) != 1 {
-				t.Errorf("the next rule is %+v", good)
+				t.Errorf("got next rule %+v, want it unchanged", good)
 			}
 		})
 	}
@@ -177,14 +177,14 @@ func TestInvalidRuleAllowsNothing(t *testing.T) {
 func TestRulesOutsidePolicyTypesAreValidatedButIgnored(t *testing.T) {
 	p, problems := Translate(parseNetworkPolicy(t, `{spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}, {ports: [{port: 70000}]}]}}`))
 	if p.Ingress == nil || len(*p.Ingress) > 0 || p.Egress != nil {
-		t.Errorf("means %s", describePolicy(p))
+		t.Errorf("want ingress isolation only, got %s", describePolicy(p))
 	}
 	if len(problems) != 1 || problems[0].Field != "spec.egress[1].ports[0].port" {
-		t.Errorf("problems %v", problems)
+		t.Errorf("got problems %v, want one for spec.egress[1].ports[0].port", problems)
 	}
 	p, problems = Translate(parseNetworkPolicy(t, `{spec: {podSelector: {}, policyTypes: [Egress], ingress: [{}]}}`))
 	if p.Ingress != nil || p.Egress == nil || len(problems) > 0 {
-		t.Errorf("means %s, problems %v", describePolicy(p), problems)
+		t.Errorf("want egress isolation only, got %s with problems %v", describePolicy(p), problems)
 	}
 }
 
@@ -212,7 +212,7 @@ func TestInvalidScopeDoesNotWidenAccess(t *testing.T) {
 	} {
 		unclear, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: unclear, namespace: shop}, spec: {`+spec+`, ingress: [{}], egress: [{}]}}`))
 		if len(problems) != 1 {
-			t.Errorf("%s: problems %v", spec, problems)
+			t.Errorf("%s: got problems %v, want one", spec, problems)
 		}
 		c := policy.Cluster{
 			Pods: []identity.Pod{shop}, Namespaces: []identity.Namespace{{Name: "shop"}}, Policies: []policy.Policy{deny, unclear},
@@ -260,7 +260,7 @@ func FuzzTranslate(f *testing.F) {
 			if rules := p.In(d); rules != nil {
 				checkRulesWellFormed(t, *rules)
 				if unclear && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return !reflect.DeepEqual(r, policy.Rule{}) }) {
-					t.Errorf("not clear for whom, and allows: %s", describePolicy(p))
+					t.Errorf("a policy with an invalid selector or type allows traffic: %s", describePolicy(p))
 				}
 			}
 		}
@@ -274,16 +274,16 @@ func checkRulesWellFormed(t *testing.T, rules policy.Rules) {
 	t.Helper()
 	for _, r := range rules {
 		if r.AllPeers && len(r.Peers) > 0 || r.AllPorts && len(r.Ports) > 0 {
-			t.Errorf("all and some: %+v", r)
+			t.Errorf("rule has both a list and AllPeers or AllPorts: %+v", r)
 		}
 		for _, p := range r.Peers {
 			if p.Block != nil && !p.Block.CIDR.IsValid() || p.OfPods() && p.Pods == nil {
-				t.Errorf("half a peer: %+v", p)
+				t.Errorf("incomplete peer: %+v", p)
 			}
 		}
 		for _, p := range r.Ports {
 			if p.Protocol == 0 || p.First > p.Last || p.Name == "" && p.Last == 0 {
-				t.Errorf("half a port: %+v", p)
+				t.Errorf("incomplete port: %+v", p)
 			}
 		}
 	}

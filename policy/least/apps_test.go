@@ -63,11 +63,11 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 		})
 		seen[s.flowClass(f)] = seen[s.flowClass(f)] || !isOdd
 		if v := policy.Decide(with, f); v.Allowed == isOdd {
-			t.Errorf("%s → %s: odd %t\n%s\n%s", x.Source, x.Destination, isOdd, v.Egress.Reason, v.Ingress.Reason)
+			t.Errorf("%s → %s: got allowed %t, want the opposite\n%s\n%s", x.Source, x.Destination, isOdd, v.Egress.Reason, v.Ingress.Reason)
 		}
 	}
 	if len(s.anomalousRecords) == 0 && left > 0 || len(s.anomalousRecords) > 0 && left == 0 {
-		t.Errorf("%d odd records, left out: %v", len(s.anomalousRecords), r.Left)
+		t.Errorf("the scenario has %d anomalous records, but got Left = %v", len(s.anomalousRecords), r.Left)
 	}
 	ports := []uint16{22, 53, 80, 443, 3306, 8443}
 	for _, x := range s.records {
@@ -86,7 +86,7 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 			continue
 		}
 		if v := policy.Decide(with, f); v.Allowed {
-			t.Fatalf("%s is allowed, and was not seen: %s; %s", s.flowClass(f), v.Egress.Reason, v.Ingress.Reason)
+			t.Fatalf("%s is allowed but was not recorded: %s; %s", s.flowClass(f), v.Egress.Reason, v.Ingress.Reason)
 		}
 		denied++
 	}

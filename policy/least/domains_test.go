@@ -37,7 +37,7 @@ func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 				t.Fatal(err)
 			}
 			if named := strings.Contains(r.fullText(), "api.example.com"); named != tt.want || strings.Contains(r.fullText(), "203.0.113.7/32") == tt.want || !strings.Contains(r.fullText(), "198.51.100.1/32") {
-				t.Errorf("by name: %t\n%s", named, r.fullText())
+				t.Errorf("uses the domain name: got %t, want %t\n%s", named, tt.want, r.fullText())
 			}
 			at := slices.IndexFunc(s.Pods, func(p identity.Pod) bool { return p.Labels["app"] == "web" })
 			c, elsewhere := s.Cluster, kithtest.Addrs("203.0.113.99")[0]
@@ -45,7 +45,7 @@ func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 			c.Answers = []policy.Answer{{Pod: s.Pods[at].Key(), Name: "api.example.com", Address: elsewhere}}
 			f := policy.Flow{Source: s.Pods[at].Addresses[0], Destination: elsewhere, Protocol: identity.TCP, Port: 443}
 			if v := policy.Decide(c, f); v.Allowed != tt.want {
-				t.Errorf("another address of the name: %+v", v.Egress)
+				t.Errorf("new IP of the domain: got %+v, want allowed %t", v.Egress, tt.want)
 			}
 			if f.Port = 80; policy.Decide(c, f).Allowed {
 				t.Error("another port is allowed")

@@ -62,11 +62,11 @@ func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 	s := newScenario(t, webAndDB+"shop/db > 192.0.2.7:443 1")
 	s.records = append(s.records, s.records...) // as if read from two overlapping files
 	if r := s.suggest(t, Target{Namespace: "shop"}); len(r.Left) != 1 || r.Seen != 20 {
-		t.Errorf("records count twice:\n%s", r.fullText())
+		t.Errorf("duplicate records were counted twice:\n%s", r.fullText())
 	}
 	r, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{{"shop", ""}}, Directions: []policy.Direction{policy.Egress}, Rare: true})
 	if err != nil || len(r.Left) > 0 || !strings.Contains(r.fullText(), "192.0.2.7/32") {
-		t.Errorf("what is rare is wanted: %v\n%s", err, r.fullText())
+		t.Errorf("with Rare: got error %v, want the single connection allowed\n%s", err, r.fullText())
 	}
 }
 
@@ -121,7 +121,7 @@ func TestSuggestRespectsExistingPolicies(t *testing.T) {
 		}
 	}
 	if strings.Contains(r.fullText(), "198.51.100.7") || len(r.Left) > 0 {
-		t.Error("the domain name allows it already")
+		t.Error("want neither a rule nor an omission for traffic that a domain name rule already allows")
 	}
 	if t.Failed() {
 		t.Log(r.fullText())
@@ -213,6 +213,6 @@ func TestUnknownTargetAndMissingRuleAreErrors(t *testing.T) {
 	broken := slices.Clone(r.modelPolicies())
 	broken[0].Ingress = &policy.Rules{}
 	if err := r.Check(broken); err == nil || !strings.Contains(err.Error(), "no policies were found that allow shop/web → shop/db 5432/TCP") {
-		t.Errorf("a policy without its rule passes: %v", err)
+		t.Errorf("Check without the needed rule: got %v, want an error that names the connection", err)
 	}
 }

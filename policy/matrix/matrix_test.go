@@ -108,7 +108,7 @@ func TestMatrixAgreesWithDecide(t *testing.T) {
 		}
 	}
 	if cells < 10_000 || twice == 0 || hairpins == 0 {
-		t.Errorf("%d cells, %d of two families, %d by a Service: too few", cells, twice, hairpins)
+		t.Errorf("got %d cells, %d that differ by family and %d hairpins, too few for a meaningful test", cells, twice, hairpins)
 	}
 }
 

@@ -31,13 +31,13 @@ func TestVerdictCacheIsBoundedAndCorrect(t *testing.T) {
 	cells := 0
 	for cell := range m.Cells(ends, ends, []Port{{identity.TCP, 80}, {identity.UDP, 53}}) {
 		if cells++; len(m.verdictCache) > m.maxCached {
-			t.Fatalf("%d answers are remembered", len(m.verdictCache))
+			t.Fatalf("got %d cached verdicts, want at most %d", len(m.verdictCache), m.maxCached)
 		}
 		if want := policy.Decide(c, cell.Flow); cell.Verdict() != want {
 			t.Fatalf("%v: %+v, want %+v", cell.Flow, cell.Verdict(), want)
 		}
 	}
 	if cells != 30*30*2 {
-		t.Errorf("%d cells", cells)
+		t.Errorf("got %d cells, want 1800", cells)
 	}
 }

@@ -122,7 +122,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the curr
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		if got := readLines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Workload: "Deployment/web", Policy: "default-deny"}}); got != strings.Split(want, "\n")[0] {
-			t.Errorf("of a workload and a policy: %s", got)
+			t.Errorf("filtered by workload and policy: got %q, want only the first record", got)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestRecordShowsAndCountsAuditVerdict(t *testing.T) {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
-			t.Errorf("the others: %s", got)
+			t.Errorf("inverted filter: got %q, want only the external client, without an audit verdict", got)
 		}
 		if denied, allowed := o.Audited(); denied != 0 || allowed != 2 {
 			t.Errorf("would have denied %d and allowed %d, want 0 and 2", denied, allowed)
@@ -181,14 +181,14 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 		time.Sleep(time.Second)
 		got := strings.Split(readLines(t, o, flow.Query{}), "\n")
 		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch+1], "two: 7 records of denied traffic are missing: the agent") {
-			t.Errorf("%d records, the last %q", len(got), got[len(got)-2:])
+			t.Errorf("got %d records ending in %q, want %d ending in two loss records", len(got), got[len(got)-2:], maxDeniedPerBatch+2)
 		}
 		for i := range 5 * maxDeniedPerBatch {
 			k.sendDenied(deniedPacket(flow.Ingress, fmt.Sprintf("10.244.1.5:%d", i+1), "10.244.2.7:8080"))
 		}
 		time.Sleep(time.Second)
 		if got := readLines(t, o, flow.Query{Last: 1}); !strings.HasSuffix(got, fmt.Sprintf("×%d", 5*maxDeniedPerBatch-1)) {
-			t.Errorf("equal ones: %s", got)
+			t.Errorf("got %q, want the duplicates merged into one count", got)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 			t.Error(err)
 		}
 		if seen+missed != batches*maxDeniedPerBatch || missed == 0 || seen < 2*maxDeniedPerBatch {
-			t.Errorf("%d records seen and %d missed of %d", seen, missed, batches*maxDeniedPerBatch)
+			t.Errorf("got %d records and %d lost, want some of each and %d in total", seen, missed, batches*maxDeniedPerBatch)
 		}
 	})
 }
@@ -290,7 +290,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 			t.Error(text)
 		}
 		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
-			t.Errorf("denied: %s", got)
+			t.Errorf("got denied records %q, want none", got)
 		}
 	})
 }
@@ -302,26 +302,26 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 		k <- nil
 		synctest.Wait()
 		if got := o.Diagnostics(); len(got) != 1 || got[0].Code != "FlowRecordingFailed" || got[0].Detail != "the socket broke" {
-			t.Errorf("problems: %q", got)
+			t.Errorf("unexpected problems: %q", got)
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
 		if got := o.Problems(); len(got) > 0 || readLines(t, o, flow.Query{}) == "" {
-			t.Errorf("problems: %q", got)
+			t.Errorf("unexpected problems: %q", got)
 		}
 	})
 	missing := func() error { return errors.New("no module") }
 	unable := New(Options{Log: slog.New(slog.DiscardHandler), Memory: 8 << 20, Able: missing})
 	off := New(Options{Able: missing})
 	if unable.Reports() || len(unable.Problems()) != 1 || off.Reports() || len(off.Problems()) != 0 {
-		t.Errorf("problems: %q, %q", unable.Problems(), off.Problems())
+		t.Errorf("got problems %q without kernel support and %q when disabled, want one and none", unable.Problems(), off.Problems())
 	}
 	if err := errors.Join(unable.Run(t.Context()), off.Run(t.Context())); err != nil {
 		t.Error(err)
 	}
 	for _, o := range []*Observer{unable, off} {
 		if err := o.Read(t.Context(), flow.Query{}, nil); err == nil {
-			t.Error("nothing is recorded, and a reader does not learn it")
+			t.Error("Read succeeded although nothing is recorded")
 		}
 	}
 }
@@ -364,7 +364,7 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 			t.Fatal(err)
 		}
 		if lossRecords < 2 || lossRecords > samples/20+2 || missed != samples || o.Sampled() != samples {
-			t.Errorf("%d records say that %d are missing, and the count says %d: %d are", lossRecords, missed, o.Sampled(), samples)
+			t.Errorf("got %d loss records for %d gaps and Sampled = %d, want a few records for %d gaps", lossRecords, missed, o.Sampled(), samples)
 		}
 	})
 }
@@ -401,6 +401,6 @@ func TestReadDoesNotLeakMemory(t *testing.T) {
 		readLines(t, o, flow.Query{})
 	}
 	if each := (heap() - before) / readers; each > eachAtMost {
-		t.Errorf("each reader leaves %d bytes behind", each)
+		t.Errorf("each Read leaks %d bytes, want at most %d", each, eachAtMost)
 	}
 }

@@ -32,7 +32,7 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		two.Tell = func(pod netip.Addr, note []byte) {
 			sent++
 			if pod != netip.MustParseAddr("10.244.1.5") {
-				t.Errorf("said to the node of %s", pod)
+				t.Errorf("sent a notice for pod %s, want only 10.244.1.5", pod)
 			}
 			one.Hear("two", its, note)
 			one.Hear("three", kithtest.Prefixes("10.244.3.0/24"), note)
@@ -42,7 +42,7 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		synctest.Wait()
 		want := "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it, reported by two"
 		if got := readLines(t, one, flow.Query{}); got != want || sent != 1 {
-			t.Errorf("said %d times, heard\n%s\nwant\n%s", sent, got, want)
+			t.Errorf("sent %d notices (want 1); got records\n%s\nwant\n%s", sent, got, want)
 		}
 		note := func(source, policy string) []byte {
 			return []byte(`{"protocol":6,"source":"` + source + `:1","destination":"10.244.2.7:80","why":{"policy":"` + policy + `"}}`)
@@ -53,7 +53,7 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := readLines(t, one, flow.Query{}); got != want {
-			t.Errorf("heard what is not the node's to say:\n%s", got)
+			t.Errorf("an invalid notice changed the records:\n%s", got)
 		}
 		for i := range 10 * maxNoticesReceived {
 			one.Hear("two", its, note("10.244.1.5", fmt.Sprint(i)))
@@ -61,7 +61,7 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if n := strings.Count(readLines(t, one, flow.Query{}), "\n"); n > 2*maxNoticesPerSource {
-			t.Errorf("%d records of what was said at once", n)
+			t.Errorf("got %d records for a flood of notices, want at most %d", n, 2*maxNoticesPerSource)
 		}
 		var many []flow.Sight
 		for i := range maxDeniedPerBatch {
@@ -72,7 +72,7 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if sent != maxNoticesPerSource {
-			t.Errorf("%d notes in a turn of what one pod does, want %d", sent, maxNoticesPerSource)
+			t.Errorf("sent %d notices for one pod in a batch, want %d", sent, maxNoticesPerSource)
 		}
 	})
 }

@@ -87,12 +87,12 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 		code, body := getTrace(Handler(tt.node), tt.query)
 		var p agentapi.Passage
 		if err := json.Unmarshal([]byte(body), &p); err != nil || code != http.StatusOK {
-			t.Errorf("%s: %d %s", tt.name, code, body)
+			t.Errorf("%s: got %d %s, want 200 and JSON", tt.name, code, body)
 			continue
 		}
 		listening, _ := json.Marshal(p.Listening)
 		if p.Passes != tt.passes || !strings.HasPrefix(p.DroppedBy, tt.dropped) || (p.DroppedBy == "") != tt.passes || string(listening) != tt.listening {
-			t.Errorf("%s: %s", tt.name, body)
+			t.Errorf("%s: got %s, want passes %t, dropped by %q and listening %s", tt.name, body, tt.passes, tt.dropped, tt.listening)
 		}
 	}
 }
@@ -123,12 +123,12 @@ func TestHandlerReportsNodeTrafficAndObstacles(t *testing.T) {
 // maxConcurrentRequests.
 func TestHandlerRejectsBadAndExcessRequests(t *testing.T) {
 	if code, body := getTrace(Handler(newTestNode()), "source=x"); code != http.StatusBadRequest || !strings.HasPrefix(body, "source: ") {
-		t.Errorf("%d %s", code, body)
+		t.Errorf("unexpected response: %d %s", code, body)
 	}
 	broken := newTestNode()
 	broken.Look = func(func(sim.Table) error) error { return errors.New("no permission") }
 	if code, body := getTrace(Handler(broken), webToAPIQuery(80, 6)); code != http.StatusInternalServerError || !strings.Contains(body, "no permission") {
-		t.Errorf("%d %s", code, body)
+		t.Errorf("unexpected response: %d %s", code, body)
 	}
 	slow, started, release := newTestNode(), make(chan struct{}, maxConcurrentRequests), make(chan struct{})
 	slow.Look = func(func(sim.Table) error) error { started <- struct{}{}; <-release; return nil }
@@ -139,16 +139,16 @@ func TestHandlerRejectsBadAndExcessRequests(t *testing.T) {
 		all.Go(func() { code, _ := getTrace(h, webToAPIQuery(80, 6)); codes <- code })
 	}
 	if code := <-codes; code != http.StatusTooManyRequests {
-		t.Errorf("the first that ended has code %d", code)
+		t.Errorf("first response: got status %d, want 429", code)
 	}
 	if <-started; len(started) > 0 {
-		t.Error("two are answered at the same time")
+		t.Error("two requests read the table concurrently")
 	}
 	close(release)
 	all.Wait()
 	for range maxConcurrentRequests {
 		if code := <-codes; code != http.StatusOK {
-			t.Errorf("one that waited has code %d", code)
+			t.Errorf("queued request: got status %d, want 200", code)
 		}
 	}
 }
@@ -158,10 +158,10 @@ func TestHandlerRejectsBadAndExcessRequests(t *testing.T) {
 func TestExternalHostCannotReachPodIPDirectly(t *testing.T) {
 	f := agentapi.Flow{Source: netip.MustParseAddr("203.0.113.7"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: 6, Port: 80}
 	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"result":"failed"`) {
-		t.Errorf("to the pod IP: %s", body)
+		t.Errorf("to the pod IP: got %s, want a failed check", body)
 	}
 	f.Via = netip.MustParseAddrPort("192.0.2.1:30080")
 	if _, body := getTrace(Handler(newTestNode()), f.Query().Encode()); !strings.Contains(body, `"passes":true`) || strings.Contains(body, "checks") {
-		t.Errorf("to a NodePort: %s", body)
+		t.Errorf("to a NodePort: got %s, want it to pass without checks", body)
 	}
 }

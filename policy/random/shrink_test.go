@@ -34,10 +34,10 @@ func TestShrinkKeepsOnlyTheFailingPeer(t *testing.T) {
 		before := Describe(c)
 		small := Shrink(c, func(c policy.Cluster) bool { return nodes(c) > 0 })
 		if nodes(small) != 1 || len(small.Policies) != 1 || len(small.Pods) != 0 {
-			t.Errorf("seed %d: left is\n%s", seed, Describe(small))
+			t.Errorf("seed %d: want one policy with one node peer and no pods, got\n%s", seed, Describe(small))
 		}
 		if Describe(c) != before {
-			t.Errorf("seed %d: the cluster itself was changed", seed)
+			t.Errorf("seed %d: Shrink modified its input", seed)
 		}
 	}
 }

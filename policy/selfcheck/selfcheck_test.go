@@ -196,7 +196,7 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 				w.checkPending(t.Context())
 			}
 			if got := w.State(); got.Disagreements > 0 {
-				t.Fatalf("seed %d: %+v", seed, got)
+				t.Fatalf("seed %d: got %+v, want no mismatch", seed, got)
 			}
 			w.onWait = func() {}
 			w.setPolicies(states[1]...)
@@ -206,12 +206,12 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 			w.observe(w.sendPacket())
 			w.checkPending(t.Context())
 			if got := w.State(); got.Disagreements != 1 || w.resyncCount != 1 {
-				t.Fatalf("seed %d: a wrong table makes %+v, and %d comparisons", seed, got, w.resyncCount)
+				t.Fatalf("seed %d: corrupt table: got %+v and %d resyncs, want one mismatch and one resync", seed, got, w.resyncCount)
 			}
 		})
 	}
 	if differed < 100 {
-		t.Errorf("only %d records differed: this test tests nothing", differed)
+		t.Errorf("only %d records differed, want at least 100 for a meaningful test", differed)
 	}
 }
 
@@ -234,7 +234,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 		checkProblemsContain(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
 		kept := w.State().Kept[0]
 		if inputs := strings.Join(kept.Inputs, "\n"); strings.Contains(inputs, "%!") || !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
-			t.Errorf("inputs\n%s", inputs)
+			t.Errorf("want the policy and the pod among the inputs, got\n%s", inputs)
 		}
 		time.Sleep(problemTTL)
 		synctest.Wait()
@@ -247,7 +247,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 			synctest.Wait()
 		}
 		if w.resyncCount < 10 || w.resyncCount > 15 {
-			t.Errorf("%d comparisons of the whole table in an hour, though they find nothing", w.resyncCount)
+			t.Errorf("got %d resyncs in an hour without drift, want 10 to 15", w.resyncCount)
 		}
 		time.Sleep(maxResyncInterval)
 		synctest.Wait()
@@ -258,7 +258,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 			synctest.Wait()
 		}
 		if w.resyncCount != 10 {
-			t.Errorf("%d comparisons for 10 wrong elements", w.resyncCount)
+			t.Errorf("got %d resyncs for 10 cases of drift, want 10", w.resyncCount)
 		}
 	})
 }
@@ -267,7 +267,7 @@ func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	t.Helper()
 	got := strings.Join(w.Problems(), "\n")
 	if len(want) == 0 && got != "" {
-		t.Errorf("problems after all: %s", got)
+		t.Errorf("got problems %q, want none", got)
 	}
 	for _, part := range want {
 		if !strings.Contains(got, part) {
@@ -290,7 +290,7 @@ func TestRepeatedWrongVerdictWithCorrectRulesIsMismatch(t *testing.T) {
 			w.setPolicies()
 		}
 		if got := w.State(); got.Disagreements > 0 {
-			t.Errorf("something was written between: %+v", got)
+			t.Errorf("mismatch despite a commit between the checks: %+v", got)
 		}
 		w.ackCommit()
 		w.submitSuspect(wrong)
@@ -322,14 +322,14 @@ func TestBatchSizeAndAttemptsAreBounded(t *testing.T) {
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if checks != maxAttempts || largestBatch != maxBatchSize {
-			t.Errorf("%d looks, at %d flows at once", checks, largestBatch)
+			t.Errorf("got %d checks of up to %d flows, want %d of %d", checks, largestBatch, maxAttempts, maxBatchSize)
 		}
 		w.Options = Options{Log: w.Log, Ask: func(context.Context, func(*compile.Compiler)) error { return errors.New("over") }}
 		w.submitSuspect(flow.Record{End: flow.Ingress, Verdict: flow.Denied, Specified: flow.Allowed})
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if len(w.pending) > 0 {
-			t.Error("it goes on after the enforcer's end")
+			t.Error("flows are still queued after the enforcer stopped")
 		}
 	})
 }

@@ -52,12 +52,12 @@ func TestCorrectRulesAreNeverReportedAsDiffering(t *testing.T) {
 			}
 			for _, station := range j.Arrive(answers, time.Time{}).Stations {
 				if station.Kernel != nil && station.Kernel.Differs {
-					t.Fatalf("seed %d: %v: %+v %+v\n%s", s, f, station, *station.Kernel, random.Describe(c))
+					t.Fatalf("seed %d: %v: hop %+v reports a differing kernel verdict %+v\n%s", s, f, station, *station.Kernel, random.Describe(c))
 				}
 			}
 		}
 	}
 	if requests < 1000 {
-		t.Errorf("only %d questions were asked", requests)
+		t.Errorf("made %d agent requests, want at least 1000 for a meaningful test", requests)
 	}
 }

@@ -119,7 +119,7 @@ func TestHostPortMatchesNodeProtocolAndHostIP(t *testing.T) {
 	for to, forwarded := range map[string]bool{"node/n-2:81": true, "192.0.2.2:81": true, "node/n-2:81/UDP": false, "node/n-2:82": false, "node/n-1:81": false} {
 		asks := mustPlan(t, worldWithoutPolicies(), "deploy/web", to).Asks()
 		if got := fmt.Sprint(asks[len(asks)-1]); (got == "{n-2 {192.0.2.1 10.244.2.7 6 8080 192.0.2.2:81}}") != forwarded || !forwarded && strings.Contains(got, "8080") {
-			t.Errorf("%s: the last request is %s", to, got)
+			t.Errorf("%s: got last request %s, want forwarded to the pod: %t", to, got, forwarded)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 		j := mustPlan(t, shopWorld(), tt.from, tt.to)
 		r := j.Probed(j.Arrive(healthyResponses(j), time.Time{}), agentapi.Probe{Outcome: tt.outcome})
 		if r.Verdict != tt.want || r.Probe.Differs != tt.differs || r.Probe.Flow.Dialed().String() != tt.dialed {
-			t.Errorf("%+v: %s, %+v", tt, r.Verdict, r.Probe)
+			t.Errorf("case %+v: got verdict %s and probe %+v", tt, r.Verdict, r.Probe)
 		}
 	}
 }

@@ -247,9 +247,9 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"kernel drops", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage = &agentapi.Passage{DroppedBy: "x"} }, Stops, "DIFFERS"},
 		{"kernel lets through", "den/thief-0", "api-0:http", func(a []Answer) { a[1].Passage.Passes = true }, Unclear, "DIFFERS"},
 		{"one node", "den/thief-0", "api-1:http", func(a []Answer) { a[0].Passage.Passes = true }, Unclear, "DIFFERS"},
-		{"not yet asked", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel will allow 203.0.113.80 once shop/shy-0 has received it"},
-		{"deaf", "deploy/web", "api-0:http", func(a []Answer) { *a[1].Passage.Listening = false }, Stops, "does not listen on 8080/TCP"},
-		{"named", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
+		{"name not resolved yet", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel will allow 203.0.113.80 once shop/shy-0 has received it"},
+		{"not listening", "deploy/web", "api-0:http", func(a []Answer) { *a[1].Passage.Listening = false }, Stops, "does not listen on 8080/TCP"},
+		{"name already resolved", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
 		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].addCheck(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
 		{"limited", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
@@ -261,11 +261,11 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"black hole", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Ways, a[0].Report.Device.MTU = []agentapi.Way{{Node: "n-2", MTU: 1296, RoundTrip: 1}}, 1440
 		}, Passes, "MTU 1296; the path MTU is below the interface MTU of 1440"},
-		{"silent", "deploy/web", "api-0:http", func(a []Answer) {
+		{"unresponsive peer", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Ways = []agentapi.Way{{Node: "n-2", SilentSince: now.Add(-time.Minute)}}
 		}, Unclear, "no probe response for 1m0s"},
 		{"no tunnel", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report.Peers = nil }, Stops, "n-1 has no tunnel to n-2"},
-		{"seen from there", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
+		{"only the receiver's status", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
 	} {
 		w := shopWorld()
 		w.Unfit = map[string]string{"n-2": "Ready is Unknown, Kubelet stopped posting node status"}
@@ -330,7 +330,7 @@ func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
 		got = append(got, r.Time.Unix())
 	}
 	if fmt.Sprint(got) != "[2 3 5 6]" {
-		t.Errorf("the records of the seconds %v are shown, want 2, 3, 5 and 6", got)
+		t.Errorf("got records from seconds %v, want 2, 3, 5 and 6", got)
 	}
 }
 
@@ -363,7 +363,7 @@ func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
 		t.Error(err)
 	}
 	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shopWorld().Cluster) {
-		t.Error("the policies of another cluster do not decide again")
+		t.Error("AllowedIn does not follow the policies of the given cluster")
 	}
 }
 

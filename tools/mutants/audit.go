@@ -26,7 +26,7 @@ func inAudit() []mutant {
 		{
 			name: "a time that nobody can read ends a policy", file: "policy/kube/enforcement_window.go",
 			right: "if !valid {", wrong: "if !valid && false {",
-			pkg: "./policy/kube", test: "TestTranslateParsesEnforcementWindow", says: "no time",
+			pkg: "./policy/kube", test: "TestTranslateParsesEnforcementWindow", says: "not a time",
 		},
 		{
 			name: "a namespace's older mode comes back", file: "policy/enforce/label_barrier.go",

@@ -84,7 +84,7 @@ func inShares() []mutant {
 		{
 			name: "any number of connections ends at once", file: judge,
 			right: "if sum <= MostEnds {", wrong: "if true {",
-			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "end at once",
+			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "evictions at once",
 		},
 		{
 			name: "what is open ends before what is closing", file: "policy/conntrack/eviction.go",

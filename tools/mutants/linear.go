@@ -63,7 +63,7 @@ func inOrderAndBound() []mutant {
 		{
 			name: "rules of nothing count nothing", file: "policy/size_limit.go",
 			right: "n = max(n, 1)", wrong: "",
-			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "rules of nothing",
+			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "empty rules",
 		},
 		{
 			name: "any number of rules is kept", file: "policy/kube/kube.go",

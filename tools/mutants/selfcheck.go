@@ -12,7 +12,7 @@ func inSelfCheck() []mutant {
 		{
 			name: "a policy that changed since the last look is a disagreement", file: file,
 			right: "c.passedChecks[i].commitSeq == written", wrong: "c.passedChecks[i].commitSeq <= written",
-			pkg: pkg, test: "TestRepeatedWrongVerdictWithCorrectRulesIsMismatch", says: "something was written between",
+			pkg: pkg, test: "TestRepeatedWrongVerdictWithCorrectRulesIsMismatch", says: "despite a commit between the checks",
 		},
 		{
 			name: "what others did to the table is put right without a word", file: "policy/enforce/drift.go",
@@ -27,7 +27,7 @@ func inSelfCheck() []mutant {
 		{
 			name: "a node says what another's pods were denied", file: "policy/observe/remote_denials.go",
 			right: "|| !within(its, c.Destination) ||", wrong: "||",
-			pkg: "./policy/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "heard",
+			pkg: "./policy/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "got records",
 		},
 	}
 }

@@ -12,7 +12,7 @@ import (
 func TestFillReadsCountAndMaxFromProcSys(t *testing.T) {
 	dir := t.TempDir()
 	if _, _, err := New(dir).Fill(); !errors.Is(err, conntrack.ErrAbsent) {
-		t.Errorf("a kernel that tracks nothing: %v", err)
+		t.Errorf("without conntrack: got %v, want ErrAbsent", err)
 	}
 	netfilterDir := filepath.Join(dir, "net/netfilter")
 	if err := os.MkdirAll(netfilterDir, 0o755); err != nil {
@@ -24,12 +24,12 @@ func TestFillReadsCountAndMaxFromProcSys(t *testing.T) {
 		}
 	}
 	if count, capacity, err := New(dir).Fill(); count != 17 || capacity != 262144 || err != nil {
-		t.Errorf("%d of %d, %v", count, capacity, err)
+		t.Errorf("Fill = %d, %d, %v, want 17, 262144, nil", count, capacity, err)
 	}
 	if err := os.WriteFile(filepath.Join(netfilterDir, "nf_conntrack_max"), []byte("many"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := New(dir).Fill(); err == nil {
-		t.Error("no error for a number that is none")
+		t.Error("got no error for a malformed number")
 	}
 }

@@ -64,7 +64,7 @@ func TestParseDecodesConntrackEntry(t *testing.T) {
 	}
 	six := append([]byte{10, 0, 0, 0}, append(netlinkAttr(1, tupleAttrs("fd00::5", "fd00::6")), netlinkAttr(2, tupleAttrs("fd00::6", "fd00::5"))...)...)
 	if got, _, ok := parse(six); !ok || got.Opener != netip.MustParseAddr("fd00::5") || got.Answerer != netip.MustParseAddr("fd00::6") {
-		t.Errorf("IPv6: %+v, %t", got, ok)
+		t.Errorf("IPv6: got %+v, %t, want fd00::5 to fd00::6", got, ok)
 	}
 }
 
@@ -80,10 +80,10 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		if !c.Opener.IsValid() || !c.Answerer.IsValid() {
-			t.Errorf("without an address: %+v", c)
+			t.Errorf("accepted an entry without an IP: %+v", c)
 		}
 		if n := name(); len(n.Attributes) > len(msg) {
-			t.Errorf("a name of %d bytes from a message of %d", len(n.Attributes), len(msg))
+			t.Errorf("got a key of %d bytes from a message of only %d", len(n.Attributes), len(msg))
 		}
 	})
 }

@@ -57,7 +57,7 @@ func countByClient(t testing.TB, table Table) map[string]int {
 	err := table.Each(func(c conntrack.Connection, _ func() conntrack.Name) {
 		out[c.Opener.String()]++
 		if c.Class.Protocol != 6 || c.Class.State != 3 || c.Rest < time.Minute || c.Rest > 1000*time.Second {
-			t.Errorf("%+v", c)
+			t.Errorf("got %+v, want an established TCP entry with a timeout of 60 to 1000 s", c)
 		}
 	})
 	if err != nil {
@@ -83,13 +83,13 @@ func checkDeleteOf(t *testing.T, many int) {
 		createEntries(t, c.from, c.to, c.count)
 	}
 	if count, capacity, err := table.Fill(); err != nil || count != many+77 || capacity < count {
-		t.Errorf("%d of %d, %v", count, capacity, err)
+		t.Errorf("Fill = %d, %d, %v, want a count of %d", count, capacity, err, many+77)
 	}
 	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.1.0.5"), netip.MustParseAddr("fd00::5"), netip.MustParseAddr("10.1.0.99")}); err != nil {
 		t.Fatal(err)
 	}
 	if got := countByClient(t, table); len(got) != 2 || got["10.1.0.6"] != 30 || got["fd00::6"] != 4 {
-		t.Errorf("left: %v", got)
+		t.Errorf("unexpected remaining entries by client: %v", got)
 	}
 }
 
@@ -110,10 +110,10 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 	createEntries(t, "10.1.0.8", "10.1.0.6", 100)
 	createEntries(t, "10.1.0.5", "10.1.0.6", 3)
 	if deleted, err := table.Delete(names); deleted != 0 || err != nil {
-		t.Errorf("%d deleted, %v", deleted, err)
+		t.Errorf("Delete = %d, %v, want 0, nil", deleted, err)
 	}
 	if got := countByClient(t, table); got["10.1.0.5"] != 3 {
-		t.Errorf("left: %v", got)
+		t.Errorf("unexpected remaining entries by client: %v", got)
 	}
 }
 
@@ -136,20 +136,20 @@ func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 		return census
 	})
 	if kept > 1<<20 {
-		t.Errorf("a census of %d connections keeps %d KB", count, kept>>10)
+		t.Errorf("a Census of %d entries retains %d KB, want at most 1024", count, kept>>10)
 	}
 	j := census.Judge(count, conntrack.Watch{}, time.Now())
 	picked := conntrack.Select[conntrack.Name](census, j)
 	kept = heapGrowth(func() any { timedScan(t, table, "pick", picked.Offer); return picked })
 	if maxBytes := uint64(conntrack.MostEnds * 256); kept > maxBytes {
-		t.Errorf("what ends of %d connections keeps %d KB, at most %d", count, kept>>10, maxBytes>>10)
+		t.Errorf("a Selection from %d entries retains %d KB, want at most %d", count, kept>>10, maxBytes>>10)
 	}
 	start := time.Now()
 	names := picked.Picked()
 	deleted, err := table.Delete(names)
 	t.Logf("%d deleted in %s", deleted, time.Since(start))
 	if err != nil || deleted != len(names) || deleted == 0 {
-		t.Errorf("%d of %d deleted, %v", deleted, len(names), err)
+		t.Errorf("deleted %d of %d entries (error %v), want all", deleted, len(names), err)
 	}
 	start = time.Now()
 	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.244.1.7")}); err != nil {
@@ -158,7 +158,7 @@ func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	t.Logf("100 of an address deleted in %s", time.Since(start))
 	left := countByClient(t, table)
 	if left["10.244.1.7"] != 0 || left["10.244.1.5"] != count-deleted {
-		t.Errorf("left: %v, of %d", left, count)
+		t.Errorf("got remaining entries %v, want %d of 10.244.1.5 and none of 10.244.1.7", left, count-deleted)
 	}
 }
 

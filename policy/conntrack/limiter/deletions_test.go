@@ -43,7 +43,7 @@ func TestConcurrentDeletionsShareOneScan(t *testing.T) {
 			time.AfterFunc(pod.calledAt, func() {
 				err := d.delete(slowTable{}, kithtest.Addrs(pod.address))
 				if got, want := time.Since(start), pod.wantScanAt+scanDuration; fmt.Sprint(err) != pod.wantBatch || got != want {
-					t.Errorf("%s: walk %v ends at %s, want %s at %s", pod.address, err, got, pod.wantBatch, want)
+					t.Errorf("%s: got batch %v finishing at %s, want %s at %s", pod.address, err, got, pod.wantBatch, want)
 				}
 			})
 		}

@@ -95,7 +95,7 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	m.addConnections(800, "10.244.1.5", "203.0.113.1")
 	mustSucceed(t, k.Step(now))
 	if m.scans+m.deleted > 0 || len(k.Problems()) > 0 {
-		t.Fatalf("at the high water: %d walks, %d deleted, problems %q", m.scans, m.deleted, k.Problems())
+		t.Fatalf("at HighWater: got %d scans, %d evictions and problems %q, want none", m.scans, m.deleted, k.Problems())
 	}
 	m.addConnections(50, "10.244.2.9", "10.244.1.6")
 	mustSucceed(t, k.Step(now))
@@ -104,19 +104,19 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 		t.Errorf("limited %v, want %v; %d deleted", rules.limited, want, m.deleted)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod shop/greedy (10.244.1.5) opened 800 of the 1000 connections") {
-		t.Errorf("problems %q", all)
+		t.Errorf("unexpected problems: %q", all)
 	}
 	walks := m.scans
 	for range 10 {
 		mustSucceed(t, k.Step(now.Add(time.Hour)))
 	}
 	if m.scans != walks || strings.Count(log.String(), "pod exceeds its share") != 1 {
-		t.Errorf("%d walks more, log:\n%s", m.scans-walks, log)
+		t.Errorf("got %d more scans, want none and one warning; log:\n%s", m.scans-walks, log)
 	}
 	m.entries = m.entries[:500]
 	mustSucceed(t, k.Step(now.Add(time.Hour)))
 	if len(rules.limited)+len(k.Problems()) > 0 {
-		t.Errorf("with room again: limited %v, problems %q", rules.limited, k.Problems())
+		t.Errorf("after usage dropped: got limits %v and problems %q, want none", rules.limited, k.Problems())
 	}
 }
 
@@ -128,12 +128,12 @@ func TestLimitIsRemovedWithItsPod(t *testing.T) {
 	m.addConnections(450, "10.244.1.7", "203.0.113.1")
 	mustSucceed(t, k.Step(now))
 	if len(rules.limited) != 2 {
-		t.Fatalf("limited %v", rules.limited)
+		t.Fatalf("got limits %v, want two", rules.limited)
 	}
 	mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
 	mustSucceed(t, k.Step(now.Add(time.Second)))
 	if len(rules.limited) != 1 || rules.limited[0].Address != netip.MustParseAddr("10.244.1.7") {
-		t.Errorf("limited %v", rules.limited)
+		t.Errorf("got limits %v, want only 10.244.1.7", rules.limited)
 	}
 }
 
@@ -148,15 +148,15 @@ func TestNodeFillingTableLimitsNoPod(t *testing.T) {
 		mustSucceed(t, k.Step(now.Add(time.Duration(n)*time.Second)))
 	}
 	if m.scans != 1 || len(rules.limited)+m.deleted > 0 {
-		t.Errorf("%d walks, limited %v, %d deleted", m.scans, rules.limited, m.deleted)
+		t.Errorf("got %d scans, limits %v and %d evictions, want one scan and nothing else", m.scans, rules.limited, m.deleted)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "raise net.netfilter.nf_conntrack_max") {
-		t.Errorf("problems %q", all)
+		t.Errorf("unexpected problems: %q", all)
 	}
 	m.entries = m.entries[:10]
 	mustSucceed(t, k.Step(now))
 	if all := k.Problems(); len(all) > 0 {
-		t.Errorf("with room again: %q", all)
+		t.Errorf("after usage dropped: got problems %q, want none", all)
 	}
 }
 
@@ -168,10 +168,10 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 	m.addConnections(900, "203.0.113.1", "10.244.2.6")
 	mustSucceed(t, k.Step(time.Now()))
 	if len(rules.limited) != 1 || rules.limited[0].Side != compile.Answers || m.deleted != 200 {
-		t.Errorf("limited %v, %d deleted", rules.limited, m.deleted)
+		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limited, m.deleted)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
-		t.Errorf("problems %q", all)
+		t.Errorf("unexpected problems: %q", all)
 	}
 }
 
@@ -184,10 +184,10 @@ func TestEvictsWithoutKernelRateLimitSupport(t *testing.T) {
 	m.addConnections(900, "10.244.1.5", "203.0.113.1")
 	mustSucceed(t, k.Step(time.Now()))
 	if len(rules.limited) > 0 || m.deleted != 200 {
-		t.Errorf("limited %v, %d deleted", rules.limited, m.deleted)
+		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limited, m.deleted)
 	}
 	if all := k.Problems(); len(all) != 2 || !strings.Contains(all[1], "no module nft_limit") {
-		t.Errorf("problems %q", all)
+		t.Errorf("unexpected problems: %q", all)
 	}
 }
 
@@ -195,15 +195,15 @@ func TestFullReportsOnlyTableAtCapacity(t *testing.T) {
 	m := &fakeTable{entries: make([]conntrack.Connection, 999)}
 	k, _, _ := newTestLimiter(m)
 	if full := k.Full(); full != nil {
-		t.Errorf("with room for one more: %q", full)
+		t.Errorf("one entry below capacity: Full = %q, want nil", full)
 	}
 	m.entries = append(m.entries, conntrack.Connection{})
 	if full := k.Full(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000 entries, and new connections are dropped") {
-		t.Errorf("without room: %q", full)
+		t.Errorf("at capacity: Full = %q, want one message", full)
 	}
 	m.err = errors.New("injected")
 	if full := k.Full(); full != nil {
-		t.Errorf("unread: %q", full)
+		t.Errorf("with a read error: Full = %q, want nil", full)
 	}
 }
 
@@ -214,14 +214,14 @@ func TestMissingResetSupportIsProbedOnceAndReported(t *testing.T) {
 	rules.resetErr = errors.New("no module nft_reject_inet")
 	for range 2 {
 		if k.CanReset() {
-			t.Error("the kernel can reset")
+			t.Error("CanReset = true, want false")
 		}
 	}
 	if rules.resetProbes != 1 {
-		t.Errorf("asked %d times", rules.resetProbes)
+		t.Errorf("probed the kernel %d times, want once", rules.resetProbes)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "no module nft_reject_inet") {
-		t.Errorf("problems %q", all)
+		t.Errorf("unexpected problems: %q", all)
 	}
 }
 
@@ -233,13 +233,13 @@ func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 		k.logError(k.Step(time.Now()))
 	}
 	if n := strings.Count(log.String(), "injected"); n != 1 {
-		t.Errorf("logged %d times", n)
+		t.Errorf("logged %d times, want once", n)
 	}
 	log.Reset()
 	m.err = conntrack.ErrAbsent
 	k.logError(k.Step(time.Now()))
 	if log.Len() > 0 {
-		t.Errorf("log: %s", log)
+		t.Errorf("got log %q, want none", log)
 	}
 }
 
@@ -252,10 +252,10 @@ func TestEndToleratesOnlyAbsentTable(t *testing.T) {
 		mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
 	}
 	if n := strings.Count(log.String(), "nf_conntrack_netlink"); n != 1 {
-		t.Errorf("logged %d times", n)
+		t.Errorf("logged %d times, want once", n)
 	}
 	m.err = errors.New("injected")
 	if err := k.End(t.Context(), kithtest.Addrs("10.244.1.5")); !errors.Is(err, m.err) {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want %v", err, m.err)
 	}
 }

@@ -184,20 +184,20 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if n := inspected[netip.MustParseAddr(secondPodAddresses[0])]; n != 40 {
-				t.Errorf("%d of the neighbour's 40 answers are heard", n)
+				t.Errorf("inspected %d responses to the second pod, want 40", n)
 			}
 			first := netip.MustParseAddr(podAddresses[1])
 			if c.addresses < 100 {
 				select {
 				case u := <-busy:
 					if !u.Busy || c.pods == 1 && u.Pod != first {
-						t.Errorf("busy is %+v", u)
+						t.Errorf("got notification %+v, want a rate limit for a flooded pod", u)
 					}
 				case <-time.After(20 * time.Second):
-					t.Error("nothing passed unheard")
+					t.Error("got no rate limit notification")
 				}
 			} else if inspected[first] > 0 {
-				t.Errorf("%d answers of %d addresses are heard", inspected[first], c.addresses)
+				t.Errorf("inspected %d responses with %d addresses, want none because they are too large", inspected[first], c.addresses)
 			}
 		})
 	}
@@ -218,7 +218,7 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	must(t, tap.Listen(bothPodsFilter()))
 	l.resolveOnce(untrustedServer)
 	if want, got := (dns.Unheard{Server: netip.MustParseAddr(untrustedServer), Pod: netip.MustParseAddr(podAddresses[0])}), receive(t, unheard); got != want {
-		t.Errorf("unheard is %+v, want %+v", got, want)
+		t.Errorf("got notification %+v, want %+v", got, want)
 	}
 	if _, err := io.ReadFull(l.dial("tcp", untrustedServer), make([]byte, 40)); err != nil {
 		t.Errorf("over TCP: %v", err)
@@ -226,7 +226,7 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	l.resolveOnce(serverAddresses[0])
 	receive(t, calls)
 	if len(calls) > 0 {
-		t.Errorf("heard %v of a stranger", <-calls)
+		t.Errorf("inspected %v from an untrusted server", <-calls)
 	}
 	anyServer := bothPodsFilter()
 	anyServer.AnyServer = true
@@ -262,7 +262,7 @@ func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 	c := l.dial("tcp", untrustedServer)
 	must(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
 	if n, err := io.Copy(io.Discard, c); n != size || err != nil {
-		t.Errorf("%d bytes arrive: %v", n, err)
+		t.Errorf("got %d bytes and error %v, want %d", n, err, size)
 	}
 	if tap.queue.take() != nil {
 		t.Error("a part of the stream was copied")
@@ -305,7 +305,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 		tap.enqueue(responses)
 		must(t, tap.Close())
 		if _, err := readWithTimeout(t, c, 20*time.Second); err != nil {
-			t.Errorf("what waited is lost: %v", err)
+			t.Errorf("Close lost the held response: %v", err)
 		}
 	})
 	t.Run("nobody reads", func(t *testing.T) {
@@ -327,7 +327,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 				break
 			}
 			if time.Now().After(end) {
-				t.Fatal("answers are held for good though nobody reads")
+				t.Fatal("responses are still held a minute after the last heartbeat")
 			}
 		}
 	})
@@ -360,7 +360,7 @@ func TestNftListsTapTable(t *testing.T) {
 func TestEmptyResponsesAreNotHeld(t *testing.T) {
 	l := newTestNetwork(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
-	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty answer is heard") })
+	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty response was inspected") })
 	defer tap.Close() // the tap never runs, so a held response would never be released
 	must(t, tap.Listen(singlePodFilter()))
 	must(t, tap.table.renewHeartbeat())

@@ -46,10 +46,10 @@ func TestUntrackedNodeLocalResponsesAreInspected(t *testing.T) {
 		must(t, err)
 		want := inspectedResponse{netip.MustParseAddr(podAddresses[0]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
 		if d := cmp.Diff(want, receive(t, calls), cmp.AllowUnexported(inspectedResponse{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
-			t.Errorf("%s: heard (-want +got)\n%s", address, d)
+			t.Errorf("%s: inspected (-want +got)\n%s", address, d)
 		}
 		if _, err := readWithTimeout(t, c, 20*time.Second); err != nil {
-			t.Errorf("%s: after it was heard: %v", address, err)
+			t.Errorf("%s: no response after inspection: %v", address, err)
 		}
 	}
 }

@@ -15,20 +15,20 @@ func TestQueueIsRoundRobinAndBoundedPerPod(t *testing.T) {
 		put++
 	}
 	if limit := maxQueuedBytes / (maxHeldBytes + entryOverheadBytes); put != limit {
-		t.Errorf("%d answers wait for one pod, want %d", put, limit)
+		t.Errorf("queued %d responses for one pod, want %d", put, limit)
 	}
 	for _, link := range []int{2, 3, 2} {
 		if !q.put(capturedResponse{packet: make([]byte, 100), ifindex: link, held: true}, now) {
-			t.Errorf("no room for the pod %d", link)
+			t.Errorf("put failed for interface %d, whose queue is not full", link)
 		}
 	}
 	for i, want := range []int{1, 2, 3, 1, 2, 1, 1} {
 		if w := q.take(); w == nil || w.ifindex != want {
-			t.Fatalf("turn %d is %v, want the pod %d", i, w, want)
+			t.Fatalf("take %d: got %v, want interface %d", i, w, want)
 		}
 	}
 	if !q.put(capturedResponse{packet: make([]byte, maxHeldBytes), ifindex: 1}, now) {
-		t.Error("no room where some was taken")
+		t.Error("put failed after responses were dequeued")
 	}
 }
 
@@ -64,7 +64,7 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 				now = now.Add(time.Duration(r.IntN(1000)) * time.Millisecond)
 				for _, w := range q.releaseOverdue(now.Add(-maxHoldTime)) {
 					if w.queuedAt.Add(maxHoldTime).After(now) {
-						t.Errorf("seed %d: sent after %s", seed, now.Sub(w.queuedAt))
+						t.Errorf("seed %d: released after %s, want at least %s", seed, now.Sub(w.queuedAt), maxHoldTime)
 					}
 					send(w.capturedResponse)
 				}
@@ -74,11 +74,11 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 			send(w.capturedResponse)
 		}
 		if len(sent) != total {
-			t.Fatalf("seed %d: of %d held answers %d are sent", seed, total, len(sent))
+			t.Fatalf("seed %d: held %d responses, but forwarded %d", seed, total, len(sent))
 		}
 		for _, n := range sent {
 			if n != 1 {
-				t.Fatalf("seed %d: an answer is sent %d times", seed, n)
+				t.Fatalf("seed %d: forwarded a response %d times, want once", seed, n)
 			}
 		}
 	}
@@ -89,6 +89,6 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 func TestHeldBufferFitsRateLimit(t *testing.T) {
 	const copied, doubled = 4096 + 256, 2
 	if limit := nodeBurst + nodeRate*int(2*heartbeatTimeout/time.Second); limit*copied > doubled*heldBufferBytes {
-		t.Errorf("%d answers may wait, %d fit", limit, doubled*heldBufferBytes/copied)
+		t.Errorf("%d responses can be held, but the buffer fits only %d", limit, doubled*heldBufferBytes/copied)
 	}
 }

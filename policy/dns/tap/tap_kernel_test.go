@@ -99,7 +99,7 @@ func (l *testNetwork) awaitLinkReady(ns netns.NsHandle, name string, addresses [
 	kithtest.Inside(l, ns, func() {
 		for end := time.Now().Add(time.Minute); !ready(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				l.Fatalf("%s does not carry", name)
+				l.Fatalf("timed out waiting for link %s", name)
 			}
 		}
 	})
@@ -209,7 +209,7 @@ func (l *testNetwork) resolveOnce(address string) {
 	_, err := c.Write(buildQuery(l))
 	must(l, err)
 	if _, err = readWithTimeout(l, c, 20*time.Second); err != nil {
-		l.Errorf("ask %s: no answer: %v", address, err)
+		l.Errorf("query %s: no response: %v", address, err)
 	}
 }
 
@@ -219,7 +219,7 @@ func receive[T any](t testing.TB, c <-chan T) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(time.Minute):
-		t.Fatal("nothing came for a minute")
+		t.Fatal("timed out waiting on a channel")
 	}
 	return v
 }
@@ -269,14 +269,14 @@ func TestResponseIsHeldUntilInspected(t *testing.T) {
 		_, err := c.Write(buildQuery(t))
 		must(t, err)
 		if n, err := readWithTimeout(t, c, 300*time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%s: the pod had %d bytes (%v) before they were heard", server, n, err)
+			t.Errorf("%s: the pod read %d bytes (error %v) before inspection, want a timeout", server, n, err)
 		}
 		want := inspectedResponse{netip.MustParseAddr(podAddresses[i]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
 		if d := cmp.Diff(want, receive(t, calls), cmp.AllowUnexported(inspectedResponse{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
-			t.Errorf("heard (-want +got)\n%s", d)
+			t.Errorf("inspected (-want +got)\n%s", d)
 		}
 		if _, err := readWithTimeout(t, c, 20*time.Second); err != nil {
-			t.Errorf("%s: after it was heard: %v", server, err)
+			t.Errorf("%s: no response after inspection: %v", server, err)
 		}
 	}
 }
@@ -294,13 +294,13 @@ func TestLargeAndTCPResponsesAreNotHeld(t *testing.T) {
 	for _, server := range serverAddresses {
 		l.resolveOnce(server)
 		if h := receive(t, calls); len(h.records) != 81 {
-			t.Errorf("%s: heard %d addresses over UDP", server, len(h.records))
+			t.Errorf("%s: got %d addresses over UDP, want 81", server, len(h.records))
 		}
 		if _, err := io.ReadFull(l.dial("tcp", server), make([]byte, 100)); err != nil {
 			t.Errorf("%s: over TCP: %v", server, err)
 		}
 		if h := receive(t, calls); len(h.records) != 81 {
-			t.Errorf("%s: heard %d addresses over TCP", server, len(h.records))
+			t.Errorf("%s: got %d addresses over TCP, want 81", server, len(h.records))
 		}
 	}
 }

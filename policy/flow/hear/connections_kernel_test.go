@@ -50,21 +50,21 @@ func TestConnectionsSamplesBurstsAndRecovers(t *testing.T) {
 			}
 		})
 	}
-	kithtest.Eventually(t, "the beginning of a connection is heard", func() bool { connects(1); return started.Load() > 0 })
+	kithtest.Eventually(t, "a start event is received", func() bool { connects(1); return started.Load() > 0 })
 	if gaps.Load() > 0 {
-		t.Error("of few connections some are missed")
+		t.Error("got gaps at a low connection rate, want none")
 	}
 	made, before := int64(0), started.Load()
-	kithtest.Eventually(t, "a crowd is heard in part", func() bool {
+	kithtest.Eventually(t, "a burst causes sampling gaps", func() bool {
 		connects(20 * samplingThreshold)
 		made += 20 * samplingThreshold
 		return gaps.Load() > 3
 	})
 	if received := started.Load() - before; received < samplingThreshold || received > made-samplingThreshold {
-		t.Errorf("%d of a crowd of %d are heard", received, made)
+		t.Errorf("got %d events for a burst of %d connections, want a sample", received, made)
 	}
 	flush()
-	kithtest.Eventually(t, "an end is heard after the crowd", func() bool {
+	kithtest.Eventually(t, "an end event is received after the burst", func() bool {
 		was := ended.Load()
 		connects(1)
 		flush()

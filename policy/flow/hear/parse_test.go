@@ -102,7 +102,7 @@ func TestParseDeniedFindsClientAndServer(t *testing.T) {
 		}
 	}
 	if _, ok := parseNFLOGMessage(marshalAttrs(netlink.Attribute{Type: attrPrefix, Data: []byte("other")}, netlink.Attribute{Type: attrPayload, Data: tcpPacket4()})); ok {
-		t.Error("a report of somebody else's rule is taken")
+		t.Error("accepted a message with an unknown prefix")
 	}
 }
 
@@ -122,14 +122,14 @@ func TestParseEventDecodesStartAndEnd(t *testing.T) {
 		Service: netip.MustParseAddrPort("10.96.0.1:443"),
 	}
 	if e, ok := parseEvent(msgConntrackNew, data); !ok || e.Connection != want || e.Ending != nil {
-		t.Errorf("begins: %t, %+v", ok, e)
+		t.Errorf("start event: got %t, %+v, want %+v without an ending", ok, e, want)
 	}
 	e, ok := parseEvent(msgConntrackDelete, data)
 	if !ok || e.Connection != want || e.Ending == nil || *e.Ending != (flow.Ending{Answered: true, Packets: 8, Bytes: 512 + 10}) {
-		t.Errorf("ends: %t, %+v, %+v", ok, e, e.Ending)
+		t.Errorf("end event: got %t, %+v, %+v, want answered, 8 packets and 522 bytes", ok, e, e.Ending)
 	}
 	if _, ok := parseEvent(msgConntrackDelete+1, data); ok {
-		t.Error("another message is taken")
+		t.Error("accepted a message of another type")
 	}
 }
 
@@ -139,7 +139,7 @@ func TestParseStartEventDoesNotAllocate(t *testing.T) {
 		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 	)...)
 	if n := testing.AllocsPerRun(100, func() { parseEvent(msgConntrackNew, data) }); n > 0 {
-		t.Errorf("%v allocations for one", n)
+		t.Errorf("got %v allocations per event, want 0", n)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestSequenceTrackerCountsGaps(t *testing.T) {
 		want   uint64
 	}{{7, 0}, {8, 0}, {12, 3}, {1<<32 - 1, 1<<32 - 14}, {1, 1}} {
 		if got := s.advance(step.number); got != step.want {
-			t.Errorf("before %d %d are missing, want %d", step.number, got, step.want)
+			t.Errorf("advance(%d) = %d, want %d", step.number, got, step.want)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(nflogMessage(netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, ok := parseNFLOGMessage(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.End == flow.Egress || r.End == flow.Ingress)) {
-			t.Errorf("taken: %+v", r)
+			t.Errorf("accepted an invalid message: %+v", r)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func FuzzEvent(f *testing.F) {
 	f.Add(append([]byte{2, 0, 0, 0}, marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if e, ok := parseEvent(msgConntrackDelete, b); ok && (!e.Source.IsValid() || !e.Destination.IsValid()) {
-			t.Errorf("taken: %+v", e)
+			t.Errorf("accepted an invalid message: %+v", e)
 		}
 	})
 }
@@ -184,7 +184,7 @@ func FuzzPacket(f *testing.F) {
 	f.Add([]byte{0x4f, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if e := conntrackTuple(b); e.Source.IsValid() != e.Destination.IsValid() {
-			t.Errorf("one end alone: %+v", e)
+			t.Errorf("got a tuple with only one endpoint: %+v", e)
 		}
 	})
 }

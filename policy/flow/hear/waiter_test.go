@@ -38,6 +38,6 @@ func TestWaitReturnsOnlyWhenReadable(t *testing.T) {
 	}
 	time.AfterFunc(time.Millisecond, w.interrupt)
 	if err := w.wait(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("after an interrupt: %v", err)
+		t.Errorf("after interrupt: got %v, want ErrDeadlineExceeded", err)
 	}
 }

@@ -31,10 +31,10 @@ func TestReadStreamsRecordsFromHandler(t *testing.T) {
 	var got []string
 	take := func(r flow.Record) error { got = append(got, r.Node); return nil }
 	if err := Read(t.Context(), socket, q, take); err != nil || strings.Join(got, " ") != "n1 n2" {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("got records of %v and error %v, want n1 and n2", got, err)
 	}
 	if came := <-queries; came.Last != 7 || came.From[0] != q.From[0] {
-		t.Errorf("%+v arrived of %+v", came, q)
+		t.Errorf("the handler got query %+v, want %+v", came, q)
 	}
 	enough := errors.New("enough")
 	if err := Read(t.Context(), socket, flow.Query{Follow: true}, func(flow.Record) error { return enough }); !errors.Is(err, enough) {
@@ -43,7 +43,7 @@ func TestReadStreamsRecordsFromHandler(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(10 * time.Second):
-		t.Error("the agent goes on for a reader that has gone")
+		t.Error("the handler still runs after the client disconnected")
 	}
 }
 
@@ -54,17 +54,17 @@ func TestReadReportsInvalidQueryAndUnreachableAgent(t *testing.T) {
 	})
 	err := Read(t.Context(), serveOnUnixSocket(t, handler), flow.Query{Filter: flow.Filter{To: []string{"a b,,"}}}, nil)
 	if err == nil || !strings.Contains(err.Error(), "select a b,,") {
-		t.Errorf("a selector that is none: %v", err)
+		t.Errorf("invalid selector: got %v, want an error that quotes it", err)
 	}
 	newer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.URL.RawQuery = "query=%7B%22later%22:1%7D"
 		handler.ServeHTTP(w, r)
 	})
 	if err := Read(t.Context(), serveOnUnixSocket(t, newer), flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), `unknown field "later"`) {
-		t.Errorf("a word of a later version: %v", err)
+		t.Errorf("unknown query field: got %v, want an error that names it", err)
 	}
 	if err := Read(t.Context(), "/nowhere", flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), "cannot reach") {
-		t.Errorf("nobody there: %v", err)
+		t.Errorf("missing socket: got %v, want a connection error", err)
 	}
 }
 
