@@ -77,8 +77,8 @@ const soakTests = "^(" +
 	"TestAgentKillKeepsConnectionsAndPolicy|" +
 	"TestConnectionsSurviveWireGuardKills|" +
 	"TestKeyRotationLosesNoPackets|" +
-	"TestSuggestSelectsPeerByLabelsOrIP|" +
-	"TestAuditedPolicyOnlyAddsNote|" +
+	"TestSuggestedPoliciesAllowOnlyObservedTraffic|" +
+	"TestAuditModePredictsEnforcement|" +
 	"TestDryRunReportsAffectedConnections|" +
 	"TestWhyAgrees.*|" +
 	"TestNoDeniedPacketLeaksDuringCommits|" +
