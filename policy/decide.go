@@ -107,7 +107,7 @@ func (c Cluster) decideSide(e flowSide, f Flow) Decision {
 		// Kubelet probes must keep working, and an ingress rule has no way to select a node.
 		return d.allow("a pod's own node may always reach it")
 	}
-	if d = c.evaluateClusterTier(d, Admin, e, f); d.decided() {
+	if d = c.evaluateClusterTier(d, Admin, e, f); d.hasDecidingTier() {
 		return d
 	}
 	// The ClusterNetworkPolicy API specifies: "v1.NetworkPolicy always makes a final decision for selected pods.
@@ -115,7 +115,7 @@ func (c Cluster) decideSide(e flowSide, f Flow) Decision {
 	if isolating := c.applicablePolicies(NetworkPolicy, e); len(isolating) > 0 {
 		return c.evaluateNetworkPolicies(d, isolating, e, f)
 	}
-	if d = c.evaluateClusterTier(d, Baseline, e, f); d.decided() {
+	if d = c.evaluateClusterTier(d, Baseline, e, f); d.hasDecidingTier() {
 		return d
 	}
 	if d.Reason != "" {
@@ -185,7 +185,7 @@ func (d *Decision) allow(reason string) Decision {
 	return *d
 }
 
-func (d Decision) decided() bool { return d.Tier != "" }
+func (d Decision) hasDecidingTier() bool { return d.Tier != "" }
 
 // describeRule returns a human-readable reference to rule n of p, such as "ingress rule 0 of shop/web".
 func describeRule(p Policy, n int, r Rule, d Direction) string {

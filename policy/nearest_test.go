@@ -11,7 +11,7 @@ import (
 // TestNearestExplainsOnlyDeniedFlows checks on random clusters that every near miss lists a mismatch, and that an
 // allowed flow has no near miss.
 func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
-	near := 0
+	nearMisses := 0
 	for s := range uint64(150) {
 		r := random.New(s)
 		c := random.Cluster(r)
@@ -26,14 +26,14 @@ func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
 				if !found {
 					continue
 				}
-				near++
+				nearMisses++
 				if len(m.Differs) == 0 || strings.Contains(strings.Join(m.Differs, ";"), "%!") {
 					t.Fatalf("seed %d: %v is denied (%s), but the near miss %+v has no valid mismatch text\n%s", s, f, d.Reason, m, random.Describe(c))
 				}
 			}
 		}
 	}
-	if near < 500 {
-		t.Errorf("got %d near misses, want at least 500 for a meaningful test", near)
+	if nearMisses < 500 {
+		t.Errorf("got %d near misses, want at least 500 for a meaningful test", nearMisses)
 	}
 }

@@ -34,7 +34,7 @@ type elementCounter struct {
 // add returns the cost of r, and adds it to the total unless that would exceed limit.
 func (c *elementCounter) add(r Rule, limit int) (n int, ok bool) {
 	n = len(r.Ports)
-	fresh := map[string]bool{}
+	newSelectors := map[string]bool{}
 	for _, p := range r.Peers {
 		switch {
 		case p.Block != nil:
@@ -42,8 +42,8 @@ func (c *elementCounter) add(r Rule, limit int) (n int, ok bool) {
 		case len(p.Domains) > 0:
 			n += selectorCost * len(p.Domains)
 		default:
-			if key := p.selectorKey(); !c.seenSelectors[key] && !fresh[key] {
-				fresh[key] = true
+			if key := p.selectorKey(); !c.seenSelectors[key] && !newSelectors[key] {
+				newSelectors[key] = true
 				n += p.elementCost()
 			}
 		}
@@ -53,7 +53,7 @@ func (c *elementCounter) add(r Rule, limit int) (n int, ok bool) {
 		return n, false
 	}
 	c.total += n
-	maps.Copy(c.seenSelectors, fresh)
+	maps.Copy(c.seenSelectors, newSelectors)
 	return n, true
 }
 
