@@ -15,7 +15,7 @@ import (
 // Labels and port names have one variable per key, numbered from the start of their group. The first variable of a
 // namespace group is the namespace's name.
 const (
-	subjectNamespace variable = iota << 24
+	subjectNamespace diagramVar = iota << 24
 	subjectLabels
 	peerType
 	peerNamespace
@@ -27,7 +27,7 @@ const (
 	portNames   // one variable per port name, which is 1 if the destination port has that name
 )
 
-func (v variable) group() variable { return v >> 24 << 24 }
+func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
 
 // The values of the peerType variable. NetworkPolicies cannot deny samePod and the types after it.
 const (
@@ -66,15 +66,15 @@ const labelUnset = 0
 // connectionSpace translates selectors, peers and ports of policies into regions of a decision diagram.
 type connectionSpace struct {
 	*decisionDiagram
-	keys, labelValues *stringTable // numbers for label keys and port names, and for label values
-	networks, domains []*End
+	labelKeys, labelValues *stringTable // numbers for label keys and port names, and for label values
+	networks, domains      []*End
 	// declaredLabels holds namespace labels by label key and namespace name. A key that neither version sets on a
 	// namespace may have any value there, because the manifests need not be the only source of its labels.
 	declaredLabels map[string]map[string][numVersions]labels.Set
 }
 
 func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
-	s := &connectionSpace{decisionDiagram: newDiagram(), keys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
+	s := &connectionSpace{decisionDiagram: newDiagram(), labelKeys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
 	d := newDiffer(policy.Cluster{Policies: clusters[0].Policies}, policy.Cluster{Policies: clusters[1].Policies})
 	d.collectNetworks()
 	s.networks = slices.Clone(d.endpoints)
@@ -102,7 +102,7 @@ func (s *connectionSpace) allConnections() region {
 	return s.and(r, s.where(portNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
 }
 
-func (s *connectionSpace) whereValueIn(v variable, texts ...string) region {
+func (s *connectionSpace) whereValueIn(v diagramVar, texts ...string) region {
 	spans := make([]span, len(texts))
 	for i, text := range texts {
 		spans[i] = singleValue(s.labelValues.intern(text))
@@ -111,7 +111,7 @@ func (s *connectionSpace) whereValueIn(v variable, texts ...string) region {
 }
 
 // selectorRegion returns the region in which the labels of a variable group match selector in the given version.
-func (s *connectionSpace) selectorRegion(group variable, selector labels.Selector, version int) region {
+func (s *connectionSpace) selectorRegion(group diagramVar, selector labels.Selector, version int) region {
 	if selector == nil {
 		return emptyRegion
 	}
@@ -121,7 +121,7 @@ func (s *connectionSpace) selectorRegion(group variable, selector labels.Selecto
 	}
 	out := fullRegion
 	for _, q := range requirements {
-		r := s.requirementRegion(group+variable(s.keys.intern(q.Key())), q)
+		r := s.requirementRegion(group+diagramVar(s.labelKeys.intern(q.Key())), q)
 		if group == subjectNamespace || group == peerNamespace {
 			known := slices.Sorted(maps.Keys(s.declaredLabels[q.Key()]))
 			r = s.minus(r, s.whereValueIn(group, known...))
@@ -133,7 +133,7 @@ func (s *connectionSpace) selectorRegion(group variable, selector labels.Selecto
 	return out
 }
 
-func (s *connectionSpace) requirementRegion(v variable, q labels.Requirement) region {
+func (s *connectionSpace) requirementRegion(v diagramVar, q labels.Requirement) region {
 	missing := s.where(v, singleValue(labelUnset))
 	if v == subjectNamespace || v == peerNamespace {
 		missing = emptyRegion // every namespace has a name
@@ -194,7 +194,7 @@ func matchingSpans(ends []*End, matches func(*End) bool) (out []span) {
 }
 
 func (s *connectionSpace) podPeerRegion(peer policy.Peer, policyNamespace string, version int) region {
-	as := func(kind uint32, namespace, pod variable) region {
+	as := func(kind uint32, namespace, pod diagramVar) region {
 		in := s.selectorRegion(namespace, peer.Namespaces, version)
 		if peer.OwnNamespace {
 			in = s.whereValueIn(namespace, policyNamespace)
@@ -221,7 +221,7 @@ func (s *connectionSpace) portRegions(r policy.Rule, d policy.Direction) []regio
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		ports := s.where(portNumber, byName[name]...)
 		if name != "" {
-			ports = s.and(ports, s.where(portNames+variable(s.keys.intern(name)), singleValue(1)))
+			ports = s.and(ports, s.where(portNames+diagramVar(s.labelKeys.intern(name)), singleValue(1)))
 		}
 		if name != "" && d == policy.Egress {
 			ports = s.and(ports, s.where(peerType, singleValue(otherPod), singleValue(samePod)))

@@ -16,8 +16,8 @@ const (
 	fullRegion
 )
 
-// variable is one property of a connection, such as the value of a label. Lower variables are tested first.
-type variable uint32
+// diagramVar is one property of a connection, such as the value of a label. Lower variables are tested first.
+type diagramVar uint32
 
 // span is the half-open interval [first, end) of a variable's values.
 type span struct{ first, end uint32 }
@@ -44,24 +44,24 @@ func (v spanSet) contains(value uint32) bool {
 	return slices.ContainsFunc(v, func(s span) bool { return s.first <= value && value < s.end })
 }
 
-// edge leads to a child region for the values from the previous edge's end up to, but excluding, its own.
-type edge struct {
+// diagramEdge leads to a child region for the values from the previous edge's end up to, but excluding, its own.
+type diagramEdge struct {
 	end uint32
 	to  region
 }
 
 type diagramNode struct {
-	variable variable
-	edges    []edge
+	variable diagramVar
+	edges    []diagramEdge
 }
 
 // setOperator is a binary set operation, encoded as a truth table: bit 2a+b is the result for the operands a and b.
 type setOperator uint8
 
 const (
-	intersection setOperator = 0b1000
-	union        setOperator = 0b1110
-	difference   setOperator = 0b0100
+	opIntersection setOperator = 0b1000
+	opUnion        setOperator = 0b1110
+	opDifference   setOperator = 0b0100
 )
 
 type operationKey struct {
@@ -89,26 +89,26 @@ func newDiagram() *decisionDiagram {
 func (g *decisionDiagram) overStepLimit() bool { return g.steps > maxSteps }
 
 // where returns the region in which variable v has a value in one of spans.
-func (g *decisionDiagram) where(v variable, spans ...span) region {
-	var edges []edge
+func (g *decisionDiagram) where(v diagramVar, spans ...span) region {
+	var edges []diagramEdge
 	for _, s := range newSpanSet(spans) {
 		edges = appendEdge(appendEdge(edges, s.first, emptyRegion), s.end, fullRegion)
 	}
 	return g.intern(v, appendEdge(edges, endOfValues, emptyRegion))
 }
 
-func appendEdge(edges []edge, end uint32, to region) []edge {
+func appendEdge(edges []diagramEdge, end uint32, to region) []diagramEdge {
 	switch n := len(edges) - 1; {
 	case end == 0 || n >= 0 && edges[n].end == end:
 	case n >= 0 && edges[n].to == to:
 		edges[n].end = end
 	default:
-		edges = append(edges, edge{end, to})
+		edges = append(edges, diagramEdge{end, to})
 	}
 	return edges
 }
 
-func (g *decisionDiagram) intern(v variable, edges []edge) region {
+func (g *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
 	if len(edges) == 1 {
 		return edges[0].to
 	}
@@ -125,12 +125,12 @@ func (g *decisionDiagram) intern(v variable, edges []edge) region {
 	return r
 }
 
-func (g *decisionDiagram) and(a, b region) region   { return g.apply(intersection, a, b) }
-func (g *decisionDiagram) or(a, b region) region    { return g.apply(union, a, b) }
-func (g *decisionDiagram) minus(a, b region) region { return g.apply(difference, a, b) }
+func (g *decisionDiagram) and(a, b region) region   { return g.apply(opIntersection, a, b) }
+func (g *decisionDiagram) or(a, b region) region    { return g.apply(opUnion, a, b) }
+func (g *decisionDiagram) minus(a, b region) region { return g.apply(opDifference, a, b) }
 
-// shortcut returns the result of applying o to a and b, and true, if it can be computed without recursion.
-func (o setOperator) shortcut(a, b region) (region, bool) {
+// trivialResult returns the result of applying o to a and b, and true, if it can be computed without recursion.
+func (o setOperator) trivialResult(a, b region) (region, bool) {
 	at := func(a, b region) region { return region(o >> (2*a + b) & 1) }
 	var outside, inside, operand region
 	switch {
@@ -152,7 +152,7 @@ func (o setOperator) shortcut(a, b region) (region, bool) {
 }
 
 func (g *decisionDiagram) apply(o setOperator, a, b region) region {
-	if r, ok := o.shortcut(a, b); ok {
+	if r, ok := o.trivialResult(a, b); ok {
 		return r
 	}
 	key := operationKey{o, a, b}
@@ -162,7 +162,7 @@ func (g *decisionDiagram) apply(o setOperator, a, b region) region {
 	v := min(g.nodes[a].variable, g.nodes[b].variable)
 	left, right := g.edgesFor(a, v), g.edgesFor(b, v)
 	g.steps += len(left) + len(right)
-	edges := make([]edge, 0, 8)
+	edges := make([]diagramEdge, 0, 8)
 	for len(left) > 0 {
 		end := min(left[0].end, right[0].end)
 		edges = appendEdge(edges, end, g.apply(o, left[0].to, right[0].to))
@@ -178,33 +178,33 @@ func (g *decisionDiagram) apply(o setOperator, a, b region) region {
 	return r
 }
 
-func (g *decisionDiagram) edgesFor(r region, v variable) []edge {
+func (g *decisionDiagram) edgesFor(r region, v diagramVar) []diagramEdge {
 	if g.nodes[r].variable == v {
 		return g.nodes[r].edges
 	}
-	return []edge{{endOfValues, r}}
+	return []diagramEdge{{endOfValues, r}}
 }
 
-// bounds returns the values that each variable takes in the non-empty region r, and omits variables that take every
-// value. known caches the results.
-func (g *decisionDiagram) bounds(r region, known map[region]map[variable]spanSet) map[variable]spanSet {
+// valueBounds returns the values that each variable takes in the non-empty region r, and omits variables that take
+// every value. known caches the results.
+func (g *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]spanSet) map[diagramVar]spanSet {
 	if out, ok := known[r]; ok || r <= fullRegion {
 		return out
 	}
-	spans, count := map[variable][]span{}, map[variable]int{}
+	spans, count := map[diagramVar][]span{}, map[diagramVar]int{}
 	b, first := g.nodes[r], uint32(0)
 	for _, e := range b.edges {
 		if e.to != emptyRegion {
 			spans[b.variable] = append(spans[b.variable], span{first, e.end})
 			count[b.variable]++
-			for v, some := range g.bounds(e.to, known) {
+			for v, some := range g.valueBounds(e.to, known) {
 				spans[v] = append(spans[v], some...)
 				count[v]++
 			}
 		}
 		first = e.end
 	}
-	out := map[variable]spanSet{}
+	out := map[diagramVar]spanSet{}
 	for v, some := range spans {
 		if all := newSpanSet(some); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
 			out[v] = all

@@ -143,14 +143,14 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, chan
 			}
 			switch {
 			case allowed[0] == allowed[1] && len(found) > 0, allowed[0] != allowed[1] && (len(found) != 1 || found[0].Allowed != allowed[1]):
-				return cells, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide allows %v before and after, but got %d lines with changes %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), turnsOf(found))
+				return cells, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide allows %v before and after, but got %d lines with changes %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), turnsOfLines(found))
 			}
 		}
 	}
 	return cells, changes, nil
 }
 
-func turnsOf(lines []Line) (all [][]Turn) {
+func turnsOfLines(lines []Line) (all [][]Turn) {
 	for _, l := range lines {
 		all = append(all, l.Turns)
 	}

@@ -115,6 +115,6 @@ func (l Line) matchesPlace(subject, other *End) bool {
 		return true
 	}
 	f := familyIndex(other.Address)
-	near := [numVersions]bool{subject.nodeIDs[0][f] == other.nodeIDs[0][f], subject.nodeIDs[1][f] == other.nodeIDs[1][f]}
-	return near == [numVersions]bool{l.Place == OwnNode || l.Place == FormerNode, l.Place == OwnNode || l.Place == LaterNode}
+	onNode := [numVersions]bool{subject.nodeIDs[0][f] == other.nodeIDs[0][f], subject.nodeIDs[1][f] == other.nodeIDs[1][f]}
+	return onNode == [numVersions]bool{l.Place == OwnNode || l.Place == FormerNode, l.Place == OwnNode || l.Place == LaterNode}
 }

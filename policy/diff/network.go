@@ -68,7 +68,7 @@ func (d *differ) collectNetworks() {
 		}
 		e.sampleAddrs[f] = sample
 		for v, w := range d.snapshots {
-			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, role: externalAddrRole(sample), address: sample})
+			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, roleFlags: externalAddrRole(sample), address: sample})
 		}
 		d.endpoints = append(d.endpoints, e)
 	}

@@ -86,20 +86,20 @@ func possiblePlaces(a, b *endpointGroup, f int) []Place {
 		pods, nodes = b, a
 	}
 	var found [Itself]bool
-	for home := range pods.nodeIDs[f] {
-		near := 0
+	for nodeIDs := range pods.nodeIDs[f] {
+		ownNodes := 0
 		for v, place := range [numVersions]Place{FormerNode, LaterNode} {
-			if home[v] == noIndex || !nodes.nodeIDs[f][[numVersions]int32{home[v], home[v]}] {
+			if nodeIDs[v] == noIndex || !nodes.nodeIDs[f][[numVersions]int32{nodeIDs[v], nodeIDs[v]}] {
 				continue
 			}
-			if home[0] == home[1] {
-				near, place = 1, OwnNode
+			if nodeIDs[0] == nodeIDs[1] {
+				ownNodes, place = 1, OwnNode
 			} else {
-				near++
+				ownNodes++
 			}
 			found[place] = true
 		}
-		found[Apart] = found[Apart] || near < len(nodes.nodeIDs[f])
+		found[Apart] = found[Apart] || ownNodes < len(nodes.nodeIDs[f])
 	}
 	var out []Place
 	for place, is := range found {
@@ -230,17 +230,17 @@ func (d *differ) buildLines() []Line {
 		subjects[s] = append(subjects[s], key.subjectGroupID)
 	}
 	out := make([]Line, 0, len(subjects))
-	for s, some := range subjects {
-		slices.Sort(some)
-		others := d.peerGroupsByLine[lineKey{s.change, some[0], s.place, s.family}]
+	for s, groupIDs := range subjects {
+		slices.Sort(groupIDs)
+		others := d.peerGroupsByLine[lineKey{s.change, groupIDs[0], s.place, s.family}]
 		if s.place == Itself {
 			others = nil
-		} else if len(some) == 1 && slices.Equal(some, others) && len(d.endpointGroups[some[0]].members) == 1 {
+		} else if len(groupIDs) == 1 && slices.Equal(groupIDs, others) && len(d.endpointGroups[groupIDs[0]].members) == 1 {
 			continue // the group's only pod cannot be its own peer
 		}
 		l := Line{
-			subjectGroupIDs: some, peerGroupIDs: others, Others: d.groupsByID(others),
-			Direction: s.change.direction, Subjects: d.groupsByID(some), Place: s.place, Family: familyName(s.family),
+			subjectGroupIDs: groupIDs, peerGroupIDs: others, Others: d.groupsByID(others),
+			Direction: s.change.direction, Subjects: d.groupsByID(groupIDs), Place: s.place, Family: familyName(s.family),
 			Ports: s.change.ports, Allowed: s.change.allowed, Turns: s.change.turns,
 		}
 		out = append(out, l)

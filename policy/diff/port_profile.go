@@ -172,7 +172,7 @@ func (w *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
 	out, numbers := make([]int32, len(w.classes)), map[string]int32{}
 	var key []byte
 	for i, l := range w.classes {
-		key = append(key[:0], byte(l.endpointType), l.role)
+		key = append(key[:0], byte(l.endpointType), l.roleFlags)
 		for _, p := range s.peerIDs {
 			key = append(key, l.peerMatches[p])
 		}
@@ -289,12 +289,12 @@ func (q pairQuery) minimalCluster(s *policySet) (policy.Cluster, policy.Flow) {
 	case Domain:
 		c.Answers = []policy.Answer{{Pod: subject.Key(), Name: q.peer.domain, Address: q.peer.address}}
 	case Node:
-		home, node := []netip.Prefix{netip.PrefixFrom(at, at.BitLen())}, *q.peer.node
+		subjectCIDRs, node := []netip.Prefix{netip.PrefixFrom(at, at.BitLen())}, *q.peer.node
 		switch q.relation {
 		case onOtherNode:
-			c.Nodes = append(c.Nodes, policy.Node{Name: "\x01", PodCIDRs: home})
+			c.Nodes = append(c.Nodes, policy.Node{Name: "\x01", PodCIDRs: subjectCIDRs})
 		case onPeerNode:
-			node.PodCIDRs = append(home, node.PodCIDRs...)
+			node.PodCIDRs = append(subjectCIDRs, node.PodCIDRs...)
 		}
 		c.Nodes = append(c.Nodes, node)
 	}

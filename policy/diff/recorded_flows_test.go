@@ -53,7 +53,7 @@ func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 // TestJudgeAgreesWithDecide checks on random clusters that Judge either gives the verdicts of policy.Decide for a
 // recorded flow, or reports that it is uncertain.
 func TestJudgeAgreesWithDecide(t *testing.T) {
-	sure, doubts, turned := 0, 0, 0
+	certain, uncertain, changed := 0, 0, 0
 	for seed := range uint64(200) {
 		r := random.New(seed)
 		before := random.Cluster(r)
@@ -82,17 +82,17 @@ func TestJudgeAgreesWithDecide(t *testing.T) {
 			case len(seen) != 1 || s.Count != 1:
 				t.Fatalf("seed %d: got %d connections, want one with a count of 1", seed, len(seen))
 			case s.Doubt != "":
-				doubts++
+				uncertain++
 				continue
 			case s.Before != was.Allowed || s.After != is.Allowed:
 				t.Fatalf("seed %d, %+v: %v then %v, want\n%+v\n%+v\nbefore:\n%s\nafter:\n%s", seed, f, s.Before, s.After, was, is, random.Describe(before), random.Describe(after))
 			case s.Before != s.After:
-				turned++
+				changed++
 			}
-			sure++
+			certain++
 		}
 	}
-	if sure < 4000 || turned < 500 || doubts == 0 || doubts > sure/10 {
-		t.Errorf("got %d certain results, %d changes and %d uncertain ones, want at least 4000, at least 500, and between 1 and 10%%", sure, turned, doubts)
+	if certain < 4000 || changed < 500 || uncertain == 0 || uncertain > certain/10 {
+		t.Errorf("got %d certain results, %d changes and %d uncertain ones, want at least 4000, at least 500, and between 1 and 10%%", certain, changed, uncertain)
 	}
 }

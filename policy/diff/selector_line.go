@@ -62,7 +62,7 @@ func (s SelectorLine) duplicates(l Line) bool {
 // regionDescriber converts the bounds of a region to human-readable selectors.
 type regionDescriber struct {
 	*connectionSpace
-	valuesByVar map[variable]spanSet
+	valuesByVar map[diagramVar]spanSet
 	covered     region // the connections that the text generated so far covers
 }
 
@@ -71,56 +71,58 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != emptyRegion {
 		r = ordinary
 	}
-	parts := map[region]map[variable]spanSet{}
-	d := regionDescriber{s, s.bounds(r, parts), s.allConnections()}
+	parts := map[region]map[diagramVar]spanSet{}
+	d := regionDescriber{s, s.valueBounds(r, parts), s.allConnections()}
 	l := SelectorLine{Turn: t}
 	for part := range parts {
 		l.byPortName = l.byPortName || s.nodes[part].variable.group() == portNames
 	}
 	l.Subject, l.subjectFilter = d.podText(subjectNamespace, subjectLabels)
 	d.addPeers(&l)
-	for _, ports := range d.mention(portNumber) {
+	for _, ports := range d.mentionVar(portNumber) {
 		for from := ports.first; from < ports.end; from = (from>>16 + 1) << 16 {
 			l.Ports = addRange(l.Ports, portInterval{from: from, to: min(ports.end, (from>>16+1)<<16)})
 		}
 	}
 	for _, v := range d.constrainedVars(portNames) {
 		if !d.valuesByVar[v].contains(labelUnset) {
-			d.mention(v)
-			l.PortNames = append(l.PortNames, d.keys.texts[v-portNames])
+			d.mentionVar(v)
+			l.PortNames = append(l.PortNames, d.labelKeys.texts[v-portNames])
 		}
 	}
 	l.Partial = d.covered != r
 	return l
 }
 
-// mention returns the values that v takes in the region, and records that the description includes them.
-func (d *regionDescriber) mention(v variable) spanSet {
+// mentionVar returns the values that v takes in the region, and records that the description includes them.
+func (d *regionDescriber) mentionVar(v diagramVar) spanSet {
 	d.covered = d.and(d.covered, d.where(v, d.valuesByVar[v]...))
 	return d.valuesByVar[v]
 }
 
 // constrainedVars returns the variables of a group that do not take every value, sorted by label key or port name.
-func (d *regionDescriber) constrainedVars(group variable) (out []variable) {
+func (d *regionDescriber) constrainedVars(group diagramVar) (out []diagramVar) {
 	for v := range d.valuesByVar {
 		if v.group() == group {
 			out = append(out, v)
 		}
 	}
-	slices.SortFunc(out, func(a, b variable) int { return strings.Compare(d.keys.texts[a-group], d.keys.texts[b-group]) })
+	slices.SortFunc(out, func(a, b diagramVar) int {
+		return strings.Compare(d.labelKeys.texts[a-group], d.labelKeys.texts[b-group])
+	})
 	return out
 }
 
 func (d *regionDescriber) addPeers(l *SelectorLine) {
-	types := d.mention(peerType)
+	types := d.mentionVar(peerType)
 	switch domains := d.valuesByVar[peerDomain]; {
 	case domains != nil && !domains.contains(endOfValues-1):
-		l.externalPeers = endpointsInSpans(d.domains, d.mention(peerDomain))
+		l.externalPeers = endpointsInSpans(d.domains, d.mentionVar(peerDomain))
 		for _, e := range l.externalPeers {
 			l.Peers = append(l.Peers, e.Name)
 		}
 	case types.contains(externalPeer):
-		l.externalPeers = endpointsInSpans(d.networks, d.mention(peerNetwork))
+		l.externalPeers = endpointsInSpans(d.networks, d.mentionVar(peerNetwork))
 		if l.Peers = blockNames(l.externalPeers); len(l.externalPeers) == len(d.networks) {
 			l.Peers, l.externalPeers = []string{"anywhere"}, l.externalPeers[:1]
 		}
@@ -133,7 +135,7 @@ func (d *regionDescriber) addPeers(l *SelectorLine) {
 			l.Peers[0], l.peerFilter = d.podText(peerNamespace, peerLabels)
 		}
 		if types.contains(otherNode) || types.contains(unverifiedNode) {
-			l.Peers = append(l.Peers, withSelector("nodes", d.requirements(d.constrainedVars(nodeLabels))))
+			l.Peers = append(l.Peers, describeSelected("nodes", d.requirements(d.constrainedVars(nodeLabels))))
 		}
 		if types.contains(samePod) {
 			l.Peers = append(l.Peers, "the same pod through a Service")
@@ -151,30 +153,30 @@ func endpointsInSpans(ends []*End, chosen spanSet) (out []*End) {
 	return out
 }
 
-func (d *regionDescriber) podText(namespace, pod variable) (string, podFilter) {
+func (d *regionDescriber) podText(namespace, pod diagramVar) (string, podFilter) {
 	filter := podFilter{labels: map[string]string{}}
-	in := withSelector("namespaces", d.requirements(d.constrainedVars(namespace)))
+	in := describeSelected("namespaces", d.requirements(d.constrainedVars(namespace)))
 	if name, ok := d.onlyValue(namespace); ok && len(d.constrainedVars(namespace)) == 1 {
 		in, filter.namespace = "namespace "+name, name
 	}
 	for _, v := range d.constrainedVars(pod) {
 		if value, ok := d.onlyValue(v); ok {
-			filter.labels[d.keys.texts[v-pod]] = value
+			filter.labels[d.labelKeys.texts[v-pod]] = value
 		} else {
 			filter.namespace = ""
 		}
 	}
-	return withSelector("pods", d.requirements(d.constrainedVars(pod))) + " in " + in, filter
+	return describeSelected("pods", d.requirements(d.constrainedVars(pod))) + " in " + in, filter
 }
 
-func (d *regionDescriber) onlyValue(v variable) (string, bool) {
+func (d *regionDescriber) onlyValue(v diagramVar) (string, bool) {
 	if all := d.valuesByVar[v]; len(all) == 1 && all[0] == singleValue(all[0].first) && !all.contains(labelUnset) {
 		return d.labelValues.texts[all[0].first], true
 	}
 	return "", false
 }
 
-func withSelector(objects string, requirements []string) string {
+func describeSelected(objects string, requirements []string) string {
 	if len(requirements) == 0 {
 		return "all " + objects
 	}
@@ -182,9 +184,9 @@ func withSelector(objects string, requirements []string) string {
 }
 
 // requirements formats the constraints on label variables in kubectl's selector syntax.
-func (d *regionDescriber) requirements(variables []variable) (out []string) {
+func (d *regionDescriber) requirements(variables []diagramVar) (out []string) {
 	for _, v := range variables {
-		key, all := d.keys.texts[v-v.group()], d.mention(v)
+		key, all := d.labelKeys.texts[v-v.group()], d.mentionVar(v)
 		negated := all.contains(endOfValues - 1)
 		var listed []string
 		for i, text := range d.labelValues.texts {

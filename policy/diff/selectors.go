@@ -16,7 +16,7 @@ func diffSelectors(clusters [numVersions]policy.Cluster) (lines []SelectorLine, 
 	s := newConnectionSpace(clusters)
 	scope := s.and(s.affectedSubjects(clusters), s.allConnections())
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		var outcomes [numVersions][]outcome
+		var outcomes [numVersions][]causeRegion
 		for v, c := range clusters {
 			e := symbolicEvaluation{connectionSpace: s, version: v, direction: d, undecided: scope}
 			outcomes[v] = e.run(c.Policies)
@@ -53,8 +53,8 @@ func (s *connectionSpace) affectedSubjects(clusters [numVersions]policy.Cluster)
 	return out
 }
 
-// outcome is the set of connections that one cause decides.
-type outcome struct {
+// causeRegion is the set of connections that one cause decides.
+type causeRegion struct {
 	cause     Cause
 	region    region
 	namespace string // the subjects' namespace if a NetworkPolicy decides, otherwise empty
@@ -67,10 +67,10 @@ type symbolicEvaluation struct {
 	version   int
 	direction policy.Direction
 	undecided region
-	outcomes  []outcome
+	outcomes  []causeRegion
 }
 
-func (e *symbolicEvaluation) run(all []policy.Policy) []outcome {
+func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 	tiers := map[policy.Tier][]policy.Policy{}
 	for _, p := range slices.SortedFunc(slices.Values(all), policy.Policy.Compare) {
 		if p.In(e.direction) != nil && e.and(e.subjectRegion(p, e.version), e.undecided) != emptyRegion {
@@ -130,13 +130,13 @@ func (e *symbolicEvaluation) takeUndecided(r region) region {
 
 func (e *symbolicEvaluation) decide(r region, c Cause, namespace string) {
 	if taken := e.takeUndecided(r); taken != emptyRegion {
-		e.outcomes = append(e.outcomes, outcome{c, taken, namespace})
+		e.outcomes = append(e.outcomes, causeRegion{c, taken, namespace})
 	}
 }
 
 // flippedOutcomes returns the parts of outcomes that have the opposite verdict in others, the outcomes of the other
 // version.
-func (s *connectionSpace) flippedOutcomes(outcomes, others []outcome) (out []outcome) {
+func (s *connectionSpace) flippedOutcomes(outcomes, others []causeRegion) (out []causeRegion) {
 	denied := emptyRegion
 	for _, o := range others {
 		if !o.cause.Allowed {
@@ -157,7 +157,7 @@ func (s *connectionSpace) flippedOutcomes(outcomes, others []outcome) (out []out
 }
 
 // changeLines returns one line for each pair of overlapping outcomes with opposite verdicts.
-func (s *connectionSpace) changeLines(d policy.Direction, before, after []outcome) (out []SelectorLine) {
+func (s *connectionSpace) changeLines(d policy.Direction, before, after []causeRegion) (out []SelectorLine) {
 	for _, a := range before {
 		for _, b := range after {
 			if a.cause.Allowed == b.cause.Allowed || a.namespace != b.namespace && a.namespace != "" && b.namespace != "" {

@@ -34,7 +34,7 @@ type snapshot struct {
 type addrClass struct {
 	endpointType Sort
 	// for a node, flags for the kind of IP (see nodeClass); for a CIDR, 1 if it is link-local
-	role         uint8
+	roleFlags    uint8
 	pod          *identity.Pod // set for a pod
 	node         *policy.Node  // set for a node
 	domain       policy.Domain // set for a domain: a name that matches it
@@ -123,12 +123,12 @@ func (w *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	l := &addrClass{endpointType: Node, node: n, address: a}
 	switch {
 	case slices.Contains(n.Addresses, a):
-		l.role = 1
+		l.roleFlags = 1
 	case slices.Contains(n.Stated, a):
-		l.role = 2
+		l.roleFlags = 2
 	}
 	if slices.ContainsFunc(n.Mesh, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
-		l.role |= 4
+		l.roleFlags |= 4
 	}
 	return w.internClass(l)
 }
@@ -139,7 +139,7 @@ func (w *snapshot) internClass(l *addrClass) int32 {
 	for i, p := range w.refs.peers {
 		l.peerMatches[i] = w.peerMatchBits(p, l)
 	}
-	key := fmt.Sprint(l.endpointType, l.role, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches)
+	key := fmt.Sprint(l.endpointType, l.roleFlags, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches)
 	id, known := w.classByKey[key]
 	if !known {
 		id = int32(len(w.classes))
@@ -192,16 +192,16 @@ type policySet struct {
 // candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
 // NetworkPolicies of other namespaces.
 func (w *snapshot) candidatePolicies(namespace string) []int {
-	some, known := w.candidateCache[namespace]
+	indexes, known := w.candidateCache[namespace]
 	if !known {
 		for i, q := range w.cluster.Policies {
 			if q.Tier != policy.NetworkPolicy || q.Namespace == namespace {
-				some = append(some, i)
+				indexes = append(indexes, i)
 			}
 		}
-		w.candidateCache[namespace] = some
+		w.candidateCache[namespace] = indexes
 	}
-	return some
+	return indexes
 }
 
 // policySetID returns the index of the policySet that applies to p in direction d.
