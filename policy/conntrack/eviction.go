@@ -52,7 +52,7 @@ func (s *Selection[T]) Picked() []T {
 	var out []T
 	for _, r := range s.heaps {
 		for _, x := range r.candidates {
-			out = append(out, x.name)
+			out = append(out, x.key)
 		}
 	}
 	return out
@@ -75,7 +75,7 @@ func (r evictionRank) less(other evictionRank) bool {
 
 type evictionCandidate[T any] struct {
 	rank evictionRank
-	name T
+	key  T
 }
 
 // candidateHeap is a min-heap of one owner's eviction candidates. Its root is the worst candidate, which is replaced
