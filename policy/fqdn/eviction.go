@@ -18,11 +18,11 @@ const (
 
 // makeSetCapacity reports whether e fits in its set. If the set is full, it evicts entries of the pod with the most,
 // provided that it has at least two more than this pod. Established connections are not affected.
-func (t *Tracker) makeSetCapacity(known *podCache, e ruleset.ElementChange, now time.Time) bool {
-	if _, exists := known.entries[e]; exists || t.totalBySet[e.Set] < maxEntriesPerSet {
+func (t *Tracker) makeSetCapacity(cache *podCache, e ruleset.ElementChange, now time.Time) bool {
+	if _, exists := cache.entries[e]; exists || t.totalBySet[e.Set] < maxEntriesPerSet {
 		return true
 	}
-	largest := known
+	largest := cache
 	for _, s := range t.podCaches {
 		if s.nextExpiry.Before(now) {
 			s.removeExpired(now)
@@ -34,7 +34,7 @@ func (t *Tracker) makeSetCapacity(known *podCache, e ruleset.ElementChange, now 
 	if t.totalBySet[e.Set] < maxEntriesPerSet {
 		return true
 	}
-	more := largest.countBySet[e.Set] - known.countBySet[e.Set]
+	more := largest.countBySet[e.Set] - cache.countBySet[e.Set]
 	if more < 2 {
 		return false
 	}

@@ -54,7 +54,7 @@ func TestFullSetEvictsFromLargestPods(t *testing.T) {
 			listeners[at(i)] = compile.Listener{Interface: fmt.Sprint("kith", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
 		}
 		l.Listen(listeners)
-		knows := func(pod int, records []dns.Telling) (n int) {
+		countLearned := func(pod int, records []dns.Telling) (n int) {
 			for _, x := range records {
 				if _, ok := p[compile.AnswerElement(domain, at(pod), x.Address).Set][compile.AnswerElement(domain, at(pod), x.Address)]; ok {
 					n++
@@ -69,13 +69,13 @@ func TestFullSetEvictsFromLargestPods(t *testing.T) {
 		}
 		for i := greedy; i < pods; i++ {
 			for _, records := range [][]dns.Telling{manyRecords(0, 500), manyRecords(1000, 1)} {
-				if l.handleResponse(t.Context(), at(i), records); knows(i, records) != len(records) {
-					t.Fatalf("pod %d learned %d IPs, want %d", i, knows(i, records), len(records))
+				if l.handleResponse(t.Context(), at(i), records); countLearned(i, records) != len(records) {
+					t.Fatalf("pod %d learned %d IPs, want %d", i, countLearned(i, records), len(records))
 				}
 			}
 		}
 		for i := range greedy {
-			if n := knows(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].countBySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
+			if n := countLearned(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].countBySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
 				t.Errorf("greedy pod %d has %d IPs and counts %v, want at least 2500 and a matching count", i, n, l.podCaches[fmt.Sprint("kith", i)].countBySet)
 			}
 		}
@@ -83,8 +83,8 @@ func TestFullSetEvictsFromLargestPods(t *testing.T) {
 		for _, set := range p {
 			clear(set) // simulate the kernel's garbage collection
 		}
-		if l.handleResponse(t.Context(), at(0), manyRecords(0, maxEntriesPerPod)); knows(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
-			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", knows(0, manyRecords(0, maxEntriesPerPod)))
+		if l.handleResponse(t.Context(), at(0), manyRecords(0, maxEntriesPerPod)); countLearned(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
+			t.Errorf("after expiry, a pod learned %d IPs, want maxEntriesPerPod", countLearned(0, manyRecords(0, maxEntriesPerPod)))
 		}
 		l.Listen(nil)
 		if len(l.totalBySet) > 0 || len(l.podCaches) > 0 {

@@ -35,8 +35,8 @@ func (a nameByAddr) record(records []dns.Telling) {
 
 // isPlainHostname reports whether name is valid in a rule and safe to print to a terminal.
 func isPlainHostname(name string) bool {
-	odd := func(r rune) bool { return !('a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '-' || r == '.') }
-	return name != "" && len(name) <= maxNameLength && strings.Contains(name, ".") && !strings.ContainsFunc(name, odd)
+	invalid := func(r rune) bool { return !('a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '-' || r == '.') }
+	return name != "" && len(name) <= maxNameLength && strings.Contains(name, ".") && !strings.ContainsFunc(name, invalid)
 }
 
 // NameOf returns the domain name that a local pod most recently resolved to address. It returns "" if there is none, or
@@ -45,8 +45,8 @@ func (t *Tracker) NameOf(pod, address netip.Addr) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	listener, listens := t.listeners[pod]
-	if known := t.podCaches[listener.Interface]; listens && known != nil {
-		return known.queriedNames[address]
+	if cache := t.podCaches[listener.Interface]; listens && cache != nil {
+		return cache.queriedNames[address]
 	}
 	return ""
 }

@@ -122,15 +122,15 @@ func (t *Tracker) stopTap() {
 // removePod deletes the learned IPs of the pod with the given interface, so that the next pod with its IP does not
 // inherit them.
 func (t *Tracker) removePod(pod string) {
-	known := t.podCaches[pod]
-	if known == nil {
+	cache := t.podCaches[pod]
+	if cache == nil {
 		return
 	}
-	if err := t.sets.Forget(slices.Collect(maps.Keys(known.entries))); err != nil {
+	if err := t.sets.Forget(slices.Collect(maps.Keys(cache.entries))); err != nil {
 		t.log.Error("failed to remove a pod's DNS-learned IPs; they remain allowed until they expire", "interface", pod, "error", err)
 	}
-	for e := range known.entries {
-		known.remove(e)
+	for e := range cache.entries {
+		cache.remove(e)
 	}
 	delete(t.podCaches, pod)
 }
@@ -204,25 +204,25 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 		return
 	}
 	now := time.Now()
-	known := t.podCaches[listener.Interface]
-	if known == nil {
-		known = newPodCache(now, t.totalBySet)
-		t.podCaches[listener.Interface] = known
+	cache := t.podCaches[listener.Interface]
+	if cache == nil {
+		cache = newPodCache(now, t.totalBySet)
+		t.podCaches[listener.Interface] = cache
 	}
-	known.queriedNames.record(records)
-	fresh := map[ruleset.ElementChange]time.Duration{}
+	cache.queriedNames.record(records)
+	toWrite := map[ruleset.ElementChange]time.Duration{}
 	for _, one := range records {
 		lifetime := min(one.TTL, maxTTL) + ttlGrace
 		for _, e := range listener.Lessons(one.Name, one.Address) {
-			if !known.hasCapacity(e, now) || !t.makeSetCapacity(known, e, now) {
-				known.rejected++
-			} else if rest, missing := known.add(e, now, lifetime); missing {
-				fresh[e] = rest
+			if !cache.hasCapacity(e, now) || !t.makeSetCapacity(cache, e, now) {
+				cache.rejected++
+			} else if rest, missing := cache.add(e, now, lifetime); missing {
+				toWrite[e] = rest
 			}
 		}
 	}
-	known.logRejected(t.log, pod, now)
-	if err := t.writeElements(ctx, known, fresh); err != nil {
+	cache.logRejected(t.log, pod, now)
+	if err := t.writeElements(ctx, cache, toWrite); err != nil {
 		t.log.Error("failed to add DNS-learned IPs to nftables", "pod", pod, "error", err)
 	}
 }
@@ -246,8 +246,8 @@ func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 func (t *Tracker) restorePod(ctx context.Context, listener compile.Listener, lost func(set string) bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	known := t.podCaches[listener.Interface]
-	if known == nil {
+	cache := t.podCaches[listener.Interface]
+	if cache == nil {
 		return nil
 	}
 	named := map[string]bool{}
@@ -256,16 +256,16 @@ func (t *Tracker) restorePod(ctx context.Context, listener compile.Listener, los
 			named[compile.AnswerElement(d, own, own).Set] = true
 		}
 	}
-	return t.writeElements(ctx, known, known.entriesToRestore(time.Now(), lost, named))
+	return t.writeElements(ctx, cache, cache.entriesToRestore(time.Now(), lost, named))
 }
 
 // writeElements adds a pod's elements to the kernel with the given timeouts, and marks them as written.
-func (t *Tracker) writeElements(ctx context.Context, known *podCache, fresh map[ruleset.ElementChange]time.Duration) error {
-	if err := t.sets.Learn(ctx, fresh); err != nil {
+func (t *Tracker) writeElements(ctx context.Context, cache *podCache, timeouts map[ruleset.ElementChange]time.Duration) error {
+	if err := t.sets.Learn(ctx, timeouts); err != nil {
 		return err
 	}
-	for e := range fresh {
-		known.markWritten(e)
+	for e := range timeouts {
+		cache.markWritten(e)
 	}
 	return nil
 }

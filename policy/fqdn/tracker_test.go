@@ -105,11 +105,11 @@ func (e *brokenTap) Listen(a dns.Audience) error {
 
 // TestTrackerReopensTapAfterFailedUpdate checks that a new tap receives the full filter without another call to Listen.
 func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
-	broken, whole := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
+	broken, working := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
 	taps := make(chan DNSTap, 3)
 	taps <- broken // accepts the first filter and rejects the second
 	taps <- broken // rejects even its initial filter
-	taps <- whole
+	taps <- working
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return <-taps, nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -121,7 +121,7 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	}
 	both := map[netip.Addr]compile.Listener{pod: {}, other: {}}
 	l.Listen(both)
-	got := <-whole.podUpdates
+	got := <-working.podUpdates
 	slices.SortFunc(got, netip.Addr.Compare)
 	if d := cmp.Diff([]netip.Addr{pod, other}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 		t.Errorf("monitored IPs (-want +got)\n%s", d)

@@ -46,7 +46,7 @@ func inNames() []mutant {
 		},
 		{
 			name: "who comes late to a name's set learns nothing", file: "policy/fqdn/eviction.go",
-			right: "more := largest.countBySet[e.Set] - known.countBySet[e.Set]", wrong: "more := largest.countBySet[e.Set] - largest.countBySet[e.Set]",
+			right: "more := largest.countBySet[e.Set] - cache.countBySet[e.Set]", wrong: "more := largest.countBySet[e.Set] - largest.countBySet[e.Set]",
 			pkg: "./policy/fqdn", test: "TestFullSetEvictsFromLargestPods",
 		},
 	}
