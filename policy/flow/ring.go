@@ -118,13 +118,13 @@ func (s *pendingRepeats) add(x Record) {
 // Settle stores the merged repeats whose window has ended. It reports whether any windows remain open, so that it must
 // be called again.
 func (r *Ring) Settle(now time.Time) bool {
-	for g, some := range r.repeatGroups {
+	for g, repeats := range r.repeatGroups {
 		switch {
-		case now.Before(some.windowEnd):
-		case some.merged == nil:
+		case now.Before(repeats.windowEnd):
+		case repeats.merged == nil:
 			delete(r.repeatGroups, g)
 		default:
-			r.push(some.merged)
+			r.push(repeats.merged)
 			r.repeatGroups[g] = &pendingRepeats{windowEnd: now.Add(Window)}
 		}
 	}
@@ -133,10 +133,10 @@ func (r *Ring) Settle(now time.Time) bool {
 
 // Flush stores all merged repeats now, so that a reader sees them before their windows end.
 func (r *Ring) Flush() {
-	for _, some := range r.repeatGroups {
-		if some.merged != nil {
-			r.push(some.merged)
-			some.merged = nil
+	for _, repeats := range r.repeatGroups {
+		if repeats.merged != nil {
+			r.push(repeats.merged)
+			repeats.merged = nil
 		}
 	}
 }
@@ -218,15 +218,15 @@ func (w *Why) size() int {
 
 // After returns the records from the given position on, the position after them, and the number of requested records
 // that were already dropped.
-func (r *Ring) After(position uint64) (some []Record, next, missed uint64) {
+func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
 	if position < r.dropped {
 		missed, position = r.dropped-position, r.dropped
 	}
 	from := min(int(position-r.dropped), len(r.records))
 	for _, x := range r.records[from:] {
-		some = append(some, *x)
+		records = append(records, *x)
 	}
-	return some, r.dropped + uint64(len(r.records)), missed
+	return records, r.dropped + uint64(len(r.records)), missed
 }
 
 // Back returns the position from which the newest n matching records follow. If fewer match, it returns the oldest
