@@ -90,8 +90,8 @@ func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {
 func readLines(t *testing.T, o *Observer, q flow.Query) string {
 	t.Helper()
 	var out []string
-	err := o.Read(t.Context(), q, func(some []flow.Record) error {
-		for _, r := range some {
+	err := o.Read(t.Context(), q, func(records []flow.Record) error {
+		for _, r := range records {
 			out = append(out, r.String()[len(flow.Clock)+2:])
 		}
 		return nil
@@ -206,11 +206,11 @@ func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 		wait := make(chan struct{})
 		ended := make(chan error)
 		go func() {
-			ended <- o.Read(ctx, flow.Query{Follow: true}, func(some []flow.Record) error {
-				for _, r := range some {
+			ended <- o.Read(ctx, flow.Query{Follow: true}, func(records []flow.Record) error {
+				for _, r := range records {
 					seen, missed = seen+r.Count, missed+r.Lost
 				}
-				if len(some) > 0 {
+				if len(records) > 0 {
 					<-wait
 				}
 				return nil
@@ -219,11 +219,11 @@ func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 		synctest.Wait()
 		const batches = 40
 		for i := range batches {
-			var some []flow.Sight
+			var records []flow.Sight
 			for j := range maxDeniedPerBatch {
-				some = append(some, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", 1000+i*maxDeniedPerBatch+j)))
+				records = append(records, deniedPacket(flow.Ingress, "10.244.1.5:4000", fmt.Sprintf("10.244.2.7:%d", 1000+i*maxDeniedPerBatch+j)))
 			}
-			k.sendDenied(some...)
+			k.sendDenied(records...)
 			time.Sleep(time.Second)
 		}
 		close(wait)
@@ -280,8 +280,8 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 		events <- nil
 		time.Sleep(time.Second)
 		var wide []string
-		_ = o.Read(t.Context(), flow.Query{}, func(some []flow.Record) error {
-			for _, r := range some {
+		_ = o.Read(t.Context(), flow.Query{}, func(records []flow.Record) error {
+			for _, r := range records {
 				wide = append(wide, r.Wide())
 			}
 			return nil
@@ -355,8 +355,8 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 		}
 		time.Sleep(2 * flow.Window)
 		lossRecords, missed := 0, uint64(0)
-		if err := o.Read(t.Context(), flow.Query{}, func(some []flow.Record) error {
-			for _, r := range some {
+		if err := o.Read(t.Context(), flow.Query{}, func(records []flow.Record) error {
+			for _, r := range records {
 				lossRecords, missed = lossRecords+1, missed+r.Lost
 			}
 			return nil

@@ -27,9 +27,9 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)
 	positions := o.startPositions(q, matches)
-	some := q.Newest(o.readFrom(positions, matches))
+	records := q.Newest(o.readFrom(positions, matches))
 	for {
-		if err := send(some); err != nil || !q.Follow {
+		if err := send(records); err != nil || !q.Follow {
 			return err
 		}
 		select {
@@ -37,7 +37,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 			return nil
 		case <-changed:
 		}
-		some = o.readFrom(positions, matches)
+		records = o.readFrom(positions, matches)
 	}
 }
 
@@ -62,12 +62,12 @@ func (o *Observer) readFrom(positions []uint64, matches flow.Matcher) (out []flo
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, b := range o.backlogs() {
-		some, next, missed := b.ring.After(positions[i])
+		records, next, missed := b.ring.After(positions[i])
 		positions[i] = next
 		if missed > 0 {
-			some = append(some, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, Cause: causeSlowReader})
+			records = append(records, flow.Record{Time: time.Now(), Node: o.Node, Verdict: b.verdict, Lost: missed, Cause: causeSlowReader})
 		}
-		for _, r := range some {
+		for _, r := range records {
 			if matches(&r) {
 				out = append(out, r)
 			}

@@ -93,8 +93,8 @@ func (o *Observer) canAcceptNotice(node string) bool {
 
 // isPrintable reports whether the text fields of w are safe to print to a terminal.
 func isPrintable(w flow.Why) bool {
-	odd := func(r rune) bool { return !unicode.IsPrint(r) }
-	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, odd) })
+	unprintable := func(r rune) bool { return !unicode.IsPrint(r) }
+	return !slices.ContainsFunc(append([]string{w.Tier, w.Policy, w.Reason}, w.IsolatedBy...), func(s string) bool { return strings.ContainsFunc(s, unprintable) })
 }
 
 // recordRemoteDenials converts the received notices to flow records.
