@@ -58,12 +58,12 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 	}
 	for _, x := range s.records {
 		f := policy.Flow{Source: x.Source.Address, Destination: x.Destination.Address, Protocol: protocolOf(x.Protocol), Port: x.Destination.Port}
-		isOdd := slices.ContainsFunc(s.anomalousRecords, func(o flow.Record) bool {
+		anomalous := slices.ContainsFunc(s.anomalousRecords, func(o flow.Record) bool {
 			return o.Source.Address == x.Source.Address && o.Destination.Address == x.Destination.Address && o.Destination.Port == x.Destination.Port
 		})
-		seen[s.flowClass(f)] = seen[s.flowClass(f)] || !isOdd
-		if v := policy.Decide(with, f); v.Allowed == isOdd {
-			t.Errorf("%s → %s: got allowed %t, want the opposite\n%s\n%s", x.Source, x.Destination, isOdd, v.Egress.Reason, v.Ingress.Reason)
+		seen[s.flowClass(f)] = seen[s.flowClass(f)] || !anomalous
+		if v := policy.Decide(with, f); v.Allowed == anomalous {
+			t.Errorf("%s → %s: got allowed %t, want the opposite\n%s\n%s", x.Source, x.Destination, anomalous, v.Egress.Reason, v.Ingress.Reason)
 		}
 	}
 	if len(s.anomalousRecords) == 0 && left > 0 || len(s.anomalousRecords) > 0 && left == 0 {

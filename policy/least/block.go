@@ -17,9 +17,9 @@ const (
 
 // blockPeers returns ipBlock peers for the endpoints that are not workloads, and a note for each CIDR that allows more
 // than was recorded.
-func (w *clusterSnapshot) blockPeers(alike []*peerPorts) (peers []policy.Peer, wider []string) {
+func (w *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
 	var addresses []netip.Addr
-	for _, n := range alike {
+	for _, n := range peerGroup {
 		if n.workload == nil && !slices.Contains(addresses, n.address) {
 			addresses = append(addresses, n.address)
 		}
@@ -34,18 +34,18 @@ func (w *clusterSnapshot) blockPeers(alike []*peerPorts) (peers []policy.Peer, w
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
 			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: w.podRangeException(family)}})
-			wider = append(wider, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
+			wideningNotes = append(wideningNotes, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
 			continue
 		}
 		for _, b := range blocks {
 			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: b}})
 			if !b.IsSingleIP() {
 				n := len(slices.DeleteFunc(slices.Clone(family), func(a netip.Addr) bool { return !b.Contains(a) }))
-				wider = append(wider, fmt.Sprintf("%d addresses of %s were seen", n, b))
+				wideningNotes = append(wideningNotes, fmt.Sprintf("%d addresses of %s were seen", n, b))
 			}
 		}
 	}
-	return peers, wider
+	return peers, wideningNotes
 }
 
 // aggregateAddrs returns one prefix per IP, but merges minAddrsPerBlock or more IPs of one /24 or /64 into their

@@ -61,10 +61,10 @@ func (r *Result) domainPolicyFor(s *workload) (Policy, bool) {
 }
 
 // domainRule returns one rule for domain names that need the same ports.
-func domainRule(alike []*peerPorts) policy.Rule {
-	rule := policy.Rule{Ports: alike[0].ports, Name: alike[0].rangeNote}
+func domainRule(peerGroup []*peerPorts) policy.Rule {
+	rule := policy.Rule{Ports: peerGroup[0].ports, Name: peerGroup[0].rangeNote}
 	var all []policy.Domain
-	for _, n := range alike {
+	for _, n := range peerGroup {
 		all = append(all, n.domain)
 	}
 	slices.Sort(all)

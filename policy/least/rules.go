@@ -75,15 +75,15 @@ func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(end
 	rules := policy.Rules{}
 	for len(needs) > 0 {
 		first := needs[0]
-		var alike, rest []*peerPorts
+		var peerGroup, rest []*peerPorts
 		for _, n := range needs {
 			if n.peerKind == first.peerKind && slices.Equal(n.ports, first.ports) {
-				alike = append(alike, n)
+				peerGroup = append(peerGroup, n)
 			} else {
 				rest = append(rest, n)
 			}
 		}
-		rules = append(rules, r.buildRule(s, d, alike))
+		rules = append(rules, r.buildRule(s, d, peerGroup))
 		needs = rest
 	}
 	return rules
@@ -151,16 +151,16 @@ func (w trafficKey) isDNS() bool {
 }
 
 // buildRule returns one rule for peers of the same kind that need the same ports.
-func (r *Result) buildRule(s *workload, d policy.Direction, alike []*peerPorts) policy.Rule {
-	if alike[0].domain != "" {
-		return domainRule(alike)
+func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPorts) policy.Rule {
+	if peerGroup[0].domain != "" {
+		return domainRule(peerGroup)
 	}
-	rule := policy.Rule{Ports: alike[0].ports}
+	rule := policy.Rule{Ports: peerGroup[0].ports}
 	var notes []string
-	if alike[0].rangeNote != "" {
-		notes = append(notes, alike[0].rangeNote)
+	if peerGroup[0].rangeNote != "" {
+		notes = append(notes, peerGroup[0].rangeNote)
 	}
-	switch alike[0].peerKind {
+	switch peerGroup[0].peerKind {
 	case dnsPeers:
 		notes = append(notes, "DNS")
 		if d == policy.Ingress {
@@ -170,31 +170,31 @@ func (r *Result) buildRule(s *workload, d policy.Direction, alike []*peerPorts) 
 		}
 	case nodePeers:
 		var names []string
-		for _, n := range alike {
+		for _, n := range peerGroup {
 			if !slices.Contains(names, n.node) {
 				names = append(names, n.node)
 			}
 		}
-		if n := alike[0]; d == policy.Egress && len(n.ports) == 1 && n.ports[0].First == apiServerPort {
+		if n := peerGroup[0]; d == policy.Egress && len(n.ports) == 1 && n.ports[0].First == apiServerPort {
 			notes = append(notes, "the Kubernetes API")
 		}
 		notes = append(notes, "node "+joinNames(names))
 	case externalPeers:
 		notes = append(notes, "outside the cluster")
 	}
-	peers, wider := r.snapshot.podPeers(s, alike)
-	blocks, more := r.snapshot.blockPeers(alike)
+	peers, wideningNotes := r.snapshot.podPeers(s, peerGroup)
+	blocks, more := r.snapshot.blockPeers(peerGroup)
 	rule.Peers = append(peers, blocks...)
-	rule.Name = strings.Join(append(append(notes, wider...), more...), "; ")
+	rule.Name = strings.Join(append(append(notes, wideningNotes...), more...), "; ")
 	return rule
 }
 
 // podPeers returns the peers for the workloads in a rule. Several workloads of one namespace share a peer if one
 // selector matches exactly their pods.
-func (w *clusterSnapshot) podPeers(s *workload, alike []*peerPorts) (peers []policy.Peer, wider []string) {
+func (w *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
 	byNamespace := map[string][]*workload{}
 	var order []string
-	for _, n := range alike {
+	for _, n := range peerGroup {
 		if n.workload == nil {
 			continue
 		}
@@ -207,7 +207,7 @@ func (w *clusterSnapshot) podPeers(s *workload, alike []*peerPorts) (peers []pol
 		var selectors []labels.Selector
 		some := byNamespace[namespace]
 		if one, what := w.sharedSelector(namespace, some); one != nil {
-			selectors, wider = []labels.Selector{one}, append(wider, what)
+			selectors, wideningNotes = []labels.Selector{one}, append(wideningNotes, what)
 		} else {
 			for _, one := range some {
 				selectors = append(selectors, one.selector)
@@ -221,7 +221,7 @@ func (w *clusterSnapshot) podPeers(s *workload, alike []*peerPorts) (peers []pol
 			peers = append(peers, peer)
 		}
 	}
-	return peers, wider
+	return peers, wideningNotes
 }
 
 // minSharedWorkloads is the smallest number of workloads that are merged into one selector.
