@@ -94,6 +94,7 @@ build: go ## Build the programs into bin/ (only the CLI on systems other than Li
 # The tests that write generated files have IsTheChart in their names.
 generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
+	@go test -count=1 ./internal/problems -update
 
 go:
 	@command -v go >/dev/null || { echo "Kith needs Go 1.26 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }

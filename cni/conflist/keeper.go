@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
@@ -96,31 +97,28 @@ func (k *Keeper) reconcile() (ok bool) {
 		k.Log.Info("wrote CNI configuration", "file", listPath)
 	}
 	paths, errList := shadowingFiles(k.Dir)
-	var problems []agentapi.Problem
+	var found []agentapi.Problem
 	for _, path := range paths {
-		problems = append(problems, agentapi.Problem{
-			Code: agentapi.CodeCNIConfigShadowed, Severity: agentapi.SeverityError, Object: "file " + path,
+		found = append(found, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeCNIConfigShadowed,
+			Object: "file " + path,
 			Detail: "sorts before " + FileName + " and does not delegate to Kith",
-			Effect: "The container runtime uses it instead, so new pods fail to start or start without Kith.",
-			Remedy: "Uninstall the other CNI plugin and remove the file from the node.",
-		})
+		}))
 	}
 	err := errors.Join(errWrite, errList)
 	if err != nil {
-		problems = append(problems, agentapi.Problem{
-			Code: agentapi.CodeCNIConfigNotWritten, Severity: agentapi.SeverityError, Object: "file " + listPath, Detail: err.Error(),
-			Effect: "New pods may fail to start.",
-			Remedy: "Check the file and cni.confDir. If the directory was deleted, restart Kith's pod on this node.",
-		})
+		found = append(found, problems.WithDefaults(agentapi.Problem{
+			Code: agentapi.CodeCNIConfigNotWritten, Object: "file " + listPath, Detail: err.Error(),
+		}))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, p := range problems {
+	for _, p := range found {
 		if !slices.Contains(k.problems, p) {
 			k.Log.Error("CNI configuration is not in effect", "code", p.Code, "problem", p.String())
 		}
 	}
-	k.problems = problems
+	k.problems = found
 	return err == nil
 }
 

@@ -33,6 +33,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/task"
 )
 
@@ -166,7 +167,7 @@ func (k *Keeper) Keep() error {
 	if err != nil {
 		return fmt.Errorf("list chains: %w", err)
 	}
-	var problems []agentapi.Problem
+	var found []agentapi.Problem
 	var failed error
 	for _, c := range chains {
 		if !seesPodTraffic(c) {
@@ -178,18 +179,20 @@ func (k *Keeper) Keep() error {
 		}
 		rules, errRules := k.findDropRules(c)
 		for _, rule := range rules {
-			problems = append(problems, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning, Detail: rule})
+			found = append(found, problems.WithDefaults(agentapi.Problem{
+				Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning, Detail: rule,
+			}))
 		}
 		if err := errors.Join(err, errRules); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("chain %s of table %s %s: %w", c.Name, familyName(c.Table.Family), c.Table.Name, err))
 		}
 		if problem != "" {
-			problems = append(problems, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, Detail: problem})
+			found = append(found, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Detail: problem}))
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.problems = problems
+	k.problems = found
 	return failed
 }
 

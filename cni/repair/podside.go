@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
@@ -158,10 +159,11 @@ func (r *PodRepairer) Diagnostics() []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, a := range attachments {
 		if state := r.pods[a.Key]; state.problem != "" && time.Since(state.problemSince) >= podGracePeriod {
-			out = append(out, agentapi.Problem{
-				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: "pod " + a.Pod.Namespace + "/" + a.Pod.Name,
-				Detail: state.problem, Effect: "The pod may have no network.", Remedy: "Delete the pod so that it is recreated.",
-			})
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodNetworkDamaged,
+				Object: "pod " + a.Pod.Namespace + "/" + a.Pod.Name,
+				Detail: state.problem,
+			}))
 		}
 	}
 	return out

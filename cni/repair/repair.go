@@ -27,6 +27,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/task"
 )
 
@@ -302,22 +303,17 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 	for _, name := range slices.Sorted(maps.Keys(r.history)) {
 		switch n := r.history[name]; {
 		case n.problem != "":
-			p := agentapi.Problem{
-				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: name, Detail: n.problem,
-				Effect: "The pod may have no network.", Remedy: "Delete the pod so that it is recreated.",
-			}
+			p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodNetworkDamaged, Object: name, Detail: n.problem})
 			if n.attachment == (cni.Key{}) {
 				p.Object, p.Effect, p.Remedy = "sysctl "+name, "The node does not forward pod traffic.", "Set it to 1 on the node."
 			}
 			out = append(out, p)
 		case n.count > repairsBeforeBackoff && time.Since(n.lastRepair) < historyTTL:
-			out = append(out, agentapi.Problem{
-				Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning, Object: name,
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodNetworkContended,
+				Object: name,
 				Detail: fmt.Sprintf("another process keeps changing its network configuration (%d times)", n.count),
-				Effect: "Pod traffic is interrupted until each repair.",
-				Remedy: "See the agent's log for the change, and exclude the kith* interfaces from other network managers " +
-					"(systemd-networkd: ManageForeignRoutes=no; NetworkManager: unmanaged-devices; sysctl files).",
-			})
+			}))
 		}
 	}
 	return out

@@ -13,7 +13,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // fencedBlock matches a fenced code block, and captures its language and content.
@@ -299,20 +301,16 @@ func TestClaimAndGossipDropCausesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestProblemCodesAreExplained checks that the troubleshooting page has a row for every agentapi.Code, and for nothing
-// else.
-func TestProblemCodesAreExplained(t *testing.T) {
-	const page = "docs/operations/troubleshooting.md"
-	text, codes := pageSection(t, page, "Problem codes"), stringConstants(t, "agentapi", "Code")
-	codes = append(codes, stringConstants(t, "cmd/kith/internal/status", "agentapi.Code")...)
-	for _, code := range codes {
-		if !strings.Contains(text, "\n| `"+code+"` |") {
-			t.Errorf("%s does not explain %s", page, code)
+func TestEveryProblemCodeIsInTheCatalog(t *testing.T) {
+	for _, code := range stringConstants(t, "agentapi", "Code") {
+		if _, ok := problems.Lookup(agentapi.Code(code)); !ok {
+			t.Errorf("internal/problems has no entry for %s", code)
 		}
 	}
-	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` ").FindAllStringSubmatch(text, -1) {
-		if !slices.Contains(codes, m[1]) {
-			t.Errorf("%s explains %s, which is not an agentapi.Code", page, m[1])
+	tables := readFile(t, "docs/operations/troubleshooting.md") + readFile(t, "docs/install/preflight.md")
+	for _, code := range stringConstants(t, "internal/problems", "agentapi.Code") {
+		if !strings.Contains(tables, "\n| `"+code+"` |") {
+			t.Errorf("internal/problems declares %s, but the manual's tables have no row for it", code)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
@@ -13,43 +14,32 @@ import (
 
 // Diagnose adds a code, an effect and a remedy to a problem found by overlay.Grant or overlay.Compute.
 func Diagnose(p overlay.Problem) agentapi.Problem {
-	d := agentapi.Problem{Severity: agentapi.SeverityWarning, Object: "node " + p.Node, Detail: p.Detail}
+	d := agentapi.Problem{Object: "node " + p.Node, Detail: p.Detail}
 	switch p.Kind {
 	case overlay.OwnNodeMissing:
-		d.Code, d.Severity = agentapi.CodeNodeMissing, agentapi.SeverityError
-		d.Effect, d.Remedy = "Other nodes remove it from the mesh.", "Restart its kubelet so that it registers again."
+		d.Code = agentapi.CodeNodeMissing
 	case overlay.NoPodCIDR:
-		d.Code, d.Severity = agentapi.CodePodCIDRMissing, agentapi.SeverityError
-		d.Effect, d.Remedy = "Pods cannot start on it.", "Check that kube-controller-manager runs with --allocate-node-cidrs and --cluster-cidr."
+		d.Code = agentapi.CodePodCIDRMissing
 	case overlay.KeyTaken:
-		d.Code, d.Severity = agentapi.CodeDuplicateWireGuardKey, agentapi.SeverityError
-		d.Effect = "There is no tunnel to it."
-		d.Remedy = "On the node that was copied from the other, delete /var/lib/kith/wireguard.keys and restart the agent."
+		d.Code = agentapi.CodeDuplicateWireGuardKey
 	case overlay.OwnKeyDiffers:
 		d.Code = agentapi.CodeClaimNotPublished
-		d.Effect, d.Remedy = "Other nodes learn its keys only through gossip.", "Check the agent's log for errors from the API server."
 	case overlay.CIDRRefused, overlay.CIDRTaken, overlay.CIDRCoversNodes:
 		d.Code = agentapi.CodePodCIDRRefused // the remedy depends on the cause, and is part of Detail
-		d.Effect = "The CIDR is not routed, and no pod gets an IP from it."
 	case overlay.CIDRCoversReserved:
 		d.Code = agentapi.CodePodCIDRCoversLocalServer
-		d.Effect, d.Remedy = "The CIDR stays in use, so traffic to that address goes to the pod network.", "Unless it is a pod's IP, move it out of the pod range."
 	case overlay.AddressRefused:
 		d.Code = agentapi.CodeNodeAddressRefused
-		d.Effect, d.Remedy = "Policies do not treat the address as that node's.", "Check the Node's status.addresses and its kubelet's --node-ip."
 	case overlay.EndpointRefused, overlay.NoEndpoint:
 		d.Code = agentapi.CodePeerEndpointUnusable
-		d.Effect, d.Remedy = "The tunnel works only if that node initiates it.", "Check its InternalIP and the underlay section of Kith's configuration."
 	case overlay.ClaimMissing:
 		d.Code = agentapi.CodeClaimMissing
-		d.Effect, d.Remedy = "There is no tunnel to it.", "Unless it is still joining, check that its agent is running."
 	case overlay.UnderlayTooSmall:
 		d.Code = agentapi.CodeUnderlayMTUTooSmall
-		d.Effect, d.Remedy = "Large IPv6 packets between pods may be dropped.", "Increase the MTU of the node network, or correct underlay.mtu."
 	default:
-		return diagnoseNodeTraffic(p, d)
+		d = diagnoseNodeTraffic(p, d)
 	}
-	return d
+	return problems.WithDefaults(d)
 }
 
 // Diagnostics returns a problem for each unaccepted signing key change, and for rejected claims that are not merely
@@ -65,11 +55,11 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 		if r.Cause.Stale() {
 			continue
 		}
-		p := agentapi.Problem{
-			Code: agentapi.CodeClaimRejected, Severity: agentapi.SeverityWarning,
-			Object: "node " + r.Node, Detail: "claims were rejected: " + string(r.Cause),
-			Effect: "They did not change the mesh.", Remedy: `Search the agent's log for "claim rejected".`,
-		}
+		p := problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeClaimRejected,
+			Object: "node " + r.Node,
+			Detail: "claims were rejected: " + string(r.Cause),
+		})
 		if r.Node == "" {
 			p.Object, p.Detail = "", "claims of unknown nodes were rejected: "+string(r.Cause)
 		}
@@ -81,12 +71,12 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 // keyChangeProblem describes a changed signing key and the command that accepts it. It does not quote an annotation
 // that is not a valid key, because an operator might paste it into a shell.
 func keyChangeProblem(c claim.KeyChange) agentapi.Problem {
-	p := agentapi.Problem{
-		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, Object: "node " + c.Node,
+	p := problems.WithDefaults(agentapi.Problem{
+		Code:   agentapi.CodeSigningKeyChanged,
+		Object: "node " + c.Node,
 		Detail: fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.Held),
-		Effect: "Only claims signed with the pinned key are accepted.",
 		Remedy: fmt.Sprintf("If the node lost /var/lib/kith, run `kubectl kith mesh accept %s`. Otherwise, check who modified the Node.", c.Node),
-	}
+	})
 	if c.Key == (claim.SigningKey{}) {
 		p.Detail = fmt.Sprintf("annotation %s is not a valid key, so pinned key %s stays in use", claim.SigningKeyAnnotation, c.Held)
 		p.Remedy = "The node's agent restores the annotation. Check who modified the Node."
@@ -100,12 +90,12 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
 		if p.Unreachable {
-			out = append(out, agentapi.Problem{
-				Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + p.Node,
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePeersSilent,
+				Object: "node " + p.Node,
 				Detail: "alive in gossip, but does not respond through the WireGuard tunnel",
-				Effect: "Its pods are unreachable from the reporting node.",
 				Remedy: fmt.Sprintf("Check that firewalls allow UDP ports %d and %d between the nodes.", port, port+1),
-			})
+			}))
 		}
 	}
 	return out
@@ -129,12 +119,12 @@ func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.A
 			continue
 		}
 		if f := failures[n.Reached[0]]; min(f.Last.Sub(f.First), f.Last.Sub(since)) >= gossipBlockedAfter {
-			out = append(out, agentapi.Problem{
-				Code: agentapi.CodeGossipPortBlocked, Severity: agentapi.SeverityError, Object: "node " + n.Name,
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodeGossipPortBlocked,
+				Object: "node " + n.Name,
 				Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.Reached[0], port)),
-				Effect: "Key rotation and the negotiation of preshared keys stall.",
 				Remedy: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check that all agents use the same gossip.port.", port),
-			})
+			}))
 		}
 	}
 	return out

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -83,35 +84,37 @@ func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 
 // updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
 func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
-	var problems []agentapi.Problem
+	var found []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
 	if err != nil {
-		problems = append(problems, agentapi.Problem{
-			Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning, Detail: err.Error(),
-			Effect: "Routes that override Kith's are not detected.", Remedy: "Run `ip route get POD_IP` on the node to check.",
-		})
+		found = append(found, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeRouteCheckFailed,
+			Detail: err.Error(),
+			Effect: "Routes that override Kith's are not detected.",
+			Remedy: "Run `ip route get POD_IP` on the node to check.",
+		}))
 	}
 	for _, c := range conflicts {
-		problems = append(problems, conflictProblem(c))
+		found = append(found, conflictProblem(c))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, p := range problems {
+	for _, p := range found {
 		if !slices.Contains(m.problems, p) {
 			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
 		}
 	}
-	m.problems = problems
-	return len(problems) > 0
+	m.problems = found
+	return len(found) > 0
 }
 
 func conflictProblem(c overlay.RouteConflict) agentapi.Problem {
-	p := agentapi.Problem{
-		Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
+	p := problems.WithDefaults(agentapi.Problem{
+		Code:   agentapi.CodeRouteConflict,
 		Detail: fmt.Sprintf("%s overrides Kith's routes for pod CIDR %s", c, c.CIDRs[0]),
 		Effect: "Traffic on this node does not reach the pod IPs that it covers.",
 		Remedy: "Delete the route, or the interface or address that it belongs to.",
-	}
+	})
 	if more := len(c.CIDRs) - 1; more > 0 {
 		p.Detail += fmt.Sprintf(" and %d more", more)
 	}

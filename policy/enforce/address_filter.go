@@ -7,6 +7,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 )
@@ -69,12 +70,11 @@ func (s *podIPFilter) Problems() []agentapi.Problem {
 		if p.Node != "" {
 			where = "not all of them are in the pod CIDRs of node " + p.Node
 		}
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning, Object: fmt.Sprintf("pod %s", p.Key()),
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodePodIPUntrusted,
+			Object: fmt.Sprintf("pod %s", p.Key()),
 			Detail: fmt.Sprintf("its status lists the IPs %v, but %s", p.Addresses, where),
-			Effect: "Policies do not attribute those IPs to the pod.",
-			Remedy: "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
-		})
+		}))
 	}
 	return out
 }

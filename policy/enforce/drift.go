@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -78,13 +79,11 @@ func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	if u.Count == 0 || time.Since(u.Last) > driftProblemDuration {
 		return nil
 	}
-	return []agentapi.Problem{{
-		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
+	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+		Code: agentapi.CodePolicyTableModified,
 		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
 			ruleset.Table, formatTimes(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
-		Effect: "Policies may not have been enforced until the agent repaired the table.",
-		Remedy: "Find out which program or user modifies nftables on this node.",
-	}}
+	})}
 }
 
 func formatTimes(n uint64) string {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/task"
@@ -260,10 +261,8 @@ func (o *labelBarrier) Problems() []agentapi.Problem {
 	if o.lastQueryError == "" {
 		return nil
 	}
-	return []agentapi.Problem{{
-		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
+	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+		Code:   agentapi.CodePolicyOrderUnconfirmed,
 		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", maxLabelDelay, o.lastQueryError),
-		Effect: "A relabeled pod may briefly be allowed traffic that a new policy denies.",
-		Remedy: "Check the API server's health and this node's connection to it.",
-	}}
+	})}
 }

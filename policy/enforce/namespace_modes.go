@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -40,12 +41,11 @@ func (m *invalidModeTracker) Problems() (out []agentapi.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(m.modeByNamespace)) {
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning, Object: "namespace " + name,
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodePolicyModeInvalid,
+			Object: "namespace " + name,
 			Detail: fmt.Sprintf("annotation %s: %q is not a mode", identity.ModeKey, m.modeByNamespace[name]),
-			Effect: "The namespace's policies are enforced.",
-			Remedy: "Use audit or enforce, or remove the annotation.",
-		})
+		}))
 	}
 	return out
 }

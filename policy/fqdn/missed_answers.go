@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/dns"
 )
 
@@ -75,17 +76,13 @@ func (p *missedResponses) problems() []agentapi.Problem {
 
 func missedResponseProblem(u dns.Unheard) agentapi.Problem {
 	if u.Busy {
-		return agentapi.Problem{
-			Code: agentapi.CodeDNSRateExceeded, Severity: agentapi.SeverityWarning,
+		return problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeDNSRateExceeded,
 			Detail: fmt.Sprintf("pod %s receives DNS responses faster than the agent inspects them", u.Pod),
-			Effect: "FQDN policies may not allow all IPs that the pod resolves.",
-			Remedy: "Reduce the pod's DNS query rate, for example by caching responses.",
-		}
+		})
 	}
-	return agentapi.Problem{
-		Code: agentapi.CodeDNSServerUntrusted, Severity: agentapi.SeverityWarning,
+	return problems.WithDefaults(agentapi.Problem{
+		Code:   agentapi.CodeDNSServerUntrusted,
 		Detail: fmt.Sprintf("pod %s uses the untrusted DNS server %s", u.Pod, u.Server),
-		Effect: "FQDN policies do not allow the IPs that this server returns.",
-		Remedy: "If pods should use this server, add it to policy.nameServers.",
-	}
+	})
 }

@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
@@ -134,23 +135,21 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 		return nil
 	}
 	if err := o.kernelSupport(); err != nil {
-		return []agentapi.Problem{{
-			Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
+		return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeKernelFeatureMissing,
 			Detail: err.Error(),
 			Effect: "`kith flows` has no records of this node.",
-			Remedy: "Load the module on the host, or use a kernel that has it, and restart the agent.",
-		}}
+		})}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var out []agentapi.Problem
 	for _, what := range slices.Sorted(maps.Keys(o.problems)) {
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodeFlowRecordingFailed, Severity: agentapi.SeverityWarning,
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeFlowRecordingFailed,
 			Detail: o.problems[what],
 			Effect: "`kith flows` has no records of this node's " + what + ".",
-			Remedy: "The agent keeps retrying. If this persists, check the node's kernel modules and other users of NFLOG.",
-		})
+		}))
 	}
 	return out
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 )
@@ -98,12 +99,12 @@ func mismatchProblem(k agentapi.Disagreement) agentapi.Problem {
 	if k.Count > 1 {
 		detail += fmt.Sprintf("%d times since %s, ", k.Count, k.First.UTC().Format(clock))
 	}
-	p := agentapi.Problem{
-		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityWarning,
+	p := problems.WithDefaults(agentapi.Problem{
+		Code:   agentapi.CodeKernelDisagrees,
 		Detail: detail + "last at " + k.Last.UTC().Format(clock),
 		Effect: "The installed rules match the policies, so the agent cannot repair this.",
 		Remedy: "Report it as a bug, with the output of `kith status -o json`.",
-	}
+	})
 	if k.RulesAgree {
 		return p
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
@@ -45,40 +46,37 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 
 // reportScan replaces the problems with those from j, and logs each newly limited pod.
 func (l *Limiter) reportScan(j conntrack.Judgement) {
-	var problems []agentapi.Problem
+	var found []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
 	for i, x := range j.Limited {
-		p := agentapi.Problem{
-			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
+		p := problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeConntrackPodLimited,
 			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", l.describePod(x.Address), verbForSide(x.Side), x.Held, l.capacity),
 			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
-			Remedy: "If the pod needs them, raise net.netfilter.nf_conntrack_max on the node.",
-		}
+		})
 		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
 			l.log.Warn("pod exceeds its share of the conntrack table", "problem", p.String())
 		}
 		if i < maxPodsListed {
-			problems = append(problems, p)
+			found = append(found, p)
 		}
 	}
 	if more := len(j.Limited) - maxPodsListed; more > 0 {
-		problems = append(problems, agentapi.Problem{
+		found = append(found, agentapi.Problem{
 			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
 			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
 		})
 	}
 	if l.limitSupportErr != nil {
-		problems = append(problems, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
+		found = append(found, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
 	}
 	if len(j.Limited) == 0 {
-		problems = append(problems, agentapi.Problem{
-			Code: agentapi.CodeConntrackNearlyFull, Severity: agentapi.SeverityWarning,
+		found = append(found, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeConntrackNearlyFull,
 			Detail: fmt.Sprintf("more than %d%% of the conntrack table's %d entries are in use, and no pod exceeds its share for long", conntrack.HighWater, l.capacity),
-			Effect: "When the table is full, the kernel drops new connections.",
-			Remedy: "Before that happens, raise net.netfilter.nf_conntrack_max on the node.",
-		})
+		}))
 	}
-	l.setProblems(problems)
+	l.setProblems(found)
 }
 
 // evictedPodNames describes up to maxPodsListed of the pods whose entries are evicted.
@@ -112,10 +110,5 @@ func verbForSide(s conntrack.Side) string {
 }
 
 func missingFeatureProblem(err error, effect string) agentapi.Problem {
-	return agentapi.Problem{
-		Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
-		Detail: err.Error(),
-		Effect: effect,
-		Remedy: "Load the module on the host, or use a kernel that has it, and restart the agent.",
-	}
+	return problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeKernelFeatureMissing, Detail: err.Error(), Effect: effect})
 }

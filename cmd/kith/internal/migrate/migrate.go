@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/preflight"
 	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/internal/problems"
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 )
 
@@ -129,7 +130,7 @@ func (m Migrator) migrationConfig(ctx context.Context, s install.Settings, nodes
 	if err != nil {
 		return nil, err
 	}
-	report = report.Without(preflight.CodeMigrationRequired)
+	report = report.Without(problems.PreflightMigrationRequired)
 	switch report.Print(m.Out); {
 	case !report.Passed:
 		return nil, errors.New("the preflight failed, and nothing was changed")

@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 )
 
@@ -23,27 +24,27 @@ const minMTU = 1360
 func (s *clusterFacts) evaluate() Report {
 	f := findings{}
 	if versionBelow(s.version, "1.30") {
-		f.addError(codeKubernetesVersion, "", "the API server runs Kubernetes "+s.version, "Upgrade to Kubernetes 1.30 or later.")
+		f.addError(problems.PreflightKubernetesVersion, "", "the API server runs Kubernetes "+s.version, "Upgrade to Kubernetes 1.30 or later.")
 	}
 	if len(s.nodes) == 0 {
-		f.addError(codeNodeUnchecked, "", "the cluster has no Nodes", "Join a node first.")
+		f.addError(problems.PreflightNodeUnchecked, "", "the cluster has no Nodes", "Join a node first.")
 	}
 	s.checkPodCIDRs(f)
 	previous := s.checkOtherPlugin(f)
 	s.checkPolicies(f, previous)
 	for _, n := range s.nodes {
 		if n.info.OperatingSystem == "" {
-			f.addError(codeNodeUnchecked, n.Name, "no kubelet has reported for this Node", "Start the kubelet, or delete the Node.")
+			f.addError(problems.PreflightNodeUnchecked, n.Name, "no kubelet has reported for this Node", "Start the kubelet, or delete the Node.")
 			continue
 		}
 		if !n.supported() {
-			f.addWarning(codeNodeUnsupported, n.Name, fmt.Sprintf("Kith does not run on %s/%s", n.info.OperatingSystem, n.info.Architecture),
+			f.addWarning(problems.PreflightNodeUnsupported, n.Name, fmt.Sprintf("Kith does not run on %s/%s", n.info.OperatingSystem, n.info.Architecture),
 				"Pods on these nodes cannot reach pods that use Kith. Use Linux on amd64 or arm64.")
 			continue
 		}
 		checkVersions(f, n)
 		if n.err != nil {
-			f.addError(codeNodeUnchecked, n.Name, "the node's checks could not run: "+strings.ReplaceAll(n.err.Error(), "\n", ": "),
+			f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+strings.ReplaceAll(n.err.Error(), "\n", ": "),
 				"Check that the kubelet is running and reachable from the API server, and that the node can pull the image (--image).")
 		}
 		if n.facts == nil {
@@ -79,13 +80,13 @@ func (s *clusterFacts) checkPodCIDRs(f findings) {
 	var nodes []overlay.Node
 	for _, n := range s.nodes {
 		if nodes = append(nodes, n.Node); len(n.Requested) == 0 && n.supported() {
-			f.addError(codePodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
+			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes.")
 		}
 	}
 	for _, p := range overlay.Grant(bounds, nodes, nil).Problems {
 		if p.Kind != overlay.NoPodCIDR {
-			f.addError(codePodCIDRRejected, p.Node, p.Detail,
+			f.addError(problems.PreflightPodCIDRRejected, p.Node, p.Detail,
 				"Pod CIDRs must lie within the configuration's podCIDRs, and must not overlap each other, Services or node addresses.")
 		}
 	}
@@ -93,76 +94,76 @@ func (s *clusterFacts) checkPodCIDRs(f findings) {
 
 func checkVersions(f findings, n *node) {
 	if versionBelow(n.info.KernelVersion, "5.10") {
-		f.addError(codeKernelVersion, n.Name, "the kernel is Linux "+n.info.KernelVersion, "Upgrade to Linux 5.10 or later.")
+		f.addError(problems.PreflightKernelVersion, n.Name, "the kernel is Linux "+n.info.KernelVersion, "Upgrade to Linux 5.10 or later.")
 	}
 	name, current, _ := strings.Cut(n.info.ContainerRuntimeVersion, "://")
 	if minimum, known := map[string]string{"containerd": "1.6", "cri-o": "1.24"}[name]; known && versionBelow(current, minimum) {
-		f.addError(codeRuntimeVersion, n.Name, fmt.Sprintf("%s %s does not support CNI 1.0.0", name, current), fmt.Sprintf("Upgrade to %s %s or later.", name, minimum))
+		f.addError(problems.PreflightRuntimeVersion, n.Name, fmt.Sprintf("%s %s does not support CNI 1.0.0", name, current), fmt.Sprintf("Upgrade to %s %s or later.", name, minimum))
 	}
 }
 
 func (s *clusterFacts) checkKernel(f findings, n *node) {
 	facts := n.facts
 	if facts.NftablesError != "" {
-		f.addError(codeKernelFeature, n.Name, facts.NftablesError, "Provide the kernel options in docs/install/requirements.md.")
+		f.addError(problems.PreflightKernelFeatureMissing, n.Name, facts.NftablesError, "Provide the kernel options in docs/install/requirements.md.")
 	}
 	for _, detail := range facts.OptionalErrors {
-		f.addWarning(codeKernelFeature, n.Name, detail, "Load the module, or run Kith without the feature.")
+		f.addWarning(problems.PreflightKernelFeatureMissing, n.Name, detail, "Load the module, or run Kith without the feature.")
 	}
 	switch implementation := s.cfg.WireGuard.Implementation; {
 	case implementation == config.ImplementationKernel && !facts.KernelWireGuard:
-		f.addError(codeKernelFeature, n.Name, "the kernel has no WireGuard support (CONFIG_WIREGUARD)", "Load the module wireguard, or set wireguard.implementation to auto.")
+		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "the kernel has no WireGuard support (CONFIG_WIREGUARD)", "Load the module wireguard, or set wireguard.implementation to auto.")
 	case facts.TUNError != "" && (implementation == config.ImplementationUserspace || !facts.KernelWireGuard):
-		f.addError(codeKernelFeature, n.Name, "wireguard-go is needed, but cannot run: "+facts.TUNError,
+		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "wireguard-go is needed, but cannot run: "+facts.TUNError,
 			"Use kernel WireGuard, load the module tun, or install with Helm and userspaceWireGuard.privileged=true.")
 	}
 	if !facts.IPv6 && slices.ContainsFunc(n.Requested, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
-		f.addError(codeKernelFeature, n.Name, "the Node has an IPv6 pod CIDR, but IPv6 is disabled", "Enable IPv6, including the sysctl net.ipv6.conf.all.disable_ipv6=0.")
+		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "the Node has an IPv6 pod CIDR, but IPv6 is disabled", "Enable IPv6, including the sysctl net.ipv6.conf.all.disable_ipv6=0.")
 	}
 }
 
 func (s *clusterFacts) checkRuntime(f findings, n *node) {
 	r, dirs := n.facts.Runtime, s.cfg.CNI
 	if r.Error != "" {
-		f.addWarning(codeCNIDirectory, n.Name, "the runtime's CNI directories are unknown: "+r.Error,
+		f.addWarning(problems.PreflightCNIDirectory, n.Name, "the runtime's CNI directories are unknown: "+r.Error,
 			fmt.Sprintf("Check that the runtime uses %s and %s, or set cni.binDir and cni.confDir.", dirs.BinDir, dirs.ConfDir))
 	}
 	if len(r.BinDirs) > 0 && !slices.Contains(r.BinDirs, filepath.Clean(dirs.BinDir)) {
-		f.addError(codeCNIDirectory, n.Name, fmt.Sprintf("the runtime loads CNI plugins from %s, not %s (%s)", strings.Join(r.BinDirs, ", "), dirs.BinDir, r.File),
+		f.addError(problems.PreflightCNIDirectory, n.Name, fmt.Sprintf("the runtime loads CNI plugins from %s, not %s (%s)", strings.Join(r.BinDirs, ", "), dirs.BinDir, r.File),
 			fmt.Sprintf("Set cni.binDir to %s in Kith's configuration.", r.BinDirs[0]))
 	}
 	if r.ConfDir != "" && r.ConfDir != filepath.Clean(dirs.ConfDir) {
-		f.addError(codeCNIDirectory, n.Name, fmt.Sprintf("the runtime reads CNI configuration from %s, not %s (%s)", r.ConfDir, dirs.ConfDir, r.File),
+		f.addError(problems.PreflightCNIDirectory, n.Name, fmt.Sprintf("the runtime reads CNI configuration from %s, not %s (%s)", r.ConfDir, dirs.ConfDir, r.File),
 			fmt.Sprintf("Set cni.confDir to %s in Kith's configuration.", r.ConfDir))
 	}
 	for _, name := range n.facts.Shadowing {
-		f.addError(codeOtherCNIConfig, n.Name, fmt.Sprintf("the runtime would use %s/%s instead of Kith's configuration", dirs.ConfDir, name),
+		f.addError(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("the runtime would use %s/%s instead of Kith's configuration", dirs.ConfDir, name),
 			"Remove the file, and the software that writes it.")
 	}
 }
 
 func (s *clusterFacts) checkNetwork(f findings, n *node) {
 	if !n.facts.KubeProxy {
-		f.addError(codeKubeProxyMissing, n.Name, "kube-proxy is not running", "Kith does not implement Services. Deploy kube-proxy, in any mode.")
+		f.addError(problems.PreflightKubeProxyMissing, n.Name, "kube-proxy is not running", "Kith does not implement Services. Deploy kube-proxy, in any mode.")
 	}
 	switch {
 	case n.facts.UnderlayError != "":
-		f.addError(codeUnderlayAddress, n.Name, n.facts.UnderlayError, "Select the node network with the keys under underlay.")
+		f.addError(problems.PreflightUnderlayAddress, n.Name, n.facts.UnderlayError, "Select the node network with the keys under underlay.")
 	case n.facts.MTU < minMTU:
-		f.addError(codeMTU, n.Name, fmt.Sprintf("the node network's MTU is %d", n.facts.MTU), fmt.Sprintf("Raise it to at least %d.", minMTU))
+		f.addError(problems.PreflightMTU, n.Name, fmt.Sprintf("the node network's MTU is %d", n.facts.MTU), fmt.Sprintf("Raise it to at least %d.", minMTU))
 	case n.facts.MTU < s.cfg.Underlay.MTU:
-		f.addError(codeMTU, n.Name, fmt.Sprintf("underlay.mtu is %d, but the interface's MTU is %d", s.cfg.Underlay.MTU, n.facts.MTU), "Lower underlay.mtu.")
+		f.addError(problems.PreflightMTU, n.Name, fmt.Sprintf("underlay.mtu is %d, but the interface's MTU is %d", s.cfg.Underlay.MTU, n.facts.MTU), "Lower underlay.mtu.")
 	}
 	for _, p := range n.facts.BusyPorts {
-		f.addError(codePortInUse, n.Name, "another process uses "+portName(p), fmt.Sprintf("Find it with \"ss -lntup\" and stop it, or change %s.", p.Setting))
+		f.addError(problems.PreflightPortInUse, n.Name, "another process uses "+portName(p), fmt.Sprintf("Find it with \"ss -lntup\" and stop it, or change %s.", p.Setting))
 	}
 	for _, path := range n.probeResults {
 		for _, p := range path.Blocked {
-			f.addError(codePortBlocked, n.Name, fmt.Sprintf("%s of node %s is unreachable from these nodes", portName(p), path.Node),
+			f.addError(problems.PreflightPortBlocked, n.Name, fmt.Sprintf("%s of node %s is unreachable from these nodes", portName(p), path.Node),
 				"Allow the port between all nodes, in host firewalls and security groups.")
 		}
 		if path.LostMTU > 0 {
-			f.addWarning(codeMTU, n.Name, fmt.Sprintf("packets of %d bytes from these nodes do not reach node %s", path.LostMTU, path.Node),
+			f.addWarning(problems.PreflightMTU, n.Name, fmt.Sprintf("packets of %d bytes from these nodes do not reach node %s", path.LostMTU, path.Node),
 				"Correct the network's MTU, or set underlay.mtu. Otherwise large packets are lost until Kith has discovered the path MTU.")
 		}
 	}
@@ -179,7 +180,7 @@ func (s *clusterFacts) checkLeftovers(f findings, n *node) {
 		for _, other := range s.nodes {
 			for _, cidr := range other.Requested {
 				if route.To.Bits() >= cidr.Bits() && cidr.Contains(route.To.Addr()) {
-					f.addError(codeRouteConflict, n.Name, fmt.Sprintf("the route to %s (%s) overrides pod CIDR %s of node %s", route.To, cmp.Or(route.Interface, "no interface"), cidr, other.Name),
+					f.addError(problems.PreflightRouteConflict, n.Name, fmt.Sprintf("the route to %s (%s) overrides pod CIDR %s of node %s", route.To, cmp.Or(route.Interface, "no interface"), cidr, other.Name),
 						"Remove the route, or use another pod range.")
 				}
 			}
@@ -190,12 +191,12 @@ func (s *clusterFacts) checkLeftovers(f findings, n *node) {
 	}
 	for _, name := range n.facts.CNIConfigs {
 		if !slices.Contains(n.facts.Shadowing, name) {
-			f.addWarning(codeOtherCNIConfig, n.Name, fmt.Sprintf("%s/%s configures another CNI plugin", s.cfg.CNI.ConfDir, name),
+			f.addWarning(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("%s/%s configures another CNI plugin", s.cfg.CNI.ConfDir, name),
 				"Remove the file. Pods that start before Kith is ready would use it, without policies.")
 		}
 	}
 	if len(n.pods) > 0 {
-		f.addWarning(codePodsNotAttached, n.Name, "these pods have an IP from an earlier pod network: "+output.Abbreviate(n.pods), "Recreate them after the installation.")
+		f.addWarning(problems.PreflightPodsNotAttached, n.Name, "these pods have an IP from an earlier pod network: "+output.Abbreviate(n.pods), "Recreate them after the installation.")
 	}
 }
 
@@ -206,7 +207,7 @@ func (s *clusterFacts) checkPolicies(f findings, previous *Plugin) {
 			if r.Group == "crd.antrea.io" {
 				remedy = "Rewrite them as NetworkPolicies or ClusterNetworkPolicies."
 			}
-			f.addWarning(codePoliciesStop, "", fmt.Sprintf("Kith does not enforce %s: %s", r, output.Abbreviate(names)), remedy)
+			f.addWarning(problems.PreflightPoliciesWillBeIgnored, "", fmt.Sprintf("Kith does not enforce %s: %s", r, output.Abbreviate(names)), remedy)
 		}
 	}
 	if slices.ContainsFunc(s.nodes, func(n *node) bool { return n.hasAgent }) {
@@ -218,7 +219,7 @@ func (s *clusterFacts) checkPolicies(f findings, previous *Plugin) {
 	}
 	for _, r := range resources {
 		if names := s.policies[r.String()]; len(names) > 0 {
-			f.addWarning(codePoliciesStart, "", fmt.Sprintf("Kith will enforce %s that may have had no effect so far: %s", r, output.Abbreviate(names)),
+			f.addWarning(problems.PreflightPoliciesWillBeEnforced, "", fmt.Sprintf("Kith will enforce %s that may have had no effect so far: %s", r, output.Abbreviate(names)),
 				"Review their effect with kith policy matrix -A, or annotate them with kith.network/mode=audit.")
 		}
 	}

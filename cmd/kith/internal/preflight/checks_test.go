@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 )
@@ -98,21 +97,7 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 func TestFlannelCanBeMigrated(t *testing.T) {
 	s := cleanCluster()
 	withFlannel(s)
-	if r := s.evaluate().Without(CodeMigrationRequired); !r.Passed || !slices.Equal(r.Previous.Interfaces, []string{"flannel.1"}) {
+	if r := s.evaluate().Without(problems.PreflightMigrationRequired); !r.Passed || !slices.Equal(r.Previous.Interfaces, []string{"flannel.1"}) {
 		t.Errorf("got report %+v with plugin %+v, want it to pass with interface flannel.1", r, r.Previous)
-	}
-}
-
-func TestCodesAreDocumented(t *testing.T) {
-	source, errSource := os.ReadFile("preflight.go")
-	page, errPage := os.ReadFile("../../../../docs/install/preflight.md")
-	codes := regexp.MustCompile(`agentapi.Code = "(\w+)"`).FindAllStringSubmatch(string(source), -1)
-	if err := errors.Join(errSource, errPage); err != nil || len(codes) == 0 {
-		t.Fatalf("%d codes: %v", len(codes), err)
-	}
-	for _, code := range codes {
-		if !strings.Contains(string(page), "| `"+code[1]+"` |") {
-			t.Errorf("docs/install/preflight.md does not explain %s", code[1])
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 // Display names of the CNI plugins that the checks distinguish.
@@ -56,12 +57,12 @@ func (s *clusterFacts) checkOtherPlugin(f findings) *Plugin {
 		return nil
 	}
 	if reason := s.outageReason(p.Name, unrouted); reason != "" {
-		f.addError(codeOutageRequired, "", fmt.Sprintf("%s provides the pod network, and cannot run beside Kith: %s", p.Name, reason),
+		f.addError(problems.PreflightOutageRequired, "", fmt.Sprintf("%s provides the pod network, and cannot run beside Kith: %s", p.Name, reason),
 			"Replace it during a planned outage, as docs/install/migration.md describes.")
 		return p
 	}
 	p.Interfaces = interfaces
-	f.addError(CodeMigrationRequired, "", p.Name+" provides the pod network", "Run kith migrate to replace it one node at a time.")
+	f.addError(problems.PreflightMigrationRequired, "", p.Name+" provides the pod network", "Run kith migrate to replace it one node at a time.")
 	return p
 }
 

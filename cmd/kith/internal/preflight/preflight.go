@@ -19,32 +19,6 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
-// Problem codes, each of which is explained in docs/install/preflight.md.
-const (
-	codeKubernetesVersion agentapi.Code = "KubernetesVersion"
-	codeNodeUnsupported   agentapi.Code = "NodeUnsupported"
-	codeNodeUnchecked     agentapi.Code = "NodeUnchecked"
-	codePodCIDRMissing    agentapi.Code = "PodCIDRMissing"
-	codePodCIDRRejected   agentapi.Code = "PodCIDRRejected"
-	codeRouteConflict     agentapi.Code = "RouteConflict"
-	codeKubeProxyMissing  agentapi.Code = "KubeProxyMissing"
-	codeKernelVersion     agentapi.Code = "KernelVersion"
-	codeKernelFeature     agentapi.Code = "KernelFeatureMissing"
-	codeRuntimeVersion    agentapi.Code = "RuntimeVersion"
-	codeCNIDirectory      agentapi.Code = "CNIDirectory"
-	codeOtherCNIConfig    agentapi.Code = "OtherCNIConfig"
-	codeOutageRequired    agentapi.Code = "OutageRequired"
-	codePodsNotAttached   agentapi.Code = "PodsNotAttached"
-	codeUnderlayAddress   agentapi.Code = "UnderlayAddress"
-	codePortInUse         agentapi.Code = "PortInUse"
-	codePortBlocked       agentapi.Code = "PortBlocked"
-	codeMTU               agentapi.Code = "MTU"
-	codePoliciesStart     agentapi.Code = "PoliciesWillBeEnforced"
-	codePoliciesStop      agentapi.Code = "PoliciesWillBeIgnored"
-	// CodeMigrationRequired is the one error that does not prevent `kith migrate`.
-	CodeMigrationRequired agentapi.Code = "MigrationRequired"
-)
-
 // Options describe the installation to check.
 type Options struct {
 	Image nodepod.Image

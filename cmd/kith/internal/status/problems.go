@@ -11,19 +11,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
-)
-
-// Codes of the problems that the CLI derives from the agents' reports, or from their absence.
-const (
-	codeAgentUnavailable    agentapi.Code = "AgentUnavailable"
-	codeAgentNotReady       agentapi.Code = "AgentNotReady"
-	codeNodeNetworkNotReady agentapi.Code = "NodeNetworkNotReady"
-	codeRulesNotApplied     agentapi.Code = "RulesNotApplied"
-	codeTunnelMissing       agentapi.Code = "TunnelMissing"
-	codeGossipMemberDown    agentapi.Code = "GossipMemberDown"
-	codeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
-	codeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
-	codeUnclassified        agentapi.Code = "Unclassified" // a problem that an older agent reports as plain text
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
@@ -76,42 +64,38 @@ func nodeClock(r *agentapi.Report, now time.Time) time.Time {
 func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	r := n.Report
 	if r == nil {
-		return []agentapi.Problem{{
-			Code: codeAgentUnavailable, Severity: agentapi.SeverityError, Detail: n.Node + " is not responding: " + n.Error,
-			Effect: "The state of the node is unknown. If its agent is down, pods cannot start there.",
-			Remedy: "Check the node and its agent pod, and that you have permission to create pods/exec.",
-		}}
+		return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+			Code: problems.CodeAgentUnavailable, Detail: n.Node + " is not responding: " + n.Error,
+		})}
 	}
 	all := slices.Clone(r.Diagnostics)
 	if len(all) == 0 {
 		for _, text := range r.Problems {
-			all = append(all, agentapi.Problem{Code: codeUnclassified, Severity: agentapi.SeverityWarning, Detail: text})
+			all = append(all, problems.WithDefaults(agentapi.Problem{Code: problems.CodeUnclassified, Detail: text}))
 		}
 	}
 	if !r.Ready {
-		all = append(all, agentapi.Problem{
-			Code: codeAgentNotReady, Severity: agentapi.SeverityError, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
-			Effect: "New pods may be unable to start on the node.", Remedy: "If this persists, check the agent's log.",
-		})
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code: problems.CodeAgentNotReady, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
+		}))
 	}
 	if r.Apply.Error != "" {
-		all = append(all, agentapi.Problem{
-			Code: codeRulesNotApplied, Severity: agentapi.SeverityError, Detail: "the last nftables update failed: " + r.Apply.Error,
-			Effect: "Policy changes and new pods wait until an update succeeds.", Remedy: "Check the agent's log and the kernel log.",
-		})
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code: problems.CodeRulesNotApplied, Detail: "the last nftables update failed: " + r.Apply.Error,
+		}))
 	}
 	if r.Summary != nil && r.Summary.Truncated {
-		all = append(all, agentapi.Problem{
-			Code: codeProblemsOmitted, Severity: agentapi.SeverityWarning,
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code:   problems.CodeProblemsOmitted,
 			Detail: fmt.Sprintf("more than %d other nodes have problems, which is the limit of a summary", agentapi.MaxSummaryPeers),
-			Effect: "This list is incomplete.", Remedy: "Run kith status --node NODE for one node's full report, or kith status --matrix for all.",
-		})
+		}))
 	}
 	for _, node := range r.Keys.WaitsFor {
-		all = append(all, agentapi.Problem{
-			Code: codeKeyRotationWaiting, Severity: agentapi.SeverityWarning, Object: "node " + node, Detail: "WireGuard key rotation is waiting for it",
-			Effect: "The current keys stay in use.", Remedy: "If this persists, check its agent and its gossip port.",
-		})
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code:   problems.CodeKeyRotationWaiting,
+			Object: "node " + node,
+			Detail: "WireGuard key rotation is waiting for it",
+		}))
 	}
 	return all
 }
@@ -122,11 +106,9 @@ func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Pr
 	if n.NetworkError == "" || !joined[n.Node] {
 		return nil
 	}
-	return []agentapi.Problem{{
-		Code: codeNodeNetworkNotReady, Severity: agentapi.SeverityError, Detail: "the kubelet reports: " + n.NetworkError,
-		Effect: "New pods cannot start on the node.",
-		Remedy: "Restart Kith's pod there to reinstall the CNI plugin, and check that the container runtime uses cni.binDir and cni.confDir.",
-	}}
+	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
+		Code: problems.CodeNodeNetworkNotReady, Detail: "the kubelet reports: " + n.NetworkError,
+	})}
 }
 
 // peerProblems compares a node's view of its peers with their own reports, which also works for agents that send no
@@ -143,29 +125,25 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 		hasTunnel[peer.Node] = true
 	}
 	for _, path := range pairsFrom(*r) {
-		p := agentapi.Problem{Severity: agentapi.SeverityError, Object: "node " + path.To, Effect: "Its pods are unreachable from the reporting node."}
+		p := agentapi.Problem{Object: "node " + path.To}
 		bothUp := joined[r.Node] && joined[path.To]
 		unresponsive := path.Probes != nil && !path.Probes.SilentSince.IsZero()
 		switch {
 		case explained[p.Object]:
 			continue
 		case bothUp && !hasTunnel[path.To]:
-			p.Code, p.Detail = codeTunnelMissing, "its agent is ready, but there is no WireGuard tunnel to it"
-			p.Remedy = "Resolve the other problems reported for that node."
+			p.Code, p.Detail = problems.CodeTunnelMissing, "its agent is ready, but there is no WireGuard tunnel to it"
 		case unresponsive && nodeClock(r, now).Sub(path.Probes.SilentSince) >= probeGracePeriod && (bothUp || path.Gossip == agentapi.Alive):
 			p.Code, p.Detail = agentapi.CodePeersSilent, "its agent is running, but does not respond through the WireGuard tunnel"
-			p.Remedy = "Check that firewalls allow both WireGuard ports (by default UDP 51820 and 51821) between the nodes."
 		case path.Gossip != agentapi.Alive:
-			p.Code, p.Detail = codeGossipMemberDown, "its gossip state is "+string(path.Gossip)
-			p.Effect = "It receives no gossip, which can delay key rotation."
-			p.Remedy = "Check that its agent is running, and that firewalls allow the gossip port (by default TCP and UDP 7950)."
+			p.Code, p.Detail = problems.CodeGossipMemberDown, "its gossip state is "+string(path.Gossip)
 			if !bothUp || path.Gossip == agentapi.Suspect {
 				p.Severity = agentapi.SeverityWarning
 			}
 		default:
 			continue
 		}
-		all = append(all, p)
+		all = append(all, problems.WithDefaults(p))
 	}
 	return all
 }

@@ -1,0 +1,410 @@
+package problems
+
+import "github.com/kithnet/kith/agentapi"
+
+// Codes of the problems that the CLI derives from the agents' reports, or from their absence.
+const (
+	CodeAgentUnavailable    agentapi.Code = "AgentUnavailable"
+	CodeAgentNotReady       agentapi.Code = "AgentNotReady"
+	CodeNodeNetworkNotReady agentapi.Code = "NodeNetworkNotReady"
+	CodeRulesNotApplied     agentapi.Code = "RulesNotApplied"
+	CodeTunnelMissing       agentapi.Code = "TunnelMissing"
+	CodeGossipMemberDown    agentapi.Code = "GossipMemberDown"
+	CodeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
+	CodeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
+	CodeUnclassified        agentapi.Code = "Unclassified"
+)
+
+// catalog lists the problems of a running installation, in the order of docs/operations/troubleshooting.md.
+var catalog = []section{
+	{"Agents", agentProblems},
+	{"Pods and CNI", podProblems},
+	{"Tunnels and routes", tunnelProblems},
+	{"Node traffic and sites", nodeTrafficProblems},
+	{"Gossip and keys", gossipProblems},
+	{"Policies and flows", policyProblems},
+}
+
+var agentProblems = []Entry{
+	{
+		Code: CodeAgentUnavailable, Severity: agentapi.SeverityError,
+		Meaning: "The CLI cannot query the agent.",
+		Effect:  "The state of the node is unknown. If its agent is down, pods cannot start there.",
+		Remedy:  "Check the node and its agent pod, and that you have permission to create pods/exec.",
+		Advice:  "See [RBAC](../reference/rbac.md).",
+	},
+	{
+		Code: CodeAgentNotReady, Severity: agentapi.SeverityError,
+		Meaning: "The agent has not loaded policies or joined the mesh.",
+		Effect:  "New pods may be unable to start on the node.",
+		Remedy:  "If this persists, check the agent's log.",
+	},
+	{
+		Code: CodeNodeNetworkNotReady, Severity: agentapi.SeverityError,
+		Meaning: "The agent is ready, but the kubelet reports that the container runtime cannot use the CNI plugin.",
+		Effect:  "New pods cannot start on the node.",
+		Remedy:  "Restart Kith's pod there to reinstall the CNI plugin, and check that the container runtime uses cni.binDir and cni.confDir.",
+	},
+	{
+		Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
+		Meaning: "An optional kernel feature is unavailable.",
+		Remedy:  "Load the module on the host, or use a kernel that has it, and restart the agent.",
+		Advice:  "See [the kernel options](../install/requirements.md#minimum-kernel-version).",
+	},
+	{
+		Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning,
+		Meaning: "An [admission policy](../concepts/node-trust.md#admission-policies) is missing or weakened.",
+		Advice:  "Reapply the manifest or chart.",
+	},
+	{
+		Code: CodeProblemsOmitted, Severity: agentapi.SeverityWarning,
+		Meaning: "More nodes have problems than [a summary](status.md#large-clusters) lists.",
+		Effect:  "This list is incomplete.",
+		Remedy:  "Run kith status --node NODE for one node's full report, or kith status --matrix for all.",
+	},
+	{
+		Code: CodeUnclassified, Severity: agentapi.SeverityWarning,
+		Meaning: "An older agent reported a problem without a code.",
+		Advice:  "Read the message, and finish the upgrade.",
+	},
+}
+
+var podProblems = []Entry{
+	{
+		Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError,
+		Meaning: "Another CNI plugin started the pod.",
+		Effect:  "It cannot reach other pods, and network policies do not apply to it.",
+		Remedy:  "Delete the pod so that it is recreated, or drain the node.",
+	},
+	{
+		Code: agentapi.CodePodOutsideCIDR, Severity: agentapi.SeverityError,
+		Meaning: "The pod's IP is outside its node's current pod CIDRs.",
+		Effect:  "Other nodes cannot reach it, even if it is Ready.",
+		Remedy:  "Delete the pod so that it is recreated, or drain the node.",
+	},
+	{
+		Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError,
+		Meaning: "A pod's CNI ADD has failed or hung for 20 seconds.",
+		Effect:  "The pod stays in ContainerCreating.",
+		Remedy:  "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
+		Advice:  "A [static pod](../reference/limits.md#static-pods) needs its mirror pod.",
+	},
+	{
+		Code: agentapi.CodeStateNotWritable, Severity: agentapi.SeverityError,
+		Meaning: "The agent cannot write its IP allocations.",
+		Effect:  "New pods cannot start on this node. Running pods keep their network, and can be deleted.",
+		Advice:  "Free space on [the disk](../reference/limits.md#full-disk) of `stateDir`.",
+	},
+	{
+		Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError,
+		Meaning: "A pod interface was deleted or set down, a repair failed, or a [static pod](../reference/limits.md#static-pods) lost its mirror pod.",
+		Effect:  "The pod may have no network.",
+		Remedy:  "Delete the pod so that it is recreated.",
+		Advice:  "For a static pod, allow its mirror pod instead.",
+	},
+	{
+		Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning,
+		Meaning: "Another process keeps changing an interface or sysctl.",
+		Effect:  "Pod traffic is interrupted until each repair.",
+		Remedy:  "See the agent's log for the change, and exclude the kith* interfaces from other network managers (systemd-networkd: ManageForeignRoutes=no; NetworkManager: unmanaged-devices; sysctl files).",
+	},
+	{
+		Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError,
+		Meaning: "The pod CIDR is exhausted.",
+		Effect:  "New pods cannot start on this node.",
+		Remedy:  "Lower the kubelet's maxPods, or give nodes larger pod CIDRs.",
+	},
+	{
+		Code: agentapi.CodeCNIConfigShadowed, Severity: agentapi.SeverityError,
+		Meaning: "Another CNI configuration file sorts before Kith's.",
+		Effect:  "The container runtime uses it instead, so new pods fail to start or start without Kith.",
+		Remedy:  "Uninstall the other CNI plugin and remove the file from the node.",
+	},
+	{
+		Code: agentapi.CodeCNIConfigNotWritten, Severity: agentapi.SeverityError,
+		Meaning: "The agent cannot read or write its conflist.",
+		Effect:  "New pods may fail to start.",
+		Remedy:  "Check the file and cni.confDir. If the directory was deleted, restart Kith's pod on this node.",
+	},
+	{
+		Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod's hostPort is one of Kith's ports.",
+		Effect:  "Kith refuses to set up a new sandbox for this pod.",
+		Advice:  "Change either port.",
+	},
+	{
+		Code: agentapi.CodeHostPortsNotRestored, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent could not check or restore hostPort rules.",
+		Effect:  "Host ports on this node may not work.",
+		Remedy:  "Delete the pods that have a hostPort so that they are recreated.",
+	},
+	{
+		Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "Another firewall's chain (error) or single rule (warning) drops pod traffic.",
+		Advice:  "[Allow forwarding](firewalls.md#allow-forwarding).",
+	},
+}
+
+var tunnelProblems = []Entry{
+	{
+		Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError,
+		Meaning: "A live node does not respond through the tunnel.",
+		Effect:  "Its pods are unreachable from the reporting node.",
+		Remedy:  "Check that firewalls allow both WireGuard ports (by default UDP 51820 and 51821) between the nodes.",
+	},
+	{
+		Code: CodeTunnelMissing, Severity: agentapi.SeverityError,
+		Meaning: "A node's agent is ready, but there is no tunnel to it.",
+		Effect:  "Its pods are unreachable from the reporting node.",
+		Remedy:  "Resolve the other problems reported for that node.",
+	},
+	{
+		Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
+		Meaning: "Another route or routing rule overrides Kith's.",
+		Advice:  "[Remove or bypass it](drift.md#route-conflicts). Give a rule that captures traffic to node IPs a priority of 10 or more.",
+	},
+	{
+		Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent cannot read the node's routes.",
+		Advice:  "Check with `ip route get POD_IP` on the node.",
+	},
+	{
+		Code: agentapi.CodeNodeMissing, Severity: agentapi.SeverityError,
+		Meaning: "The agent's Node object does not exist.",
+		Effect:  "Other nodes remove it from the mesh.",
+		Remedy:  "Restart its kubelet so that it registers again.",
+	},
+	{
+		Code: agentapi.CodePodCIDRMissing, Severity: agentapi.SeverityError,
+		Meaning: "The node has no usable pod CIDR.",
+		Effect:  "Pods cannot start on it.",
+		Remedy:  "Check that kube-controller-manager runs with --allocate-node-cidrs and --cluster-cidr.",
+	},
+	{
+		Code: agentapi.CodePodCIDRRefused, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod CIDR failed [validation](../concepts/node-trust.md#pod-cidr-validation).",
+		Effect:  "The CIDR is not routed, and no pod gets an IP from it.",
+		Advice:  "Correct the Node or `podCIDRs`.",
+	},
+	{
+		Code: agentapi.CodePodCIDRCoversLocalServer, Severity: agentapi.SeverityWarning,
+		Meaning: "A gateway or DNS server has appeared inside a pod CIDR that is in use.",
+		Effect:  "The CIDR stays in use, so traffic to that address goes to the pod network.",
+		Remedy:  "Unless it is a pod's IP, move it out of the pod range.",
+	},
+	{
+		Code: agentapi.CodeNodeAddressRefused, Severity: agentapi.SeverityWarning,
+		Meaning: "A Node's address belongs to a pod, a Service or another node.",
+		Effect:  "Policies do not treat the address as that node's.",
+		Remedy:  "Check the Node's status.addresses and its kubelet's --node-ip.",
+	},
+	{
+		Code: agentapi.CodePeerEndpointUnusable, Severity: agentapi.SeverityWarning,
+		Meaning: "A node advertises no usable WireGuard endpoint.",
+		Effect:  "The tunnel works only if that node initiates it.",
+		Remedy:  "Check its InternalIP and the underlay section of Kith's configuration.",
+	},
+	{
+		Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning,
+		Meaning: "No address of the node matches the configuration any more.",
+		Effect:  "The node keeps advertising its previous address.",
+		Remedy:  "Check the node's interfaces.",
+	},
+	{
+		Code: agentapi.CodeUnderlayMTUTooSmall, Severity: agentapi.SeverityWarning,
+		Meaning: "The tunnel cannot carry IPv6's minimum MTU.",
+		Effect:  "Large IPv6 packets between pods may be dropped.",
+		Remedy:  "Increase the MTU of the node network, or correct underlay.mtu.",
+	},
+	{
+		Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent cannot read its devices or save its keys.",
+		Advice:  "Check that `/var/lib/kith` is writable and has space.",
+	},
+}
+
+var nodeTrafficProblems = []Entry{
+	{
+		Code: agentapi.CodeNodeTrafficUnencrypted, Severity: agentapi.SeverityWarning,
+		Meaning: "A node does not advertise `encryptNodes`, or its address is [not routed to it](../concepts/node-encryption.md#routing).",
+		Advice:  "Finish the rollout, or correct `nodeTraffic.cidrs`.",
+	},
+	{
+		Code: agentapi.CodeCleartextFromPeer, Severity: agentapi.SeverityWarning,
+		Meaning: "Packets from a node that should encrypt [arrive outside the tunnel](../concepts/node-encryption.md#unencrypted-packets-from-other-nodes).",
+		Effect:  "These connections and their replies are not encrypted.",
+		Remedy:  "This is expected from a reboot until the node's agent is ready. Otherwise check that agent, and whether another host uses the address.",
+	},
+	{
+		Code: agentapi.CodeDuplicateNodeAddress, Severity: agentapi.SeverityWarning,
+		Meaning: "Two Nodes have the same IP.",
+		Effect:  "Traffic to the address reaches only the node that had it first, or neither. Pod traffic is not affected.",
+		Remedy:  "Give every node in every site its own IP, or delete the Node that no longer exists.",
+	},
+	{
+		Code: agentapi.CodeHubMissing, Severity: agentapi.SeverityWarning,
+		Meaning: "The cluster has several sites, but no hub.",
+		Effect:  "Nodes behind NAT cannot reach other sites.",
+		Advice:  "[Annotate a node](../install/sites.md) with its public IP.",
+	},
+	{
+		Code: agentapi.CodeHubEndpointInvalid, Severity: agentapi.SeverityWarning,
+		Meaning: "A hub's endpoint cannot be used.",
+		Effect:  "The node keeps its last valid endpoint, or is not a hub.",
+		Advice:  "Correct `mesh.kith.network/endpoint`.",
+	},
+	{
+		Code: agentapi.CodeHubUnreachable, Severity: agentapi.SeverityWarning, SeverityVaries: true,
+		Meaning: "A hub does not respond. This is an error if no hub does.",
+		Advice:  "Check its agent, its endpoint and [its ports](../install/sites.md#ports-to-open).",
+	},
+	{
+		Code: agentapi.CodeSitesUnsupported, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent of a node in another site is too old, or still starting.",
+		Effect:  "It is reached only at its own address, without a relay.",
+		Remedy:  "Unless it is still joining, upgrade its agent.",
+	},
+	{
+		Code: agentapi.CodeMigrationUnencrypted, Severity: agentapi.SeverityWarning,
+		Meaning: "A node still uses the previous CNI plugin.",
+		Effect:  "Traffic to and from its pods is not encrypted, and Kith enforces no policies there.",
+		Remedy:  "Continue the migration.",
+		Advice:  "See [the procedure](../install/migration.md).",
+	},
+}
+
+var gossipProblems = []Entry{
+	{
+		Code: agentapi.CodeGossipPortBlocked, Severity: agentapi.SeverityError,
+		Meaning: "A node responds through the tunnel, but not on the gossip TCP port.",
+		Effect:  "Key rotation and the negotiation of preshared keys stall.",
+		Advice:  "Open the port, and use one `gossip.port` on all nodes.",
+	},
+	{
+		Code: CodeGossipMemberDown, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "A node is not alive in gossip. This is an error if both agents are ready and have run for 30 seconds.",
+		Effect:  "It receives no gossip, which can delay key rotation.",
+		Remedy:  "Check that its agent is running, and that firewalls allow the gossip port (by default TCP and UDP 7950).",
+	},
+	{
+		Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning,
+		Meaning: "A node's gossip exceeded [a limit](../reference/gossip.md#dropped-gossip-traffic).",
+		Effect:  "Updates from it may be delayed.",
+		Remedy:  "Check which process on that node sends to the gossip port.",
+	},
+	{
+		Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning,
+		Meaning: "The Secret `kith-gossip` is invalid.",
+		Effect:  "Agents ignore the invalid entry, and a node without a gossip key cannot join.",
+		Remedy:  "Correct the Secret.",
+		Advice:  "See [its format](key-rotation.md#gossip-key).",
+	},
+	{
+		Code: CodeKeyRotationWaiting, Severity: agentapi.SeverityWarning,
+		Meaning: "A rotation is waiting for a node.",
+		Effect:  "The current keys stay in use.",
+		Remedy:  "If this persists, check its agent and its gossip port.",
+	},
+	{
+		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning,
+		Meaning: "A Node's signing key differs from the pinned key.",
+		Effect:  "Only claims signed with the pinned key are accepted.",
+		Advice:  "If it was reimaged, [accept the key](key-rotation.md#accept-a-new-signing-key). Otherwise, check who modified the Node.",
+	},
+	{
+		Code: agentapi.CodeDuplicateWireGuardKey, Severity: agentapi.SeverityError,
+		Meaning: "A node uses another node's WireGuard key.",
+		Effect:  "There is no tunnel to it.",
+		Remedy:  "On the node that was copied from the other, delete /var/lib/kith/wireguard.keys and restart the agent.",
+	},
+	{
+		Code: agentapi.CodeClaimMissing, Severity: agentapi.SeverityWarning,
+		Meaning: "A Node has no valid claim.",
+		Effect:  "There is no tunnel to it.",
+		Remedy:  "Unless it is still joining, check that its agent is running.",
+	},
+	{
+		Code: agentapi.CodeClaimNotPublished, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent's current claim is not on its Node.",
+		Effect:  "Other nodes learn its keys only through gossip.",
+		Remedy:  "Check the agent's log for errors from the API server.",
+	},
+	{
+		Code: agentapi.CodeClaimRejected, Severity: agentapi.SeverityWarning,
+		Meaning: "A node's claims failed verification.",
+		Effect:  "They did not change the mesh.",
+		Remedy:  `Search the agent's log for "claim rejected".`,
+		Advice:  "Look up [the cause](../reference/gossip.md#rejected-claims).",
+	},
+}
+
+var policyProblems = []Entry{
+	{
+		Code: CodeRulesNotApplied, Severity: agentapi.SeverityError,
+		Meaning: "The last nftables update failed.",
+		Effect:  "Policy changes and new pods wait until an update succeeds.",
+		Remedy:  "Check the agent's log and the kernel log.",
+	},
+	{
+		Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning,
+		Meaning: "A policy is invalid or too large, and fails closed.",
+		Advice:  "Correct the reported field, or split the policy.",
+	},
+	{
+		Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning,
+		Meaning: "A Namespace has an invalid `kith.network/mode`.",
+		Effect:  "The namespace's policies are enforced.",
+		Remedy:  "Use audit or enforce, or remove the annotation.",
+	},
+	{
+		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
+		Meaning: "Label changes were applied without [checking for earlier policies](../policy/network-policy.md#ordering-of-label-and-policy-changes).",
+		Effect:  "A relabeled pod may briefly be allowed traffic that a new policy denies.",
+		Remedy:  "Check the API server's health and this node's connection to it.",
+	},
+	{
+		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
+		Meaning: "Another process changed `inet kith` in the last hour.",
+		Effect:  "Policies may not have been enforced until the agent repaired the table.",
+		Remedy:  "Find out which program or user modifies nftables on this node.",
+	},
+	{
+		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityWarning,
+		Meaning: "The [self-check](drift.md#policy-self-check) found a wrong verdict in the last hour.",
+		Advice:  "Unless the table was modified, report a bug.",
+	},
+	{
+		Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod's status lists an IP outside its node's pod CIDRs.",
+		Effect:  "Policies do not attribute those IPs to the pod.",
+		Remedy:  "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
+	},
+	{
+		Code: agentapi.CodeDNSServerUntrusted, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod uses a DNS server whose responses the agent ignores.",
+		Effect:  "FQDN policies do not allow the IPs that this server returns.",
+		Remedy:  "If pods should use this server, add it to policy.nameServers.",
+	},
+	{
+		Code: agentapi.CodeDNSRateExceeded, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod exceeds the [DNS inspection rate](../reference/limits.md#dns-inspection).",
+		Effect:  "FQDN policies may not allow all IPs that the pod resolves.",
+		Remedy:  "Reduce the pod's DNS query rate, for example by caching responses.",
+	},
+	{
+		Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
+		Meaning: "A pod holds more than its share of the entries of a nearly full conntrack table, and is rate-limited.",
+		Remedy:  "If the pod needs them, raise net.netfilter.nf_conntrack_max on the node.",
+	},
+	{
+		Code: agentapi.CodeConntrackNearlyFull, Severity: agentapi.SeverityWarning,
+		Meaning: "The conntrack table is nearly full, and no single pod is responsible.",
+		Effect:  "When the table is full, the kernel drops new connections.",
+		Remedy:  "Before that happens, raise net.netfilter.nf_conntrack_max on the node.",
+	},
+	{
+		Code: agentapi.CodeFlowRecordingFailed, Severity: agentapi.SeverityWarning,
+		Meaning: "The agent receives no NFLOG or conntrack events.",
+		Remedy:  "The agent keeps retrying. If this persists, check the node's kernel modules and other users of NFLOG.",
+	},
+}

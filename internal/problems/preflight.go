@@ -1,0 +1,141 @@
+package problems
+
+import "github.com/kithnet/kith/agentapi"
+
+// Codes of the problems that kith preflight reports.
+const (
+	PreflightKubernetesVersion      agentapi.Code = "KubernetesVersion"
+	PreflightNodeUnsupported        agentapi.Code = "NodeUnsupported"
+	PreflightNodeUnchecked          agentapi.Code = "NodeUnchecked"
+	PreflightPodCIDRMissing         agentapi.Code = "PodCIDRMissing"
+	PreflightPodCIDRRejected        agentapi.Code = "PodCIDRRejected"
+	PreflightRouteConflict          agentapi.Code = "RouteConflict"
+	PreflightKubeProxyMissing       agentapi.Code = "KubeProxyMissing"
+	PreflightKernelVersion          agentapi.Code = "KernelVersion"
+	PreflightKernelFeatureMissing   agentapi.Code = "KernelFeatureMissing"
+	PreflightRuntimeVersion         agentapi.Code = "RuntimeVersion"
+	PreflightCNIDirectory           agentapi.Code = "CNIDirectory"
+	PreflightOtherCNIConfig         agentapi.Code = "OtherCNIConfig"
+	PreflightMigrationRequired      agentapi.Code = "MigrationRequired"
+	PreflightOutageRequired         agentapi.Code = "OutageRequired"
+	PreflightPodsNotAttached        agentapi.Code = "PodsNotAttached"
+	PreflightUnderlayAddress        agentapi.Code = "UnderlayAddress"
+	PreflightPortInUse              agentapi.Code = "PortInUse"
+	PreflightPortBlocked            agentapi.Code = "PortBlocked"
+	PreflightMTU                    agentapi.Code = "MTU"
+	PreflightPoliciesWillBeEnforced agentapi.Code = "PoliciesWillBeEnforced"
+	PreflightPoliciesWillBeIgnored  agentapi.Code = "PoliciesWillBeIgnored"
+)
+
+// preflightProblems generates the table of docs/install/preflight.md. Each check writes its own remedy, which names the
+// values that it found.
+var preflightProblems = []Entry{
+	{
+		Code: PreflightKubernetesVersion, Severity: agentapi.SeverityError,
+		Meaning: "The API server is older than 1.30.",
+		Advice:  "Upgrade it.",
+	},
+	{
+		Code: PreflightNodeUnsupported, Severity: agentapi.SeverityWarning,
+		Meaning: "The node is not Linux on amd64 or arm64.",
+		Advice:  "Keep pods that need Kith off it.",
+	},
+	{
+		Code: PreflightNodeUnchecked, Severity: agentapi.SeverityError,
+		Meaning: "The pod did not start or report.",
+		Advice:  "Check the kubelet, the image and `--image-pull-secret`.",
+	},
+	{
+		Code: PreflightPodCIDRMissing, Severity: agentapi.SeverityError,
+		Meaning: "The Node has no `spec.podCIDR`.",
+		Advice:  "Enable `--allocate-node-cidrs`.",
+	},
+	{
+		Code: PreflightPodCIDRRejected, Severity: agentapi.SeverityError,
+		Meaning:      "A pod CIDR overlaps another, the Service range or a node address, or lies outside `podCIDRs`.",
+		Advice:       "Correct the range, and let the Node register again.",
+		AfterInstall: agentapi.CodePodCIDRRefused,
+	},
+	{
+		Code: PreflightRouteConflict, Severity: agentapi.SeverityError,
+		Meaning: "A route of the main table lies within a pod CIDR.",
+		Advice:  "Remove it, or use another pod range.",
+	},
+	{
+		Code: PreflightKubeProxyMissing, Severity: agentapi.SeverityError,
+		Meaning: "The node has no kube-proxy process, and neither its metrics port nor its health port is open.",
+		Advice:  "Deploy kube-proxy.",
+	},
+	{
+		Code: PreflightKernelVersion, Severity: agentapi.SeverityError,
+		Meaning: "The kernel is older than 5.10.",
+		Advice:  "Upgrade it.",
+	},
+	{
+		Code: PreflightKernelFeatureMissing, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "nftables features, IPv6, or both WireGuard and TUN are missing; a warning for optional features.",
+		Advice:  "Load the modules that the message names.",
+	},
+	{
+		Code: PreflightRuntimeVersion, Severity: agentapi.SeverityError,
+		Meaning: "containerd is older than 1.6, or CRI-O older than 1.24.",
+		Advice:  "Upgrade it.",
+	},
+	{
+		Code: PreflightCNIDirectory, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "The runtime's configuration files name other directories; a warning if they cannot be read.",
+		Advice:  "Set `cni.binDir` and `cni.confDir`.",
+	},
+	{
+		Code: PreflightOtherCNIConfig, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning:      "Another plugin's file sorts before Kith's; a warning if it sorts after.",
+		Advice:       "Remove the file.",
+		AfterInstall: agentapi.CodeCNIConfigShadowed,
+	},
+	{
+		Code: PreflightMigrationRequired, Severity: agentapi.SeverityError,
+		Meaning: "Another plugin provides the pod network, and routes `spec.podCIDR`.",
+		Advice:  "[Migrate live](migration.md#live-migration).",
+	},
+	{
+		Code: PreflightOutageRequired, Severity: agentapi.SeverityError,
+		Meaning: "Another plugin provides the pod network, and cannot run beside Kith.",
+		Advice:  "[Plan an outage](migration.md#migration-with-a-planned-outage).",
+	},
+	{
+		Code: PreflightPodsNotAttached, Severity: agentapi.SeverityWarning,
+		Meaning:      "Pods have IPs from a plugin that is gone.",
+		Advice:       "Recreate them after the installation.",
+		AfterInstall: agentapi.CodePodNotAttached,
+	},
+	{
+		Code: PreflightUnderlayAddress, Severity: agentapi.SeverityError,
+		Meaning: "No address of the node matches `underlay`.",
+		Advice:  "[Select the network](README.md#nodes-with-multiple-networks).",
+	},
+	{
+		Code: PreflightPortInUse, Severity: agentapi.SeverityError,
+		Meaning: "Another process has bound one of [Kith's ports](requirements.md#ports).",
+		Advice:  "Stop it, or change the port.",
+	},
+	{
+		Code: PreflightPortBlocked, Severity: agentapi.SeverityError,
+		Meaning: "A WireGuard or gossip port is unreachable from another node.",
+		Advice:  "Open it in [firewalls](../operations/firewalls.md) and security groups.",
+	},
+	{
+		Code: PreflightMTU, Severity: agentapi.SeverityError, SeverityVaries: true,
+		Meaning: "The node network's MTU is below 1360 or below `underlay.mtu`; a warning if full-size packets are lost between nodes.",
+		Advice:  "Correct the network, or set `underlay.mtu`.",
+	},
+	{
+		Code: PreflightPoliciesWillBeEnforced, Severity: agentapi.SeverityWarning,
+		Meaning: "There are policies that the current plugin may ignore.",
+		Advice:  "Review `kith policy matrix -A`, or use [audit mode](../policy/rollout.md#audit-mode).",
+	},
+	{
+		Code: PreflightPoliciesWillBeIgnored, Severity: agentapi.SeverityWarning,
+		Meaning: "There are Cilium, Calico, Antrea or AdminNetworkPolicy objects, which Kith does not enforce.",
+		Advice:  "[Convert them](../policy/convert.md).",
+	},
+}

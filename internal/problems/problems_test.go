@@ -1,0 +1,110 @@
+package problems
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+var update = flag.Bool("update", false, "rewrite the generated tables in the manual")
+
+func TestWithDefaultsKeepsExplicitFields(t *testing.T) {
+	entry, _ := Lookup(agentapi.CodeNoFreeAddress)
+	got := WithDefaults(agentapi.Problem{Code: entry.Code, Detail: "detail", Remedy: "Custom."})
+	want := agentapi.Problem{Code: entry.Code, Severity: agentapi.SeverityError, Detail: "detail", Effect: entry.Effect, Remedy: "Custom."}
+	if got != want || got.Effect == "" {
+		t.Errorf("got %+v, want %+v with an effect", got, want)
+	}
+	if got := WithDefaults(agentapi.Problem{Code: "Unknown"}).Severity; got != agentapi.SeverityWarning {
+		t.Errorf("unknown code: got severity %q, want a warning", got)
+	}
+}
+
+func TestEntriesAreCompleteAndUnique(t *testing.T) {
+	var installed []Entry
+	for _, s := range catalog {
+		installed = append(installed, s.entries...)
+	}
+	for _, entries := range [][]Entry{installed, preflightProblems} {
+		seen := map[agentapi.Code]bool{}
+		for _, e := range entries {
+			if seen[e.Code] {
+				t.Errorf("%s is defined twice", e.Code)
+			}
+			seen[e.Code] = true
+			if e.Severity == "" || e.Meaning == "" || e.Remedy+e.Advice == "" {
+				t.Errorf("got %+v, want a severity, a meaning, and a remedy or advice", e)
+			}
+			if _, ok := Lookup(e.AfterInstall); !ok && e.AfterInstall != "" {
+				t.Errorf("%s refers to %s, which has no entry", e.Code, e.AfterInstall)
+			}
+		}
+	}
+}
+
+func TestManualMatchesCatalog(t *testing.T) {
+	var sections []string
+	for _, s := range catalog {
+		sections = append(sections, "### "+s.title+"\n\n"+markdownTable(s.entries))
+	}
+	checkGenerated(t, "../../docs/operations/troubleshooting.md", strings.Join(sections, "\n"))
+	checkGenerated(t, "../../docs/install/preflight.md", markdownTable(preflightProblems))
+}
+
+func markdownTable(entries []Entry) string {
+	escape := strings.NewReplacer("*", `\*`, "|", `\|`, "<", `\<`).Replace
+	sentences := func(parts ...string) string { return strings.Join(strings.Fields(strings.Join(parts, " ")), " ") }
+	var b strings.Builder
+	b.WriteString("| Code | Severity | Meaning and effect | Remedy |\n| --- | --- | --- | --- |\n")
+	for _, e := range entries {
+		severity := string(e.Severity)
+		if e.SeverityVaries {
+			severity = "varies"
+		}
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", e.Code, severity,
+			sentences(e.Meaning, escape(e.Effect), crossReference(e)), sentences(escape(e.Remedy), e.Advice))
+	}
+	return b.String()
+}
+
+// crossReference names the code that the same condition has before or after the installation, if it differs.
+func crossReference(e Entry) string {
+	if e.AfterInstall != "" {
+		return fmt.Sprintf("After the installation, this is [`%s`](../operations/troubleshooting.md#problem-codes).", e.AfterInstall)
+	}
+	for _, p := range preflightProblems {
+		if p.AfterInstall == e.Code {
+			return fmt.Sprintf("The preflight calls this [`%s`](../install/preflight.md#problems).", p.Code)
+		}
+	}
+	return ""
+}
+
+// checkGenerated compares the text between a page's markers with want, or replaces it under -update.
+func checkGenerated(t *testing.T, page, want string) {
+	t.Helper()
+	const begin, end = "<!-- begin problems -->\n", "<!-- end problems -->\n"
+	want = "<!-- Generated from internal/problems by \"make generate\". Do not edit. -->\n\n" + want + "\n"
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, rest, hasBegin := strings.Cut(string(text), begin)
+	got, after, hasEnd := strings.Cut(rest, end)
+	if !hasBegin || !hasEnd {
+		t.Fatalf("%s lacks the marker %q or %q", page, begin, end)
+	}
+	if *update {
+		if err := os.WriteFile(page, []byte(before+begin+want+end+after), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("%s is stale; run make generate (-want +got):\n%s", page, diff)
+	}
+}
