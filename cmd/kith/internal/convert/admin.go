@@ -7,28 +7,28 @@ import (
 
 // readAdminPolicy reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy.
 func readAdminPolicy(root field) {
-	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").get("spec")
+	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec")
 	actions := map[string]policy.Action{"Allow": policy.Accept, "Deny": policy.Deny}
 	if s.object.Kind == "AdminNetworkPolicy" {
 		spec.allowKeys("priority", "subject", "ingress", "egress")
-		s.order, actions["Pass"] = float64(valueOr(spec.get("priority").required(), int32(0))), policy.Pass
+		s.order, actions["Pass"] = float64(valueOr(spec.lookup("priority").required(), int32(0))), policy.Pass
 	} else {
 		spec.allowKeys("subject", "ingress", "egress")
 		s.tier, s.order = policy.Baseline, lastPriority
 	}
-	subject := adminPods(spec.get("subject").oneOf("namespaces", "pods"))
-	for _, d := range directions() {
+	subject := adminPods(spec.lookup("subject").oneOf("namespaces", "pods"))
+	for _, d := range bothDirections() {
 		part := ruleSection{origin: spec, subject: subject, direction: d}
-		for _, f := range spec.get(d.String()).items() {
-			action, known := actions[f.allowKeys("name", "action", peerKey(d), "ports").get("action").text()]
+		for _, f := range spec.lookup(d.String()).items() {
+			action, known := actions[f.allowKeys("name", "action", peerKey(d), "ports").lookup("action").scalarText()]
 			if !known {
-				f.get("action").reject("unknown action")
+				f.lookup("action").reject("unknown action")
 			}
-			r := parsedRule{policy.Rule{Name: f.get("name").text(), Action: action, AllPorts: !f.get("ports").present()}, f}
-			for _, peer := range f.get(peerKey(d)).items() {
+			r := parsedRule{policy.Rule{Name: f.lookup("name").scalarText(), Action: action, AllPorts: !f.lookup("ports").present()}, f}
+			for _, peer := range f.lookup(peerKey(d)).items() {
 				r.Peers = append(r.Peers, adminPeers(peer)...)
 			}
-			for _, port := range f.get("ports").items() {
+			for _, port := range f.lookup("ports").items() {
 				r.Ports = append(r.Ports, adminPort(port))
 			}
 			if !r.effective() {
@@ -45,7 +45,7 @@ func adminPods(key string, f field) podSelector {
 		return podSelector{f.selector(f.selectorTerms()), allPods().labels}
 	}
 	f.allowKeys("namespaceSelector", "podSelector")
-	return podSelector{f.selector(f.get("namespaceSelector").required().selectorTerms()), f.selector(f.get("podSelector").required().selectorTerms())}
+	return podSelector{f.selector(f.lookup("namespaceSelector").required().selectorTerms()), f.selector(f.lookup("podSelector").required().selectorTerms())}
 }
 
 func adminPeers(peer field) (out []policy.Peer) {
@@ -57,7 +57,7 @@ func adminPeers(peer field) (out []policy.Peer) {
 	case "networks":
 		return ipBlockPeers(parseNetworks(f.items()...), nil)
 	case "domainNames":
-		for _, name := range f.texts() {
+		for _, name := range f.scalarTexts() {
 			out = append(out, policy.Peer{Domains: []policy.Domain{policy.MakeDomain(name)}})
 		}
 	}
@@ -68,14 +68,14 @@ func adminPort(port field) policy.Port {
 	key, f := port.oneOf("portNumber", "portRange", "namedPort")
 	if key == "namedPort" {
 		// a ClusterNetworkPolicy's named port has no protocol
-		return policy.Port{Protocol: identity.TCP, Name: f.text()}
+		return policy.Port{Protocol: identity.TCP, Name: f.scalarText()}
 	}
 	protocol, first, last := identity.TCP, "port", "port"
 	if key == "portRange" {
 		first, last = "start", "end"
 	}
-	if f.allowKeys("protocol", first, last).get("protocol").present() {
-		protocol = f.get("protocol").protocol()
+	if f.allowKeys("protocol", first, last).lookup("protocol").present() {
+		protocol = f.lookup("protocol").protocol()
 	}
-	return f.port(protocol, f.get(first).text(), f.get(last).text())
+	return f.port(protocol, f.lookup(first).scalarText(), f.lookup(last).scalarText())
 }

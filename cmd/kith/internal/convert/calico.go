@@ -11,40 +11,40 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// kubernetesOrder is the order at which Calico evaluates Kubernetes NetworkPolicies.
-const kubernetesOrder = 1000
+// calicoOrderOfK8sPolicies is the order at which Calico evaluates Kubernetes NetworkPolicies.
+const calicoOrderOfK8sPolicies = 1000
 
 // readCalico reads a NetworkPolicy or a GlobalNetworkPolicy. The first matching rule of all policies decides, and
 // traffic of a selected pod that matches none is denied.
 func readCalico(root field) {
-	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").get("spec").required()
+	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
 	spec.allowKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
 	for _, key := range forHosts {
-		if valueOr(spec.get(key), false) {
-			spec.get(key).reject("host endpoint policies have no equivalent")
+		if valueOr(spec.lookup(key), false) {
+			spec.lookup(key).reject("host endpoint policies have no equivalent")
 		}
 	}
-	if valueOr(spec.get("tier"), "default") != "default" {
-		spec.get("tier").reject("only the default tier is supported")
+	if valueOr(spec.lookup("tier"), "default") != "default" {
+		spec.lookup("tier").reject("only the default tier is supported")
 	}
-	s.name, s.order = strings.TrimPrefix(s.name, "default."), valueOr(spec.get("order"), math.Inf(1))
+	s.name, s.order = strings.TrimPrefix(s.name, "default."), valueOr(spec.lookup("order"), math.Inf(1))
 	for _, d := range calicoPolicyTypes(spec) {
 		var rules []parsedRule
-		for _, f := range spec.get(d.String()).items() {
+		for _, f := range spec.lookup(d.String()).items() {
 			if r := calicoRule(f, d); r.effective() {
 				rules = append(rules, r)
 			}
 		}
 		for _, subject := range calicoPods(spec) {
-			s.sections = append(s.sections, ruleSection{spec.get("selector"), subject.inNamespace(s.namespace), d, true, slices.Clone(rules)})
+			s.sections = append(s.sections, ruleSection{spec.lookup("selector"), subject.inNamespace(s.namespace), d, true, slices.Clone(rules)})
 		}
 	}
 }
 
 func calicoPolicyTypes(spec field) (out []policy.Direction) {
-	for _, f := range spec.get("types").items() {
-		d, known := map[string]policy.Direction{"Ingress": policy.Ingress, "Egress": policy.Egress}[f.text()]
+	for _, f := range spec.lookup("types").items() {
+		d, known := map[string]policy.Direction{"Ingress": policy.Ingress, "Egress": policy.Egress}[f.scalarText()]
 		if !known || slices.Contains(out, d) {
 			f.reject("must be Ingress or Egress, each at most once")
 			return nil
@@ -55,17 +55,17 @@ func calicoPolicyTypes(spec field) (out []policy.Direction) {
 	case len(out) > 0:
 		return out
 	case strings.HasPrefix(spec.input.object.APIVersion, "crd."):
-		spec.get("types").addFinding(Narrower, "is missing, and Calico's API did not set its default; both directions are isolated")
-	case len(spec.get("egress").items()) == 0:
+		spec.lookup("types").addFinding(Narrower, "is missing, and Calico's API did not set its default; both directions are isolated")
+	case len(spec.lookup("egress").items()) == 0:
 		return []policy.Direction{policy.Ingress}
-	case len(spec.get("ingress").items()) == 0:
+	case len(spec.lookup("ingress").items()) == 0:
 		return []policy.Direction{policy.Egress}
 	}
-	return directions()
+	return bothDirections()
 }
 
 func calicoRule(f field, d policy.Direction) (r parsedRule) {
-	switch action := f.get("action"); action.text() {
+	switch action := f.lookup("action"); action.scalarText() {
 	case "Allow":
 		f.omitted = new(bool)
 	case "Deny":
@@ -79,7 +79,7 @@ func calicoRule(f field, d policy.Direction) (r parsedRule) {
 	r.origin = f
 	missing := []string{"notProtocol", "icmp", "notICMP", "ipVersion", "http"}
 	f.allowKeys(append(missing, "action", "metadata", "protocol", "source", "destination")...).unsupportedKeys(missing...)
-	peer, local := f.get("source"), f.get("destination")
+	peer, local := f.lookup("source"), f.lookup("destination")
 	if d == policy.Egress {
 		peer, local = local, peer
 	}
@@ -88,15 +88,15 @@ func calicoRule(f field, d policy.Direction) (r parsedRule) {
 	known := slices.Concat(addressing, missing, []string{"ports"})
 	peer.allowKeys(known...).unsupportedKeys(missing...)
 	local.allowKeys(known...).unsupportedKeys(append(missing, addressing...)...)
-	f.get("source").unsupportedKeys("ports")
+	f.lookup("source").unsupportedKeys("ports")
 	r.Peers, r.AllPeers = calicoPeers(peer)
-	ports := f.get("destination").get("ports").items()
-	if r.AllPorts = !f.get("protocol").present() && len(ports) == 0; r.AllPorts {
+	ports := f.lookup("destination").lookup("ports").items()
+	if r.AllPorts = !f.lookup("protocol").present() && len(ports) == 0; r.AllPorts {
 		return r
 	}
-	protocol := f.get("protocol").required().protocol()
+	protocol := f.lookup("protocol").required().protocol()
 	for _, p := range ports {
-		first, last, isRange := strings.Cut(p.text(), ":")
+		first, last, isRange := strings.Cut(p.scalarText(), ":")
 		if !isRange {
 			last = first
 		}
@@ -109,14 +109,14 @@ func calicoRule(f field, d policy.Direction) (r parsedRule) {
 }
 
 func calicoPeers(f field) (peers []policy.Peer, all bool) {
-	nets, except := parseNetworks(f.get("nets").items()...), parseNetworks(f.get("notNets").items()...)
-	byLabel := f.get("selector").text()+f.get("namespaceSelector").text() != ""
+	nets, except := parseNetworks(f.lookup("nets").items()...), parseNetworks(f.lookup("notNets").items()...)
+	byLabel := f.lookup("selector").scalarText()+f.lookup("namespaceSelector").scalarText() != ""
 	switch {
 	case byLabel && len(nets)+len(except) > 0:
 		f.unsupported("selectors cannot be combined with networks")
 	case byLabel:
 		for _, p := range calicoPods(f) {
-			if f.get("namespaceSelector").text() == "" {
+			if f.lookup("namespaceSelector").scalarText() == "" {
 				p = p.inNamespace(f.input.namespace)
 			}
 			peers = append(peers, p.peer())
@@ -150,7 +150,7 @@ func calicoPods(f field) (out []podSelector) {
 		}
 		return name, others
 	}
-	namespaces, selectors := f.get("namespaceSelector").calicoSelector(), f.get("selector").calicoSelector()
+	namespaces, selectors := f.lookup("namespaceSelector").calicoSelector(), f.lookup("selector").calicoSelector()
 	if len(namespaces)*len(selectors) > maxAlternatives {
 		f.unsupported(errTooComplex.Error())
 		return nil
@@ -166,7 +166,7 @@ func calicoPods(f field) (out []podSelector) {
 }
 
 func (f field) calicoSelector() dnfSelector {
-	out, err := parseSelector(f.text())
+	out, err := parseSelector(f.scalarText())
 	if err != nil {
 		f.unsupported(err.Error())
 	}

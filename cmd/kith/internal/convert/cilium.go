@@ -15,27 +15,27 @@ import (
 // readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all
 // allow rules.
 func (o Options) readCilium(root field) {
-	s, specs := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").get("specs").items()
-	if root.get("spec").present() || len(specs) == 0 {
-		specs = append(specs, root.get("spec"))
+	s, specs := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").lookup("specs").items()
+	if root.lookup("spec").present() || len(specs) == 0 {
+		specs = append(specs, root.lookup("spec"))
 	}
 	for _, spec := range specs {
 		spec.allowKeys("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
-		at := spec.get("endpointSelector").required()
+		at := spec.lookup("endpointSelector").required()
 		subject := ciliumPods(at)
 		if s.namespace != "" && !subject.includesNamespace(s.namespace) {
 			at.reject("a namespaced policy must select its own namespace")
 		}
-		for _, d := range directions() {
+		for _, d := range bothDirections() {
 			part := ruleSection{origin: at, subject: subject.inNamespace(s.namespace), direction: d}
-			for _, f := range spec.get(d.String() + "Deny").items() {
+			for _, f := range spec.lookup(d.String() + "Deny").items() {
 				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Deny))
 			}
-			for _, f := range spec.get(d.String()).items() {
+			for _, f := range spec.lookup(d.String()).items() {
 				f.omitted = new(bool)
 				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Accept))
 			}
-			isolates := spec.get("enableDefaultDeny").allowKeys("ingress", "egress").get(d.String())
+			isolates := spec.lookup("enableDefaultDeny").allowKeys("ingress", "egress").lookup(d.String())
 			if part.isolates = valueOr(isolates, len(part.rules) > 0); part.isolates && len(part.rules) == 0 {
 				isolates.addFinding(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
 			}
@@ -45,9 +45,9 @@ func (o Options) readCilium(root field) {
 	}
 }
 
-// specialLabel matches the labels that only Cilium sets, and the pod labels that Cilium excludes from its identities by
-// default.
-var specialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
+// ciliumSpecialLabel matches the labels that only Cilium sets, and the pod labels that Cilium excludes from its
+// identities by default.
+var ciliumSpecialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
 	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
 
 func ciliumPods(f field) podSelector {
@@ -59,7 +59,7 @@ func ciliumPods(f field) podSelector {
 			namespace = append(namespace, labelTerm{key, t.operator, t.values})
 		case key == "io.kubernetes.pod.namespace":
 			namespace = append(namespace, labelTerm{identity.NameLabel, t.operator, t.values})
-		case specialLabel.MatchString(key):
+		case ciliumSpecialLabel.MatchString(key):
 			f.unsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
 		default:
 			pod = append(pod, t)
@@ -76,7 +76,7 @@ func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) p
 	}
 	for _, kind := range kinds {
 		known = append(known, peerKey(d)+kind)
-		list := f.get(peerKey(d) + kind)
+		list := f.lookup(peerKey(d) + kind)
 		if !list.present() {
 			continue
 		}
@@ -86,16 +86,16 @@ func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) p
 			list.unsupported("the meaning of an empty list depends on the Cilium version")
 		}
 		for _, item := range list.items() {
-			if item = item.omittableAlone(); kind == "Entities" && item.text() == "all" {
+			if item = item.omittableAlone(); kind == "Entities" && item.scalarText() == "all" {
 				r.AllPeers = true
-			} else if peers := o.ciliumPeers(kind, item); item.kept() {
+			} else if peers := o.ciliumPeers(kind, item); item.notOmitted() {
 				r.Peers = append(r.Peers, peers...)
 			}
 		}
 	}
 	f.allowKeys(known...).unsupportedKeys("icmps")
-	r.AllPorts = len(f.get("toPorts").items()) == 0
-	for _, item := range f.get("toPorts").items() {
+	r.AllPorts = len(f.lookup("toPorts").items()) == 0
+	for _, item := range f.lookup("toPorts").items() {
 		r.Ports = append(r.Ports, ciliumPorts(item.omittableAlone())...)
 	}
 	// A rule with only ports matches all peers, but an empty rule matches nothing.
@@ -116,10 +116,10 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	case "CIDR":
 		return o.externalPeers(f, parseNetworks(f), nil)
 	case "CIDRSet":
-		if f.allowKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").unsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.kept() {
+		if f.allowKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").unsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.notOmitted() {
 			return nil
 		}
-		return o.externalPeers(f, parseNetworks(f.get("cidr")), parseNetworks(f.get("except").items()...))
+		return o.externalPeers(f, parseNetworks(f.lookup("cidr")), parseNetworks(f.lookup("except").items()...))
 	case "Entities":
 		return o.entityPeers(f)
 	case "FQDNs":
@@ -147,7 +147,7 @@ func (o Options) entityPeers(f field) []policy.Peer {
 		}
 		return ipBlockPeers(cidrs, o.Pods)
 	}
-	switch name := f.text(); {
+	switch name := f.scalarText(); {
 	case name == "world":
 		return o.externalPeers(f, allNetworks(), nil)
 	case name == "world-ipv4":
@@ -175,7 +175,7 @@ func (o Options) entityPeers(f field) []policy.Peer {
 
 func (o Options) fqdnPeers(selector field) []policy.Peer {
 	key, f := selector.oneOf("matchName", "matchPattern")
-	name, subdomains := strings.CutPrefix(f.text(), "**.")
+	name, subdomains := strings.CutPrefix(f.scalarText(), "**.")
 	switch {
 	case strings.Contains(name, "*") || subdomains && key == "matchName":
 		f.unsupported("the only equivalent wildcard is a leading **., which matches subdomains at any depth")
@@ -193,21 +193,23 @@ func (o Options) fqdnPeers(selector field) []policy.Peer {
 func ciliumPorts(f field) (out []policy.Port) {
 	proxied := []string{"serverNames", "terminatingTLS", "originatingTLS", "listener"}
 	f.allowKeys(append(proxied, "ports", "rules")...).unsupportedKeys(proxied...)
-	rules := f.get("rules").allowKeys("dns", "http", "kafka", "l7", "l7proto")
-	anyName := slices.ContainsFunc(rules.get("dns").items(), func(f field) bool { return f.allowKeys("matchName", "matchPattern").get("matchPattern").text() == "*" })
+	rules := f.lookup("rules").allowKeys("dns", "http", "kafka", "l7", "l7proto")
+	anyName := slices.ContainsFunc(rules.lookup("dns").items(), func(f field) bool {
+		return f.allowKeys("matchName", "matchPattern").lookup("matchPattern").scalarText() == "*"
+	})
 	if n := len(rules.keys()); n > 1 || n == 1 && !anyName {
 		rules.unsupported("layer 7 rules have no equivalent")
 	}
-	if len(f.get("ports").items()) == 0 {
+	if len(f.lookup("ports").items()) == 0 {
 		f.unsupported("has no ports")
 	}
-	for _, p := range f.get("ports").items() {
+	for _, p := range f.lookup("ports").items() {
 		protocols := allProtocols()
-		if name := p.allowKeys("port", "endPort", "protocol").get("protocol"); name.text() != "" && !strings.EqualFold(name.text(), "ANY") {
+		if name := p.allowKeys("port", "endPort", "protocol").lookup("protocol"); name.scalarText() != "" && !strings.EqualFold(name.scalarText(), "ANY") {
 			protocols = []identity.Protocol{name.protocol()}
 		}
-		first := strings.ToLower(cmp.Or(p.get("port").text(), "0"))
-		last := cmp.Or(strings.TrimLeft(p.get("endPort").text(), "0"), first)
+		first := strings.ToLower(cmp.Or(p.lookup("port").scalarText(), "0"))
+		last := cmp.Or(strings.TrimLeft(p.lookup("endPort").scalarText(), "0"), first)
 		if first == "0" && last == "0" {
 			if first, last = "1", "65535"; len(protocols) > 1 {
 				p.unsupported("port 0 needs a specific protocol")
@@ -217,7 +219,7 @@ func ciliumPorts(f field) (out []policy.Port) {
 			out = append(out, p.port(protocol, first, last))
 		}
 	}
-	if !f.kept() {
+	if !f.notOmitted() {
 		return nil
 	}
 	return out

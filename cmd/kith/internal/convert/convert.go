@@ -148,9 +148,9 @@ func parseObject(object manifest.Object, namespace string, o Options) *inputPoli
 		parse = func(root field) { root.reject("this type affects policy and has no equivalent") }
 	}
 	root := s.root()
-	s.name = root.get("metadata").get("name").required().text()
+	s.name = root.lookup("metadata").lookup("name").required().scalarText()
 	if object.Kind == "CiliumNetworkPolicy" || object.Kind == "NetworkPolicy" {
-		s.namespace = cmp.Or(root.get("metadata").get("namespace").text(), namespace)
+		s.namespace = cmp.Or(root.lookup("metadata").lookup("namespace").scalarText(), namespace)
 	}
 	s.Policy = stripUnprintable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
 	if err := object.Node.Decode(new(any)); err != nil { // rejects cyclic and excessive aliases

@@ -253,7 +253,7 @@ func TestCalicoOrderMatchesFirstMatchEvaluation(t *testing.T) {
 	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}
 	counts := map[Status]int{}
 	for seed := range uint64(150) {
-		r, d := random.New(seed), directions()[seed%2]
+		r, d := random.New(seed), bothDirections()[seed%2]
 		var lines []string
 		isolated, decided := map[string]bool{}, map[[2]string]bool{}
 		for _, order := range []int{10, 20, 2000, 3000}[r.IntN(4):] {

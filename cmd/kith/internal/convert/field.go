@@ -66,7 +66,7 @@ func (f field) unsupported(reason string) {
 // unsupportedKeys calls unsupported for each of the given keys that is set in f.
 func (f field) unsupportedKeys(keys ...string) {
 	for _, key := range keys {
-		if value := f.get(key); value.present() {
+		if value := f.lookup(key); value.present() {
 			value.unsupported("has no equivalent")
 		}
 	}
@@ -80,7 +80,7 @@ func (f field) omittableAlone() field {
 	return f
 }
 
-func (f field) kept() bool { return f.omitted == nil || !*f.omitted }
+func (f field) notOmitted() bool { return f.omitted == nil || !*f.omitted }
 
 func (f field) present() bool { return f.node != nil && f.node.Tag != "!!null" }
 
@@ -101,12 +101,12 @@ func (f field) child(step string, node *yaml.Node, line int) field {
 
 func (f field) keys() (out []string) {
 	for i := 0; f.expectKind(yaml.MappingNode, "a mapping") && i < len(f.node.Content); i += 2 {
-		out = append(out, f.child("", f.node.Content[i], f.line).text())
+		out = append(out, f.child("", f.node.Content[i], f.line).scalarText())
 	}
 	return out
 }
 
-func (f field) get(key string) field {
+func (f field) lookup(key string) field {
 	if i := slices.Index(f.keys(), key); i >= 0 {
 		return f.child("."+key, f.node.Content[2*i+1], f.node.Content[2*i].Line)
 	}
@@ -117,7 +117,7 @@ func (f field) get(key string) field {
 func (f field) allowKeys(known ...string) field {
 	for _, key := range f.keys() {
 		if !slices.Contains(known, key) {
-			f.get(key).reject("unknown or unsupported field")
+			f.lookup(key).reject("unknown or unsupported field")
 		}
 	}
 	return f
@@ -130,7 +130,7 @@ func (f field) oneOf(known ...string) (string, field) {
 		f.reject("must have exactly one of " + strings.Join(known, ", "))
 		return "", f
 	}
-	return keys[0], f.get(keys[0]).required()
+	return keys[0], f.lookup(keys[0]).required()
 }
 
 func (f field) required() field {
@@ -149,16 +149,16 @@ func (f field) items() (out []field) {
 	return out
 }
 
-func (f field) text() string {
+func (f field) scalarText() string {
 	if !f.expectKind(yaml.ScalarNode, "a single value") {
 		return ""
 	}
 	return f.node.Value
 }
 
-func (f field) texts() (out []string) {
+func (f field) scalarTexts() (out []string) {
 	for _, item := range f.items() {
-		out = append(out, item.text())
+		out = append(out, item.scalarText())
 	}
 	return out
 }

@@ -23,14 +23,14 @@ type labelTerm struct {
 
 // selectorTerms parses f as a Kubernetes label selector.
 func (f field) selectorTerms() (out []labelTerm) {
-	equal := f.allowKeys("matchLabels", "matchExpressions").get("matchLabels")
+	equal := f.allowKeys("matchLabels", "matchExpressions").lookup("matchLabels")
 	for _, key := range equal.keys() {
-		out = append(out, labelTerm{key, selection.In, []string{equal.get(key).text()}})
+		out = append(out, labelTerm{key, selection.In, []string{equal.lookup(key).scalarText()}})
 	}
 	operators := map[string]selection.Operator{"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist}
-	for _, e := range f.get("matchExpressions").items() {
+	for _, e := range f.lookup("matchExpressions").items() {
 		e.allowKeys("key", "operator", "values")
-		out = append(out, labelTerm{e.get("key").text(), operators[e.get("operator").text()], e.get("values").texts()})
+		out = append(out, labelTerm{e.lookup("key").scalarText(), operators[e.lookup("operator").scalarText()], e.lookup("values").scalarTexts()})
 	}
 	return out
 }
@@ -113,7 +113,7 @@ func ParseNetwork(text string) (netip.Prefix, error) {
 
 func parseNetworks(items ...field) (out []netip.Prefix) {
 	for _, f := range items {
-		if p, err := ParseNetwork(f.text()); err != nil {
+		if p, err := ParseNetwork(f.scalarText()); err != nil {
 			f.reject(err.Error())
 		} else {
 			out = append(out, p)
@@ -160,7 +160,7 @@ func allProtocols() []identity.Protocol {
 
 func (f field) protocol() identity.Protocol {
 	for _, p := range allProtocols() {
-		if strings.EqualFold(f.text(), p.String()) || f.text() == strconv.Itoa(int(p)) {
+		if strings.EqualFold(f.scalarText(), p.String()) || f.scalarText() == strconv.Itoa(int(p)) {
 			return p
 		}
 	}
@@ -181,7 +181,7 @@ func (f field) port(protocol identity.Protocol, first, last string) policy.Port 
 	return policy.Port{Protocol: protocol, First: uint16(low), Last: uint16(high)}
 }
 
-func directions() []policy.Direction { return []policy.Direction{policy.Ingress, policy.Egress} }
+func bothDirections() []policy.Direction { return []policy.Direction{policy.Ingress, policy.Egress} }
 
 // peerKey returns "from" or "to", with which Cilium's and Kubernetes' peer fields for direction d begin.
 func peerKey(d policy.Direction) string {
@@ -190,7 +190,7 @@ func peerKey(d policy.Direction) string {
 
 // effective reports whether the rule was not omitted and matches any traffic.
 func (r parsedRule) effective() bool {
-	return r.origin.kept() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
+	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
 }
 
 func (r parsedRule) hasNamedPort() bool {

@@ -59,7 +59,7 @@ func followedBy(sections []ruleSection, n int, action policy.Action) bool {
 func dropRedundantDenies(sections []ruleSection) {
 	for i := range sections {
 		s := &sections[i]
-		if from := s.origin.input; from.family != familyCalico || from.order <= kubernetesOrder {
+		if from := s.origin.input; from.family != familyCalico || from.order <= calicoOrderOfK8sPolicies {
 			continue
 		}
 		for n := len(s.rules) - 1; n >= 0 && s.rules[n].Action == policy.Deny && !followedBy(sections[i:], n, policy.Accept); n-- {
@@ -74,7 +74,7 @@ func calicoAdminRules(sections []ruleSection) (out []parsedRule) {
 	for n, r := range sections[0].rules {
 		switch {
 		case r.Action == policy.Deny:
-			if r.origin.input.order >= kubernetesOrder {
+			if r.origin.input.order >= calicoOrderOfK8sPolicies {
 				r.origin.addFinding(Narrower, "now takes precedence over Kubernetes NetworkPolicies, which Calico evaluates at order 1000")
 			}
 		case followedBy(sections, n, policy.Deny):
