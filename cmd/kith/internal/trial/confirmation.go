@@ -17,8 +17,8 @@ import (
 // trialPlan holds the deadlines of a trial. Policies expire by the nodes' clocks, whereas confirmBy and firstExpiry are
 // in this machine's time.
 type trialPlan struct {
-	since       time.Time // start of the trial by the slowest node's clock, before any policy was applied
-	until       time.Time // expiry time, by the nodes' clocks
+	start       time.Time // start of the trial by the slowest node's clock, before any policy was applied
+	expiry      time.Time // expiry time, by the nodes' clocks
 	confirmBy   time.Time // deadline for confirming the policies
 	firstExpiry time.Time // when the policies expire on the node with the fastest clock
 	notes       []string
@@ -36,8 +36,8 @@ func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Durat
 	}
 	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(ahead[a], ahead[b]), strings.Compare(a, b)) })
 	median, last, first := ahead[names[len(names)/2]], names[0], names[len(names)-1]
-	p := trialPlan{until: now.Add(median + confirm).Truncate(time.Second)}
-	p.firstExpiry = p.until.Add(-ahead[first])
+	p := trialPlan{expiry: now.Add(median + confirm).Truncate(time.Second)}
+	p.firstExpiry = p.expiry.Add(-ahead[first])
 	p.confirmBy = p.firstExpiry.Add(-min(max(confirm/5, 5*time.Second), 30*time.Second))
 	skew := ahead[first] - ahead[last]
 	if p.confirmBy.Sub(now) < confirm/2 {
@@ -75,7 +75,7 @@ func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Dur
 		return trialPlan{}, errors.New("no node has an agent")
 	}
 	plan, err := planTrial(time.Now(), confirm, ahead)
-	plan.since = slices.MinFunc(clocks, time.Time.Compare)
+	plan.start = slices.MinFunc(clocks, time.Time.Compare)
 	return plan, err
 }
 

@@ -44,7 +44,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, until: plan.until, policies: objects, out: o.Out}
+	t := &trial{Client: k, expiry: plan.expiry, policies: objects, out: o.Out}
 	ready := readReadiness(ctx, k, t.watchedResources())
 	if ready.err != nil {
 		return Unchanged, ready.err
@@ -67,7 +67,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	j.problems, j.keepIfQuiet, j.report = t.watchProblems(watching, j.readyBefore, j.plan.since), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
+	j.problems, j.keepIfQuiet, j.report = t.watchProblems(watching, j.readyBefore, j.plan.start), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input
 		j.verify = t.verifier(watching, j.plan)
 	} else {

@@ -36,7 +36,7 @@ const (
 // trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
-	until    time.Time // expiry time, by the nodes' clocks
+	expiry   time.Time // expiry time, by the nodes' clocks
 	policies []*trialPolicy
 	out      io.Writer
 }
@@ -109,7 +109,7 @@ func (t *trial) start(ctx context.Context) error {
 		}
 		switch {
 		case err != nil && len(t.trialNames()) > 0:
-			return fmt.Errorf("apply policy %s: %w; the policies above expire at %s by the nodes' clocks", o.key, err, t.until.Format(time.RFC3339))
+			return fmt.Errorf("apply policy %s: %w; the policies above expire at %s by the nodes' clocks", o.key, err, t.expiry.Format(time.RFC3339))
 		case err != nil:
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
 		}
@@ -144,7 +144,7 @@ func (o *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
 // applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
 // into a copy, and the existing one is suspended until that copy expires.
 func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
-	policies, until := t.Dynamic(o.resource), t.until.Format(time.RFC3339)
+	policies, until := t.Dynamic(o.resource), t.expiry.Format(time.RFC3339)
 	old, err := policies.Get(ctx, o.key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return t.applyInPlace(ctx, o, "created")
@@ -194,7 +194,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 // applyInPlace applies a policy under its own name, when there is no earlier version to return to. how describes the
 // change in the output.
 func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) error {
-	until := t.until.Format(time.RFC3339)
+	until := t.expiry.Format(time.RFC3339)
 	if err := t.putTrialObject(ctx, o, *withAnnotation(o.manifest, policy.UntilKey, until)); err != nil {
 		return err
 	}
@@ -305,7 +305,7 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 			late = []string{err.Error()}
 		}
 		for _, n := range nodes {
-			if n.Report != nil && n.Report.Audit.Clock.Before(t.until) && !hasEnforcementWindow(n.Report.Audit.Terms, concerned) {
+			if n.Report != nil && n.Report.Audit.Clock.Before(t.expiry) && !hasEnforcementWindow(n.Report.Audit.Terms, concerned) {
 				keeps[n.Node] = true
 			}
 			if !keeps[n.Node] {

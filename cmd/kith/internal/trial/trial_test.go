@@ -28,10 +28,10 @@ import (
 func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for _, tt := range []struct {
-		ahead                string // clock offsets of n1, n2 and n3
-		confirm              time.Duration
-		until, decide, lapse time.Duration // relative to now
-		wantNote             string
+		clockOffsets                  string // clock offsets of n1, n2 and n3
+		confirm                       time.Duration
+		until, confirmBy, firstExpiry time.Duration // relative to now
+		wantNote                      string
 	}{
 		{"0s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, ""},
 		{"0s 0s 30s", 5 * time.Minute, 5 * time.Minute, 240 * time.Second, 270 * time.Second, "expire on n3 30s before they do on n1"},
@@ -40,7 +40,7 @@ func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 		{"0s 0s 4m", 5 * time.Minute, 5 * time.Minute, 30 * time.Second, time.Minute, "the clock of n3 is ahead of that of n1 by 4m0s"},
 	} {
 		ahead := map[string]time.Duration{}
-		for i, text := range strings.Fields(tt.ahead) {
+		for i, text := range strings.Fields(tt.clockOffsets) {
 			ahead[fmt.Sprint("n", i+1)], _ = time.ParseDuration(text)
 		}
 		p, err := planTrial(now, tt.confirm, ahead)
@@ -48,8 +48,8 @@ func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 		if err != nil {
 			note = err.Error()
 		}
-		if p.until.Sub(now) != tt.until || p.confirmBy.Sub(now) != tt.decide || p.firstExpiry.Sub(now) != tt.lapse || !strings.Contains(note, tt.wantNote) || tt.wantNote == "" && note != "" {
-			t.Errorf("%+v: got until %v, confirm by %v, first expiry %v, note %q", tt, p.until.Sub(now), p.confirmBy.Sub(now), p.firstExpiry.Sub(now), note)
+		if p.expiry.Sub(now) != tt.until || p.confirmBy.Sub(now) != tt.confirmBy || p.firstExpiry.Sub(now) != tt.firstExpiry || !strings.Contains(note, tt.wantNote) || tt.wantNote == "" && note != "" {
+			t.Errorf("%+v: got until %v, confirm by %v, first expiry %v, note %q", tt, p.expiry.Sub(now), p.confirmBy.Sub(now), p.firstExpiry.Sub(now), note)
 		}
 	}
 }
@@ -165,7 +165,7 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	until := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	startTrial := func(manifests ...string) (*trial, string) {
 		var out strings.Builder
-		tr := &trial{Client: k, until: until, out: &out}
+		tr := &trial{Client: k, expiry: until, out: &out}
 		for _, text := range manifests {
 			name, spec, _ := strings.Cut(text, " ")
 			o, err := newTrialPolicy(policy.Name{Namespace: "shop", Name: name}, fmt.Appendf(nil, "metadata: {name: %s, labels: {v: x}}\nspec: {podSelector: {matchLabels: {app: %s}}}", name, spec))
@@ -289,7 +289,7 @@ func TestTrialPreservesChangesByOthers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			tr := &trial{Client: k, until: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
+			tr := &trial{Client: k, expiry: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
 			if err := tr.start(t.Context()); !errorMatches(err, tt.wantStartErr) {
 				t.Errorf("start: got %v, want %q", err, tt.wantStartErr)
 			}

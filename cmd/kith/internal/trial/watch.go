@@ -139,7 +139,7 @@ func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 		if err != nil {
 			return []string{fmt.Sprintf("cannot observe denied flows: %v", err)}
 		}
-		records, failed := t.AllRecords(ctx, agents, flow.Query{Since: plan.since, Filter: flow.Filter{Verdict: flow.Denied}})
+		records, failed := t.AllRecords(ctx, agents, flow.Query{Since: plan.start, Filter: flow.Filter{Verdict: flow.Denied}})
 		return recordedProblems(t.trialNames(), records, agents, failed)
 	}
 }
