@@ -98,7 +98,7 @@ func (r DiffReport) changes() []Change {
 func newChange(l diff.Line, subjects, others []string) Change {
 	c := Change{
 		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Others: others,
-		Place: placeName(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
+		Place: peerRelation(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
 	}
 	for _, p := range l.Ports {
 		protocol := p.Protocol.String()
@@ -124,9 +124,9 @@ func changeCauses(turns []diff.Turn) (out []changeCause) {
 	return out
 }
 
-// placeName describes how a change's peer relates to its subject, such as "own node". It returns "" for an unrelated
+// peerRelation describes how a change's peer relates to its subject, such as "own node". It returns "" for an unrelated
 // peer.
-func placeName(p diff.Place) string {
+func peerRelation(p diff.Place) string {
 	return [...]string{"", "own node", "node before the change", "node after the change", "itself"}[p]
 }
 
