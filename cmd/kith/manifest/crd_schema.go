@@ -62,7 +62,7 @@ func (r *reader) clusterPolicySchema() *crdSchema {
 	if r.specSchema == nil {
 		found, err := parseSpecSchema(deploy.ClusterNetworkPolicies(), policykube.ClusterVersions()[0])
 		if err != nil {
-			r.mistakes = append(r.mistakes, err)
+			r.validationErrors = append(r.validationErrors, err)
 			found = &crdSchema{}
 		}
 		r.specSchema = found

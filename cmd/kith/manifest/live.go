@@ -15,7 +15,7 @@ func Live(lists io.Reader) Source { return Source{Paths: []string{"-"}, Stdin: l
 // it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop others from
 // reading the cluster.
 func (r *reader) downgradeToNotes(since int) {
-	left := slices.DeleteFunc(r.mistakes[since:], func(err error) bool {
+	left := slices.DeleteFunc(r.validationErrors[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
 		if !ok || m.Object == "" {
 			return false
@@ -23,7 +23,7 @@ func (r *reader) downgradeToNotes(since int) {
 		r.toleratedErrors = append(r.toleratedErrors, m.Object+" ("+strings.TrimPrefix(m.Field+": "+m.Problem, ": ")+")")
 		return true
 	})
-	r.mistakes = r.mistakes[:since+len(left)]
+	r.validationErrors = r.validationErrors[:since+len(left)]
 }
 
 // dropPodsWithoutIP removes the live pods for which no IP was found, and returns their number.
@@ -35,7 +35,7 @@ func (r *reader) dropPodsWithoutIP() int {
 
 // readLiveObjects reads object lists from an API server.
 func (r *reader) readLiveObjects(data []byte) {
-	defer r.downgradeToNotes(len(r.mistakes))
+	defer r.downgradeToNotes(len(r.validationErrors))
 	r.readDocuments(inputFile{name: "the cluster", live: true}, data)
 }
 

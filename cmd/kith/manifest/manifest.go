@@ -91,7 +91,7 @@ func Read(s Source) (Manifests, error) {
 		return Manifests{}, err
 	}
 	out := r.finish(s.PodCIDRs, &reader{})
-	return out, errors.Join(r.mistakes...)
+	return out, errors.Join(r.validationErrors...)
 }
 
 // ReadVersions reads two versions of a cluster: the shared source with one more path each. A version may be an empty
@@ -109,8 +109,8 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 		}
 	}
 	for v, r := range readers {
-		if out[v] = r.finish(shared.PodCIDRs, readers[1-v]); len(r.mistakes) > 0 {
-			return out, errors.Join(r.mistakes...)
+		if out[v] = r.finish(shared.PodCIDRs, readers[1-v]); len(r.validationErrors) > 0 {
+			return out, errors.Join(r.validationErrors...)
 		}
 	}
 	return out, nil
@@ -228,10 +228,10 @@ func (r *reader) readFile(f inputFile, data []byte) {
 	if !f.inDirectory && len(bytes.TrimSpace(data)) == 0 {
 		r.emptyFiles = append(r.emptyFiles, f.name)
 	}
-	mistakes, objects := len(r.mistakes), len(r.seenObjects)
+	mistakes, objects := len(r.validationErrors), len(r.seenObjects)
 	r.readDocuments(f, data)
-	if f.inDirectory && len(r.mistakes) > mistakes && len(r.seenObjects) == objects && !mayAffectPolicy(data) {
-		r.mistakes = r.mistakes[:mistakes]
+	if f.inDirectory && len(r.validationErrors) > mistakes && len(r.seenObjects) == objects && !mayAffectPolicy(data) {
+		r.validationErrors = r.validationErrors[:mistakes]
 		r.unreadFiles = append(r.unreadFiles, f.name)
 	}
 }
@@ -254,7 +254,7 @@ func (r *reader) readDocuments(f inputFile, data []byte) {
 			if m.Line += p.lineOffset; bytes.Contains(p.text, []byte("{{")) {
 				m.Problem = templateProblem
 			}
-			r.mistakes = append(r.mistakes, m)
+			r.validationErrors = append(r.validationErrors, m)
 		}
 	}
 }

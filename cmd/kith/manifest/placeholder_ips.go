@@ -49,7 +49,7 @@ func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) in
 			continue
 		}
 		if len(p.Addresses) == 0 {
-			r.mistakes = append(r.mistakes, fmt.Errorf("assign an IP to pod %s: no free address in %v", p.Key(), cidrs))
+			r.validationErrors = append(r.validationErrors, fmt.Errorf("assign an IP to pod %s: no free address in %v", p.Key(), cidrs))
 			return added
 		}
 		added++

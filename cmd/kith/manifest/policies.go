@@ -20,12 +20,12 @@ func isPolicyKind(kind string) bool {
 
 func (r *reader) readNetworkPolicy(at objectLocation) {
 	var o networkingv1.NetworkPolicy
-	before := len(r.mistakes)
-	if !r.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.mistakes) == before {
+	before := len(r.validationErrors)
+	if !r.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.validationErrors) == before {
 		return
 	}
 	if isStored(&o) {
-		defer r.downgradeToNotes(len(r.mistakes))
+		defer r.downgradeToNotes(len(r.validationErrors))
 	}
 	p, problems := policykube.Translate(&o)
 	r.addPolicy(at, p, problems, before)
@@ -34,8 +34,8 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 
 func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	var o policyv1alpha2.ClusterNetworkPolicy
-	before := len(r.mistakes)
-	if !r.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.mistakes) == before {
+	before := len(r.validationErrors)
+	if !r.decodeObject(&at, "ClusterNetworkPolicy", &o, "status") && len(r.validationErrors) == before {
 		return
 	}
 	_, spec := childNode(at.node, "spec")
@@ -45,7 +45,7 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 		}
 	}
 	if isStored(&o) {
-		defer r.downgradeToNotes(len(r.mistakes))
+		defer r.downgradeToNotes(len(r.validationErrors))
 	}
 	p, problems := policykube.TranslateCluster(&o)
 	r.addPolicy(at, p, problems, before)

@@ -36,7 +36,7 @@ type objectLocation struct {
 type reader struct {
 	defaultNamespace string // namespace for objects that specify none
 	defaultedCount   int    // number of objects that specify no namespace
-	mistakes         []error
+	validationErrors []error
 	fieldCache       map[reflect.Type]map[string][]int
 	seenObjects      map[string]seenObject // keyed by objectKey
 	hashSeed         maphash.Seed          // seed for the objects' content hashes
@@ -76,7 +76,7 @@ func (r *reader) fail(at objectLocation, field, problem string) {
 }
 
 func (r *reader) failLine(at objectLocation, line int, field, problem string) {
-	r.mistakes = append(r.mistakes, &Mistake{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
+	r.validationErrors = append(r.validationErrors, &Mistake{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
 }
 
 // readDocument reads an object or a list of objects. It skips an empty document.
@@ -187,7 +187,7 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 	case isForeignPolicy(group, t.Kind):
 		r.foreignPolicies = append(r.foreignPolicies, at.describe(t.APIVersion+" "+t.Kind))
 	case group == "kustomize.config.k8s.io":
-		r.mistakes = append(r.mistakes, kustomizationError(at.file))
+		r.validationErrors = append(r.validationErrors, kustomizationError(at.file))
 	case isPolicyKind(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(nonPolicyNetworkingKinds(), t.Kind):
 		at.name = t.Kind
 		r.fail(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
@@ -219,7 +219,7 @@ const supportedPoliciesHint = "Kith supports networking.k8s.io/v1 NetworkPolicy 
 // decodeObject decodes an object strictly, except below the fields in lenient, and reports whether it can be used. An
 // identical duplicate of an earlier object cannot be used, but is not an error.
 func (r *reader) decodeObject(at *objectLocation, kind string, to metav1.Object, lenient ...string) bool {
-	before := len(r.mistakes)
+	before := len(r.validationErrors)
 	at.name = kindAndName(at.node, kind)
 	d := strictDecoder{
 		fieldCache: r.fieldCache, lenientFields: lenient,
@@ -233,7 +233,7 @@ func (r *reader) decodeObject(at *objectLocation, kind string, to metav1.Object,
 	}
 	d.decode(at.node, to)
 	duplicate := r.validateMetadata(*at, kind, to, before)
-	return !duplicate && (at.live || len(r.mistakes) == before)
+	return !duplicate && (at.live || len(r.validationErrors) == before)
 }
 
 // withoutIndex removes the indexes from a field path: spec.containers[3].image becomes spec.containers[].image.
@@ -286,7 +286,7 @@ func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Objec
 // alreadyReported reports whether r.mistakes[since:] has an error for field, for one of its parents, or for one of its
 // subfields.
 func (r *reader) alreadyReported(field string, since int) bool {
-	return slices.ContainsFunc(r.mistakes[since:], func(err error) bool {
+	return slices.ContainsFunc(r.validationErrors[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
 		return ok && m.Field != "" && (isSubfield(field, m.Field) || isSubfield(m.Field, field))
 	})

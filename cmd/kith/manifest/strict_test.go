@@ -90,7 +90,7 @@ func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 		return "---\n{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: " + name + "}, spec: {tier: Admin, priority: " + priority + ", subject: {namespaces: {}}, ingress: [{action: " + action + ", from: [{namespaces: {}}]}]}}\n"
 	}
 	const open = "policies with the same tier and priority but different actions for a pod (the API leaves their order undefined; Kith sorts by name): "
-	tests := []struct{ name, text, note, not string }{
+	tests := []struct{ name, text, note, unwanted string }{
 		{"rules of no effect", pod + "---\n" + deny, "rules that have no effect because policyTypes omits their direction: Egress of a/deny", ""},
 		{"one object twice", pod + "---\n" + deny + "---\n" + pod + "---\n{kind: Pod, metadata: {namespace: a, name: p}, apiVersion: v1}\n", "ignored identical duplicates of objects: 2", ""},
 		{"JSON, one after the other", pod + pod + strings.ReplaceAll(pod, `"p"`, `"q"`), "ignored identical duplicates of objects: 1", ""},
@@ -107,8 +107,8 @@ func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 			if len(found.Ends) == 0 || tt.note != "" && !slices.Contains(found.Notes, tt.note) {
 				t.Errorf("ends %v, notes %q, want %q", found.Ends, found.Notes, tt.note)
 			}
-			if tt.not != "" && strings.Contains(strings.Join(found.Notes, "\n"), tt.not) {
-				t.Errorf("got notes %q, want none with %q", found.Notes, tt.not)
+			if tt.unwanted != "" && strings.Contains(strings.Join(found.Notes, "\n"), tt.unwanted) {
+				t.Errorf("got notes %q, want none with %q", found.Notes, tt.unwanted)
 			}
 		})
 	}

@@ -37,10 +37,10 @@ func (at objectLocation) describe(kind string) string {
 
 // readOtherKind reads a custom resource as a workload if it has a pod template in the same place as a Deployment.
 func (r *reader) readOtherKind(at objectLocation, kind string) {
-	switch since := len(r.mistakes); {
+	switch since := len(r.validationErrors); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
-		if r.readWorkload(at, kind); len(r.mistakes) > since { // it is not shaped like a Deployment after all
-			r.mistakes = r.mistakes[:since]
+		if r.readWorkload(at, kind); len(r.validationErrors) > since { // it is not shaped like a Deployment after all
+			r.validationErrors = r.validationErrors[:since]
 			r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
 		}
 	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):

@@ -12,7 +12,7 @@ import (
 func TestReplicatedWorkloadsGetTwoPods(t *testing.T) {
 	for _, tt := range []struct {
 		kind, spec string
-		several    bool
+		replicated bool
 	}{
 		{"Deployment", "replicas: 2,", true}, {"Deployment", "replicas: 1,", false}, {"Deployment", "", false}, {"StatefulSet", "replicas: 3,", true},
 		{"ReplicaSet", "replicas: 3,", true}, {"DaemonSet", "", true}, {"Job", "", false}, {"Job", "parallelism: 2,", true}, {"CronJob", "", false}, {"CronJob", "parallelism: 2,", true},
@@ -25,7 +25,7 @@ func TestReplicatedWorkloadsGetTwoPods(t *testing.T) {
 			api, spec = "batch/v1", "{jobTemplate: {spec: "+spec+"}}"
 		}
 		found := mustRead(t, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: w}, spec: %s}", api, tt.kind, spec))
-		if several := len(found.Ends[0].Twin) == 1; len(found.Ends) != 1 || found.Ends[0].Name != "default/w" || several != tt.several || several != (len(found.Cluster.Pods) == 2) {
+		if several := len(found.Ends[0].Twin) == 1; len(found.Ends) != 1 || found.Ends[0].Name != "default/w" || several != tt.replicated || several != (len(found.Cluster.Pods) == 2) {
 			t.Errorf("%s %s: ends %v, pods %v", tt.kind, tt.spec, found.Ends, found.Cluster.Pods)
 		}
 	}
@@ -39,10 +39,10 @@ func TestAutoscaledWorkloadGetsTwoPods(t *testing.T) {
 	for _, tt := range []struct {
 		namespace   string
 		maxReplicas int
-		several     bool
+		replicated  bool
 	}{{"a", 5, true}, {"a", 1, false}, {"b", 5, false}} {
 		found := mustRead(t, web+fmt.Sprintf(scaler, tt.namespace, tt.maxReplicas))
-		if several := len(found.Ends[0].Twin) > 0; several != tt.several {
+		if several := len(found.Ends[0].Twin) > 0; several != tt.replicated {
 			t.Errorf("%v: twin %v", tt, found.Ends[0].Twin)
 		}
 	}
