@@ -93,7 +93,7 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 	in, end := io.Pipe()
 	for name, c := range map[string]struct {
 		args []string
-		end  func()
+		stop func()
 	}{
 		"Ctrl-C":            {[]string{"flows", "--local", "--follow", "--socket", socket}, cancel},
 		"remote disconnect": {[]string{"flows", "--asked", `{"follow":true}`, "--socket", socket}, func() { _ = end.Close() }},
@@ -112,7 +112,7 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 			}
 		}
 		go func() { _, _ = io.Copy(io.Discard, out) }()
-		c.end()
+		c.stop()
 		if got := <-code; got != 0 || errors.Len() > 0 {
 			t.Errorf("%s: code %d, %s", name, got, &errors)
 		}

@@ -77,9 +77,9 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 	writeLabFiles(t)
 	t.Setenv("COLUMNS", "70")
 	for _, tt := range []struct {
-		args      string
-		code      int
-		want, not string
+		args           string
+		code           int
+		want, unwanted string
 	}{
 		{"diff deny team -f apps", 1, "all pods in namespace lab\n  + from all pods in namespaces {team=ops}: all ports\n", ""},
 		{"diff deny team -o markdown", 1, "| from all pods in namespaces {team=ops} |", ""},
@@ -125,8 +125,8 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 		{"suggest lab -f apps --flows huge", 2, "huge has 1024 MiB", ""},
 	} {
 		code, stdout, stderr := runKith(t, strings.Fields("policy "+tt.args)...)
-		if all := stderr + stdout; code != tt.code || !strings.Contains(all, tt.want) || tt.not != "" && strings.Contains(all, tt.not) {
-			t.Errorf("%s: exit %d, want %d with %q and without %q\n%s", tt.args, code, tt.code, tt.want, tt.not, all)
+		if all := stderr + stdout; code != tt.code || !strings.Contains(all, tt.want) || tt.unwanted != "" && strings.Contains(all, tt.unwanted) {
+			t.Errorf("%s: exit %d, want %d with %q and without %q\n%s", tt.args, code, tt.code, tt.want, tt.unwanted, all)
 		}
 	}
 }
