@@ -48,7 +48,8 @@ spec:
 `, node, artifacts.PauseImage)
 }
 
-// TestInstall installs Kith on a clean cluster, and checks that uninstall --cleanup restores the nodes while a pod still runs.
+// TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that uninstall --cleanup restores the
+// nodes while a pod still runs.
 func TestInstall(t *testing.T) {
 	l := newLab(t, 2, cluster.IPv4).withCheckout()
 	l.kubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
@@ -80,7 +81,8 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds old.
+// waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds
+// old.
 func (l *lab) waitForNodes() {
 	l.t.Helper()
 	l.waitFor("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
@@ -92,7 +94,8 @@ func (l *lab) waitForNodes() {
 	}
 }
 
-// everyRenderedKey sets each key that the chart's templates read. implementation also removes a DaemonSet.
+// everyRenderedKey sets each configuration key that the chart's templates read. The implementation "kernel" also
+// removes a DaemonSet.
 const everyRenderedKey = `
 cni: {binDir: /usr/lib/cni, confDir: /etc/other/net.d}
 stateDir: /data/kith
@@ -118,7 +121,8 @@ func (l *lab) checkRendering() {
 	}
 }
 
-// objects decodes a manifest, without the differences of mere formatting.
+// decodeManifest decodes a manifest into objects keyed by kind, namespace and name, and normalizes formatting
+// differences.
 func objects(t *testing.T, manifest string) map[string]map[string]any {
 	t.Helper()
 	all := map[string]map[string]any{}
@@ -157,12 +161,12 @@ func TestWorkflows(t *testing.T) {
 	run(t, checkout(t), nil, append([]string{tool(t, "actionlint")}, files...)...)
 }
 
-// TestUpgradeWithCLI takes over the manifest of the last release that needs the pre-upgrade step, changes the configuration,
-// and refuses a Helm release.
+// TestInstallUpgradesManifestButRefusesHelm runs kith install over the manifest of the last release that needs the
+// pre-upgrade step, and then changes the configuration. The CLI must refuse to touch a Helm release.
 func TestUpgradeWithCLI(t *testing.T) {
 	l := newLab(t, 2, cluster.Dual).withCheckout()
 	l.waitForNodes()
-	l.addPlugins("loopback") // a distribution's copy must stay
+	l.addPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
 	before := l.state()
 	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[1]
 	old, err := builder.ReleaseImage(t.Context(), release)

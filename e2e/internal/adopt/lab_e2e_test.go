@@ -61,7 +61,7 @@ func checkout(t *testing.T, elements ...string) string {
 	return filepath.Join(append([]string{root}, elements...)...)
 }
 
-// run runs a command in a directory, with more environment variables, and returns its standard output.
+// runCommand runs a command in a directory with additional environment variables, and returns its standard output.
 func run(t *testing.T, dir string, env []string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -88,12 +88,12 @@ func writeFile(t *testing.T, text string) string {
 	return name
 }
 
-// lab is a cluster without a CNI plugin, and a CLI that runs outside the checkout.
+// testCluster is a cluster without a CNI plugin, and a CLI that runs outside the checkout.
 type lab struct {
 	*cluster.Cluster
 	t   *testing.T
 	cli string
-	// image is the checkout's, once it is loaded.
+	// image is the name of the checkout's image, once it is loaded.
 	image string
 }
 
@@ -106,7 +106,7 @@ func newLab(t *testing.T, nodes int, stack cluster.Stack) *lab {
 	t.Setenv(artifacts.DownloadsEnv, "off")
 	set, err := builder.Cluster(t.Context(), artifacts.Demo) // the set with the fewest images
 	must(t, err)
-	// cluster.Kith leaves the CNI directories empty.
+	// With cluster.Kith, the nodes' CNI directories start empty.
 	spec := cluster.Spec{Name: "adopt", Nodes: nodes, CNI: cluster.Kith, Stack: stack, Owner: cluster.Self()}
 	c, err := cluster.Up(t.Context(), filepath.Join(builder.Cache, "run"), spec, set, t.Output())
 	if c != nil {
@@ -153,7 +153,7 @@ func (l *lab) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// kith runs the CLI, requires an exit code, and returns both output streams.
+// runKith runs the CLI, requires the given exit code, and returns its combined output.
 func (l *lab) kith(code int, args ...string) string {
 	l.t.Helper()
 	cmd, start := l.command(args...), time.Now()
@@ -189,7 +189,8 @@ func (l *lab) sh(node int, script string) string {
 	return out
 }
 
-// nodeState prints what Kith or flannel could leave on a node. The kubelet and kube-proxy change their own rules at any time.
+// nodeStateScript prints everything that Kith or flannel could leave on a node. It omits the rules of the kubelet and
+// kube-proxy, which change at any time.
 const nodeState = `
 ip -o link | cut -d: -f2 | cut -d@ -f1 | sed 's/^/link/'
 ip -o address | awk '{print "address", $2, $4}' | grep -v fe80::
@@ -203,7 +204,7 @@ nft list tables | grep -v 'kube-proxy\| ip6\? \(nat\|filter\|mangle\)$' || true
 find /etc/cni/net.d /opt/cni/bin /var/lib/kith /run/kith /run/flannel /run/netns/kith-* /var/lib/cni/results/kith-* 2>/dev/null || true
 `
 
-// state returns the sorted lines that describe the nodes, their Node objects and Kith's other objects.
+// snapshot returns sorted lines that describe the nodes, their Node objects and Kith's other objects.
 func (l *lab) state() (lines []string) {
 	l.t.Helper()
 	for i := range l.Members {
@@ -230,7 +231,7 @@ func (l *lab) checkState(step string, want []string) {
 	}
 }
 
-// checkAbsent fails if the state has a line that matches.
+// checkAbsent fails if a line of the cluster's snapshot matches the pattern.
 func (l *lab) checkAbsent(step, pattern string) {
 	l.t.Helper()
 	for _, line := range l.state() {

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// TestMigration moves three nodes from flannel to Kith while a Service is under load.
+// TestMigrationFromFlannelKeepsServiceUp moves three nodes from flannel to Kith while a Service is under load.
 func TestMigration(t *testing.T) {
 	l := newFlannelLab(t)
 	contains(t, l.kith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
@@ -70,7 +70,7 @@ func (l *lab) migrateAll() {
 	l.checkEnforcement()
 }
 
-// interrupt kills the CLI a moment after it has printed a text.
+// interruptKith kills the CLI shortly after it has printed the text after.
 func (l *lab) interrupt(after string, args ...string) {
 	l.t.Helper()
 	cmd := l.command(args...)
@@ -83,7 +83,7 @@ func (l *lab) interrupt(after string, args ...string) {
 		seen.WriteString(lines.Text() + "\n")
 	}
 	time.Sleep(700 * time.Millisecond)
-	_ = cmd.Process.Kill() // checked below
+	_ = cmd.Process.Kill() // the exit status is checked below
 	if err := cmd.Wait(); cmd.ProcessState.Exited() {
 		l.t.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
 	}
@@ -111,8 +111,8 @@ const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
 	{"type": "bridge", "mtu": %s, "hairpinMode": true, "isDefaultGateway": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]]}},
 	{"type": "portmap", "capabilities": {"portMappings": true}}]}`
 
-// newFlannelLab runs flanneld with its own manifest. Flannel's CNI plugin is not available as a Go module, so the nodes get the
-// configuration of bridge and host-local that it would delegate to.
+// newFlannelCluster runs flanneld from its upstream manifest. Flannel's CNI plugin is not available as a Go module, so
+// the nodes get the bridge and host-local configuration that it would delegate to.
 func newFlannelLab(t *testing.T) *lab {
 	l, builder := newLab(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
@@ -188,7 +188,8 @@ spec:
       containers: [{name: web, image: webload:local, args: [serve], ports: [{containerPort: 8081, hostPort: 8089}]}]
 `
 
-// clients runs a client on every node. The NetworkPolicy allows the name client and denies the name denied.
+// clientDaemonSet runs a client on every node. The NetworkPolicy allows the DaemonSet named "client" and denies the one
+// named "denied".
 const clients = `
 apiVersion: apps/v1
 kind: DaemonSet
@@ -226,7 +227,8 @@ func (l *lab) startWorkloads() {
 	}
 }
 
-// checkWorkloads waits until every node's hostPort and NodePort lead to pods of one plugin.
+// checkWorkloads waits until every node's hostPort and NodePort lead to pods with the given MTU, which identifies their
+// CNI plugin.
 func (l *lab) checkWorkloads(mtu string) {
 	l.t.Helper()
 	for _, n := range l.Members {
@@ -249,7 +251,7 @@ type request struct {
 
 func (r request) failed() bool { return r.response == "-" }
 
-// requests returns the requests of each client whose name has a prefix, in order.
+// readRequestLogs returns, by log file, the chronological requests of each client whose name has the prefix.
 func (l *lab) requests(prefix string) map[string][]request {
 	l.t.Helper()
 	files, err := filepath.Glob(filepath.Join(l.NodeDir("*"), "log", prefix+"-*.requests"))
@@ -273,8 +275,8 @@ func (l *lab) requests(prefix string) map[string][]request {
 	return all
 }
 
-// outage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss of one replica
-// counts too.
+// longestOutage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss
+// of a single replica also counts.
 func (l *lab) outage(prefix string, since time.Time) (longest time.Duration, summary string) {
 	sent, failed, worst := 0, 0, "none"
 	for name, list := range l.requests(prefix) {
@@ -301,7 +303,8 @@ func (l *lab) outage(prefix string, since time.Time) (longest time.Duration, sum
 	return longest, fmt.Sprintf("%d of %d requests failed, longest outage %.2f s (%s)", failed, sent, longest.Seconds(), worst)
 }
 
-// during checks the Service's availability to pods while a step runs. A NodePort is unavailable on a node that switches plugins.
+// checkAvailabilityDuring checks that the Service stays available to pods while a step runs. NodePorts are only logged,
+// because they are unavailable on a node that switches plugins.
 func (l *lab) during(name string, step func()) {
 	l.t.Helper()
 	start := time.Now()
@@ -316,7 +319,7 @@ func (l *lab) during(name string, step func()) {
 	}
 }
 
-// checkEnforcement: flannel's pods have served the denied clients, and Kith's never have.
+// checkEnforcement checks that flannel's pods served the denied clients, and that Kith's pods never did.
 func (l *lab) checkEnforcement() {
 	l.t.Helper()
 	responses := func(prefix string) map[string]int {

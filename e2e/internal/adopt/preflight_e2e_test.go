@@ -33,7 +33,7 @@ metadata: {name: dormant, namespace: default}
 spec: {podSelector: {}}
 `
 
-// overlappingNode has no kubelet. Its pod CIDR lies in the Service range.
+// overlappingNode is a Node without a kubelet, whose pod CIDR is inside the Service CIDR.
 const overlappingNode = `
 apiVersion: v1
 kind: Node
@@ -52,7 +52,7 @@ spec:
     spec: {nodeSelector: {none: none}, containers: [{name: c, image: none}]}
 `
 
-// expected is a problem's code, one of its nodes (none if empty), and a part of its detail.
+// expectedProblem is a problem's code, one of its nodes (any if empty), and a substring of its detail.
 type expected struct{ code, node, detail string }
 
 func (l *lab) checkPreflight(code int, wanted []expected, args ...string) {
@@ -76,7 +76,8 @@ func (l *lab) checkPreflight(code int, wanted []expected, args ...string) {
 	}
 }
 
-// TestPreflight finds no problem in a clean cluster and leaves nothing behind, and then finds each staged obstacle.
+// TestPreflightFindsEachInjectedProblem checks that preflight finds no problem in a clean cluster and leaves nothing
+// behind, and then that it finds each injected problem.
 func TestPreflight(t *testing.T) {
 	l := newLab(t, 3, cluster.IPv4).withCheckout()
 	l.waitForNodes()

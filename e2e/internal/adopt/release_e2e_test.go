@@ -20,8 +20,8 @@ import (
 
 const releaseVersion = "v0.0.1-rc.1"
 
-// TestRelease builds a release, pushes it to a registry on loopback, and installs it with the CLI from an archive and with one
-// from go install. The latter is built from the last commit.
+// TestPublishedReleaseInstalls builds a release, pushes it to a registry on loopback, and installs it twice: with the
+// CLI from an archive, and with one from go install. The latter is built from the last commit.
 func TestRelease(t *testing.T) {
 	r := newRegistry(t)
 	r.serve(t)
@@ -107,20 +107,21 @@ func goInstall(t *testing.T) (cli, commit string) {
 	return filepath.Join(dir, "kith"), commit[:12]
 }
 
-// registry is Debian's build of the CNCF Distribution registry.
+// imageRegistry is Debian's build of the CNCF Distribution registry.
 type registry struct{ program, config, address string }
 
 func newRegistry(t *testing.T) registry {
 	t.Helper()
 	dir := t.TempDir()
-	// The package is only unpacked: installed, it would start a server.
+	// Only unpack the package, because installing it would start a server.
 	run(t, checkout(t, "e2e"), nil, "go", "run", "./cmd/packages", "-unpack", dir, "docker-registry")
 	address := testport.Reserve(t).String()
 	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", filepath.Join(dir, "storage"), address)
 	return registry{filepath.Join(dir, "usr/bin/docker-registry"), writeFile(t, config), address}
 }
 
-// serve runs a server on the shared storage until the test ends.
+// serve runs a registry server on the shared storage until the test ends. prefix wraps the command, for example with
+// nsenter.
 func (r registry) serve(t *testing.T, prefix ...string) {
 	t.Helper()
 	args := append(prefix, r.program, "serve", r.config)
