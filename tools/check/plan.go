@@ -59,7 +59,7 @@ func standardPlan() []round {
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
 			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},
-			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^(TestInstall|TestWorkflows)$", "./internal/adopt")},
+			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^(TestUninstallCleanupRestoresNodes|TestWorkflowsPassActionlint)$", "./internal/adopt")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		stageQueue{
@@ -100,7 +100,7 @@ func extendedPlan() []round {
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestLineOutages$", "./internal/sites")},
 			{"mesh-simulation", "10,000 seeds of the mesh simulation", runMeshSimulation},
-			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflight|TestUpgradeWithCLI)$", "./internal/adopt")},
+			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelm)$", "./internal/adopt")},
 			{"macos", "make build for macOS", buildForMacOS},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
@@ -115,7 +115,7 @@ func extendedPlan() []round {
 		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
 			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigration$", "./internal/adopt")},
-			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestRelease$", "./internal/adopt")},
+			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseInstalls$", "./internal/adopt")},
 		},
 	}}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-const policies = `
+const userPolicies = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: mine, namespace: default}
@@ -50,20 +50,20 @@ spec:
 
 // TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that uninstall --cleanup restores the
 // nodes while a pod still runs.
-func TestInstall(t *testing.T) {
-	l := newLab(t, 2, cluster.IPv4).withCheckout()
+func TestUninstallCleanupRestoresNodes(t *testing.T) {
+	l := newTestCluster(t, 2, cluster.IPv4).withCheckout()
 	l.kubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	l.waitForNodes()
-	l.sh(1, "iptables -P FORWARD DROP") // makes the agent add rules
-	before := l.state()
+	l.runOnNode(1, "iptables -P FORWARD DROP") // makes the agent add rules
+	before := l.snapshot()
 	l.checkRendering()
 
-	contains(t, l.kith(0, "install", "--image", l.image), "2 nodes: 0 errors, 0 warnings", "2 of 2 pods")
-	l.apply(policies + hostPortPod(l.node(1)))
-	l.waitFor("wait", "pod/app", "--for=condition=Ready")
-	l.waitFor("wait", "clusternetworkpolicy/mine", "--for=condition=Enforced")
+	checkContains(t, l.runKith(0, "install", "--image", l.image), "2 nodes: 0 errors, 0 warnings", "2 of 2 pods")
+	l.apply(userPolicies + hostPortPod(l.nodeName(1)))
+	l.kubectlWithTimeout("wait", "pod/app", "--for=condition=Ready")
+	l.kubectlWithTimeout("wait", "clusternetworkpolicy/mine", "--for=condition=Enforced")
 	eventually(t, func() error {
-		state := strings.Join(l.state(), "\n")
+		state := strings.Join(l.snapshot(), "\n")
 		for _, want := range []string{"link kith0", "link kith-", "route unreachable", "extern_learn", "table inet kith", "-A CNI-DN-", "-A FORWARD", "kith.network/claim", "NetworkUnavailable"} {
 			if !strings.Contains(state, want) {
 				return fmt.Errorf("there is no %q to clean up:\n%s", want, state)
@@ -72,10 +72,10 @@ func TestInstall(t *testing.T) {
 		return nil
 	})
 
-	contains(t, l.kith(1, "uninstall", "--cleanup"), "ENFORCEMENT ENDS", "not confirmed")
+	checkContains(t, l.runKith(1, "uninstall", "--cleanup"), "ENFORCEMENT ENDS", "not confirmed")
 	l.kubectl("-n", "kith-system", "get", "daemonset/kith")
-	l.kith(0, "uninstall", "--cleanup", "--yes")
-	l.checkState("install and uninstall --cleanup", before)
+	l.runKith(0, "uninstall", "--cleanup", "--yes")
+	l.checkSnapshot("install and uninstall --cleanup", before)
 	if got := l.kubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
 		t.Errorf("the policies still have the conditions %s", got)
 	}
@@ -83,12 +83,12 @@ func TestInstall(t *testing.T) {
 
 // waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds
 // old.
-func (l *lab) waitForNodes() {
+func (l *testCluster) waitForNodes() {
 	l.t.Helper()
-	l.waitFor("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
+	l.kubectlWithTimeout("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
 	for i := range l.Members {
 		eventually(l.t, func() error {
-			_, err := l.ExecRun(l.node(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
+			_, err := l.ExecRun(l.nodeName(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
 			return err
 		})
 	}
@@ -106,16 +106,16 @@ wireguard: {implementation: %s, rotation: off}
 `
 
 // checkRendering compares kith install --dry-run with the chart.
-func (l *lab) checkRendering() {
+func (l *testCluster) checkRendering() {
 	l.t.Helper()
 	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
 		values := "createNamespace: true\nimage: {repository: example.com/kith, tag: v9}\nimagePullSecrets: [{name: login}]\nconfig:\n  " + strings.ReplaceAll(config, "\n", "\n  ")
-		chart := run(l.t, "", nil, tool(l.t, "helm"), "template", "kith", checkout(l.t, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeFile(l.t, values))
-		cli := l.kith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeFile(l.t, config))
+		chart := runCommand(l.t, "", nil, toolPath(l.t, "helm"), "template", "kith", repoPath(l.t, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(l.t, values))
+		cli := l.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(l.t, config))
 		ignored := cmpopts.IgnoreMapEntries(func(key string, _ any) bool {
 			return key == "helm.sh/chart" || key == "app.kubernetes.io/managed-by" || key == "checksum/config"
 		})
-		if diff := cmp.Diff(objects(l.t, chart), objects(l.t, cli), ignored); diff != "" {
+		if diff := cmp.Diff(decodeManifest(l.t, chart), decodeManifest(l.t, cli), ignored); diff != "" {
 			l.t.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
 		}
 	}
@@ -123,7 +123,7 @@ func (l *lab) checkRendering() {
 
 // decodeManifest decodes a manifest into objects keyed by kind, namespace and name, and normalizes formatting
 // differences.
-func objects(t *testing.T, manifest string) map[string]map[string]any {
+func decodeManifest(t *testing.T, manifest string) map[string]map[string]any {
 	t.Helper()
 	all := map[string]map[string]any{}
 	for _, text := range regexp.MustCompile(`(?m)^---\n`).Split(manifest, -1) {
@@ -153,48 +153,48 @@ func objects(t *testing.T, manifest string) map[string]map[string]any {
 	return all
 }
 
-func TestWorkflows(t *testing.T) {
-	files, err := filepath.Glob(checkout(t, ".github/workflows/*.yaml"))
+func TestWorkflowsPassActionlint(t *testing.T) {
+	files, err := filepath.Glob(repoPath(t, ".github/workflows/*.yaml"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("found no workflows: %v", err)
 	}
-	run(t, checkout(t), nil, append([]string{tool(t, "actionlint")}, files...)...)
+	runCommand(t, repoPath(t), nil, append([]string{toolPath(t, "actionlint")}, files...)...)
 }
 
 // TestInstallUpgradesManifestButRefusesHelm runs kith install over the manifest of the last release that needs the
 // pre-upgrade step, and then changes the configuration. The CLI must refuse to touch a Helm release.
-func TestUpgradeWithCLI(t *testing.T) {
-	l := newLab(t, 2, cluster.Dual).withCheckout()
+func TestInstallUpgradesManifestButRefusesHelm(t *testing.T) {
+	l := newTestCluster(t, 2, cluster.Dual).withCheckout()
 	l.waitForNodes()
 	l.addPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
-	before := l.state()
+	before := l.snapshot()
 	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[1]
 	old, err := builder.ReleaseImage(t.Context(), release)
 	must(t, err)
 	must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
 	must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
 
-	contains(t, l.kith(0, "install", "--image", l.image), "0 errors, 0 warnings", "DaemonSet kith-pre-upgrade: 2 of 2")
-	contains(t, l.kubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
-	contains(t, l.kith(0, "version"), strings.TrimPrefix(l.image, artifacts.KithRepository+":"))
-	l.kith(0, "install", "--config", writeFile(t, "health: {port: 7960}\nrunDir: /run/kith"))
-	l.sh(1, "curl -fs http://127.0.0.1:7960/readyz")
+	checkContains(t, l.runKith(0, "install", "--image", l.image), "0 errors, 0 warnings", "DaemonSet kith-pre-upgrade: 2 of 2")
+	checkContains(t, l.kubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
+	checkContains(t, l.runKith(0, "version"), strings.TrimPrefix(l.image, artifacts.KithRepository+":"))
+	l.runKith(0, "install", "--config", writeTempFile(t, "health: {port: 7960}\nrunDir: /run/kith"))
+	l.runOnNode(1, "curl -fs http://127.0.0.1:7960/readyz")
 	agents := func() string { return l.kubectl("-n", "kith-system", "get", "pods", "-o", "name") }
 	running := agents()
-	if l.kith(0, "install"); agents() != running {
+	if l.runKith(0, "install"); agents() != running {
 		t.Errorf("a repeated install replaced the pods\n%s", running)
 	}
-	l.kith(0, "test")
-	l.kith(0, "uninstall", "--yes")
-	l.sh(1, "nft list table inet kith")
-	contains(t, l.kith(1, "install", "--image", "localhost/INVALID", "--timeout=1m"), "NodeUnchecked", "InvalidImageName", "nothing was changed")
+	l.runKith(0, "test")
+	l.runKith(0, "uninstall", "--yes")
+	l.runOnNode(1, "nft list table inet kith")
+	checkContains(t, l.runKith(1, "install", "--image", "localhost/INVALID", "--timeout=1m"), "NodeUnchecked", "InvalidImageName", "nothing was changed")
 
-	helm := []string{tool(t, "helm"), "--kubeconfig", l.Kubeconfig(), "-n", "kith-system"}
-	run(t, checkout(t), nil, append(helm, "install", "network", "deploy/helm/kith", "-f", "build/values.yaml", "--wait")...)
+	helm := []string{toolPath(t, "helm"), "--kubeconfig", l.Kubeconfig(), "-n", "kith-system"}
+	runCommand(t, repoPath(t), nil, append(helm, "install", "network", "deploy/helm/kith", "-f", "build/values.yaml", "--wait")...)
 	for _, command := range []string{"install", "migrate --yes", "uninstall --yes"} {
-		contains(t, l.kith(1, strings.Fields(command)...), "Helm release network in namespace kith-system")
+		checkContains(t, l.runKith(1, strings.Fields(command)...), "Helm release network in namespace kith-system")
 	}
-	run(t, "", nil, append(helm, "uninstall", "network")...)
-	l.kith(0, "uninstall", "--cleanup", "--yes", "--image", l.image)
-	l.checkState("uninstall --cleanup after Helm", before)
+	runCommand(t, "", nil, append(helm, "uninstall", "network")...)
+	l.runKith(0, "uninstall", "--cleanup", "--yes", "--image", l.image)
+	l.checkSnapshot("uninstall --cleanup after Helm", before)
 }

@@ -19,31 +19,31 @@ import (
 )
 
 // TestMigrationFromFlannelKeepsServiceUp moves three nodes from flannel to Kith while a Service is under load.
-func TestMigration(t *testing.T) {
-	l := newFlannelLab(t)
-	contains(t, l.kith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
-	l.apply(hostPortPod(l.node(1)))
-	l.waitFor("wait", "pod/app", "--for=condition=Ready")
-	contains(t, l.kith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
-	contains(t, l.kith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
+func TestMigrationFromFlannelKeepsServiceUp(t *testing.T) {
+	l := newFlannelCluster(t)
+	checkContains(t, l.runKith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
+	l.apply(hostPortPod(l.nodeName(1)))
+	l.kubectlWithTimeout("wait", "pod/app", "--for=condition=Ready")
+	checkContains(t, l.runKith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
+	checkContains(t, l.runKith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
 	l.checkAbsent("a dry run", `kith0|^\S+/kith|kith.network/migr`)
 
-	l.during("one node", func() { l.kith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.node(1)) })
-	contains(t, l.kith(0, "status"), "MigrationUnencrypted", l.node(0), l.node(2))
-	contains(t, l.kith(1, "migrate", "finish", "--yes"), "not migrated yet")
-	contains(t, l.kith(1, "uninstall", "--yes"), "migration is in progress")
-	l.during("a PodDisruptionBudget that blocks", l.checkBudget)
-	l.during("interruption and resume", func() {
-		l.interrupt("starting the agent", "migrate", "--yes", "--node", l.node(2))
-		l.kith(0, "migrate", "--yes", "--node", l.node(2))
+	l.checkAvailabilityDuring("one node", func() { l.runKith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.nodeName(1)) })
+	checkContains(t, l.runKith(0, "status"), "MigrationUnencrypted", l.nodeName(0), l.nodeName(2))
+	checkContains(t, l.runKith(1, "migrate", "finish", "--yes"), "not migrated yet")
+	checkContains(t, l.runKith(1, "uninstall", "--yes"), "migration is in progress")
+	l.checkAvailabilityDuring("a PodDisruptionBudget that blocks", l.checkDisruptionBudget)
+	l.checkAvailabilityDuring("interruption and resume", func() {
+		l.interruptKith("starting the agent", "migrate", "--yes", "--node", l.nodeName(2))
+		l.runKith(0, "migrate", "--yes", "--node", l.nodeName(2))
 	})
-	l.during("rollback of one node, and its return", func() {
-		l.kith(0, "migrate", "rollback", "--yes", "--node", l.node(1))
-		l.kith(0, "migrate", "--yes", "--node", l.node(1))
+	l.checkAvailabilityDuring("rollback of one node, and its return", func() {
+		l.runKith(0, "migrate", "rollback", "--yes", "--node", l.nodeName(1))
+		l.runKith(0, "migrate", "--yes", "--node", l.nodeName(1))
 	})
-	l.during("interrupted rollback", func() {
-		l.interrupt("removing Kith from the node", "migrate", "rollback", "--yes")
-		l.kith(0, "migrate", "rollback", "--yes")
+	l.checkAvailabilityDuring("interrupted rollback", func() {
+		l.interruptKith("removing Kith from the node", "migrate", "rollback", "--yes")
+		l.runKith(0, "migrate", "rollback", "--yes")
 	})
 	l.checkAbsent("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
 	l.checkWorkloads(flannelMTU)
@@ -52,28 +52,28 @@ func TestMigration(t *testing.T) {
 
 const flannelMTU, kithMTU = "1450", "1440"
 
-func (l *lab) migrateAll() {
+func (l *testCluster) migrateAll() {
 	l.t.Helper()
-	l.during("all nodes", func() { contains(l.t, l.kith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
-	contains(l.t, l.kith(1, "migrate", "finish", "--yes"), "flannel is still installed")
-	l.during("finish", func() {
+	l.checkAvailabilityDuring("all nodes", func() { checkContains(l.t, l.runKith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
+	checkContains(l.t, l.runKith(1, "migrate", "finish", "--yes"), "flannel is still installed")
+	l.checkAvailabilityDuring("finish", func() {
 		l.kubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
-		contains(l.t, l.kith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
-		l.kith(0, "migrate", "finish", "--yes")
+		checkContains(l.t, l.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
+		l.runKith(0, "migrate", "finish", "--yes")
 	})
 	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
 	l.checkWorkloads(kithMTU)
-	if out := l.kith(0, "status"); strings.Contains(out, "Migration") {
+	if out := l.runKith(0, "status"); strings.Contains(out, "Migration") {
 		l.t.Error("kith status still reports the migration")
 	}
-	l.kith(0, "test")
+	l.runKith(0, "test")
 	l.checkEnforcement()
 }
 
 // interruptKith kills the CLI shortly after it has printed the text after.
-func (l *lab) interrupt(after string, args ...string) {
+func (l *testCluster) interruptKith(after string, args ...string) {
 	l.t.Helper()
-	cmd := l.command(args...)
+	cmd := l.kithCommand(args...)
 	out, err := cmd.StdoutPipe()
 	must(l.t, err)
 	cmd.Stderr = cmd.Stdout
@@ -89,18 +89,18 @@ func (l *lab) interrupt(after string, args ...string) {
 	}
 }
 
-func (l *lab) checkBudget() {
+func (l *testCluster) checkDisruptionBudget() {
 	l.t.Helper()
 	web := func() string {
-		return l.kubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.node(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
+		return l.kubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.nodeName(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
 	}
 	budget := func(n int) {
 		l.kubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
 	}
-	l.waitFor("rollout", "status", "deployment/web")
+	l.kubectlWithTimeout("rollout", "status", "deployment/web")
 	before := web()
 	budget(0)
-	contains(l.t, l.kith(1, "migrate", "--yes", "--node", l.node(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
+	checkContains(l.t, l.runKith(1, "migrate", "--yes", "--node", l.nodeName(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
 	if after := web(); after != before || before == "" {
 		l.t.Errorf("the protected pods changed from %q to %q", before, after)
 	}
@@ -113,20 +113,20 @@ const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
 
 // newFlannelCluster runs flanneld from its upstream manifest. Flannel's CNI plugin is not available as a Go module, so
 // the nodes get the bridge and host-local configuration that it would delegate to.
-func newFlannelLab(t *testing.T) *lab {
-	l, builder := newLab(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
+func newFlannelCluster(t *testing.T) *testCluster {
+	l, builder := newTestCluster(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
 	must(t, err)
 	must(t, l.Load(t.Context(), archive))
 	l.waitForNodes()
 	l.addPlugins("bridge", "host-local", "portmap", "loopback")
 	for i := range l.Members {
-		cidr := l.kubectl("get", "node", l.node(i), "-o", "jsonpath={.spec.podCIDR}")
-		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.node(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
+		cidr := l.kubectl("get", "node", l.nodeName(i), "-o", "jsonpath={.spec.podCIDR}")
+		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.nodeName(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
 	}
 	source, err := artifacts.ModuleDir(t.Context(), artifacts.FlannelModule)
 	must(t, err)
-	manifest := run(t, source, nil, "cat", "Documentation/kube-flannel.yml")
+	manifest := runCommand(t, source, nil, "cat", "Documentation/kube-flannel.yml")
 	for _, edit := range [][2]string{
 		{`(?s)      initContainers:.*?\n(      containers:)`, "$1"},
 		{`image: \S+`, "image: " + artifacts.FlannelImage},
@@ -136,12 +136,12 @@ func newFlannelLab(t *testing.T) *lab {
 		manifest = regexp.MustCompile(edit[0]).ReplaceAllString(manifest, edit[1])
 	}
 	l.apply(manifest)
-	l.waitFor("-n", "kube-flannel", "rollout", "status", "daemonset")
+	l.kubectlWithTimeout("-n", "kube-flannel", "rollout", "status", "daemonset")
 	l.startWorkloads()
 	return l
 }
 
-const service = `
+const webWorkloads = `
 apiVersion: v1
 kind: Service
 metadata: {name: web}
@@ -190,7 +190,7 @@ spec:
 
 // clientDaemonSet runs a client on every node. The NetworkPolicy allows the DaemonSet named "client" and denies the one
 // named "denied".
-const clients = `
+const clientDaemonSet = `
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: %[1]s}
@@ -208,7 +208,7 @@ spec:
         volumeMounts: [{name: log, mountPath: /log}]
 `
 
-func (l *lab) startWorkloads() {
+func (l *testCluster) startWorkloads() {
 	l.t.Helper()
 	program, err := newBuilder(l.t).Program(l.t.Context(), "webload")
 	must(l.t, err)
@@ -216,10 +216,10 @@ func (l *lab) startWorkloads() {
 	must(l.t, image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
 	must(l.t, l.Load(l.t.Context(), archive))
 	must(l.t, l.WaitReady(l.t.Context()))
-	l.apply(service)
-	l.waitFor("rollout", "status", "deployment/web")
-	l.apply(fmt.Sprintf(clients, "client") + "---" + fmt.Sprintf(clients, "denied"))
-	l.waitFor("rollout", "status", "daemonset")
+	l.apply(webWorkloads)
+	l.kubectlWithTimeout("rollout", "status", "deployment/web")
+	l.apply(fmt.Sprintf(clientDaemonSet, "client") + "---" + fmt.Sprintf(clientDaemonSet, "denied"))
+	l.kubectlWithTimeout("rollout", "status", "daemonset")
 	for _, n := range l.Members {
 		cmd := l.Outside(program, "get", fmt.Sprintf("http://%s:30081", n.Addresses[0]), filepath.Join(l.NodeDir(n.Name), "log", "nodeport-"+n.Name+".requests"))
 		must(l.t, cmd.Start())
@@ -229,7 +229,7 @@ func (l *lab) startWorkloads() {
 
 // checkWorkloads waits until every node's hostPort and NodePort lead to pods with the given MTU, which identifies their
 // CNI plugin.
-func (l *lab) checkWorkloads(mtu string) {
+func (l *testCluster) checkWorkloads(mtu string) {
 	l.t.Helper()
 	for _, n := range l.Members {
 		for _, port := range []int{8089, 30081} {
@@ -244,32 +244,32 @@ func (l *lab) checkWorkloads(mtu string) {
 	}
 }
 
-type request struct {
+type loggedRequest struct {
 	start    time.Time
 	response string
 }
 
-func (r request) failed() bool { return r.response == "-" }
+func (r loggedRequest) failed() bool { return r.response == "-" }
 
 // readRequestLogs returns, by log file, the chronological requests of each client whose name has the prefix.
-func (l *lab) requests(prefix string) map[string][]request {
+func (l *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest {
 	l.t.Helper()
 	files, err := filepath.Glob(filepath.Join(l.NodeDir("*"), "log", prefix+"-*.requests"))
 	must(l.t, err)
-	all := map[string][]request{}
+	all := map[string][]loggedRequest{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		must(l.t, err)
-		var list []request
+		var list []loggedRequest
 		for line := range strings.Lines(string(text)) {
-			var r request
+			var r loggedRequest
 			var milliseconds int64
 			if _, err := fmt.Sscanf(line, "%d %s\n", &milliseconds, &r.response); err == nil {
 				r.start = time.UnixMilli(milliseconds)
 				list = append(list, r)
 			}
 		}
-		slices.SortFunc(list, func(a, b request) int { return a.start.Compare(b.start) })
+		slices.SortFunc(list, func(a, b loggedRequest) int { return a.start.Compare(b.start) })
 		all[filepath.Base(file)] = list
 	}
 	return all
@@ -277,9 +277,9 @@ func (l *lab) requests(prefix string) map[string][]request {
 
 // longestOutage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss
 // of a single replica also counts.
-func (l *lab) outage(prefix string, since time.Time) (longest time.Duration, summary string) {
+func (l *testCluster) longestOutage(prefix string, since time.Time) (longest time.Duration, summary string) {
 	sent, failed, worst := 0, 0, "none"
-	for name, list := range l.requests(prefix) {
+	for name, list := range l.readRequestLogs(prefix) {
 		var first, last time.Time
 		for _, r := range list {
 			if r.start.Before(since) {
@@ -305,14 +305,14 @@ func (l *lab) outage(prefix string, since time.Time) (longest time.Duration, sum
 
 // checkAvailabilityDuring checks that the Service stays available to pods while a step runs. NodePorts are only logged,
 // because they are unavailable on a node that switches plugins.
-func (l *lab) during(name string, step func()) {
+func (l *testCluster) checkAvailabilityDuring(name string, step func()) {
 	l.t.Helper()
 	start := time.Now()
 	step()
-	l.waitFor("rollout", "status", "daemonset")
+	l.kubectlWithTimeout("rollout", "status", "daemonset")
 	time.Sleep(3 * time.Second) // includes the requests of the clients that have just started
-	longest, summary := l.outage("client", start)
-	_, nodePorts := l.outage("nodeport", start)
+	longest, summary := l.longestOutage("client", start)
+	_, nodePorts := l.longestOutage("nodeport", start)
 	l.t.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
 	if longest > 2*time.Second {
 		l.t.Errorf("%s: the Service had an outage of %s", name, longest)
@@ -320,11 +320,11 @@ func (l *lab) during(name string, step func()) {
 }
 
 // checkEnforcement checks that flannel's pods served the denied clients, and that Kith's pods never did.
-func (l *lab) checkEnforcement() {
+func (l *testCluster) checkEnforcement() {
 	l.t.Helper()
 	responses := func(prefix string) map[string]int {
 		counts := map[string]int{}
-		for _, list := range l.requests(prefix) {
+		for _, list := range l.readRequestLogs(prefix) {
 			for _, r := range list {
 				counts[r.response]++
 			}

@@ -53,16 +53,16 @@ spec:
 `
 
 // expectedProblem is a problem's code, one of its nodes (any if empty), and a substring of its detail.
-type expected struct{ code, node, detail string }
+type expectedProblem struct{ code, node, detail string }
 
-func (l *lab) checkPreflight(code int, wanted []expected, args ...string) {
+func (l *testCluster) checkPreflight(code int, wanted []expectedProblem, args ...string) {
 	l.t.Helper()
 	type problem struct {
 		Code, Detail, Remedy string
 		Nodes                []string
 	}
 	var report struct{ Problems []problem }
-	out := l.kith(code, append([]string{"preflight", "-o", "json", "--image", l.image}, args...)...)
+	out := l.runKith(code, append([]string{"preflight", "-o", "json", "--image", l.image}, args...)...)
 	must(l.t, json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
 	if len(wanted) == 0 && len(report.Problems) > 0 {
 		l.t.Errorf("want no problems, got %+v", report.Problems)
@@ -78,52 +78,52 @@ func (l *lab) checkPreflight(code int, wanted []expected, args ...string) {
 
 // TestPreflightFindsEachInjectedProblem checks that preflight finds no problem in a clean cluster and leaves nothing
 // behind, and then that it finds each injected problem.
-func TestPreflight(t *testing.T) {
-	l := newLab(t, 3, cluster.IPv4).withCheckout()
+func TestPreflightFindsEachInjectedProblem(t *testing.T) {
+	l := newTestCluster(t, 3, cluster.IPv4).withCheckout()
 	l.waitForNodes()
-	before := l.state()
+	before := l.snapshot()
 	l.checkPreflight(0, nil)
-	l.checkState("the preflight", before)
-	l.interrupt("Checking the cluster", "preflight", "--image", l.image)
+	l.checkSnapshot("the preflight", before)
+	l.interruptKith("Checking the cluster", "preflight", "--image", l.image)
 	l.checkPreflight(0, nil)
-	l.checkState("a killed and a repeated preflight", before)
+	l.checkSnapshot("a killed and a repeated preflight", before)
 
-	cidr := l.kubectl("get", "node", l.node(2), "-o", "jsonpath={.spec.podCIDR}")
-	l.sh(0, `echo '{"type":"bridge"}' | tee /etc/cni/net.d/00-other.conf > /etc/cni/net.d/99-other.conf
+	cidr := l.kubectl("get", "node", l.nodeName(2), "-o", "jsonpath={.spec.podCIDR}")
+	l.runOnNode(0, `echo '{"type":"bridge"}' | tee /etc/cni/net.d/00-other.conf > /etc/cni/net.d/99-other.conf
 		ip route add blackhole `+cidr+`
 		nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp length > 1400 drop'`)
-	l.sh(1, `nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp dport 51821 drop; add rule inet site in tcp dport 7950 drop'
+	l.runOnNode(1, `nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp dport 51821 drop; add rule inet site in tcp dport 7950 drop'
 		sed -i s,/opt/cni/bin,/usr/lib/cni, `+node.ConfigDir+`/containerd.toml
 		printf '#!/bin/sh\nexec sleep 3600\n' > /tmp/idle; chmod +x /tmp/idle; mount --bind /tmp/idle `+node.BinDir+`/kube-proxy`)
-	must(t, l.Kill(l.node(1), "kube-proxy"))
-	l.sh(2, "ip link set eth0 mtu 1300; nc -dklu 51820 >/dev/null 2>&1 &")
+	must(t, l.Kill(l.nodeName(1), "kube-proxy"))
+	l.runOnNode(2, "ip link set eth0 mtu 1300; nc -dklu 51820 >/dev/null 2>&1 &")
 	l.apply(ciliumPolicy + "---" + overlappingNode)
-	l.checkPreflight(1, []expected{
-		{"OtherCNIConfig", l.node(0), "00-other.conf instead of Kith's"},
-		{"OtherCNIConfig", l.node(0), "99-other.conf configures"},
-		{"RouteConflict", l.node(0), cidr},
-		{"MTU", l.node(1), "1500 bytes from these nodes do not reach node " + l.node(0)},
-		{"PortBlocked", l.node(0), "UDP port 51821 of node " + l.node(1)},
-		{"PortBlocked", l.node(2), "TCP port 7950 of node " + l.node(1)},
-		{"CNIDirectory", l.node(1), "/usr/lib/cni"},
-		{"KubeProxyMissing", l.node(1), ""},
-		{"MTU", l.node(2), "MTU is 1300"},
-		{"PortInUse", l.node(2), "UDP port 51820"},
+	l.checkPreflight(1, []expectedProblem{
+		{"OtherCNIConfig", l.nodeName(0), "00-other.conf instead of Kith's"},
+		{"OtherCNIConfig", l.nodeName(0), "99-other.conf configures"},
+		{"RouteConflict", l.nodeName(0), cidr},
+		{"MTU", l.nodeName(1), "1500 bytes from these nodes do not reach node " + l.nodeName(0)},
+		{"PortBlocked", l.nodeName(0), "UDP port 51821 of node " + l.nodeName(1)},
+		{"PortBlocked", l.nodeName(2), "TCP port 7950 of node " + l.nodeName(1)},
+		{"CNIDirectory", l.nodeName(1), "/usr/lib/cni"},
+		{"KubeProxyMissing", l.nodeName(1), ""},
+		{"MTU", l.nodeName(2), "MTU is 1300"},
+		{"PortInUse", l.nodeName(2), "UDP port 51820"},
 		{"PodCIDRRejected", "overlapping", "10.96.8.0/24"},
 		{"PoliciesWillBeIgnored", "", "default/legacy"},
 		{"PoliciesWillBeEnforced", "", "default/dormant"},
 	})
 
 	l.apply(calicoDaemonSet)
-	l.sh(1, "mount -t tmpfs none /dev/net")
-	config := writeFile(t, "podCIDRs: [172.20.0.0/16]\nunderlay: {interface: bond9}\nwireguard: {implementation: userspace}")
-	l.checkPreflight(1, []expected{
+	l.runOnNode(1, "mount -t tmpfs none /dev/net")
+	config := writeTempFile(t, "podCIDRs: [172.20.0.0/16]\nunderlay: {interface: bond9}\nwireguard: {implementation: userspace}")
+	l.checkPreflight(1, []expectedProblem{
 		{"OutageRequired", "", "Calico"},
-		{"PodCIDRRejected", l.node(2), cidr},
-		{"UnderlayAddress", l.node(0), "bond9"},
-		{"KernelFeatureMissing", l.node(1), "/dev/net/tun"},
+		{"PodCIDRRejected", l.nodeName(2), cidr},
+		{"UnderlayAddress", l.nodeName(0), "bond9"},
+		{"KernelFeatureMissing", l.nodeName(1), "/dev/net/tun"},
 	}, "--config", config)
-	contains(t, l.kith(1, "migrate", "--yes", "--image", l.image, "--config", config), "planned outage", "nothing was changed")
+	checkContains(t, l.runKith(1, "migrate", "--yes", "--image", l.image, "--config", config), "planned outage", "nothing was changed")
 	if out, err := l.Kubectl(t.Context(), "get", "namespace", "kith-system"); !strings.Contains(fmt.Sprint(err), "NotFound") {
 		t.Errorf("a failed preflight created the namespace: %s%v", out, err)
 	}

@@ -22,55 +22,55 @@ const releaseVersion = "v0.0.1-rc.1"
 
 // TestPublishedReleaseInstalls builds a release, pushes it to a registry on loopback, and installs it twice: with the
 // CLI from an archive, and with one from go install. The latter is built from the last commit.
-func TestRelease(t *testing.T) {
-	r := newRegistry(t)
+func TestPublishedReleaseInstalls(t *testing.T) {
+	r := newImageRegistry(t)
 	r.serve(t)
-	run(t, checkout(t), nil, "make", "release", "VERSION="+releaseVersion, "REGISTRY="+r.address+"/team")
+	runCommand(t, repoPath(t), nil, "make", "release", "VERSION="+releaseVersion, "REGISTRY="+r.address+"/team")
 	eventually(t, func() error { return exec.Command("curl", "-fs", "http://"+r.address+"/v2/").Run() })
-	run(t, checkout(t), nil, "make", "publish", "REGISTRY="+r.address+"/team")
-	dir, name := checkout(t, "build", "release"), r.address+"/team/kith"
-	digest := strings.TrimSpace(run(t, "", nil, tool(t, "crane"), "digest", name+":"+releaseVersion))
+	runCommand(t, repoPath(t), nil, "make", "publish", "REGISTRY="+r.address+"/team")
+	dir, name := repoPath(t, "build", "release"), r.address+"/team/kith"
+	digest := strings.TrimSpace(runCommand(t, "", nil, toolPath(t, "crane"), "digest", name+":"+releaseVersion))
 	image := name + ":" + releaseVersion + "@" + digest
-	contains(t, run(t, "", nil, tool(t, "crane"), "manifest", image), `"amd64"`, `"arm64"`)
-	contains(t, run(t, "", nil, tool(t, "helm"), "template", "oci://"+r.address+"/team/charts/kith", "--plain-http", "--version="+releaseVersion[1:]), "image: "+name+"@"+digest)
-	contains(t, run(t, dir, nil, "cat", "kith.yaml"), "image: "+image)
+	checkContains(t, runCommand(t, "", nil, toolPath(t, "crane"), "manifest", image), `"amd64"`, `"arm64"`)
+	checkContains(t, runCommand(t, "", nil, toolPath(t, "helm"), "template", "oci://"+r.address+"/team/charts/kith", "--plain-http", "--version="+releaseVersion[1:]), "image: "+name+"@"+digest)
+	checkContains(t, runCommand(t, dir, nil, "cat", "kith.yaml"), "image: "+image)
 	checkArtifacts(t, dir)
 
 	unpacked := t.TempDir()
-	run(t, unpacked, nil, "tar", "-xf", filepath.Join(dir, "kith-"+releaseVersion+"-linux-"+runtime.GOARCH+".tar.gz"))
+	runCommand(t, unpacked, nil, "tar", "-xf", filepath.Join(dir, "kith-"+releaseVersion+"-linux-"+runtime.GOARCH+".tar.gz"))
 	installed, commit := goInstall(t)
 	for _, by := range []struct{ name, cli, version, flags string }{
 		{"archive", filepath.Join(unpacked, "kith"), releaseVersion, ""},
 		{"go-install", installed, commit, "--image=" + image},
 	} {
 		t.Run(by.name, func(t *testing.T) {
-			contains(t, run(t, "", nil, by.cli, "--version"), by.version)
-			l := newLab(t, 2, cluster.IPv4)
-			l.cli = by.cli
+			checkContains(t, runCommand(t, "", nil, by.cli, "--version"), by.version)
+			l := newTestCluster(t, 2, cluster.IPv4)
+			l.cliPath = by.cli
 			for _, n := range l.Members {
 				r.serve(t, "nsenter", "--net=/run/netns/"+n.Name) // the nodes pull from their own loopback
 			}
 			l.waitForNodes()
-			contains(t, l.kith(0, strings.Fields("install "+by.flags)...), image)
+			checkContains(t, l.runKith(0, strings.Fields("install "+by.flags)...), image)
 			must(t, l.WaitReady(t.Context()))
-			l.kith(0, "test")
-			contains(t, l.kith(0, "version"), by.version, releaseVersion)
+			l.runKith(0, "test")
+			checkContains(t, l.runKith(0, "version"), by.version, releaseVersion)
 		})
 	}
 }
 
 func checkArtifacts(t *testing.T, dir string) {
 	t.Helper()
-	verified := run(t, dir, nil, "sha256sum", "--check", "checksums.txt")
+	verified := runCommand(t, dir, nil, "sha256sum", "--check", "checksums.txt")
 	entries, err := os.ReadDir(dir)
 	must(t, err)
 	sboms := 0
 	for _, e := range entries {
 		if e.Name() != "checksums.txt" && e.Name() != "krew.yaml" {
-			contains(t, verified, e.Name()+": OK")
+			checkContains(t, verified, e.Name()+": OK")
 		}
 		if strings.HasSuffix(e.Name(), ".sbom.json") {
-			if sboms++; !strings.Contains(run(t, dir, nil, "cat", e.Name()), "pkg:golang/k8s.io/client-go@") {
+			if sboms++; !strings.Contains(runCommand(t, dir, nil, "cat", e.Name()), "pkg:golang/k8s.io/client-go@") {
 				t.Errorf("%s does not list client-go", e.Name())
 			}
 		}
@@ -81,7 +81,7 @@ func checkArtifacts(t *testing.T, dir string) {
 			Platforms []struct{ URI, SHA256 string }
 		}
 	}
-	must(t, yaml.Unmarshal([]byte(run(t, dir, nil, "cat", "krew.yaml")), &krew))
+	must(t, yaml.Unmarshal([]byte(runCommand(t, dir, nil, "cat", "krew.yaml")), &krew))
 	if len(krew.Spec.Platforms) != 5 || sboms != 5+2 || krew.Spec.Version != releaseVersion {
 		t.Errorf("want 5 archives, and an SBOM for each and for 2 images: got %+v and %d SBOMs", krew.Spec, sboms)
 	}
@@ -98,9 +98,9 @@ func goInstall(t *testing.T) (cli, commit string) {
 	t.Helper()
 	const module = "github.com/kithnet/kith"
 	dir := t.TempDir()
-	run(t, dir, nil, "git", "clone", "--quiet", "--bare", checkout(t), "kith.git")
-	commit = strings.TrimSpace(run(t, checkout(t), nil, "git", "rev-parse", "HEAD"))
-	run(t, dir, []string{
+	runCommand(t, dir, nil, "git", "clone", "--quiet", "--bare", repoPath(t), "kith.git")
+	commit = strings.TrimSpace(runCommand(t, repoPath(t), nil, "git", "rev-parse", "HEAD"))
+	runCommand(t, dir, []string{
 		"GOBIN=" + dir, "GOPRIVATE=" + module, "GIT_ALLOW_PROTOCOL=file",
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + dir + "/kith.git.insteadOf", "GIT_CONFIG_VALUE_0=https://" + module,
 	}, "go", "install", module+"/cmd/kith@"+commit)
@@ -108,21 +108,21 @@ func goInstall(t *testing.T) (cli, commit string) {
 }
 
 // imageRegistry is Debian's build of the CNCF Distribution registry.
-type registry struct{ program, config, address string }
+type imageRegistry struct{ program, config, address string }
 
-func newRegistry(t *testing.T) registry {
+func newImageRegistry(t *testing.T) imageRegistry {
 	t.Helper()
 	dir := t.TempDir()
 	// Only unpack the package, because installing it would start a server.
-	run(t, checkout(t, "e2e"), nil, "go", "run", "./cmd/packages", "-unpack", dir, "docker-registry")
+	runCommand(t, repoPath(t, "e2e"), nil, "go", "run", "./cmd/packages", "-unpack", dir, "docker-registry")
 	address := testport.Reserve(t).String()
 	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", filepath.Join(dir, "storage"), address)
-	return registry{filepath.Join(dir, "usr/bin/docker-registry"), writeFile(t, config), address}
+	return imageRegistry{filepath.Join(dir, "usr/bin/docker-registry"), writeTempFile(t, config), address}
 }
 
 // serve runs a registry server on the shared storage until the test ends. prefix wraps the command, for example with
 // nsenter.
-func (r registry) serve(t *testing.T, prefix ...string) {
+func (r imageRegistry) serve(t *testing.T, prefix ...string) {
 	t.Helper()
 	args := append(prefix, r.program, "serve", r.config)
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)

@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-const timeout = 5 * time.Minute
+const waitTimeout = 5 * time.Minute
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -32,13 +32,13 @@ func must(t *testing.T, err error) {
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	err := check()
-	for end := time.Now().Add(timeout); err != nil && time.Now().Before(end); err = check() {
+	for end := time.Now().Add(waitTimeout); err != nil && time.Now().Before(end); err = check() {
 		time.Sleep(500 * time.Millisecond)
 	}
 	must(t, err)
 }
 
-func contains(t *testing.T, text string, wanted ...string) {
+func checkContains(t *testing.T, text string, wanted ...string) {
 	t.Helper()
 	for _, want := range wanted {
 		if !strings.Contains(text, want) {
@@ -54,7 +54,7 @@ func newBuilder(t *testing.T) *artifacts.Builder {
 	return builder
 }
 
-func checkout(t *testing.T, elements ...string) string {
+func repoPath(t *testing.T, elements ...string) string {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
 	must(t, err)
@@ -62,7 +62,7 @@ func checkout(t *testing.T, elements ...string) string {
 }
 
 // runCommand runs a command in a directory with additional environment variables, and returns its standard output.
-func run(t *testing.T, dir string, env []string, args ...string) string {
+func runCommand(t *testing.T, dir string, env []string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
@@ -74,14 +74,14 @@ func run(t *testing.T, dir string, env []string, args ...string) string {
 	return string(out)
 }
 
-func tool(t *testing.T, name string) string {
+func toolPath(t *testing.T, name string) string {
 	t.Helper()
 	path, err := newBuilder(t).Tool(t.Context(), name)
 	must(t, err)
 	return path
 }
 
-func writeFile(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "file.yaml")
 	must(t, os.WriteFile(name, []byte(text), 0o644))
@@ -89,15 +89,15 @@ func writeFile(t *testing.T, text string) string {
 }
 
 // testCluster is a cluster without a CNI plugin, and a CLI that runs outside the checkout.
-type lab struct {
+type testCluster struct {
 	*cluster.Cluster
-	t   *testing.T
-	cli string
+	t       *testing.T
+	cliPath string
 	// image is the name of the checkout's image, once it is loaded.
 	image string
 }
 
-func newLab(t *testing.T, nodes int, stack cluster.Stack) *lab {
+func newTestCluster(t *testing.T, nodes int, stack cluster.Stack) *testCluster {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Fatal("this test creates network namespaces and mounts: run it as root")
@@ -114,49 +114,49 @@ func newLab(t *testing.T, nodes int, stack cluster.Stack) *lab {
 			if t.Failed() {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 				defer cancel()
-				logs := checkout(t, "build", "logs", t.Name())
+				logs := repoPath(t, "build", "logs", t.Name())
 				t.Logf("saved the cluster's logs to %s (%v)", logs, c.SaveLogs(ctx, logs))
 			}
 			must(t, c.Down())
 		})
 	}
 	must(t, err)
-	return &lab{Cluster: c, t: t}
+	return &testCluster{Cluster: c, t: t}
 }
 
 // withCheckout loads the checkout's image, and uses its CLI.
-func (l *lab) withCheckout() *lab {
+func (l *testCluster) withCheckout() *testCluster {
 	l.t.Helper()
 	archive, err := newBuilder(l.t).Kith(l.t.Context())
 	must(l.t, err)
 	must(l.t, l.Load(l.t.Context(), archive))
-	l.cli = checkout(l.t, "build", "image", "kith")
-	l.image = artifacts.KithRepository + ":" + strings.TrimSpace(run(l.t, "", nil, l.cli, "--version"))
+	l.cliPath = repoPath(l.t, "build", "image", "kith")
+	l.image = artifacts.KithRepository + ":" + strings.TrimSpace(runCommand(l.t, "", nil, l.cliPath, "--version"))
 	return l
 }
 
 // addPlugins installs reference CNI plugins on all nodes.
-func (l *lab) addPlugins(names ...string) {
+func (l *testCluster) addPlugins(names ...string) {
 	l.t.Helper()
 	for _, name := range names {
 		program, err := newBuilder(l.t).Program(l.t.Context(), name)
 		must(l.t, err)
 		for _, n := range l.Members {
-			run(l.t, "", nil, "cp", program, filepath.Join(l.NodeDir(n.Name), "cni-bin"))
+			runCommand(l.t, "", nil, "cp", program, filepath.Join(l.NodeDir(n.Name), "cni-bin"))
 		}
 	}
 }
 
-func (l *lab) command(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(l.t.Context(), l.cli, append([]string{"--kubeconfig=" + l.Kubeconfig(), "--request-timeout=1m"}, args...)...)
+func (l *testCluster) kithCommand(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(l.t.Context(), l.cliPath, append([]string{"--kubeconfig=" + l.Kubeconfig(), "--request-timeout=1m"}, args...)...)
 	cmd.Dir = os.TempDir()
 	return cmd
 }
 
 // runKith runs the CLI, requires the given exit code, and returns its combined output.
-func (l *lab) kith(code int, args ...string) string {
+func (l *testCluster) runKith(code int, args ...string) string {
 	l.t.Helper()
-	cmd, start := l.command(args...), time.Now()
+	cmd, start := l.kithCommand(args...), time.Now()
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code {
 		l.t.Fatalf("kith %s: %v, want exit code %d\n%s", strings.Join(args, " "), err, code, out)
@@ -167,7 +167,7 @@ func (l *lab) kith(code int, args ...string) string {
 	return string(out)
 }
 
-func (l *lab) kubectl(args ...string) string {
+func (l *testCluster) kubectl(args ...string) string {
 	l.t.Helper()
 	out, err := l.Kubectl(l.t.Context(), args...)
 	must(l.t, err)
@@ -175,23 +175,23 @@ func (l *lab) kubectl(args ...string) string {
 }
 
 // apply retries until the API server serves a new CRD and new namespaces have their service accounts.
-func (l *lab) apply(manifest string) {
+func (l *testCluster) apply(manifest string) {
 	l.t.Helper()
 	eventually(l.t, func() error { return l.Apply(l.t.Context(), manifest) })
 }
 
-func (l *lab) node(i int) string { return l.Members[i].Name }
+func (l *testCluster) nodeName(i int) string { return l.Members[i].Name }
 
-func (l *lab) sh(node int, script string) string {
+func (l *testCluster) runOnNode(node int, script string) string {
 	l.t.Helper()
-	out, err := l.ExecRun(l.node(node), "sh", "-ec", script)
+	out, err := l.ExecRun(l.nodeName(node), "sh", "-ec", script)
 	must(l.t, err)
 	return out
 }
 
 // nodeStateScript prints everything that Kith or flannel could leave on a node. It omits the rules of the kubelet and
 // kube-proxy, which change at any time.
-const nodeState = `
+const nodeStateScript = `
 ip -o link | cut -d: -f2 | cut -d@ -f1 | sed 's/^/link/'
 ip -o address | awk '{print "address", $2, $4}' | grep -v fe80::
 for family in -4 -6; do
@@ -205,15 +205,15 @@ find /etc/cni/net.d /opt/cni/bin /var/lib/kith /run/kith /run/flannel /run/netns
 `
 
 // snapshot returns sorted lines that describe the nodes, their Node objects and Kith's other objects.
-func (l *lab) state() (lines []string) {
+func (l *testCluster) snapshot() (lines []string) {
 	l.t.Helper()
 	for i := range l.Members {
-		text := l.sh(i, nodeState) + l.kubectl("get", "node", l.node(i), "-o", `go-template=`+
+		text := l.runOnNode(i, nodeStateScript) + l.kubectl("get", "node", l.nodeName(i), "-o", `go-template=`+
 			`{{range $k, $v := .metadata.annotations}}annotation {{$k}}{{"\n"}}{{end}}{{range $k, $v := .metadata.labels}}label {{$k}}{{"\n"}}{{end}}`+
 			`{{range .status.conditions}}condition {{.type}}{{"\n"}}{{end}}{{range .spec.taints}}taint {{.key}}{{"\n"}}{{end}}`)
 		for line := range strings.Lines(text) {
 			if !strings.Contains(line, "taint node.kubernetes.io/") && !strings.Contains(line, "node.alpha.kubernetes.io/ttl") {
-				lines = append(lines, l.node(i)+": "+strings.TrimSpace(line))
+				lines = append(lines, l.nodeName(i)+": "+strings.TrimSpace(line))
 			}
 		}
 	}
@@ -224,24 +224,24 @@ func (l *lab) state() (lines []string) {
 	return lines
 }
 
-func (l *lab) checkState(step string, want []string) {
+func (l *testCluster) checkSnapshot(step string, want []string) {
 	l.t.Helper()
-	if diff := cmp.Diff(want, l.state()); diff != "" {
+	if diff := cmp.Diff(want, l.snapshot()); diff != "" {
 		l.t.Errorf("%s changed the cluster (-before +after):\n%s", step, diff)
 	}
 }
 
 // checkAbsent fails if a line of the cluster's snapshot matches the pattern.
-func (l *lab) checkAbsent(step, pattern string) {
+func (l *testCluster) checkAbsent(step, pattern string) {
 	l.t.Helper()
-	for _, line := range l.state() {
+	for _, line := range l.snapshot() {
 		if regexp.MustCompile(pattern).MatchString(line) {
 			l.t.Errorf("%s left %s", step, line)
 		}
 	}
 }
 
-func (l *lab) waitFor(args ...string) {
+func (l *testCluster) kubectlWithTimeout(args ...string) {
 	l.t.Helper()
-	l.kubectl(append(args, fmt.Sprint("--timeout=", timeout))...)
+	l.kubectl(append(args, fmt.Sprint("--timeout=", waitTimeout))...)
 }
