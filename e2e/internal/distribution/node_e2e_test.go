@@ -28,7 +28,8 @@ import (
 const (
 	hostNode, guestNode = "dist-n1", "dist-n2"
 
-	// emulatedCPU keeps the kubelet from starving or killing the agent in the guest. Kith's configuration stays the default.
+	// emulatedCPUPatch keeps the kubelet from starving or killing the agent in the guest. Kith's configuration stays
+	// the default.
 	emulatedCPU = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
 	serverPolicy = `
@@ -41,7 +42,8 @@ spec:
 `
 )
 
-// TestDistributionKernelNode runs the server in the guest, so the guest's kernel decrypts the traffic and enforces the policy.
+// TestDistributionKernelEncryptsAndEnforces runs the server pod in the guest, so that the guest's kernel decrypts the
+// traffic and enforces the policy.
 func TestDistributionKernelNode(t *testing.T) {
 	l := start(t)
 	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
@@ -65,7 +67,8 @@ func TestDistributionKernelNode(t *testing.T) {
 
 	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
 	l.await("the policy cuts the open connections", l.stalled)
-	// The guest serves this request meanwhile, so it is the policy and not a slow guest that stopped the echoes.
+	// The guest responds to a status request in between, which shows that the policy stopped the echoes, not a slow
+	// guest.
 	cut, err := l.flows("client")
 	l.must(err)
 	before := l.awaitReport("the agent reports", func(r report) bool { return r.Ready })
@@ -136,8 +139,8 @@ func start(t *testing.T) lab {
 	return l
 }
 
-// prioritize gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large part of a core, so a
-// guest with a smaller share makes little progress, and uses more CPU time in total.
+// raiseEmulatorPriority gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large
+// part of a core, so a guest with a smaller share makes little progress, and uses more CPU time in total.
 func (l lab) prioritize(pid int) {
 	// With autogroups, the nice value of a process counts only within its session.
 	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0o644)
@@ -183,7 +186,7 @@ func (l lab) await(what string, check func() error) {
 	l.t.Logf("%s after %s", what, time.Since(began).Round(time.Second))
 }
 
-// pod runs the flows program and returns the pod's IPs.
+// runFlowsPod starts a pod that runs the flows program, and returns the pod's IPs.
 func (l lab) pod(role, node string, args ...string) []string {
 	l.t.Helper()
 	l.kubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
@@ -218,7 +221,8 @@ func (l lab) awaitEchoes(connections int) {
 	l.awaitFlows("client", "traffic flows", func(s flowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
-// stalled succeeds if the client's last five reports, one a second, are equal.
+// checkClientStalled returns nil if the client's counters, printed once per second, did not change over its last five
+// lines.
 func (l lab) stalled() error {
 	lines := strings.Fields(l.kubectl("logs", "--tail=5", "client"))
 	if len(lines) != 5 || lines[0] != lines[4] {
