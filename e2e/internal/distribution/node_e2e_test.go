@@ -30,7 +30,7 @@ const (
 
 	// emulatedCPUPatch keeps the kubelet from starving or killing the agent in the guest. Kith's configuration stays
 	// the default.
-	emulatedCPU = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
+	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
 	serverPolicy = `
 apiVersion: networking.k8s.io/v1
@@ -44,11 +44,11 @@ spec:
 
 // TestDistributionKernelEncryptsAndEnforces runs the server pod in the guest, so that the guest's kernel decrypts the
 // traffic and enforces the policy.
-func TestDistributionKernelNode(t *testing.T) {
-	l := start(t)
+func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
+	l := startTestCluster(t)
 	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	var targets []string
-	for _, ip := range l.pod("server", guestNode, "serve", ":9000") {
+	for _, ip := range l.runFlowsPod("server", guestNode, "serve", ":9000") {
 		targets = append(targets, net.JoinHostPort(ip, "9000"))
 	}
 	if len(targets) != len(l.PodCIDRs()) {
@@ -56,23 +56,23 @@ func TestDistributionKernelNode(t *testing.T) {
 	}
 	capture, err := l.Capture()
 	l.must(err)
-	clientIPs := l.pod("client", hostNode, append([]string{"hold", "1"}, targets...)...)
-	l.pod("denied", hostNode, append([]string{"probe"}, targets...)...)
+	clientIPs := l.runFlowsPod("client", hostNode, append([]string{"hold", "1"}, targets...)...)
+	l.runFlowsPod("denied", hostNode, append([]string{"probe"}, targets...)...)
 	l.awaitEchoes(len(targets))
 	l.awaitFlows("denied", "the denied pod has tried", func(s flowState) bool { return s.Attempts >= 20 })
-	if s, err := l.flows("denied"); err != nil || s.Reached > 0 {
+	if s, err := l.readFlowState("denied"); err != nil || s.Reached > 0 {
 		t.Errorf("the denied pod connected: %+v (%v)", s, err)
 	}
 	l.kubectl("delete", "pod", "denied", "--wait=false")
 
 	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
-	l.await("the policy cuts the open connections", l.stalled)
+	l.await("the policy cuts the open connections", l.checkClientStalled)
 	// The guest responds to a status request in between, which shows that the policy stopped the echoes, not a slow
 	// guest.
-	cut, err := l.flows("client")
+	cut, err := l.readFlowState("client")
 	l.must(err)
-	before := l.awaitReport("the agent reports", func(r report) bool { return r.Ready })
-	if s, err := l.flows("client"); err != nil || s.Echoes != cut.Echoes {
+	before := l.awaitGuestStatus("the agent reports", func(r agentStatus) bool { return r.Ready })
+	if s, err := l.readFlowState("client"); err != nil || s.Echoes != cut.Echoes {
 		t.Errorf("echoes went on after the cut: %+v, then %+v (%v)", cut, s, err)
 	}
 	if before.Device.Kind != "kernel" {
@@ -81,7 +81,7 @@ func TestDistributionKernelNode(t *testing.T) {
 	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	l.awaitEchoes(len(targets))
 
-	l.rotate(before)
+	l.rotateKeys(before)
 	l.awaitEchoes(len(targets))
 
 	sources := strings.Fields(strings.ReplaceAll(l.kubectl("logs", "server"), "from ", ""))
@@ -98,17 +98,17 @@ func TestDistributionKernelNode(t *testing.T) {
 	}
 }
 
-type lab struct {
+type testCluster struct {
 	*cluster.Cluster
-	t    *testing.T
-	root string
+	t        *testing.T
+	repoRoot string
 }
 
-func start(t *testing.T) lab {
-	ctx, l := t.Context(), lab{t: t}
+func startTestCluster(t *testing.T) testCluster {
+	ctx, l := t.Context(), testCluster{t: t}
 	builder, err := artifacts.New(t.Output())
 	l.must(err)
-	l.root = filepath.Dir(builder.Module)
+	l.repoRoot = filepath.Dir(builder.Module)
 	set, err := builder.Cluster(ctx, artifacts.Tests)
 	l.must(err)
 	kith, err := builder.Kith(ctx)
@@ -127,9 +127,9 @@ func start(t *testing.T) lab {
 	l.must(errors.Join(l.Load(ctx, kith), l.Load(ctx, flows)))
 	l.kubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
 	l.must(l.MoveToGuest(ctx, guestNode, kernel))
-	l.prioritize(l.Members[1].Process.PID)
-	l.kubectl("apply", "-f", filepath.Join(l.root, "deploy", "kith.yaml"))
-	l.kubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPU)
+	l.raiseEmulatorPriority(l.Members[1].Process.PID)
+	l.kubectl("apply", "-f", filepath.Join(l.repoRoot, "deploy", "kith.yaml"))
+	l.kubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
 	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
 	release := l.kubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
 	if "linux-image-"+release != kernel.Package {
@@ -141,7 +141,7 @@ func start(t *testing.T) lab {
 
 // raiseEmulatorPriority gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large
 // part of a core, so a guest with a smaller share makes little progress, and uses more CPU time in total.
-func (l lab) prioritize(pid int) {
+func (l testCluster) raiseEmulatorPriority(pid int) {
 	// With autogroups, the nice value of a process counts only within its session.
 	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0o644)
 	if errors.Is(err, os.ErrNotExist) {
@@ -152,42 +152,42 @@ func (l lab) prioritize(pid int) {
 	}
 }
 
-func (l lab) stop() {
+func (l testCluster) stop() {
 	if l.t.Failed() {
-		dir := filepath.Join(l.root, "build", "logs", l.Name+"-nodes")
+		dir := filepath.Join(l.repoRoot, "build", "logs", l.Name+"-nodes")
 		l.t.Logf("the nodes' logs are in %s (%v)", dir, l.SaveLogs(context.Background(), dir))
 	}
 	l.must(l.Down())
 }
 
-func (l lab) must(err error) {
+func (l testCluster) must(err error) {
 	l.t.Helper()
 	if err != nil {
 		l.t.Fatal(err)
 	}
 }
 
-func (l lab) kubectl(args ...string) string {
+func (l testCluster) kubectl(args ...string) string {
 	l.t.Helper()
 	out, err := l.Kubectl(l.t.Context(), args...)
 	l.must(err)
 	return out
 }
 
-func (l lab) await(what string, check func() error) {
+func (l testCluster) await(what string, check func() error) {
 	l.t.Helper()
-	began := time.Now()
+	start := time.Now()
 	for err := check(); err != nil; err = check() {
-		if time.Since(began) > 6*time.Minute {
+		if time.Since(start) > 6*time.Minute {
 			l.t.Fatalf("waited until %s: %v", what, err)
 		}
 		time.Sleep(2 * time.Second)
 	}
-	l.t.Logf("%s after %s", what, time.Since(began).Round(time.Second))
+	l.t.Logf("%s after %s", what, time.Since(start).Round(time.Second))
 }
 
 // runFlowsPod starts a pod that runs the flows program, and returns the pod's IPs.
-func (l lab) pod(role, node string, args ...string) []string {
+func (l testCluster) runFlowsPod(role, node string, args ...string) []string {
 	l.t.Helper()
 	l.kubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
 		fmt.Sprintf(`{"spec": {"nodeName": %q, "terminationGracePeriodSeconds": 0}}`, node), "--"}, args...)...)
@@ -197,7 +197,7 @@ func (l lab) pod(role, node string, args ...string) []string {
 
 type flowState struct{ Open, Echoes, Broken, Attempts, Reached int }
 
-func (l lab) flows(pod string) (s flowState, err error) {
+func (l testCluster) readFlowState(pod string) (s flowState, err error) {
 	err = json.Unmarshal([]byte(l.kubectl("logs", "--tail=1", pod)), &s)
 	if s.Broken > 0 {
 		l.t.Fatalf("a connection of %s was reset: %+v", pod, s)
@@ -205,25 +205,25 @@ func (l lab) flows(pod string) (s flowState, err error) {
 	return s, err
 }
 
-func (l lab) awaitFlows(pod, what string, reached func(flowState) bool) {
+func (l testCluster) awaitFlows(pod, what string, done func(flowState) bool) {
 	l.t.Helper()
 	l.await(what, func() error {
-		if s, err := l.flows(pod); err != nil || !reached(s) {
+		if s, err := l.readFlowState(pod); err != nil || !done(s) {
 			return fmt.Errorf("%+v (%v)", s, err)
 		}
 		return nil
 	})
 }
 
-func (l lab) awaitEchoes(connections int) {
+func (l testCluster) awaitEchoes(connections int) {
 	l.t.Helper()
-	before, _ := l.flows("client") // zero until the pod prints its first line
+	before, _ := l.readFlowState("client") // zero until the pod prints its first line
 	l.awaitFlows("client", "traffic flows", func(s flowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
 // checkClientStalled returns nil if the client's counters, printed once per second, did not change over its last five
 // lines.
-func (l lab) stalled() error {
+func (l testCluster) checkClientStalled() error {
 	lines := strings.Fields(l.kubectl("logs", "--tail=5", "client"))
 	if len(lines) != 5 || lines[0] != lines[4] {
 		return fmt.Errorf("the client reports %s", lines)
@@ -231,19 +231,19 @@ func (l lab) stalled() error {
 	return nil
 }
 
-type report struct {
+type agentStatus struct {
 	Ready  bool
 	Device struct{ Kind string }
 	Keys   struct{ Generation, Settled uint64 }
 }
 
-func (l lab) awaitReport(what string, reached func(report) bool) (r report) {
+func (l testCluster) awaitGuestStatus(what string, done func(agentStatus) bool) (r agentStatus) {
 	l.t.Helper()
 	agent := l.kubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
 		"--field-selector=spec.nodeName="+guestNode, "-o", "jsonpath={.items[0].metadata.name}")
 	l.await(what, func() error {
 		out, err := l.Kubectl(l.t.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
-		if err := errors.Join(err, json.Unmarshal([]byte(out), &r)); err != nil || !reached(r) {
+		if err := errors.Join(err, json.Unmarshal([]byte(out), &r)); err != nil || !done(r) {
 			return fmt.Errorf("%s (%v)", out, err)
 		}
 		return nil
@@ -251,10 +251,10 @@ func (l lab) awaitReport(what string, reached func(report) bool) (r report) {
 	return r
 }
 
-func (l lab) rotate(before report) {
-	kith := filepath.Join(l.root, "build", "image", "kith")
+func (l testCluster) rotateKeys(before agentStatus) {
+	kith := filepath.Join(l.repoRoot, "build", "image", "kith")
 	if out, err := exec.CommandContext(l.t.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
 		l.t.Fatalf("kith mesh rotate: %v\n%s", err, out)
 	}
-	l.awaitReport("the guest sends with new keys", func(r report) bool { return r.Keys.Settled > before.Keys.Generation })
+	l.awaitGuestStatus("the guest sends with new keys", func(r agentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
 }
