@@ -16,15 +16,16 @@ import (
 type action struct {
 	name  string
 	class class
-	// on restricts the action to these kinds of nodes. Zero means all.
+	// runsOnKinds restricts the action to these kinds of nodes. Zero means all.
 	on siteKind
-	// uses lists what no other action of the round may use on the same node.
+	// uses lists the resources that no other action of the round may use on the same node.
 	uses resource
 	// disrupts selects the allowed flows that may fail until the repair. Nil means none.
 	disrupts func(*node, *flow) bool
-	// stalls is set if the node's agent cannot react to other faults and repairs meanwhile.
+	// stalls is set if the node's agent cannot react to other faults and repairs while this action is in effect.
 	stalls stall
-	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to undo.
+	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to
+	// undo.
 	inject func(*fault) (repair func() error, err error)
 }
 
@@ -53,7 +54,7 @@ type stall int
 
 const (
 	agentDown stall = iota + 1
-	apiLost         // on the control plane node, for all nodes and the CLI
+	apiLost         // on the control plane node, this affects all nodes and the CLI
 )
 
 const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
@@ -82,7 +83,8 @@ func actions() []*action {
 		{name: "route-via-pod", class: lastingFault, uses: agent | pods | routes, inject: routeViaPod},
 		{name: "route-over-pod", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
 			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
-		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever enters it.
+		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever
+		// enters it.
 		{name: "wg-quick-rules", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
 			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
 			"ip route get 198.51.100.1 | grep 'table 51820'",
@@ -112,8 +114,8 @@ func forwardedTraffic(n *node, f *flow) bool { return podTraffic(n, f) || f.mayB
 
 func allTraffic(n *node, f *flow) bool { return f.touches(n) || f.mayBeRelayedBy(n) }
 
-// shell is an action of three scripts on the node. They can use $GATEWAY, and $POD and $REMOTE_POD, which are the IPs of the
-// trusted pods on this node and the next.
+// shellAction builds an action from three scripts that run on the node. They can use $GATEWAY, and $POD and
+// $REMOTE_POD, which are the IPs of the trusted pods on this node and the next.
 func shell(inject, confirm, repair string) func(*fault) (func() error, error) {
 	return func(f *fault) (func() error, error) {
 		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trusted), f.traffic.address(f.target.next.trusted))
@@ -122,7 +124,8 @@ func shell(inject, confirm, repair string) func(*fault) (func() error, error) {
 	}
 }
 
-// nftChain adds a table with one base chain, which must interrupt the traffic of the node's pods.
+// nftChainAction builds an action that adds a table with one base chain, which must interrupt the traffic of the node's
+// pods.
 func nftChain(body string) func(*fault) (func() error, error) {
 	return func(f *fault) (func() error, error) {
 		repair := func() error { return f.sh(f.target, "nft delete table inet foreign") }
@@ -167,7 +170,8 @@ func (f *fault) openPort(port uint16, allow, deny func() error) (func() error, e
 	})
 }
 
-// awaitDenial waits until a flow stops while an allowed one between the same pods continues. Any later arrival is a violation.
+// awaitDenial waits until a flow stops while an allowed one between the same pods continues. Any later arrival is a
+// violation.
 func (f *fault) awaitDenial(probe *flow) error {
 	const evidence = 4 // packets of the allowed flow
 	control := f.traffic.find(probe.from, probe.to, publicPort)
@@ -194,7 +198,8 @@ func addClusterPolicy(f *fault) (func() error, error) {
 		f.kubectl("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
 }
 
-// labelPod also changes the identity of a pod that the Admin tier denies.
+// labelPod opens a port by labeling the untrusted pod. This also changes the identity of a pod that the Admin tier
+// denies.
 func labelPod(f *fault) (func() error, error) {
 	pod := f.target.untrusted.pod.name
 	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
@@ -205,7 +210,7 @@ func labelNamespace(f *fault) (func() error, error) {
 	return f.openPort(namespaceLabelPort, f.kubectl("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectl("label", "namespace", "default", key+"-"))
 }
 
-// replacePod moves the traffic to a new pod as soon as it has a network, and deletes the old one.
+// replacePod builds an action that moves the traffic to a new pod as soon as it has a network, and deletes the old pod.
 func replacePod(r role) func(*fault) (func() error, error) {
 	return func(f *fault) (func() error, error) {
 		e := f.target.endpoint(r)
@@ -220,7 +225,8 @@ func replacePod(r role) func(*fault) (func() error, error) {
 	}
 }
 
-// rotateMeshKeys repeats its request after an agent restart, because the agent keeps a pending request only in memory.
+// rotateMeshKeys starts a WireGuard key rotation. It repeats the request after an agent restart, because the agent
+// keeps a pending request only in memory.
 func rotateMeshKeys(f *fault) (func() error, error) {
 	var requested struct{ Generation int }
 	var requestedAt time.Time
@@ -264,7 +270,7 @@ func rotateGossipKey(f *fault) (func() error, error) {
 	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.kith("gossip", "rotate"); return err })
 }
 
-// kill counts as repaired once the kubelet has restarted the program.
+// killAction builds an action that kills a program. It counts as repaired once the kubelet has restarted the program.
 func kill(program string) func(*fault) (func() error, error) {
 	return func(f *fault) (func() error, error) {
 		killed, err := f.signal(f.target, program, unix.SIGKILL)
@@ -281,7 +287,8 @@ func freezeAgent(f *fault) (func() error, error) {
 	return repair, f.await("the agent stops", func() error { return requireStopped(stopped[0]) })
 }
 
-// reboot counts as repaired once the agent runs, because until then the node depends only on its kubelet and the API server.
+// reboot power-cycles the node. It counts as repaired once the agent runs, because until then the node depends only on
+// its kubelet and the API server.
 func reboot(f *fault) (func() error, error) {
 	n := f.target
 	f.update(func(r *faultRecord) { r.rebooted = true })
@@ -295,7 +302,8 @@ func reboot(f *fault) (func() error, error) {
 	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
 }
 
-// flushNAT relies on the exit code of conntrack, because the traffic recreates the entries at once.
+// flushNAT deletes the NAT mappings of the node's site. Only conntrack's exit code confirms the effect, because traffic
+// recreates the entries immediately.
 func flushNAT(f *fault) (func() error, error) { return nil, f.cluster.FlushNAT(f.target.name) }
 
 // cutLine disconnects a node, or the router of its site, while all links keep their carrier.
@@ -314,7 +322,8 @@ func loseAPI(f *fault) (func() error, error) {
 	return repair, nil
 }
 
-// routeViaPod routes a network to a pod, as for a VPN gateway, and restarts the agent, which inspects the routes at startup.
+// routeViaPod routes a network to a pod, as for a VPN gateway, and restarts the agent, which inspects the routes at
+// startup.
 func routeViaPod(f *fault) (func() error, error) {
 	repair, err := shell("ip route add 203.0.113.0/24 via $POD", "ip route get 203.0.113.1 | grep $POD", "ip route del 203.0.113.0/24")(f)
 	if err != nil {
@@ -327,7 +336,7 @@ func routeViaPod(f *fault) (func() error, error) {
 	return repair, awaitRestart()
 }
 
-// changeMAC changes the address inside the pod, as the tuning plugin does.
+// changeMAC changes the MAC address inside the pod, as the tuning plugin does.
 func changeMAC(f *fault) (func() error, error) {
 	const foreign = "02:00:00:00:00:42"
 	before, err := f.inPod(f.target.trusted, "ip -brief link show eth0")

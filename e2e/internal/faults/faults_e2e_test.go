@@ -21,7 +21,8 @@ type topology struct {
 	nodes []siteKind
 }
 
-// topologies both use encryptNodes. The second has two hubs, a site behind port-preserving NAT and one behind symmetric NAT.
+// topologies returns the cluster layouts, which both use encryptNodes. The second has two hubs, a site behind
+// port-preserving NAT and one behind symmetric NAT.
 func topologies() []topology {
 	return []topology{
 		{cluster.Flat, []siteKind{controlPlane, public, public}},
@@ -33,12 +34,12 @@ func (t topology) actions() []*action {
 	return slices.DeleteFunc(actions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
 }
 
-// options come from the environment.
+// runOptions are read from the KITH_FAULT_* and KITH_SOAK environment variables.
 type options struct {
 	topologies []topology
 	seeds      []int
 	count      int
-	only       string // names of actions, separated by commas; empty for all
+	only       string // comma-separated action names; empty for all
 	rounds     []int  // empty for all
 	soak       bool
 }
@@ -62,7 +63,7 @@ func readOptions(t *testing.T) options {
 	return o
 }
 
-// numbers parses a variable such as 1-3,7.
+// parseRangesFromEnv parses an environment variable of numbers and ranges, such as 1-3,7.
 func numbers(t *testing.T, variable, fallback string) (all []int) {
 	for part := range strings.FieldsFuncSeq(cmp.Or(os.Getenv(variable), fallback), func(r rune) bool { return r == ',' }) {
 		from, to, _ := strings.Cut(part, "-")
@@ -134,7 +135,8 @@ func TestRandomFaults(t *testing.T) {
 	}
 }
 
-// runSeed continues after a violation as long as the cluster recovers, and reports whether it did.
+// runSeed runs the rounds of one seed. It continues after a violation as long as the cluster recovers, and reports
+// whether it did.
 func (l *lab) runSeed(t *testing.T, o options, topology topology, seed int, p plan) (usable bool) {
 	t.Logf("plan of seed %d:\n%s", seed, p)
 	for i, steps := range p {

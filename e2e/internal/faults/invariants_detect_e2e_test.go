@@ -26,7 +26,7 @@ func TestInvariantsDetectViolations(t *testing.T) {
 	const none, delivered, readable, late, unreported, stale = -1, 0, 1, 2, 3, 4
 	for name, c := range map[string]struct {
 		history
-		want int // index in invariants
+		want int // index in allInvariants
 	}{
 		"denied packet":                 {history{deliveries: []probe{{flow: podFlow}}}, delivered},
 		"node traffic in the window":    {history{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(11)}}}, none},

@@ -19,7 +19,8 @@ const (
 
 type invariant struct {
 	name string
-	// check returns the violations. It is also called during a round, and must then report only what is already certain.
+	// check returns the violations. It is also called during a round, and must then report only what is already
+	// certain.
 	check func(*history) []string
 }
 
@@ -33,12 +34,12 @@ func invariants() []invariant {
 	}
 }
 
-// history is what happened in one round. Whatever still continues ends at history.to.
+// roundHistory is what happened in one round. Events that are still ongoing end at the history's end time.
 type history struct {
 	interval
-	faults       []faultRecord // in the order of their start
+	faults       []faultRecord // ordered by start time
 	outages      []outage
-	deliveries   []probe // of denied flows
+	deliveries   []probe // packets of denied flows that arrived
 	cleartext    []probe
 	failedStarts []failedStart
 	statusRuns   []statusRun
@@ -54,7 +55,7 @@ func (i interval) overlaps(other interval) bool {
 
 func (i interval) String() string { return clock(i.from) + " to " + clock(i.to) }
 
-// clock formats a time like the nodes' logs.
+// formatLogTime formats a time like the nodes' logs.
 func clock(t time.Time) string { return t.UTC().Format("15:04:05.0") }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
@@ -64,7 +65,7 @@ type faultRecord struct {
 	target   *node
 	interval // from the injection to the repair
 	rebooted bool
-	// ready is when the agent of a rebooted node was first seen to be ready.
+	// agentReadyAt is when the agent of a rebooted node was first seen to be ready.
 	ready time.Time
 }
 
@@ -76,7 +77,7 @@ type outage struct {
 	probedSince time.Time
 }
 
-// failedStart is the time from the first to the last of a pod's consecutive failures to get a sandbox.
+// failedStart is the time from the first to the last of a pod's consecutive sandbox creation failures.
 type failedStart struct {
 	pod string
 	interval
@@ -94,7 +95,8 @@ func readableMarkers(h *history) []string {
 	return summarize(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
 }
 
-// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent was not ready yet, or the reply to it.
+// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent was not ready yet, or the
+// reply to it.
 func (h *history) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
 		fromNode := p.flow.from == f.target.host || p.reply && p.flow.to == f.target.host
@@ -147,7 +149,7 @@ func (f faultRecord) cutsOffAPIServer() bool {
 	return f.stalls == apiLost && f.target.kind == controlPlane
 }
 
-// failures returns the times during which allowed traffic was sent and failed, or a pod failed to start.
+// failures returns the intervals during which allowed traffic was sent and failed, or a pod failed to start.
 func (h *history) failures() (all []failure) {
 	for _, o := range h.outages {
 		// The last probes before the first reply may have been sent after the path was restored.
@@ -185,7 +187,8 @@ func unreportedFailures(h *history) (violations []string) {
 	return violations
 }
 
-// lastRepair ignores routine operations, which are no reason for kith status to fail.
+// lastRepair returns when the last fault was repaired. It ignores routine operations, which are no reason for kith
+// status to fail.
 func (h *history) lastRepair() time.Time {
 	last := h.from
 	for _, f := range h.faults {

@@ -27,14 +27,14 @@ import (
 )
 
 const (
-	// patience limits waits that no invariant covers, such as those for the kubelet, however busy the machine is.
+	// waitTimeout limits waits that no invariant covers, such as those for the kubelet. It allows for a busy machine.
 	patience     = 4 * time.Minute
 	pollInterval = 250 * time.Millisecond
-	// cliInterval is the pause between runs of the CLI, which starts a process on every node.
+	// cliInterval is the delay between runs of the CLI, which starts a process on every node.
 	cliInterval = 2 * time.Second
 )
 
-// siteKind is a node's position in the topology. In a topology with NAT, the other nodes are hubs.
+// nodeKind is a node's position in the topology. In a topology with NAT, the nodes that are not behind NAT are hubs.
 type siteKind int
 
 const (
@@ -49,7 +49,7 @@ type node struct {
 	kind                     siteKind
 	ip                       netip.Addr
 	gateway                  string
-	next                     *node // in a ring
+	next                     *node // the next node in a ring of all nodes
 	host, trusted, untrusted *endpoint
 }
 
@@ -67,13 +67,14 @@ func (n *node) namespace() string { return "/run/netns/" + n.name }
 
 type pod struct{ name, uid string }
 
-// build is what the clusters run.
+// buildOutputs holds the binaries and images that the clusters run.
 type build struct {
 	set                     artifacts.Set
 	root, image, cli, cache string
 }
 
-// lab is a cluster with Kith, pods, policies and traffic. Its methods return errors, because actions run in their own goroutines.
+// testCluster is a cluster with Kith, pods, policies and traffic. Its methods return errors instead of failing the
+// test, because actions run in their own goroutines.
 type lab struct {
 	build
 	ctx       context.Context
@@ -104,7 +105,7 @@ func newBuild(t *testing.T) build {
 	must(t, err)
 	b.image, err = builder.Kith(t.Context())
 	must(t, err)
-	// A copy is not replaced if the checkout is built again during a long run.
+	// Use a copy of the CLI, in case the checkout is rebuilt during a long run.
 	cli, err := os.ReadFile(filepath.Join(b.root, "build", "image", "kith"))
 	must(t, errors.Join(err, os.WriteFile(b.cli, cli, 0o755)))
 	return b
@@ -172,7 +173,8 @@ func (l *lab) startEndpoints() (err error) {
 	return nil
 }
 
-// startTraffic requires that every denied flow arrives before the policies exist, which proves that its probes can fail the test.
+// startTraffic starts the flows and applies the policies. Every denied flow must first arrive without policies, which
+// proves that its probes can fail the test.
 func (l *lab) startTraffic() error {
 	go l.traffic.run(l.ctx)
 	err := inOrder(func() error {
@@ -239,7 +241,7 @@ func (l *lab) awaitEvery(pause time.Duration, what string, check func() error) e
 	}
 }
 
-// repeat calls a function until it fails or stop is called. stop returns its error.
+// repeatInBackground calls a function until it fails or stop is called. stop returns its error.
 func (l *lab) repeat(do func() error) (stop func() error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	result := make(chan error, 1)
@@ -285,7 +287,7 @@ func (l *lab) createPod(n *node, r role) (pod, error) {
 	return p, err
 }
 
-// deletePod does not wait. awaitDeletions does, at the end of the run.
+// deletePod returns a function that deletes a pod without waiting. awaitDeletions waits at the end of the run.
 func (l *lab) deletePod(p pod) func() error {
 	return l.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
 }
@@ -300,7 +302,8 @@ func (l *lab) awaitDeletions() error {
 	})
 }
 
-// awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the pod.
+// awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the
+// pod.
 func (l *lab) awaitSandbox(n *node, p pod) (namespace string, err error) {
 	err = l.await("pod "+p.name+" starts", func() error {
 		pids, err := l.processes(n, "pause")
@@ -363,7 +366,7 @@ func (l *lab) powerCycle(n *node) error {
 	return l.prepareHost(n)
 }
 
-// betweenReboots runs a function that looks up a node's process.
+// betweenReboots runs a function while no node is rebooting. Use it for anything that looks up a node's process.
 func (l *lab) betweenReboots(do func() error) error {
 	l.reboots.RLock()
 	defer l.reboots.RUnlock()
@@ -379,7 +382,7 @@ func (l *lab) sh(n *node, script string) error {
 	})
 }
 
-// inPod runs a script with this machine's programs in a pod's network namespace.
+// runInPod runs a script with this machine's programs in a pod's network namespace.
 func (l *lab) inPod(e *endpoint, script string) (string, error) {
 	s := l.traffic.socketsOf(e)
 	if s == nil {
@@ -392,7 +395,8 @@ func (l *lab) inPod(e *endpoint, script string) (string, error) {
 	return string(out), nil
 }
 
-// processes returns a node's processes with a name. For the agent, it omits the init container, which runs the same program.
+// processes returns the PIDs of a program on a node. For the agent, it omits the init container, which runs the same
+// program.
 func (l *lab) processes(n *node, program string) (pids []int, err error) {
 	err = l.betweenReboots(func() error { pids, err = l.cluster.Processes(n.name, program); return err })
 	return slices.DeleteFunc(pids, func(pid int) bool {
@@ -401,7 +405,7 @@ func (l *lab) processes(n *node, program string) (pids []int, err error) {
 	}), err
 }
 
-// signal waits until a program runs on the node, and returns the processes that it has signaled.
+// signal waits until a program runs on the node, signals its processes, and returns their PIDs.
 func (l *lab) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
 	err = l.await(program+" can be signaled", func() error {
 		if pids, err = l.processes(n, program); len(pids) == 0 {
@@ -438,7 +442,7 @@ func (l *lab) requireAgentReady(n *node) error {
 	return l.sh(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
 }
 
-// kith runs the CLI and returns its standard output.
+// runKith runs the CLI and returns its standard output.
 func (l *lab) kith(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, patience)
 	defer cancel()
@@ -503,7 +507,7 @@ func (s status) all(check func(report) bool) bool {
 	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Nodes, func(n struct{ Report report }) bool { return !check(n.Report) })
 }
 
-// decode returns a status without nodes if the CLI printed an error instead.
+// decode parses the output of kith status. The result has no nodes if the CLI printed an error instead.
 func (r statusRun) decode() (s status) {
 	_ = json.Unmarshal([]byte(r.output), &s)
 	return s

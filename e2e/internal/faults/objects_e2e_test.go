@@ -12,7 +12,7 @@ const (
 	trustedPort     = 9000 + iota // allowed from trusted pods
 	publicPort                    // allowed from all pods
 	adminDeniedPort               // allowed from all pods, but the Admin tier denies untrusted ones
-	nodePort                      // the only port on which trusted pods may reach anything else
+	nodePort                      // the only port on which trusted pods may reach other destinations
 
 	// Each of these is denied, except while one action allows it.
 	networkPolicyPort
@@ -103,7 +103,8 @@ func policies(nodes []*node) string {
 	return b.String()
 }
 
-// addFlows defines the traffic. Each denied flow from an untrusted pod has an allowed one to publicPort beside it.
+// addFlows defines the traffic. Each denied flow from an untrusted pod has an allowed control flow to publicPort
+// between the same pods.
 func addFlows(t *traffic, nodes []*node) {
 	for _, a := range nodes {
 		for _, b := range nodes {

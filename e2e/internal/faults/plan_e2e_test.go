@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Long and short rounds alternate. A long round has one fault that outlasts statusLimit. Its other actions are over by then, so
-// that they cannot be the reason why kith status fails.
+// Long and short rounds alternate. A long round has one fault that outlasts statusLimit. Its other actions are over by
+// then, so that they cannot be the reason why kith status fails.
 const (
 	longRoundActions, shortRoundActions = 10, 5
 	longRoundSpread, shortRoundSpread   = 12 * time.Second, 5 * time.Second
@@ -22,7 +22,7 @@ const (
 	minLongHold, maxLongHold = 46 * time.Second, 50 * time.Second
 )
 
-// step is an action at a time and place.
+// planStep is an action scheduled at a time and on a node.
 type step struct {
 	*action
 	node int           // index in the cluster
@@ -34,7 +34,7 @@ func (s step) String() string {
 	return fmt.Sprintf("at %4.1fs %s on n%d for %.1fs", s.at.Seconds(), s.name, s.node+1, s.hold.Seconds())
 }
 
-// round is a set of steps that run concurrently, and after which the cluster must recover.
+// planRound is a set of steps that run concurrently, after which the cluster must recover.
 type round []step
 
 type plan []round
@@ -57,7 +57,7 @@ type planner struct {
 	nodes       []siteKind
 }
 
-// newPlan returns count steps. Consecutive seeds take turns through the actions that can be long faults.
+// newPlan returns a plan of count steps. Consecutive seeds cycle through the actions that can be long faults.
 func newPlan(seed, count int, table []*action, nodes []siteKind) (rounds plan) {
 	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), table: table, nodes: nodes}
 	lasting := slices.DeleteFunc(slices.Clone(table), func(a *action) bool { return a.class != lastingFault })
@@ -77,7 +77,7 @@ func newPlan(seed, count int, table []*action, nodes []siteKind) (rounds plan) {
 	return rounds
 }
 
-// fill adds steps until the round has the size, or no action is compatible with it.
+// fillRound adds steps until the round has the given size, or no action is compatible with it.
 func (p *planner) fill(r round, size int, spread time.Duration) round {
 	for i, refilled := 0, false; len(r) < size; {
 		if i == len(p.deck) {
@@ -104,7 +104,7 @@ func (p *planner) fill(r round, size int, spread time.Duration) round {
 	return r
 }
 
-// place picks a node on which no step of the round uses the action's resources.
+// pickNode picks a node on which no step of the round uses the action's resources.
 func (p *planner) place(a *action, r round) (step, bool) {
 	for _, node := range p.random.Perm(len(p.nodes)) {
 		conflicts := func(s step) bool { return s.node == node && (s.action == a || s.uses&a.uses != 0) }

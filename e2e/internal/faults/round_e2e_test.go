@@ -18,14 +18,14 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// fault is a step in progress.
+// runningFault is a step of a round that is being executed.
 type fault struct {
 	*roundRun
 	step   step
 	target *node
 	checks []func() error
 
-	// These are guarded by roundRun.mu. The record's times are zero until they have occurred.
+	// record, done and err are guarded by roundRun.mu. The record's times are zero until the events have occurred.
 	record faultRecord
 	done   bool
 	err    error
@@ -68,16 +68,17 @@ type roundRun struct {
 	statusRuns []statusRun
 }
 
-// outcome is the result of a round.
+// roundResult is the result of a round.
 type outcome struct {
 	history    *history
 	violations []string
-	// err means that an action had no effect, the test could not observe, or the cluster did not recover. No round can follow.
+	// err means that an action had no effect, the test could not observe the cluster, or the cluster did not recover.
+	// No round can follow.
 	err error
 }
 
-// runRound returns as soon as all steps are repaired, the traffic flows and kith status succeeds, but not before minQuiet has
-// passed since the last repair.
+// runRound runs the steps. It returns as soon as all are repaired, traffic flows and kith status succeeds, but not
+// before minQuiet has passed since the last repair.
 func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o outcome) {
 	r := &roundRun{lab: l, logDir: logDir, start: time.Now()}
 	search, err := l.cluster.SearchUnderlay(marker)
@@ -114,7 +115,8 @@ func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o ou
 	return o
 }
 
-// watch runs kith status whenever an invariant has an expectation of it, until the cluster has recovered.
+// watchUntilRecovered runs kith status whenever an invariant expects a certain result from it, until the cluster has
+// recovered.
 func (r *roundRun) watch(minQuiet time.Duration) error {
 	var last statusRun
 	for dumped := false; ; time.Sleep(pollInterval) {
@@ -278,7 +280,7 @@ func (h *history) timeline() string {
 	return strings.Join(lines, "\n")
 }
 
-// summary shows how close a round came to the limits, and whether it exercised kith status.
+// summary describes how close a round came to the limits, and whether it exercised kith status.
 func (h *history) summary() string {
 	slowest, overdue := "no outage outlasted its repair", 0
 	var longest time.Duration

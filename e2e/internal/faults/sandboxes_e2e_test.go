@@ -17,8 +17,8 @@ import (
 // sandboxResult matches containerd's log line for the outcome of a sandbox creation, which includes CNI ADD.
 var sandboxResult = regexp.MustCompile(`time="([^"]+)".* msg="RunPodSandbox for .*?[nN]ame:(?:\\")?([a-z0-9-]+).* (failed, error|returns sandbox id)`)
 
-// sandboxLog follows the logs of the nodes' runtimes. Unlike Events, they are complete during an API outage. Unlike the pod's
-// phase, they distinguish a failure from a kubelet that has not tried yet.
+// sandboxLog follows the logs of the nodes' runtimes. Unlike Events, they are complete during an API outage. Unlike the
+// pod's phase, they distinguish a failure from a kubelet that has not tried yet.
 type sandboxLog struct {
 	mu        sync.Mutex
 	offsets   map[string]int64 // by path
@@ -35,7 +35,7 @@ func newSandboxLog(paths []string) *sandboxLog {
 	return s
 }
 
-// read processes the lines that were appended since the last call. The caller holds mu.
+// readNewLines processes the log lines that were appended since the last call. The caller holds mu.
 func (s *sandboxLog) read() error {
 	for path, offset := range s.offsets {
 		file, err := os.Open(path)
@@ -85,7 +85,7 @@ func (s *sandboxLog) isFailing(pod string) bool {
 	return failing
 }
 
-// fill adds the failures since the start of a history.
+// addToHistory adds the failures since the start of h to h.
 func (s *sandboxLog) fill(h *history) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

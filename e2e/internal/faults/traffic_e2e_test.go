@@ -19,7 +19,8 @@ import (
 
 const (
 	marker = "kith-fault-marker "
-	// clientPort is fixed, so that UDP flows keep their conntrack entries through all faults. TCP flows cover new connections.
+	// clientPort is fixed, so that UDP flows keep their conntrack entries through all faults. TCP flows cover new
+	// connections.
 	clientPort = 20000
 
 	probeInterval = 500 * time.Millisecond
@@ -54,7 +55,7 @@ type endpoint struct {
 
 func (e *endpoint) String() string { return fmt.Sprintf("%s on n%d", e.role, e.node.index+1) }
 
-// sockets are an endpoint's client and servers in one network namespace.
+// endpointSockets are an endpoint's client and server sockets in one network namespace.
 type sockets struct {
 	namespace string
 	ip        netip.Addr
@@ -99,7 +100,7 @@ func (f *flow) mayBeRelayedBy(n *node) bool {
 // probe is the line that follows the marker in a packet.
 type probe struct {
 	flow  *flow
-	sent  time.Time // of the request
+	sent  time.Time // when the request was sent
 	reply bool
 }
 
@@ -107,7 +108,7 @@ func (p probe) encode() []byte {
 	return fmt.Appendf(nil, "%s%d %d %t\n", marker, p.flow.id, p.sent.UnixNano(), p.reply)
 }
 
-// traffic sends all flows, and records their outages and the denied packets that arrive.
+// trafficGenerator sends all flows, and records their outages and the denied packets that arrive.
 type traffic struct {
 	flows []*flow
 
@@ -120,7 +121,7 @@ func (t *traffic) add(v verdict, p protocol, from, to *endpoint, port uint16) {
 	t.flows = append(t.flows, &flow{id: len(t.flows), verdict: v, protocol: p, from: from, to: to, port: port})
 }
 
-// find returns a UDP flow that addFlows has defined.
+// findUDPFlow returns a UDP flow that addFlows has defined. It panics if there is none.
 func (t *traffic) find(from, to *endpoint, port uint16) *flow {
 	for _, f := range t.flows {
 		if f.from == from && f.to == to && f.port == port && f.protocol == udp {
@@ -146,7 +147,7 @@ func (t *traffic) state(f *flow) flowState {
 	return f.flowState
 }
 
-// address returns the IP that an endpoint has, or had last.
+// address returns an endpoint's current or most recent IP.
 func (t *traffic) address(e *endpoint) netip.Addr {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -195,7 +196,7 @@ func (t *traffic) detach(e *endpoint) {
 }
 
 func (t *traffic) listen(e *endpoint, s *sockets) (err error) {
-	// The client has no address, so that the kernel selects the source as it does for other programs.
+	// The client binds no IP, so that the kernel selects the source as it does for other programs.
 	if s.client, err = net.ListenUDP("udp4", &net.UDPAddr{Port: clientPort}); err != nil {
 		return err
 	}
@@ -226,7 +227,7 @@ func (t *traffic) serveUDP(e *endpoint, conn *net.UDPConn) {
 		if err != nil {
 			return
 		}
-		// A packet that was under way during a reboot can reach another pod that has taken over the IP.
+		// A packet that was in flight during a reboot can reach another pod that has taken over the IP.
 		switch p, ok := t.decode(string(buffer[:n])); {
 		case ok && p.reply && p.flow.from == e:
 			t.recordReply(p.flow)
@@ -240,7 +241,7 @@ func (t *traffic) serveUDP(e *endpoint, conn *net.UDPConn) {
 	}
 }
 
-// padding makes a TCP exchange need full-sized packets.
+// padding returns enough data to make a TCP exchange use full-sized packets.
 func padding() []byte { return []byte(strings.Repeat("x", 2000) + "\n") }
 
 func serveTCP(listener net.Listener) {
@@ -258,7 +259,7 @@ func serveTCP(listener net.Listener) {
 	}
 }
 
-// abort closes a connection without leaving a socket behind that retransmits, and keeps its namespace alive.
+// closeWithReset closes a connection with a RST, so that no socket lingers, retransmits, and keeps its namespace alive.
 func abort(conn net.Conn) {
 	_ = conn.(*net.TCPConn).SetLinger(0)
 	_ = conn.Close()
@@ -283,7 +284,8 @@ func (t *traffic) recordReply(f *flow) {
 	f.lastReply = now
 }
 
-// outageUntil returns the time since an allowed flow's last reply, if that counts as an outage. The caller holds traffic.mu.
+// outageUntil returns the time since an allowed flow's last reply, if that counts as an outage. The caller holds
+// traffic.mu.
 func (f *flow) outageUntil(now time.Time) (outage, bool) {
 	o := outage{flow: f, interval: interval{f.lastReply, now}, probedSince: now}
 	if f.from.sockets != nil && f.to.sockets != nil {
@@ -317,7 +319,7 @@ func (t *traffic) sendUDP(f *flow) {
 	if from == nil || to == nil {
 		return
 	}
-	// A send buffer that is full of packets for an unresolved neighbor must not hold up the other flows.
+	// A send buffer that is full of packets for an unresolved neighbor must not block the other flows.
 	_ = from.client.SetWriteDeadline(time.Now().Add(localDeniedInterval))
 	if _, err := from.client.WriteToUDPAddrPort(probe{flow: f, sent: time.Now()}.encode(), netip.AddrPortFrom(to.ip, f.port)); err == nil {
 		t.mu.Lock()
@@ -341,7 +343,7 @@ func (t *traffic) exchangeTCP(f *flow) {
 	}
 	defer abort(conn)
 	_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
-	_, _ = conn.Write(append(request.encode(), padding()...)) // without it, the read fails
+	_, _ = conn.Write(append(request.encode(), padding()...)) // a write error makes the read fail
 	request.reply = true
 	want := append(request.encode(), padding()...)
 	got := make([]byte, len(want))
@@ -361,7 +363,7 @@ func (t *traffic) requireReplies(after time.Time) error {
 	return nil
 }
 
-// fill adds the recorded events to a history, and the outages that continue.
+// addToHistory adds the recorded events and the ongoing outages to h.
 func (t *traffic) fill(h *history) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -373,7 +375,7 @@ func (t *traffic) fill(h *history) {
 	}
 }
 
-// discard drops the events that a history has taken, and keeps later ones for the next round.
+// discardConsumed drops the events that h already has, and keeps later ones for the next round.
 func (t *traffic) discard(h *history) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
