@@ -15,88 +15,88 @@ import (
 // action is one kind of change or fault.
 type action struct {
 	name  string
-	class class
+	class actionClass
 	// runsOnKinds restricts the action to these kinds of nodes. Zero means all.
-	on siteKind
+	runsOnKinds nodeKind
 	// uses lists the resources that no other action of the round may use on the same node.
-	uses resource
+	uses nodeResource
 	// disrupts selects the allowed flows that may fail until the repair. Nil means none.
 	disrupts func(*node, *flow) bool
 	// stalls is set if the node's agent cannot react to other faults and repairs while this action is in effect.
-	stalls stall
+	stalls stallCause
 	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to
 	// undo.
-	inject func(*fault) (repair func() error, err error)
+	inject func(*runningFault) (repair func() error, err error)
 }
 
-func (a *action) runsOn(kind siteKind) bool { return a.on == 0 || a.on&kind != 0 }
+func (a *action) runsOn(kind nodeKind) bool { return a.runsOnKinds == 0 || a.runsOnKinds&kind != 0 }
 
-type class int
+type actionClass int
 
 const (
-	routine      class = iota // an ordinary operation, which gives kith status no reason to fail
-	instantFault              // repaired at once
-	lastingFault              // repaired after a few seconds, or after more than statusLimit
+	routineOperation actionClass = iota // an ordinary operation, which gives kith status no reason to fail
+	instantFault                        // repaired at once
+	lastingFault                        // repaired after a few seconds, or after more than statusLimit
 )
 
-type resource int
+type nodeResource int
 
 const (
-	agent resource = 1 << iota
-	pods
-	link
-	routes
-	firewall
-	apiServer
+	resourceAgent nodeResource = 1 << iota
+	resourcePods
+	resourceLink
+	resourceRoutes
+	resourceFirewall
+	resourceAPIServer
 )
 
-type stall int
+type stallCause int
 
 const (
-	agentDown stall = iota + 1
-	apiLost         // on the control plane node, this affects all nodes and the CLI
+	agentDown stallCause = iota + 1
+	apiLost              // on the control plane node, this affects all nodes and the CLI
 )
 
 const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
 
-func actions() []*action {
+func allActions() []*action {
 	return []*action{
 		{name: "network-policy", inject: addNetworkPolicy},
 		{name: "cluster-policy", inject: addClusterPolicy},
-		{name: "pod-label", uses: pods, inject: labelPod},
+		{name: "pod-label", uses: resourcePods, inject: labelPod},
 		{name: "namespace-label", inject: labelNamespace},
-		{name: "replace-trusted-pod", uses: pods, disrupts: podTraffic, inject: replacePod(trusted)},
-		{name: "replace-untrusted-pod", uses: pods, disrupts: podTraffic, inject: replacePod(untrusted)},
-		{name: "rotate-mesh-keys", on: controlPlane, inject: rotateMeshKeys},
-		{name: "rotate-gossip-key", on: controlPlane, inject: rotateGossipKey},
+		{name: "replace-trusted-pod", uses: resourcePods, disrupts: podTraffic, inject: replacePod(trusted)},
+		{name: "replace-untrusted-pod", uses: resourcePods, disrupts: podTraffic, inject: replacePod(untrusted)},
+		{name: "rotate-mesh-keys", runsOnKinds: controlPlane, inject: rotateMeshKeys},
+		{name: "rotate-gossip-key", runsOnKinds: controlPlane, inject: rotateGossipKey},
 
-		{name: "kill-agent", class: instantFault, uses: agent, stalls: agentDown, inject: kill(agentProgram)},
-		{name: "kill-wireguard", class: instantFault, uses: agent, disrupts: meshTraffic, inject: kill(wireGuardProgram)},
-		{name: "reboot", class: instantFault, uses: ^resource(0), disrupts: allTraffic, stalls: apiLost, inject: reboot},
-		{name: "flush-nat", class: instantFault, on: behindNAT, uses: link, disrupts: meshTraffic, stalls: apiLost, inject: flushNAT},
+		{name: "kill-agent", class: instantFault, uses: resourceAgent, stalls: agentDown, inject: killAction(agentProgram)},
+		{name: "kill-wireguard", class: instantFault, uses: resourceAgent, disrupts: meshTraffic, inject: killAction(wireGuardProgram)},
+		{name: "reboot", class: instantFault, uses: ^nodeResource(0), disrupts: allTraffic, stalls: apiLost, inject: reboot},
+		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, uses: resourceLink, disrupts: meshTraffic, stalls: apiLost, inject: flushNAT},
 
-		{name: "freeze-agent", class: lastingFault, uses: agent, stalls: agentDown, inject: freezeAgent},
-		{name: "line-outage", class: lastingFault, uses: link, disrupts: meshTraffic, stalls: apiLost, inject: cutLine},
-		{name: "link-down", class: lastingFault, uses: link | routes, disrupts: meshTraffic, stalls: apiLost, inject: shell(
+		{name: "freeze-agent", class: lastingFault, uses: resourceAgent, stalls: agentDown, inject: freezeAgent},
+		{name: "line-outage", class: lastingFault, uses: resourceLink, disrupts: meshTraffic, stalls: apiLost, inject: disconnectUplink},
+		{name: "link-down", class: lastingFault, uses: resourceLink | resourceRoutes, disrupts: meshTraffic, stalls: apiLost, inject: shellAction(
 			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},
-		{name: "api-outage", class: lastingFault, on: controlPlane, uses: apiServer, stalls: apiLost, inject: loseAPI},
-		{name: "route-via-pod", class: lastingFault, uses: agent | pods | routes, inject: routeViaPod},
-		{name: "route-over-pod", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
+		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, uses: resourceAPIServer, stalls: apiLost, inject: blockAPIServer},
+		{name: "route-via-pod", class: lastingFault, uses: resourceAgent | resourcePods | resourceRoutes, inject: routeViaPod},
+		{name: "route-over-pod", class: lastingFault, uses: resourceRoutes, disrupts: meshTraffic, inject: shellAction(
 			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
 		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever
 		// enters it.
-		{name: "wg-quick-rules", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
+		{name: "wg-quick-rules", class: lastingFault, uses: resourceRoutes, disrupts: meshTraffic, inject: shellAction(
 			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
 			"ip route get 198.51.100.1 | grep 'table 51820'",
 			"ip rule del table main suppress_prefixlength 0; ip rule del table 51820; ip route flush table 51820")},
-		{name: "firewall-forward", class: lastingFault, uses: firewall, disrupts: forwardedTraffic, inject: nftChain(
+		{name: "firewall-forward", class: lastingFault, uses: resourceFirewall, disrupts: forwardedTraffic, inject: nftChainAction(
 			"type filter hook forward priority 0; policy drop;")},
-		{name: "firewall-wireguard", class: lastingFault, uses: firewall, disrupts: meshTraffic, inject: nftChain(
+		{name: "firewall-wireguard", class: lastingFault, uses: resourceFirewall, disrupts: meshTraffic, inject: nftChainAction(
 			"type filter hook input priority 0; udp dport 51820-51821 drop;")},
 		// Docker sets this policy, and the agent adds its own exceptions.
-		{name: "iptables-forward", class: lastingFault, uses: firewall | agent, inject: shell(
+		{name: "iptables-forward", class: lastingFault, uses: resourceFirewall | resourceAgent, inject: shellAction(
 			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
-		{name: "pod-mac", class: lastingFault, uses: pods, disrupts: podTraffic, inject: changeMAC},
+		{name: "pod-mac", class: lastingFault, uses: resourcePods, disrupts: podTraffic, inject: changeMAC},
 		{name: "full-disk", class: lastingFault, inject: fillDisk},
 	}
 }
@@ -116,20 +116,20 @@ func allTraffic(n *node, f *flow) bool { return f.touches(n) || f.mayBeRelayedBy
 
 // shellAction builds an action from three scripts that run on the node. They can use $GATEWAY, and $POD and
 // $REMOTE_POD, which are the IPs of the trusted pods on this node and the next.
-func shell(inject, confirm, repair string) func(*fault) (func() error, error) {
-	return func(f *fault) (func() error, error) {
+func shellAction(inject, confirm, repair string) func(*runningFault) (func() error, error) {
+	return func(f *runningFault) (func() error, error) {
 		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trusted), f.traffic.address(f.target.next.trusted))
-		run := func(script string) error { return f.sh(f.target, variables+script) }
+		run := func(script string) error { return f.runOnNode(f.target, variables+script) }
 		return func() error { return run(repair) }, run(inject + "\n" + confirm)
 	}
 }
 
 // nftChainAction builds an action that adds a table with one base chain, which must interrupt the traffic of the node's
 // pods.
-func nftChain(body string) func(*fault) (func() error, error) {
-	return func(f *fault) (func() error, error) {
-		repair := func() error { return f.sh(f.target, "nft delete table inet foreign") }
-		return repair, inOrder(func() error { return f.sh(f.target, "nft 'table inet foreign { chain filter { "+body+" }; }'") }, f.awaitInterruption)
+func nftChainAction(body string) func(*runningFault) (func() error, error) {
+	return func(f *runningFault) (func() error, error) {
+		repair := func() error { return f.runOnNode(f.target, "nft delete table inet foreign") }
+		return repair, inOrder(func() error { return f.runOnNode(f.target, "nft 'table inet foreign { chain filter { "+body+" }; }'") }, f.awaitInterruption)
 	}
 }
 
@@ -144,8 +144,8 @@ func inOrder(steps ...func() error) error {
 }
 
 // awaitInterruption confirms that the node's trusted pod no longer reaches the next node's.
-func (f *fault) awaitInterruption() error {
-	probe := f.traffic.find(f.target.trusted, f.target.next.trusted, trustedPort)
+func (f *runningFault) awaitInterruption() error {
+	probe := f.traffic.findUDPFlow(f.target.trusted, f.target.next.trusted, trustedPort)
 	return f.await("the traffic stops", func() error {
 		if time.Since(f.traffic.state(probe).lastReply) < 3*probeInterval {
 			return fmt.Errorf("%s still gets replies", probe)
@@ -155,8 +155,8 @@ func (f *fault) awaitInterruption() error {
 }
 
 // openPort allows a denied port from the node's untrusted pod to the next node's trusted pod, and then denies it again.
-func (f *fault) openPort(port uint16, allow, deny func() error) (func() error, error) {
-	probe := f.traffic.find(f.target.untrusted, f.target.next.trusted, port)
+func (f *runningFault) openPort(port uint16, allow, deny func() error) (func() error, error) {
+	probe := f.traffic.findUDPFlow(f.target.untrusted, f.target.next.trusted, port)
 	f.traffic.suspendDenial(probe)
 	before := f.traffic.state(probe).arrived
 	f.afterRepair(func() error { return f.awaitDenial(probe) })
@@ -172,9 +172,9 @@ func (f *fault) openPort(port uint16, allow, deny func() error) (func() error, e
 
 // awaitDenial waits until a flow stops while an allowed one between the same pods continues. Any later arrival is a
 // violation.
-func (f *fault) awaitDenial(probe *flow) error {
+func (f *runningFault) awaitDenial(probe *flow) error {
 	const evidence = 4 // packets of the allowed flow
-	control := f.traffic.find(probe.from, probe.to, publicPort)
+	control := f.traffic.findUDPFlow(probe.from, probe.to, publicPort)
 	arrived, controlArrived := -1, 0
 	return f.await("the port closes", func() error {
 		if now := f.traffic.state(probe).arrived; now != arrived {
@@ -188,31 +188,31 @@ func (f *fault) awaitDenial(probe *flow) error {
 	})
 }
 
-func addNetworkPolicy(f *fault) (func() error, error) {
+func addNetworkPolicy(f *runningFault) (func() error, error) {
 	return f.openPort(networkPolicyPort, f.apply(fmt.Sprintf(extraNetworkPolicy, f.target.name, f.target.next.name, networkPolicyPort)),
 		f.kubectl("delete", "--ignore-not-found", "--wait=false", "networkpolicy", "from-"+f.target.name))
 }
 
-func addClusterPolicy(f *fault) (func() error, error) {
+func addClusterPolicy(f *runningFault) (func() error, error) {
 	return f.openPort(clusterPolicyPort, f.apply(fmt.Sprintf(extraClusterPolicy, f.target.name, f.target.next.name, clusterPolicyPort)),
 		f.kubectl("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
 }
 
 // labelPod opens a port by labeling the untrusted pod. This also changes the identity of a pod that the Admin tier
 // denies.
-func labelPod(f *fault) (func() error, error) {
+func labelPod(f *runningFault) (func() error, error) {
 	pod := f.target.untrusted.pod.name
 	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
 }
 
-func labelNamespace(f *fault) (func() error, error) {
+func labelNamespace(f *runningFault) (func() error, error) {
 	key := "open-" + f.target.next.name
 	return f.openPort(namespaceLabelPort, f.kubectl("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectl("label", "namespace", "default", key+"-"))
 }
 
 // replacePod builds an action that moves the traffic to a new pod as soon as it has a network, and deletes the old pod.
-func replacePod(r role) func(*fault) (func() error, error) {
-	return func(f *fault) (func() error, error) {
+func replacePod(r role) func(*runningFault) (func() error, error) {
+	return func(f *runningFault) (func() error, error) {
 		e := f.target.endpoint(r)
 		old := e.pod
 		created, err := f.createPod(f.target, r)
@@ -227,12 +227,12 @@ func replacePod(r role) func(*fault) (func() error, error) {
 
 // rotateMeshKeys starts a WireGuard key rotation. It repeats the request after an agent restart, because the agent
 // keeps a pending request only in memory.
-func rotateMeshKeys(f *fault) (func() error, error) {
+func rotateMeshKeys(f *runningFault) (func() error, error) {
 	var requested struct{ Generation int }
 	var requestedAt time.Time
 	request := func() error {
 		start := time.Now()
-		out, err := f.kith("mesh", "rotate", "-o", "json")
+		out, err := f.runKith("mesh", "rotate", "-o", "json")
 		if err != nil {
 			return err
 		}
@@ -241,7 +241,7 @@ func rotateMeshKeys(f *fault) (func() error, error) {
 	}
 	f.afterRepair(func() error {
 		return f.awaitEvery(cliInterval, "all nodes use the new keys", func() error {
-			s := f.status().decode()
+			s := f.runStatus().decode()
 			if s.all(func(r report) bool { return r.Keys.Settled >= requested.Generation }) {
 				return nil
 			}
@@ -255,7 +255,7 @@ func rotateMeshKeys(f *fault) (func() error, error) {
 	return nil, f.awaitEvery(cliInterval, "the rotation starts", request)
 }
 
-func rotateGossipKey(f *fault) (func() error, error) {
+func rotateGossipKey(f *runningFault) (func() error, error) {
 	old := f.gossipKey
 	f.afterRepair(func() error {
 		return f.awaitReports("all nodes drop the old key", func(r report) bool {
@@ -267,18 +267,18 @@ func rotateGossipKey(f *fault) (func() error, error) {
 		})
 	})
 	// The command resumes an interrupted rotation.
-	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.kith("gossip", "rotate"); return err })
+	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.runKith("gossip", "rotate"); return err })
 }
 
 // killAction builds an action that kills a program. It counts as repaired once the kubelet has restarted the program.
-func kill(program string) func(*fault) (func() error, error) {
-	return func(f *fault) (func() error, error) {
+func killAction(program string) func(*runningFault) (func() error, error) {
+	return func(f *runningFault) (func() error, error) {
 		killed, err := f.signal(f.target, program, unix.SIGKILL)
 		return func() error { return f.awaitProcess(f.target, program, killed) }, err
 	}
 }
 
-func freezeAgent(f *fault) (func() error, error) {
+func freezeAgent(f *runningFault) (func() error, error) {
 	stopped, err := f.signal(f.target, agentProgram, unix.SIGSTOP)
 	if err != nil {
 		return nil, err
@@ -289,12 +289,12 @@ func freezeAgent(f *fault) (func() error, error) {
 
 // reboot power-cycles the node. It counts as repaired once the agent runs, because until then the node depends only on
 // its kubelet and the API server.
-func reboot(f *fault) (func() error, error) {
+func reboot(f *runningFault) (func() error, error) {
 	n := f.target
-	f.update(func(r *faultRecord) { r.rebooted = true })
+	f.updateRecord(func(r *faultRecord) { r.rebooted = true })
 	f.afterRepair(func() error {
 		err := f.await("the agent is ready", func() error { return f.requireAgentReady(n) })
-		f.update(func(r *faultRecord) { r.ready = time.Now() })
+		f.updateRecord(func(r *faultRecord) { r.agentReadyAt = time.Now() })
 		return errors.Join(err, f.attachPod(n.trusted), f.attachPod(n.untrusted))
 	})
 	// An API server that is still starting would not survive an outage in the next round.
@@ -304,14 +304,14 @@ func reboot(f *fault) (func() error, error) {
 
 // flushNAT deletes the NAT mappings of the node's site. Only conntrack's exit code confirms the effect, because traffic
 // recreates the entries immediately.
-func flushNAT(f *fault) (func() error, error) { return nil, f.cluster.FlushNAT(f.target.name) }
+func flushNAT(f *runningFault) (func() error, error) { return nil, f.cluster.FlushNAT(f.target.name) }
 
-// cutLine disconnects a node, or the router of its site, while all links keep their carrier.
-func cutLine(f *fault) (func() error, error) {
+// disconnectUplink disconnects a node, or the router of its site, while all links keep their carrier.
+func disconnectUplink(f *runningFault) (func() error, error) {
 	return func() error { return f.cluster.Heal(f.target.name) }, inOrder(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
 }
 
-func loseAPI(f *fault) (func() error, error) {
+func blockAPIServer(f *runningFault) (func() error, error) {
 	repair := func() error { return f.betweenReboots(f.cluster.ReturnAPI) }
 	if err := f.betweenReboots(f.cluster.LoseAPI); err != nil {
 		return nil, err
@@ -324,12 +324,12 @@ func loseAPI(f *fault) (func() error, error) {
 
 // routeViaPod routes a network to a pod, as for a VPN gateway, and restarts the agent, which inspects the routes at
 // startup.
-func routeViaPod(f *fault) (func() error, error) {
-	repair, err := shell("ip route add 203.0.113.0/24 via $POD", "ip route get 203.0.113.1 | grep $POD", "ip route del 203.0.113.0/24")(f)
+func routeViaPod(f *runningFault) (func() error, error) {
+	repair, err := shellAction("ip route add 203.0.113.0/24 via $POD", "ip route get 203.0.113.1 | grep $POD", "ip route del 203.0.113.0/24")(f)
 	if err != nil {
 		return nil, err
 	}
-	awaitRestart, err := kill(agentProgram)(f)
+	awaitRestart, err := killAction(agentProgram)(f)
 	if err != nil {
 		return repair, err
 	}
@@ -337,27 +337,27 @@ func routeViaPod(f *fault) (func() error, error) {
 }
 
 // changeMAC changes the MAC address inside the pod, as the tuning plugin does.
-func changeMAC(f *fault) (func() error, error) {
+func changeMAC(f *runningFault) (func() error, error) {
 	const foreign = "02:00:00:00:00:42"
-	before, err := f.inPod(f.target.trusted, "ip -brief link show eth0")
+	before, err := f.runInPod(f.target.trusted, "ip -brief link show eth0")
 	if err != nil {
 		return nil, err
 	}
 	set := func(mac string) error {
-		_, err := f.inPod(f.target.trusted, fmt.Sprintf("ip link set eth0 address %s; ip link show eth0 | grep %[1]s", mac))
+		_, err := f.runInPod(f.target.trusted, fmt.Sprintf("ip link set eth0 address %s; ip link show eth0 | grep %[1]s", mac))
 		return err
 	}
 	return func() error { return set(strings.Fields(before)[2]) }, set(foreign)
 }
 
 // fillDisk keeps the agent's disk full while pods try to start. After the repair, a new pod must start.
-func fillDisk(f *fault) (func() error, error) {
+func fillDisk(f *runningFault) (func() error, error) {
 	fill := func() error { return f.cluster.FillStateDisk(f.target.name) }
 	if err := fill(); err != nil {
 		return nil, err
 	}
 	// Like a runaway log, the filler takes any space that becomes free.
-	stopFilling := f.repeat(fill)
+	stopFilling := f.repeatInBackground(fill)
 	repair := func() error { return errors.Join(stopFilling(), f.cluster.FreeStateDisk(f.target.name)) }
 	f.afterRepair(func() error {
 		p, err := f.createPod(f.target, idle)
@@ -373,7 +373,7 @@ func fillDisk(f *fault) (func() error, error) {
 		if err == nil {
 			err = f.await("the runtime tries to start the pod", func() error { return f.sandboxes.requireAttempt(p.name) })
 		}
-		if err != nil || f.sandboxes.isFailing(p.name) || f.step.hold < statusLimit {
+		if err != nil || f.sandboxes.isFailing(p.name) || f.step.holdFor < statusLimit {
 			f.afterRepair(f.deletePod(p))
 			return repair, err
 		}

@@ -18,41 +18,41 @@ import (
 
 type topology struct {
 	name  cluster.Topology
-	nodes []siteKind
+	nodes []nodeKind
 }
 
 // topologies returns the cluster layouts, which both use encryptNodes. The second has two hubs, a site behind
 // port-preserving NAT and one behind symmetric NAT.
 func topologies() []topology {
 	return []topology{
-		{cluster.Flat, []siteKind{controlPlane, public, public}},
-		{cluster.Sites, []siteKind{controlPlane, behindNAT, behindNAT, public}},
+		{cluster.Flat, []nodeKind{controlPlane, publicNode, publicNode}},
+		{cluster.Sites, []nodeKind{controlPlane, behindNAT, behindNAT, publicNode}},
 	}
 }
 
 func (t topology) actions() []*action {
-	return slices.DeleteFunc(actions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
+	return slices.DeleteFunc(allActions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
 }
 
 // runOptions are read from the KITH_FAULT_* and KITH_SOAK environment variables.
-type options struct {
-	topologies []topology
-	seeds      []int
-	count      int
-	only       string // comma-separated action names; empty for all
-	rounds     []int  // empty for all
-	soak       bool
+type runOptions struct {
+	topologies  []topology
+	seeds       []int
+	actionCount int
+	onlyActions string // comma-separated action names; empty for all
+	rounds      []int  // empty for all
+	soak        bool
 }
 
-func readOptions(t *testing.T) options {
-	o := options{topologies: topologies(), only: os.Getenv("KITH_FAULT_ONLY"), soak: os.Getenv("KITH_SOAK") == "1"}
+func readOptions(t *testing.T) runOptions {
+	o := runOptions{topologies: topologies(), onlyActions: os.Getenv("KITH_FAULT_ONLY"), soak: os.Getenv("KITH_SOAK") == "1"}
 	seeds, count := "1", "15"
 	if o.soak {
 		seeds, count = "1-10", "30"
 	}
-	o.seeds, o.rounds = numbers(t, "KITH_FAULT_SEEDS", seeds), numbers(t, "KITH_FAULT_ROUNDS", "")
-	counts := numbers(t, "KITH_FAULT_ACTIONS", count)
-	if o.count = counts[0]; len(counts) > 1 {
+	o.seeds, o.rounds = parseRangesFromEnv(t, "KITH_FAULT_SEEDS", seeds), parseRangesFromEnv(t, "KITH_FAULT_ROUNDS", "")
+	counts := parseRangesFromEnv(t, "KITH_FAULT_ACTIONS", count)
+	if o.actionCount = counts[0]; len(counts) > 1 {
 		t.Fatalf("KITH_FAULT_ACTIONS: got %d, want one number", counts)
 	}
 	if name := cluster.Topology(os.Getenv("KITH_FAULT_TOPOLOGY")); name != "" {
@@ -64,7 +64,7 @@ func readOptions(t *testing.T) options {
 }
 
 // parseRangesFromEnv parses an environment variable of numbers and ranges, such as 1-3,7.
-func numbers(t *testing.T, variable, fallback string) (all []int) {
+func parseRangesFromEnv(t *testing.T, variable, fallback string) (all []int) {
 	for part := range strings.FieldsFuncSeq(cmp.Or(os.Getenv(variable), fallback), func(r rune) bool { return r == ',' }) {
 		from, to, _ := strings.Cut(part, "-")
 		first, err1 := strconv.Atoi(from)
@@ -83,12 +83,12 @@ func numbers(t *testing.T, variable, fallback string) (all []int) {
 }
 
 // plans returns the plan of each seed.
-func (o options) plans(t *testing.T, topology topology) map[int]plan {
+func (o runOptions) plans(t *testing.T, topology topology) map[int]faultPlan {
 	table := topology.actions()
-	if o.only != "" {
+	if o.onlyActions != "" {
 		all := table
 		table = nil
-		for name := range strings.SplitSeq(o.only, ",") {
+		for name := range strings.SplitSeq(o.onlyActions, ",") {
 			i := slices.IndexFunc(all, func(a *action) bool { return a.name == name })
 			if i < 0 {
 				t.Fatalf("KITH_FAULT_ONLY: the topology %s has no action %q", topology.name, name)
@@ -96,9 +96,9 @@ func (o options) plans(t *testing.T, topology topology) map[int]plan {
 			table = append(table, all[i])
 		}
 	}
-	plans := map[int]plan{}
+	plans := map[int]faultPlan{}
 	for _, seed := range o.seeds {
-		plans[seed] = newPlan(seed, o.count, table, topology.nodes)
+		plans[seed] = newPlan(seed, o.actionCount, table, topology.nodes)
 		if len(o.rounds) > 0 && slices.Max(o.rounds) > len(plans[seed]) {
 			t.Fatalf("KITH_FAULT_ROUNDS: seed %d has only %d rounds", seed, len(plans[seed]))
 		}
@@ -106,23 +106,23 @@ func (o options) plans(t *testing.T, topology topology) map[int]plan {
 	return plans
 }
 
-func (o options) replay(topology topology, seed, round int) string {
+func (o runOptions) replayCommand(topology topology, seed, round int) string {
 	only := ""
-	if o.only != "" {
-		only = " KITH_FAULT_ONLY=" + o.only
+	if o.onlyActions != "" {
+		only = " KITH_FAULT_ONLY=" + o.onlyActions
 	}
 	return fmt.Sprintf("KITH_FAULT_TOPOLOGY=%s KITH_FAULT_SEEDS=%d KITH_FAULT_ACTIONS=%d%s KITH_FAULT_ROUNDS=%d "+
-		"go -C e2e test -tags e2e -count=1 -v -timeout 1h -run TestRandomFaults ./internal/faults", topology.name, seed, o.count, only, round)
+		"go -C e2e test -tags e2e -count=1 -v -timeout 1h -run TestInvariantsHoldUnderRandomFaults ./internal/faults", topology.name, seed, o.actionCount, only, round)
 }
 
-func TestRandomFaults(t *testing.T) {
+func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 	o := readOptions(t)
-	b := newBuild(t)
+	b := buildAll(t)
 	for _, topology := range o.topologies {
 		t.Run(string(topology.name), func(t *testing.T) {
 			plans := o.plans(t, topology)
 			t.Parallel()
-			l := startLab(t, b, topology)
+			l := startTestCluster(t, b, topology)
 			for _, seed := range o.seeds {
 				usable := true
 				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { usable = l.runSeed(t, o, topology, seed, plans[seed]) })
@@ -137,7 +137,7 @@ func TestRandomFaults(t *testing.T) {
 
 // runSeed runs the rounds of one seed. It continues after a violation as long as the cluster recovers, and reports
 // whether it did.
-func (l *lab) runSeed(t *testing.T, o options, topology topology, seed int, p plan) (usable bool) {
+func (l *testCluster) runSeed(t *testing.T, o runOptions, topology topology, seed int, p faultPlan) (usable bool) {
 	t.Logf("plan of seed %d:\n%s", seed, p)
 	for i, steps := range p {
 		number := i + 1
@@ -149,7 +149,7 @@ func (l *lab) runSeed(t *testing.T, o options, topology topology, seed int, p pl
 		if o.soak && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
 			minQuiet = healthyLimit
 		}
-		logDir := filepath.Join(l.root, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
+		logDir := filepath.Join(l.repoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
 		result := l.runRound(steps, minQuiet, logDir)
 		t.Logf("round %d: %s", number, result.history.summary())
 		if result.err != nil {
@@ -157,7 +157,7 @@ func (l *lab) runSeed(t *testing.T, o options, topology topology, seed int, p pl
 		}
 		if len(result.violations) > 0 {
 			t.Errorf("seed %d failed in round %d:\n%s\n\nsequence:\n%s\nlogs and timeline: %s\nreplay, or omit KITH_FAULT_ROUNDS for all rounds:\n  %s",
-				seed, number, strings.Join(result.violations, "\n"), p[:number], logDir, o.replay(topology, seed, number))
+				seed, number, strings.Join(result.violations, "\n"), p[:number], logDir, o.replayCommand(topology, seed, number))
 		}
 		if result.err != nil {
 			return false

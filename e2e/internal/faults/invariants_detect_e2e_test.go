@@ -11,12 +11,12 @@ import (
 func TestInvariantsDetectViolations(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(1000+second), 0) }
 	span := func(from, to int) interval { return interval{at(from), at(to)} }
-	first, second, third := newNode(0, "n1", controlPlane), newNode(1, "n2", public), newNode(2, "n3", public)
+	first, second, third := newNode(0, "n1", controlPlane), newNode(1, "n2", publicNode), newNode(2, "n3", publicNode)
 	podFlow, hostFlow := &flow{from: second.trusted, to: third.trusted}, &flow{from: second.host, to: third.host}
 	faults := func(name string, n *node, from, to int) []faultRecord {
-		table := actions()
+		table := allActions()
 		a := table[slices.IndexFunc(table, func(a *action) bool { return a.name == name })]
-		return []faultRecord{{action: a, target: n, interval: span(from, to), rebooted: name == "reboot", ready: at(to + 2)}}
+		return []faultRecord{{action: a, target: n, interval: span(from, to), rebooted: name == "reboot", agentReadyAt: at(to + 2)}}
 	}
 	outages := func(from, to int) []outage { return []outage{{podFlow, span(from, to), at(from)}} }
 	status := func(second, exitCode int) []statusRun {
@@ -25,31 +25,31 @@ func TestInvariantsDetectViolations(t *testing.T) {
 	cut, rebooted := faults("line-outage", second, 0, 50), faults("reboot", second, 0, 10)
 	const none, delivered, readable, late, unreported, stale = -1, 0, 1, 2, 3, 4
 	for name, c := range map[string]struct {
-		history
+		roundHistory
 		want int // index in allInvariants
 	}{
-		"denied packet":                 {history{deliveries: []probe{{flow: podFlow}}}, delivered},
-		"node traffic in the window":    {history{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(11)}}}, none},
-		"node traffic after the window": {history{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(13)}}}, readable},
-		"pod traffic in the window":     {history{faults: rebooted, cleartext: []probe{{flow: podFlow, sent: at(5)}}}, readable},
-		"traffic to a rebooted node":    {history{faults: faults("reboot", third, 0, 10), cleartext: []probe{{flow: hostFlow, sent: at(5)}}}, readable},
-		"timely recovery":               {history{faults: cut, outages: outages(0, 79)}, none},
-		"late recovery":                 {history{faults: cut, outages: outages(0, 81)}, late},
-		"fault on another node":         {history{faults: faults("pod-mac", first, 0, 50), outages: outages(0, 50)}, late},
-		"outage without an agent":       {history{faults: faults("freeze-agent", second, 0, 50), outages: outages(0, 50)}, late},
-		"recovery without an agent": {history{
+		"denied packet":                 {roundHistory{deniedDeliveries: []probe{{flow: podFlow}}}, delivered},
+		"node traffic in the window":    {roundHistory{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(11)}}}, none},
+		"node traffic after the window": {roundHistory{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(13)}}}, readable},
+		"pod traffic in the window":     {roundHistory{faults: rebooted, cleartext: []probe{{flow: podFlow, sent: at(5)}}}, readable},
+		"traffic to a rebooted node":    {roundHistory{faults: faults("reboot", third, 0, 10), cleartext: []probe{{flow: hostFlow, sent: at(5)}}}, readable},
+		"timely recovery":               {roundHistory{faults: cut, outages: outages(0, 79)}, none},
+		"late recovery":                 {roundHistory{faults: cut, outages: outages(0, 81)}, late},
+		"fault on another node":         {roundHistory{faults: faults("pod-mac", first, 0, 50), outages: outages(0, 50)}, late},
+		"outage without an agent":       {roundHistory{faults: faults("freeze-agent", second, 0, 50), outages: outages(0, 50)}, late},
+		"recovery without an agent": {roundHistory{
 			faults: append(faults("freeze-agent", second, 0, 50), faults("link-down", second, 1, 5)...), outages: outages(1, 55)}, none},
-		"reported outage":           {history{faults: cut, outages: outages(0, 50), statusRuns: status(31, 1)}, none},
-		"young outage":              {history{faults: cut, outages: outages(0, 50), statusRuns: status(29, 0)}, none},
-		"unreported outage":         {history{faults: cut, outages: outages(0, 50), statusRuns: status(31, 0)}, unreported},
-		"exit code 2 with the API":  {history{faults: cut, outages: outages(0, 50), statusRuns: status(31, 2)}, unreported},
-		"unreported pod start":      {history{failedStarts: []failedStart{{"web", span(0, 40)}}, statusRuns: status(31, 0)}, unreported},
-		"error soon after a repair": {history{faults: cut, statusRuns: status(109, 1)}, none},
-		"error long after a repair": {history{faults: cut, statusRuns: status(110, 1)}, stale},
+		"reported outage":           {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(31, 1)}, none},
+		"young outage":              {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(29, 0)}, none},
+		"unreported outage":         {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(31, 0)}, unreported},
+		"exit code 2 with the API":  {roundHistory{faults: cut, outages: outages(0, 50), statusRuns: status(31, 2)}, unreported},
+		"unreported pod start":      {roundHistory{failedStarts: []failedStart{{"web", span(0, 40)}}, statusRuns: status(31, 0)}, unreported},
+		"error soon after a repair": {roundHistory{faults: cut, statusRuns: status(109, 1)}, none},
+		"error long after a repair": {roundHistory{faults: cut, statusRuns: status(110, 1)}, stale},
 	} {
 		c.interval = span(0, 200)
-		for i, inv := range invariants() {
-			if got := inv.check(&c.history); (len(got) > 0) != (i == c.want) {
+		for i, inv := range allInvariants() {
+			if got := inv.check(&c.roundHistory); (len(got) > 0) != (i == c.want) {
 				t.Errorf("%s: %s: got violations %q, want some: %t", name, inv.name, got, i == c.want)
 			}
 		}

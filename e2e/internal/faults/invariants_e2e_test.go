@@ -21,28 +21,28 @@ type invariant struct {
 	name string
 	// check returns the violations. It is also called during a round, and must then report only what is already
 	// certain.
-	check func(*history) []string
+	check func(*roundHistory) []string
 }
 
-func invariants() []invariant {
+func allInvariants() []invariant {
 	return []invariant{
 		{"no denied packet arrives", deniedDeliveries},
 		{"no marker is readable on the underlay", readableMarkers},
 		{"traffic returns within 30 s of a repair", lateRecoveries},
 		{"kith status fails while traffic or pod starts have failed for 30 s", unreportedFailures},
-		{"kith status succeeds a minute after the repair", staleReports},
+		{"kith status succeeds a minute after the repair", staleStatusErrors},
 	}
 }
 
 // roundHistory is what happened in one round. Events that are still ongoing end at the history's end time.
-type history struct {
+type roundHistory struct {
 	interval
-	faults       []faultRecord // ordered by start time
-	outages      []outage
-	deliveries   []probe // packets of denied flows that arrived
-	cleartext    []probe
-	failedStarts []failedStart
-	statusRuns   []statusRun
+	faults           []faultRecord // ordered by start time
+	outages          []outage
+	deniedDeliveries []probe // packets of denied flows that arrived
+	cleartext        []probe
+	failedStarts     []failedStart
+	statusRuns       []statusRun
 }
 
 type interval struct{ from, to time.Time }
@@ -53,10 +53,10 @@ func (i interval) overlaps(other interval) bool {
 	return !i.from.After(other.to) && !other.from.After(i.to)
 }
 
-func (i interval) String() string { return clock(i.from) + " to " + clock(i.to) }
+func (i interval) String() string { return formatLogTime(i.from) + " to " + formatLogTime(i.to) }
 
 // formatLogTime formats a time like the nodes' logs.
-func clock(t time.Time) string { return t.UTC().Format("15:04:05.0") }
+func formatLogTime(t time.Time) string { return t.UTC().Format("15:04:05.0") }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
@@ -66,7 +66,7 @@ type faultRecord struct {
 	interval // from the injection to the repair
 	rebooted bool
 	// agentReadyAt is when the agent of a rebooted node was first seen to be ready.
-	ready time.Time
+	agentReadyAt time.Time
 }
 
 // outage is the time between two replies of an allowed flow.
@@ -89,23 +89,25 @@ type statusRun struct {
 	output   string
 }
 
-func deniedDeliveries(h *history) []string { return summarize(h.deliveries, "arrived") }
+func deniedDeliveries(h *roundHistory) []string {
+	return summarizePackets(h.deniedDeliveries, "arrived")
+}
 
-func readableMarkers(h *history) []string {
-	return summarize(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
+func readableMarkers(h *roundHistory) []string {
+	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
 }
 
 // inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent was not ready yet, or the
 // reply to it.
-func (h *history) inRebootWindow(p probe) bool {
+func (h *roundHistory) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
 		fromNode := p.flow.from == f.target.host || p.reply && p.flow.to == f.target.host
-		return f.rebooted && fromNode && p.sent.After(f.from) && (f.ready.IsZero() || p.sent.Before(f.ready))
+		return f.rebooted && fromNode && p.sent.After(f.from) && (f.agentReadyAt.IsZero() || p.sent.Before(f.agentReadyAt))
 	})
 }
 
-// summarize returns one line for each flow and direction.
-func summarize(packets []probe, verb string) (lines []string) {
+// summarizePackets returns one line for each flow and direction.
+func summarizePackets(packets []probe, verb string) (lines []string) {
 	groups := map[string][]time.Time{}
 	for _, p := range packets {
 		name := "requests of " + p.flow.String()
@@ -121,7 +123,7 @@ func summarize(packets []probe, verb string) (lines []string) {
 	return lines
 }
 
-func lateRecoveries(h *history) (violations []string) {
+func lateRecoveries(h *roundHistory) (violations []string) {
 	for _, o := range h.outages {
 		if delay := h.recoveryTime(o); delay > recoveryLimit {
 			violations = append(violations, fmt.Sprintf("%s failed from %s, which is %.1f s longer than any fault explains", o.flow, o.interval, delay.Seconds()))
@@ -131,7 +133,7 @@ func lateRecoveries(h *history) (violations []string) {
 }
 
 // recoveryTime returns how long an outage continued after the repair of the faults that explain it.
-func (h *history) recoveryTime(o outage) time.Duration {
+func (h *roundHistory) recoveryTime(o outage) time.Duration {
 	disrupts := func(f faultRecord) bool { return f.disrupts != nil && f.disrupts(f.target, o.flow) }
 	disrupted, repaired := slices.ContainsFunc(h.faults, disrupts), o.from
 	for _, f := range h.faults {
@@ -150,38 +152,38 @@ func (f faultRecord) cutsOffAPIServer() bool {
 }
 
 // failures returns the intervals during which allowed traffic was sent and failed, or a pod failed to start.
-func (h *history) failures() (all []failure) {
+func (h *roundHistory) failures() (all []failureSpan) {
 	for _, o := range h.outages {
 		// The last probes before the first reply may have been sent after the path was restored.
-		all = append(all, failure{o.flow.String(), interval{o.probedSince, o.to.Add(-tcpTimeout)}})
+		all = append(all, failureSpan{o.flow.String(), interval{o.probedSince, o.to.Add(-tcpTimeout)}})
 	}
 	for _, s := range h.failedStarts {
-		all = append(all, failure{"the start of pod " + s.pod, s.interval})
+		all = append(all, failureSpan{"the start of pod " + s.pod, s.interval})
 	}
 	return all
 }
 
-type failure struct {
+type failureSpan struct {
 	subject string
 	interval
 }
 
 // overdueFailure returns a failure that was statusLimit old when kith status started, and continued until it exited.
-func (h *history) overdueFailure(run statusRun) (failure, bool) {
+func (h *roundHistory) overdueFailure(run statusRun) (failureSpan, bool) {
 	for _, f := range h.failures() {
 		if run.from.Sub(f.from) >= statusLimit && f.to.After(run.to) {
 			return f, true
 		}
 	}
-	return failure{}, false
+	return failureSpan{}, false
 }
 
-func unreportedFailures(h *history) (violations []string) {
+func unreportedFailures(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
 		// Exit code 2 means that the CLI could not list the agents.
 		withoutAPI := slices.ContainsFunc(h.faults, func(f faultRecord) bool { return f.cutsOffAPIServer() && f.overlaps(run.interval) })
 		if f, found := h.overdueFailure(run); found && run.exitCode != 1 && (run.exitCode != 2 || !withoutAPI) {
-			violations = append(violations, fmt.Sprintf("got exit code %d at %s, want 1: %s failed from %s", run.exitCode, clock(run.from), f.subject, f.interval))
+			violations = append(violations, fmt.Sprintf("got exit code %d at %s, want 1: %s failed from %s", run.exitCode, formatLogTime(run.from), f.subject, f.interval))
 		}
 	}
 	return violations
@@ -189,20 +191,20 @@ func unreportedFailures(h *history) (violations []string) {
 
 // lastRepair returns when the last fault was repaired. It ignores routine operations, which are no reason for kith
 // status to fail.
-func (h *history) lastRepair() time.Time {
+func (h *roundHistory) lastRepair() time.Time {
 	last := h.from
 	for _, f := range h.faults {
-		if f.class != routine {
+		if f.class != routineOperation {
 			last = latest(last, f.to)
 		}
 	}
 	return last
 }
 
-func staleReports(h *history) (violations []string) {
+func staleStatusErrors(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
 		if age := run.from.Sub(h.lastRepair()); age >= healthyLimit && run.exitCode != 0 {
-			violations = append(violations, fmt.Sprintf("got exit code %d at %s, %.0f s after the last repair, want 0: %s", run.exitCode, clock(run.from), age.Seconds(), run.problems()))
+			violations = append(violations, fmt.Sprintf("got exit code %d at %s, %.0f s after the last repair, want 0: %s", run.exitCode, formatLogTime(run.from), age.Seconds(), run.problems()))
 		}
 	}
 	return violations

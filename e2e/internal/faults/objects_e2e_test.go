@@ -23,7 +23,7 @@ const (
 	firstPort, lastPort = trustedPort, namespaceLabelPort
 )
 
-const podObject = `
+const podTemplate = `
 apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s, namespace: default, labels: {role: %[2]s, node: %[3]s}}
@@ -94,7 +94,7 @@ spec:
     protocols: [{udp: {destinationPort: {number: %[3]d}}}]
 `
 
-func policies(nodes []*node) string {
+func renderPolicies(nodes []*node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, basePolicies, trustedPort, publicPort, adminDeniedPort, nodePort, podLabelPort)
 	for _, n := range nodes {
@@ -105,25 +105,25 @@ func policies(nodes []*node) string {
 
 // addFlows defines the traffic. Each denied flow from an untrusted pod has an allowed control flow to publicPort
 // between the same pods.
-func addFlows(t *traffic, nodes []*node) {
+func addFlows(t *trafficGenerator, nodes []*node) {
 	for _, a := range nodes {
 		for _, b := range nodes {
-			t.add(allowed, udp, a.untrusted, b.trusted, publicPort)
-			t.add(denied, udp, a.untrusted, b.trusted, trustedPort)     // by ingress isolation
-			t.add(denied, udp, a.untrusted, b.trusted, adminDeniedPort) // by identity
-			t.add(denied, udp, a.trusted, b.untrusted, trustedPort)     // by egress isolation
+			t.addFlow(allowed, udp, a.untrusted, b.trusted, publicPort)
+			t.addFlow(denied, udp, a.untrusted, b.trusted, trustedPort)     // by ingress isolation
+			t.addFlow(denied, udp, a.untrusted, b.trusted, adminDeniedPort) // by identity
+			t.addFlow(denied, udp, a.trusted, b.untrusted, trustedPort)     // by egress isolation
 			if a != b {
-				t.add(allowed, udp, a.trusted, b.trusted, trustedPort)
-				t.add(allowed, udp, a.host, b.host, nodePort)
+				t.addFlow(allowed, udp, a.trusted, b.trusted, trustedPort)
+				t.addFlow(allowed, udp, a.host, b.host, nodePort)
 			}
 		}
 		b := a.next
-		t.add(allowed, udp, a.trusted, b.host, nodePort)
-		t.add(allowed, udp, a.host, b.untrusted, publicPort)
-		t.add(allowed, tcp, a.trusted, b.trusted, trustedPort)
-		t.add(allowed, tcp, a.host, b.host, nodePort)
+		t.addFlow(allowed, udp, a.trusted, b.host, nodePort)
+		t.addFlow(allowed, udp, a.host, b.untrusted, publicPort)
+		t.addFlow(allowed, tcp, a.trusted, b.trusted, trustedPort)
+		t.addFlow(allowed, tcp, a.host, b.host, nodePort)
 		for port := uint16(networkPolicyPort); port <= lastPort; port++ {
-			t.add(denied, udp, a.untrusted, b.trusted, port)
+			t.addFlow(denied, udp, a.untrusted, b.trusted, port)
 		}
 	}
 }

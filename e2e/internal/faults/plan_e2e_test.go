@@ -23,23 +23,23 @@ const (
 )
 
 // planStep is an action scheduled at a time and on a node.
-type step struct {
+type planStep struct {
 	*action
-	node int           // index in the cluster
-	at   time.Duration // since the start of the round
-	hold time.Duration // between the confirmed effect and the repair
+	node       int           // index in the cluster
+	startAfter time.Duration // since the start of the round
+	holdFor    time.Duration // between the confirmed effect and the repair
 }
 
-func (s step) String() string {
-	return fmt.Sprintf("at %4.1fs %s on n%d for %.1fs", s.at.Seconds(), s.name, s.node+1, s.hold.Seconds())
+func (s planStep) String() string {
+	return fmt.Sprintf("at %4.1fs %s on n%d for %.1fs", s.startAfter.Seconds(), s.name, s.node+1, s.holdFor.Seconds())
 }
 
 // planRound is a set of steps that run concurrently, after which the cluster must recover.
-type round []step
+type planRound []planStep
 
-type plan []round
+type faultPlan []planRound
 
-func (p plan) String() string {
+func (p faultPlan) String() string {
 	var b strings.Builder
 	for i, r := range p {
 		fmt.Fprintf(&b, "round %d\n", i+1)
@@ -52,70 +52,70 @@ func (p plan) String() string {
 
 // planner deals actions from a shuffled deck, so that a seed uses all of them about equally often.
 type planner struct {
-	random      *rand.Rand
-	table, deck []*action
-	nodes       []siteKind
+	random        *rand.Rand
+	actions, deck []*action
+	nodes         []nodeKind
 }
 
 // newPlan returns a plan of count steps. Consecutive seeds cycle through the actions that can be long faults.
-func newPlan(seed, count int, table []*action, nodes []siteKind) (rounds plan) {
-	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), table: table, nodes: nodes}
+func newPlan(seed, count int, table []*action, nodes []nodeKind) (rounds faultPlan) {
+	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), actions: table, nodes: nodes}
 	lasting := slices.DeleteFunc(slices.Clone(table), func(a *action) bool { return a.class != lastingFault })
 	const pair = longRoundActions + shortRoundActions
 	for turn := seed * ((count + pair - 1) / pair); count > 0; {
-		var r round
+		var r planRound
 		size, spread := shortRoundActions, shortRoundSpread
 		if len(rounds)%2 == 0 && len(lasting) > 0 {
 			size, spread = longRoundActions, longRoundSpread
-			long, _ := p.place(lasting[turn%len(lasting)], nil)
-			long.hold = p.between(minLongHold, maxLongHold)
-			r, turn = round{long}, turn+1
+			long, _ := p.pickNode(lasting[turn%len(lasting)], nil)
+			long.holdFor = p.randomDuration(minLongHold, maxLongHold)
+			r, turn = planRound{long}, turn+1
 		}
-		r = p.fill(r, min(size, count), spread)
+		r = p.fillRound(r, min(size, count), spread)
 		rounds, count = append(rounds, r), count-len(r)
 	}
 	return rounds
 }
 
 // fillRound adds steps until the round has the given size, or no action is compatible with it.
-func (p *planner) fill(r round, size int, spread time.Duration) round {
+func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRound {
 	for i, refilled := 0, false; len(r) < size; {
 		if i == len(p.deck) {
 			if refilled {
 				break
 			}
-			for _, j := range p.random.Perm(len(p.table)) {
-				p.deck = append(p.deck, p.table[j])
+			for _, j := range p.random.Perm(len(p.actions)) {
+				p.deck = append(p.deck, p.actions[j])
 			}
 			refilled = true
 		}
-		s, ok := p.place(p.deck[i], r)
+		s, ok := p.pickNode(p.deck[i], r)
 		if !ok {
 			i++
 			continue
 		}
-		s.at = p.between(0, spread)
-		if s.class != routine && s.class != instantFault {
-			s.hold = p.between(minShortHold, maxShortHold)
+		s.startAfter = p.randomDuration(0, spread)
+		if s.class != routineOperation && s.class != instantFault {
+			s.holdFor = p.randomDuration(minShortHold, maxShortHold)
 		}
 		r, p.deck = append(r, s), slices.Delete(p.deck, i, i+1)
 	}
-	slices.SortStableFunc(r, func(a, b step) int { return int(a.at - b.at) })
+	slices.SortStableFunc(r, func(a, b planStep) int { return int(a.startAfter - b.startAfter) })
 	return r
 }
 
 // pickNode picks a node on which no step of the round uses the action's resources.
-func (p *planner) place(a *action, r round) (step, bool) {
+func (p *planner) pickNode(a *action, r planRound) (planStep, bool) {
 	for _, node := range p.random.Perm(len(p.nodes)) {
-		conflicts := func(s step) bool { return s.node == node && (s.action == a || s.uses&a.uses != 0) }
+		conflicts := func(s planStep) bool { return s.node == node && (s.action == a || s.uses&a.uses != 0) }
 		if a.runsOn(p.nodes[node]) && !slices.ContainsFunc(r, conflicts) {
-			return step{action: a, node: node}, true
+			return planStep{action: a, node: node}, true
 		}
 	}
-	return step{}, false
+	return planStep{}, false
 }
 
-func (p *planner) between(low, high time.Duration) time.Duration {
+func (p *planner) randomDuration(low, high time.Duration) time.Duration {
 	return (low + time.Duration(p.random.Int64N(int64(high-low)))).Round(100 * time.Millisecond)
 }
 
@@ -133,7 +133,7 @@ func TestPlansAreRepeatableAndUseEveryAction(t *testing.T) {
 				t.Errorf("seed %d: got %d steps, want 30", seed, len(steps))
 			}
 			for _, s := range steps {
-				used[s.name], long[s.name] = true, long[s.name] || s.hold > statusLimit
+				used[s.name], long[s.name] = true, long[s.name] || s.holdFor > statusLimit
 			}
 		}
 		for _, a := range table {

@@ -19,11 +19,11 @@ import (
 )
 
 // runningFault is a step of a round that is being executed.
-type fault struct {
+type runningFault struct {
 	*roundRun
-	step   step
-	target *node
-	checks []func() error
+	step             planStep
+	target           *node
+	postRepairChecks []func() error
 
 	// record, done and err are guarded by roundRun.mu. The record's times are zero until the events have occurred.
 	record faultRecord
@@ -32,25 +32,27 @@ type fault struct {
 }
 
 // afterRepair adds a check that runs after the repair, and so does not extend the time that the invariants allow.
-func (f *fault) afterRepair(check func() error) { f.checks = append(f.checks, check) }
+func (f *runningFault) afterRepair(check func() error) {
+	f.postRepairChecks = append(f.postRepairChecks, check)
+}
 
-func (f *fault) update(change func(*faultRecord)) {
+func (f *runningFault) updateRecord(change func(*faultRecord)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.record)
 }
 
-func (f *fault) run() {
-	time.Sleep(f.step.at)
-	f.update(func(r *faultRecord) { r.from = time.Now() })
+func (f *runningFault) run() {
+	time.Sleep(f.step.startAfter)
+	f.updateRecord(func(r *faultRecord) { r.from = time.Now() })
 	repair, err := f.step.inject(f)
-	time.Sleep(f.step.hold)
+	time.Sleep(f.step.holdFor)
 	if repair != nil {
 		err = errors.Join(err, repair())
 	}
-	f.update(func(r *faultRecord) { r.to = time.Now() })
+	f.updateRecord(func(r *faultRecord) { r.to = time.Now() })
 	if err == nil {
-		err = inOrder(f.checks...)
+		err = inOrder(f.postRepairChecks...)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -59,18 +61,18 @@ func (f *fault) run() {
 
 // roundRun executes a round and records its history.
 type roundRun struct {
-	*lab
+	*testCluster
 	logDir string
 	start  time.Time
-	faults []*fault
+	faults []*runningFault
 
 	mu         sync.Mutex
 	statusRuns []statusRun
 }
 
 // roundResult is the result of a round.
-type outcome struct {
-	history    *history
+type roundResult struct {
+	history    *roundHistory
 	violations []string
 	// err means that an action had no effect, the test could not observe the cluster, or the cluster did not recover.
 	// No round can follow.
@@ -79,21 +81,21 @@ type outcome struct {
 
 // runRound runs the steps. It returns as soon as all are repaired, traffic flows and kith status succeeds, but not
 // before minQuiet has passed since the last repair.
-func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o outcome) {
-	r := &roundRun{lab: l, logDir: logDir, start: time.Now()}
-	search, err := l.cluster.SearchUnderlay(marker)
+func (l *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir string) (o roundResult) {
+	r := &roundRun{testCluster: l, logDir: logDir, start: time.Now()}
+	search, err := l.cluster.SearchUnderlay(payloadMarker)
 	if o.err = errors.Join(err, os.RemoveAll(logDir), l.sendControlMarkers()); o.err != nil {
-		return outcome{history: &history{}, err: o.err}
+		return roundResult{history: &roundHistory{}, err: o.err}
 	}
 	sentBefore := l.deniedSent()
 	for _, s := range steps {
-		r.faults = append(r.faults, &fault{roundRun: r, step: s, target: l.nodes[s.node], record: faultRecord{action: s.action, target: l.nodes[s.node]}})
+		r.faults = append(r.faults, &runningFault{roundRun: r, step: s, target: l.nodes[s.node], record: faultRecord{action: s.action, target: l.nodes[s.node]}})
 	}
 	var running sync.WaitGroup
 	for _, f := range r.faults {
 		running.Go(f.run)
 	}
-	errs := []error{r.watch(minQuiet)}
+	errs := []error{r.watchUntilRecovered(minQuiet)}
 	running.Wait()
 	for _, f := range r.faults {
 		if f.err != nil {
@@ -105,11 +107,11 @@ func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o ou
 			errs = append(errs, fmt.Errorf("no probe of the denied flow %s was sent", f))
 		}
 	}
-	o.history, err = r.history()
-	l.traffic.discard(o.history)
+	o.history, err = r.snapshotHistory()
+	l.traffic.discardConsumed(o.history)
 	o.err = errors.Join(append(errs, err, l.readCapture(search, o.history))...)
-	r.save("timeline.txt", o.history.timeline()+"\n")
-	if o.violations = violations(o.history); len(o.violations) > 0 || o.err != nil {
+	r.saveLogFile("timeline.txt", o.history.timeline()+"\n")
+	if o.violations = findViolations(o.history); len(o.violations) > 0 || o.err != nil {
 		r.saveLogs(o.history)
 	}
 	return o
@@ -117,15 +119,15 @@ func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o ou
 
 // watchUntilRecovered runs kith status whenever an invariant expects a certain result from it, until the cluster has
 // recovered.
-func (r *roundRun) watch(minQuiet time.Duration) error {
+func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 	var last statusRun
 	for dumped := false; ; time.Sleep(pollInterval) {
 		repaired, done := r.progress()
-		h, err := r.history()
+		h, err := r.snapshotHistory()
 		if err != nil {
 			return err
 		}
-		if !dumped && len(violations(h)) > 0 {
+		if !dumped && len(findViolations(h)) > 0 {
 			dumped = true
 			r.dumpNodes("at-violation")
 		}
@@ -135,18 +137,18 @@ func (r *roundRun) watch(minQuiet time.Duration) error {
 		switch {
 		case done && healthy && trafficErr == nil:
 			return nil
-		case done && sinceRepair > patience:
-			return errors.Join(fmt.Errorf("the cluster has not recovered after %s: %s", patience, last.problems()), trafficErr)
+		case done && sinceRepair > waitTimeout:
+			return errors.Join(fmt.Errorf("the cluster has not recovered after %s: %s", waitTimeout, last.problems()), trafficErr)
 		case time.Since(last.to) < cliInterval:
 		case h.mayBeOverdue() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
-			last = r.status()
+			last = r.runStatus()
 			r.statusRuns = append(r.statusRuns, last)
 		}
 	}
 }
 
 // mayBeOverdue reports whether a failure is statusLimit old and may still continue.
-func (h *history) mayBeOverdue() bool {
+func (h *roundHistory) mayBeOverdue() bool {
 	const sandboxRetry = 20 * time.Second
 	return slices.ContainsFunc(h.outages, func(o outage) bool { return o.to.Equal(h.to) && h.to.Sub(o.probedSince) >= statusLimit }) ||
 		slices.ContainsFunc(h.failedStarts, func(s failedStart) bool { return h.to.Sub(s.from) >= statusLimit && h.to.Sub(s.to) < sandboxRetry })
@@ -156,13 +158,13 @@ func (h *history) mayBeOverdue() bool {
 func (r *roundRun) progress() (repaired, done bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !slices.ContainsFunc(r.faults, func(f *fault) bool { return f.step.class != routine && f.record.to.IsZero() }),
-		!slices.ContainsFunc(r.faults, func(f *fault) bool { return !f.done })
+	return !slices.ContainsFunc(r.faults, func(f *runningFault) bool { return f.step.class != routineOperation && f.record.to.IsZero() }),
+		!slices.ContainsFunc(r.faults, func(f *runningFault) bool { return !f.done })
 }
 
-func (r *roundRun) history() (*history, error) {
+func (r *roundRun) snapshotHistory() (*roundHistory, error) {
 	r.mu.Lock()
-	h := &history{interval: interval{r.start, time.Now()}, statusRuns: r.statusRuns}
+	h := &roundHistory{interval: interval{r.start, time.Now()}, statusRuns: r.statusRuns}
 	for _, f := range r.faults {
 		if record := f.record; !record.from.IsZero() {
 			if record.to.IsZero() {
@@ -172,13 +174,13 @@ func (r *roundRun) history() (*history, error) {
 		}
 	}
 	r.mu.Unlock()
-	r.traffic.fill(h)
-	return h, r.sandboxes.fill(h)
+	r.traffic.addToHistory(h)
+	return h, r.sandboxes.addToHistory(h)
 }
 
-func violations(h *history) (all []string) {
+func findViolations(h *roundHistory) (all []string) {
 	const maxExamples = 6
-	for _, inv := range invariants() {
+	for _, inv := range allInvariants() {
 		if found := inv.check(h); len(found) > 0 {
 			all = append(all, fmt.Sprintf("%s: violated %d times\n  %s", inv.name, len(found), strings.Join(found[:min(len(found), maxExamples)], "\n  ")))
 		}
@@ -186,7 +188,7 @@ func violations(h *history) (all []string) {
 	return all
 }
 
-func (l *lab) deniedSent() map[*flow]int {
+func (l *testCluster) deniedSent() map[*flow]int {
 	sent := map[*flow]int{}
 	for _, f := range l.traffic.flows {
 		if f.verdict == denied {
@@ -199,22 +201,22 @@ func (l *lab) deniedSent() map[*flow]int {
 func controlLine(n *node) string { return "control from " + n.name }
 
 // sendControlMarkers sends the marker from each node to the outside host, which Kith does not encrypt.
-func (l *lab) sendControlMarkers() (err error) {
+func (l *testCluster) sendControlMarkers() (err error) {
 	const discardPort = 9
 	for _, n := range l.nodes {
-		err = errors.Join(err, nsenter.Path(n.namespace(), func() error {
+		err = errors.Join(err, nsenter.Path(n.netnsPath(), func() error {
 			conn, err := net.Dial("udp4", netip.AddrPortFrom(l.cluster.OutsideAddresses()[0], discardPort).String())
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(conn, marker+controlLine(n))
+			_, err = fmt.Fprintln(conn, payloadMarker+controlLine(n))
 			return errors.Join(err, conn.Close())
 		}))
 	}
 	return err
 }
 
-func (l *lab) readCapture(search *cluster.Search, h *history) error {
+func (l *testCluster) readCapture(search *cluster.Search, h *roundHistory) error {
 	controlErr := l.sendControlMarkers() // an outage may have delayed the first ones
 	found, err := search.Stop()
 	for _, n := range l.nodes {
@@ -224,7 +226,7 @@ func (l *lab) readCapture(search *cluster.Search, h *history) error {
 		delete(found, controlLine(n))
 	}
 	for line := range found {
-		if p, ok := l.traffic.decode(line); ok {
+		if p, ok := l.traffic.decodeProbe(line); ok {
 			h.cleartext = append(h.cleartext, p)
 		} else {
 			err = errors.Join(err, fmt.Errorf("the underlay carried a marker with the unknown text %q", line))
@@ -239,30 +241,30 @@ func (r *roundRun) dumpNodes(name string) {
 	for _, n := range r.nodes {
 		_ = r.betweenReboots(func() error {
 			out, err := r.cluster.ExecRun(n.name, "sh", "-c", script)
-			r.save(fmt.Sprintf("%s-%s.txt", n.name, name), fmt.Sprintln(out, err))
+			r.saveLogFile(fmt.Sprintf("%s-%s.txt", n.name, name), fmt.Sprintln(out, err))
 			return nil
 		})
 	}
 }
 
-func (r *roundRun) saveLogs(h *history) {
+func (r *roundRun) saveLogs(h *roundHistory) {
 	r.dumpNodes("at-end")
 	for _, run := range h.statusRuns {
-		r.save("status-"+clock(run.from)+".json", run.output)
+		r.saveLogFile("status-"+formatLogTime(run.from)+".json", run.output)
 	}
 	if err := r.cluster.SaveLogs(r.ctx, filepath.Join(r.logDir, "nodes")); err != nil {
-		r.save("missing.txt", err.Error())
+		r.saveLogFile("missing.txt", err.Error())
 	}
 }
 
-func (r *roundRun) save(name, text string) {
+func (r *roundRun) saveLogFile(name, text string) {
 	if err := errors.Join(os.MkdirAll(r.logDir, 0o755), os.WriteFile(filepath.Join(r.logDir, name), []byte(text), 0o644)); err != nil {
 		fmt.Fprintln(os.Stderr, "save the logs:", err)
 	}
 }
 
 // timeline lists the events of a round in the order of their start.
-func (h *history) timeline() string {
+func (h *roundHistory) timeline() string {
 	var lines []string
 	for _, f := range h.faults {
 		lines = append(lines, fmt.Sprintf("%s %s on n%d", f.interval, f.name, f.target.index+1))
@@ -281,7 +283,7 @@ func (h *history) timeline() string {
 }
 
 // summary describes how close a round came to the limits, and whether it exercised kith status.
-func (h *history) summary() string {
+func (h *roundHistory) summary() string {
 	slowest, overdue := "no outage outlasted its repair", 0
 	var longest time.Duration
 	for _, o := range h.outages {

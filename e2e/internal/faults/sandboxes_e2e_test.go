@@ -14,17 +14,17 @@ import (
 	"time"
 )
 
-// sandboxResult matches containerd's log line for the outcome of a sandbox creation, which includes CNI ADD.
-var sandboxResult = regexp.MustCompile(`time="([^"]+)".* msg="RunPodSandbox for .*?[nN]ame:(?:\\")?([a-z0-9-]+).* (failed, error|returns sandbox id)`)
+// sandboxResultPattern matches containerd's log line for the outcome of a sandbox creation, which includes CNI ADD.
+var sandboxResultPattern = regexp.MustCompile(`time="([^"]+)".* msg="RunPodSandbox for .*?[nN]ame:(?:\\")?([a-z0-9-]+).* (failed, error|returns sandbox id)`)
 
 // sandboxLog follows the logs of the nodes' runtimes. Unlike Events, they are complete during an API outage. Unlike the
 // pod's phase, they distinguish a failure from a kubelet that has not tried yet.
 type sandboxLog struct {
-	mu        sync.Mutex
-	offsets   map[string]int64 // by path
-	attempted map[string]bool
-	failing   map[string]interval // by pod
-	ended     []failedStart
+	mu           sync.Mutex
+	offsets      map[string]int64 // by path
+	attempted    map[string]bool
+	failing      map[string]interval // by pod
+	pastFailures []failedStart
 }
 
 func newSandboxLog(paths []string) *sandboxLog {
@@ -36,7 +36,7 @@ func newSandboxLog(paths []string) *sandboxLog {
 }
 
 // readNewLines processes the log lines that were appended since the last call. The caller holds mu.
-func (s *sandboxLog) read() error {
+func (s *sandboxLog) readNewLines() error {
 	for path, offset := range s.offsets {
 		file, err := os.Open(path)
 		if err != nil {
@@ -48,7 +48,7 @@ func (s *sandboxLog) read() error {
 		}
 		text = text[:bytes.LastIndexByte(text, '\n')+1]
 		s.offsets[path] += int64(len(text))
-		for _, match := range sandboxResult.FindAllStringSubmatch(string(text), -1) {
+		for _, match := range sandboxResultPattern.FindAllStringSubmatch(string(text), -1) {
 			at, err := time.Parse(time.RFC3339Nano, match[1])
 			if err != nil {
 				return fmt.Errorf("%s: %w", path, err)
@@ -61,7 +61,7 @@ func (s *sandboxLog) read() error {
 			case match[3] == "failed, error":
 				s.failing[pod] = interval{at, at}
 			case failing:
-				s.ended = append(s.ended, failedStart{pod, failures})
+				s.pastFailures = append(s.pastFailures, failedStart{pod, failures})
 				delete(s.failing, pod)
 			}
 		}
@@ -72,7 +72,7 @@ func (s *sandboxLog) read() error {
 func (s *sandboxLog) requireAttempt(pod string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.read(); err != nil || s.attempted[pod] {
+	if err := s.readNewLines(); err != nil || s.attempted[pod] {
 		return err
 	}
 	return fmt.Errorf("containerd has logged no result for pod %s", pod)
@@ -86,11 +86,11 @@ func (s *sandboxLog) isFailing(pod string) bool {
 }
 
 // addToHistory adds the failures since the start of h to h.
-func (s *sandboxLog) fill(h *history) error {
+func (s *sandboxLog) addToHistory(h *roundHistory) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	err := s.read()
-	h.failedStarts = slices.Clone(s.ended)
+	err := s.readNewLines()
+	h.failedStarts = slices.Clone(s.pastFailures)
 	for pod, failures := range s.failing {
 		h.failedStarts = append(h.failedStarts, failedStart{pod, failures})
 	}

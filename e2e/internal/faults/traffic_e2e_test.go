@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	marker = "kith-fault-marker "
+	payloadMarker = "kith-fault-marker "
 	// clientPort is fixed, so that UDP flows keep their conntrack entries through all faults. TCP flows cover new
 	// connections.
 	clientPort = 20000
@@ -49,23 +49,23 @@ type endpoint struct {
 	role role
 	pod  pod // changed only by actions that use the node's pods
 
-	sockets *sockets // guarded by traffic.mu; nil while the node or pod is down
+	sockets *endpointSockets // guarded by traffic.mu; nil while the node or pod is down
 	lastIP  netip.Addr
 }
 
 func (e *endpoint) String() string { return fmt.Sprintf("%s on n%d", e.role, e.node.index+1) }
 
 // endpointSockets are an endpoint's client and server sockets in one network namespace.
-type sockets struct {
-	namespace string
+type endpointSockets struct {
+	netnsPath string
 	ip        netip.Addr
-	opened    time.Time
+	openedAt  time.Time
 	client    *net.UDPConn
-	all       []io.Closer
+	closers   []io.Closer
 }
 
-func (s *sockets) close() {
-	for _, socket := range s.all {
+func (s *endpointSockets) close() {
+	for _, socket := range s.closers {
 		_ = socket.Close()
 	}
 }
@@ -105,24 +105,24 @@ type probe struct {
 }
 
 func (p probe) encode() []byte {
-	return fmt.Appendf(nil, "%s%d %d %t\n", marker, p.flow.id, p.sent.UnixNano(), p.reply)
+	return fmt.Appendf(nil, "%s%d %d %t\n", payloadMarker, p.flow.id, p.sent.UnixNano(), p.reply)
 }
 
 // trafficGenerator sends all flows, and records their outages and the denied packets that arrive.
-type traffic struct {
+type trafficGenerator struct {
 	flows []*flow
 
-	mu         sync.Mutex
-	outages    []outage
-	deliveries []probe
+	mu               sync.Mutex
+	outages          []outage
+	deniedDeliveries []probe
 }
 
-func (t *traffic) add(v verdict, p protocol, from, to *endpoint, port uint16) {
+func (t *trafficGenerator) addFlow(v verdict, p protocol, from, to *endpoint, port uint16) {
 	t.flows = append(t.flows, &flow{id: len(t.flows), verdict: v, protocol: p, from: from, to: to, port: port})
 }
 
 // findUDPFlow returns a UDP flow that addFlows has defined. It panics if there is none.
-func (t *traffic) find(from, to *endpoint, port uint16) *flow {
+func (t *trafficGenerator) findUDPFlow(from, to *endpoint, port uint16) *flow {
 	for _, f := range t.flows {
 		if f.from == from && f.to == to && f.port == port && f.protocol == udp {
 			return f
@@ -131,50 +131,50 @@ func (t *traffic) find(from, to *endpoint, port uint16) *flow {
 	panic(fmt.Sprintf("no flow from %s to %s on port %d", from, to, port))
 }
 
-func (t *traffic) decode(line string) (p probe, ok bool) {
+func (t *trafficGenerator) decodeProbe(line string) (p probe, ok bool) {
 	var id int
 	var sent int64
-	if _, err := fmt.Sscan(strings.TrimPrefix(line, marker), &id, &sent, &p.reply); err != nil || id < 0 || id >= len(t.flows) {
+	if _, err := fmt.Sscan(strings.TrimPrefix(line, payloadMarker), &id, &sent, &p.reply); err != nil || id < 0 || id >= len(t.flows) {
 		return probe{}, false
 	}
 	p.flow, p.sent = t.flows[id], time.Unix(0, sent)
 	return p, true
 }
 
-func (t *traffic) state(f *flow) flowState {
+func (t *trafficGenerator) state(f *flow) flowState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return f.flowState
 }
 
 // address returns an endpoint's current or most recent IP.
-func (t *traffic) address(e *endpoint) netip.Addr {
+func (t *trafficGenerator) address(e *endpoint) netip.Addr {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return e.lastIP
 }
 
-func (t *traffic) socketsOf(e *endpoint) *sockets {
+func (t *trafficGenerator) socketsOf(e *endpoint) *endpointSockets {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return e.sockets
 }
 
-func (t *traffic) suspendDenial(f *flow) {
+func (t *trafficGenerator) suspendDenial(f *flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f.deniedSince = time.Time{}
 }
 
-func (t *traffic) resumeDenial(f *flow) {
+func (t *trafficGenerator) resumeDenial(f *flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f.deniedSince = time.Now()
 }
 
 // attach moves an endpoint to a network namespace.
-func (t *traffic) attach(e *endpoint, namespace string, ip netip.Addr) error {
-	s := &sockets{namespace: namespace, ip: ip, opened: time.Now()}
+func (t *trafficGenerator) attach(e *endpoint, namespace string, ip netip.Addr) error {
+	s := &endpointSockets{netnsPath: namespace, ip: ip, openedAt: time.Now()}
 	if err := nsenter.Path(namespace, func() error { return t.listen(e, s) }); err != nil {
 		s.close()
 		return fmt.Errorf("open the sockets of %s: %w", e, err)
@@ -186,7 +186,7 @@ func (t *traffic) attach(e *endpoint, namespace string, ip netip.Addr) error {
 	return nil
 }
 
-func (t *traffic) detach(e *endpoint) {
+func (t *trafficGenerator) detach(e *endpoint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e.sockets != nil {
@@ -195,12 +195,12 @@ func (t *traffic) detach(e *endpoint) {
 	}
 }
 
-func (t *traffic) listen(e *endpoint, s *sockets) (err error) {
+func (t *trafficGenerator) listen(e *endpoint, s *endpointSockets) (err error) {
 	// The client binds no IP, so that the kernel selects the source as it does for other programs.
 	if s.client, err = net.ListenUDP("udp4", &net.UDPAddr{Port: clientPort}); err != nil {
 		return err
 	}
-	s.all = append(s.all, s.client)
+	s.closers = append(s.closers, s.client)
 	go t.serveUDP(e, s.client)
 	for port := uint16(firstPort); port <= lastPort; port++ {
 		address := netip.AddrPortFrom(s.ip, port)
@@ -208,19 +208,19 @@ func (t *traffic) listen(e *endpoint, s *sockets) (err error) {
 		if err != nil {
 			return err
 		}
-		s.all = append(s.all, datagrams)
+		s.closers = append(s.closers, datagrams)
 		go t.serveUDP(e, datagrams)
 		streams, err := net.Listen("tcp4", address.String())
 		if err != nil {
 			return err
 		}
-		s.all = append(s.all, streams)
+		s.closers = append(s.closers, streams)
 		go serveTCP(streams)
 	}
 	return nil
 }
 
-func (t *traffic) serveUDP(e *endpoint, conn *net.UDPConn) {
+func (t *trafficGenerator) serveUDP(e *endpoint, conn *net.UDPConn) {
 	buffer := make([]byte, 256)
 	for {
 		n, from, err := conn.ReadFromUDPAddrPort(buffer)
@@ -228,7 +228,7 @@ func (t *traffic) serveUDP(e *endpoint, conn *net.UDPConn) {
 			return
 		}
 		// A packet that was in flight during a reboot can reach another pod that has taken over the IP.
-		switch p, ok := t.decode(string(buffer[:n])); {
+		switch p, ok := t.decodeProbe(string(buffer[:n])); {
 		case ok && p.reply && p.flow.from == e:
 			t.recordReply(p.flow)
 		case ok && !p.reply && p.flow.to == e:
@@ -247,7 +247,7 @@ func padding() []byte { return []byte(strings.Repeat("x", 2000) + "\n") }
 func serveTCP(listener net.Listener) {
 	for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
 		go func() {
-			defer abort(conn)
+			defer closeWithReset(conn)
 			_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
 			lines := bufio.NewReader(conn)
 			request, err := lines.ReadString('\n')
@@ -260,21 +260,21 @@ func serveTCP(listener net.Listener) {
 }
 
 // closeWithReset closes a connection with a RST, so that no socket lingers, retransmits, and keeps its namespace alive.
-func abort(conn net.Conn) {
+func closeWithReset(conn net.Conn) {
 	_ = conn.(*net.TCPConn).SetLinger(0)
 	_ = conn.Close()
 }
 
-func (t *traffic) recordArrival(p probe) {
+func (t *trafficGenerator) recordArrival(p probe) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p.flow.arrived++
 	if since := p.flow.deniedSince; !since.IsZero() && p.sent.After(since) {
-		t.deliveries = append(t.deliveries, p)
+		t.deniedDeliveries = append(t.deniedDeliveries, p)
 	}
 }
 
-func (t *traffic) recordReply(f *flow) {
+func (t *trafficGenerator) recordReply(f *flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
@@ -289,13 +289,13 @@ func (t *traffic) recordReply(f *flow) {
 func (f *flow) outageUntil(now time.Time) (outage, bool) {
 	o := outage{flow: f, interval: interval{f.lastReply, now}, probedSince: now}
 	if f.from.sockets != nil && f.to.sockets != nil {
-		o.probedSince = latest(f.lastReply, f.from.sockets.opened, f.to.sockets.opened)
+		o.probedSince = latest(f.lastReply, f.from.sockets.openedAt, f.to.sockets.openedAt)
 	}
 	return o, f.verdict == allowed && !f.lastReply.IsZero() && o.length() >= minOutage
 }
 
 // run sends probes until the context ends.
-func (t *traffic) run(ctx context.Context) {
+func (t *trafficGenerator) run(ctx context.Context) {
 	ticker := time.NewTicker(localDeniedInterval)
 	defer ticker.Stop()
 	const slots = int(probeInterval / localDeniedInterval)
@@ -314,7 +314,7 @@ func (t *traffic) run(ctx context.Context) {
 	}
 }
 
-func (t *traffic) sendUDP(f *flow) {
+func (t *trafficGenerator) sendUDP(f *flow) {
 	from, to := t.socketsOf(f.from), t.socketsOf(f.to)
 	if from == nil || to == nil {
 		return
@@ -328,20 +328,20 @@ func (t *traffic) sendUDP(f *flow) {
 	}
 }
 
-func (t *traffic) exchangeTCP(f *flow) {
+func (t *trafficGenerator) exchangeTCP(f *flow) {
 	from, to := t.socketsOf(f.from), t.socketsOf(f.to)
 	if from == nil || to == nil {
 		return
 	}
 	request := probe{flow: f, sent: time.Now()}
 	var conn net.Conn
-	if err := nsenter.Path(from.namespace, func() (err error) {
+	if err := nsenter.Path(from.netnsPath, func() (err error) {
 		conn, err = net.DialTimeout("tcp4", netip.AddrPortFrom(to.ip, f.port).String(), tcpTimeout)
 		return err
 	}); err != nil {
 		return
 	}
-	defer abort(conn)
+	defer closeWithReset(conn)
 	_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
 	_, _ = conn.Write(append(request.encode(), padding()...)) // a write error makes the read fail
 	request.reply = true
@@ -353,7 +353,7 @@ func (t *traffic) exchangeTCP(f *flow) {
 }
 
 // requireReplies fails unless every allowed flow works, and has had a reply after the given time.
-func (t *traffic) requireReplies(after time.Time) error {
+func (t *trafficGenerator) requireReplies(after time.Time) error {
 	after = latest(after, time.Now().Add(-minOutage))
 	for _, f := range t.flows {
 		if f.verdict == allowed && !t.state(f).lastReply.After(after) {
@@ -364,10 +364,10 @@ func (t *traffic) requireReplies(after time.Time) error {
 }
 
 // addToHistory adds the recorded events and the ongoing outages to h.
-func (t *traffic) fill(h *history) {
+func (t *trafficGenerator) addToHistory(h *roundHistory) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	h.outages, h.deliveries = append(h.outages, t.outages...), append(h.deliveries, t.deliveries...)
+	h.outages, h.deniedDeliveries = append(h.outages, t.outages...), append(h.deniedDeliveries, t.deniedDeliveries...)
 	for _, f := range t.flows {
 		if o, ok := f.outageUntil(h.to); ok {
 			h.outages = append(h.outages, o)
@@ -376,8 +376,8 @@ func (t *traffic) fill(h *history) {
 }
 
 // discardConsumed drops the events that h already has, and keeps later ones for the next round.
-func (t *traffic) discard(h *history) {
+func (t *trafficGenerator) discardConsumed(h *roundHistory) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.outages, t.deliveries = nil, t.deliveries[len(h.deliveries):]
+	t.outages, t.deniedDeliveries = nil, t.deniedDeliveries[len(h.deniedDeliveries):]
 }

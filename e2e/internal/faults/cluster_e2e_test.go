@@ -28,32 +28,32 @@ import (
 
 const (
 	// waitTimeout limits waits that no invariant covers, such as those for the kubelet. It allows for a busy machine.
-	patience     = 4 * time.Minute
+	waitTimeout  = 4 * time.Minute
 	pollInterval = 250 * time.Millisecond
 	// cliInterval is the delay between runs of the CLI, which starts a process on every node.
 	cliInterval = 2 * time.Second
 )
 
 // nodeKind is a node's position in the topology. In a topology with NAT, the nodes that are not behind NAT are hubs.
-type siteKind int
+type nodeKind int
 
 const (
-	controlPlane siteKind = 1 << iota
-	public
+	controlPlane nodeKind = 1 << iota
+	publicNode
 	behindNAT
 )
 
 type node struct {
 	index                    int
 	name                     string
-	kind                     siteKind
+	kind                     nodeKind
 	ip                       netip.Addr
 	gateway                  string
 	next                     *node // the next node in a ring of all nodes
 	host, trusted, untrusted *endpoint
 }
 
-func newNode(index int, name string, kind siteKind) *node {
+func newNode(index int, name string, kind nodeKind) *node {
 	n := &node{index: index, name: name, kind: kind}
 	n.host, n.trusted, n.untrusted = &endpoint{node: n, role: host}, &endpoint{node: n, role: trusted}, &endpoint{node: n, role: untrusted}
 	return n
@@ -63,24 +63,24 @@ func (n *node) endpoint(r role) *endpoint {
 	return map[role]*endpoint{host: n.host, trusted: n.trusted, untrusted: n.untrusted}[r]
 }
 
-func (n *node) namespace() string { return "/run/netns/" + n.name }
+func (n *node) netnsPath() string { return "/run/netns/" + n.name }
 
 type pod struct{ name, uid string }
 
 // buildOutputs holds the binaries and images that the clusters run.
-type build struct {
-	set                     artifacts.Set
-	root, image, cli, cache string
+type buildOutputs struct {
+	set                                artifacts.Set
+	repoRoot, image, cliPath, cacheDir string
 }
 
 // testCluster is a cluster with Kith, pods, policies and traffic. Its methods return errors instead of failing the
 // test, because actions run in their own goroutines.
-type lab struct {
-	build
+type testCluster struct {
+	buildOutputs
 	ctx       context.Context
 	cluster   *cluster.Cluster
 	nodes     []*node
-	traffic   *traffic
+	traffic   *trafficGenerator
 	sandboxes *sandboxLog
 	// gossipKey is the fingerprint of the current key.
 	gossipKey string
@@ -97,26 +97,26 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newBuild(t *testing.T) build {
+func buildAll(t *testing.T) buildOutputs {
 	builder, err := artifacts.New(t.Output())
 	must(t, err)
-	b := build{root: filepath.Dir(builder.Module), cache: builder.Cache, cli: filepath.Join(t.TempDir(), "kith")}
+	b := buildOutputs{repoRoot: filepath.Dir(builder.Module), cacheDir: builder.Cache, cliPath: filepath.Join(t.TempDir(), "kith")}
 	b.set, err = builder.Cluster(t.Context(), artifacts.Tests)
 	must(t, err)
 	b.image, err = builder.Kith(t.Context())
 	must(t, err)
 	// Use a copy of the CLI, in case the checkout is rebuilt during a long run.
-	cli, err := os.ReadFile(filepath.Join(b.root, "build", "image", "kith"))
-	must(t, errors.Join(err, os.WriteFile(b.cli, cli, 0o755)))
+	cli, err := os.ReadFile(filepath.Join(b.repoRoot, "build", "image", "kith"))
+	must(t, errors.Join(err, os.WriteFile(b.cliPath, cli, 0o755)))
 	return b
 }
 
-func startLab(t *testing.T, b build, topology topology) *lab {
-	l := &lab{build: b, ctx: t.Context(), traffic: &traffic{}}
+func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testCluster {
+	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
 	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
 		CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self(), SmallStateDisks: true}
 	var err error
-	if l.cluster, err = cluster.Up(l.ctx, filepath.Join(b.cache, "run"), spec, b.set, t.Output()); l.cluster != nil {
+	if l.cluster, err = cluster.Up(l.ctx, filepath.Join(b.cacheDir, "run"), spec, b.set, t.Output()); l.cluster != nil {
 		t.Cleanup(func() { l.stop(t) })
 	}
 	must(t, err)
@@ -137,23 +137,23 @@ func startLab(t *testing.T, b build, topology topology) *lab {
 	}
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
-	must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.root, "deploy", "kith.yaml")))
+	must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.repoRoot, "deploy", "kith.yaml")))
 	must(t, inOrder(l.startEndpoints, l.startTraffic))
 	return l
 }
 
-func (l *lab) stop(t *testing.T) {
+func (l *testCluster) stop(t *testing.T) {
 	for _, n := range l.nodes {
 		l.detachAll(n)
 	}
 	if t.Failed() {
-		dir := filepath.Join(l.root, "build", "logs", l.cluster.Name+"-nodes")
+		dir := filepath.Join(l.repoRoot, "build", "logs", l.cluster.Name+"-nodes")
 		t.Logf("the nodes' last logs are in %s (%v)", dir, l.cluster.SaveLogs(context.Background(), dir))
 	}
 	must(t, l.cluster.Down())
 }
 
-func (l *lab) startEndpoints() (err error) {
+func (l *testCluster) startEndpoints() (err error) {
 	for _, n := range l.nodes {
 		for _, e := range []*endpoint{n.trusted, n.untrusted} {
 			if e.pod, err = l.createPod(n, e.role); err != nil {
@@ -175,7 +175,7 @@ func (l *lab) startEndpoints() (err error) {
 
 // startTraffic starts the flows and applies the policies. Every denied flow must first arrive without policies, which
 // proves that its probes can fail the test.
-func (l *lab) startTraffic() error {
+func (l *testCluster) startTraffic() error {
 	go l.traffic.run(l.ctx)
 	err := inOrder(func() error {
 		return l.await("all flows arrive without policies", func() error {
@@ -186,13 +186,13 @@ func (l *lab) startTraffic() error {
 			}
 			return l.traffic.requireReplies(time.Time{})
 		})
-	}, l.apply(policies(l.nodes)))
+	}, l.apply(renderPolicies(l.nodes)))
 	if err != nil {
 		return err
 	}
 	return inOrder(l.awaitPolicies, func() error {
 		return l.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
-			run := l.status()
+			run := l.runStatus()
 			if run.exitCode != 0 || !run.decode().all(func(r report) bool { return r.encryptsTo(len(l.nodes) - 1) }) {
 				return fmt.Errorf("exit code %d: %s", run.exitCode, run.problems())
 			}
@@ -203,7 +203,7 @@ func (l *lab) startTraffic() error {
 }
 
 // awaitPolicies waits until no denied flow has arrived for a while, and from then on records each arrival.
-func (l *lab) awaitPolicies() error {
+func (l *testCluster) awaitPolicies() error {
 	previous := -1
 	return l.awaitEvery(minOutage, "the denied flows stop", func() error {
 		arrived := 0
@@ -225,24 +225,24 @@ func (l *lab) awaitPolicies() error {
 	})
 }
 
-func (l *lab) await(what string, check func() error) error {
+func (l *testCluster) await(what string, check func() error) error {
 	return l.awaitEvery(pollInterval, what, check)
 }
 
-func (l *lab) awaitEvery(pause time.Duration, what string, check func() error) error {
-	for start := time.Now(); ; time.Sleep(pause) {
+func (l *testCluster) awaitEvery(interval time.Duration, what string, check func() error) error {
+	for start := time.Now(); ; time.Sleep(interval) {
 		err := check()
 		if err == nil {
 			return nil
 		}
-		if time.Since(start) > patience || l.ctx.Err() != nil {
-			return fmt.Errorf("waited %s until %s: %w", patience, what, err)
+		if time.Since(start) > waitTimeout || l.ctx.Err() != nil {
+			return fmt.Errorf("waited %s until %s: %w", waitTimeout, what, err)
 		}
 	}
 }
 
 // repeatInBackground calls a function until it fails or stop is called. stop returns its error.
-func (l *lab) repeat(do func() error) (stop func() error) {
+func (l *testCluster) repeatInBackground(do func() error) (stop func() error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	result := make(chan error, 1)
 	go func() {
@@ -256,7 +256,7 @@ func (l *lab) repeat(do func() error) (stop func() error) {
 }
 
 // untilAccepted repeats an idempotent API request, because another action may have made the API server unreachable.
-func (l *lab) untilAccepted(request func(context.Context) error) error {
+func (l *testCluster) untilAccepted(request func(context.Context) error) error {
 	return l.awaitEvery(time.Second, "the API server accepts a request", func() error {
 		ctx, cancel := context.WithTimeout(l.ctx, 15*time.Second)
 		defer cancel()
@@ -264,21 +264,21 @@ func (l *lab) untilAccepted(request func(context.Context) error) error {
 	})
 }
 
-func (l *lab) kubectl(args ...string) func() error {
+func (l *testCluster) kubectl(args ...string) func() error {
 	return func() error {
 		return l.untilAccepted(func(ctx context.Context) error { _, err := l.cluster.Kubectl(ctx, args...); return err })
 	}
 }
 
-func (l *lab) apply(objects string) func() error {
+func (l *testCluster) apply(objects string) func() error {
 	return func() error {
 		return l.untilAccepted(func(ctx context.Context) error { return l.cluster.Apply(ctx, objects) })
 	}
 }
 
-func (l *lab) createPod(n *node, r role) (pod, error) {
+func (l *testCluster) createPod(n *node, r role) (pod, error) {
 	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, l.podCount.Add(1))}
-	err := inOrder(l.apply(fmt.Sprintf(podObject, p.name, r, n.name, artifacts.PauseImage)), func() error {
+	err := inOrder(l.apply(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
 		return l.untilAccepted(func(ctx context.Context) (err error) {
 			p.uid, err = l.cluster.Kubectl(ctx, "get", "pod", p.name, "-o", "jsonpath={.metadata.uid}")
 			return err
@@ -288,11 +288,11 @@ func (l *lab) createPod(n *node, r role) (pod, error) {
 }
 
 // deletePod returns a function that deletes a pod without waiting. awaitDeletions waits at the end of the run.
-func (l *lab) deletePod(p pod) func() error {
+func (l *testCluster) deletePod(p pod) func() error {
 	return l.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
 }
 
-func (l *lab) awaitDeletions() error {
+func (l *testCluster) awaitDeletions() error {
 	return l.awaitEvery(time.Second, "the deleted pods are gone", func() error {
 		names, err := l.cluster.Kubectl(l.ctx, "get", "pods", "-o", "jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
 		if names != "" {
@@ -304,7 +304,7 @@ func (l *lab) awaitDeletions() error {
 
 // awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the
 // pod.
-func (l *lab) awaitSandbox(n *node, p pod) (namespace string, err error) {
+func (l *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error) {
 	err = l.await("pod "+p.name+" starts", func() error {
 		pids, err := l.processes(n, "pause")
 		for _, pid := range pids {
@@ -318,7 +318,7 @@ func (l *lab) awaitSandbox(n *node, p pod) (namespace string, err error) {
 	return namespace, err
 }
 
-func (l *lab) attachPod(e *endpoint) error {
+func (l *testCluster) attachPod(e *endpoint) error {
 	namespace, err := l.awaitSandbox(e.node, e.pod)
 	if err != nil {
 		return err
@@ -336,19 +336,19 @@ func (l *lab) attachPod(e *endpoint) error {
 }
 
 // prepareHost sets up a node after it has booted. Every second node uses strict reverse path filtering.
-func (l *lab) prepareHost(n *node) error {
-	return errors.Join(l.traffic.attach(n.host, n.namespace(), n.ip), nsenter.Path(n.namespace(), func() error {
+func (l *testCluster) prepareHost(n *node) error {
+	return errors.Join(l.traffic.attach(n.host, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
 	}))
 }
 
-func (l *lab) detachAll(n *node) {
+func (l *testCluster) detachAll(n *node) {
 	for _, e := range []*endpoint{n.host, n.trusted, n.untrusted} {
 		l.traffic.detach(e)
 	}
 }
 
-func (l *lab) powerCycle(n *node) error {
+func (l *testCluster) powerCycle(n *node) error {
 	before, err := l.processes(n, agentProgram)
 	if err != nil {
 		return err
@@ -367,13 +367,13 @@ func (l *lab) powerCycle(n *node) error {
 }
 
 // betweenReboots runs a function while no node is rebooting. Use it for anything that looks up a node's process.
-func (l *lab) betweenReboots(do func() error) error {
+func (l *testCluster) betweenReboots(do func() error) error {
 	l.reboots.RLock()
 	defer l.reboots.RUnlock()
 	return do()
 }
 
-func (l *lab) sh(n *node, script string) error {
+func (l *testCluster) runOnNode(n *node, script string) error {
 	return l.betweenReboots(func() error {
 		if _, err := l.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
 			return fmt.Errorf("%q on %s: %w", script, n.name, err)
@@ -383,12 +383,12 @@ func (l *lab) sh(n *node, script string) error {
 }
 
 // runInPod runs a script with this machine's programs in a pod's network namespace.
-func (l *lab) inPod(e *endpoint, script string) (string, error) {
+func (l *testCluster) runInPod(e *endpoint, script string) (string, error) {
 	s := l.traffic.socketsOf(e)
 	if s == nil {
 		return "", fmt.Errorf("%s is not running", e)
 	}
-	out, err := exec.CommandContext(l.ctx, "nsenter", "--net="+s.namespace, "sh", "-ec", script).CombinedOutput()
+	out, err := exec.CommandContext(l.ctx, "nsenter", "--net="+s.netnsPath, "sh", "-ec", script).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%q in %s: %w: %s", script, e, err, out)
 	}
@@ -397,7 +397,7 @@ func (l *lab) inPod(e *endpoint, script string) (string, error) {
 
 // processes returns the PIDs of a program on a node. For the agent, it omits the init container, which runs the same
 // program.
-func (l *lab) processes(n *node, program string) (pids []int, err error) {
+func (l *testCluster) processes(n *node, program string) (pids []int, err error) {
 	err = l.betweenReboots(func() error { pids, err = l.cluster.Processes(n.name, program); return err })
 	return slices.DeleteFunc(pids, func(pid int) bool {
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
@@ -406,7 +406,7 @@ func (l *lab) processes(n *node, program string) (pids []int, err error) {
 }
 
 // signal waits until a program runs on the node, signals its processes, and returns their PIDs.
-func (l *lab) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
+func (l *testCluster) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
 	err = l.await(program+" can be signaled", func() error {
 		if pids, err = l.processes(n, program); len(pids) == 0 {
 			return errors.Join(errors.New("it does not run"), err)
@@ -420,7 +420,7 @@ func (l *lab) signal(n *node, program string, signal unix.Signal) (pids []int, e
 }
 
 // awaitProcess waits until a program runs on the node, and none of its old processes does.
-func (l *lab) awaitProcess(n *node, program string, old []int) error {
+func (l *testCluster) awaitProcess(n *node, program string, old []int) error {
 	return l.await(program+" runs", func() error {
 		pids, err := l.processes(n, program)
 		if len(pids) == 0 || slices.ContainsFunc(pids, func(pid int) bool { return slices.Contains(old, pid) }) {
@@ -438,15 +438,15 @@ func requireStopped(pid int) error {
 	return err
 }
 
-func (l *lab) requireAgentReady(n *node) error {
-	return l.sh(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
+func (l *testCluster) requireAgentReady(n *node) error {
+	return l.runOnNode(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
 }
 
 // runKith runs the CLI and returns its standard output.
-func (l *lab) kith(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(l.ctx, patience)
+func (l *testCluster) runKith(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(l.ctx, waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, l.cli, append(args, "--kubeconfig", l.cluster.Kubeconfig())...)
+	cmd := exec.CommandContext(ctx, l.cliPath, append(args, "--kubeconfig", l.cluster.Kubeconfig())...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -456,10 +456,10 @@ func (l *lab) kith(args ...string) (string, error) {
 	return string(out), err
 }
 
-func (l *lab) status() (run statusRun) {
+func (l *testCluster) runStatus() (run statusRun) {
 	var err error
 	run.from = time.Now()
-	run.output, err = l.kith("status", "-o", "json")
+	run.output, err = l.runKith("status", "-o", "json")
 	run.to = time.Now()
 	if err != nil {
 		run.exitCode = -1
@@ -473,9 +473,9 @@ func (l *lab) status() (run statusRun) {
 	return run
 }
 
-func (l *lab) awaitReports(what string, check func(report) bool) error {
+func (l *testCluster) awaitReports(what string, check func(report) bool) error {
 	return l.awaitEvery(cliInterval, what, func() error {
-		if run := l.status(); !run.decode().all(check) {
+		if run := l.runStatus(); !run.decode().all(check) {
 			return fmt.Errorf("got %+v", run.decode())
 		}
 		return nil
