@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// fromNodeOnly admits one node's addresses, under which the pods of that node arrive at a hostPort.
+// fromNodeOnlyPolicy admits only one node's IPs. The pods of that node have those source IPs when they reach a
+// hostPort.
 const fromNodeOnly = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -22,7 +23,8 @@ spec:
   ingress: [{from: [{ipBlock: {cidr: %s/32}}, {ipBlock: {cidr: "%s/128"}}]}]
 `
 
-// TestNodeEncryption turns encryptNodes on and off on a dual-stack cluster, whose first node runs the control plane.
+// TestEncryptNodesHidesNodeTraffic turns encryptNodes on and off on a dual-stack cluster, whose first node runs the
+// control plane.
 func TestNodeEncryption(t *testing.T) {
 	l := start(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	l.must(l.Install(t.Context(), l.image, l.manifest()))
@@ -81,7 +83,7 @@ func TestNodeEncryption(t *testing.T) {
 	}
 }
 
-// findCleartext requires that the capture shows the marker for exactly the routes to node IPs.
+// checkOnlyNodeTrafficIsCleartext requires that the capture shows the marker for exactly the paths to node IPs.
 func (l *lab) findCleartext() {
 	l.t.Helper()
 	search, err := l.SearchUnderlay(marker)
@@ -112,7 +114,7 @@ func (l *lab) checkSources(from, to *member) {
 	}
 }
 
-// checkVerdicts requires that an ipBlock admits the clients of one node to a hostPort, and not those of another.
+// checkIPBlockVerdicts requires that an ipBlock admits the clients of one node to a hostPort, and not those of another.
 func (l *lab) checkVerdicts() {
 	l.t.Helper()
 	toHostPort := func(from *member) (all []route) {

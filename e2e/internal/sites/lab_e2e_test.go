@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// patience limits what must happen, however busy the machine is.
+// waitTimeout limits the wait for an expected result. It allows for a busy machine.
 const patience = 5 * time.Minute
 
 type lab struct {
@@ -30,7 +30,7 @@ type lab struct {
 	members []*member
 }
 
-// start brings up a cluster without Kith, whose nodes use strict reverse path filtering.
+// startTestCluster starts a cluster without Kith, whose nodes use strict reverse path filtering.
 func start(t *testing.T, spec cluster.Spec) *lab {
 	l := &lab{t: t}
 	builder, err := artifacts.New(t.Output())
@@ -89,7 +89,7 @@ func (l *lab) onNode(node string, args ...string) string {
 	return out
 }
 
-// kith runs the CLI and returns its standard output.
+// runKith runs the CLI and returns its standard output.
 func (l *lab) kith(args ...string) (string, error) {
 	cmd := exec.CommandContext(l.t.Context(), filepath.Join(l.root, "build", "image", "kith"), append(args, "--kubeconfig", l.Kubeconfig())...)
 	var stderr strings.Builder
@@ -101,7 +101,7 @@ func (l *lab) kith(args ...string) (string, error) {
 	return string(out), err
 }
 
-// awaitOutput runs the CLI until it prints all texts. An exit code of 1 is one of the results that tests look for.
+// awaitOutput runs the CLI until it prints all texts. It ignores the exit code, because tests also wait for errors.
 func (l *lab) awaitOutput(args string, texts ...string) {
 	l.t.Helper()
 	l.await("kith "+args+" prints "+strings.Join(texts, ", "), func() error {
@@ -147,7 +147,8 @@ type peer struct {
 	NodeTrafficEncrypted    bool
 }
 
-// awaitPeers waits until kith status reports no problem, and every node has every other as a peer that passes a check.
+// awaitPeers waits until kith status reports no problem, and every node has every other node as a peer that passes
+// check.
 func (l *lab) awaitPeers(what string, check func(from string, to peer) bool) (s status) {
 	l.t.Helper()
 	l.await(what, func() error {
@@ -173,7 +174,7 @@ func (l *lab) awaitPeers(what string, check func(from string, to peer) bool) (s 
 
 func encrypted(_ string, to peer) bool { return to.NodeTrafficEncrypted && to.PresharedKey == "agreed" }
 
-// configure replaces the agents' configuration and restarts them one at a time.
+// reconfigureAgents replaces the agents' configuration and restarts them one at a time.
 func (l *lab) configure(config string) {
 	l.t.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": config}})
@@ -183,7 +184,7 @@ func (l *lab) configure(config string) {
 	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 }
 
-// rotate changes the keys of one lane, and waits until all nodes use them.
+// rotateKeys rotates the keys of one lane, and waits until all nodes use the new keys.
 func (l *lab) rotate() {
 	l.t.Helper()
 	before := l.awaitPeers("the mesh is ready for a rotation", encrypted).Nodes[0].Report.Keys.Generation

@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// TestSites has two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with encryptNodes on.
+// TestHubsRelayBetweenNATSites uses two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with
+// encryptNodes on. Neither the underlay nor the hub may see relayed traffic unencrypted.
 func TestSites(t *testing.T) {
 	l := start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
@@ -51,7 +52,8 @@ func (l *lab) member(name string) *member {
 	return nil
 }
 
-// awaitRelay waits for a healthy mesh, and returns the hub between two nodes. kith status runs kubectl exec's API on every node.
+// awaitRelay waits for a healthy mesh, and returns the hub that relays between two nodes. It also shows that pods/exec
+// works on every node, because kith status uses it.
 func (l *lab) awaitRelay(a, b *member) (hub string) {
 	l.t.Helper()
 	l.awaitPeers("all pairs are connected", func(from string, to peer) bool {
@@ -64,7 +66,8 @@ func (l *lab) awaitRelay(a, b *member) (hub string) {
 	return hub
 }
 
-// TestSiteFaults adds a second site behind port-preserving NAT, and breaks the network under open connections.
+// TestConnectionsSurviveSiteFaults adds a second site behind port-preserving NAT, and disrupts the network while
+// connections are open.
 func TestSiteFaults(t *testing.T) {
 	l := start(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.kubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
@@ -118,7 +121,7 @@ func TestSiteFaults(t *testing.T) {
 	l.survive("the hub returned", streams)
 }
 
-// duplicateAddress registers a second Node with a member's address, and removes it once it is reported.
+// checkDuplicateAddress registers a second Node with a member's IP, and removes it once kith status reports it.
 func (l *lab) duplicateAddress(m *member) {
 	l.must(l.Apply(l.t.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
@@ -127,11 +130,12 @@ func (l *lab) duplicateAddress(m *member) {
 	l.kubectl("delete", "node", "twin")
 }
 
-// followGuide runs the commands of the guide's two setups, with this cluster's names and addresses.
+// runGuideCommands runs the kubectl commands of both setups in docs/install/sites.md, with this cluster's names and
+// IPs.
 func (l *lab) followGuide() {
 	guide, err := os.ReadFile(filepath.Join(l.root, "docs", "install", "sites.md"))
 	l.must(err)
-	// The first and the fourth node share the public network, so they stand for one cloud and provide both hubs.
+	// The first and the fourth node share the public network, so they represent one cloud and provide both hubs.
 	name := func(i int) string { return l.Members[i].Name }
 	local := strings.NewReplacer(
 		"cloud-1", name(0), "203.0.113.10", l.Members[0].Addresses[0].String(), "home-1 home-2", name(1),

@@ -12,11 +12,11 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// recoveryLimit is how long traffic may take to return after a line does.
+// recoveryLimit is how long traffic may take to resume after a site's uplink returns.
 const recoveryLimit = 15 * time.Second
 
-// TestLineOutages cuts off a site behind NAT for increasing times. Its pairs with the hub and with the other site must recover
-// promptly, and no node may change its stored preshared keys.
+// TestSiteRecoversFromUplinkOutages disconnects a site behind NAT for increasing durations. Its tunnels to the hub and
+// to the other site must recover promptly, and no node may change its stored preshared keys.
 func TestLineOutages(t *testing.T) {
 	l := start(t, cluster.Spec{Name: "outages", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
@@ -41,7 +41,7 @@ func TestLineOutages(t *testing.T) {
 	}
 }
 
-// settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is under way.
+// settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is in progress.
 func (l *lab) settledPresharedKeys() (checksums string) {
 	l.await("the preshared keys are stable", func() error {
 		before := checksums
@@ -58,8 +58,8 @@ func (l *lab) settledPresharedKeys() (checksums string) {
 	return checksums
 }
 
-// measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms, so the
-// result does not include a retransmission timeout.
+// measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms,
+// so the result does not include a retransmission timeout.
 func (l *lab) measureRecovery() time.Duration {
 	started := time.Now()
 	var pairs sync.WaitGroup

@@ -21,13 +21,14 @@ import (
 
 const proxyPort = 8443
 
-// forFamilies runs a shell script on a node once per IP family, with $ip as the command for it.
+// runPerIPFamily runs a shell script on a node once per IP family, with $ip set to "ip -4" or "ip -6".
 func (l *lab) forFamilies(m *member, script string) {
 	l.t.Helper()
 	l.onNode(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
 }
 
-// checkForeignRules adds the rules of wg-quick, which Kith overtakes, and then a rule that it cannot overtake.
+// checkForeignRules adds wg-quick's routing rules, which Kith's rules must precede, and then a rule that Kith cannot
+// precede.
 func (l *lab) checkForeignRules(m *member) {
 	l.t.Helper()
 	l.withoutCleartext("with the routing rules of wg-quick", func() {
@@ -77,11 +78,11 @@ func (l *lab) checkUnreportedAddresses(from, to *member) {
 	l.awaitRoutes(all)
 }
 
-// checkPrivilegedPort requires that a pod's source port below 1024 arrives as one.
+// checkPrivilegedPort requires that a pod's source port below 1024 is still below 1024 after SNAT.
 func (l *lab) checkPrivilegedPort(from, to *member, port int) {
 	l.t.Helper()
 	for _, nodeIP := range to.Addresses {
-		port++ // the previous one is in TIME-WAIT
+		port++ // the previous port is in TIME-WAIT
 		var conn net.Conn
 		l.must(nsenter.Path(from.podNamespace, func() (err error) {
 			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: patience}
@@ -101,8 +102,8 @@ func (l *lab) checkPrivilegedPort(from, to *member, port int) {
 	}
 }
 
-// rebootBehindProxy reboots a node whose kubelet reaches the API server only through a port of another node that is not exempt.
-// The proxy starts late, which holds the node in the window before its agent runs.
+// rebootBehindProxy reboots a node whose kubelet reaches the API server only through a proxy on another node, on a port
+// that is not exempt from encryption. The proxy starts late, which keeps the node in the state before its agent runs.
 func (l *lab) rebootBehindProxy(m, proxy *member) {
 	l.t.Helper()
 	server := netip.AddrPortFrom(l.members[0].Addresses[0], 6443).String()
@@ -116,7 +117,7 @@ func (l *lab) rebootBehindProxy(m, proxy *member) {
 	}
 	l.must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
 	l.must(l.Restart(m.Name))
-	l.must(os.WriteFile(path, config, 0o600)) // the node has its copy
+	l.must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
 	l.filterStrictly(m.Name)
 
 	var early []route
@@ -137,7 +138,7 @@ func (l *lab) rebootBehindProxy(m, proxy *member) {
 	l.serve(m)
 }
 
-// forward relays the TCP connections to an address of a node until the test ends.
+// startTCPProxy listens on an address of a node, and forwards TCP connections to another address until the test ends.
 func (l *lab) forward(m *member, from, to string) {
 	var listener net.Listener
 	l.must(nsenter.Path(nodeNamespace(m.Name), func() (err error) {

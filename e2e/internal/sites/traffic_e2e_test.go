@@ -24,7 +24,7 @@ const (
 	marker = "kith-cleartext-marker "
 
 	podPort, nodePort, hostPort = 9000, 9100, 9200
-	// Member i has these NodePorts plus i: to its pod, and to its hostNetwork pod.
+	// Member i uses each base plus i as a NodePort: the first for its pod, and the second for its hostNetwork pod.
 	podNodePorts, hostNodePorts = 30100, 30200
 )
 
@@ -58,7 +58,7 @@ spec: {type: NodePort, ipFamilyPolicy: PreferDualStack, selector: {app: host-%[1
 ---
 `
 
-// member is a node with a pod and a hostNetwork pod, each of which echoes lines.
+// testNode is a node with a pod and a hostNetwork pod, each of which echoes lines.
 type member struct {
 	cluster.Node
 	index                  int
@@ -81,7 +81,7 @@ func (l *lab) startServers() {
 	}
 }
 
-// serve finds a member's pod, and listens there and on the node.
+// serveEchoOn finds a node's pod, and starts echo servers in it and on the node.
 func (l *lab) serve(m *member) {
 	m.hostClusterIPs = l.addresses(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
 	l.await("the pod on "+m.Name+" runs", func() error {
@@ -114,7 +114,7 @@ func hasAddress(a netip.Addr) error {
 	return listener.Close()
 }
 
-// listen echoes each line over TCP and UDP, followed by a line with the client's address.
+// startEchoServer echoes each line over TCP and UDP, followed by a line with the client's address.
 func (l *lab) listen(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
@@ -143,15 +143,15 @@ func (l *lab) listen(namespace string, port int) {
 	}()
 }
 
-// route is one kind of connection between two nodes.
+// connPath is one kind of connection between two nodes: a client's network namespace, a protocol and a destination.
 type route struct {
 	name, namespace, network string
 	to                       netip.AddrPort
-	// toNodeIP reports that it crosses the network with a node's IP as its destination.
+	// toNodeIP is true if the packets cross the underlay with a node IP as their destination.
 	toNodeIP bool
 }
 
-// routes returns every combination of client and server between two members, for each IP family.
+// pathsBetween returns every combination of client and server between two nodes, for each IP family.
 func routes(from, to *member) (all []route) {
 	for client, namespace := range map[string]string{"pod": from.podNamespace, "node": nodeNamespace(from.Name)} {
 		for family, nodeIP := range to.Addresses {
@@ -198,7 +198,8 @@ func (r route) dial() (conn net.Conn, err error) {
 	return conn, err
 }
 
-// exchange sends the marker, and returns the source address that the server saw. The message needs several packets.
+// exchange sends the marker, and returns the source IP that the server saw. Over TCP, the message spans several
+// packets.
 func (r route) exchange() (netip.Addr, error) {
 	conn, err := r.dial()
 	if err != nil {
@@ -225,7 +226,7 @@ func (r route) exchange() (netip.Addr, error) {
 	return seen.Addr().Unmap(), err
 }
 
-// exchangeAll tries all routes at once, and returns those that failed.
+// exchangeAll tries all paths concurrently, and returns those that failed.
 func exchangeAll(all []route) (failed []route, err error) {
 	errs := make([]error, len(all))
 	var running sync.WaitGroup
@@ -241,7 +242,7 @@ func exchangeAll(all []route) (failed []route, err error) {
 	return failed, errors.Join(errs...)
 }
 
-// awaitRoutes waits until each route has carried the marker.
+// awaitPaths waits until each path has carried the marker.
 func (l *lab) awaitRoutes(all []route) {
 	l.t.Helper()
 	l.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
@@ -250,7 +251,8 @@ func (l *lab) awaitRoutes(all []route) {
 	})
 }
 
-// withoutCleartext sends the marker over all routes while do runs and once more after it, and fails if the underlay shows it.
+// checkNoCleartext sends the marker over all paths while do runs and once more after it, and fails if it is readable on
+// the underlay.
 func (l *lab) withoutCleartext(during string, do func()) {
 	l.t.Helper()
 	search, err := l.SearchUnderlay(marker)
@@ -260,7 +262,7 @@ func (l *lab) withoutCleartext(during string, do func()) {
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
-			_, _ = exchangeAll(all) // a lost message cannot be readable; awaitRoutes requires that each arrives
+			_, _ = exchangeAll(all) // a lost message cannot leak; awaitPaths requires that each path works
 		}
 	})
 	do()
@@ -272,16 +274,16 @@ func (l *lab) withoutCleartext(during string, do func()) {
 	}
 }
 
-// stream is a TCP connection that exchanges a line every 100 ms.
+// echoStream is a TCP connection that exchanges a line every 100 ms.
 type stream struct {
 	name    string
 	mu      sync.Mutex
 	last    time.Time
-	longest time.Duration // pause
+	longest time.Duration
 	err     error
 }
 
-// streams opens a connection between the pods of each pair of members, and one between the nodes themselves.
+// openStreams opens a connection between the pods of each pair of nodes, and one between the nodes themselves.
 func (l *lab) streams() (all []*stream) {
 	l.pairs(func(from, to *member) {
 		if from.index < to.index {
@@ -315,7 +317,8 @@ func (l *lab) stream(r route) *stream {
 	return s
 }
 
-// survive waits until every stream has made progress after an event, fails if one broke, and logs the longest pause.
+// checkStreamsSurvive waits until every stream has made progress after an event, fails if one broke, and logs the
+// longest gap.
 func (l *lab) survive(event string, all []*stream) {
 	l.t.Helper()
 	since, longest := time.Now().Add(time.Second), time.Duration(0)
