@@ -16,21 +16,21 @@ import (
 
 // TestHubsRelayBetweenNATSites uses two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with
 // encryptNodes on. Neither the underlay nor the hub may see relayed traffic unencrypted.
-func TestSites(t *testing.T) {
-	l := start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
+func TestHubsRelayBetweenNATSites(t *testing.T) {
+	l := startTestCluster(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
+	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	home, symmetric := l.members[1], l.members[2]
 	hub := l.awaitRelay(home, symmetric)
-	l.withoutCleartext("across sites", func() {})
+	l.checkNoCleartext("across sites", func() {})
 
-	search, err := l.SearchNode(hub, marker)
+	search, err := l.SearchNode(hub, cleartextMarker)
 	l.must(err)
-	toHub := routes(home, l.member(hub))
-	l.awaitRoutes(append(routes(home, symmetric), toHub...))
+	toHub := pathsBetween(home, l.memberByName(hub))
+	l.awaitPaths(append(pathsBetween(home, symmetric), toHub...))
 	found, err := search.Stop()
 	l.must(err)
-	for _, r := range routes(home, symmetric) {
+	for _, r := range pathsBetween(home, symmetric) {
 		if found[r.name] > 0 {
 			t.Errorf("the hub can read %s", r.name)
 		}
@@ -42,7 +42,7 @@ func TestSites(t *testing.T) {
 	l.awaitOutput("status --matrix", "1376", "via ")
 }
 
-func (l *lab) member(name string) *member {
+func (l *testCluster) memberByName(name string) *testNode {
 	for _, m := range l.members {
 		if m.Name == name {
 			return m
@@ -54,86 +54,86 @@ func (l *lab) member(name string) *member {
 
 // awaitRelay waits for a healthy mesh, and returns the hub that relays between two nodes. It also shows that pods/exec
 // works on every node, because kith status uses it.
-func (l *lab) awaitRelay(a, b *member) (hub string) {
+func (l *testCluster) awaitRelay(a, b *testNode) (hub string) {
 	l.t.Helper()
 	l.awaitPeers("all pairs are connected", func(from string, to peer) bool {
 		if from == a.Name && to.Node == b.Name {
 			hub = to.Via
-			return hub != "" && encrypted(from, to)
+			return hub != "" && isFullyEncrypted(from, to)
 		}
-		return encrypted(from, to)
+		return isFullyEncrypted(from, to)
 	})
 	return hub
 }
 
 // TestConnectionsSurviveSiteFaults adds a second site behind port-preserving NAT, and disrupts the network while
 // connections are open.
-func TestSiteFaults(t *testing.T) {
-	l := start(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
+func TestConnectionsSurviveSiteFaults(t *testing.T) {
+	l := startTestCluster(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.kubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
 	l.kubectl("label", "nodes", "--all", "kith.network/site-")
 	l.must(l.Load(t.Context(), l.image))
-	l.kubectl("apply", "-f", l.manifest())
+	l.kubectl("apply", "-f", l.manifestPath())
 	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	l.startServers()
-	l.followGuide()
-	l.awaitRoutes(l.routes())
-	l.configure("encryptNodes: true")
+	l.runGuideCommands()
+	l.awaitPaths(l.allPaths())
+	l.reconfigureAgents("encryptNodes: true")
 	home, symmetric, office := l.members[1], l.members[2], l.members[4]
 	direct := func(from string, to peer) bool {
-		return encrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
+		return isFullyEncrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
 	}
-	streams := l.streams()
+	streams := l.openStreams()
 	l.awaitPeers("the port-preserving sites have a direct path", direct)
-	l.survive("hole punching", streams)
-	out, err := l.kith("test")
+	l.checkStreamsSurvive("hole punching", streams)
+	out, err := l.runKith("test")
 	if t.Log(out); err != nil || !strings.Contains(out, "traffic to node IPs is encrypted") {
 		t.Errorf("want a passed check of node traffic: %v", err)
 	}
 
-	l.rotate()
-	l.rotate()
-	l.survive("two key rotations", streams)
-	for _, m := range []*member{home, symmetric, office} {
+	l.rotateKeys()
+	l.rotateKeys()
+	l.checkStreamsSurvive("two key rotations", streams)
+	for _, m := range []*testNode{home, symmetric, office} {
 		l.must(l.FlushNAT(m.Name))
 	}
-	l.survive("the NATs lost their state", streams)
+	l.checkStreamsSurvive("the NATs lost their state", streams)
 	l.awaitPeers("the path is direct after the flush", direct)
 	l.must(l.RenumberNAT(home.Name))
-	l.survive("a site's address changed", streams)
+	l.checkStreamsSurvive("a site's address changed", streams)
 	l.awaitPeers("the path is direct at the new address", direct)
 
 	hub := l.awaitRelay(home, symmetric)
 	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint=192.0.2.300")
 	l.awaitOutput("status", "HubEndpointInvalid", "relayed by "+hub)
-	l.survive("a malformed endpoint", streams)
-	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.member(hub).Addresses[0].String())
-	l.duplicateAddress(home)
-	l.survive("a duplicate address", streams)
+	l.checkStreamsSurvive("a malformed endpoint", streams)
+	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.memberByName(hub).Addresses[0].String())
+	l.checkDuplicateAddress(home)
+	l.checkStreamsSurvive("a duplicate address", streams)
 
 	hub = l.awaitRelay(home, symmetric)
 	l.must(l.Cut(hub))
-	l.survive("the hub was cut off", without(streams, hub))
+	l.checkStreamsSurvive("the hub was cut off", streamsWithoutNode(streams, hub))
 	l.must(l.Heal(hub))
 	if now := l.awaitRelay(home, symmetric); now == hub {
 		t.Errorf("the relay is still %s", hub)
 	}
-	l.survive("the hub returned", streams)
+	l.checkStreamsSurvive("the hub returned", streams)
 }
 
 // checkDuplicateAddress registers a second Node with a member's IP, and removes it once kith status reports it.
-func (l *lab) duplicateAddress(m *member) {
+func (l *testCluster) checkDuplicateAddress(m *testNode) {
 	l.must(l.Apply(l.t.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
 	l.awaitOutput("status", "DuplicateNodeAddress")
-	l.awaitRoutes(routes(l.members[0], m))
+	l.awaitPaths(pathsBetween(l.members[0], m))
 	l.kubectl("delete", "node", "twin")
 }
 
 // runGuideCommands runs the kubectl commands of both setups in docs/install/sites.md, with this cluster's names and
 // IPs.
-func (l *lab) followGuide() {
-	guide, err := os.ReadFile(filepath.Join(l.root, "docs", "install", "sites.md"))
+func (l *testCluster) runGuideCommands() {
+	guide, err := os.ReadFile(filepath.Join(l.repoRoot, "docs", "install", "sites.md"))
 	l.must(err)
 	// The first and the fourth node share the public network, so they represent one cloud and provide both hubs.
 	name := func(i int) string { return l.Members[i].Name }

@@ -17,9 +17,9 @@ const recoveryLimit = 15 * time.Second
 
 // TestSiteRecoversFromUplinkOutages disconnects a site behind NAT for increasing durations. Its tunnels to the hub and
 // to the other site must recover promptly, and no node may change its stored preshared keys.
-func TestLineOutages(t *testing.T) {
-	l := start(t, cluster.Spec{Name: "outages", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
+func TestSiteRecoversFromUplinkOutages(t *testing.T) {
+	l := startTestCluster(t, cluster.Spec{Name: "outages", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
+	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	home, symmetric := l.members[1], l.members[2]
 	l.awaitRelay(home, symmetric)
@@ -42,13 +42,13 @@ func TestLineOutages(t *testing.T) {
 }
 
 // settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is in progress.
-func (l *lab) settledPresharedKeys() (checksums string) {
+func (l *testCluster) settledPresharedKeys() (checksums string) {
 	l.await("the preshared keys are stable", func() error {
 		before := checksums
 		time.Sleep(5 * time.Second)
 		checksums = ""
 		for _, m := range l.members {
-			checksums += m.Name + " " + l.onNode(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
+			checksums += m.Name + " " + l.runOnNode(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
 		}
 		if checksums != before {
 			return fmt.Errorf("they changed to:\n%s", checksums)
@@ -60,19 +60,19 @@ func (l *lab) settledPresharedKeys() (checksums string) {
 
 // measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms,
 // so the result does not include a retransmission timeout.
-func (l *lab) measureRecovery() time.Duration {
+func (l *testCluster) measureRecovery() time.Duration {
 	started := time.Now()
 	var pairs sync.WaitGroup
-	l.pairs(func(from, to *member) {
-		conn, err := route{namespace: from.podNamespace, network: "udp", to: netip.AddrPortFrom(to.podIPs[0], podPort)}.dial()
+	l.forEachPair(func(from, to *testNode) {
+		conn, err := connPath{clientNetns: from.podNetns, network: "udp", to: netip.AddrPortFrom(to.podIPs[0], podPort)}.dial()
 		l.must(err)
 		pairs.Go(func() {
 			defer conn.Close()
 			reply := make([]byte, 256)
-			for time.Since(started) < patience {
+			for time.Since(started) < waitTimeout {
 				next := time.Now().Add(200 * time.Millisecond)
 				_ = conn.SetReadDeadline(next)
-				_, _ = fmt.Fprintln(conn, marker) // an ICMP error for an earlier datagram fails this call
+				_, _ = fmt.Fprintln(conn, cleartextMarker) // an ICMP error for an earlier datagram fails this call
 				if _, err := conn.Read(reply); err == nil {
 					return
 				}

@@ -21,11 +21,11 @@ import (
 )
 
 const (
-	marker = "kith-cleartext-marker "
+	cleartextMarker = "kith-cleartext-marker "
 
 	podPort, nodePort, hostPort = 9000, 9100, 9200
 	// Member i uses each base plus i as a NodePort: the first for its pod, and the second for its hostNetwork pod.
-	podNodePorts, hostNodePorts = 30100, 30200
+	podNodePortBase, hostNodePortBase = 30100, 30200
 )
 
 const memberObjects = `
@@ -59,47 +59,47 @@ spec: {type: NodePort, ipFamilyPolicy: PreferDualStack, selector: {app: host-%[1
 `
 
 // testNode is a node with a pod and a hostNetwork pod, each of which echoes lines.
-type member struct {
+type testNode struct {
 	cluster.Node
 	index                  int
 	podIPs, hostClusterIPs []netip.Addr
-	podNamespace           string
+	podNetns               string
 }
 
-func nodeNamespace(node string) string { return "/run/netns/" + node }
+func nodeNetns(node string) string { return "/run/netns/" + node }
 
-func (l *lab) startServers() {
+func (l *testCluster) startServers() {
 	var objects strings.Builder
 	for i, n := range l.Members {
-		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePorts+i, hostNodePorts+i)
-		l.members = append(l.members, &member{Node: n, index: i})
+		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePortBase+i, hostNodePortBase+i)
+		l.members = append(l.members, &testNode{Node: n, index: i})
 	}
 	l.await("the pods are created", func() error { return l.Apply(l.t.Context(), objects.String()) })
 	l.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
 	for _, m := range l.members {
-		l.serve(m)
+		l.serveEchoOn(m)
 	}
 }
 
 // serveEchoOn finds a node's pod, and starts echo servers in it and on the node.
-func (l *lab) serve(m *member) {
-	m.hostClusterIPs = l.addresses(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
+func (l *testCluster) serveEchoOn(m *testNode) {
+	m.hostClusterIPs = l.queryIPs(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
 	l.await("the pod on "+m.Name+" runs", func() error {
-		m.podIPs = l.addresses(fmt.Sprint("pod/pod-", m.index), "{.status.podIPs[*].ip}")
+		m.podIPs = l.queryIPs(fmt.Sprint("pod/pod-", m.index), "{.status.podIPs[*].ip}")
 		pids, err := l.Processes(m.Name, "pause")
 		for _, pid := range pids {
-			m.podNamespace = fmt.Sprintf("/proc/%d/ns/net", pid)
-			if len(m.podIPs) > 0 && nsenter.Path(m.podNamespace, func() error { return hasAddress(m.podIPs[0]) }) == nil {
+			m.podNetns = fmt.Sprintf("/proc/%d/ns/net", pid)
+			if len(m.podIPs) > 0 && nsenter.Path(m.podNetns, func() error { return hasAddress(m.podIPs[0]) }) == nil {
 				return nil
 			}
 		}
 		return errors.Join(fmt.Errorf("no sandbox has one of %s", m.podIPs), err)
 	})
-	l.listen(m.podNamespace, podPort)
-	l.listen(nodeNamespace(m.Name), nodePort)
+	l.startEchoServer(m.podNetns, podPort)
+	l.startEchoServer(nodeNetns(m.Name), nodePort)
 }
 
-func (l *lab) addresses(object, path string) (out []netip.Addr) {
+func (l *testCluster) queryIPs(object, path string) (out []netip.Addr) {
 	for _, text := range strings.Fields(l.kubectl("get", object, "-o", "jsonpath="+path)) {
 		out = append(out, netip.MustParseAddr(text))
 	}
@@ -115,7 +115,7 @@ func hasAddress(a netip.Addr) error {
 }
 
 // startEchoServer echoes each line over TCP and UDP, followed by a line with the client's address.
-func (l *lab) listen(namespace string, port int) {
+func (l *testCluster) startEchoServer(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
 	l.must(nsenter.Path(namespace, func() (err error) {
@@ -144,21 +144,21 @@ func (l *lab) listen(namespace string, port int) {
 }
 
 // connPath is one kind of connection between two nodes: a client's network namespace, a protocol and a destination.
-type route struct {
-	name, namespace, network string
-	to                       netip.AddrPort
+type connPath struct {
+	name, clientNetns, network string
+	to                         netip.AddrPort
 	// toNodeIP is true if the packets cross the underlay with a node IP as their destination.
 	toNodeIP bool
 }
 
 // pathsBetween returns every combination of client and server between two nodes, for each IP family.
-func routes(from, to *member) (all []route) {
-	for client, namespace := range map[string]string{"pod": from.podNamespace, "node": nodeNamespace(from.Name)} {
+func pathsBetween(from, to *testNode) (all []connPath) {
+	for client, namespace := range map[string]string{"pod": from.podNetns, "node": nodeNetns(from.Name)} {
 		for family, nodeIP := range to.Addresses {
 			add := func(server, network string, address netip.Addr, port int) {
-				all = append(all, route{
-					name:      fmt.Sprintf("%s on %s to %s on %s (%s %s)", client, from.Name, server, to.Name, network, address),
-					namespace: namespace, network: network, to: netip.AddrPortFrom(address, uint16(port)), toNodeIP: server != "pod",
+				all = append(all, connPath{
+					name:        fmt.Sprintf("%s on %s to %s on %s (%s %s)", client, from.Name, server, to.Name, network, address),
+					clientNetns: namespace, network: network, to: netip.AddrPortFrom(address, uint16(port)), toNodeIP: server != "pod",
 				})
 			}
 			for _, network := range []string{"tcp", "udp"} {
@@ -166,16 +166,16 @@ func routes(from, to *member) (all []route) {
 				add("hostNetwork pod", network, nodeIP, nodePort)
 			}
 			add("hostPort", "tcp", nodeIP, hostPort)
-			add("NodePort", "tcp", nodeIP, podNodePorts+to.index)
-			add("NodePort that leads back", "tcp", nodeIP, hostNodePorts+from.index)
+			add("NodePort", "tcp", nodeIP, podNodePortBase+to.index)
+			add("NodePort that leads back", "tcp", nodeIP, hostNodePortBase+from.index)
 			add("hostNetwork pod by ClusterIP", "tcp", to.hostClusterIPs[family], nodePort)
-			add("hostNetwork pod by the local NodePort", "tcp", from.Addresses[family], hostNodePorts+to.index)
+			add("hostNetwork pod by the local NodePort", "tcp", from.Addresses[family], hostNodePortBase+to.index)
 		}
 	}
 	return all
 }
 
-func (l *lab) pairs(visit func(from, to *member)) {
+func (l *testCluster) forEachPair(visit func(from, to *testNode)) {
 	for _, from := range l.members {
 		for _, to := range l.members {
 			if from != to {
@@ -185,13 +185,13 @@ func (l *lab) pairs(visit func(from, to *member)) {
 	}
 }
 
-func (l *lab) routes() (all []route) {
-	l.pairs(func(from, to *member) { all = append(all, routes(from, to)...) })
+func (l *testCluster) allPaths() (all []connPath) {
+	l.forEachPair(func(from, to *testNode) { all = append(all, pathsBetween(from, to)...) })
 	return all
 }
 
-func (r route) dial() (conn net.Conn, err error) {
-	err = nsenter.Path(r.namespace, func() error {
+func (r connPath) dial() (conn net.Conn, err error) {
+	err = nsenter.Path(r.clientNetns, func() error {
 		conn, err = net.DialTimeout(r.network, r.to.String(), 5*time.Second)
 		return err
 	})
@@ -200,13 +200,13 @@ func (r route) dial() (conn net.Conn, err error) {
 
 // exchange sends the marker, and returns the source IP that the server saw. Over TCP, the message spans several
 // packets.
-func (r route) exchange() (netip.Addr, error) {
+func (r connPath) exchange() (netip.Addr, error) {
 	conn, err := r.dial()
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("%s: %w", r.name, err)
 	}
 	defer conn.Close()
-	message := marker + r.name + "\n"
+	message := cleartextMarker + r.name + "\n"
 	if r.network == "tcp" {
 		message += strings.Repeat("x", 4000) + "\n"
 	}
@@ -227,7 +227,7 @@ func (r route) exchange() (netip.Addr, error) {
 }
 
 // exchangeAll tries all paths concurrently, and returns those that failed.
-func exchangeAll(all []route) (failed []route, err error) {
+func exchangeAll(all []connPath) (failed []connPath, err error) {
 	errs := make([]error, len(all))
 	var running sync.WaitGroup
 	for i, r := range all {
@@ -243,7 +243,7 @@ func exchangeAll(all []route) (failed []route, err error) {
 }
 
 // awaitPaths waits until each path has carried the marker.
-func (l *lab) awaitRoutes(all []route) {
+func (l *testCluster) awaitPaths(all []connPath) {
 	l.t.Helper()
 	l.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
 		all, err = exchangeAll(all)
@@ -253,12 +253,12 @@ func (l *lab) awaitRoutes(all []route) {
 
 // checkNoCleartext sends the marker over all paths while do runs and once more after it, and fails if it is readable on
 // the underlay.
-func (l *lab) withoutCleartext(during string, do func()) {
+func (l *testCluster) checkNoCleartext(during string, do func()) {
 	l.t.Helper()
-	search, err := l.SearchUnderlay(marker)
+	search, err := l.SearchUnderlay(cleartextMarker)
 	l.must(err)
 	ctx, stop := context.WithCancel(l.t.Context())
-	all := l.routes()
+	all := l.allPaths()
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
@@ -268,49 +268,49 @@ func (l *lab) withoutCleartext(during string, do func()) {
 	do()
 	stop()
 	sending.Wait()
-	l.awaitRoutes(l.routes())
+	l.awaitPaths(l.allPaths())
 	if found, err := search.Stop(); err != nil || len(found) > 0 {
 		l.t.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
 	}
 }
 
 // echoStream is a TCP connection that exchanges a line every 100 ms.
-type stream struct {
-	name    string
-	mu      sync.Mutex
-	last    time.Time
-	longest time.Duration
-	err     error
+type echoStream struct {
+	name       string
+	mu         sync.Mutex
+	lastReply  time.Time
+	longestGap time.Duration
+	err        error
 }
 
 // openStreams opens a connection between the pods of each pair of nodes, and one between the nodes themselves.
-func (l *lab) streams() (all []*stream) {
-	l.pairs(func(from, to *member) {
+func (l *testCluster) openStreams() (all []*echoStream) {
+	l.forEachPair(func(from, to *testNode) {
 		if from.index < to.index {
 			all = append(all,
-				l.stream(route{name: "pods of " + from.Name + " and " + to.Name, namespace: from.podNamespace, to: netip.AddrPortFrom(to.podIPs[0], podPort)}),
-				l.stream(route{name: "nodes " + from.Name + " and " + to.Name, namespace: nodeNamespace(from.Name), to: netip.AddrPortFrom(to.Addresses[0], nodePort)}))
+				l.openStream(connPath{name: "pods of " + from.Name + " and " + to.Name, clientNetns: from.podNetns, to: netip.AddrPortFrom(to.podIPs[0], podPort)}),
+				l.openStream(connPath{name: "nodes " + from.Name + " and " + to.Name, clientNetns: nodeNetns(from.Name), to: netip.AddrPortFrom(to.Addresses[0], nodePort)}))
 		}
 	})
 	return all
 }
 
-func (l *lab) stream(r route) *stream {
+func (l *testCluster) openStream(r connPath) *echoStream {
 	r.network = "tcp"
 	conn, err := r.dial()
 	l.must(err)
 	context.AfterFunc(l.t.Context(), func() { _ = conn.Close() })
-	s := &stream{name: r.name, last: time.Now()}
+	s := &echoStream{name: r.name, lastReply: time.Now()}
 	go func() {
 		for replies := bufio.NewReader(conn); err == nil; time.Sleep(100 * time.Millisecond) {
-			_, err = io.WriteString(conn, marker+r.name+"\n")
+			_, err = io.WriteString(conn, cleartextMarker+r.name+"\n")
 			for range 2 {
 				if err == nil {
 					_, err = replies.ReadString('\n')
 				}
 			}
 			s.mu.Lock()
-			s.longest, s.last, s.err = max(s.longest, time.Since(s.last)), time.Now(), err
+			s.longestGap, s.lastReply, s.err = max(s.longestGap, time.Since(s.lastReply)), time.Now(), err
 			s.mu.Unlock()
 		}
 	}()
@@ -319,14 +319,14 @@ func (l *lab) stream(r route) *stream {
 
 // checkStreamsSurvive waits until every stream has made progress after an event, fails if one broke, and logs the
 // longest gap.
-func (l *lab) survive(event string, all []*stream) {
+func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
 	l.t.Helper()
 	since, longest := time.Now().Add(time.Second), time.Duration(0)
 	l.await("the connections resume after "+event, func() error {
 		for _, s := range all {
 			s.mu.Lock()
-			last, err := s.last, s.err
-			longest, s.longest = max(longest, s.longest), 0
+			last, err := s.lastReply, s.err
+			longest, s.longestGap = max(longest, s.longestGap), 0
 			s.mu.Unlock()
 			if err != nil {
 				l.t.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
@@ -340,6 +340,6 @@ func (l *lab) survive(event string, all []*stream) {
 	l.t.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
 }
 
-func without(all []*stream, node string) []*stream {
-	return slices.DeleteFunc(slices.Clone(all), func(s *stream) bool { return strings.Contains(s.name, node) })
+func streamsWithoutNode(all []*echoStream, node string) []*echoStream {
+	return slices.DeleteFunc(slices.Clone(all), func(s *echoStream) bool { return strings.Contains(s.name, node) })
 }

@@ -20,22 +20,22 @@ import (
 )
 
 // waitTimeout limits the wait for an expected result. It allows for a busy machine.
-const patience = 5 * time.Minute
+const waitTimeout = 5 * time.Minute
 
-type lab struct {
+type testCluster struct {
 	*cluster.Cluster
-	t       *testing.T
-	root    string
-	image   string
-	members []*member
+	t        *testing.T
+	repoRoot string
+	image    string
+	members  []*testNode
 }
 
 // startTestCluster starts a cluster without Kith, whose nodes use strict reverse path filtering.
-func start(t *testing.T, spec cluster.Spec) *lab {
-	l := &lab{t: t}
+func startTestCluster(t *testing.T, spec cluster.Spec) *testCluster {
+	l := &testCluster{t: t}
 	builder, err := artifacts.New(t.Output())
 	l.must(err)
-	l.root = filepath.Dir(builder.Module)
+	l.repoRoot = filepath.Dir(builder.Module)
 	set, err := builder.Cluster(t.Context(), artifacts.Tests)
 	l.must(err)
 	l.image, err = builder.Kith(t.Context())
@@ -47,42 +47,42 @@ func start(t *testing.T, spec cluster.Spec) *lab {
 	}
 	l.must(err)
 	for _, n := range l.Members {
-		l.filterStrictly(n.Name)
+		l.enableStrictRPFilter(n.Name)
 	}
 	return l
 }
 
-func (l *lab) manifest() string { return filepath.Join(l.root, "deploy", "kith.yaml") }
+func (l *testCluster) manifestPath() string { return filepath.Join(l.repoRoot, "deploy", "kith.yaml") }
 
-func (l *lab) filterStrictly(node string) {
-	l.must(nsenter.Path(nodeNamespace(node), func() error {
+func (l *testCluster) enableStrictRPFilter(node string) {
+	l.must(nsenter.Path(nodeNetns(node), func() error {
 		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", []byte("1"), 0))
 	}))
 }
 
-func (l *lab) stop() {
+func (l *testCluster) stop() {
 	if l.t.Failed() {
-		dir := filepath.Join(l.root, "build", "logs", l.Name+"-nodes")
+		dir := filepath.Join(l.repoRoot, "build", "logs", l.Name+"-nodes")
 		l.t.Logf("the nodes' logs are in %s (%v)", dir, l.SaveLogs(context.Background(), dir))
 	}
 	l.must(l.Down())
 }
 
-func (l *lab) must(err error) {
+func (l *testCluster) must(err error) {
 	l.t.Helper()
 	if err != nil {
 		l.t.Fatal(err)
 	}
 }
 
-func (l *lab) kubectl(args ...string) string {
+func (l *testCluster) kubectl(args ...string) string {
 	l.t.Helper()
 	out, err := l.Kubectl(l.t.Context(), args...)
 	l.must(err)
 	return out
 }
 
-func (l *lab) onNode(node string, args ...string) string {
+func (l *testCluster) runOnNode(node string, args ...string) string {
 	l.t.Helper()
 	out, err := l.ExecRun(node, args...)
 	l.must(err)
@@ -90,8 +90,8 @@ func (l *lab) onNode(node string, args ...string) string {
 }
 
 // runKith runs the CLI and returns its standard output.
-func (l *lab) kith(args ...string) (string, error) {
-	cmd := exec.CommandContext(l.t.Context(), filepath.Join(l.root, "build", "image", "kith"), append(args, "--kubeconfig", l.Kubeconfig())...)
+func (l *testCluster) runKith(args ...string) (string, error) {
+	cmd := exec.CommandContext(l.t.Context(), filepath.Join(l.repoRoot, "build", "image", "kith"), append(args, "--kubeconfig", l.Kubeconfig())...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -102,10 +102,10 @@ func (l *lab) kith(args ...string) (string, error) {
 }
 
 // awaitOutput runs the CLI until it prints all texts. It ignores the exit code, because tests also wait for errors.
-func (l *lab) awaitOutput(args string, texts ...string) {
+func (l *testCluster) awaitOutput(args string, texts ...string) {
 	l.t.Helper()
 	l.await("kith "+args+" prints "+strings.Join(texts, ", "), func() error {
-		out, err := l.kith(strings.Fields(args)...)
+		out, err := l.runKith(strings.Fields(args)...)
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
 				return errors.Join(fmt.Errorf("no %q in:\n%s", text, out), err)
@@ -115,7 +115,7 @@ func (l *lab) awaitOutput(args string, texts ...string) {
 	})
 }
 
-func (l *lab) await(what string, check func() error) {
+func (l *testCluster) await(what string, check func() error) {
 	l.t.Helper()
 	began, logged := time.Now(), time.Now()
 	for err := check(); err != nil; err = check() {
@@ -123,7 +123,7 @@ func (l *lab) await(what string, check func() error) {
 			logged = time.Now()
 			l.t.Logf("still waiting until %s: %v", what, err)
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > waitTimeout {
 			l.t.Fatalf("waited until %s: %v", what, err)
 		}
 		time.Sleep(time.Second)
@@ -149,10 +149,10 @@ type peer struct {
 
 // awaitPeers waits until kith status reports no problem, and every node has every other node as a peer that passes
 // check.
-func (l *lab) awaitPeers(what string, check func(from string, to peer) bool) (s status) {
+func (l *testCluster) awaitPeers(what string, check func(from string, to peer) bool) (s status) {
 	l.t.Helper()
 	l.await(what, func() error {
-		out, err := l.kith("status", "-o", "json")
+		out, err := l.runKith("status", "-o", "json")
 		s = status{}
 		if err := json.Unmarshal([]byte(out), &s); err != nil || len(s.Problems) > 0 {
 			return fmt.Errorf("problems: %s (%v)", s.Problems, err)
@@ -172,10 +172,12 @@ func (l *lab) awaitPeers(what string, check func(from string, to peer) bool) (s 
 	return s
 }
 
-func encrypted(_ string, to peer) bool { return to.NodeTrafficEncrypted && to.PresharedKey == "agreed" }
+func isFullyEncrypted(_ string, to peer) bool {
+	return to.NodeTrafficEncrypted && to.PresharedKey == "agreed"
+}
 
 // reconfigureAgents replaces the agents' configuration and restarts them one at a time.
-func (l *lab) configure(config string) {
+func (l *testCluster) reconfigureAgents(config string) {
 	l.t.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": config}})
 	l.must(err)
@@ -185,13 +187,13 @@ func (l *lab) configure(config string) {
 }
 
 // rotateKeys rotates the keys of one lane, and waits until all nodes use the new keys.
-func (l *lab) rotate() {
+func (l *testCluster) rotateKeys() {
 	l.t.Helper()
-	before := l.awaitPeers("the mesh is ready for a rotation", encrypted).Nodes[0].Report.Keys.Generation
-	_, err := l.kith("mesh", "rotate")
+	before := l.awaitPeers("the mesh is ready for a rotation", isFullyEncrypted).Nodes[0].Report.Keys.Generation
+	_, err := l.runKith("mesh", "rotate")
 	l.must(err)
 	l.await("all nodes send with new keys", func() error {
-		for _, n := range l.awaitPeers("the mesh is healthy", encrypted).Nodes {
+		for _, n := range l.awaitPeers("the mesh is healthy", isFullyEncrypted).Nodes {
 			if keys := n.Report.Keys; keys.Settled <= before {
 				return fmt.Errorf("%s has the keys %+v, want a generation after %d", n.Node, keys, before)
 			}

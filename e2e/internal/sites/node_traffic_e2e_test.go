@@ -22,31 +22,31 @@ import (
 const proxyPort = 8443
 
 // runPerIPFamily runs a shell script on a node once per IP family, with $ip set to "ip -4" or "ip -6".
-func (l *lab) forFamilies(m *member, script string) {
+func (l *testCluster) runPerIPFamily(m *testNode, script string) {
 	l.t.Helper()
-	l.onNode(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
+	l.runOnNode(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
 }
 
 // checkForeignRules adds wg-quick's routing rules, which Kith's rules must precede, and then a rule that Kith cannot
 // precede.
-func (l *lab) checkForeignRules(m *member) {
+func (l *testCluster) checkForeignRules(m *testNode) {
 	l.t.Helper()
-	l.withoutCleartext("with the routing rules of wg-quick", func() {
-		l.forFamilies(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
-		l.awaitPeers("Kith's rules come first again", encrypted)
+	l.checkNoCleartext("with the routing rules of wg-quick", func() {
+		l.runPerIPFamily(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
+		l.awaitPeers("Kith's rules come first again", isFullyEncrypted)
 	})
-	l.withoutCleartext("with a rule that Kith cannot precede", func() {
-		l.forFamilies(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
+	l.checkNoCleartext("with a rule that Kith cannot precede", func() {
+		l.runPerIPFamily(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
 		l.awaitOutput("status", "RouteConflict", "ip rule 2")
-		if _, err := l.kith("status"); exitCode(err) != 1 {
+		if _, err := l.runKith("status"); exitCode(err) != 1 {
 			l.t.Errorf("kith status: got %v, want exit code 1", err)
 		}
-		out, err := l.kith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", l.members[0].Name, nodePort))
+		out, err := l.runKith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", l.members[0].Name, nodePort))
 		if exitCode(err) != 1 || !strings.Contains(out, "instead of kith0") {
 			l.t.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
 		}
-		l.forFamilies(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
-		l.awaitPeers("the rules are gone", encrypted)
+		l.runPerIPFamily(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
+		l.awaitPeers("the rules are gone", isFullyEncrypted)
 	})
 }
 
@@ -58,38 +58,38 @@ func exitCode(err error) int {
 }
 
 // checkUnreportedAddresses connects to a floating address of a node, which its Node does not list.
-func (l *lab) checkUnreportedAddresses(from, to *member) {
+func (l *testCluster) checkUnreportedAddresses(from, to *testNode) {
 	l.t.Helper()
-	var all []route
+	var all []connPath
 	for _, nodeIP := range to.Addresses {
 		octets := nodeIP.AsSlice()
 		octets[len(octets)-1] = 99
 		floating, _ := netip.AddrFromSlice(octets)
 		// A deprecated address is never chosen as a source.
-		l.onNode(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
-		defer l.onNode(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
-		for _, namespace := range []string{from.podNamespace, nodeNamespace(from.Name)} {
+		l.runOnNode(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
+		defer l.runOnNode(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
+		for _, namespace := range []string{from.podNetns, nodeNetns(from.Name)} {
 			for _, port := range []uint16{hostPort, nodePort} {
 				at := netip.AddrPortFrom(floating, port)
-				all = append(all, route{name: namespace + " to " + at.String(), namespace: namespace, network: "tcp", to: at})
+				all = append(all, connPath{name: namespace + " to " + at.String(), clientNetns: namespace, network: "tcp", to: at})
 			}
 		}
 	}
-	l.awaitRoutes(all)
+	l.awaitPaths(all)
 }
 
 // checkPrivilegedPort requires that a pod's source port below 1024 is still below 1024 after SNAT.
-func (l *lab) checkPrivilegedPort(from, to *member, port int) {
+func (l *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
 	l.t.Helper()
 	for _, nodeIP := range to.Addresses {
 		port++ // the previous port is in TIME-WAIT
 		var conn net.Conn
-		l.must(nsenter.Path(from.podNamespace, func() (err error) {
-			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: patience}
+		l.must(nsenter.Path(from.podNetns, func() (err error) {
+			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: waitTimeout}
 			conn, err = dialer.Dial("tcp", netip.AddrPortFrom(nodeIP, nodePort).String())
 			return err
 		}))
-		l.must(conn.SetDeadline(time.Now().Add(patience)))
+		l.must(conn.SetDeadline(time.Now().Add(waitTimeout)))
 		var echo, source string
 		_, err := io.WriteString(conn, "port\n")
 		if err == nil {
@@ -104,7 +104,7 @@ func (l *lab) checkPrivilegedPort(from, to *member, port int) {
 
 // rebootBehindProxy reboots a node whose kubelet reaches the API server only through a proxy on another node, on a port
 // that is not exempt from encryption. The proxy starts late, which keeps the node in the state before its agent runs.
-func (l *lab) rebootBehindProxy(m, proxy *member) {
+func (l *testCluster) rebootBehindProxy(m, proxy *testNode) {
 	l.t.Helper()
 	server := netip.AddrPortFrom(l.members[0].Addresses[0], 6443).String()
 	at := netip.AddrPortFrom(proxy.Addresses[0], proxyPort).String()
@@ -118,30 +118,30 @@ func (l *lab) rebootBehindProxy(m, proxy *member) {
 	l.must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
 	l.must(l.Restart(m.Name))
 	l.must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
-	l.filterStrictly(m.Name)
+	l.enableStrictRPFilter(m.Name)
 
-	var early []route
+	var early []connPath
 	for _, nodeIP := range proxy.Addresses {
 		for _, network := range []string{"tcp", "udp"} {
-			early = append(early, route{name: "rebooted node, " + network, namespace: nodeNamespace(m.Name), network: network, to: netip.AddrPortFrom(nodeIP, nodePort)})
+			early = append(early, connPath{name: "rebooted node, " + network, clientNetns: nodeNetns(m.Name), network: network, to: netip.AddrPortFrom(nodeIP, nodePort)})
 		}
 	}
-	l.awaitRoutes(early)
+	l.awaitPaths(early)
 	l.await("the cleartext is reported", func() error {
 		_, err := exchangeAll(early)
-		if out, _ := l.kith("status", "-o", "json"); !strings.Contains(out, "CleartextFromPeer") {
+		if out, _ := l.runKith("status", "-o", "json"); !strings.Contains(out, "CleartextFromPeer") {
 			return errors.Join(errors.New("kith status has no CleartextFromPeer"), err)
 		}
 		return nil
 	})
-	l.forward(proxy, at, server)
-	l.serve(m)
+	l.startTCPProxy(proxy, at, server)
+	l.serveEchoOn(m)
 }
 
 // startTCPProxy listens on an address of a node, and forwards TCP connections to another address until the test ends.
-func (l *lab) forward(m *member, from, to string) {
+func (l *testCluster) startTCPProxy(m *testNode, from, to string) {
 	var listener net.Listener
-	l.must(nsenter.Path(nodeNamespace(m.Name), func() (err error) {
+	l.must(nsenter.Path(nodeNetns(m.Name), func() (err error) {
 		listener, err = net.Listen("tcp", from)
 		return err
 	}))
@@ -150,7 +150,7 @@ func (l *lab) forward(m *member, from, to string) {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
 			go func() {
 				defer client.Close()
-				server, err := route{namespace: nodeNamespace(m.Name), network: "tcp", to: netip.MustParseAddrPort(to)}.dial()
+				server, err := connPath{clientNetns: nodeNetns(m.Name), network: "tcp", to: netip.MustParseAddrPort(to)}.dial()
 				if err != nil {
 					return // the client retries
 				}
