@@ -1,8 +1,9 @@
 // Package upgrade tests installation, upgrade, rollback and uninstallation with real earlier builds of Kith.
 //
-// Input: the Git history, and Helm and the oldest supported API server from conda-forge, which the tests install with
-// micromamba. Output: test results, and the longest traffic gap of each rollout in the log. TestUpgrade runs one scenario by
-// default, and every combination of release and installer with KITH_UPGRADES=all.
+// The earlier builds come from the Git history. Helm and the oldest supported API server come from conda-forge, and the
+// tests install them with micromamba. The log shows the longest traffic gap of each rollout.
+// TestUpgradeKeepsConnectionsAndPolicies runs one scenario by default, and every combination of release and installer
+// with KITH_UPGRADES=all.
 //
-// Out of scope: checks of the rendered chart that need no API server (deploy/test).
+// Checks of the rendered chart that need no API server are in deploy/test.
 package upgrade

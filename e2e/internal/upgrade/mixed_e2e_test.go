@@ -21,8 +21,8 @@ type agentStatus struct {
 	Diagnostics []struct{ Severity, Code, Detail string }
 }
 
-// runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce the
-// policies on them, complete a key rotation that either of them starts, and report no error.
+// runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce
+// the policies on them, complete a key rotation that either of them starts, and report no error.
 func (s *scenario) runMixedVersions(t *testing.T, release artifacts.Release) {
 	t.Helper()
 	old, upgraded := s.Members[0], s.Members[1]
@@ -95,7 +95,7 @@ func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentS
 	return status
 }
 
-// runCLI runs the CLI of a node's own agent image.
+// runCLI runs the CLI in a node's agent container, so that its version matches the agent's.
 func (s *scenario) runCLI(t *testing.T, node cluster.Node, args ...string) (string, error) {
 	t.Helper()
 	return s.kubectl.try(t, "", append([]string{"-n", "kith-system", "exec", s.agentPod(t, node), "-c", "agent", "--", "/kith"}, args...)...)

@@ -25,7 +25,8 @@ metadata: {name: networks}
 spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [192.0.2.0/24, "2001:db8::/32"]}]}]}
 `
 
-// TestOldestKubernetes installs, upgrades and uninstalls on the oldest supported API server. No node runs.
+// TestInstallsOnOldestKubernetes installs, upgrades and uninstalls on the oldest supported API server, without any
+// nodes.
 func TestOldestKubernetes(t *testing.T) {
 	kubectl := startAPIServer(t)
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
@@ -62,7 +63,7 @@ func TestOldestKubernetes(t *testing.T) {
 	t.Run("FirstHelmRelease", func(t *testing.T) { testFirstHelmRelease(t, kubectl) })
 }
 
-// testAdmission: the admission policies compile on this version, and reject only what they should.
+// testAdmission checks that the admission policies compile on this version, and reject only what they should.
 func testAdmission(t *testing.T, kubectl tool) {
 	const agent = "--as=system:serviceaccount:kith-system:kith"
 	kubectl.apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\n")
@@ -88,7 +89,8 @@ func testPolicyReader(t *testing.T, kubectl tool) {
 	}
 }
 
-// testNewerCRD applies a chart that was rendered without access to the cluster, as Argo CD does.
+// testNewerCRD checks that a newer CRD is not downgraded by a chart that was rendered without access to the cluster, as
+// Argo CD does.
 func testNewerCRD(t *testing.T, kubectl tool) {
 	const key = "policy.networking.k8s.io/bundle-version"
 	for _, version := range []string{"v0.9.1", "v0.10.0", "v1.0.0-rc.1"} {
@@ -98,7 +100,8 @@ func testNewerCRD(t *testing.T, kubectl tool) {
 	kubectl.run(t, "annotate", "crd", crd, key+"-")
 }
 
-// testFirstHelmRelease: the first chart put its objects in kith-system, which the release in default owned.
+// testFirstHelmRelease upgrades from the first chart, whose release in the namespace default owned objects in
+// kith-system.
 func testFirstHelmRelease(t *testing.T, kubectl tool) {
 	helm := tool{conda(t, helm3, "helm"), kubectl.kubeconfig}
 	namespace := helmInstall(t, helm, artifacts.Releases()[0], "--skip-crds")
@@ -141,7 +144,7 @@ current-context: test
 	return kubectl
 }
 
-// background runs a server until the test ends, and logs the end of its output if the test failed.
+// startInBackground runs a server until the test ends, and logs the end of its output if the test failed.
 func background(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
 	var out strings.Builder

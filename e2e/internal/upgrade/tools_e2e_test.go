@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// Packages of conda-forge.
+// conda-forge package specs.
 const (
 	helm3            = "kubernetes-helm=3.19.0"
 	helm4            = "kubernetes-helm=4.2.0"
@@ -51,7 +51,8 @@ func newBuilder(t *testing.T) *artifacts.Builder {
 	return builder
 }
 
-// conda returns the path of a program from a conda-forge package, which it installs into the artifacts cache once.
+// condaProgram returns the path of a program from a conda-forge package. It installs the package into the artifacts
+// cache on first use.
 func conda(t *testing.T, spec, program string) string {
 	t.Helper()
 	prefix := filepath.Join(newBuilder(t).Cache, "conda", strings.ReplaceAll(spec, "=", "-"))
@@ -70,7 +71,7 @@ func conda(t *testing.T, spec, program string) string {
 	return filepath.Join(prefix, "bin", program)
 }
 
-// tool is kubectl or Helm, configured for one cluster. It runs in the root of the checkout.
+// clusterTool is kubectl or Helm, configured for one cluster. It runs in the root of the checkout.
 type tool struct{ path, kubeconfig string }
 
 func (c tool) try(t *testing.T, stdin string, args ...string) (string, error) {
@@ -95,7 +96,7 @@ func (c tool) run(t *testing.T, args ...string) string {
 	return out
 }
 
-// rejects returns an error unless the command fails with the message.
+// expectRejection returns an error unless the command fails with the given message.
 func (c tool) rejects(t *testing.T, message, stdin string, args ...string) error {
 	t.Helper()
 	if _, err := c.try(t, stdin, args...); err == nil || !strings.Contains(err.Error(), message) {
@@ -113,7 +114,8 @@ func (c tool) apply(t *testing.T, manifest string) {
 	})
 }
 
-// preserved returns a check that the objects of a manifest have not been deleted, recreated or given another spec.
+// preservationCheck returns a function that checks that the objects of a manifest have not been deleted, recreated or
+// given another spec.
 func (c tool) preserved(t *testing.T, manifest string) func() {
 	t.Helper()
 	state := func() string {
@@ -141,7 +143,7 @@ func (c tool) checkUninstalled(t *testing.T) {
 	}
 }
 
-// exportRelease returns a directory with a release's deploy directory.
+// exportRelease returns a temporary directory that contains a release's deploy directory.
 func exportRelease(t *testing.T, r artifacts.Release) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -149,7 +151,8 @@ func exportRelease(t *testing.T, r artifacts.Release) string {
 	return dir
 }
 
-// helmInstall installs a release as its README describes, and returns the flag that selects the Helm release's namespace.
+// helmInstall installs a release as its README describes, and returns the flag that selects the Helm release's
+// namespace.
 func helmInstall(t *testing.T, helm tool, r artifacts.Release, flags ...string) string {
 	t.Helper()
 	namespace, port := "--namespace=kith-system", "--set=config.wireguard.port=51830"

@@ -55,7 +55,7 @@ spec: {nodeName: %s, automountServiceAccountToken: false, containers: [{name: pa
 `, name, role, node.Name, artifacts.PauseImage)
 }
 
-// traffic sends a packet every 20 ms on each flow, from sockets in the pods' network namespaces.
+// trafficGenerator sends a packet every 20 ms on each flow, from sockets in the pods' network namespaces.
 type traffic struct {
 	kubectl          tool
 	lab              *window.Lab
@@ -83,7 +83,7 @@ func newTraffic(t *testing.T, c *cluster.Cluster, kubectl tool) *traffic {
 	return tr
 }
 
-// pod waits until a pod runs.
+// awaitPod waits until a pod is ready, and returns its network namespace.
 func (tr *traffic) pod(t *testing.T, name string) (end *window.End) {
 	t.Helper()
 	eventually(t, func() error {
@@ -98,7 +98,7 @@ func (tr *traffic) pod(t *testing.T, name string) (end *window.End) {
 	return end
 }
 
-// allow starts a UDP flow and a TCP connection that the policies allow.
+// startAllowedFlows starts a UDP flow and a TCP connection that the policies allow.
 func (tr *traffic) allow(t *testing.T, from, to *window.End) {
 	t.Helper()
 	udp, err := tr.lab.Flow(from, to)
@@ -110,7 +110,7 @@ func (tr *traffic) allow(t *testing.T, from, to *window.End) {
 	tr.tcp = append(tr.tcp, tcp)
 }
 
-// deny starts a UDP flow that the policies deny.
+// startDeniedFlow starts a UDP flow that the policies deny.
 func (tr *traffic) deny(t *testing.T, from, to *window.End) {
 	t.Helper()
 	f, err := tr.lab.Flow(from, to)
@@ -118,7 +118,8 @@ func (tr *traffic) deny(t *testing.T, from, to *window.End) {
 	tr.denied = append(tr.denied, f)
 }
 
-// waitDelivered waits for a packet that is sent after the call. A connection that was reset never delivers one.
+// waitDelivered waits until each flow delivers a packet that was sent after the call. A connection that was reset never
+// does.
 func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	t.Helper()
 	now := time.Now()
@@ -132,8 +133,8 @@ func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	})
 }
 
-// during runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP packets.
-// Gaps within a node show how much of that is due to the load on the test machine.
+// checkDuring runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP
+// packets. Gaps within a node show how much of that is due to the load on the test machine.
 func (tr *traffic) during(t *testing.T, name string, rollout func()) {
 	t.Helper()
 	start := time.Now()

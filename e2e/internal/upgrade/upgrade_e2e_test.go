@@ -17,9 +17,10 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// TestUpgrade installs a release on two nodes, upgrades to the checkout and uninstalls, under allowed and denied traffic.
-// The upgrade from the latest release's manifest pauses while the nodes run different versions.
-// With KITH_UPGRADES=all it covers every release and installer, and also rolls back to each release but the first.
+// TestUpgradeKeepsConnectionsAndPolicies installs a release on two nodes, upgrades to the checkout and uninstalls,
+// under allowed and denied traffic. The upgrade from the latest release's manifest pauses while the nodes run different
+// versions. With KITH_UPGRADES=all it covers every release and installer, and also rolls back to each release but the
+// first.
 func TestUpgrade(t *testing.T) {
 	mode := os.Getenv("KITH_UPGRADES")
 	if mode != "" && mode != "all" {
@@ -56,7 +57,8 @@ func TestUpgrade(t *testing.T) {
 					s.restart(t)
 				}
 				if mode == "all" && i > 0 {
-					// The CNI plugin of v0.1.0 fails STATUS until its agent is ready, so a Node can be NotReady briefly.
+					// The CNI plugin of v0.1.0 fails STATUS until its agent is ready, so a Node can be NotReady
+					// briefly.
 					s.rollout(t, "rollback", steps.rollback)
 					s.startPod(t, "after-rollback")
 				}
@@ -66,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// scenario is one cluster with its workloads.
+// upgradeScenario is one cluster with its workloads and their traffic.
 type scenario struct {
 	*cluster.Cluster
 	kubectl        tool
@@ -114,10 +116,10 @@ func logCluster(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// procedures are the commands that docs/install/upgrade.md gives for one installer.
+// installerSteps are the commands that docs/install/upgrade.md gives for one installer.
 type procedures struct{ upgrade, rollback, uninstall func() }
 
-// install installs a release with a Helm package, or from its manifest if there is none.
+// install installs a release with the given Helm version, or from its manifest if helmPackage is empty.
 func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage string) procedures {
 	t.Helper()
 	if helmPackage != "" {
@@ -143,7 +145,7 @@ func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage 
 			s.kubectl.run(t, "apply", "-f", "build/kith.yaml")
 		},
 		rollback: func() {
-			if release.Version == "v0.1.0" { // it has no standby DaemonSet
+			if release.Version == "v0.1.0" { // that release has no standby DaemonSet
 				s.kubectl.run(t, "-n", "kith-system", "delete", "daemonset/kith-wireguard", "--ignore-not-found", "--cascade=foreground")
 			}
 			s.kubectl.run(t, "apply", "-f", old)
@@ -225,8 +227,8 @@ func (s *scenario) withReadyNodes(t *testing.T, name string, command func()) {
 	}
 }
 
-// checkPreUpgrade checks that the pre-upgrade step ran on every node. Without it, a Node stays Ready only if the kubelet
-// happens not to check the runtime while the agent is replaced.
+// checkPreUpgrade checks that the pre-upgrade step ran on every node. Without it, a Node stays Ready only if the
+// kubelet happens not to check the runtime while the agent is replaced.
 func (s *scenario) checkPreUpgrade(t *testing.T) {
 	t.Helper()
 	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
@@ -238,7 +240,7 @@ func (s *scenario) checkPreUpgrade(t *testing.T) {
 	}
 }
 
-// restart rolls from the checkout to itself, while another user owns the CNI directories as with Kubespray.
+// checkRestart restarts the checkout's agents, while another user owns the CNI directories, as with Kubespray.
 func (s *scenario) restart(t *testing.T) {
 	t.Helper()
 	onNodes := func(command string) {
@@ -252,7 +254,8 @@ func (s *scenario) restart(t *testing.T) {
 	onNodes("test -x /opt/cni/bin/kith-bandwidth && chown 0:0 /opt/cni/bin /etc/cni/net.d")
 }
 
-// uninstall checks that the kernel keeps enforcing the policies. Traffic between nodes stops with wireguard-go.
+// checkUninstall uninstalls Kith, and checks that the kernel keeps enforcing the policies. Traffic between nodes stops
+// with wireguard-go.
 func (s *scenario) uninstall(t *testing.T, command func()) {
 	t.Helper()
 	command()
