@@ -23,7 +23,7 @@ type agentStatus struct {
 
 // runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce
 // the policies on them, complete a key rotation that either of them starts, and report no error.
-func (s *scenario) runMixedVersions(t *testing.T, release artifacts.Release) {
+func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Release) {
 	t.Helper()
 	old, upgraded := s.Members[0], s.Members[1]
 	s.upgradeOneNode(t, upgraded)
@@ -32,9 +32,9 @@ func (s *scenario) runMixedVersions(t *testing.T, release artifacts.Release) {
 	}
 	s.startPod(t, "mixed-new")
 	s.kubectl.apply(t, podManifest("mixed-old", "app", old))
-	onOld, onUpgraded := s.traffic.pod(t, "mixed-old"), s.traffic.pod(t, "mixed-new")
-	s.traffic.allow(t, onOld, onUpgraded)
-	s.traffic.deny(t, s.traffic.pod(t, "unlisted"), onOld)
+	onOld, onUpgraded := s.traffic.awaitPod(t, "mixed-old"), s.traffic.awaitPod(t, "mixed-new")
+	s.traffic.startAllowedFlows(t, onOld, onUpgraded)
+	s.traffic.startDeniedFlow(t, s.traffic.awaitPod(t, "unlisted"), onOld)
 	for _, initiator := range s.Members {
 		s.rotateKeys(t, initiator)
 		waitDelivered(t, "UDP", s.traffic.udp...)
@@ -43,7 +43,7 @@ func (s *scenario) runMixedVersions(t *testing.T, release artifacts.Release) {
 }
 
 // upgradeOneNode applies the checkout's manifest with the update strategy OnDelete, and deletes one agent.
-func (s *scenario) upgradeOneNode(t *testing.T, node cluster.Node) {
+func (s *upgradeScenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
 	must(t, err)
@@ -54,13 +54,13 @@ func (s *scenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 		t.Fatalf("got %d matches for the agents' update strategy in the manifest, want 1", n)
 	}
 	s.kubectl.apply(t, strings.Replace(string(manifest), rolling, "type: OnDelete\n    rollingUpdate:\n", 1))
-	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout="+timeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout="+waitTimeout.String())
 	generation := s.kubectl.run(t, "-n", "kith-system", "get", "daemonset/kith", "-o", "jsonpath={.metadata.generation}")
-	s.kubectl.run(t, "-n", "kith-system", "wait", "daemonset/kith", "--for=jsonpath={.status.observedGeneration}="+generation, "--timeout="+timeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "wait", "daemonset/kith", "--for=jsonpath={.status.observedGeneration}="+generation, "--timeout="+waitTimeout.String())
 	s.kubectl.run(t, "-n", "kith-system", "delete", s.agentPod(t, node))
 }
 
-func (s *scenario) rotateKeys(t *testing.T, initiator cluster.Node) {
+func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	t.Helper()
 	want := s.healthyStatus(t, initiator).Keys.Generation + 1
 	_, err := s.runCLI(t, initiator, "mesh", "rotate", "--local")
@@ -76,7 +76,7 @@ func (s *scenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 }
 
 // healthyStatus waits until a node's agent is ready and reports no error.
-func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentStatus) {
+func (s *upgradeScenario) healthyStatus(t *testing.T, node cluster.Node) (status agentStatus) {
 	t.Helper()
 	eventually(t, func() error {
 		out, err := s.runCLI(t, node, "status", "--local", "-o", "json")
@@ -96,12 +96,12 @@ func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentS
 }
 
 // runCLI runs the CLI in a node's agent container, so that its version matches the agent's.
-func (s *scenario) runCLI(t *testing.T, node cluster.Node, args ...string) (string, error) {
+func (s *upgradeScenario) runCLI(t *testing.T, node cluster.Node, args ...string) (string, error) {
 	t.Helper()
-	return s.kubectl.try(t, "", append([]string{"-n", "kith-system", "exec", s.agentPod(t, node), "-c", "agent", "--", "/kith"}, args...)...)
+	return s.kubectl.tryRun(t, "", append([]string{"-n", "kith-system", "exec", s.agentPod(t, node), "-c", "agent", "--", "/kith"}, args...)...)
 }
 
-func (s *scenario) agentPod(t *testing.T, node cluster.Node) string {
+func (s *upgradeScenario) agentPod(t *testing.T, node cluster.Node) string {
 	t.Helper()
 	return strings.TrimSpace(s.kubectl.run(t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
 		"--field-selector=spec.nodeName="+node.Name, "-o", "name"))

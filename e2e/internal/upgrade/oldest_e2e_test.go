@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
-const crd = "clusternetworkpolicies.policy.networking.k8s.io"
+const clusterPolicyCRD = "clusternetworkpolicies.policy.networking.k8s.io"
 
 const networksPolicy = `
 apiVersion: policy.networking.k8s.io/v1beta1
@@ -27,32 +27,32 @@ spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: De
 
 // TestInstallsOnOldestKubernetes installs, upgrades and uninstalls on the oldest supported API server, without any
 // nodes.
-func TestOldestKubernetes(t *testing.T) {
+func TestInstallsOnOldestKubernetes(t *testing.T) {
 	kubectl := startAPIServer(t)
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 	kubectl.apply(t, networksPolicy)
-	checkPolicy := kubectl.preserved(t, networksPolicy)
-	must(t, kubectl.rejects(t, "cidr", strings.Replace(networksPolicy, "/24", "/33", 1), "apply", "-f", "-"))
+	checkPolicy := kubectl.preservationCheck(t, networksPolicy)
+	must(t, kubectl.expectRejection(t, "cidr", strings.Replace(networksPolicy, "/24", "/33", 1), "apply", "-f", "-"))
 	t.Run("Admission", func(t *testing.T) { testAdmission(t, kubectl) })
 	t.Run("PolicyReader", func(t *testing.T) { testPolicyReader(t, kubectl) })
 	t.Run("NewerCRD", func(t *testing.T) { testNewerCRD(t, kubectl) })
 
 	// Earlier releases documented this command for uninstalling.
-	must(t, kubectl.rejects(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
+	must(t, kubectl.expectRejection(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
 	checkPolicy()
 	// No namespace controller runs here.
-	_, err := kubectl.try(t, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kith-system"}}`,
+	_, err := kubectl.tryRun(t, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kith-system"}}`,
 		"replace", "--raw", "/api/v1/namespaces/kith-system/finalize", "-f", "-")
 	must(t, err)
 	eventually(t, func() error {
-		_, err := kubectl.try(t, "", "delete", "crd", crd)
+		_, err := kubectl.tryRun(t, "", "delete", "crd", clusterPolicyCRD)
 		return err
 	})
 
-	for namespace, version := range map[string]string{"kube-system": helm3, "default": helm4} {
+	for namespace, version := range map[string]string{"kube-system": helm3Package, "default": helm4Package} {
 		t.Run(namespace, func(t *testing.T) {
-			helm := tool{conda(t, version, "helm"), kubectl.kubeconfig}
-			helm.run(t, "install", "kith", chart, "-n", namespace, "--set=imagePullSecrets[0].name=login,createNamespace=true")
+			helm := clusterTool{condaProgram(t, version, "helm"), kubectl.kubeconfig}
+			helm.run(t, "install", "kith", chartDir, "-n", namespace, "--set=imagePullSecrets[0].name=login,createNamespace=true")
 			agent := "--as=system:serviceaccount:" + namespace + ":kith"
 			kubectl.run(t, "auth", "can-i", agent, "get", "secret/kith-gossip", "-n", namespace)
 			kubectl.run(t, "auth", "can-i", agent, "list", "services", "-n", "kube-system")
@@ -64,51 +64,51 @@ func TestOldestKubernetes(t *testing.T) {
 }
 
 // testAdmission checks that the admission policies compile on this version, and reject only what they should.
-func testAdmission(t *testing.T, kubectl tool) {
+func testAdmission(t *testing.T, kubectl clusterTool) {
 	const agent = "--as=system:serviceaccount:kith-system:kith"
 	kubectl.apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\n")
 	eventually(t, func() error {
-		return kubectl.rejects(t, "only create the Secret", "", agent, "-n", "kith-system", "create", "secret", "generic", "other", "--dry-run=server")
+		return kubectl.expectRejection(t, "only create the Secret", "", agent, "-n", "kith-system", "create", "secret", "generic", "other", "--dry-run=server")
 	})
 	kubectl.run(t, agent, "-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--dry-run=server")
-	must(t, kubectl.rejects(t, "its own Kith agent", "", "annotate", "node", "n1", "kith.network/claim=x"))
-	must(t, kubectl.rejects(t, "the Node that it runs on", "", agent, "annotate", "node", "n1", "kith.network/claim=x"))
+	must(t, kubectl.expectRejection(t, "its own Kith agent", "", "annotate", "node", "n1", "kith.network/claim=x"))
+	must(t, kubectl.expectRejection(t, "the Node that it runs on", "", agent, "annotate", "node", "n1", "kith.network/claim=x"))
 	kubectl.run(t, "-n", "kith-system", "run", "agent", "--image=kith", `--overrides={"spec":{"nodeName":"n1","serviceAccountName":"kith"}}`)
 	token := kubectl.run(t, "-n", "kith-system", "create", "token", "kith", "--bound-object-kind=Pod", "--bound-object-name=agent")
 	kubectl.run(t, "--token="+strings.TrimSpace(token), "annotate", "node", "n1", "kith.network/claim=x")
 }
 
-func testPolicyReader(t *testing.T, kubectl tool) {
+func testPolicyReader(t *testing.T, kubectl clusterTool) {
 	kubectl.run(t, "create", "clusterrolebinding", "reader", "--clusterrole=kith-policy-reader", "--user=reader")
 	eventually(t, func() error {
-		_, err := kubectl.try(t, "", "--as=reader", "get", "-A", "namespaces,nodes,pods,services,endpointslices,networkpolicies,"+crd)
+		_, err := kubectl.tryRun(t, "", "--as=reader", "get", "-A", "namespaces,nodes,pods,services,endpointslices,networkpolicies,"+clusterPolicyCRD)
 		return err
 	})
 	for _, request := range []string{"get secrets", "create pods --subresource=exec", "patch networkpolicies"} {
-		must(t, kubectl.rejects(t, "\nno\n", "", strings.Fields("--as=reader -n kith-system auth can-i "+request)...))
+		must(t, kubectl.expectRejection(t, "\nno\n", "", strings.Fields("--as=reader -n kith-system auth can-i "+request)...))
 	}
 }
 
 // testNewerCRD checks that a newer CRD is not downgraded by a chart that was rendered without access to the cluster, as
 // Argo CD does.
-func testNewerCRD(t *testing.T, kubectl tool) {
+func testNewerCRD(t *testing.T, kubectl clusterTool) {
 	const key = "policy.networking.k8s.io/bundle-version"
 	for _, version := range []string{"v0.9.1", "v0.10.0", "v1.0.0-rc.1"} {
-		kubectl.run(t, "annotate", "--overwrite", "crd", crd, key+"="+version)
+		kubectl.run(t, "annotate", "--overwrite", "crd", clusterPolicyCRD, key+"="+version)
 	}
-	must(t, kubectl.rejects(t, "clusterNetworkPolicies.install=false", "", "apply", "-f", "deploy/kith.yaml"))
-	kubectl.run(t, "annotate", "crd", crd, key+"-")
+	must(t, kubectl.expectRejection(t, "clusterNetworkPolicies.install=false", "", "apply", "-f", "deploy/kith.yaml"))
+	kubectl.run(t, "annotate", "crd", clusterPolicyCRD, key+"-")
 }
 
 // testFirstHelmRelease upgrades from the first chart, whose release in the namespace default owned objects in
 // kith-system.
-func testFirstHelmRelease(t *testing.T, kubectl tool) {
-	helm := tool{conda(t, helm3, "helm"), kubectl.kubeconfig}
+func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
+	helm := clusterTool{condaProgram(t, helm3Package, "helm"), kubectl.kubeconfig}
 	namespace := helmInstall(t, helm, artifacts.Releases()[0], "--skip-crds")
 	kubectl.apply(t, userObjects)
-	check := kubectl.preserved(t, userObjects+agentNamespace)
+	check := kubectl.preservationCheck(t, userObjects+agentNamespace)
 	for _, values := range []string{"--reuse-values", "--reset-values"} {
-		helm.run(t, "upgrade", "kith", chart, namespace, values)
+		helm.run(t, "upgrade", "kith", chartDir, namespace, values)
 		kubectl.run(t, "get", "-f", "deploy/kith.yaml")
 	}
 	helm.run(t, "uninstall", "kith", namespace)
@@ -117,12 +117,12 @@ func testFirstHelmRelease(t *testing.T, kubectl tool) {
 }
 
 // startAPIServer runs etcd and the API server on the loopback address until the test ends.
-func startAPIServer(t *testing.T) tool {
+func startAPIServer(t *testing.T) clusterTool {
 	t.Helper()
-	store, server := conda(t, etcd, "etcd"), conda(t, oldestKubernetes, "kube-apiserver")
+	store, server := condaProgram(t, etcdPackage, "etcd"), condaProgram(t, oldestKubernetes, "kube-apiserver")
 	dir, token := t.TempDir(), rand.Text()
 	port := testport.Reserve(t).Port()
-	kubectl := tool{conda(t, oldestKubectl, "kubectl"), filepath.Join(dir, "kubeconfig")}
+	kubectl := clusterTool{condaProgram(t, oldestKubectl, "kubectl"), filepath.Join(dir, "kubeconfig")}
 	must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
 clusters: [{name: test, cluster: {server: "https://127.0.0.1:%d", certificate-authority: apiserver.crt}}]
 users: [{name: test, user: {token: %q}}]
@@ -130,22 +130,22 @@ contexts: [{name: test, context: {cluster: test, user: test}}]
 current-context: test
 `, port, token), 0o600))
 	must(t, os.WriteFile(filepath.Join(dir, "tokens"), []byte(token+",admin,admin,system:masters\n"), 0o600))
-	background(t, dir, store, "--listen-client-urls=unix://client:0", "--advertise-client-urls=unix://client:0",
+	startInBackground(t, dir, store, "--listen-client-urls=unix://client:0", "--advertise-client-urls=unix://client:0",
 		"--listen-peer-urls=unix://peer:0", "--unsafe-no-fsync")
-	background(t, dir, server, "--etcd-servers=unix://"+dir+"/client:0", "--cert-dir=.", fmt.Sprint("--secure-port=", port),
+	startInBackground(t, dir, server, "--etcd-servers=unix://"+dir+"/client:0", "--cert-dir=.", fmt.Sprint("--secure-port=", port),
 		"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
 		"--token-auth-file=tokens", "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16",
 		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file=apiserver.key",
 		"--service-account-signing-key-file=apiserver.key")
 	eventually(t, func() error {
-		_, err := kubectl.try(t, "", "get", "--raw", "/readyz")
+		_, err := kubectl.tryRun(t, "", "get", "--raw", "/readyz")
 		return err
 	})
 	return kubectl
 }
 
 // startInBackground runs a server until the test ends, and logs the end of its output if the test failed.
-func background(t *testing.T, dir, program string, args ...string) {
+func startInBackground(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
 	var out strings.Builder
 	cmd := exec.CommandContext(t.Context(), program, args...)

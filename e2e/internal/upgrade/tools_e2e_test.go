@@ -16,16 +16,16 @@ import (
 
 // conda-forge package specs.
 const (
-	helm3            = "kubernetes-helm=3.19.0"
-	helm4            = "kubernetes-helm=4.2.0"
+	helm3Package     = "kubernetes-helm=3.19.0"
+	helm4Package     = "kubernetes-helm=4.2.0"
 	oldestKubernetes = "kubernetes-server=1.30.3"
 	oldestKubectl    = "kubernetes-client=1.30.3"
-	etcd             = "etcd=3.4.16"
+	etcdPackage      = "etcd=3.4.16"
 )
 
 const (
-	chart   = "deploy/helm/kith"
-	timeout = 3 * time.Minute
+	chartDir    = "deploy/helm/kith"
+	waitTimeout = 3 * time.Minute
 )
 
 func must(t *testing.T, err error) {
@@ -38,7 +38,7 @@ func must(t *testing.T, err error) {
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
 	err := check()
-	for end := time.Now().Add(timeout); err != nil && time.Now().Before(end); err = check() {
+	for end := time.Now().Add(waitTimeout); err != nil && time.Now().Before(end); err = check() {
 		time.Sleep(250 * time.Millisecond)
 	}
 	must(t, err)
@@ -53,7 +53,7 @@ func newBuilder(t *testing.T) *artifacts.Builder {
 
 // condaProgram returns the path of a program from a conda-forge package. It installs the package into the artifacts
 // cache on first use.
-func conda(t *testing.T, spec, program string) string {
+func condaProgram(t *testing.T, spec, program string) string {
 	t.Helper()
 	prefix := filepath.Join(newBuilder(t).Cache, "conda", strings.ReplaceAll(spec, "=", "-"))
 	complete := filepath.Join(prefix, ".complete")
@@ -72,9 +72,9 @@ func conda(t *testing.T, spec, program string) string {
 }
 
 // clusterTool is kubectl or Helm, configured for one cluster. It runs in the root of the checkout.
-type tool struct{ path, kubeconfig string }
+type clusterTool struct{ path, kubeconfig string }
 
-func (c tool) try(t *testing.T, stdin string, args ...string) (string, error) {
+func (c clusterTool) tryRun(t *testing.T, stdin string, args ...string) (string, error) {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
 	must(t, err)
@@ -89,38 +89,38 @@ func (c tool) try(t *testing.T, stdin string, args ...string) (string, error) {
 	return string(out), err
 }
 
-func (c tool) run(t *testing.T, args ...string) string {
+func (c clusterTool) run(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := c.try(t, "", args...)
+	out, err := c.tryRun(t, "", args...)
 	must(t, err)
 	return out
 }
 
 // expectRejection returns an error unless the command fails with the given message.
-func (c tool) rejects(t *testing.T, message, stdin string, args ...string) error {
+func (c clusterTool) expectRejection(t *testing.T, message, stdin string, args ...string) error {
 	t.Helper()
-	if _, err := c.try(t, stdin, args...); err == nil || !strings.Contains(err.Error(), message) {
+	if _, err := c.tryRun(t, stdin, args...); err == nil || !strings.Contains(err.Error(), message) {
 		return fmt.Errorf("%v: got %v, want an error with %q", args, err, message)
 	}
 	return nil
 }
 
 // apply retries until the API server serves a new CRD and new namespaces have their service accounts.
-func (c tool) apply(t *testing.T, manifest string) {
+func (c clusterTool) apply(t *testing.T, manifest string) {
 	t.Helper()
 	eventually(t, func() error {
-		_, err := c.try(t, manifest, "apply", "-f", "-")
+		_, err := c.tryRun(t, manifest, "apply", "-f", "-")
 		return err
 	})
 }
 
 // preservationCheck returns a function that checks that the objects of a manifest have not been deleted, recreated or
 // given another spec.
-func (c tool) preserved(t *testing.T, manifest string) func() {
+func (c clusterTool) preservationCheck(t *testing.T, manifest string) func() {
 	t.Helper()
 	state := func() string {
 		t.Helper()
-		out, err := c.try(t, manifest, "get", "-f", "-", "-o",
+		out, err := c.tryRun(t, manifest, "get", "-f", "-", "-o",
 			"custom-columns=NAME:.metadata.name,UID:.metadata.uid,GENERATION:.metadata.generation,DELETED:.metadata.deletionTimestamp")
 		must(t, err)
 		return out
@@ -135,9 +135,9 @@ func (c tool) preserved(t *testing.T, manifest string) func() {
 }
 
 // checkUninstalled fails if an object of the manifest remains, other than the CRD and the namespace.
-func (c tool) checkUninstalled(t *testing.T) {
+func (c clusterTool) checkUninstalled(t *testing.T) {
 	t.Helper()
-	const want = "customresourcedefinition.apiextensions.k8s.io/" + crd + "\nnamespace/kith-system\n"
+	const want = "customresourcedefinition.apiextensions.k8s.io/" + clusterPolicyCRD + "\nnamespace/kith-system\n"
 	if got := c.run(t, "get", "-f", "deploy/kith.yaml", "--ignore-not-found", "-o", "name"); got != want {
 		t.Errorf("uninstalling left\n%swant\n%s", got, want)
 	}
@@ -153,7 +153,7 @@ func exportRelease(t *testing.T, r artifacts.Release) string {
 
 // helmInstall installs a release as its README describes, and returns the flag that selects the Helm release's
 // namespace.
-func helmInstall(t *testing.T, helm tool, r artifacts.Release, flags ...string) string {
+func helmInstall(t *testing.T, helm clusterTool, r artifacts.Release, flags ...string) string {
 	t.Helper()
 	namespace, port := "--namespace=kith-system", "--set=config.wireguard.port=51830"
 	if r == artifacts.Releases()[0] {
@@ -161,6 +161,6 @@ func helmInstall(t *testing.T, helm tool, r artifacts.Release, flags ...string) 
 	} else {
 		flags = append(flags, "--create-namespace")
 	}
-	helm.run(t, append([]string{"install", "kith", filepath.Join(exportRelease(t, r), chart), namespace, port}, flags...)...)
+	helm.run(t, append([]string{"install", "kith", filepath.Join(exportRelease(t, r), chartDir), namespace, port}, flags...)...)
 	return namespace
 }

@@ -56,27 +56,27 @@ spec: {nodeName: %s, automountServiceAccountToken: false, containers: [{name: pa
 }
 
 // trafficGenerator sends a packet every 20 ms on each flow, from sockets in the pods' network namespaces.
-type traffic struct {
-	kubectl          tool
-	lab              *window.Lab
-	ends             sync.Map // pod IP to *window.End
+type trafficGenerator struct {
+	kubectl          clusterTool
+	sender           *window.Lab
+	podsByIP         sync.Map // pod IP to *window.End
 	udp, tcp, denied []*window.Flow
 }
 
-func newTraffic(t *testing.T, c *cluster.Cluster, kubectl tool) *traffic {
+func newTrafficGenerator(t *testing.T, c *cluster.Cluster, kubectl clusterTool) *trafficGenerator {
 	t.Helper()
-	tr := &traffic{kubectl: kubectl, lab: window.Start(t.Context(), 20*time.Millisecond)}
+	tr := &trafficGenerator{kubectl: kubectl, sender: window.Start(t.Context(), 20*time.Millisecond)}
 	for _, node := range c.Members {
 		root, err := c.Root(node.Name)
 		must(t, err)
 		site := window.Site{Node: node.Name, Root: root, Family: unix.AF_INET}
-		must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.ends.Store(e.Address.String(), e) }))
+		must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.podsByIP.Store(e.Address.String(), e) }))
 	}
 	t.Cleanup(func() {
 		for _, f := range slices.Concat(tr.udp, tr.tcp, tr.denied) {
 			f.Stop()
 		}
-		for _, e := range tr.ends.Range {
+		for _, e := range tr.podsByIP.Range {
 			must(t, e.(*window.End).Close())
 		}
 	})
@@ -84,11 +84,11 @@ func newTraffic(t *testing.T, c *cluster.Cluster, kubectl tool) *traffic {
 }
 
 // awaitPod waits until a pod is ready, and returns its network namespace.
-func (tr *traffic) pod(t *testing.T, name string) (end *window.End) {
+func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.End) {
 	t.Helper()
 	eventually(t, func() error {
-		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+timeout.String(), "-o", "jsonpath={.status.podIP}")
-		e, ok := tr.ends.Load(strings.TrimSpace(ip))
+		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+waitTimeout.String(), "-o", "jsonpath={.status.podIP}")
+		e, ok := tr.podsByIP.Load(strings.TrimSpace(ip))
 		if !ok {
 			return fmt.Errorf("pod %s: no network namespace has the IP %q", name, ip)
 		}
@@ -99,21 +99,21 @@ func (tr *traffic) pod(t *testing.T, name string) (end *window.End) {
 }
 
 // startAllowedFlows starts a UDP flow and a TCP connection that the policies allow.
-func (tr *traffic) allow(t *testing.T, from, to *window.End) {
+func (tr *trafficGenerator) startAllowedFlows(t *testing.T, from, to *window.End) {
 	t.Helper()
-	udp, err := tr.lab.Flow(from, to)
+	udp, err := tr.sender.Flow(from, to)
 	must(t, err)
 	tr.udp = append(tr.udp, udp)
 	waitDelivered(t, "UDP", udp)
-	tcp, err := tr.lab.Stream(from, to)
+	tcp, err := tr.sender.Stream(from, to)
 	must(t, err)
 	tr.tcp = append(tr.tcp, tcp)
 }
 
 // startDeniedFlow starts a UDP flow that the policies deny.
-func (tr *traffic) deny(t *testing.T, from, to *window.End) {
+func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.End) {
 	t.Helper()
-	f, err := tr.lab.Flow(from, to)
+	f, err := tr.sender.Flow(from, to)
 	must(t, err)
 	tr.denied = append(tr.denied, f)
 }
@@ -135,7 +135,7 @@ func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 
 // checkDuring runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP
 // packets. Gaps within a node show how much of that is due to the load on the test machine.
-func (tr *traffic) during(t *testing.T, name string, rollout func()) {
+func (tr *trafficGenerator) checkDuring(t *testing.T, name string, rollout func()) {
 	t.Helper()
 	start := time.Now()
 	for _, f := range tr.udp {
@@ -158,7 +158,7 @@ func (tr *traffic) during(t *testing.T, name string, rollout func()) {
 }
 
 // checkDenied returns the number of denied packets sent so far, and fails if any of them arrived.
-func (tr *traffic) checkDenied(t *testing.T, step string) (sent int) {
+func (tr *trafficGenerator) checkDenied(t *testing.T, step string) (sent int) {
 	t.Helper()
 	for _, f := range tr.denied {
 		count := f.Count()

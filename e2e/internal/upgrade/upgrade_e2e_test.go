@@ -21,7 +21,7 @@ import (
 // under allowed and denied traffic. The upgrade from the latest release's manifest pauses while the nodes run different
 // versions. With KITH_UPGRADES=all it covers every release and installer, and also rolls back to each release but the
 // first.
-func TestUpgrade(t *testing.T) {
+func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 	mode := os.Getenv("KITH_UPGRADES")
 	if mode != "" && mode != "all" {
 		t.Fatalf("KITH_UPGRADES=%s: use all, or leave it unset", mode)
@@ -33,7 +33,7 @@ func TestUpgrade(t *testing.T) {
 	must(t, err)
 	releases := artifacts.Releases()
 	for i, release := range releases {
-		for _, by := range []struct{ name, helm string }{{"manifest", ""}, {"helm3", helm3}, {"helm4", helm4}} {
+		for _, by := range []struct{ name, helm string }{{"manifest", ""}, {"helm3", helm3Package}, {"helm4", helm4Package}} {
 			latest := i == len(releases)-1
 			primary := latest && by.helm == ""
 			if mode == "" && !primary {
@@ -54,7 +54,7 @@ func TestUpgrade(t *testing.T) {
 				}
 				s.startPod(t, "after-upgrade")
 				if primary {
-					s.restart(t)
+					s.checkRestart(t)
 				}
 				if mode == "all" && i > 0 {
 					// The CNI plugin of v0.1.0 fails STATUS until its agent is ready, so a Node can be NotReady
@@ -62,22 +62,22 @@ func TestUpgrade(t *testing.T) {
 					s.rollout(t, "rollback", steps.rollback)
 					s.startPod(t, "after-rollback")
 				}
-				s.uninstall(t, steps.uninstall)
+				s.checkUninstall(t, steps.uninstall)
 			})
 		}
 	}
 }
 
 // upgradeScenario is one cluster with its workloads and their traffic.
-type scenario struct {
+type upgradeScenario struct {
 	*cluster.Cluster
-	kubectl        tool
-	traffic        *traffic
-	app, banned    *window.End // both on the first node
-	checkPreserved func()
+	kubectl           clusterTool
+	traffic           *trafficGenerator
+	appPod, bannedPod *window.End // both on the first node
+	checkPreserved    func()
 }
 
-func newScenario(t *testing.T, release artifacts.Release, image string) *scenario {
+func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
 	t.Helper()
 	builder := newBuilder(t)
 	// The demo's set has the fewest images to import.
@@ -97,7 +97,7 @@ func newScenario(t *testing.T, release artifacts.Release, image string) *scenari
 		})
 	}
 	must(t, err)
-	s := &scenario{Cluster: c, kubectl: tool{set.Bin("kubectl"), c.Kubeconfig()}}
+	s := &upgradeScenario{Cluster: c, kubectl: clusterTool{set.Bin("kubectl"), c.Kubeconfig()}}
 	s.kubectl.run(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	must(t, c.Load(t.Context(), old))
 	must(t, c.Load(t.Context(), image))
@@ -117,17 +117,17 @@ func logCluster(t *testing.T, c *cluster.Cluster) {
 }
 
 // installerSteps are the commands that docs/install/upgrade.md gives for one installer.
-type procedures struct{ upgrade, rollback, uninstall func() }
+type installerSteps struct{ upgrade, rollback, uninstall func() }
 
 // install installs a release with the given Helm version, or from its manifest if helmPackage is empty.
-func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage string) procedures {
+func (s *upgradeScenario) install(t *testing.T, release artifacts.Release, helmPackage string) installerSteps {
 	t.Helper()
 	if helmPackage != "" {
-		helm := tool{conda(t, helmPackage, "helm"), s.Kubeconfig()}
+		helm := clusterTool{condaProgram(t, helmPackage, "helm"), s.Kubeconfig()}
 		namespace := helmInstall(t, helm, release)
-		return procedures{
+		return installerSteps{
 			upgrade: func() {
-				helm.run(t, "upgrade", "kith", chart, namespace, "--reuse-values", "-f", "build/values.yaml", "--timeout="+timeout.String())
+				helm.run(t, "upgrade", "kith", chartDir, namespace, "--reuse-values", "-f", "build/values.yaml", "--timeout="+waitTimeout.String())
 			},
 			rollback:  func() { helm.run(t, "rollback", "kith", namespace) },
 			uninstall: func() { helm.run(t, "uninstall", "kith", namespace) },
@@ -135,7 +135,7 @@ func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage 
 	}
 	old := filepath.Join(exportRelease(t, release), "deploy", "kith.yaml")
 	s.kubectl.run(t, "apply", "-f", old)
-	return procedures{
+	return installerSteps{
 		upgrade: func() {
 			if release.NeedsPreUpgrade() {
 				s.kubectl.run(t, "apply", "-f", "build/pre-upgrade.yaml")
@@ -154,53 +154,53 @@ func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage 
 	}
 }
 
-func (s *scenario) waitRollout(t *testing.T) {
+func (s *upgradeScenario) waitRollout(t *testing.T) {
 	t.Helper()
-	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset", "--timeout="+timeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset", "--timeout="+waitTimeout.String())
 }
 
-func (s *scenario) startWorkloads(t *testing.T) {
+func (s *upgradeScenario) startWorkloads(t *testing.T) {
 	t.Helper()
 	s.kubectl.apply(t, userObjects)
 	s.waitRollout(t)
-	s.kubectl.run(t, "wait", "node", "--all", "--for=condition=Ready", "--timeout="+timeout.String())
-	s.kubectl.run(t, "wait", crd+"/banned", "--for=condition=Enforced", "--timeout="+timeout.String())
+	s.kubectl.run(t, "wait", "node", "--all", "--for=condition=Ready", "--timeout="+waitTimeout.String())
+	s.kubectl.run(t, "wait", clusterPolicyCRD+"/banned", "--for=condition=Enforced", "--timeout="+waitTimeout.String())
 	first, second := s.Members[0], s.Members[1]
 	pods := podManifest("app1", "app", first) + podManifest("app2", "app", second) +
 		podManifest("banned", "banned", first) + podManifest("unlisted", "unlisted", second)
 	s.kubectl.apply(t, pods)
-	s.traffic = newTraffic(t, s.Cluster, s.kubectl)
-	s.app, s.banned = s.traffic.pod(t, "app1"), s.traffic.pod(t, "banned")
-	remote, unlisted := s.traffic.pod(t, "app2"), s.traffic.pod(t, "unlisted")
+	s.traffic = newTrafficGenerator(t, s.Cluster, s.kubectl)
+	s.appPod, s.bannedPod = s.traffic.awaitPod(t, "app1"), s.traffic.awaitPod(t, "banned")
+	remote, unlisted := s.traffic.awaitPod(t, "app2"), s.traffic.awaitPod(t, "unlisted")
 	// The flow from banned to unlisted shows that a pod whose packets must not arrive can send at all.
-	for _, pair := range [][2]*window.End{{s.app, remote}, {remote, s.app}, {s.app, s.banned}, {s.banned, unlisted}} {
-		s.traffic.allow(t, pair[0], pair[1])
+	for _, pair := range [][2]*window.End{{s.appPod, remote}, {remote, s.appPod}, {s.appPod, s.bannedPod}, {s.bannedPod, unlisted}} {
+		s.traffic.startAllowedFlows(t, pair[0], pair[1])
 	}
-	for _, app := range []*window.End{s.app, remote} {
-		s.traffic.deny(t, s.banned, app)
-		s.traffic.deny(t, unlisted, app)
+	for _, app := range []*window.End{s.appPod, remote} {
+		s.traffic.startDeniedFlow(t, s.bannedPod, app)
+		s.traffic.startDeniedFlow(t, unlisted, app)
 	}
-	s.checkPreserved = s.kubectl.preserved(t, userObjects+pods+agentNamespace+gossipSecret)
+	s.checkPreserved = s.kubectl.preservationCheck(t, userObjects+pods+agentNamespace+gossipSecret)
 }
 
 // startPod checks that the running agents attach a new pod and apply the policies to it.
-func (s *scenario) startPod(t *testing.T, name string) {
+func (s *upgradeScenario) startPod(t *testing.T, name string) {
 	t.Helper()
 	s.kubectl.apply(t, podManifest(name, "app", s.Members[1]))
-	pod := s.traffic.pod(t, name)
-	s.traffic.deny(t, s.banned, pod)
-	s.traffic.allow(t, pod, s.app)
+	pod := s.traffic.awaitPod(t, name)
+	s.traffic.startDeniedFlow(t, s.bannedPod, pod)
+	s.traffic.startAllowedFlows(t, pod, s.appPod)
 }
 
 // rollout runs a command that must replace every agent.
-func (s *scenario) rollout(t *testing.T, name string, command func()) {
+func (s *upgradeScenario) rollout(t *testing.T, name string, command func()) {
 	t.Helper()
 	agents := func() string {
 		return s.kubectl.run(t, "get", "pods", "-A", "-l", "app.kubernetes.io/name=kith", "--no-headers",
 			"-o", "custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[0].image")
 	}
 	before := agents()
-	s.traffic.during(t, name, func() {
+	s.traffic.checkDuring(t, name, func() {
 		command()
 		s.waitRollout(t)
 	})
@@ -215,7 +215,7 @@ func (s *scenario) rollout(t *testing.T, name string, command func()) {
 }
 
 // withReadyNodes runs a rollout during which the Nodes' Ready conditions must not change.
-func (s *scenario) withReadyNodes(t *testing.T, name string, command func()) {
+func (s *upgradeScenario) withReadyNodes(t *testing.T, name string, command func()) {
 	t.Helper()
 	transitions := func() string {
 		return s.kubectl.run(t, "get", "nodes", "-o", `jsonpath={.items[*].status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']}`)
@@ -229,7 +229,7 @@ func (s *scenario) withReadyNodes(t *testing.T, name string, command func()) {
 
 // checkPreUpgrade checks that the pre-upgrade step ran on every node. Without it, a Node stays Ready only if the
 // kubelet happens not to check the runtime while the agent is replaced.
-func (s *scenario) checkPreUpgrade(t *testing.T) {
+func (s *upgradeScenario) checkPreUpgrade(t *testing.T) {
 	t.Helper()
 	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
 		"-o", "custom-columns=POD:.involvedObject.name,NODE:.source.host")
@@ -241,7 +241,7 @@ func (s *scenario) checkPreUpgrade(t *testing.T) {
 }
 
 // checkRestart restarts the checkout's agents, while another user owns the CNI directories, as with Kubespray.
-func (s *scenario) restart(t *testing.T) {
+func (s *upgradeScenario) checkRestart(t *testing.T) {
 	t.Helper()
 	onNodes := func(command string) {
 		for _, node := range s.Members {
@@ -256,7 +256,7 @@ func (s *scenario) restart(t *testing.T) {
 
 // checkUninstall uninstalls Kith, and checks that the kernel keeps enforcing the policies. Traffic between nodes stops
 // with wireguard-go.
-func (s *scenario) uninstall(t *testing.T, command func()) {
+func (s *upgradeScenario) checkUninstall(t *testing.T, command func()) {
 	t.Helper()
 	command()
 	eventually(t, func() error {
@@ -265,7 +265,7 @@ func (s *scenario) uninstall(t *testing.T, command func()) {
 		}
 		return nil
 	})
-	s.traffic.allow(t, s.app, s.banned)
+	s.traffic.startAllowedFlows(t, s.appPod, s.bannedPod)
 	s.kubectl.checkUninstalled(t)
 	s.checkPreserved()
 	t.Logf("%d denied packets sent", s.traffic.checkDenied(t, "uninstall"))
