@@ -212,7 +212,7 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 }
 
 func (s clusterSetup) install(ctx context.Context, f installFlags) error {
-	if err := s.current.Unmanaged("use helm upgrade"); err != nil {
+	if err := s.current.CheckNotHelmManaged("use helm upgrade"); err != nil {
 		return err
 	}
 	if s.current.Migrating {
@@ -296,5 +296,5 @@ func (s clusterSetup) canUninstall() error {
 	if s.current.Migrating {
 		return errors.New("a migration is in progress: run kith migrate rollback, or kith migrate finish first")
 	}
-	return s.current.Unmanaged("run helm uninstall, and then kith uninstall --cleanup --image " + s.wanted.Image.Name)
+	return s.current.CheckNotHelmManaged("run helm uninstall, and then kith uninstall --cleanup --image " + s.wanted.Image.Name)
 }

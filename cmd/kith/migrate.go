@@ -73,7 +73,7 @@ func (c console) withMigrationAction(f *migrateFlags, run func(context.Context, 
 		if err != nil {
 			return err
 		}
-		if err := s.current.Unmanaged("kith migrate manages its own installation"); err != nil {
+		if err := s.current.CheckNotHelmManaged("kith migrate manages its own installation"); err != nil {
 			return asExitFailure(err)
 		}
 		m := f.options

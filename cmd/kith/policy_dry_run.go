@@ -87,7 +87,7 @@ func dryRunExitCode(r impact.Report) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:
 		return exitDifferent
-	case len(r.Unsure)+len(r.Missing) > 0 || r.Seen == 0:
+	case len(r.Unknown)+len(r.Missing) > 0 || r.Seen == 0:
 		return exitUsage
 	}
 	return exitReady

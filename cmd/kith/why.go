@@ -101,7 +101,7 @@ func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 		return err
 	}
 	if f.probe {
-		report.Attempt(ctx)
+		report.RunProbe(ctx)
 	}
 	if f.suggest {
 		if err := report.Suggest(); err != nil {

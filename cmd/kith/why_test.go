@@ -38,7 +38,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		NetworkPolicies: texts["/apis/networking.k8s.io/v1/networkpolicies"], Services: texts["/api/v1/services"],
 		EndpointSlices: texts["/apis/discovery.k8s.io/v1/endpointslices"], ServiceCIDRs: texts["/apis/networking.k8s.io/v1/servicecidrs"],
 	}
-	world, err := trace.World(snapshot)
+	world, err := trace.BuildModel(snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		}
 		trace.Print(&out, result)
 		if strings.HasSuffix(tt.args, "--suggest") {
-			all, err := trace.Allowing(snapshot, j)
+			all, err := trace.PoliciesAllowing(snapshot, j)
 			if err != nil {
 				t.Error(err)
 			}

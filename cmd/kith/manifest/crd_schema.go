@@ -71,7 +71,7 @@ func (r *reader) clusterPolicySchema() *crdSchema {
 }
 
 // validateSpec reports the schema violations in the object's spec. It skips fields that already have an error in
-// r.mistakes[since:].
+// r.validationErrors[since:].
 func (r *reader) validateSpec(at objectLocation, l *crdSchema, since int) {
 	var violations []Mistake
 	_, spec := childNode(at.node, "spec")

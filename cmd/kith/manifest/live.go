@@ -11,9 +11,9 @@ import (
 // Live returns a Source for object lists that were read from an API server.
 func Live(lists io.Reader) Source { return Source{Paths: []string{"-"}, Stdin: lists, Live: true} }
 
-// downgradeToNotes turns the errors in r.mistakes[since:] that concern an object into notes. A file can be fixed before
-// it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop others from
-// reading the cluster.
+// downgradeToNotes turns the errors in r.validationErrors[since:] that concern an object into notes. A file can be
+// fixed before it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop
+// others from reading the cluster.
 func (r *reader) downgradeToNotes(since int) {
 	left := slices.DeleteFunc(r.validationErrors[since:], func(err error) bool {
 		m, ok := err.(*Mistake)

@@ -60,7 +60,7 @@ func hasField(node *yaml.Node, field string) bool {
 }
 
 // addPolicy adds a translated policy to the cluster, and reports its problems. It skips fields that already have an
-// error in r.mistakes[since:].
+// error in r.validationErrors[since:].
 func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
 	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem

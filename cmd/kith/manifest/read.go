@@ -247,7 +247,7 @@ func withoutIndex(field string) string {
 }
 
 // validateMetadata validates an object's metadata as the API server would, except for fields that already have an error
-// in r.mistakes[since:]. It reports whether the object is an identical duplicate of an earlier one.
+// in r.validationErrors[since:]. It reports whether the object is an identical duplicate of an earlier one.
 func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Object, since int) (duplicate bool) {
 	_, makesPods := o.(*workloadObject)
 	generated := makesPods && o.GetName() == "" && o.GetGenerateName() != ""
@@ -283,8 +283,8 @@ func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Objec
 	return false
 }
 
-// alreadyReported reports whether r.mistakes[since:] has an error for field, for one of its parents, or for one of its
-// subfields.
+// alreadyReported reports whether r.validationErrors[since:] has an error for field, for one of its parents, or for one
+// of its subfields.
 func (r *reader) alreadyReported(field string, since int) bool {
 	return slices.ContainsFunc(r.validationErrors[since:], func(err error) bool {
 		m, ok := err.(*Mistake)

@@ -32,9 +32,9 @@ func Permanent(err error) error {
 	return permanentError{err}
 }
 
-// Rejected marks err as Permanent if the API server rejected the request. It returns other errors, such as those of an
-// outage, unchanged.
-func Rejected(err error) error {
+// PermanentIfRejected marks err as Permanent if the API server rejected the request. It returns other errors, such as
+// those of an outage, unchanged.
+func PermanentIfRejected(err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsNotFound(err) {
 		return Permanent(err)
 	}
@@ -117,8 +117,8 @@ func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*
 	return err
 }
 
-// InGroup returns a client that impersonates the current user, with group added to the user's groups.
-func (k *Client) InGroup(ctx context.Context, group string) (*Client, error) {
+// ImpersonateWithGroup returns a client that impersonates the current user, with group added to the user's groups.
+func (k *Client) ImpersonateWithGroup(ctx context.Context, group string) (*Client, error) {
 	self, err := k.API.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("identify the current user: %w", err)

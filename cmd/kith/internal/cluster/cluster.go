@@ -100,7 +100,7 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 		return nil, err
 	}
 	selector := metav1.FormatLabelSelector(set.Spec.Selector)
-	pods, err := k.OwnPods(ctx, selector)
+	pods, err := k.KithPods(ctx, selector)
 	if err != nil {
 		return nil, fmt.Errorf("find the agents: %w", err)
 	}
@@ -133,8 +133,8 @@ func (k *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string
 	return a, nil
 }
 
-// OwnPods lists the pods in Kith's namespace that match a label selector.
-func (k *Client) OwnPods(ctx context.Context, selector string) (pods []corev1.Pod, err error) {
+// KithPods lists the pods in Kith's namespace that match a label selector.
+func (k *Client) KithPods(ctx context.Context, selector string) (pods []corev1.Pod, err error) {
 	err = eachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
 	return pods, RequestError("list", Pods.In(k.Namespace), err)
 }
@@ -278,15 +278,15 @@ func (k *Client) Exec(ctx context.Context, pod string, command []string) ([]byte
 // streamInAgent runs a command in an agent's container. If the command fails, the error is the first line of its
 // stderr.
 func (k *Client) streamInAgent(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
-	return k.StreamIn(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
+	return k.ExecStream(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
 }
 
 // ContainerKey identifies a container by namespace, pod and name.
 type ContainerKey struct{ Namespace, Pod, Container string }
 
-// StreamIn runs a command in the given container through pods/exec. If the command fails, the error is the first line
+// ExecStream runs a command in the given container through pods/exec. If the command fails, the error is the first line
 // of its stderr.
-func (k *Client) StreamIn(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
+func (k *Client) ExecStream(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
 	url := k.API.CoreV1().RESTClient().Post().Resource("pods").Namespace(at.Namespace).Name(at.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{Container: at.Container, Command: command, Stdin: stdin != nil, Stdout: true, Stderr: true},
 			scheme.ParameterCodec).URL()

@@ -52,15 +52,15 @@ const (
 	RetryInterval = 5 * time.Second
 )
 
-// Follower holds the callbacks of Follow, which are all called from one goroutine. Take receives the records in time
-// order, and Warn receives messages about nodes that do not respond.
+// Follower holds the callbacks of Follow, which are all called from one goroutine. OnRecord receives the records in
+// time order, and Warn receives messages about nodes that do not respond.
 type Follower struct {
-	Take func(flow.Record) error
-	Warn func(string)
+	OnRecord func(flow.Record) error
+	Warn     func(string)
 }
 
-// Follow streams the agents' flow records to follower until ctx is done or follower.Take fails. While Take blocks,
-// records queue up in the agents, which count those that do not fit.
+// Follow streams the agents' flow records to follower until ctx is done or follower.OnRecord fails. While OnRecord
+// blocks, records queue up in the agents, which count those that do not fit.
 func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follower Follower) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -83,7 +83,7 @@ func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 			}
 		case now := <-flush.C:
 			for _, r := range m.popReady(now) {
-				if err := follower.Take(r); err != nil {
+				if err := follower.OnRecord(r); err != nil {
 					return err
 				}
 			}

@@ -91,7 +91,7 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 	if detail == Summarized {
 		err = r.RunOnAgent(ctx, a, &report, append(args, "--summary")...)
 	}
-	if detail != Summarized || UnknownFlag(err) {
+	if detail != Summarized || IsUnknownFlag(err) {
 		err = r.RunOnAgent(ctx, a, &report, args...)
 	}
 	if err != nil {
@@ -105,8 +105,8 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 	return n
 }
 
-// UnknownFlag reports whether err means that the kith binary in an agent's container is too old to know a flag. It also
-// recognizes the wording of the first release.
-func UnknownFlag(err error) bool {
+// IsUnknownFlag reports whether err means that the kith binary in an agent's container is too old to know a flag. It
+// also recognizes the wording of the first release.
+func IsUnknownFlag(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "unknown flag") || strings.Contains(err.Error(), "flag provided but not defined"))
 }

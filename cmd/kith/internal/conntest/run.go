@@ -31,7 +31,7 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 		Why:    func(ctx context.Context, from, to string) string { return trace.ExplainFailure(ctx, k, from, to) },
 		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
 			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
-			return k.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
+			return k.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
 		},
 	}, o)
 }

@@ -51,7 +51,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 			}
 			return v.print(r)
 		}
-		return true, k.Follow(ctx, agents, v.Query, cluster.Follower{Take: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+		return true, k.Follow(ctx, agents, v.Query, cluster.Follower{OnRecord: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
 	}
 	all, failed := k.AllRecords(ctx, agents, v.Query)
 	if slices.ContainsFunc(all, hidden) {

@@ -106,7 +106,7 @@ type Report struct {
 	Denied  []Connection `json:"denied"`  // connections that would become denied
 	Allowed []Connection `json:"allowed"` // connections that would become allowed
 	Changes []Change     `json:"changes"` // all changes, with or without recorded traffic
-	Unsure  []Connection `json:"unsure,omitempty"`
+	Unknown []Connection `json:"unsure,omitempty"`
 	Missing []string     `json:"missing,omitempty"` // reasons why the flow records are incomplete
 	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
 }
@@ -114,14 +114,14 @@ type Report struct {
 // Connection aggregates the recorded connections between two workloads that have the same port and the same causes for
 // their verdict.
 type Connection struct {
-	From     string        `json:"from"`
-	To       string        `json:"to"`
-	Port     uint16        `json:"port,omitempty"`
-	Protocol string        `json:"protocol"`
-	Count    uint64        `json:"count"`
-	Last     time.Time     `json:"last"`
-	Causes   []changeCause `json:"causes,omitempty"`
-	Doubt    string        `json:"doubt,omitempty"`
+	From        string        `json:"from"`
+	To          string        `json:"to"`
+	Port        uint16        `json:"port,omitempty"`
+	Protocol    string        `json:"protocol"`
+	Count       uint64        `json:"count"`
+	Last        time.Time     `json:"last"`
+	Causes      []changeCause `json:"causes,omitempty"`
+	Uncertainty string        `json:"doubt,omitempty"`
 }
 
 func evaluateRecords(before, after policy.Cluster, records []flow.Record, missing []string) Report {
@@ -137,7 +137,7 @@ func evaluateRecords(before, after policy.Cluster, records []flow.Record, missin
 		switch {
 		case s.Past:
 		case s.Doubt != "":
-			r.Unsure = mergeConnection(r.Unsure, s)
+			r.Unknown = mergeConnection(r.Unknown, s)
 		case s.Before && !s.After:
 			r.Denied = mergeConnection(r.Denied, s)
 		case !s.Before && s.After:
@@ -156,11 +156,11 @@ func evaluateRecords(before, after policy.Cluster, records []flow.Record, missin
 // mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
 func mergeConnection(all []Connection, s *diff.Seen) []Connection {
 	c := Connection{
-		From: output.PartyName(s.Source), To: output.PartyName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
-		Count: s.Count, Last: s.Last, Causes: changeCauses(s.Turns), Doubt: s.Doubt,
+		From: output.EndpointName(s.Source), To: output.EndpointName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
+		Count: s.Count, Last: s.Last, Causes: changeCauses(s.Turns), Uncertainty: s.Doubt,
 	}
 	for i, known := range all {
-		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Doubt == c.Doubt && slices.Equal(known.Causes, c.Causes) {
+		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Uncertainty == c.Uncertainty && slices.Equal(known.Causes, c.Causes) {
 			all[i].Count += c.Count
 			return all // Last is already right, because the newest records come first
 		}
@@ -173,7 +173,7 @@ func (r Report) Print(w io.Writer) {
 	for _, some := range []struct {
 		title string
 		all   []Connection
-	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Effect unknown:", r.Unsure}} {
+	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Effect unknown:", r.Unknown}} {
 		if len(some.all) == 0 {
 			continue
 		}
@@ -218,8 +218,8 @@ func (c Connection) Details() (lines []string) {
 	for _, cause := range c.Causes {
 		lines = append(lines, cause.String())
 	}
-	if c.Doubt != "" {
-		lines = append(lines, c.Doubt)
+	if c.Uncertainty != "" {
+		lines = append(lines, c.Uncertainty)
 	}
 	return lines
 }

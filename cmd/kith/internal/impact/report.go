@@ -27,17 +27,17 @@ type Change struct {
 	Subjects  []string `json:"subjects"`
 	Direction string   `json:"direction"`
 	// peers; empty for a subject that reaches itself through a Service
-	Others []string      `json:"others,omitempty"`
-	Place  string        `json:"place,omitempty"`
-	Family string        `json:"family,omitempty"`
-	Ports  string        `json:"ports"`
-	Ranges []portRange   `json:"ranges"`
-	Causes []changeCause `json:"causes"`
-	Count  *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
-	Last   *time.Time    `json:"last,omitempty"`
+	Peers        []string      `json:"others,omitempty"`
+	PeerRelation string        `json:"place,omitempty"`
+	Family       string        `json:"family,omitempty"`
+	Ports        string        `json:"ports"`
+	Ranges       []portRange   `json:"ranges"`
+	Causes       []changeCause `json:"causes"`
+	Count        *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
+	Last         *time.Time    `json:"last,omitempty"`
 	// Incomplete reports that flow records are missing, so that Count is only a lower limit.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// BySelector reports that Subjects and Others are selectors, and that only the policies of Direction were
+	// BySelector reports that Subjects and Peers are selectors, and that only the policies of Direction were
 	// evaluated.
 	BySelector bool `json:"bySelector,omitempty"`
 	// PortNames limit Ranges to the container ports with these names.
@@ -97,8 +97,8 @@ func (r DiffReport) changes() []Change {
 
 func newChange(l diff.Line, subjects, others []string) Change {
 	c := Change{
-		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Others: others,
-		Place: peerRelation(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
+		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Peers: others,
+		PeerRelation: peerRelation(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
 	}
 	for _, p := range l.Ports {
 		protocol := p.Protocol.String()
@@ -136,13 +136,13 @@ func (c Change) Peer() string {
 	if c.Direction == policy.Egress.String() {
 		preposition = "to "
 	}
-	text := preposition + strings.Join(c.Others, ", ")
-	switch c.Place {
+	text := preposition + strings.Join(c.Peers, ", ")
+	switch c.PeerRelation {
 	case "":
 	case "itself":
 		text = "to itself, through a Service"
 	default:
-		text = preposition + "its " + c.Place + ", where that is one of " + strings.Join(c.Others, ", ")
+		text = preposition + "its " + c.PeerRelation + ", where that is one of " + strings.Join(c.Peers, ", ")
 	}
 	if c.Family != "" {
 		text += " over " + c.Family

@@ -80,8 +80,9 @@ func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// Unmanaged returns nil unless Helm manages the installation. In that case it returns an error that ends with advice.
-func (c Current) Unmanaged(advice string) error {
+// CheckNotHelmManaged returns nil unless Helm manages the installation. In that case it returns an error that ends with
+// advice.
+func (c Current) CheckNotHelmManaged(advice string) error {
 	if c.helmRelease == "" {
 		return nil
 	}
@@ -101,7 +102,7 @@ func (i Installer) Printf(format string, args ...any) { fmt.Fprintf(i.Out, forma
 
 // Retry repeats a request while the API server is unavailable.
 func (i Installer) Retry(ctx context.Context, request func() error) error {
-	return cluster.Poll(ctx, i.Wait, func() error { return cluster.Rejected(request()) })
+	return cluster.Poll(ctx, i.Wait, func() error { return cluster.PermanentIfRejected(request()) })
 }
 
 func (i Installer) resourceClient(u *unstructured.Unstructured) dynamic.ResourceInterface {
@@ -204,7 +205,7 @@ func (i Installer) WaitRollout(ctx context.Context, name string) error {
 		err := cluster.Poll(ctx, i.Wait, func() error {
 			set, err := i.API.AppsV1().DaemonSets(Namespace).Get(ctx, name, metav1.GetOptions{})
 			if err != nil {
-				return cluster.Rejected(err)
+				return cluster.PermanentIfRejected(err)
 			}
 			s := set.Status
 			ready := max(0, s.UpdatedNumberScheduled-s.NumberUnavailable)
@@ -227,7 +228,7 @@ func (i Installer) WaitRollout(ctx context.Context, name string) error {
 
 // rolloutPendingError returns a non-nil error that names the pods that delay the rollout of a DaemonSet.
 func (i Installer) rolloutPendingError(ctx context.Context, name string) error {
-	pods, err := i.OwnPods(ctx, "app.kubernetes.io/name="+name)
+	pods, err := i.KithPods(ctx, "app.kubernetes.io/name="+name)
 	if err != nil {
 		return err
 	}
@@ -253,19 +254,19 @@ func (i Installer) deleteDaemonSets(ctx context.Context, names ...string) error 
 			return fmt.Errorf("delete DaemonSet %s/%s: %w", Namespace, name, err)
 		}
 	}
-	return i.WaitGone(ctx, "", names...)
+	return i.WaitPodsDeleted(ctx, "", names...)
 }
 
-// WaitGone waits until the named DaemonSets have no pods on node, or on any node if node is "".
-func (i Installer) WaitGone(ctx context.Context, node string, names ...string) error {
+// WaitPodsDeleted waits until the named DaemonSets have no pods on node, or on any node if node is "".
+func (i Installer) WaitPodsDeleted(ctx context.Context, node string, names ...string) error {
 	return cluster.Poll(ctx, i.Wait, func() error {
-		pods, err := i.OwnPods(ctx, "app.kubernetes.io/name in ("+strings.Join(names, ",")+")")
+		pods, err := i.KithPods(ctx, "app.kubernetes.io/name in ("+strings.Join(names, ",")+")")
 		for _, p := range pods {
 			if node == "" || p.Spec.NodeName == node {
 				return fmt.Errorf("pod %s/%s is still on node %s: check its kubelet", p.Namespace, p.Name, p.Spec.NodeName)
 			}
 		}
-		return cluster.Rejected(err)
+		return cluster.PermanentIfRejected(err)
 	})
 }
 

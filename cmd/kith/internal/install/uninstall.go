@@ -97,7 +97,7 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 	for _, n := range nodes {
 		// The API server may take a moment to notice that the admission policy that protects the annotations was
 		// deleted.
-		if err := cluster.Poll(ctx, i.Wait, func() error { return ForgetNode(ctx, i.Client, n.Name) }); err != nil {
+		if err := cluster.Poll(ctx, i.Wait, func() error { return RemoveNodeMarkers(ctx, i.Client, n.Name) }); err != nil {
 			return err
 		}
 	}
@@ -119,8 +119,8 @@ func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) erro
 	return err
 }
 
-// ForgetNode removes Kith's annotations and its NetworkUnavailable condition from a Node.
-func ForgetNode(ctx context.Context, k *cluster.Client, name string) error {
+// RemoveNodeMarkers removes Kith's annotations and its NetworkUnavailable condition from a Node.
+func RemoveNodeMarkers(ctx context.Context, k *cluster.Client, name string) error {
 	hasCondition := false
 	err := k.EditNode(ctx, name, func(n *corev1.Node) {
 		maps.DeleteFunc(n.Annotations, func(key, _ string) bool { return strings.HasPrefix(key, "kith.network/") })

@@ -176,7 +176,7 @@ func (m Migrator) Rollback(ctx context.Context) error {
 		return errors.New("found no DaemonSet of the previous plugin: install it again, or pass --force if it runs under an unknown name")
 	}
 	// Only this group may remove the annotations that make the other agents route a node through the mesh.
-	admin, err := m.InGroup(ctx, "kith:break-glass")
+	admin, err := m.ImpersonateWithGroup(ctx, "kith:break-glass")
 	if err == nil {
 		_, err = admin.AllNodes(ctx)
 	}

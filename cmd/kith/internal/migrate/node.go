@@ -89,10 +89,10 @@ func (m Migrator) moveToPreviousPlugin(ctx context.Context, admin *cluster.Clien
 			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
 				return err
 			}
-			if err := m.WaitGone(ctx, n.Name, install.DaemonSets()...); err != nil {
+			if err := m.WaitPodsDeleted(ctx, n.Name, install.DaemonSets()...); err != nil {
 				return err
 			}
-			return m.Retry(ctx, func() error { return install.ForgetNode(ctx, admin, n.Name) })
+			return m.Retry(ctx, func() error { return install.RemoveNodeMarkers(ctx, admin, n.Name) })
 		}},
 		step{"removing Kith from the node", func() error {
 			// Keep the node's signing key: the other agents have pinned it, so the node needs it if it is migrated

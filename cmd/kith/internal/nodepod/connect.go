@@ -75,7 +75,7 @@ func (r *Runner) runEchoClient(ctx context.Context, pod string, q echo.Question)
 	go func() { _ = json.NewEncoder(requests).Encode([]echo.Question{q}) }()
 	go func() {
 		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: containerName}
-		out.CloseWithError(r.client.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, in, out))
+		out.CloseWithError(r.client.ExecStream(ctx, at, []string{"/kith-echo", "ask"}, in, out))
 	}()
 	var reply echo.Reply
 	if err := json.NewDecoder(replies).Decode(&reply); err != nil {

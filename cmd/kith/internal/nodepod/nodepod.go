@@ -66,7 +66,7 @@ func (r *Runner) Clear(ctx context.Context) error {
 	err := cluster.Poll(ctx, deleteTimeout, func() error {
 		left, err := pods.List(ctx, selector)
 		if err != nil || len(left.Items) == 0 {
-			return cluster.Rejected(err)
+			return cluster.PermanentIfRejected(err)
 		}
 		for _, p := range left.Items {
 			options := metav1.DeleteOptions{}
@@ -77,7 +77,7 @@ func (r *Runner) Clear(ctx context.Context) error {
 				continue
 			}
 			if err := pods.Delete(ctx, p.Name, options); err != nil && !apierrors.IsNotFound(err) {
-				return cluster.Rejected(err)
+				return cluster.PermanentIfRejected(err)
 			}
 		}
 		return fmt.Errorf("pod %s has not stopped", left.Items[0].Name)
@@ -133,7 +133,7 @@ func (r *Runner) Probe(ctx context.Context, pod string, peers []nodetask.Peer) (
 	defer cancel()
 	var out bytes.Buffer
 	at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: containerName}
-	if err := r.client.StreamIn(ctx, at, []string{"/kith-agent", "node", string(nodetask.Probe)}, bytes.NewReader(in), &out); err != nil {
+	if err := r.client.ExecStream(ctx, at, []string{"/kith-agent", "node", string(nodetask.Probe)}, bytes.NewReader(in), &out); err != nil {
 		return nil, fmt.Errorf("exec in pod %s: %w", pod, err)
 	}
 	return paths, json.Unmarshal(out.Bytes(), &paths)
@@ -171,7 +171,7 @@ func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.P
 		if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "looking up service account") {
 			return err // retry: a new namespace gets its default service account within seconds
 		}
-		return cluster.Rejected(err)
+		return cluster.PermanentIfRejected(err)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("create a pod in namespace %s: %w", r.namespace, err)
@@ -180,7 +180,7 @@ func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.P
 	return pod, cluster.Poll(ctx, r.timeout, func() error {
 		current, err := pods.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
-			return cluster.Rejected(err)
+			return cluster.PermanentIfRejected(err)
 		}
 		*pod = *current
 		return checkStarted(pod, created)
@@ -211,7 +211,7 @@ func (r *Runner) readResult(ctx context.Context, name string, result any) error 
 	pods := r.client.API.CoreV1().Pods(r.namespace)
 	pod, err := pods.Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
-		return cluster.Rejected(err)
+		return cluster.PermanentIfRejected(err)
 	}
 	for _, c := range pod.Status.ContainerStatuses {
 		if t := c.State.Terminated; t != nil && t.ExitCode == 0 && t.Message != "" {

@@ -29,8 +29,9 @@ func (v Verdict) String() string {
 	return "deny"
 }
 
-// PartyName returns NAMESPACE/WORKLOAD for a flow endpoint that is a pod, and the endpoint's own description otherwise.
-func PartyName(p flow.Party) string {
+// EndpointName returns NAMESPACE/WORKLOAD for a flow endpoint that is a pod, and the endpoint's own description
+// otherwise.
+func EndpointName(p flow.Party) string {
 	if p.Who == nil || p.Pod == "" {
 		return p.String()
 	}

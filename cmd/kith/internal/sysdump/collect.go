@@ -118,7 +118,7 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 const standbyDaemonSet = "kith-wireguard"
 
 func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
-	pods, err := k.OwnPods(ctx, "app.kubernetes.io/name="+standbyDaemonSet)
+	pods, err := k.KithPods(ctx, "app.kubernetes.io/name="+standbyDaemonSet)
 	if err != nil {
 		a.noteMissing("logs of DaemonSet "+standbyDaemonSet, err)
 	}

@@ -70,7 +70,7 @@ func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
 	}
 	var report LocalReport
 	err := a.runLocalWhy(ctx, ask, &report, flags...)
-	if cluster.UnknownFlag(err) {
+	if cluster.IsUnknownFlag(err) {
 		err = a.runLocalWhy(ctx, ask, &report)
 	}
 	if err != nil {
@@ -84,7 +84,7 @@ func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.
 	if err == nil {
 		err = a.runLocalWhy(ctx, ask, &result, "--probe")
 	}
-	if cluster.UnknownFlag(err) {
+	if cluster.IsUnknownFlag(err) {
 		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
 	}
 	if err != nil {

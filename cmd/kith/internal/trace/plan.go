@@ -39,7 +39,7 @@ func planFromSelectedObjects(ctx context.Context, k *cluster.Client, q why.Quest
 	if s, err = selected.snapshot(ctx); err != nil {
 		return s, j, err
 	}
-	world, err := World(s)
+	world, err := BuildModel(s)
 	if err == nil {
 		j, err = world.Plan(q)
 	}
@@ -54,7 +54,7 @@ func planFromPermittedObjects(ctx context.Context, k *cluster.Client, q why.Ques
 	if err != nil {
 		return s, j, err
 	}
-	world, err := World(s)
+	world, err := BuildModel(s)
 	if err != nil {
 		return s, j, err
 	}

@@ -29,7 +29,7 @@ func Print(w io.Writer, r why.Result) {
 	fmt.Fprintf(w, "%s %s → %s %s\n", verdictSymbol(r.Verdict), r.From, r.To, Outcome(r))
 	for _, s := range r.Stations {
 		if s.Kernel != nil && s.Kernel.Differs {
-			fmt.Fprintf(w, "!!! %s\n", Alarm(s))
+			fmt.Fprintf(w, "!!! %s\n", MismatchWarning(s))
 		}
 	}
 	fmt.Fprintln(w)
@@ -116,8 +116,8 @@ func describeKernelVerdict(droppedBy string) string {
 	return "drops it: " + droppedBy
 }
 
-// Alarm returns the warning for a hop whose kernel verdict differs from the policies.
-func Alarm(s why.Station) string {
+// MismatchWarning returns the warning for a hop whose kernel verdict differs from the policies.
+func MismatchWarning(s why.Station) string {
 	if s.Kernel.Passes {
 		return fmt.Sprintf("The kernel of %s allows traffic that the policies deny. Run `kith status` to check the node.", s.Node)
 	}

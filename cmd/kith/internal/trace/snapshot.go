@@ -20,9 +20,9 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// World converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that package
-// why evaluates.
-func World(s cluster.Snapshot) (w why.World, err error) {
+// BuildModel converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that
+// package why evaluates.
+func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 	found, err := manifest.Read(manifest.Live(s.Manifests()))
 	if err != nil {
 		return w, err

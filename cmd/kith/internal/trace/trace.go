@@ -83,8 +83,8 @@ func (r *Report) checkAlternativePaths(ctx context.Context) {
 	}
 }
 
-// Attempt makes a real connection from the source, and adds the outcome to the report.
-func (r *Report) Attempt(ctx context.Context) {
+// RunProbe makes a real connection from the source, and adds the outcome to the report.
+func (r *Report) RunProbe(ctx context.Context) {
 	r.Result = r.plannedPath.Probed(r.Result, r.agents.probe(ctx, r.plannedPath))
 }
 
@@ -100,13 +100,13 @@ type Report struct {
 
 // Suggest fills in Suggested with the policies that would allow the connection.
 func (r *Report) Suggest() (err error) {
-	r.Suggested, err = Allowing(r.snapshot, r.plannedPath)
+	r.Suggested, err = PoliciesAllowing(r.snapshot, r.plannedPath)
 	return err
 }
 
-// Allowing returns NetworkPolicies that would allow the connection. Before returning them, it parses them like the
-// cluster's own policies, and verifies the verdict with the reference evaluator.
-func Allowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolicy, error) {
+// PoliciesAllowing returns NetworkPolicies that would allow the connection. Before returning them, it parses them like
+// the cluster's own policies, and verifies the verdict with the reference evaluator.
+func PoliciesAllowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolicy, error) {
 	suggestions, err := j.Suggest()
 	if err != nil || len(suggestions) == 0 {
 		return nil, err
@@ -121,7 +121,7 @@ func Allowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolic
 		with.NetworkPolicies = slices.Concat(with.NetworkPolicies, []byte("\n"), text)
 		all = append(all, p)
 	}
-	world, err := World(with)
+	world, err := BuildModel(with)
 	if err != nil {
 		return nil, fmt.Errorf("validate the suggested policies: %w", err)
 	}

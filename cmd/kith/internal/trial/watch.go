@@ -117,7 +117,7 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(st
 	seen := denialFilter{policies: t.trialNames(), reported: map[string]bool{}}
 	_ = t.Follow(ctx, agents, flow.Query{Since: since, Follow: true, Filter: flow.Filter{Verdict: flow.Denied}}, cluster.Follower{
 		Warn: report,
-		Take: func(r flow.Record) error {
+		OnRecord: func(r flow.Record) error {
 			if seen.add(r) {
 				report(r.String())
 			}
@@ -171,7 +171,7 @@ type denialFilter struct {
 func (d denialFilter) add(r flow.Record) bool {
 	key := r.Node
 	if r.Lost == 0 {
-		key = fmt.Sprint(output.PartyName(r.Source), output.PartyName(r.Destination), r.Destination.Port, r.Protocol)
+		key = fmt.Sprint(output.EndpointName(r.Source), output.EndpointName(r.Destination), r.Destination.Port, r.Protocol)
 	}
 	if d.reported[key] || r.Lost == 0 && !deniedByTrial(r, d.policies) {
 		return false

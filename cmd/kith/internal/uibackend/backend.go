@@ -33,7 +33,7 @@ func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	world, err := trace.World(snapshot)
+	world, err := trace.BuildModel(snapshot)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
@@ -126,7 +126,7 @@ const (
 // Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
 func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
 	q := flow.Query{Follow: true, Last: initialRecords}
-	follower := cluster.Follower{Warn: warn, Take: func(r flow.Record) error {
+	follower := cluster.Follower{Warn: warn, OnRecord: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)
 		take(r)
 		return nil
@@ -147,7 +147,7 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(
 			defer end()
 			s.awaitNodeChange(round, agents)
 		}()
-		_ = s.Client.Follow(round, agents, q, follower) // the Take callback never fails
+		_ = s.Client.Follow(round, agents, q, follower) // the OnRecord callback never fails
 		end()
 	}
 	return nil

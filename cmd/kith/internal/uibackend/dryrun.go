@@ -65,7 +65,7 @@ func describeDryRun(r impact.Report) ui.Rehearsal {
 	}
 	add("Would be denied", describeConnections(why.Stops, r.Denied))
 	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
-	add("Effect unknown", describeConnections(why.Unclear, r.Unsure))
+	add("Effect unknown", describeConnections(why.Unclear, r.Unknown))
 	var changes []ui.Line
 	for _, c := range r.Changes {
 		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}

@@ -45,7 +45,7 @@ func describeTrace(r why.Result) ui.Way {
 	for _, s := range r.Stations {
 		out.Stations = append(out.Stations, ui.Station{Kind: s.Kind, Line: ui.Line{Verdict: s.Verdict, Says: trace.Summary(s), Below: trace.Details(s)}})
 		if s.Kernel != nil && s.Kernel.Differs {
-			out.Notes = append(out.Notes, trace.Alarm(s))
+			out.Notes = append(out.Notes, trace.MismatchWarning(s))
 		}
 	}
 	return out
