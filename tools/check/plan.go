@@ -79,7 +79,7 @@ const soakTests = "^(" +
 	"TestKeyRotationLosesNoPackets|" +
 	"TestSuggestedPoliciesAllowOnlyObservedTraffic|" +
 	"TestAuditModePredictsEnforcement|" +
-	"TestDryRunReportsAffectedConnections|" +
+	"TestDryRunPredictsRealDenials|" +
 	"TestWhyAgrees.*|" +
 	"TestNoDeniedPacketLeaksDuringCommits|" +
 	"TestDirectDigestsAvoidNodeWrites|" +
