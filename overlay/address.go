@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// FormatAddresses writes the addresses that a node's agent has found on its interfaces, as AddressesAnnotation holds them.
+// FormatAddresses returns addrs as the comma-separated value of [AddressesAnnotation].
 func FormatAddresses(addrs []netip.Addr) string {
 	all := make([]string, len(addrs))
 	for i, a := range addrs {
@@ -16,7 +16,8 @@ func FormatAddresses(addrs []netip.Addr) string {
 	return strings.Join(all, ",")
 }
 
-// ParseAddresses reads what FormatAddresses wrote: all, or nothing.
+// ParseAddresses parses the value of [AddressesAnnotation]. It returns no addresses if any is invalid or there are too
+// many.
 func ParseAddresses(s string) ([]netip.Addr, error) {
 	if s == "" {
 		return nil, nil
@@ -36,7 +37,8 @@ func ParseAddresses(s string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-// Found is the addresses of the node's claim and of its status that are on its interfaces.
+// Found returns the IPs in the node's claim and status that also appear in interfaces, the IPs of its network
+// interfaces.
 func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range slices.Concat(n.Reached, n.InternalIPs, n.ExternalIPs) {
@@ -47,8 +49,8 @@ func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
 	return out
 }
 
-// All is every address that the node's agent or its Node object names, once each, those of the agent first: it begins with the
-// one by which the node is reached.
+// All returns every IP that the node's agent or its status lists, without duplicates. The agent's come first, starting
+// with the IP at which peers reach the node.
 func (n Node) All() []netip.Addr {
 	var out []netip.Addr
 	for _, a := range slices.Concat(n.Own, n.InternalIPs, n.ExternalIPs) {
@@ -59,9 +61,9 @@ func (n Node) All() []netip.Addr {
 	return out
 }
 
-// Tell tells the addresses that the node's agent has vouched for, in its claim or by Own, from those that its Node object
-// alone names. Of a node whose agent has said nothing, as one that Kith does not run on, the first InternalIP of each
-// family counts as vouched for.
+// Tell splits addrs into the IPs that the node's agent has confirmed, in its claim or in n.Own, and those that appear
+// only in the Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of
+// each family counts as confirmed.
 func (n Node) Tell(addrs []netip.Addr) (vouched, stated []netip.Addr) {
 	silent := len(n.Reached) == 0 && len(n.Own) == 0
 	for _, a := range addrs {

@@ -8,25 +8,26 @@ import (
 	"strings"
 )
 
-// Placed is an address of this node and the interface that has it.
+// Placed is a local IP and the name of the interface that it is assigned to.
 type Placed struct {
 	Interface string
 	Addr      netip.Addr
 }
 
-// Choice is which of a node's addresses carries the mesh, as the configuration names it. Each part that is there must fit.
+// Choice is the configured rule that selects a node's underlay IP. An IP must match every field that is set.
 type Choice struct {
 	Family    Family
-	Interface string         // a regular expression for the whole name: eth1 is not eth10
-	CIDRs     []netip.Prefix // the address is in one of them
-	// Reaches is what the address leads to, for people; Sources are the addresses from which the node sends there.
+	Interface string         // a regular expression for the whole name, so eth1 does not match eth10
+	CIDRs     []netip.Prefix // the IP must be in one of them
+	// Reaches is the configured destination that the IP must have a route to, for error messages. Sources are the
+	// source IPs of the routes to that destination.
 	Reaches string
 	Sources []netip.Addr
 }
 
-// Pick returns the address that fits: the first of preferred that does, else the first there is, of the family of the first
-// preferred if one is. An address that nobody can send to from another node never fits. The error names what was asked for,
-// what the node has, and the fix.
+// Pick returns a global unicast IP from local that matches c. It prefers the first match in preferred, then the first
+// match in the family of preferred[0], then the first match of all. If there is none, the error names the settings, the
+// node's IPs and the remedy.
 func (c Choice) Pick(here []Placed, preferred []netip.Addr) (netip.Addr, error) {
 	name, err := regexp.Compile("^(?:" + c.Interface + ")$")
 	if err != nil {
@@ -58,7 +59,7 @@ func (c Choice) fits(addr netip.Addr) bool {
 		(c.Reaches == "" || slices.Contains(c.Sources, addr))
 }
 
-// String names the keys of the configuration that are set.
+// String describes the configuration keys that are set, with their values.
 func (c Choice) String() string {
 	var parts []string
 	if c.Family != Auto {
@@ -76,7 +77,7 @@ func (c Choice) String() string {
 	return strings.Join(parts, " and ")
 }
 
-// describe lists interfaces with their addresses.
+// describeInterfaces formats the interfaces and their IPs for an error message.
 func describe(here []Placed) string {
 	var names []string
 	at := map[string][]string{}

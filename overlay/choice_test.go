@@ -21,7 +21,8 @@ func placed(t *testing.T, pairs ...string) []Placed {
 	return out
 }
 
-// TestPick: each key narrows the choice, all together do, and what the node has first is taken unless a preferred one fits.
+// TestPickAppliesFiltersAndPreferences checks that each setting narrows the candidates, that settings combine, and that
+// the first candidate wins unless a preferred IP matches.
 func TestPick(t *testing.T) {
 	here := placed(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth0 2001:db8::11", "eth1 10.50.0.11", "eth1 10.50.0.100", "eth1 fe80::11",
 		"eth1 fd00:50::11", "eth10 10.60.0.11", "bond0.7 10.70.0.11")
@@ -57,7 +58,8 @@ func TestPick(t *testing.T) {
 	}
 }
 
-// TestPickSaysWhatThereIs: who has written a wrong name reads which key it is, what the node has, and what to do.
+// TestPickErrorNamesSettingsAndAddresses checks that the error for an unmatched configuration names the settings, the
+// node's IPs and the remedy.
 func TestPickSaysWhatThereIs(t *testing.T) {
 	here := placed(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth1 10.50.0.11", "eth1 fd00:50::11")
 	choice := Choice{Family: IPv4, Interface: "eth9", CIDRs: kithtest.Prefixes("10.80.0.0/16"), Reaches: "192.0.2.1", Sources: kithtest.Addrs("192.0.2.11")}

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Claimants returns what a claim.Store takes of the nodes.
+// Claimants converts nodes to the input of [claim.Store.SetNodes].
 func Claimants(nodes []Node) []claim.Node {
 	out := make([]claim.Node, len(nodes))
 	for i, n := range nodes {
@@ -16,7 +16,8 @@ func Claimants(nodes []Node) []claim.Node {
 	return out
 }
 
-// Reached returns the nodes with the addresses at which their claims say that others reach them: the first of each family.
+// Reached returns a copy of nodes with each Reached field set to the first endpoint IP of each family in the node's
+// claim.
 func Reached(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {
@@ -31,8 +32,8 @@ func Reached(nodes []Node, claims *claim.Store) []Node {
 	return out
 }
 
-// Published returns the nodes with each one's claim and signing key as the store has them: what has to be kept to begin
-// from here again.
+// Published returns a copy of nodes with the verified claims and signing keys from the store, which is the state to
+// cache for a restart.
 func Published(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range claims.Published(Claimants(nodes)) {

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// key makes a recognisable public key: its text begins with the letter.
+// letterKey returns a recognizable public key in which every byte is letter.
 func key(letter byte) claim.Key {
 	var k claim.Key
 	for i := range k {
@@ -18,12 +18,13 @@ func key(letter byte) claim.Key {
 	return k
 }
 
-// keys are a node's two: the letter's for lane 0, the capital's for lane 1.
+// letterKeys returns a node's two public keys: from the lowercase letter for lane 0, and from the uppercase one for
+// lane 1.
 func keys(letter byte) [claim.Lanes]claim.Key {
 	return [claim.Lanes]claim.Key{key(letter), key(letter - 'a' + 'A')}
 }
 
-// local is node a of the test cluster.
+// testLocal returns the Local of node a in the test cluster.
 func local() Local {
 	return Local{
 		Name: "a", Keys: keys('a'), Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820,
@@ -31,7 +32,7 @@ func local() Local {
 	}
 }
 
-// cluster has the dual-stack nodes a, b, c, created in this order.
+// testCluster returns the dual-stack nodes a, b and c, created in that order.
 func cluster() []Node {
 	var nodes []Node
 	for i, name := range []string{"a", "b", "c"} {
@@ -45,7 +46,7 @@ func cluster() []Node {
 	return nodes
 }
 
-// claims has a claim of every node, with its letter's keys.
+// claimsFor returns a claim for every node, with keys derived from the first letter of its name.
 func claims(nodes []Node) []claim.Claim {
 	var out []claim.Claim
 	for _, n := range nodes {

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Compute returns the mesh that this node should be part of. The nodes' CIDRs are as Grant gave them.
+// Compute returns the desired mesh for this node, and a problem for everything that it had to leave out. nodes must
+// come from [Grant].
 func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]Path) (Mesh, []Problem) {
 	c := newComputation(local, nodes, claims)
 	c.paths = paths
@@ -30,11 +31,11 @@ func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]P
 	return c.mesh, slices.Compact(c.problems.sorted())
 }
 
-// computation holds what Compute knows half-way: who owns which CIDR and key.
+// meshBuilder holds the intermediate state of [Compute], including which node owns each pod CIDR and key.
 type computation struct {
 	local    Local
-	nodes    []Node       // the order in which contested claims are granted
-	own      []netip.Addr // this node's
+	nodes    []Node       // oldest first, which decides who gets a contested key
+	own      []netip.Addr // this node's underlay IPs
 	claims   map[string]claim.Claim
 	paths    map[string]Path
 	grants   grants
@@ -45,9 +46,10 @@ type computation struct {
 
 	routing    Routing
 	sites      Sites
-	vouched    []netip.Addr            // this node's
-	advertised string                  // by this node, in NodeTrafficAnnotation
-	claimants  map[netip.Addr][]string // of node addresses; nil if this node accepts no node traffic
+	vouched    []netip.Addr // this node's IPs that its agent has confirmed
+	advertised string       // this node's NodeTrafficAnnotation
+	// the nodes that list each node IP; nil if this node accepts no node traffic from the tunnel
+	claimants map[netip.Addr][]string
 }
 
 func newComputation(local Local, nodes []Node, claims []claim.Claim) *computation {
@@ -136,9 +138,8 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Addr().Is6() })
 }
 
-// addRemote routes another node's CIDRs into the device also while that node has
-// no usable key: without a peer the device refuses the packets, and nothing
-// takes the way out in clear.
+// addRemote adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
+// without a peer the device drops the packets, so they cannot leave unencrypted.
 func (c *computation) addRemote(n *Node) {
 	if c.routing.Migration.Pending(*n) {
 		c.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
@@ -172,10 +173,12 @@ func (c *computation) addRemote(n *Node) {
 	}
 }
 
-// keepalive makes one end alone shake hands over an idle lane, the one that asks for preshared keys and so has them last.
-// Where both do at once, as both do for new keys, wireguard-go may leave one with a session that the other does not know.
+// keepaliveFor returns the persistent keepalive interval for a peer on a lane, or 0. On the idle lane only one node of
+// a pair sends keepalives and so initiates handshakes: the one that requests the preshared key, and therefore installs
+// it last. If both initiated at once, as they would after a rekey, wireguard-go could leave one with a session that the
+// other does not know.
 //
-// Between a hub and another site that end is the other node, which may be behind NAT.
+// Between a hub and another site, the initiator is the node that is not the hub, because it may be behind NAT.
 func (c *computation) keepalive(node string, lane int) time.Duration {
 	initiates := c.local.Name < node
 	if own, other := c.isHub(c.local.Name), c.isHub(node); own != other && c.sites.Separates(node) {
@@ -205,7 +208,7 @@ func (c *computation) addPodRoute(n *Node, cidr netip.Prefix) {
 	c.addRoute(n, route)
 }
 
-// addRoute completes a route with the lane and the MTU of the path to a node.
+// addRoute sets the route's lane and MTU from the path to n, and adds it to the mesh.
 func (c *computation) addRoute(n *Node, route Route) {
 	path := c.paths[n.Name]
 	route.Lane, route.MTU = path.Lane, c.local.routeMTU(c.outer)
@@ -218,7 +221,8 @@ func (c *computation) addRoute(n *Node, route Route) {
 	c.mesh.Routes = append(c.mesh.Routes, route)
 }
 
-// peerKeys are those of the node's claim. A lane that it has no key for has no peer.
+// peerKeys returns the WireGuard keys in a node's claim, and false if it has no claim or another node uses one of the
+// keys. A lane with a zero key gets no peer.
 func (c *computation) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
 	claimed, ok := c.claims[n.Name]
 	if !ok {

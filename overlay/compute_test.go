@@ -49,7 +49,8 @@ func TestComputeDualStack(t *testing.T) {
 	}
 }
 
-// TestOneEndShakesHandsOverAnIdleLane: both keep the lane alive that they send on, one of two alone the other lane.
+// TestOnlyLowerNameKeepsIdleLaneAlive checks that both nodes send keepalives on the lane in use, but only the one with
+// the lower name does on the idle lane.
 func TestOneEndShakesHandsOverAnIdleLane(t *testing.T) {
 	keepsAlive := func(self, other string, used, lane int) bool {
 		l, nodes := local(), cluster()
@@ -134,7 +135,8 @@ func TestComputeEndpoints(t *testing.T) {
 	}
 }
 
-// TestRefusedEndpoints: nothing is sent to what cannot be another node, or would come back into the tunnel.
+// TestComputeRejectsUnusableEndpoints checks that a claimed endpoint is rejected if it cannot be another node's, or if
+// packets to it would be routed back into the tunnel.
 func TestRefusedEndpoints(t *testing.T) {
 	for _, test := range []struct{ name, claimed, why string }{
 		{"in a pod CIDR", "10.244.3.9:51820", "it is in pod CIDR 10.244.3.0/24 of node c"},
@@ -173,8 +175,8 @@ func TestRefusedEndpoints(t *testing.T) {
 	}
 }
 
-// TestAddressTakesNothing: what a node says of its own addresses changes nothing for the others, and only the first few
-// of them count.
+// TestBogusNodeIPsDoNotChangeMesh checks that a node that lists many IPs from another node's pod CIDR neither changes
+// the mesh nor causes problems.
 func TestAddressTakesNothing(t *testing.T) {
 	nodes := cluster()
 	want, _ := Compute(local(), nodes, claims(nodes), nil)
@@ -231,7 +233,8 @@ func TestComputeProblems(t *testing.T) {
 	}
 }
 
-// Without a key there is no peer, but the way into the device is there: nothing leaves in clear.
+// TestRoutesExistBeforePeerKeyIsKnown checks that a node without a claim gets routes into the device but no peer, so
+// that its traffic is dropped instead of sent unencrypted.
 func TestComputeRoutesAwaitTheKey(t *testing.T) {
 	m, _ := Compute(local(), cluster(), claims(cluster()[:1:1]), nil)
 	if len(m.Lanes[0].Peers) != 0 || len(m.Routes) != 4 {

@@ -2,7 +2,8 @@ package overlay
 
 import "testing"
 
-// The agent is not ready while routes are deferred, because readiness ends the documented cleartext window.
+// TestMeshReportsDeferredNodeRoutes checks when NodeRoutesDeferred is set. The agent must not be ready while it is,
+// because node traffic may be unencrypted only until the agent is ready.
 func TestMeshReportsDeferredNodeRoutes(t *testing.T) {
 	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
 	withoutEncryption := encrypting()

@@ -7,10 +7,10 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Diff returns the steps from the mesh that is there to the mesh that is wanted.
-// Closing steps come first and opening the way out in clear comes last: own CIDRs
-// become unreachable and remote ones lead into a device before there are peers;
-// routes outlive their peers. Routing rules come after their tables and before the peers, whose first packet may need them.
+// Diff returns the steps that change have into want, in an order that never lets pod traffic leave unencrypted. The
+// local pod CIDRs become unreachable and remote ones are routed into a device before peers are added, and routes are
+// removed only after their peers. Routing rules are added after their tables, and before the peers, whose first packet
+// may need them.
 func Diff(have, want Mesh) Plan {
 	d := differ{have: have, want: want}
 	for _, cidr := range missing(want.Unreachable, have.Unreachable) {
@@ -58,7 +58,7 @@ func (d *differ) device(on On) {
 		d.add(CreateDevice{on})
 	}
 	if have.Key != want.Key {
-		// A peer that stayed would tell of a handshake of the old key.
+		// Recreate the peers, or they would keep reporting handshakes made with the old key.
 		for _, p := range have.Peers {
 			d.add(RemovePeer{On: on, Key: p.Key})
 		}
@@ -83,7 +83,7 @@ func (d *differ) setPeers(on On) {
 	have := byKey(d.have.Lanes[on.Lane].Peers)
 	for _, want := range d.want.Lanes[on.Lane].Peers {
 		if p, exists := have[want.Key]; exists && p.Preshared != want.Preshared {
-			// A peer that stayed would tell of a handshake without it.
+			// Recreate the peer, or it would keep reporting a handshake made with the old preshared key.
 			d.add(RemovePeer{On: on, Key: want.Key})
 			delete(have, want.Key)
 		}
@@ -110,7 +110,8 @@ func setPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 	return step, step.New || step.Endpoint.IsValid() || step.Keepalive != nil || len(step.Allow) > 0
 }
 
-// removePeers runs after setPeers, so a CIDR that moved has its new holder.
+// removePeers removes stale allowed IPs and peers. It must run after setPeers, so that a moved CIDR already has its new
+// peer.
 func (d *differ) removePeers(on On) {
 	have, want := d.have.Lanes[on.Lane].Peers, byKey(d.want.Lanes[on.Lane].Peers)
 	if stale := staleAllowed(have, want); len(stale) > 0 {
@@ -124,8 +125,8 @@ func (d *differ) removePeers(on On) {
 	}
 }
 
-// staleAllowed returns what peers that stay have and nobody should. What somebody
-// else should have was taken from them by setPeers.
+// staleAllowedIPs returns the allowed IPs of remaining peers that no peer should have. It omits those that belong to
+// another peer now, because setPeers has already moved them.
 func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	var kept, wanted []netip.Prefix
 	for _, p := range have {
@@ -139,7 +140,8 @@ func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	return missing(kept, wanted)
 }
 
-// removeRules never leaves a lookup of node addresses without its exemptions: WireGuard's own packets would enter the tunnel.
+// removeRules removes stale routing rules, table lookups first. A lookup of node IPs without its exemptions would send
+// WireGuard's own packets into the tunnel.
 func (d *differ) removeRules() {
 	stale := missing(d.have.Rules, d.want.Rules)
 	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
@@ -148,8 +150,8 @@ func (d *differ) removeRules() {
 	}
 }
 
-// removeRoutes leaves alone what an earlier step has turned from one kind into the
-// other or moved to another lane.
+// removeRoutes removes stale routes. It skips those that an earlier step has replaced with a route on another lane, or
+// converted to or from an unreachable route.
 func (d *differ) removeRoutes() {
 	set := missing(d.want.Routes, d.have.Routes)
 	for _, r := range missing(d.have.Routes, d.want.Routes) {
@@ -163,7 +165,7 @@ func (d *differ) removeRoutes() {
 	}
 }
 
-// missing returns the elements of all that are not in from.
+// difference returns the elements of all that are not in from.
 func missing[T comparable](all, from []T) []T {
 	if slices.Equal(all, from) {
 		return nil

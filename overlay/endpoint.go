@@ -8,16 +8,16 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// The highest port that leaves one for each lane.
+// maxPort is the highest port for lane 0 that leaves a valid port for every other lane.
 const maxPort = 1<<16 - claim.Lanes
 
-// addresses are those of the node's that WireGuard's packets may be sent to. Grant reports the others.
+// usableUnderlayIPs returns the node's IPs that WireGuard may send to. Grant reports the others as problems.
 func (c *computation) addresses(n *Node) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(n.Underlay()), func(addr netip.Addr) bool { return c.unfit(addr) != "" })
 }
 
-// unfit says why WireGuard's packets must not be sent to an address; nothing: they may. The routes of pod CIDRs lead
-// into the tunnel, and what is encrypted would be encrypted again.
+// endpointIPProblem returns why WireGuard must not send to addr, or "" if it may. An IP in a pod CIDR is routed into
+// the tunnel, so encrypted packets to it would loop.
 func (c *computation) unfit(addr netip.Addr) string {
 	if holder, held := c.grants.holder(netip.PrefixFrom(addr, addr.BitLen())); held {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
@@ -28,8 +28,8 @@ func (c *computation) unfit(addr netip.Addr) string {
 	return ""
 }
 
-// endpoint prefers the claim, which tells of a move first. Liveness plays no part:
-// a member that is called dead may be alive behind a lossy path.
+// selectEndpoint returns a node's WireGuard endpoint for lane 0. It prefers the claim, which reflects an address change
+// before the Node's status does. It ignores liveness, because a member reported dead may only have a lossy path.
 func (c *computation) endpoint(n *Node, addresses []netip.Addr) (netip.AddrPort, bool) {
 	claimed := c.claims[n.Name].Endpoints
 	candidates := c.fit(n, claimed)
@@ -44,7 +44,7 @@ func (c *computation) endpoint(n *Node, addresses []netip.Addr) (netip.AddrPort,
 	return c.ofFamily(candidates), true
 }
 
-// fit leaves out the endpoints of a claim that nothing may be sent to.
+// validClaimedEndpoints returns the usable endpoints of a claim, and records a problem for each of the others.
 func (c *computation) fit(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, ep := range claimed {
@@ -62,7 +62,7 @@ func (c *computation) fit(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
 	return out
 }
 
-// ofFamily returns the first endpoint of the underlay's family, or else the first.
+// preferUnderlayFamily returns the first endpoint in the underlay's IP family, or else the first endpoint.
 func (c *computation) ofFamily(endpoints []netip.AddrPort) netip.AddrPort {
 	for _, ep := range endpoints {
 		if FamilyOf(ep.Addr()) == c.outer {
@@ -72,8 +72,9 @@ func (c *computation) ofFamily(endpoints []netip.AddrPort) netip.AddrPort {
 	return endpoints[0]
 }
 
-// laneEndpoint prefers the endpoint that was selected for a node in another site to the claimed one. A hub has none for such a
-// node until that node has sent a packet: the claimed address is private to the other site.
+// laneEndpoint returns a node's endpoint on a lane. For a node in another site, the endpoint in its Path overrides the
+// claimed one. A hub has no endpoint for such a node until it receives a packet, because the claimed IP is private to
+// the other site.
 func (c *computation) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
 	if selected := c.paths[node].Endpoints[lane]; selected.IsValid() || c.sites.Separates(node) && c.isHub(c.local.Name) {
 		return selected
@@ -81,7 +82,7 @@ func (c *computation) laneEndpoint(node string, claimed netip.AddrPort, lane int
 	return onLane(claimed, lane)
 }
 
-// onLane is the endpoint of a lane, given that of lane 0.
+// withLanePort converts the endpoint of lane 0 to that of the given lane.
 func onLane(endpoint netip.AddrPort, lane int) netip.AddrPort {
 	if !endpoint.IsValid() {
 		return endpoint

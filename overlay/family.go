@@ -8,14 +8,14 @@ import (
 // Family is the IP version of the underlay, which carries WireGuard's packets.
 type Family uint8
 
-// Auto takes the family of this node's first InternalIP.
+// The underlay families. Auto selects the family of this node's first underlay IP.
 const (
 	Auto Family = iota
 	IPv4
 	IPv6
 )
 
-// ParseFamily reads the configuration's word for a family.
+// ParseFamily parses the configuration value "auto", "ipv4" or "ipv6". An empty string means "auto".
 func ParseFamily(s string) (Family, error) {
 	switch s {
 	case "", "auto":
@@ -38,7 +38,7 @@ func (f Family) String() string {
 	return "auto"
 }
 
-// FamilyOf returns the family of an address.
+// FamilyOf returns the family of addr. An IPv4-mapped IPv6 address counts as IPv4.
 func FamilyOf(addr netip.Addr) Family {
 	if addr.Unmap().Is4() {
 		return IPv4
@@ -46,8 +46,8 @@ func FamilyOf(addr netip.Addr) Family {
 	return IPv6
 }
 
-// overhead is what WireGuard adds to a packet: outer IP header, UDP header (8),
-// its own header and tag (32).
+// tunnelOverhead returns the bytes that WireGuard adds to a packet: the outer IP header, the UDP header (8), and its
+// own header and authentication tag (32).
 func (f Family) overhead() int {
 	if f == IPv6 {
 		return 80
@@ -55,19 +55,18 @@ func (f Family) overhead() int {
 	return 60
 }
 
-// The smallest MTUs that IPv4 and IPv6 allow on a link. Below the second the
-// kernel takes IPv6 away from the device.
+// The smallest MTUs that Kith uses for IPv4 and IPv6. The kernel disables IPv6 on a device whose MTU is below 1280.
 const (
 	minMTU4 = 576
 	minMTU6 = 1280
 )
 
-// WireGuard pads packets to this many bytes, but not beyond the device's MTU.
+// WireGuard pads packets to a multiple of wgPaddingMultiple bytes, but not beyond the device's MTU.
 const padding = 16
 
-// routeMTU returns the largest packet that fits the underlay. One that the device's
-// MTU may exceed leaves room for the padding. An IPv6 route may be narrower than IPv6
-// allows a link to be: TCP keeps to it.
+// routeMTU returns the largest inner packet that fits the underlay MTU. Below 1280 the device's MTU may be higher and
+// no longer limits the padding, so the result is rounded down to leave room for it. An IPv6 route may have an MTU below
+// 1280, and TCP honors it.
 func (l Local) routeMTU(outer Family) int {
 	mtu := l.UnderlayMTU - outer.overhead()
 	if mtu < minMTU6 {
@@ -76,7 +75,7 @@ func (l Local) routeMTU(outer Family) int {
 	return max(mtu, minMTU4)
 }
 
-// deviceMTU returns what the device needs to carry packets of the inner family.
+// deviceMTU returns the device MTU needed to carry packets of the inner family.
 func (l Local) deviceMTU(outer, inner Family) int {
 	if inner == IPv6 {
 		return max(l.routeMTU(outer), minMTU6)

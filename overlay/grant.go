@@ -7,55 +7,55 @@ import (
 	"slices"
 )
 
-// Bounds is what limits every grant, beside what the nodes themselves hold.
+// Bounds are the cluster's address ranges, which restrict the pod CIDRs that [Grant] accepts.
 type Bounds struct {
-	Self     string         // this node's name: its own addresses keep out every CIDR
-	Within   []netip.Prefix // the pods' ranges: each pod CIDR lies inside one; empty: not known
-	Services []netip.Prefix // the Services' ranges, as far as they are known
-	Reserved []Reserved     // what this node must go on reaching outside of the tunnel
+	Self     string         // the local node's name; no pod CIDR may cover its IPs
+	Within   []netip.Prefix // the cluster's pod ranges, one of which must contain each pod CIDR; empty if unknown
+	Services []netip.Prefix // the known Service CIDRs
+	Reserved []Reserved     // addresses that this node must keep reaching outside the tunnel
 }
 
-// Reserved is a range that no pod CIDR may share an address with.
+// Reserved is an address range that no pod CIDR may overlap.
 type Reserved struct {
 	Range netip.Prefix
-	What  string // for people, as in "the gateway"
+	What  string // a description for error messages, such as "the gateway"
 }
 
 // APIServer is Reserved.What for the API server's addresses.
 const APIServer = "the API server"
 
-// Reserve keeps one address out of pod CIDRs.
+// Reserve returns a Reserved range that contains only addr.
 func Reserve(addr netip.Addr, what string) Reserved {
 	return Reserved{Range: netip.PrefixFrom(addr, addr.BitLen()), What: what}
 }
 
-// Grants is what nodes may have of what their Node objects ask for.
+// Grants is the result of validating the Nodes' pod CIDRs and addresses.
 type Grants struct {
-	Nodes    []Node // with PodCIDRs and Addresses as granted, the oldest first
+	Nodes    []Node // oldest first, with PodCIDRs, Addresses and Stated filled in
 	Problems []Problem
 }
 
-// The shortest prefix of a family that a pod CIDR of one node may have. A node of the largest size that Kubernetes
-// supports needs /24 and /64; what is shorter than this takes other people's networks.
+// The minimum prefix lengths of a node's pod CIDR. The largest node that Kubernetes supports needs only a /24 or /64,
+// and a CIDR beyond these limits would capture unrelated networks.
 const (
 	shortest4 = 8
 	shortest6 = 32
 )
 
-// What a person does about a refusal.
+// The remedies that are suggested to the operator for a rejected pod CIDR.
 const (
 	fixNode  = "delete the Node, so that it registers again and is allocated a free CIDR"
 	fixRange = "choose a pod range outside of it (kubeadm: podSubnet) and let the node register again"
 )
 
-// Grant decides whose each pod CIDR and each node address is. Everything that routes, drops, masquerades, judges or gives
-// out addresses by a node's CIDRs takes them from here: what a Node object says is a claim, and a kubelet may write it.
+// Grant validates the Nodes' pod CIDRs and addresses, and decides which node owns each. Routes, guard rules,
+// masquerading, policies and IPAM must all use its result, because a kubelet can put any values in its Node.
 //
-// A CIDR that is outside of the bounds, or covers an address of this node, of its own node, or of an older one, is
-// refused. Of two that overlap, the one that was granted before holds, then that of the node created first, then that of
-// the smaller name. before is what was granted last, empty at the very first time: a node that was granted a CIDR does not
-// lose it because another says later that it has an address or a CIDR there, or because a gateway or DNS server of
-// this node has moved there.
+// A CIDR is rejected if it violates b, or covers an IP of the local node, of its own node or of an older node. If two
+// CIDRs overlap, the previously granted one wins, then that of the older node, then that of the lower name.
+//
+// before is the previous result, or empty on the first call. A node does not lose a granted CIDR because another node
+// later lists an IP or CIDR in it, or because a gateway or DNS server of the local node has moved into it.
 func Grant(b Bounds, nodes, before []Node) Grants {
 	g := newGranting(b, nodes, before)
 	g.each(func(i int, cidr netip.Prefix, held bool) {
@@ -74,40 +74,41 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 	return Grants{Nodes: g.nodes, Problems: slices.Compact(g.problems.sorted())}
 }
 
-// granting holds what Grant knows half-way.
+// grantBuilder holds the intermediate state of [Grant].
 type granting struct {
 	bounds   Bounds
-	retained Bounds // for CIDRs that were granted before: of the reserved ranges, only the API server's
-	nodes    []Node // the oldest first
+	retained Bounds // applies to previously granted CIDRs; its only reserved ranges are the API server's
+	nodes    []Node // oldest first
 	held     map[claimedCIDR]bool
-	known    []nodeAddress // of all nodes, by address, then age
+	known    []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
 	granted  grants
 	problems problems
 }
 
-// nodeAddress is an underlay address and whose it may be.
+// nodeAddress is an underlay IP and a node that lists it.
 type nodeAddress struct {
 	addr netip.Addr
-	node int // in granting.nodes
+	node int // index in grantBuilder.nodes
 	word word
 }
 
-// word is by whose word an address is a node's, the weightiest first.
+// addressSource tells where a node lists an IP. If several nodes list the same IP, the lowest value wins.
 type word int
 
 const (
-	byStatus     word = iota // its status names it, and its claim no other
-	byClaim                  // its claim alone names it: it is on a network that the status does not name
-	againstClaim             // its status names it, and its claim another
+	byStatus     word = iota // in the status, and the claim has no other IP of that family
+	byClaim                  // only in the claim, as on a secondary network
+	againstClaim             // in the status, but the claim has a different IP of that family
 )
 
-// claimedCIDR is a CIDR of one Node object.
+// nodeCIDR identifies one pod CIDR of one Node object.
 type claimedCIDR struct {
 	name, uid string
 	cidr      netip.Prefix
 }
 
-// each visits every CIDR that is asked for, the oldest node's first, and says whether its node has held it.
+// forEachRequestedCIDR calls visit for every requested pod CIDR, oldest node first. held is true if the node was
+// granted it before.
 func (g *granting) each(visit func(node int, cidr netip.Prefix, held bool)) {
 	for i := range g.nodes {
 		n := &g.nodes[i]
@@ -120,8 +121,9 @@ func (g *granting) each(visit func(node int, cidr netip.Prefix, held bool)) {
 
 func newGranting(b Bounds, nodes, before []Node) *granting {
 	g := &granting{bounds: b, nodes: slices.Clone(nodes), held: map[claimedCIDR]bool{}}
-	// Gateways and DNS servers are read before the first grant, so one inside a granted CIDR appeared later, and withdrawing the
-	// CIDR would cut off running pods. The API server's addresses arrive after the first grant, and must still correct it.
+	// Gateways and DNS servers are read before the first grant, so one inside a granted CIDR appeared later, and
+	// revoking the CIDR would disconnect running pods. The API server's IPs arrive only after the first grant, and must
+	// still be able to correct it.
 	g.retained = b
 	g.retained.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
 	slices.SortFunc(g.nodes, byAge)
@@ -140,8 +142,8 @@ func newGranting(b Bounds, nodes, before []Node) *granting {
 	return g
 }
 
-// grant gives the node at i a CIDR unless that takes something from somebody, such as an address from this node or from one
-// of those from elder to i.
+// tryGrant grants cidr to node i, or records why not. It rejects a CIDR that violates the bounds, overlaps a granted
+// one, or covers an IP of the local node or of a node with an index from oldest to i.
 func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 	n := &g.nodes[i]
 	refuse := func(kind ProblemKind, why, fix string) {
@@ -177,13 +179,13 @@ func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 	}
 }
 
-// listsMeshAddress reports whether addr is only the address that Kith itself gives the node's WireGuard device from cidr. Some
-// kubelets and cloud providers list the addresses of all interfaces after the primary one.
+// listsMeshAddress reports whether addr is only the address that Kith itself gives the node's WireGuard device from
+// cidr. Some kubelets and cloud providers list the addresses of all interfaces after the primary one.
 func (n Node) listsMeshAddress(cidr netip.Prefix, addr netip.Addr) bool {
 	return slices.Contains(MeshAddresses([]netip.Prefix{cidr}), addr) && !slices.Contains(n.Reached, addr) && addr != n.Underlay()[0]
 }
 
-// inside is the known addresses that a CIDR contains.
+// nodeIPsIn returns the known node IPs that cidr contains.
 func (g *granting) inside(cidr netip.Prefix) []nodeAddress {
 	first, _ := slices.BinarySearchFunc(g.known, cidr.Addr(), func(have nodeAddress, want netip.Addr) int {
 		return have.addr.Compare(want)
@@ -195,13 +197,13 @@ func (g *granting) inside(cidr netip.Prefix) []nodeAddress {
 	return g.known[first:last]
 }
 
-// Fits says whether a CIDR could be granted as far as the bounds go, and covers no address of these nodes.
+// Fits reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes.
 func (b Bounds) Fits(cidr netip.Prefix, nodes []Node) bool {
 	why, _ := b.refusal(cidr)
 	return why == "" && !slices.ContainsFunc(nodes, func(n Node) bool { return slices.ContainsFunc(n.Underlay(), cidr.Contains) })
 }
 
-// refusal says why no node may have a CIDR, and what to do; nothing: one may.
+// cidrViolation returns why no node may have cidr and the remedy, or two empty strings if the bounds allow it.
 func (b Bounds) refusal(cidr netip.Prefix) (why, fix string) {
 	for _, r := range special() {
 		if cidr.Overlaps(r.Range) {
@@ -230,7 +232,7 @@ func (b Bounds) refusal(cidr netip.Prefix) (why, fix string) {
 	return "", ""
 }
 
-// special are the ranges that no node can have, whatever a cluster looks like.
+// specialUseRanges returns the ranges that cannot be pod CIDRs in any cluster.
 func special() []Reserved {
 	prefix := netip.MustParsePrefix
 	return []Reserved{
@@ -241,9 +243,10 @@ func special() []Reserved {
 	}
 }
 
-// addresses are all that policies may know a node by: first the one by which it is reached, then what its status names, less
-// what is a pod's, a Service's, or another node's. Blocks decide by the first, which others than the node's agent write in a
-// status as they like. An ExternalIP may be shared, as by nodes behind one NAT, but is never another's InternalIP.
+// acceptedAddresses returns the IPs by which policies may match node i: those in its claim, then those in its status,
+// except pod IPs, Service IPs and other nodes' IPs. The claim comes first because ipBlock rules use the first IP, and
+// clients other than the agent can write the status. Nodes behind one NAT may share an ExternalIP, but it cannot be
+// another node's InternalIP.
 func (g *granting) addresses(i int) []netip.Addr {
 	n := &g.nodes[i]
 	var out []netip.Addr
@@ -253,7 +256,7 @@ func (g *granting) addresses(i int) []netip.Addr {
 		}
 		return why != ""
 	}
-	for _, addr := range n.Reached { // what is unfit of a claim Compute reports
+	for _, addr := range n.Reached { // Compute reports the unusable IPs in a claim
 		if g.unfit(addr) == "" && !refused(addr, g.anothers(i, addr)) {
 			out = append(out, addr)
 		}
@@ -271,8 +274,8 @@ func (g *granting) addresses(i int) []netip.Addr {
 	return out
 }
 
-// anothers says whose an address is, if it is another node's than the one at i: of several that name it this node's, or else that
-// of the weightiest word, then of the oldest.
+// ownershipConflict describes the owner of addr if that is not node i, or returns "". Among the nodes that list an IP,
+// the local node wins, then the one with the best addressSource, then the oldest.
 func (g *granting) anothers(i int, addr netip.Addr) string {
 	all := g.inside(netip.PrefixFrom(addr, addr.BitLen()))
 	if len(all) == 0 {
@@ -293,7 +296,7 @@ func (g *granting) anothers(i int, addr netip.Addr) string {
 	return "it is the InternalIP of node " + g.nodes[owner.node].Name
 }
 
-// wordFor says by whose word an address of Underlay is the node's.
+// sourceOf returns where the node lists addr, which must be one of its underlay IPs.
 func (n Node) wordFor(addr netip.Addr) word {
 	claimed := slices.Contains(n.Reached, addr)
 	switch {
@@ -305,7 +308,7 @@ func (n Node) wordFor(addr netip.Addr) word {
 	return byStatus
 }
 
-// unfit says why no node can have an address; nothing: one can.
+// nodeIPProblem returns why addr cannot be any node's IP, or "" if it can.
 func (g *granting) unfit(addr netip.Addr) string {
 	if holder, held := g.granted.holder(netip.PrefixFrom(addr, addr.BitLen())); held {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
@@ -319,13 +322,13 @@ func (g *granting) unfit(addr netip.Addr) string {
 	return ""
 }
 
-// grant is a CIDR and the node that holds it.
+// grantedCIDR is a pod CIDR and the name of the node that owns it.
 type grant struct {
 	cidr netip.Prefix
 	node string
 }
 
-// grants are the CIDRs granted so far: disjoint, by address.
+// grantedCIDRs is a set of disjoint pod CIDRs, sorted by address.
 type grants struct {
 	held []grant
 }
@@ -337,8 +340,8 @@ func (g *grants) search(addr netip.Addr) int {
 	return i
 }
 
-// holder finds a grant that shares an address with cidr. As grants are disjoint, only
-// the neighbours of its first address can.
+// findOverlap returns an entry that overlaps cidr. The entries are disjoint, so only the two next to cidr's first
+// address need checking.
 func (g *grants) holder(cidr netip.Prefix) (grant, bool) {
 	i := g.search(cidr.Addr())
 	for _, near := range []int{i - 1, i} {

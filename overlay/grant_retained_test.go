@@ -8,13 +8,14 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// The second grant is also what a restarted agent computes from its cache.
+// TestGrantedCIDRSurvivesALaterGatewayOrDNSServer checks that a reserved address that appears inside a granted CIDR is
+// reported but does not revoke it, unless it is the API server's. A restarted agent computes the same from its cache.
 func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 	before := Grant(bounded(), asking(), nil).Nodes
 	for _, tt := range []struct {
 		node, address, what string
 		before              []Node
-		want                int // of the node's two CIDRs
+		want                int // how many of the node's two CIDRs are granted
 	}{
 		{"a", "10.244.1.9", "this node's gateway", before, 2},
 		{"a", "10.244.1.9", "this node's DNS server", before, 2},

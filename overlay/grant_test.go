@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// asking is the test cluster as its Node objects ask for it.
+// ungrantedCluster returns the test cluster before Grant, with its pod CIDRs only requested.
 func asking() []Node {
 	nodes := cluster()
 	for i := range nodes {
@@ -31,12 +31,12 @@ func bounded() Bounds {
 	}
 }
 
-// newcomer is a Node made after those of the test cluster.
+// newestNode returns node x, which is newer than the test cluster's nodes and requests cidrs.
 func newcomer(cidrs ...string) Node {
 	return Node{Name: "x", UID: "ux", Created: time.Unix(99, 0), Requested: kithtest.Prefixes(cidrs...)}
 }
 
-// grantedTo are the CIDRs that a node has.
+// grantedTo returns the pod CIDRs granted to the named node.
 func grantedTo(g Grants, name string) []string {
 	var out []string
 	for _, n := range g.Nodes {
@@ -49,8 +49,8 @@ func grantedTo(g Grants, name string) []string {
 	return out
 }
 
-// TestHonestClusterIsRefusedNothing tries what kubeadm, kind, k3s and clouds give out, on each node, with and without
-// bounds.
+// TestGrantAcceptsCommonClusterLayouts checks that the address layouts of kubeadm, k3s and typical clouds are accepted
+// from every node's point of view.
 func TestHonestClusterIsRefusedNothing(t *testing.T) {
 	for name, of := range map[string]struct {
 		cidrs, addresses []string
@@ -69,7 +69,7 @@ func TestHonestClusterIsRefusedNothing(t *testing.T) {
 			for i, cidr := range of.cidrs {
 				nodes = append(nodes, Node{
 					Name: fmt.Sprint("n", i), UID: fmt.Sprint(i), Requested: kithtest.Prefixes(cidr), InternalIPs: kithtest.Addrs(of.addresses[i]),
-					ExternalIPs: kithtest.Addrs("198.51.100.1"), // of the one NAT that they are behind
+					ExternalIPs: kithtest.Addrs("198.51.100.1"), // shared, because all nodes are behind one NAT
 				})
 			}
 			for _, self := range nodes {
@@ -91,7 +91,8 @@ func TestHonestClusterIsRefusedNothing(t *testing.T) {
 	}
 }
 
-// TestCIDRsRefused: a Node takes nothing from anybody by what it asks for, and what is refused is said with the fix.
+// TestGrantRejectsInvalidPodCIDRs checks that an invalid or conflicting pod CIDR is rejected with a reason and a
+// remedy, and does not affect other nodes.
 func TestCIDRsRefused(t *testing.T) {
 	for cidr, why := range map[string]string{
 		"0.0.0.0/0":             "0.0.0.0/8 are this host's own (RFC 1122); " + fixNode,
@@ -130,8 +131,8 @@ func TestCIDRsRefused(t *testing.T) {
 	}
 }
 
-// TestOldestKeeps: of two that ask for one CIDR, the one that had it keeps it, or else the older, or else that of the smaller
-// name.
+// TestContestedCIDRGoesToPreviousOwnerThenOldest checks that of two overlapping CIDRs, the previously granted one wins,
+// then the older node's, then that of the lower name.
 func TestOldestKeeps(t *testing.T) {
 	first, second := newcomer("10.244.9.0/24"), newcomer("10.244.9.0/25")
 	second.Name, second.UID = "y", "uy"
@@ -158,15 +159,15 @@ func TestOldestKeeps(t *testing.T) {
 	}
 }
 
-// TestAddressTakesNoCIDR: a node that says that it has an address in a CIDR which is another's takes it from nobody, however
-// old it is; a CIDR that covers an address of a node that was there before is not given.
+// TestNodeIPCannotRevokeGrantedCIDR checks that even an older node cannot revoke another's granted CIDR by listing an
+// IP in it. Without a previous grant, a CIDR that covers an older node's IP is rejected.
 func TestAddressTakesNoCIDR(t *testing.T) {
 	before := Grant(bounded(), asking(), nil).Nodes
 	liar := asking()
 	liar[1].InternalIPs = append(liar[1].InternalIPs, kithtest.Addrs("10.244.3.7", "10.244.1.9")...)
 	for name, before := range map[string][]Node{"known": before, "a first look": nil} {
 		g := Grant(bounded(), liar, before)
-		// Who never saw the CIDR granted cannot tell who was first: the older node's address counts.
+		// Without a previous grant there is no way to tell which came first, so the older node's IP wins.
 		want := 2
 		if before == nil {
 			want = 1
@@ -183,8 +184,8 @@ func TestAddressTakesNoCIDR(t *testing.T) {
 	}
 }
 
-// TestOwnAddressKeepsOut: no node gets a CIDR that covers an address of the node that looks, however young that is, and even
-// if it was granted before.
+// TestCIDRCoveringLocalNodeIPIsRejected checks that a CIDR that covers the local node's IP is rejected, even if the
+// local node is newer or the CIDR was granted before.
 func TestOwnAddressKeepsOut(t *testing.T) {
 	nodes := asking()
 	nodes[2].InternalIPs = kithtest.Addrs("10.244.2.9")
@@ -198,8 +199,8 @@ func TestOwnAddressKeepsOut(t *testing.T) {
 	}
 }
 
-// TestClaimedAddressIsItsNodes: an address that a claim alone names, on a network of which statuses say nothing, is that node's
-// as any other: no pod CIDR covers it, no younger node takes it, and no status.
+// TestClaimOnlyAddressIsProtected checks that an IP that appears only in a node's claim belongs to that node: no pod
+// CIDR may cover it, and a newer node cannot take it through its claim or status.
 func TestClaimedAddressIsItsNodes(t *testing.T) {
 	second := kithtest.Addrs("10.50.0.2")
 	nodes := func(change func(*Node)) []Node {
@@ -229,7 +230,7 @@ func TestClaimedAddressIsItsNodes(t *testing.T) {
 			t.Errorf("%s: node b is known by %v, the other by %v and has %v", name, b.Addresses, x.Addresses, x.PodCIDRs)
 		}
 	}
-	// An InternalIP that its own node's claim bears out, or says nothing of, is no other claim's.
+	// A claim cannot take another node's InternalIP, unless that node's own claim contradicts it.
 	taking := nodes(func(*Node) {})
 	taking[0].Reached = kithtest.Addrs("172.18.0.9")
 	if g := Grant(Bounds{Self: "c"}, taking, nil); slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.9")[0]) || !slices.Equal(g.Nodes[3].Addresses, kithtest.Addrs("172.18.0.9")) {
@@ -237,11 +238,13 @@ func TestClaimedAddressIsItsNodes(t *testing.T) {
 	}
 }
 
-// TestAddressesRefused: policies know a node by no address that is a pod's, a Service's or another node's.
+// TestGrantRejectsPodServiceAndForeignIPs checks that a node address is rejected if it is a pod IP, a Service IP or
+// another node's IP.
 func TestAddressesRefused(t *testing.T) {
 	nodes := asking()
 	nodes[2].InternalIPs = append(nodes[2].InternalIPs, kithtest.Addrs("10.244.2.5", "fd00:244:0:2::5", "172.18.0.2", "10.96.0.1", "127.0.0.1")...)
-	nodes[2].Reached = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1") // Compute reports what is wrong with a claim
+	// Compute reports the unusable IPs in a claim
+	nodes[2].Reached = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1")
 	nodes[1].ExternalIPs = kithtest.Addrs("198.51.100.1", "172.18.0.3", "198.51.100.1")
 	g := Grant(bounded(), nodes, Grant(bounded(), asking(), nil).Nodes)
 	for i, want := range [][]netip.Addr{kithtest.Addrs("172.18.0.1"), kithtest.Addrs("172.18.0.2", "198.51.100.1"), kithtest.Addrs("172.18.0.3")} {
@@ -271,8 +274,8 @@ func TestAddressesRefused(t *testing.T) {
 	}
 }
 
-// TestOnlyTheAgentVouches: of the addresses in a Node's status, those count fully that are also in its agent's claim or on
-// the interfaces that the agent reported. Anyone who may write a status can make up the rest.
+// TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes in Addresses only if the agent's claim
+// or interface list has it, and otherwise in Stated. Any client that may write the status could forge the rest.
 func TestOnlyTheAgentVouches(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
 	for name, c := range map[string]struct{ reached, own, vouched, stated []netip.Addr }{
@@ -291,7 +294,8 @@ func TestOnlyTheAgentVouches(t *testing.T) {
 	}
 }
 
-// TestAddressesRoundTrip: an annotation says what was found on interfaces, or nothing.
+// TestAddressesAnnotationRoundTrips checks that the annotation preserves the IPs found on interfaces, and that a
+// malformed value yields none.
 func TestAddressesRoundTrip(t *testing.T) {
 	n := Node{InternalIPs: kithtest.Addrs("172.18.0.3", "fc00::3", "172.18.0.3", "203.0.113.9"), ExternalIPs: kithtest.Addrs("198.51.100.7")}
 	want := kithtest.Addrs("172.18.0.3", "fc00::3", "198.51.100.7")
@@ -309,8 +313,8 @@ func TestAddressesRoundTrip(t *testing.T) {
 	}
 }
 
-// TestGrantsAreDisjoint draws Nodes that ask for each other's, in any order, and holds that no address is two nodes', that
-// the order does not matter, and that what was granted stays.
+// TestGrantsAreDisjoint generates Nodes with overlapping CIDRs, and checks that the granted CIDRs are disjoint, that
+// earlier grants are kept, and that input order does not matter.
 func TestGrantsAreDisjoint(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for range 300 {

@@ -1,32 +1,30 @@
-// Package overlay models the encrypted mesh between nodes as one value.
+// Package overlay computes the WireGuard mesh between nodes, and the steps that apply it. It does no I/O.
 //
-// Input: what this node is (Local), what the API server says of all nodes (Node),
-// what each says of itself (claim.Claim), as a claim.Store holds it, and how this node
-// sends to them (Path). Grant turns what Node objects ask for into what their nodes
-// may have, within Bounds. Output of Compute, which takes nodes as granted: the Mesh
-// this node's kernel should hold, and the Problems met on the way. Diff turns the Mesh the kernel has and the Mesh it
-// should have into a Plan of minimal, ordered steps.
+// There are three stages:
+//   - [Grant] validates the pod CIDRs and addresses of each [Node] against the cluster's [Bounds].
+//   - [Compute] builds the desired [Mesh] from the [Local] configuration, the validated Nodes, their verified claims,
+//     and the selected [Path] to each. It returns a [Problem] for everything that it leaves out.
+//   - [Diff] compares the kernel's Mesh with the desired one, and returns a minimal, ordered [Plan].
 //
-// The mesh has two lanes: WireGuard devices with keys of their own. Every node is a
-// peer on both and is heard on both; which one a node sends on is the device of the
-// route alone. So the keys of a lane that nobody sends on can change without loss.
+// The mesh has two lanes: WireGuard devices with separate keys. Every node is a peer on both and can receive on both.
+// The route's device alone selects the sending lane, so an idle lane can be rekeyed without packet loss.
 //
 // Invariants:
-//   - Allowed IPs and routes for pods come from Node.PodCIDRs alone, which Grant alone fills. A claim gives a peer
-//     its keys and endpoints, and nothing of another node.
-//   - A node address is an allowed IP only of the one node that names it, or of the peer that already has it.
+//   - Allowed IPs and routes for pods come only from Node.PodCIDRs, which only Grant fills in. A claim supplies its own
+//     node's keys and endpoints, and cannot affect another node.
+//   - A node IP is an allowed IP only of the single node that lists it or, if several do, of the peer that already has
+//     it.
 //   - Routes do not depend on liveness, so an unresponsive peer never causes a fallback to cleartext.
-//   - Every address belongs to at most one node: the node created first (then the
-//     smaller name) keeps a contested CIDR or key, the other is refused, as a Problem.
-//   - What a node says of its addresses takes nothing from another: an address
-//     within a pod CIDR is no place to send WireGuard's packets to.
-//   - A member that gossip calls dead keeps its peer; a peer goes with its Node.
-//   - The order of the input does not matter. Diff(m, m) is empty.
-//   - No step of a Plan takes an allowed IP away before its new holder has it.
-//   - A handshake that the kernel tells of is one of the keys that it has now.
+//   - Every address belongs to at most one node. The older node (then the lower name) keeps a contested CIDR or key,
+//     and the other gets a Problem.
+//   - A node cannot capture pod traffic by listing an IP in a pod CIDR: such an IP is never used as a WireGuard
+//     endpoint.
+//   - A member that gossip reports dead keeps its peer until its Node is deleted.
+//   - The order of the input does not matter, and Diff(m, m) is empty.
+//   - No Plan removes an allowed IP before its new owner has it.
+//   - A handshake that the kernel reports was made with the peer's current keys.
 //
-// Out of scope: keys other than public ones, sockets, the kernel, the clock, and
-// who may write a Node object.
+// Out of scope: private keys, sockets, the kernel, the clock, and access control for Node objects.
 package overlay
 
 import (
@@ -38,111 +36,110 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// AddressesAnnotation is where a node publishes which of its addresses its agent has found on its interfaces. Beside it
-// are the annotations of package claim.
+// AddressesAnnotation is the Node annotation in which an agent publishes the node IPs that it found on local
+// interfaces. Package claim defines the annotations for the signing key and claim.
 const AddressesAnnotation = "kith.network/addresses"
 
-// Local is this node, as its configuration and its key file describe it.
+// Local is this node's configuration and WireGuard public keys.
 type Local struct {
 	Name        string
 	Keys        [claim.Lanes]claim.Key
 	Devices     [claim.Lanes]string
-	ListenPort  uint16 // of lane 0; lane 1 listens on the next
+	ListenPort  uint16 // for lane 0; lane 1 uses the next port
 	Underlay    Family
 	UnderlayMTU int
 	Keepalive   time.Duration
-	Routing     *Routing // nil: the defaults
+	Routing     *Routing // nil selects the defaults
 }
 
-// Node is what the core needs of a Kubernetes Node object. SigningKey and Claim are
-// the annotations as written; empty means absent.
+// Node holds the fields of a Kubernetes Node that the mesh needs. SigningKey and Claim are the raw annotation values,
+// or empty if absent.
 type Node struct {
 	Name        string
 	UID         string
 	Created     time.Time
-	Requested   []netip.Prefix // spec.podCIDRs, a claim: only Grant reads it
-	PodCIDRs    []netip.Prefix // those of Requested that Grant gave
+	Requested   []netip.Prefix // spec.podCIDRs, unvalidated; input to Grant
+	PodCIDRs    []netip.Prefix // the subset of Requested that Grant accepted
 	InternalIPs []netip.Addr
 	ExternalIPs []netip.Addr
-	Reached     []netip.Addr // by which its claim says that others reach it, one of a family; see Reached
-	Own         []netip.Addr // which its agent has found on its interfaces: AddressesAnnotation
-	Addresses   []netip.Addr // of all these, those by which Grant lets policies know the node; this, Stated and Labels are for policies alone
-	Stated      []netip.Addr // what only others than its agent say: of the rules of policies those that deny know the node by it
+	Reached     []netip.Addr // the endpoint IPs in the node's claim, at most one per family; set by [Reached]
+	Own         []netip.Addr // the IPs that the node's agent found on its interfaces, from AddressesAnnotation
+	Addresses   []netip.Addr // the agent-confirmed IPs that Grant accepted, which policies use to match the node
+	Stated      []netip.Addr // accepted IPs that appear only in the Node's status, which only Deny rules match
 	Labels      map[string]string
 	SigningKey  string
 	Claim       string
-	KeyHeld     bool // SigningKey holds against another under the same UID (see claim.Store); no Node object says this
+	KeyHeld     bool // SigningKey is pinned for this UID (see claim.Store); set only in cached Nodes
 
-	NodeTraffic  string // NodeTrafficAnnotation
-	Endpoint     string // EndpointAnnotation
-	Hub          string // HubAnnotation
-	NATEndpoints string // NATEndpointsAnnotation
+	NodeTraffic  string // value of NodeTrafficAnnotation
+	Endpoint     string // value of EndpointAnnotation
+	Hub          string // value of HubAnnotation
+	NATEndpoints string // value of NATEndpointsAnnotation
 }
 
-// maxAddresses bounds what one Node costs those who look for it.
+// maxAddresses limits the IPs considered from each of a Node's address lists, and so the work that one Node can cause.
 const maxAddresses = 8
 
-// Underlay are the addresses at which other nodes look for this one: those of its claim, which may be on a network that its
-// status does not name, then those of its status.
+// Underlay returns the IPs at which other nodes try to reach n: first those in its claim, which may be on a network
+// that its status does not list, then its InternalIPs.
 func (n Node) Underlay() []netip.Addr {
 	others := slices.DeleteFunc(slices.Clone(n.status()), func(addr netip.Addr) bool { return slices.Contains(n.Reached, addr) })
 	return slices.Concat(n.Reached, others)
 }
 
-// status is the first few InternalIPs. A kubelet writes them as it likes.
+// limitedInternalIPs returns at most maxAddresses InternalIPs, because a kubelet can list any number.
 func (n Node) status() []netip.Addr {
 	return n.InternalIPs[:min(len(n.InternalIPs), maxAddresses)]
 }
 
-// Member is what gossip says of a node: where it gossips, and whether it lives.
+// Member is a node's gossip address and liveness.
 type Member struct {
 	Name    string
 	Address netip.AddrPort
 	Alive   bool
 }
 
-// Path is how this node sends to another: the lane, 0 if nobody chose one, and
-// the secret that each lane's handshakes need.
+// Path describes how this node sends to a peer: the sending lane (0 by default), and each lane's preshared key.
 type Path struct {
 	Lane      int
 	Preshared [claim.Lanes]Preshared
-	// Endpoints replace those of the claim, for a node in another site.
+	// Endpoints override the claimed endpoints, for a node in another site.
 	Endpoints [claim.Lanes]netip.AddrPort
-	// Greet writes the endpoint now, which also sends a packet there.
+	// Greet rewrites the lane's endpoint now, which also sends a keepalive to it.
 	Greet [claim.Lanes]bool
 	// Initiate turns the keepalive on even if the lane is idle, so that WireGuard requests a handshake.
 	Initiate [claim.Lanes]bool
-	// Reset recreates the peer now, which discards its sessions and lets it send an initiation at once.
+	// Reset recreates the peer now, which discards its sessions and lets it send a handshake initiation immediately.
 	Reset [claim.Lanes]bool
 }
 
-// Mesh is the state of the mesh's devices and routes, wanted or read.
+// Mesh is the desired or observed state of the WireGuard devices, routes and routing rules.
 type Mesh struct {
 	Lanes       [claim.Lanes]Lane
-	Routes      []Route        // by CIDR
-	Unreachable []netip.Prefix // this node's own pod CIDRs
-	Fallbacks   []Fallback     // by CIDR
-	Rules       []Rule         // in the order in which they are added
-	// NodeAddresses are the peers' allowed IPs that are node addresses. Only Compute fills it.
+	Routes      []Route        // sorted by CIDR
+	Unreachable []netip.Prefix // this node's pod CIDRs, which have unreachable routes
+	Fallbacks   []Fallback     // sorted by CIDR
+	Rules       []Rule         // in the order in which they must be added
+	// NodeAddresses are the node IPs among the peers' allowed IPs. Only Compute sets it.
 	NodeAddresses []netip.Addr
-	// NodeRoutesDeferred reports that [Routing.TunnelClosed] keeps node traffic outside the tunnel. Only Compute sets it.
+	// NodeRoutesDeferred reports that [Routing.TunnelClosed] keeps node traffic outside the tunnel. Only Compute sets
+	// it.
 	NodeRoutesDeferred bool
 }
 
-// Lane is one device. One that was read has no peer names, and no Device if the
-// link is absent.
+// Lane is one of the two WireGuard devices. When read from the kernel, its peers have no names, and Device is empty if
+// the link does not exist.
 type Lane struct {
 	Device     string
 	Key        claim.Key
 	ListenPort uint16
 	MTU        int
 	Up         bool
-	Addresses  []netip.Addr // this node's own, one of each family, as /32 and /128
-	Peers      []Peer       // by name, then key
+	Addresses  []netip.Addr // this node's mesh and relay IPs, assigned as /32 or /128
+	Peers      []Peer       // sorted by name, then key
 }
 
-// Peer is another node's place in the WireGuard device. The zero Endpoint means
-// that the peer must speak first.
+// Peer is a WireGuard peer. If Endpoint is zero, the peer must send the first packet.
 type Peer struct {
 	Name       string
 	Key        claim.Key
@@ -152,18 +149,18 @@ type Peer struct {
 	Preshared  Preshared
 }
 
-// Route sends a remote pod CIDR, node address or relay address into a lane. Src is not valid if this node
-// has no mesh address of that family.
+// Route directs a remote pod CIDR, node IP or relay address into a lane. Src is zero if this node has no mesh IP of
+// that family.
 type Route struct {
 	CIDR  netip.Prefix
 	Lane  int
 	Src   netip.Addr
 	MTU   int
-	Table int // zero: the main table
+	Table int // 0 means the main table
 }
 
-// MeshAddress returns the address that a node takes for itself out of its first
-// pod CIDR of a family: the first usable one.
+// MeshAddress returns the mesh IP for a pod CIDR: its first usable address, which the node assigns to its WireGuard
+// devices.
 func MeshAddress(cidr netip.Prefix) netip.Addr {
 	base := cidr.Masked()
 	if base.Bits() >= base.Addr().BitLen()-1 {
@@ -172,7 +169,7 @@ func MeshAddress(cidr netip.Prefix) netip.Addr {
 	return base.Addr().Next()
 }
 
-// MeshAddresses are the addresses that a node takes for itself out of its pod CIDRs.
+// MeshAddresses returns a node's mesh IPs: the MeshAddress of its first pod CIDR in each family.
 func MeshAddresses(podCIDRs []netip.Prefix) []netip.Addr {
 	var out []netip.Addr
 	var has4, has6 bool
@@ -189,7 +186,7 @@ func MeshAddresses(podCIDRs []netip.Prefix) []netip.Addr {
 	return out
 }
 
-// Sort puts m into the order that Compute and readers of the kernel agree on.
+// Sort puts m in canonical order, so that a computed mesh and one read from the kernel can be compared.
 func (m *Mesh) Sort() {
 	slices.SortFunc(m.Unreachable, comparePrefix)
 	slices.SortFunc(m.Routes, func(a, b Route) int {

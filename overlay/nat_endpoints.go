@@ -10,17 +10,19 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// NATEndpointsAnnotation is where a hub's agent advertises NATEndpoints.
+// NATEndpointsAnnotation is the Node annotation in which a hub's agent publishes its [NATEndpoints].
 const NATEndpointsAnnotation = "kith.network/nat-endpoints"
 
-// maxNATEndpoints is the size limit of the annotation in bytes, half of what the API server allows for all annotations.
+// maxNATEndpointsBytes limits the annotation to half of the size that the API server allows for all annotations.
 const maxNATEndpoints = 128 << 10
 
-// NATEndpoints are the source endpoints that a hub observes for the nodes of other sites, by node name and lane. They are
-// candidates for direct paths. They need no signature, because only the named node can complete a handshake there.
+// NATEndpoints are the source endpoints that a hub observes for the nodes of other sites, by node name and lane. They
+// are candidates for NAT hole punching. They need no signature, because only the named node can complete a handshake
+// there.
 type NATEndpoints map[string][claim.Lanes]netip.AddrPort
 
-// String returns a line per node with its name and endpoints. Nodes beyond the size limit are omitted, and stay relayed.
+// String returns a line per node with its name and endpoints. Nodes beyond the size limit are omitted, and stay
+// relayed.
 func (e NATEndpoints) String() string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(e)) {
@@ -33,7 +35,8 @@ func (e NATEndpoints) String() string {
 	return b.String()
 }
 
-// ParseNATEndpoints reads what String wrote. It skips invalid lines, and all of a text beyond the size limit.
+// ParseNATEndpoints parses the output of [NATEndpoints.String]. It skips invalid lines, and returns an empty map if
+// text exceeds the size limit.
 func ParseNATEndpoints(text string) NATEndpoints {
 	out := NATEndpoints{}
 	if len(text) > maxNATEndpoints {

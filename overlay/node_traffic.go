@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// NodeTrafficAnnotation is where an agent advertises which traffic to its node's addresses it expects through the mesh, once it
-// accepts that traffic. Without the annotation it expects none.
+// NodeTrafficAnnotation is the Node annotation in which an agent advertises which traffic to its node IPs it accepts
+// and expects through the mesh. Without the annotation it expects none.
 const NodeTrafficAnnotation = "kith.network/node-traffic"
 
 // The values of NodeTrafficAnnotation.
@@ -15,7 +15,7 @@ const (
 	FromAllNodes   = "all"
 )
 
-// NodeTraffic returns what this node advertises.
+// NodeTraffic returns the value of NodeTrafficAnnotation that this node should publish.
 func (r Routing) NodeTraffic(nodes []Node) string {
 	switch {
 	case r.EncryptNodes:
@@ -26,13 +26,13 @@ func (r Routing) NodeTraffic(nodes []Node) string {
 	return ""
 }
 
-// AcceptsNodeTraffic reports whether the node self accepts traffic to its addresses from the tunnel. It does so from before it
-// advertises that until the advertisement is gone.
+// AcceptsNodeTraffic reports whether the node named self accepts traffic to its node IPs from the tunnel. It starts
+// accepting before it publishes NodeTrafficAnnotation, and stops only after the annotation is removed.
 func (r Routing) AcceptsNodeTraffic(self string, nodes []Node) bool {
 	return r.NodeTraffic(nodes) != "" || slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == self && n.NodeTraffic != "" })
 }
 
-// Vouched returns the addresses that the node's agent has confirmed, beginning with the one of its claim.
+// Vouched returns the IPs that the node's agent has confirmed, starting with those in its claim.
 func (n Node) Vouched() []netip.Addr {
 	var out []netip.Addr
 	for _, addr := range slices.Concat(n.Reached, n.Own) {
@@ -43,7 +43,7 @@ func (n Node) Vouched() []netip.Addr {
 	return out
 }
 
-// addressClaimants returns the nodes that name each address in any way, the oldest first.
+// addressClaimants maps each node IP to the nodes that list it in their claim, annotation or status, oldest first.
 func (c *computation) addressClaimants() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
 	for _, n := range c.nodes {
@@ -56,8 +56,8 @@ func (c *computation) addressClaimants() map[netip.Addr][]string {
 	return all
 }
 
-// nodeAddresses routes another node's addresses, and returns those that its peer may use as allowed IPs. The routes do not depend
-// on the peer: without one the device drops the packets.
+// addNodeIPRoutes adds routes for another node's IPs, and returns those that its peer may have as allowed IPs. The
+// routes do not depend on the peer: without one, the device drops the packets.
 func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 	if c.claimants == nil {
 		return nil
@@ -66,7 +66,7 @@ func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 	for _, addr := range n.Vouched() {
 		inServices := slices.ContainsFunc(c.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
 		if c.unfit(addr) != "" || inServices {
-			continue // Grant reports it
+			continue // Grant reports this as a problem
 		}
 		if !c.routing.inNodeCIDRs(addr) {
 			c.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, c.routing.NodeCIDRs)
@@ -92,7 +92,7 @@ func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 	return allowed
 }
 
-// nodeTable returns the table for a node's addresses, or zero if traffic to them stays outside the tunnel.
+// nodeTable returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
 func (c *computation) nodeTable(n *Node) int {
 	table := advertisedTable(c.sites, c.advertised, n)
 	if table == 0 && c.advertised == FromAllNodes && n.SigningKey != "" {
@@ -105,7 +105,8 @@ func (c *computation) nodeTable(n *Node) int {
 	return table
 }
 
-// advertisedTable depends only on the annotations of two nodes, so both switch on the same event.
+// advertisedTable returns the routing table for n's IPs that the two nodes' annotations call for, or 0. It depends on
+// nothing else, so both nodes switch on the same event.
 func advertisedTable(sites Sites, advertised string, n *Node) int {
 	switch {
 	case sites.Separates(n.Name):
@@ -116,7 +117,7 @@ func advertisedTable(sites Sites, advertised string, n *Node) int {
 	return 0
 }
 
-// routesNodeTraffic reports whether the mesh has a route or a rule for node addresses.
+// routesNodeTraffic reports whether the mesh has a route or a rule for node IPs.
 func (m Mesh) routesNodeTraffic() bool {
 	return len(m.RoutedNodeAddresses()) > 0 || slices.ContainsFunc(m.Rules, func(r Rule) bool { return r.Table == LocalSiteTable })
 }
@@ -132,8 +133,9 @@ func (m Mesh) RoutedNodeAddresses() map[netip.Addr]bool {
 	return routed
 }
 
-// GuardedAddresses returns the addresses of other nodes that must not be reached outside the tunnel, and those of them that are in
-// the site of the node self. They are both routed and still advertised, so a guard starts after its route and ends before it.
+// GuardedAddresses returns the IPs of other nodes that must not be reached outside the tunnel, and the subset in self's
+// site. An IP must be both routed and still advertised, so its nftables guard is added after its route and removed
+// before it.
 func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all, sameSite []netip.Addr) {
 	sites := NewSites(self.Name, nodes)
 	for i, n := range nodes {
@@ -156,7 +158,7 @@ func (c *computation) addNodeRoute(n *Node, addr netip.Addr, table int) {
 		return
 	}
 	i := slices.IndexFunc(c.vouched, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.routing.inNodeCIDRs(own) })
-	// Only a contested address can have a route already.
+	// A route can already exist only if several nodes list the IP.
 	if i < 0 || len(c.claimants[addr]) > 1 && slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.CIDR == single(addr) }) {
 		return
 	}
@@ -164,7 +166,7 @@ func (c *computation) addNodeRoute(n *Node, addr netip.Addr, table int) {
 	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: single(addr), Table: table})
 }
 
-// holds reports whether the kernel has an address among the allowed IPs of a node's peer.
+// peerHasAllowedIP reports whether n's peer currently has addr as an allowed IP in the kernel.
 func (c *computation) holds(n *Node, addr netip.Addr) bool {
 	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(c.routing.Current.Lanes[:], func(l Lane) bool {
 		return slices.ContainsFunc(l.Peers, func(p Peer) bool {
@@ -177,8 +179,9 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 	return len(r.NodeCIDRs) == 0 || slices.ContainsFunc(r.NodeCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
-// reservedAs returns the role that keeps a node from attracting an address, such as that of a DNS server. The API server often
-// runs on a node, and its port is exempt. An operator who configures NodeCIDRs confirms that they contain only nodes.
+// reservedAs describes the reserved use of addr, such as a DNS server, that forbids routing it to a node, or returns
+// "". The API server is excepted, because it often runs on a node and its port is exempt from the tunnel. Nothing is
+// reserved if the operator has set NodeCIDRs, which confirms that those ranges contain only nodes.
 func (c *computation) reservedAs(addr netip.Addr) string {
 	for _, r := range c.routing.Bounds.Reserved {
 		if len(c.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
@@ -188,7 +191,8 @@ func (c *computation) reservedAs(addr netip.Addr) string {
 	return ""
 }
 
-// ExemptSources returns this node's source addresses that no peer has among its allowed IPs. own are its vouched addresses.
+// ExemptSources returns the local source IPs that must bypass the tunnel, because peers do not have them as allowed
+// IPs. own is the result of [Node.Vouched] for this node.
 func (r Routing) ExemptSources(own []netip.Addr) []netip.Prefix {
 	out := slices.Clone(r.VirtualIPs)
 	for _, addr := range own {

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// encrypting is the test cluster once every agent has advertised encryptNodes.
+// encryptingCluster returns the test cluster after every agent has advertised encryptNodes.
 func encrypting() []Node {
 	nodes := cluster()
 	for i := range nodes {
@@ -22,7 +22,7 @@ func encrypting() []Node {
 	return nodes
 }
 
-// threeSites has the hub b, and a and c in sites of their own.
+// threeSites returns the test cluster with each node in its own site, and b as the hub.
 func threeSites() []Node {
 	nodes := encrypting()
 	for i := range nodes {
@@ -39,7 +39,7 @@ func routed(r Routing, nodes []Node, paths map[string]Path) (Mesh, []Problem) {
 	return Compute(l, nodes, claims(nodes), paths)
 }
 
-// treatment describes how a mesh handles an address: the table that routes it, and the peer that may use it.
+// tableAndPeer returns the routing table for an address and the peer that has it as an allowed IP, as in "7952 c".
 func treatment(m Mesh, address string) string {
 	cidr, table, peer := single(netip.MustParseAddr(address)), 0, "nobody"
 	for _, r := range m.Routes {
@@ -56,7 +56,7 @@ func treatment(m Mesh, address string) string {
 }
 
 func TestNodeAddresses(t *testing.T) {
-	const address = "172.18.0.3" // of c
+	const address = "172.18.0.3" // node c's IP
 	on := Routing{EncryptNodes: true}
 	established, _ := routed(on, encrypting(), nil)
 	dns := Bounds{Reserved: []Reserved{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
@@ -181,7 +181,8 @@ func TestHubEndpoints(t *testing.T) {
 	}
 }
 
-// TestRelayAddressesAreStable has enough nodes for hash collisions.
+// TestRelayAddressesAreStable checks that relay addresses are unique and do not change when nodes join, with enough
+// nodes for hash collisions.
 func TestRelayAddressesAreStable(t *testing.T) {
 	nodes := threeSites()
 	for i := range 5000 {
@@ -257,7 +258,7 @@ func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
 }
 
 func TestGuardCoversRoutedAndAdvertisedAddresses(t *testing.T) {
-	const address = "172.18.0.3" // of c
+	const address = "172.18.0.3" // node c's IP
 	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
 	withdrawn := encrypting()
 	withdrawn[2].NodeTraffic = ""

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// PeerStatus is a WireGuard peer as its device knows it now. The zero LastHandshake means none yet.
+// PeerStatus is the live state of a WireGuard peer. LastHandshake is zero if there has been none.
 type PeerStatus struct {
 	Lane          int
 	Key           claim.Key
@@ -19,30 +19,31 @@ type PeerStatus struct {
 	SentBytes     int64
 }
 
-// Cache is what a node keeps on disk to take its place in the mesh without the API server. The claims are in the nodes.
+// Cache is the state that a node stores on disk to join the mesh without the API server. Nodes includes their claims.
 type Cache struct {
 	Nodes      []Node
 	GossipKeys [][]byte
-	// ServerPorts are the API server's. They must stay exempt from node encryption while it is unreachable.
+	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while it is
+	// unreachable.
 	ServerPorts []uint16
 }
 
-// Publication is what a node says of itself on its Node object.
+// Publication holds the annotations that an agent publishes on its own Node.
 type Publication struct {
 	SigningKey claim.SigningKey
-	Claim      []byte       // signed
-	Addresses  []netip.Addr // of the node's status, those on its interfaces
+	Claim      []byte       // the signed encoding
+	Addresses  []netip.Addr // the node IPs that are assigned to local interfaces
 
 	NodeTraffic  string
 	Hub          string
 	NATEndpoints string
 }
 
-// ClusterAddresses is what the API server says of the cluster's addresses, as far as it says it.
+// ClusterAddresses holds the address ranges read from the API server. A field is empty if its source is unavailable.
 type ClusterAddresses struct {
 	Pods        []netip.Prefix // kubeadm's podSubnet
 	Services    []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
-	Servers     []netip.Addr   // where the Service default/kubernetes leads
+	Servers     []netip.Addr   // the endpoints of the Service default/kubernetes
 	ServerPorts []uint16
 }
 
@@ -54,13 +55,13 @@ const MainTable = 254
 
 // RouteConflict is a route or routing rule of other software that the kernel prefers to Kith's routes.
 type RouteConflict struct {
-	Rule  int // priority of the rule; -1 if it is unknown
+	Rule  int // priority of the rule, or -1 if unknown
 	Table int
 	Route string         // as `ip route` prints it; empty if the rule itself rejects the packets
 	CIDRs []netip.Prefix // the pod CIDRs that it covers, entirely or in part
 }
 
-// String names the route, its table and the rule.
+// String describes the route, its table and the rule.
 func (c RouteConflict) String() string {
 	switch {
 	case c.Route == "":

@@ -9,10 +9,10 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Plan is the ordered list of steps that makes one Mesh out of another.
+// Plan is the ordered list of steps that changes one Mesh into another.
 type Plan struct{ Steps []Step }
 
-// Empty reports that there is nothing to do.
+// Empty reports whether the plan has no steps.
 func (p Plan) Empty() bool { return len(p.Steps) == 0 }
 
 // String returns one line for each step.
@@ -25,26 +25,26 @@ func (p Plan) String() string {
 	return b.String()
 }
 
-// Step is one change. Its kinds are the types below.
+// Step is a single change to the kernel's mesh state. Only the types in this package implement it.
 type Step interface {
 	fmt.Stringer
 	step()
 }
 
-// On says which lane a step is about.
+// On is embedded in a Step to identify the lane (WireGuard device) that it applies to.
 type On struct{ Lane int }
 
-// OnLane is the number of the lane.
+// OnLane returns the lane number.
 func (o On) OnLane() int { return o.Lane }
 
 func (o On) String() string { return fmt.Sprintf("lane %d ", o.Lane) }
 
-// Steps on a device itself.
+// Steps that create or configure a WireGuard device.
 type (
 	CreateDevice struct{ On }
 	SetKey       struct {
 		On
-		Key claim.Key // the private key whose public one this is
+		Key claim.Key // the public key of the private key to install
 	}
 	SetPort struct {
 		On
@@ -57,8 +57,8 @@ type (
 	SetUp struct{ On }
 )
 
-// Steps on addresses and routes. SetRoute takes the place of a route to the same
-// CIDR in the same table, whatever its lane.
+// Steps that change addresses, routes and routing rules. SetRoute replaces any route to the same CIDR in the same
+// table, on either lane.
 type (
 	AddAddress struct {
 		On
@@ -82,9 +82,9 @@ type (
 	RemoveUnreachable struct{ CIDR netip.Prefix }
 )
 
-// SetPeer makes a peer, with its preshared key if it has one, or changes it. Allow are allowed IPs to add (taken from
-// whichever peer has them); those that the peer has already stay. The zero
-// Endpoint and the nil Keepalive leave what is there. With an Endpoint there is a Keepalive.
+// SetPeer adds or updates a WireGuard peer. Preshared is set only for a new peer. Allow lists allowed IPs to add, which
+// WireGuard removes from any other peer; existing ones are kept. A zero Endpoint or nil Keepalive leaves the current
+// value unchanged. Keepalive is always set if Endpoint is.
 type SetPeer struct {
 	On
 	Name      string
@@ -96,13 +96,13 @@ type SetPeer struct {
 	Allow     []netip.Prefix
 }
 
-// DropAllowed takes allowed IPs away from whichever peer has them.
+// DropAllowed removes allowed IPs from whichever peer has them.
 type DropAllowed struct {
 	On
 	CIDRs []netip.Prefix
 }
 
-// RemovePeer removes a peer with all it is allowed.
+// RemovePeer removes a WireGuard peer and its allowed IPs.
 type RemovePeer struct {
 	On
 	Key claim.Key

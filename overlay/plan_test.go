@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// TestPlans compares the steps for one change each with its golden file.
+// TestDiffMatchesGoldenPlans compares the plan for each kind of change with its golden file.
 func TestPlans(t *testing.T) {
 	base := func(t *testing.T) Mesh { return mesh(t, cluster(), claims(cluster())) }
 	for _, test := range []struct {

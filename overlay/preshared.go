@@ -5,17 +5,17 @@ import (
 	"io"
 )
 
-// Preshared is a secret of two nodes that goes into the handshakes of one lane,
-// beside WireGuard's own keys. The zero one is none. It does not show itself.
+// Preshared is a WireGuard preshared key, which two nodes mix into their handshakes on one device. The zero value means
+// no key. It is redacted in logs and formatted output.
 type Preshared [32]byte
 
 const hidden = "(preshared key)"
 
-// IsZero says that there is none.
+// IsZero reports whether k is the zero value, which means no key.
 func (k Preshared) IsZero() bool { return k == Preshared{} }
 
-// Format answers every verb, %d and %x among them.
+// Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
 func (Preshared) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
 
-// MarshalText keeps the secret out of JSON and structured logs.
+// MarshalText returns a placeholder, to keep the key out of JSON and structured logs.
 func (Preshared) MarshalText() ([]byte, error) { return []byte(hidden), nil }

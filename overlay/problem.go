@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// ProblemKind names a cause, for counting.
+// ProblemKind identifies the cause of a [Problem].
 type ProblemKind string
 
-// What Grant and Compute can find wrong. None stops it: the offending part is left out.
+// The problems that Grant and Compute report. None is fatal: they leave out the offending part and continue.
 const (
 	OwnNodeMissing   ProblemKind = "own-node-missing"
 	OwnKeyDiffers    ProblemKind = "own-key-differs"
@@ -24,7 +24,7 @@ const (
 	NoEndpoint       ProblemKind = "no-endpoint"
 	UnderlayTooSmall ProblemKind = "underlay-too-small"
 
-	// CIDRCoversReserved is a CIDR that stays granted although a gateway or DNS server has appeared in it.
+	// CIDRCoversReserved reports a CIDR that stays granted although a gateway or DNS server has appeared in it.
 	CIDRCoversReserved ProblemKind = "cidr-covers-reserved"
 
 	NotMigrated        ProblemKind = "not-migrated"
@@ -36,8 +36,8 @@ const (
 	NoHub              ProblemKind = "no-hub"
 )
 
-// Problem tells a person what was left out of the mesh, and why. Problems are
-// comparable, so that a caller can report each one once.
+// Problem tells the operator what was left out of the mesh, and why. Problems are comparable, so that a caller can
+// report each one once.
 type Problem struct {
 	Kind   ProblemKind
 	Node   string

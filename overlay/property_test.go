@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// randomNodes draws a small cluster in which claims collide often.
+// randomNodes generates a small cluster in which pod CIDRs, IPs and keys often collide.
 func randomNodes(r *rand.Rand) ([]Node, []claim.Claim) {
 	var nodes []Node
 	var claims []claim.Claim
@@ -88,7 +88,8 @@ func TestNobodyHoldsAnothersAddress(t *testing.T) {
 	}
 }
 
-// TestPlanLeadsToTheWantedMesh takes plans on a model of the kernel and watches what passes on the way.
+// TestPlanLeadsToTheWantedMesh applies random plans to a model of the kernel, and checks the invariants after every
+// step and the result at the end.
 func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
@@ -108,14 +109,15 @@ func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 		if left := Diff(k.read(), want); !left.Empty() {
 			t.Fatalf("after\n%s\nthere is left\n%s", plan, left)
 		}
-		// What Diff does not see, it leaves: the secrets are compared without it.
+		// Compare the preshared keys directly, because the check above relies on Diff and would miss anything that Diff
+		// ignores.
 		if got := secrets(k.read()); !maps.Equal(got, secrets(want)) {
 			t.Fatalf("after\n%s\npreshared keys %v, want %v", plan, got, secrets(want))
 		}
 	}
 }
 
-// secrets are all preshared keys, by their peers.
+// presharedKeysOf returns the first byte of each peer's preshared key, by lane and public key.
 func secrets(m Mesh) map[string]byte {
 	out := map[string]byte{}
 	for i, lane := range m.Lanes {
@@ -126,7 +128,7 @@ func secrets(m Mesh) map[string]byte {
 	return out
 }
 
-// kernel is what WireGuard and the routing table do with the steps.
+// kernelModel simulates the effect of plan steps on WireGuard and the routing table.
 type kernel struct {
 	mesh  Mesh
 	lanes [claim.Lanes]kernelLane
@@ -253,8 +255,8 @@ func (k *kernel) read() Mesh {
 	return m
 }
 
-// mustHold checks between two steps: what is allowed before and after is allowed meanwhile, and what is routed
-// (into a device or nowhere) before and after stays so.
+// checkInvariants checks the state between two steps. A CIDR that is an allowed IP both before and after the plan must
+// be one throughout, and the same applies to having a device route or an unreachable route.
 func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
 	t.Helper()
 	both := func(a, b []netip.Prefix) (out []netip.Prefix) {
@@ -281,7 +283,8 @@ func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
 	}
 }
 
-// resets says that the peer which has the CIDR is recreated for another preshared key: nobody sends to it on that lane.
+// peerIsRecreated reports whether the peer that has cidr is recreated to change its preshared key. That happens only on
+// an idle lane, so the gap in its allowed IPs is harmless.
 func resets(have, want Lane, cidr netip.Prefix) bool {
 	for _, p := range have.Peers {
 		for _, q := range want.Peers {

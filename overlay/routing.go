@@ -8,23 +8,26 @@ import (
 	"strings"
 )
 
-// Kith's routing tables. They are empty, and no rule refers to them, unless a feature needs them.
+// Kith's routing tables. They are empty, and no rule refers to them, unless node encryption, sites or a migration need
+// them.
 const (
-	// MeshTable has the relay addresses, and the pod CIDRs during a migration: other CNI plugins replace routes in the main table.
+	// MeshTable has the routes to relay addresses. During a migration it also has the pod CIDRs, because other CNI
+	// plugins replace routes in the main table.
 	MeshTable = 7950
-	// RemoteSiteTable has the addresses of nodes in other sites.
+	// RemoteSiteTable has the routes to the IPs of nodes in other sites.
 	RemoteSiteTable = 7951
-	// LocalSiteTable has the addresses of nodes in this node's site.
+	// LocalSiteTable has the routes to the IPs of nodes in this node's site.
 	LocalSiteTable = 7952
 )
 
-// UnderlayMark are the bits of a packet mark that together make a route lookup skip the tables of node addresses. The agent uses it
-// to look up the path of WireGuard's own packets, and nftables sets it on connections that arrived outside the tunnel.
+// UnderlayMark is the set of fwmark bits that together make a route lookup skip the tables for node IPs. The agent uses
+// it to look up the route of WireGuard's own packets, and nftables sets it on connections that arrived outside the
+// tunnel.
 const UnderlayMark = 0x4b000000
 
-// The priorities of Kith's routing rules. An exemption jumps to LastRulePriority rather than to the main table, so that the rules
-// of other software still apply to it. To precede a rule of other software, all five move down by a multiple of ruleBlock, so that
-// the old and the new rules never interleave.
+// The priorities of Kith's routing rules. An exemption jumps to LastRulePriority rather than to the main table, so that
+// the rules of other software still apply. To precede such a rule, all five priorities decrease by a multiple of
+// ruleBlockSize, so that the old and new rules never interleave.
 const (
 	exemptPriority     = 70
 	remoteSitePriority = 71
@@ -33,8 +36,9 @@ const (
 	LastRulePriority   = 74
 
 	ruleBlock = LastRulePriority - exemptPriority + 1
-	// FirstOvertakenPriority is the lowest priority of a foreign rule that Kith's rules move ahead of. The remaining room lets other
-	// software still add rules without a priority: the kernel gives them one less than the first rule's.
+	// FirstOvertakenPriority is the lowest priority of another program's rule that Kith's rules move ahead of. The free
+	// priorities below let other software still add rules without a priority, to which the kernel assigns one less than
+	// the first rule's.
 	FirstOvertakenPriority = 2 * ruleBlock
 )
 
@@ -47,41 +51,44 @@ const (
 	protocolSCTP   = 132
 )
 
-// kubeletPort carries TLS. Within a site it stays outside the tunnel, so that kubectl exec reaches a node whose mesh is broken.
+// kubeletPort is the kubelet's TLS port. Within a site it stays outside the tunnel, so that kubectl exec reaches a node
+// whose mesh is broken.
 const kubeletPort = 10250
 
-// Routing is what the mesh carries besides pod traffic, and which pod traffic it does not carry yet.
+// Routing configures which traffic to node IPs uses the mesh, and which pod traffic bypasses it during a migration.
 type Routing struct {
-	// EncryptNodes advertises FromAllNodes. Traffic between sites uses the mesh regardless.
+	// EncryptNodes makes this node advertise FromAllNodes. Traffic between sites uses the mesh regardless.
 	EncryptNodes bool
 	// ExemptPorts are the TCP ports of nodes that are always reached outside the tunnel.
 	ExemptPorts []uint16
 	GossipPort  uint16
-	// NodeCIDRs contain the node addresses that may be routed through the mesh; empty: any that is not reserved.
+	// NodeCIDRs limit the node IPs that may be routed through the mesh. If empty, any IP that is not reserved may be.
 	NodeCIDRs []netip.Prefix
 	// VirtualIPs are source addresses that belong to no Node, and that peers would therefore reject in the tunnel.
 	VirtualIPs []netip.Prefix
 	Migration  Migration
 
-	// FirstForeignRule is the lowest priority of other software's routing rules from FirstOvertakenPriority to LastRulePriority,
-	// for each IP family that has one.
+	// FirstForeignRule is the lowest priority of other software's routing rules from FirstOvertakenPriority to
+	// LastRulePriority, for each IP family that has one.
 	FirstForeignRule map[Family]int
-	// TunnelClosed reports that nftables drops all traffic from the tunnel, as it does after a reboot until the policies are loaded.
-	// Node traffic then does not start to use the tunnel, because the agent may need it to reach the API server.
+	// TunnelClosed reports that nftables drops all traffic from the tunnel, as it does after a reboot until the
+	// policies are loaded. Node traffic then does not start to use the tunnel, because the agent may need it to reach
+	// the API server.
 	TunnelClosed bool
 
 	Bounds Bounds
-	// Current is the mesh in the kernel. A contested node address stays with the peer that has it there.
+	// Current is the mesh in the kernel. An IP that several nodes list stays with the peer that currently has it.
 	Current Mesh
 }
 
-// Port is a port of a transport protocol.
+// Port is an IP protocol number and a port number.
 type Port struct {
 	Protocol uint8
 	Number   uint16
 }
 
-// Exempt returns the ports that always stay outside the tunnel, and those that do so within a site.
+// Exempt returns the ports whose traffic always bypasses the tunnel, and those whose traffic bypasses it only within a
+// site.
 func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
 	ports := func(protocol uint8, numbers ...uint16) (out []Port) {
 		for _, number := range slices.Compact(slices.Sorted(slices.Values(numbers))) {
@@ -93,13 +100,13 @@ func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
 		slices.Concat(ports(protocolUDP, r.GossipPort), ports(protocolTCP, r.GossipPort, kubeletPort))
 }
 
-// SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source port is
-// translated to an exempt port would get its replies outside the tunnel.
+// SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source
+// port is translated to an exempt port would get its replies outside the tunnel.
 func (r Routing) SourcePorts(wireGuardPort uint16) (first, last uint16) {
 	return r.widestRange(wireGuardPort, 1024, math.MaxUint16-1)
 }
 
-// PrivilegedSourcePorts is SourcePorts for the ports from 512 to 1023, from which rresvport(3) chooses.
+// PrivilegedSourcePorts is like SourcePorts, but for the ports from 512 to 1023 that rresvport(3) uses.
 func (r Routing) PrivilegedSourcePorts(wireGuardPort uint16) (first, last uint16) {
 	return r.widestRange(wireGuardPort, 512, 1023)
 }
@@ -127,8 +134,8 @@ type Migration struct {
 	Nodes      []string
 }
 
-// Pending reports whether a node still uses the previous plugin. Only the configuration can allow that, and only an agent or an
-// administrator can change the signing key annotation, so a kubelet cannot turn its node's encryption off.
+// Pending reports whether a node still uses the previous plugin. Only the configuration can allow that, and only an
+// agent or an administrator can change the signing key annotation, so a kubelet cannot turn its node's encryption off.
 func (m Migration) Pending(n Node) bool {
 	return len(m.Interfaces) > 0 && n.SigningKey == "" && slices.Contains(m.Nodes, n.Name)
 }
@@ -140,16 +147,18 @@ type Rule struct {
 	Protocol uint8
 	From     netip.Prefix
 	Mark     uint32
-	// MarkBits matches marks that have all of its bits, whatever their other bits are.
+	// MarkBits matches a mark that has all of these bits set, regardless of its other bits.
 	MarkBits uint32
-	// SourcePort matches only packets of the node itself. A pod's reply to a connection from the tunnel must return through it.
+	// SourcePort matches only locally generated packets (iif lo), because a pod's reply to a connection from the tunnel
+	// must return through the tunnel.
 	SourcePort      uint16
 	DestinationPort uint16
-	// Table is the table to look up; zero: continue at Target.
+	// Table is the routing table to look up. If it is 0, the rule jumps to the priority returned by Target.
 	Table int
 }
 
-// Target returns the priority of the last rule of r's block: LastRulePriority, unless the block has moved.
+// Target returns the priority of the last of Kith's rules in r's block: LastRulePriority, unless the block has been
+// shifted.
 func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlock + ruleBlock - 1 }
 
 // String formats the rule like `ip rule`.
@@ -176,14 +185,14 @@ func (r Rule) String() string {
 	return fmt.Sprintf("%s lookup %d", &b, r.Table)
 }
 
-// Fallback is an unreachable route behind a Route. The kernel deletes a device's routes with the device, and the packets must
-// then be dropped instead of following the main table.
+// Fallback is a lower-priority unreachable route that backs up a Route. The kernel deletes a device's routes along with
+// the device, and the packets must then be dropped instead of following the main table unencrypted.
 type Fallback struct {
 	CIDR  netip.Prefix
 	Table int
 }
 
-// toPods reports whether the route leads to a pod CIDR.
+// isPodRoute reports whether the route leads to a pod CIDR.
 func (r Route) toPods() bool {
 	return r.Table == 0 || r.Table == MeshTable && !IsRelayAddress(r.CIDR.Addr())
 }
@@ -193,7 +202,8 @@ func (m Mesh) PodRoutes() []Route {
 	return slices.DeleteFunc(slices.Clone(m.Routes), func(r Route) bool { return !r.toPods() })
 }
 
-// PodCIDRs returns the allowed IPs of each peer of a computed mesh without its node and relay addresses, by node name.
+// PodCIDRs returns each peer's pod CIDRs by node name: its allowed IPs without node IPs and relay addresses. m must
+// come from Compute.
 func (m Mesh) PodCIDRs() map[string][]netip.Prefix {
 	other := map[netip.Prefix]bool{}
 	for _, addr := range m.NodeAddresses {
@@ -206,14 +216,14 @@ func (m Mesh) PodCIDRs() map[string][]netip.Prefix {
 	return out
 }
 
-// OwnAddresses returns this node's mesh addresses.
+// OwnAddresses returns this node's mesh IPs, without its relay addresses.
 func (m Mesh) OwnAddresses() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(m.Lanes[0].Addresses), IsRelayAddress)
 }
 
 func single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
-// addRules adds the rules for the tables that have routes. They are in the order in which it is safe to add them.
+// addRules adds the routing rules for the tables that have routes, in the order in which they can safely be installed.
 func (c *computation) addRules() {
 	for _, family := range []Family{IPv4, IPv6} {
 		uses := func(table int) bool {
@@ -234,7 +244,7 @@ func (c *computation) addRules() {
 	}
 }
 
-// ruleShift returns by how much the priorities must decrease so that all of Kith's rules precede the first foreign one.
+// ruleShift returns how much Kith's rule priorities must decrease so that all precede the first rule of other software.
 func (r Routing) ruleShift(family Family) int {
 	first := r.FirstForeignRule[family]
 	if first < FirstOvertakenPriority || first > LastRulePriority {
@@ -261,8 +271,9 @@ func (c *computation) exemptions(family Family) []Rule {
 	return rules
 }
 
-// nodeLookups has a rule per protocol. With a single rule for all, strict reverse path filtering would drop ARP requests from
-// other nodes, because the route back to them would lead into the tunnel.
+// nodeLookupRules returns the rules that look up the tables for node IPs, one per protocol. With a single rule for all
+// protocols, strict reverse path filtering would drop ARP requests from other nodes, because the route back to them
+// would lead into the tunnel.
 func nodeLookups(family Family) []Rule {
 	icmp := uint8(protocolICMP)
 	if family == IPv6 {

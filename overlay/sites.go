@@ -12,26 +12,29 @@ import (
 )
 
 const (
-	// SiteLabel groups the nodes that reach each other's addresses directly. Nodes without it form one more site.
+	// SiteLabel is the Node label that groups nodes that reach each other's IPs directly. Nodes without it form one
+	// more site.
 	SiteLabel = "kith.network/site"
-	// EndpointAnnotation is where an operator makes a node a hub, by naming its public address.
+	// EndpointAnnotation is the Node annotation with which an operator makes a node a hub, by giving its public
+	// address.
 	EndpointAnnotation = "mesh.kith.network/endpoint"
-	// HubAnnotation is where a hub's agent advertises the last valid value of its EndpointAnnotation. Other nodes use only this
-	// one, so a typing error does not remove a hub.
+	// HubAnnotation is the Node annotation in which a hub's agent publishes the last valid value of EndpointAnnotation.
+	// Other nodes use only this copy, so that a typo does not remove a hub.
 	HubAnnotation = "kith.network/hub"
 )
 
-// MaxHubs limits the hubs of a cluster. Each adds an address and a route to every node.
+// MaxHubs is the maximum number of hubs in a cluster. Each adds an address and a route to every node.
 const MaxHubs = 16
 
-// A relay address consists of the prefix of RelayRange, a hub's slot and a node's slot.
+// A relay address consists of the prefix of RelayRange, hubBits that identify the hub, and nodeBits that identify the
+// node.
 const (
 	hubBits  = 6
 	nodeBits = 20
 )
 
-// RelayRange contains the addresses at which nodes reach each other's WireGuard ports through a hub. It is part of the reserved
-// range 240.0.0.0/4, and appears only inside the tunnel.
+// RelayRange returns the range of the addresses at which nodes reach each other's WireGuard ports through a hub. It is
+// part of the reserved range 240.0.0.0/4, and appears only inside the tunnel.
 func RelayRange() netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{248}), 32-hubBits-nodeBits)
 }
@@ -39,7 +42,7 @@ func RelayRange() netip.Prefix {
 // IsRelayAddress reports whether an address is in RelayRange.
 func IsRelayAddress(addr netip.Addr) bool { return RelayRange().Contains(addr) }
 
-// ParseEndpoint reads an IP address with an optional port, which is that of lane 0.
+// ParseEndpoint parses an IP with an optional port, which is the WireGuard port of lane 0.
 func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	text = strings.TrimSpace(text)
 	endpoint, err := netip.ParseAddrPort(text)
@@ -58,7 +61,8 @@ func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, endpoint.Port()), nil
 }
 
-// NextHub returns what a node's agent advertises in HubAnnotation.
+// NextHub returns the value that the node's agent should publish in HubAnnotation. If EndpointAnnotation is invalid,
+// that is the current value.
 func (n Node) NextHub(defaultPort uint16) string {
 	if n.Endpoint == "" {
 		return ""
@@ -70,19 +74,19 @@ func (n Node) NextHub(defaultPort uint16) string {
 	return endpoint.String()
 }
 
-// Hub is a node with a public endpoint.
+// Hub is a node with a public endpoint, which relays tunnels between sites.
 type Hub struct {
 	Name     string
-	Endpoint netip.AddrPort // of lane 0
+	Endpoint netip.AddrPort // for lane 0
 	slot     uint32
 }
 
-// Sites is the division of a cluster into sites, as one node sees it. All nodes compute the same hubs and relay addresses from
-// the same Node objects. The zero value is a cluster with one site.
+// Sites is the division of a cluster into sites, from one node's point of view. All nodes compute the same hubs and
+// relay addresses from the same Node objects. The zero value is a cluster with one site.
 type Sites struct {
-	Hubs     []Hub // the oldest first
+	Hubs     []Hub // oldest first
 	slots    map[string]uint32
-	remote   map[string]bool // has an entry for each node in another site
+	remote   map[string]bool // has an entry for each node in another site; true if both agents support sites
 	problems problems
 }
 
@@ -90,7 +94,8 @@ func multiSite(nodes []Node) bool {
 	return slices.ContainsFunc(nodes, func(n Node) bool { return n.Labels[SiteLabel] != nodes[0].Labels[SiteLabel] })
 }
 
-// NewSites takes the nodes as granted. Of two nodes that hash to the same slot the older one keeps it.
+// NewSites computes the sites as seen from the node named self. nodes must come from [Grant]. If two nodes hash to the
+// same relay address, the older one keeps it.
 func NewSites(self string, nodes []Node) Sites {
 	own := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == self })
 	if own < 0 || !multiSite(nodes) {
@@ -165,7 +170,7 @@ func (s Sites) InOtherSite(node string) bool {
 	return other
 }
 
-// Hub returns the hub with a name.
+// Hub returns the named hub, and false if that node is not a hub.
 func (s Sites) Hub(name string) (Hub, bool) {
 	i := slices.IndexFunc(s.Hubs, func(h Hub) bool { return h.Name == name })
 	if i < 0 {
@@ -174,10 +179,10 @@ func (s Sites) Hub(name string) (Hub, bool) {
 	return s.Hubs[i], true
 }
 
-// RelayAddress is where other nodes reach a node through a hub.
+// RelayAddress returns the address at which other nodes reach node through hub h.
 func (s Sites) RelayAddress(h Hub, node string) netip.Addr { return h.address(s.slots[node]) }
 
-// Via returns the name of the hub that relays packets to an endpoint; empty if the endpoint is direct.
+// Via returns the name of the hub that relays packets to endpoint, or "" if the endpoint is direct.
 func (s Sites) Via(endpoint netip.AddrPort) string {
 	for _, h := range s.Hubs {
 		if h.prefix().Contains(endpoint.Addr()) {
@@ -195,9 +200,9 @@ func (h Hub) address(slot uint32) netip.Addr {
 
 func (h Hub) prefix() netip.Prefix { return netip.PrefixFrom(h.address(0), 32-nodeBits) }
 
-// relayAddresses routes the relay addresses that lie behind a peer, and returns them as its allowed IPs. A hub relays by
-// ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender and the hub sees only the inner tunnel's
-// ciphertext.
+// addRelayRoutes adds routes to the relay addresses that are reached through peer n, and returns them as its allowed
+// IPs. A hub relays by ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender, and the
+// hub sees only the inner tunnel's ciphertext.
 func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
 	if len(c.mesh.Unreachable) == 0 {
 		return nil
@@ -218,7 +223,7 @@ func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
 	return allowed
 }
 
-// addRelaySelf gives this node its address at each hub.
+// addLocalRelayAddresses assigns this node's relay address for each hub to both devices.
 func (c *computation) addRelaySelf() {
 	if len(c.mesh.Unreachable) == 0 || len(c.sites.Hubs) == 0 {
 		return
@@ -231,14 +236,15 @@ func (c *computation) addRelaySelf() {
 	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: RelayRange(), Table: MeshTable})
 }
 
-// relayedMTU is the largest packet that fits a tunnel inside a tunnel. WireGuard's padding is limited only by the device's MTU.
+// relayedMTU returns the largest packet that fits a tunnel nested in a tunnel with the given MTU. It leaves room for
+// WireGuard's padding, which only the device's MTU limits.
 func relayedMTU(direct int) int {
 	mtu := direct - IPv4.overhead()
 	return max(mtu-mtu%padding, minMTU4)
 }
 
-// Roamed returns the kernel's mesh as Diff must see it between sites. There the endpoints follow NAT and roaming, so an endpoint is
-// written only when Path.Greet asks for it or the peer is new.
+// Roamed returns a copy of the kernel's mesh m, adjusted as input for Diff. Endpoints in other sites change through NAT
+// and roaming, so the copy makes Diff rewrite them only if Path.Greet is set or the peer is new.
 func (m Mesh) Roamed(want Mesh, paths map[string]Path) Mesh {
 	for lane := range m.Lanes {
 		wanted := byKey(want.Lanes[lane].Peers)

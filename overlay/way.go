@@ -5,22 +5,21 @@ import (
 	"slices"
 )
 
-// Fits returns how large a packet may be in the tunnel so that the encrypted one, on
-// its way to the endpoint, is not larger than the underlay's MTU there.
+// Fits returns the largest inner packet whose encrypted form, sent to endpoint, fits in underlayMTU.
 func Fits(underlayMTU int, endpoint netip.AddrPort) int {
 	return Local{UnderlayMTU: underlayMTU}.routeMTU(FamilyOf(endpoint.Addr()))
 }
 
-// Carries returns how large the encrypted packet is that has carried one of a size to
-// the endpoint, where the device's MTU is known: the padding does not go beyond it.
+// Carries returns the size of the encrypted packet that carries an inner packet of the given size to endpoint.
+// WireGuard's padding does not exceed deviceMTU.
 func Carries(size, deviceMTU int, endpoint netip.AddrPort) int {
 	padded := (size + padding - 1) / padding * padding
 	return max(size, min(padded, deviceMTU)) + FamilyOf(endpoint.Addr()).overhead()
 }
 
-// Within narrows the routes to what the ways to the nodes carry, by node name. A
-// node whose way is not known yet keeps the MTU its route has, if that is lower: it
-// was known once. No route grows beyond what m has for it.
+// Within returns a copy of m with each route's MTU lowered to the path MTU of its node, given by node name. A node
+// without a known path MTU keeps the MTU of its existing route in have, if that is lower, because it came from an
+// earlier probe. No route's MTU is raised.
 func (m Mesh) Within(ways map[string]int, have []Route) Mesh {
 	limits := make(map[netip.Prefix]int, len(m.Routes))
 	for _, r := range have {
@@ -42,7 +41,8 @@ func (m Mesh) Within(ways map[string]int, have []Route) Mesh {
 	return m
 }
 
-// RemoveResetPeers returns m without the peers that Path.Reset names, and the steps that remove them. Diff then adds them again.
+// RemoveResetPeers returns m without the peers that have Path.Reset set, and the steps that remove them. Diff then adds
+// them again.
 func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) {
 	var removals []Step
 	for lane := range m.Lanes {
@@ -60,9 +60,8 @@ func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) 
 	return m, removals
 }
 
-// Remake returns the steps that remove a node's peer and add it again, on each lane:
-// its sessions and the endpoint that it was last heard from are gone then. It returns
-// none if there is no such peer.
+// Remake returns a plan that recreates a node's WireGuard peer on both lanes, which discards its sessions and its
+// roamed endpoint. The plan is empty if the node has no peer.
 func (m Mesh) Remake(node string) Plan {
 	var plan Plan
 	for i, lane := range m.Lanes {

@@ -16,7 +16,7 @@ func TestWithin(t *testing.T) {
 		}
 		return out
 	}
-	// The routes are those of b and c in IPv4, then in IPv6.
+	// want.Routes has the IPv4 routes to b and c, followed by their IPv6 routes.
 	narrow := []Route{{CIDR: want.Routes[1].CIDR, MTU: 1300}, {CIDR: want.Routes[2].CIDR, MTU: 9000}, {CIDR: want.Routes[3].CIDR}}
 	for _, test := range []struct {
 		name string
