@@ -22,12 +22,12 @@ func ParseAddresses(s string) ([]netip.Addr, error) {
 	if s == "" {
 		return nil, nil
 	}
-	words := strings.Split(s, ",")
-	if len(words) > maxAddresses {
-		return nil, fmt.Errorf("%d addresses, at most %d", len(words), maxAddresses)
+	fields := strings.Split(s, ",")
+	if len(fields) > maxAddresses {
+		return nil, fmt.Errorf("%d addresses, at most %d", len(fields), maxAddresses)
 	}
-	out := make([]netip.Addr, len(words))
-	for i, w := range words {
+	out := make([]netip.Addr, len(fields))
+	for i, w := range fields {
 		a, err := netip.ParseAddr(w)
 		if err != nil {
 			return nil, fmt.Errorf("address %d: %w", i+1, err)
@@ -65,10 +65,10 @@ func (n Node) All() []netip.Addr {
 // only in the Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of
 // each family counts as confirmed.
 func (n Node) Tell(addrs []netip.Addr) (vouched, stated []netip.Addr) {
-	silent := len(n.Reached) == 0 && len(n.Own) == 0
+	noAgent := len(n.Reached) == 0 && len(n.Own) == 0
 	for _, a := range addrs {
 		first := slices.IndexFunc(n.InternalIPs, func(have netip.Addr) bool { return have.Is4() == a.Is4() })
-		if slices.Contains(n.Reached, a) || slices.Contains(n.Own, a) || silent && first >= 0 && n.InternalIPs[first] == a {
+		if slices.Contains(n.Reached, a) || slices.Contains(n.Own, a) || noAgent && first >= 0 && n.InternalIPs[first] == a {
 			vouched = append(vouched, a)
 		} else {
 			stated = append(stated, a)

@@ -10,7 +10,7 @@ import (
 )
 
 // letterKey returns a recognizable public key in which every byte is letter.
-func key(letter byte) claim.Key {
+func letterKey(letter byte) claim.Key {
 	var k claim.Key
 	for i := range k {
 		k[i] = letter
@@ -20,20 +20,20 @@ func key(letter byte) claim.Key {
 
 // letterKeys returns a node's two public keys: from the lowercase letter for lane 0, and from the uppercase one for
 // lane 1.
-func keys(letter byte) [claim.Lanes]claim.Key {
-	return [claim.Lanes]claim.Key{key(letter), key(letter - 'a' + 'A')}
+func letterKeys(letter byte) [claim.Lanes]claim.Key {
+	return [claim.Lanes]claim.Key{letterKey(letter), letterKey(letter - 'a' + 'A')}
 }
 
 // testLocal returns the Local of node a in the test cluster.
-func local() Local {
+func testLocal() Local {
 	return Local{
-		Name: "a", Keys: keys('a'), Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820,
+		Name: "a", Keys: letterKeys('a'), Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820,
 		UnderlayMTU: 1500, Keepalive: 25 * time.Second,
 	}
 }
 
 // testCluster returns the dual-stack nodes a, b and c, created in that order.
-func cluster() []Node {
+func testCluster() []Node {
 	var nodes []Node
 	for i, name := range []string{"a", "b", "c"} {
 		nodes = append(nodes, Node{
@@ -47,17 +47,17 @@ func cluster() []Node {
 }
 
 // claimsFor returns a claim for every node, with keys derived from the first letter of its name.
-func claims(nodes []Node) []claim.Claim {
+func claimsFor(nodes []Node) []claim.Claim {
 	var out []claim.Claim
 	for _, n := range nodes {
-		out = append(out, claim.Claim{Node: n.Name, Keys: keys(n.Name[0])})
+		out = append(out, claim.Claim{Node: n.Name, Keys: letterKeys(n.Name[0])})
 	}
 	return out
 }
 
-func mesh(t *testing.T, nodes []Node, claims []claim.Claim) Mesh {
+func mustCompute(t *testing.T, nodes []Node, claims []claim.Claim) Mesh {
 	t.Helper()
-	m, problems := Compute(local(), nodes, claims, nil)
+	m, problems := Compute(testLocal(), nodes, claims, nil)
 	for _, p := range problems {
 		t.Errorf("unexpected problem: %s", p)
 	}

@@ -11,15 +11,15 @@ import (
 // Compute returns the desired mesh for this node, and a problem for everything that it had to leave out. nodes must
 // come from [Grant].
 func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]Path) (Mesh, []Problem) {
-	c := newComputation(local, nodes, claims)
+	c := newMeshBuilder(local, nodes, claims)
 	c.paths = paths
 	for _, n := range c.nodes {
 		for _, cidr := range n.PodCIDRs {
-			c.grants.add(cidr, n.Name)
+			c.cidrOwners.add(cidr, n.Name)
 		}
 	}
 	c.addSelf()
-	c.addRelaySelf()
+	c.addLocalRelayAddresses()
 	for i := range c.nodes {
 		if c.nodes[i].Name != local.Name {
 			c.addRemote(&c.nodes[i])
@@ -32,52 +32,52 @@ func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]P
 }
 
 // meshBuilder holds the intermediate state of [Compute], including which node owns each pod CIDR and key.
-type computation struct {
-	local    Local
-	nodes    []Node       // oldest first, which decides who gets a contested key
-	own      []netip.Addr // this node's underlay IPs
-	claims   map[string]claim.Claim
-	paths    map[string]Path
-	grants   grants
-	keys     map[claim.Key]string
-	outer    Family
-	mesh     Mesh
-	problems problems
+type meshBuilder struct {
+	local       Local
+	nodes       []Node       // oldest first, which decides who gets a contested key
+	localIPs    []netip.Addr // this node's underlay IPs
+	claims      map[string]claim.Claim
+	paths       map[string]Path
+	cidrOwners  grantedCIDRs
+	keyOwners   map[claim.Key]string
+	outerFamily Family
+	mesh        Mesh
+	problems    problemList
 
-	routing    Routing
-	sites      Sites
-	vouched    []netip.Addr // this node's IPs that its agent has confirmed
-	advertised string       // this node's NodeTrafficAnnotation
+	routing           Routing
+	sites             Sites
+	confirmedIPs      []netip.Addr // this node's IPs that its agent has confirmed
+	advertisedTraffic string       // this node's NodeTrafficAnnotation
 	// the nodes that list each node IP; nil if this node accepts no node traffic from the tunnel
-	claimants map[netip.Addr][]string
+	ipClaimants map[netip.Addr][]string
 }
 
-func newComputation(local Local, nodes []Node, claims []claim.Claim) *computation {
-	c := &computation{
-		local:  local,
-		nodes:  slices.Clone(nodes),
-		claims: make(map[string]claim.Claim, len(claims)),
-		keys:   make(map[claim.Key]string, len(nodes)),
+func newMeshBuilder(local Local, nodes []Node, claims []claim.Claim) *meshBuilder {
+	c := &meshBuilder{
+		local:     local,
+		nodes:     slices.Clone(nodes),
+		claims:    make(map[string]claim.Claim, len(claims)),
+		keyOwners: make(map[claim.Key]string, len(nodes)),
 	}
-	slices.SortFunc(c.nodes, byAge)
+	slices.SortFunc(c.nodes, compareByAge)
 	for _, claim := range claims {
 		c.claims[claim.Node] = claim
 	}
-	if self, ok := c.self(); ok {
-		c.own, c.vouched, c.advertised = self.Underlay(), self.Vouched(), self.NodeTraffic
+	if self, ok := c.localNode(); ok {
+		c.localIPs, c.confirmedIPs, c.advertisedTraffic = self.Underlay(), self.Vouched(), self.NodeTraffic
 	}
 	if local.Routing != nil {
 		c.routing = *local.Routing
 	}
 	if c.routing.AcceptsNodeTraffic(local.Name, nodes) {
-		c.claimants = c.addressClaimants()
+		c.ipClaimants = c.addressClaimants()
 	}
 	c.sites = NewSites(local.Name, nodes)
-	c.outer = c.underlayFamily()
+	c.outerFamily = c.underlayFamily()
 	return c
 }
 
-func (c *computation) self() (Node, bool) {
+func (c *meshBuilder) localNode() (Node, bool) {
 	i := slices.IndexFunc(c.nodes, func(n Node) bool { return n.Name == c.local.Name })
 	if i < 0 {
 		return Node{}, false
@@ -85,27 +85,27 @@ func (c *computation) self() (Node, bool) {
 	return c.nodes[i], true
 }
 
-func (c *computation) underlayFamily() Family {
+func (c *meshBuilder) underlayFamily() Family {
 	if c.local.Underlay != Auto {
 		return c.local.Underlay
 	}
-	if len(c.own) > 0 {
-		return FamilyOf(c.own[0])
+	if len(c.localIPs) > 0 {
+		return FamilyOf(c.localIPs[0])
 	}
 	return IPv4
 }
 
-func (c *computation) addSelf() {
+func (c *meshBuilder) addSelf() {
 	for i := range c.mesh.Lanes {
 		c.mesh.Lanes[i] = Lane{
 			Device:     c.local.Devices[i],
 			Key:        c.local.Keys[i],
 			ListenPort: c.local.ListenPort + uint16(i),
 			Up:         true,
-			MTU:        c.local.deviceMTU(c.outer, IPv4),
+			MTU:        c.local.deviceMTU(c.outerFamily, IPv4),
 		}
 	}
-	self, ok := c.self()
+	self, ok := c.localNode()
 	if !ok {
 		c.problems.add(OwnNodeMissing, c.local.Name, "this node's Node object does not exist")
 		return
@@ -118,7 +118,7 @@ func (c *computation) addSelf() {
 		c.problems.add(NoPodCIDR, self.Name, "no pod CIDR yet")
 	}
 	c.mesh.Unreachable = slices.Clone(own)
-	if need := minMTU6 + c.outer.overhead(); hasIPv6(own) && c.local.UnderlayMTU < need {
+	if need := minMTU6 + c.outerFamily.tunnelOverhead(); hasIPv6(own) && c.local.UnderlayMTU < need {
 		c.problems.add(UnderlayTooSmall, self.Name, "underlay MTU %d: IPv6 pods need %d", c.local.UnderlayMTU, need)
 	}
 	for _, family := range []Family{IPv4, IPv6} {
@@ -129,7 +129,7 @@ func (c *computation) addSelf() {
 		for lane := range c.mesh.Lanes {
 			l := &c.mesh.Lanes[lane]
 			l.Addresses = append(l.Addresses, MeshAddress(own[i]))
-			l.MTU = max(l.MTU, c.local.deviceMTU(c.outer, family))
+			l.MTU = max(l.MTU, c.local.deviceMTU(c.outerFamily, family))
 		}
 	}
 }
@@ -140,7 +140,7 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 
 // addRemote adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
 // without a peer the device drops the packets, so they cannot leave unencrypted.
-func (c *computation) addRemote(n *Node) {
+func (c *meshBuilder) addRemote(n *Node) {
 	if c.routing.Migration.Pending(*n) {
 		c.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
 		return
@@ -148,13 +148,13 @@ func (c *computation) addRemote(n *Node) {
 	for _, cidr := range n.PodCIDRs {
 		c.addPodRoute(n, cidr)
 	}
-	allowed := slices.Concat(n.PodCIDRs, c.nodeAddresses(n), c.relayAddresses(n))
-	addresses := c.addresses(n)
+	allowed := slices.Concat(n.PodCIDRs, c.addNodeIPRoutes(n), c.addRelayRoutes(n))
+	addresses := c.usableUnderlayIPs(n)
 	keys, ok := c.peerKeys(n)
 	if !ok {
 		return
 	}
-	endpoint, ok := c.endpoint(n, addresses)
+	endpoint, ok := c.selectEndpoint(n, addresses)
 	if !ok {
 		c.problems.add(NoEndpoint, n.Name, "no usable WireGuard endpoint")
 	}
@@ -167,7 +167,7 @@ func (c *computation) addRemote(n *Node) {
 			Key:        key,
 			Endpoint:   c.laneEndpoint(n.Name, endpoint, lane),
 			AllowedIPs: slices.Clone(allowed),
-			Keepalive:  c.keepalive(n.Name, lane),
+			Keepalive:  c.keepaliveFor(n.Name, lane),
 			Preshared:  c.paths[n.Name].Preshared[lane],
 		})
 	}
@@ -179,7 +179,7 @@ func (c *computation) addRemote(n *Node) {
 // other does not know.
 //
 // Between a hub and another site, the initiator is the node that is not the hub, because it may be behind NAT.
-func (c *computation) keepalive(node string, lane int) time.Duration {
+func (c *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
 	initiates := c.local.Name < node
 	if own, other := c.isHub(c.local.Name), c.isHub(node); own != other && c.sites.Separates(node) {
 		initiates = other
@@ -190,12 +190,12 @@ func (c *computation) keepalive(node string, lane int) time.Duration {
 	return c.local.Keepalive
 }
 
-func (c *computation) isHub(node string) bool {
+func (c *meshBuilder) isHub(node string) bool {
 	_, ok := c.sites.Hub(node)
 	return ok
 }
 
-func (c *computation) addPodRoute(n *Node, cidr netip.Prefix) {
+func (c *meshBuilder) addPodRoute(n *Node, cidr netip.Prefix) {
 	route := Route{CIDR: cidr}
 	for _, addr := range c.mesh.OwnAddresses() {
 		if addr.Is4() == cidr.Addr().Is4() {
@@ -209,21 +209,21 @@ func (c *computation) addPodRoute(n *Node, cidr netip.Prefix) {
 }
 
 // addRoute sets the route's lane and MTU from the path to n, and adds it to the mesh.
-func (c *computation) addRoute(n *Node, route Route) {
+func (c *meshBuilder) addRoute(n *Node, route Route) {
 	path := c.paths[n.Name]
-	route.Lane, route.MTU = path.Lane, c.local.routeMTU(c.outer)
+	route.Lane, route.MTU = path.Lane, c.local.routeMTU(c.outerFamily)
 	if IsRelayAddress(path.Endpoints[0].Addr()) || IsRelayAddress(path.Endpoints[1].Addr()) {
 		route.MTU = relayedMTU(route.MTU)
 	}
 	for i := range c.mesh.Lanes {
-		c.mesh.Lanes[i].MTU = max(c.mesh.Lanes[i].MTU, c.local.deviceMTU(c.outer, FamilyOf(route.CIDR.Addr())))
+		c.mesh.Lanes[i].MTU = max(c.mesh.Lanes[i].MTU, c.local.deviceMTU(c.outerFamily, FamilyOf(route.CIDR.Addr())))
 	}
 	c.mesh.Routes = append(c.mesh.Routes, route)
 }
 
 // peerKeys returns the WireGuard keys in a node's claim, and false if it has no claim or another node uses one of the
 // keys. A lane with a zero key gets no peer.
-func (c *computation) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
+func (c *meshBuilder) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
 	claimed, ok := c.claims[n.Name]
 	if !ok {
 		c.problems.add(ClaimMissing, n.Name, "no valid claim yet, so it is not part of the mesh")
@@ -234,14 +234,14 @@ func (c *computation) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
 			c.problems.add(KeyTaken, n.Name, "key %s refused: the reporting node uses the same key", key)
 			return [claim.Lanes]claim.Key{}, false
 		}
-		if holder, taken := c.keys[key]; taken {
+		if holder, taken := c.keyOwners[key]; taken {
 			c.problems.add(KeyTaken, n.Name, "key %s refused: node %s uses the same key", key, holder)
 			return [claim.Lanes]claim.Key{}, false
 		}
 	}
 	for _, key := range claimed.Keys {
 		if !key.IsZero() {
-			c.keys[key] = n.Name
+			c.keyOwners[key] = n.Name
 		}
 	}
 	return claimed.Keys, true

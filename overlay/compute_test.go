@@ -17,19 +17,19 @@ func diffMesh(want, got Mesh) string {
 	return cmp.Diff(want, got, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{}, netip.AddrPort{}), cmpopts.EquateEmpty())
 }
 
-func TestComputeDualStack(t *testing.T) {
+func TestComputeBuildsDualStackMesh(t *testing.T) {
 	own4, own6 := netip.MustParseAddr("10.244.1.1"), netip.MustParseAddr("fd00:244:0:1::1")
 	lane := func(device string, port uint16, letters string) Lane {
 		peer := func(name, letter byte) Peer {
 			return Peer{
-				Name: string(name), Key: key(letter),
+				Name: string(name), Key: letterKey(letter),
 				Endpoint:   netip.AddrPortFrom(netip.MustParseAddr(fmt.Sprintf("172.18.0.%d", name-'a'+1)), port),
 				AllowedIPs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", name-'a'+1), fmt.Sprintf("fd00:244:0:%d::/64", name-'a'+1)),
 				Keepalive:  25 * time.Second,
 			}
 		}
 		return Lane{
-			Device: device, Key: key(letters[0]), ListenPort: port, MTU: 1440, Up: true,
+			Device: device, Key: letterKey(letters[0]), ListenPort: port, MTU: 1440, Up: true,
 			Addresses: []netip.Addr{own4, own6}, Peers: []Peer{peer('b', letters[1]), peer('c', letters[2])},
 		}
 	}
@@ -43,7 +43,7 @@ func TestComputeDualStack(t *testing.T) {
 		},
 		Unreachable: kithtest.Prefixes("10.244.1.0/24", "fd00:244:0:1::/64"),
 	}
-	got, problems := Compute(local(), cluster(), claims(cluster()), map[string]Path{"c": {Lane: 1}})
+	got, problems := Compute(testLocal(), testCluster(), claimsFor(testCluster()), map[string]Path{"c": {Lane: 1}})
 	if diff := diffMesh(want, got); diff != "" || len(problems) > 0 {
 		t.Error(diff, problems)
 	}
@@ -51,11 +51,11 @@ func TestComputeDualStack(t *testing.T) {
 
 // TestOnlyLowerNameKeepsIdleLaneAlive checks that both nodes send keepalives on the lane in use, but only the one with
 // the lower name does on the idle lane.
-func TestOneEndShakesHandsOverAnIdleLane(t *testing.T) {
+func TestOnlyLowerNameKeepsIdleLaneAlive(t *testing.T) {
 	keepsAlive := func(self, other string, used, lane int) bool {
-		l, nodes := local(), cluster()
-		l.Name, l.Keys = self, keys(self[0])
-		m, _ := Compute(l, nodes, claims(nodes), map[string]Path{other: {Lane: used}})
+		l, nodes := testLocal(), testCluster()
+		l.Name, l.Keys = self, letterKeys(self[0])
+		m, _ := Compute(l, nodes, claimsFor(nodes), map[string]Path{other: {Lane: used}})
 		for _, p := range m.Lanes[lane].Peers {
 			if p.Name == other {
 				return p.Keepalive == l.Keepalive
@@ -77,12 +77,12 @@ func TestOneEndShakesHandsOverAnIdleLane(t *testing.T) {
 	}
 }
 
-func TestComputeMTU(t *testing.T) {
+func TestComputeDerivesMTUFromUnderlay(t *testing.T) {
 	for _, test := range []struct {
-		name             string
-		underlay         int
-		family           Family
-		device, in4, in6 int
+		name                         string
+		underlay                     int
+		family                       Family
+		device, routeMTU4, routeMTU6 int
 	}{
 		{"IPv4 underlay", 1500, IPv4, 1440, 1440, 1440},
 		{"IPv6 underlay", 1500, IPv6, 1420, 1420, 1420},
@@ -92,18 +92,18 @@ func TestComputeMTU(t *testing.T) {
 		{"absurd", 100, IPv4, 1280, 576, 576},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			l := local()
+			l := testLocal()
 			l.UnderlayMTU, l.Underlay = test.underlay, test.family
-			m, _ := Compute(l, cluster(), claims(cluster()), nil)
+			m, _ := Compute(l, testCluster(), claimsFor(testCluster()), nil)
 			got := [3]int{m.Lanes[1].MTU, m.Routes[0].MTU, m.Routes[2].MTU}
-			if want := [3]int{test.device, test.in4, test.in6}; got != want {
+			if want := [3]int{test.device, test.routeMTU4, test.routeMTU6}; got != want {
 				t.Errorf("device, IPv4 and IPv6 route MTU %v, want %v", got, want)
 			}
 		})
 	}
 }
 
-func TestComputeEndpoints(t *testing.T) {
+func TestComputePrefersClaimedEndpointOfUnderlayFamily(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(l *Local, b *Node)
@@ -121,11 +121,11 @@ func TestComputeEndpoints(t *testing.T) {
 		{"mapped address", nil, kithtest.AddrPorts("[::ffff:9.9.9.9]:1"), "9.9.9.9:1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			l, nodes := local(), cluster()
+			l, nodes := testLocal(), testCluster()
 			if test.change != nil {
 				test.change(&l, &nodes[1])
 			}
-			all := claims(nodes)
+			all := claimsFor(nodes)
 			all[1].Endpoints = test.claim
 			m, _ := Compute(l, nodes, all, nil)
 			if got := m.Lanes[0].Peers[0].Endpoint.String(); got != test.want {
@@ -137,7 +137,7 @@ func TestComputeEndpoints(t *testing.T) {
 
 // TestComputeRejectsUnusableEndpoints checks that a claimed endpoint is rejected if it cannot be another node's, or if
 // packets to it would be routed back into the tunnel.
-func TestRefusedEndpoints(t *testing.T) {
+func TestComputeRejectsUnusableEndpoints(t *testing.T) {
 	for _, test := range []struct{ name, claimed, why string }{
 		{"in a pod CIDR", "10.244.3.9:51820", "it is in pod CIDR 10.244.3.0/24 of node c"},
 		{"in its own", "[fd00:244:0:2::9]:51820", "it is in pod CIDR fd00:244:0:2::/64 of node b"},
@@ -151,8 +151,8 @@ func TestRefusedEndpoints(t *testing.T) {
 		{"no port for the other lane", "172.18.0.2:65535", "the port is zero or too high for both lanes"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			all, refused := claims(cluster()), Problem{EndpointRefused, "b", "endpoint " + test.claimed + " refused: " + test.why}
-			for _, of := range []struct {
+			all, refused := claimsFor(testCluster()), Problem{EndpointRefused, "b", "endpoint " + test.claimed + " refused: " + test.why}
+			for _, tt := range []struct {
 				endpoints []netip.AddrPort
 				want      netip.AddrPort
 				problems  []Problem
@@ -160,13 +160,13 @@ func TestRefusedEndpoints(t *testing.T) {
 				{kithtest.AddrPorts(test.claimed), netip.AddrPort{}, []Problem{refused, {NoEndpoint, "b", "no usable WireGuard endpoint"}}},
 				{kithtest.AddrPorts(test.claimed, "9.9.9.9:65534"), netip.MustParseAddrPort("9.9.9.9:65534"), []Problem{refused}},
 			} {
-				all[1].Endpoints = of.endpoints
-				m, problems := Compute(local(), cluster(), all, nil)
-				if diff := cmp.Diff(of.problems, problems); diff != "" {
+				all[1].Endpoints = tt.endpoints
+				m, problems := Compute(testLocal(), testCluster(), all, nil)
+				if diff := cmp.Diff(tt.problems, problems); diff != "" {
 					t.Error(diff)
 				}
 				for lane := range m.Lanes {
-					if got, want := m.Lanes[lane].Peers[0].Endpoint, onLane(of.want, lane); got != want {
+					if got, want := m.Lanes[lane].Peers[0].Endpoint, withLanePort(tt.want, lane); got != want {
 						t.Errorf("lane %d: endpoint %s, want %s", lane, got, want)
 					}
 				}
@@ -177,13 +177,13 @@ func TestRefusedEndpoints(t *testing.T) {
 
 // TestBogusNodeIPsDoNotChangeMesh checks that a node that lists many IPs from another node's pod CIDR neither changes
 // the mesh nor causes problems.
-func TestAddressTakesNothing(t *testing.T) {
-	nodes := cluster()
-	want, _ := Compute(local(), nodes, claims(nodes), nil)
+func TestBogusNodeIPsDoNotChangeMesh(t *testing.T) {
+	nodes := testCluster()
+	want, _ := Compute(testLocal(), nodes, claimsFor(nodes), nil)
 	for i := range 1000 {
 		nodes[2].InternalIPs = append(nodes[2].InternalIPs, kithtest.Addrs(fmt.Sprintf("10.244.2.%d", i%256))...)
 	}
-	got, problems := Compute(local(), nodes, claims(nodes), nil)
+	got, problems := Compute(testLocal(), nodes, claimsFor(nodes), nil)
 	if diff := diffMesh(want, got); diff != "" {
 		t.Error(diff)
 	}
@@ -192,7 +192,7 @@ func TestAddressTakesNothing(t *testing.T) {
 	}
 }
 
-func TestComputeProblems(t *testing.T) {
+func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(nodes []Node, claims []claim.Claim) []Node
@@ -210,15 +210,15 @@ func TestComputeProblems(t *testing.T) {
 		{"no address", func(n []Node, _ []claim.Claim) []Node { n[1].InternalIPs = nil; return n },
 			[]Problem{{NoEndpoint, "b", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
 		{"key of another", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[1].Keys; return n },
-			[]Problem{{KeyTaken, "c", "key " + key('b').String() + " refused: node b uses the same key"}}, []string{"b"}},
+			[]Problem{{KeyTaken, "c", "key " + letterKey('b').String() + " refused: node b uses the same key"}}, []string{"b"}},
 		{"this node's key", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[0].Keys; return n },
-			[]Problem{{KeyTaken, "c", "key " + key('a').String() + " refused: the reporting node uses the same key"}}, []string{"b"}},
+			[]Problem{{KeyTaken, "c", "key " + letterKey('a').String() + " refused: the reporting node uses the same key"}}, []string{"b"}},
 		{"address in this node's CIDR, no other", func(n []Node, _ []claim.Claim) []Node { n[2].InternalIPs = kithtest.Addrs("10.244.1.1"); return n },
 			[]Problem{{NoEndpoint, "c", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			all := claims(cluster())
-			m, problems := Compute(local(), test.change(cluster(), all), all, nil)
+			all := claimsFor(testCluster())
+			m, problems := Compute(testLocal(), test.change(testCluster(), all), all, nil)
 			if diff := cmp.Diff(test.want, problems); diff != "" {
 				t.Error(diff)
 			}
@@ -235,14 +235,14 @@ func TestComputeProblems(t *testing.T) {
 
 // TestRoutesExistBeforePeerKeyIsKnown checks that a node without a claim gets routes into the device but no peer, so
 // that its traffic is dropped instead of sent unencrypted.
-func TestComputeRoutesAwaitTheKey(t *testing.T) {
-	m, _ := Compute(local(), cluster(), claims(cluster()[:1:1]), nil)
+func TestRoutesExistBeforePeerKeyIsKnown(t *testing.T) {
+	m, _ := Compute(testLocal(), testCluster(), claimsFor(testCluster()[:1:1]), nil)
 	if len(m.Lanes[0].Peers) != 0 || len(m.Routes) != 4 {
 		t.Errorf("%d peers and %d routes, want 0 and 4", len(m.Lanes[0].Peers), len(m.Routes))
 	}
 }
 
-func TestMeshAddress(t *testing.T) {
+func TestMeshAddressIsFirstUsableIP(t *testing.T) {
 	for cidr, want := range map[string]string{
 		"10.244.1.0/24":     "10.244.1.1",
 		"10.244.1.7/24":     "10.244.1.1",
@@ -256,7 +256,7 @@ func TestMeshAddress(t *testing.T) {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseFamilyAcceptsOnlyKnownNames(t *testing.T) {
 	for word, want := range map[string]Family{"": Auto, "auto": Auto, "ipv4": IPv4, "ipv6": IPv6} {
 		if got, err := ParseFamily(word); got != want || err != nil {
 			t.Errorf("family %q: %s, %v", word, got, err)

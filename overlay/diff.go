@@ -12,20 +12,20 @@ import (
 // removed only after their peers. Routing rules are added after their tables, and before the peers, whose first packet
 // may need them.
 func Diff(have, want Mesh) Plan {
-	d := differ{have: have, want: want}
-	for _, cidr := range missing(want.Unreachable, have.Unreachable) {
+	d := planBuilder{have: have, want: want}
+	for _, cidr := range difference(want.Unreachable, have.Unreachable) {
 		d.add(AddUnreachable{CIDR: cidr})
 	}
 	for i := range want.Lanes {
-		d.device(On{i})
+		d.configureDevice(On{i})
 	}
-	for _, route := range missing(want.Routes, have.Routes) {
+	for _, route := range difference(want.Routes, have.Routes) {
 		d.add(SetRoute{Route: route})
 	}
-	for _, f := range missing(want.Fallbacks, have.Fallbacks) {
+	for _, f := range difference(want.Fallbacks, have.Fallbacks) {
 		d.add(AddFallback{f})
 	}
-	for _, r := range missing(want.Rules, have.Rules) {
+	for _, r := range difference(want.Rules, have.Rules) {
 		d.add(AddRule{r})
 	}
 	for i := range want.Lanes {
@@ -33,26 +33,26 @@ func Diff(have, want Mesh) Plan {
 		d.removePeers(On{i})
 	}
 	d.removeRules()
-	for _, f := range missing(have.Fallbacks, want.Fallbacks) {
+	for _, f := range difference(have.Fallbacks, want.Fallbacks) {
 		d.add(RemoveFallback{f})
 	}
 	d.removeRoutes()
 	for i := range want.Lanes {
-		for _, addr := range missing(have.Lanes[i].Addresses, want.Lanes[i].Addresses) {
+		for _, addr := range difference(have.Lanes[i].Addresses, want.Lanes[i].Addresses) {
 			d.add(RemoveAddress{On: On{i}, Addr: addr})
 		}
 	}
 	return Plan{Steps: d.steps}
 }
 
-type differ struct {
+type planBuilder struct {
 	have, want Mesh
 	steps      []Step
 }
 
-func (d *differ) add(s Step) { d.steps = append(d.steps, s) }
+func (d *planBuilder) add(s Step) { d.steps = append(d.steps, s) }
 
-func (d *differ) device(on On) {
+func (d *planBuilder) configureDevice(on On) {
 	have, want := &d.have.Lanes[on.Lane], d.want.Lanes[on.Lane]
 	if have.Device != want.Device {
 		d.add(CreateDevice{on})
@@ -74,27 +74,27 @@ func (d *differ) device(on On) {
 	if !have.Up {
 		d.add(SetUp{on})
 	}
-	for _, addr := range missing(want.Addresses, have.Addresses) {
+	for _, addr := range difference(want.Addresses, have.Addresses) {
 		d.add(AddAddress{On: on, Addr: addr})
 	}
 }
 
-func (d *differ) setPeers(on On) {
-	have := byKey(d.have.Lanes[on.Lane].Peers)
+func (d *planBuilder) setPeers(on On) {
+	have := peersByKey(d.have.Lanes[on.Lane].Peers)
 	for _, want := range d.want.Lanes[on.Lane].Peers {
 		if p, exists := have[want.Key]; exists && p.Preshared != want.Preshared {
 			// Recreate the peer, or it would keep reporting a handshake made with the old preshared key.
 			d.add(RemovePeer{On: on, Key: want.Key})
 			delete(have, want.Key)
 		}
-		if step, differs := setPeer(have, want); differs {
+		if step, differs := diffPeer(have, want); differs {
 			step.On = on
 			d.add(step)
 		}
 	}
 }
 
-func setPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
+func diffPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 	have, exists := all[want.Key]
 	step := SetPeer{Name: want.Name, Key: want.Key, New: !exists}
 	if want.Endpoint.IsValid() && have.Endpoint != want.Endpoint {
@@ -106,15 +106,15 @@ func setPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 	if step.New {
 		step.Preshared = want.Preshared
 	}
-	step.Allow = missing(want.AllowedIPs, have.AllowedIPs)
+	step.Allow = difference(want.AllowedIPs, have.AllowedIPs)
 	return step, step.New || step.Endpoint.IsValid() || step.Keepalive != nil || len(step.Allow) > 0
 }
 
 // removePeers removes stale allowed IPs and peers. It must run after setPeers, so that a moved CIDR already has its new
 // peer.
-func (d *differ) removePeers(on On) {
-	have, want := d.have.Lanes[on.Lane].Peers, byKey(d.want.Lanes[on.Lane].Peers)
-	if stale := staleAllowed(have, want); len(stale) > 0 {
+func (d *planBuilder) removePeers(on On) {
+	have, want := d.have.Lanes[on.Lane].Peers, peersByKey(d.want.Lanes[on.Lane].Peers)
+	if stale := staleAllowedIPs(have, want); len(stale) > 0 {
 		slices.SortFunc(stale, comparePrefix)
 		d.add(DropAllowed{On: on, CIDRs: stale})
 	}
@@ -127,7 +127,7 @@ func (d *differ) removePeers(on On) {
 
 // staleAllowedIPs returns the allowed IPs of remaining peers that no peer should have. It omits those that belong to
 // another peer now, because setPeers has already moved them.
-func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
+func staleAllowedIPs(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	var kept, wanted []netip.Prefix
 	for _, p := range have {
 		if _, stays := want[p.Key]; stays {
@@ -137,13 +137,13 @@ func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	for _, p := range want {
 		wanted = append(wanted, p.AllowedIPs...)
 	}
-	return missing(kept, wanted)
+	return difference(kept, wanted)
 }
 
 // removeRules removes stale routing rules, table lookups first. A lookup of node IPs without its exemptions would send
 // WireGuard's own packets into the tunnel.
-func (d *differ) removeRules() {
-	stale := missing(d.have.Rules, d.want.Rules)
+func (d *planBuilder) removeRules() {
+	stale := difference(d.have.Rules, d.want.Rules)
 	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
 	for _, r := range stale {
 		d.add(RemoveRule{r})
@@ -152,21 +152,21 @@ func (d *differ) removeRules() {
 
 // removeRoutes removes stale routes. It skips those that an earlier step has replaced with a route on another lane, or
 // converted to or from an unreachable route.
-func (d *differ) removeRoutes() {
-	set := missing(d.want.Routes, d.have.Routes)
-	for _, r := range missing(d.have.Routes, d.want.Routes) {
+func (d *planBuilder) removeRoutes() {
+	set := difference(d.want.Routes, d.have.Routes)
+	for _, r := range difference(d.have.Routes, d.want.Routes) {
 		replaced := slices.ContainsFunc(set, func(s Route) bool { return s.CIDR == r.CIDR && s.Table == r.Table })
 		if !replaced && (r.Table != 0 || !slices.Contains(d.want.Unreachable, r.CIDR)) {
 			d.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
 		}
 	}
-	for _, cidr := range missing(d.have.Unreachable, slices.Concat(mainCIDRs(d.want.Routes), d.want.Unreachable)) {
+	for _, cidr := range difference(d.have.Unreachable, slices.Concat(mainTableCIDRs(d.want.Routes), d.want.Unreachable)) {
 		d.add(RemoveUnreachable{CIDR: cidr})
 	}
 }
 
 // difference returns the elements of all that are not in from.
-func missing[T comparable](all, from []T) []T {
+func difference[T comparable](all, from []T) []T {
 	if slices.Equal(all, from) {
 		return nil
 	}
@@ -183,7 +183,7 @@ func missing[T comparable](all, from []T) []T {
 	return out
 }
 
-func byKey(peers []Peer) map[claim.Key]Peer {
+func peersByKey(peers []Peer) map[claim.Key]Peer {
 	m := make(map[claim.Key]Peer, len(peers))
 	for _, p := range peers {
 		m[p.Key] = p
@@ -191,7 +191,7 @@ func byKey(peers []Peer) map[claim.Key]Peer {
 	return m
 }
 
-func mainCIDRs(routes []Route) []netip.Prefix {
+func mainTableCIDRs(routes []Route) []netip.Prefix {
 	out := make([]netip.Prefix, 0, len(routes))
 	for _, r := range routes {
 		if r.Table == 0 {

@@ -48,7 +48,7 @@ func FamilyOf(addr netip.Addr) Family {
 
 // tunnelOverhead returns the bytes that WireGuard adds to a packet: the outer IP header, the UDP header (8), and its
 // own header and authentication tag (32).
-func (f Family) overhead() int {
+func (f Family) tunnelOverhead() int {
 	if f == IPv6 {
 		return 80
 	}
@@ -62,15 +62,15 @@ const (
 )
 
 // WireGuard pads packets to a multiple of wgPaddingMultiple bytes, but not beyond the device's MTU.
-const padding = 16
+const wgPaddingMultiple = 16
 
 // routeMTU returns the largest inner packet that fits the underlay MTU. Below 1280 the device's MTU may be higher and
 // no longer limits the padding, so the result is rounded down to leave room for it. An IPv6 route may have an MTU below
 // 1280, and TCP honors it.
 func (l Local) routeMTU(outer Family) int {
-	mtu := l.UnderlayMTU - outer.overhead()
+	mtu := l.UnderlayMTU - outer.tunnelOverhead()
 	if mtu < minMTU6 {
-		mtu -= mtu % padding
+		mtu -= mtu % wgPaddingMultiple
 	}
 	return max(mtu, minMTU4)
 }

@@ -38,14 +38,14 @@ type Grants struct {
 // The minimum prefix lengths of a node's pod CIDR. The largest node that Kubernetes supports needs only a /24 or /64,
 // and a CIDR beyond these limits would capture unrelated networks.
 const (
-	shortest4 = 8
-	shortest6 = 32
+	minPrefixLen4 = 8
+	minPrefixLen6 = 32
 )
 
 // The remedies that are suggested to the operator for a rejected pod CIDR.
 const (
-	fixNode  = "delete the Node, so that it registers again and is allocated a free CIDR"
-	fixRange = "choose a pod range outside of it (kubeadm: podSubnet) and let the node register again"
+	remedyRecreateNode   = "delete the Node, so that it registers again and is allocated a free CIDR"
+	remedyChangePodRange = "choose a pod range outside of it (kubeadm: podSubnet) and let the node register again"
 )
 
 // Grant validates the Nodes' pod CIDRs and addresses, and decides which node owns each. Routes, guard rules,
@@ -57,116 +57,116 @@ const (
 // before is the previous result, or empty on the first call. A node does not lose a granted CIDR because another node
 // later lists an IP or CIDR in it, or because a gateway or DNS server of the local node has moved into it.
 func Grant(b Bounds, nodes, before []Node) Grants {
-	g := newGranting(b, nodes, before)
-	g.each(func(i int, cidr netip.Prefix, held bool) {
+	g := newGrantBuilder(b, nodes, before)
+	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, held bool) {
 		if held {
-			g.grant(i, cidr, i)
+			g.tryGrant(i, cidr, i)
 		}
 	})
-	g.each(func(i int, cidr netip.Prefix, held bool) {
+	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, held bool) {
 		if !held {
-			g.grant(i, cidr, 0)
+			g.tryGrant(i, cidr, 0)
 		}
 	})
 	for i := range g.nodes {
-		g.nodes[i].Addresses, g.nodes[i].Stated = g.nodes[i].Tell(g.addresses(i))
+		g.nodes[i].Addresses, g.nodes[i].Stated = g.nodes[i].Tell(g.acceptedAddresses(i))
 	}
 	return Grants{Nodes: g.nodes, Problems: slices.Compact(g.problems.sorted())}
 }
 
 // grantBuilder holds the intermediate state of [Grant].
-type granting struct {
-	bounds   Bounds
-	retained Bounds // applies to previously granted CIDRs; its only reserved ranges are the API server's
-	nodes    []Node // oldest first
-	held     map[claimedCIDR]bool
-	known    []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
-	granted  grants
-	problems problems
+type grantBuilder struct {
+	bounds         Bounds
+	retainedBounds Bounds // applies to previously granted CIDRs; its only reserved ranges are the API server's
+	nodes          []Node // oldest first
+	grantedBefore  map[nodeCIDR]bool
+	nodeIPs        []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
+	granted        grantedCIDRs
+	problems       problemList
 }
 
 // nodeAddress is an underlay IP and a node that lists it.
 type nodeAddress struct {
-	addr netip.Addr
-	node int // index in grantBuilder.nodes
-	word word
+	addr   netip.Addr
+	node   int // index in grantBuilder.nodes
+	source addressSource
 }
 
 // addressSource tells where a node lists an IP. If several nodes list the same IP, the lowest value wins.
-type word int
+type addressSource int
 
 const (
-	byStatus     word = iota // in the status, and the claim has no other IP of that family
-	byClaim                  // only in the claim, as on a secondary network
-	againstClaim             // in the status, but the claim has a different IP of that family
+	sourceStatus             addressSource = iota // in the status, and the claim has no other IP of that family
+	sourceClaimOnly                               // only in the claim, as on a secondary network
+	sourceStatusContradicted                      // in the status, but the claim has a different IP of that family
 )
 
 // nodeCIDR identifies one pod CIDR of one Node object.
-type claimedCIDR struct {
+type nodeCIDR struct {
 	name, uid string
 	cidr      netip.Prefix
 }
 
 // forEachRequestedCIDR calls visit for every requested pod CIDR, oldest node first. held is true if the node was
 // granted it before.
-func (g *granting) each(visit func(node int, cidr netip.Prefix, held bool)) {
+func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Prefix, held bool)) {
 	for i := range g.nodes {
 		n := &g.nodes[i]
 		for _, cidr := range n.Requested {
 			cidr = cidr.Masked()
-			visit(i, cidr, g.held[claimedCIDR{n.Name, n.UID, cidr}])
+			visit(i, cidr, g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}])
 		}
 	}
 }
 
-func newGranting(b Bounds, nodes, before []Node) *granting {
-	g := &granting{bounds: b, nodes: slices.Clone(nodes), held: map[claimedCIDR]bool{}}
+func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
+	g := &grantBuilder{bounds: b, nodes: slices.Clone(nodes), grantedBefore: map[nodeCIDR]bool{}}
 	// Gateways and DNS servers are read before the first grant, so one inside a granted CIDR appeared later, and
 	// revoking the CIDR would disconnect running pods. The API server's IPs arrive only after the first grant, and must
 	// still be able to correct it.
-	g.retained = b
-	g.retained.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
-	slices.SortFunc(g.nodes, byAge)
+	g.retainedBounds = b
+	g.retainedBounds.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
+	slices.SortFunc(g.nodes, compareByAge)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
-			g.held[claimedCIDR{n.Name, n.UID, cidr}] = true
+			g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}] = true
 		}
 	}
 	for i := range g.nodes {
 		g.nodes[i].PodCIDRs = nil
 		for _, addr := range g.nodes[i].Underlay() {
-			g.known = append(g.known, nodeAddress{addr, i, g.nodes[i].wordFor(addr)})
+			g.nodeIPs = append(g.nodeIPs, nodeAddress{addr, i, g.nodes[i].sourceOf(addr)})
 		}
 	}
-	slices.SortFunc(g.known, func(a, b nodeAddress) int { return cmp.Or(a.addr.Compare(b.addr), cmp.Compare(a.node, b.node)) })
+	slices.SortFunc(g.nodeIPs, func(a, b nodeAddress) int { return cmp.Or(a.addr.Compare(b.addr), cmp.Compare(a.node, b.node)) })
 	return g
 }
 
 // tryGrant grants cidr to node i, or records why not. It rejects a CIDR that violates the bounds, overlaps a granted
 // one, or covers an IP of the local node or of a node with an index from oldest to i.
-func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
+func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	n := &g.nodes[i]
 	refuse := func(kind ProblemKind, why, fix string) {
 		g.problems.add(kind, n.Name, "pod CIDR %s refused: %s; %s", cidr, why, fix)
 	}
 	bounds := g.bounds
-	if g.held[claimedCIDR{n.Name, n.UID, cidr}] {
-		bounds = g.retained
+	if g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}] {
+		bounds = g.retainedBounds
 	}
-	if why, fix := bounds.refusal(cidr); why != "" {
+	if why, fix := bounds.cidrViolation(cidr); why != "" {
 		refuse(CIDRRefused, why, fix)
 		return
 	}
-	if holder, taken := g.granted.holder(cidr); taken {
-		refuse(CIDRTaken, fmt.Sprintf("node %s already has %s", holder.node, holder.cidr), fixNode)
+	if holder, taken := g.granted.findOverlap(cidr); taken {
+		refuse(CIDRTaken, fmt.Sprintf("node %s already has %s", holder.node, holder.cidr), remedyRecreateNode)
 		return
 	}
-	for _, known := range g.inside(cidr) {
+	for _, known := range g.nodeIPsIn(cidr) {
 		if known.node == i && n.listsMeshAddress(cidr, known.addr) {
 			continue
 		}
-		if owner := &g.nodes[known.node]; elder <= known.node && known.node <= i || owner.Name == g.bounds.Self {
-			refuse(CIDRCoversNodes, fmt.Sprintf("it covers address %s of node %s", known.addr, owner.Name), fixRange)
+		if owner := &g.nodes[known.node]; oldest <= known.node && known.node <= i || owner.Name == g.bounds.Self {
+			refuse(CIDRCoversNodes, fmt.Sprintf("it covers address %s of node %s", known.addr, owner.Name), remedyChangePodRange)
 			return
 		}
 	}
@@ -186,54 +186,54 @@ func (n Node) listsMeshAddress(cidr netip.Prefix, addr netip.Addr) bool {
 }
 
 // nodeIPsIn returns the known node IPs that cidr contains.
-func (g *granting) inside(cidr netip.Prefix) []nodeAddress {
-	first, _ := slices.BinarySearchFunc(g.known, cidr.Addr(), func(have nodeAddress, want netip.Addr) int {
+func (g *grantBuilder) nodeIPsIn(cidr netip.Prefix) []nodeAddress {
+	first, _ := slices.BinarySearchFunc(g.nodeIPs, cidr.Addr(), func(have nodeAddress, want netip.Addr) int {
 		return have.addr.Compare(want)
 	})
 	last := first
-	for last < len(g.known) && cidr.Contains(g.known[last].addr) {
+	for last < len(g.nodeIPs) && cidr.Contains(g.nodeIPs[last].addr) {
 		last++
 	}
-	return g.known[first:last]
+	return g.nodeIPs[first:last]
 }
 
 // Fits reports whether cidr satisfies the bounds and covers no underlay IP of the given nodes.
 func (b Bounds) Fits(cidr netip.Prefix, nodes []Node) bool {
-	why, _ := b.refusal(cidr)
+	why, _ := b.cidrViolation(cidr)
 	return why == "" && !slices.ContainsFunc(nodes, func(n Node) bool { return slices.ContainsFunc(n.Underlay(), cidr.Contains) })
 }
 
 // cidrViolation returns why no node may have cidr and the remedy, or two empty strings if the bounds allow it.
-func (b Bounds) refusal(cidr netip.Prefix) (why, fix string) {
-	for _, r := range special() {
+func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
+	for _, r := range specialUseRanges() {
 		if cidr.Overlaps(r.Range) {
-			return fmt.Sprintf("%s are %s", r.Range, r.What), fixNode
+			return fmt.Sprintf("%s are %s", r.Range, r.What), remedyRecreateNode
 		}
 	}
-	shortest := shortest4
+	shortest := minPrefixLen4
 	if cidr.Addr().Is6() {
-		shortest = shortest6
+		shortest = minPrefixLen6
 	}
 	if cidr.Bits() < shortest {
-		return fmt.Sprintf("it is larger than a /%d", shortest), fixNode
+		return fmt.Sprintf("it is larger than a /%d", shortest), remedyRecreateNode
 	}
 	inside := func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) }
 	if len(b.Within) > 0 && !slices.ContainsFunc(b.Within, inside) {
 		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.Within), "delete the Node, or add the range to podCIDRs of Kith's configuration"
 	}
 	if i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 {
-		return fmt.Sprintf("%s is the Service CIDR", b.Services[i]), fixRange
+		return fmt.Sprintf("%s is the Service CIDR", b.Services[i]), remedyChangePodRange
 	}
 	for _, r := range b.Reserved {
 		if cidr.Overlaps(r.Range) {
-			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.What), fixRange
+			return fmt.Sprintf("it covers %s, %s", r.Range.Addr(), r.What), remedyChangePodRange
 		}
 	}
 	return "", ""
 }
 
 // specialUseRanges returns the ranges that cannot be pod CIDRs in any cluster.
-func special() []Reserved {
+func specialUseRanges() []Reserved {
 	prefix := netip.MustParsePrefix
 	return []Reserved{
 		{prefix("0.0.0.0/8"), "this host's own (RFC 1122)"}, {prefix("127.0.0.0/8"), "loopback"},
@@ -247,7 +247,7 @@ func special() []Reserved {
 // except pod IPs, Service IPs and other nodes' IPs. The claim comes first because ipBlock rules use the first IP, and
 // clients other than the agent can write the status. Nodes behind one NAT may share an ExternalIP, but it cannot be
 // another node's InternalIP.
-func (g *granting) addresses(i int) []netip.Addr {
+func (g *grantBuilder) acceptedAddresses(i int) []netip.Addr {
 	n := &g.nodes[i]
 	var out []netip.Addr
 	refused := func(addr netip.Addr, why string) bool {
@@ -257,17 +257,17 @@ func (g *granting) addresses(i int) []netip.Addr {
 		return why != ""
 	}
 	for _, addr := range n.Reached { // Compute reports the unusable IPs in a claim
-		if g.unfit(addr) == "" && !refused(addr, g.anothers(i, addr)) {
+		if g.nodeIPProblem(addr) == "" && !refused(addr, g.ownershipConflict(i, addr)) {
 			out = append(out, addr)
 		}
 	}
-	for _, addr := range n.status() {
-		if !refused(addr, cmp.Or(g.unfit(addr), g.anothers(i, addr))) && !slices.Contains(out, addr) {
+	for _, addr := range n.limitedInternalIPs() {
+		if !refused(addr, cmp.Or(g.nodeIPProblem(addr), g.ownershipConflict(i, addr))) && !slices.Contains(out, addr) {
 			out = append(out, addr)
 		}
 	}
 	for _, addr := range n.ExternalIPs[:min(len(n.ExternalIPs), maxAddresses)] {
-		if !refused(addr, cmp.Or(g.unfit(addr), g.anothers(i, addr))) && !slices.Contains(out, addr) {
+		if !refused(addr, cmp.Or(g.nodeIPProblem(addr), g.ownershipConflict(i, addr))) && !slices.Contains(out, addr) {
 			out = append(out, addr)
 		}
 	}
@@ -276,12 +276,12 @@ func (g *granting) addresses(i int) []netip.Addr {
 
 // ownershipConflict describes the owner of addr if that is not node i, or returns "". Among the nodes that list an IP,
 // the local node wins, then the one with the best addressSource, then the oldest.
-func (g *granting) anothers(i int, addr netip.Addr) string {
-	all := g.inside(netip.PrefixFrom(addr, addr.BitLen()))
+func (g *grantBuilder) ownershipConflict(i int, addr netip.Addr) string {
+	all := g.nodeIPsIn(netip.PrefixFrom(addr, addr.BitLen()))
 	if len(all) == 0 {
 		return ""
 	}
-	owner := slices.MinFunc(all, func(a, b nodeAddress) int { return cmp.Compare(a.word, b.word) })
+	owner := slices.MinFunc(all, func(a, b nodeAddress) int { return cmp.Compare(a.source, b.source) })
 	for _, known := range all {
 		if g.nodes[known.node].Name == g.bounds.Self {
 			owner = known
@@ -290,27 +290,27 @@ func (g *granting) anothers(i int, addr netip.Addr) string {
 	switch {
 	case owner.node == i:
 		return ""
-	case owner.word == byClaim:
+	case owner.source == sourceClaimOnly:
 		return "it is the WireGuard endpoint of node " + g.nodes[owner.node].Name
 	}
 	return "it is the InternalIP of node " + g.nodes[owner.node].Name
 }
 
 // sourceOf returns where the node lists addr, which must be one of its underlay IPs.
-func (n Node) wordFor(addr netip.Addr) word {
+func (n Node) sourceOf(addr netip.Addr) addressSource {
 	claimed := slices.Contains(n.Reached, addr)
 	switch {
-	case claimed && !slices.Contains(n.status(), addr):
-		return byClaim
+	case claimed && !slices.Contains(n.limitedInternalIPs(), addr):
+		return sourceClaimOnly
 	case !claimed && slices.ContainsFunc(n.Reached, func(have netip.Addr) bool { return have.Is4() == addr.Is4() }):
-		return againstClaim
+		return sourceStatusContradicted
 	}
-	return byStatus
+	return sourceStatus
 }
 
 // nodeIPProblem returns why addr cannot be any node's IP, or "" if it can.
-func (g *granting) unfit(addr netip.Addr) string {
-	if holder, held := g.granted.holder(netip.PrefixFrom(addr, addr.BitLen())); held {
+func (g *grantBuilder) nodeIPProblem(addr netip.Addr) string {
+	if holder, held := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
@@ -323,18 +323,18 @@ func (g *granting) unfit(addr netip.Addr) string {
 }
 
 // grantedCIDR is a pod CIDR and the name of the node that owns it.
-type grant struct {
+type grantedCIDR struct {
 	cidr netip.Prefix
 	node string
 }
 
 // grantedCIDRs is a set of disjoint pod CIDRs, sorted by address.
-type grants struct {
-	held []grant
+type grantedCIDRs struct {
+	sorted []grantedCIDR
 }
 
-func (g *grants) search(addr netip.Addr) int {
-	i, _ := slices.BinarySearchFunc(g.held, addr, func(have grant, want netip.Addr) int {
+func (g *grantedCIDRs) insertionIndex(addr netip.Addr) int {
+	i, _ := slices.BinarySearchFunc(g.sorted, addr, func(have grantedCIDR, want netip.Addr) int {
 		return have.cidr.Addr().Compare(want)
 	})
 	return i
@@ -342,16 +342,16 @@ func (g *grants) search(addr netip.Addr) int {
 
 // findOverlap returns an entry that overlaps cidr. The entries are disjoint, so only the two next to cidr's first
 // address need checking.
-func (g *grants) holder(cidr netip.Prefix) (grant, bool) {
-	i := g.search(cidr.Addr())
+func (g *grantedCIDRs) findOverlap(cidr netip.Prefix) (grantedCIDR, bool) {
+	i := g.insertionIndex(cidr.Addr())
 	for _, near := range []int{i - 1, i} {
-		if near >= 0 && near < len(g.held) && g.held[near].cidr.Overlaps(cidr) {
-			return g.held[near], true
+		if near >= 0 && near < len(g.sorted) && g.sorted[near].cidr.Overlaps(cidr) {
+			return g.sorted[near], true
 		}
 	}
-	return grant{}, false
+	return grantedCIDR{}, false
 }
 
-func (g *grants) add(cidr netip.Prefix, node string) {
-	g.held = slices.Insert(g.held, g.search(cidr.Addr()), grant{cidr: cidr, node: node})
+func (g *grantedCIDRs) add(cidr netip.Prefix, node string) {
+	g.sorted = slices.Insert(g.sorted, g.insertionIndex(cidr.Addr()), grantedCIDR{cidr: cidr, node: node})
 }

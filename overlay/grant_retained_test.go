@@ -11,7 +11,7 @@ import (
 // TestGrantedCIDRSurvivesALaterGatewayOrDNSServer checks that a reserved address that appears inside a granted CIDR is
 // reported but does not revoke it, unless it is the API server's. A restarted agent computes the same from its cache.
 func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
-	before := Grant(bounded(), asking(), nil).Nodes
+	before := Grant(testBounds(), ungrantedCluster(), nil).Nodes
 	for _, tt := range []struct {
 		node, address, what string
 		before              []Node
@@ -23,9 +23,9 @@ func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 		{"b", "10.244.2.9", "this node's DNS server", nil, 1},
 		{"b", "10.244.2.9", APIServer, before, 1},
 	} {
-		b := bounded()
+		b := testBounds()
 		b.Reserved = append(b.Reserved, Reserve(netip.MustParseAddr(tt.address), tt.what))
-		g := Grant(b, asking(), tt.before)
+		g := Grant(b, ungrantedCluster(), tt.before)
 		if got := grantedTo(g, tt.node); len(got) != tt.want {
 			t.Errorf("%s at %s, granted before %t: got %v, want %d CIDRs", tt.what, tt.address, tt.before != nil, got, tt.want)
 		}
@@ -38,7 +38,7 @@ func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 func TestMeshAddressInNodeStatusDoesNotRefuseThePodCIDR(t *testing.T) {
 	mesh := kithtest.Addrs("10.244.1.1")
 	for _, self := range []string{"a", "b"} {
-		nodes := asking()
+		nodes := ungrantedCluster()
 		nodes[0].InternalIPs = slices.Concat(nodes[0].InternalIPs, mesh)
 		g := Grant(Bounds{Self: self}, nodes, nil)
 		if got := grantedTo(g, "a"); len(got) != 2 || slices.Contains(g.Nodes[0].Addresses, mesh[0]) {

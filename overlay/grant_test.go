@@ -15,8 +15,8 @@ import (
 )
 
 // ungrantedCluster returns the test cluster before Grant, with its pod CIDRs only requested.
-func asking() []Node {
-	nodes := cluster()
+func ungrantedCluster() []Node {
+	nodes := testCluster()
 	for i := range nodes {
 		nodes[i].UID = "u" + nodes[i].Name
 		nodes[i].Requested, nodes[i].PodCIDRs = nodes[i].PodCIDRs, nil
@@ -24,7 +24,7 @@ func asking() []Node {
 	return nodes
 }
 
-func bounded() Bounds {
+func testBounds() Bounds {
 	return Bounds{
 		Self: "a", Within: kithtest.Prefixes("10.244.0.0/16", "fd00:244::/48", "172.16.0.0/12"), Services: kithtest.Prefixes("10.96.0.0/12"),
 		Reserved: []Reserved{{netip.MustParsePrefix("172.20.0.1/32"), "this node's gateway"}},
@@ -32,7 +32,7 @@ func bounded() Bounds {
 }
 
 // newestNode returns node x, which is newer than the test cluster's nodes and requests cidrs.
-func newcomer(cidrs ...string) Node {
+func newestNode(cidrs ...string) Node {
 	return Node{Name: "x", UID: "ux", Created: time.Unix(99, 0), Requested: kithtest.Prefixes(cidrs...)}
 }
 
@@ -51,8 +51,8 @@ func grantedTo(g Grants, name string) []string {
 
 // TestGrantAcceptsCommonClusterLayouts checks that the address layouts of kubeadm, k3s and typical clouds are accepted
 // from every node's point of view.
-func TestHonestClusterIsRefusedNothing(t *testing.T) {
-	for name, of := range map[string]struct {
+func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
+	for name, tt := range map[string]struct {
 		cidrs, addresses []string
 		bounds           Bounds
 	}{
@@ -66,20 +66,20 @@ func TestHonestClusterIsRefusedNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []Node
-			for i, cidr := range of.cidrs {
+			for i, cidr := range tt.cidrs {
 				nodes = append(nodes, Node{
-					Name: fmt.Sprint("n", i), UID: fmt.Sprint(i), Requested: kithtest.Prefixes(cidr), InternalIPs: kithtest.Addrs(of.addresses[i]),
+					Name: fmt.Sprint("n", i), UID: fmt.Sprint(i), Requested: kithtest.Prefixes(cidr), InternalIPs: kithtest.Addrs(tt.addresses[i]),
 					ExternalIPs: kithtest.Addrs("198.51.100.1"), // shared, because all nodes are behind one NAT
 				})
 			}
 			for _, self := range nodes {
-				of.bounds.Self = self.Name
-				g := Grant(of.bounds, nodes, nil)
+				tt.bounds.Self = self.Name
+				g := Grant(tt.bounds, nodes, nil)
 				if len(g.Problems) > 0 {
 					t.Errorf("problems %v", g.Problems)
 				}
 				for i, n := range nodes {
-					if got := grantedTo(g, n.Name); !slices.Equal(got, of.cidrs[i:i+1]) {
+					if got := grantedTo(g, n.Name); !slices.Equal(got, tt.cidrs[i:i+1]) {
 						t.Errorf("node %s has %v", n.Name, got)
 					}
 					if got := g.Nodes[i]; !slices.Equal(got.Addresses, n.InternalIPs) || !slices.Equal(got.Stated, n.ExternalIPs) {
@@ -93,27 +93,27 @@ func TestHonestClusterIsRefusedNothing(t *testing.T) {
 
 // TestGrantRejectsInvalidPodCIDRs checks that an invalid or conflicting pod CIDR is rejected with a reason and a
 // remedy, and does not affect other nodes.
-func TestCIDRsRefused(t *testing.T) {
+func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 	for cidr, why := range map[string]string{
-		"0.0.0.0/0":             "0.0.0.0/8 are this host's own (RFC 1122); " + fixNode,
-		"::/0":                  "::/96 are loopback or unspecified; " + fixNode,
-		"2000::/3":              "it is larger than a /32; " + fixNode,
-		"8.0.0.0/7":             "it is larger than a /8; " + fixNode,
-		"127.0.0.0/24":          "127.0.0.0/8 are loopback; " + fixNode,
-		"169.254.169.254/32":    "169.254.0.0/16 are link-local; " + fixNode,
-		"fe80::/64":             "fe80::/10 are link-local; " + fixNode,
-		"239.0.0.0/24":          "224.0.0.0/3 are multicast or reserved; " + fixNode,
-		"::ffff:10.244.9.0/120": "::ffff:0.0.0.0/96 are IPv4 in IPv6; " + fixNode,
+		"0.0.0.0/0":             "0.0.0.0/8 are this host's own (RFC 1122); " + remedyRecreateNode,
+		"::/0":                  "::/96 are loopback or unspecified; " + remedyRecreateNode,
+		"2000::/3":              "it is larger than a /32; " + remedyRecreateNode,
+		"8.0.0.0/7":             "it is larger than a /8; " + remedyRecreateNode,
+		"127.0.0.0/24":          "127.0.0.0/8 are loopback; " + remedyRecreateNode,
+		"169.254.169.254/32":    "169.254.0.0/16 are link-local; " + remedyRecreateNode,
+		"fe80::/64":             "fe80::/10 are link-local; " + remedyRecreateNode,
+		"239.0.0.0/24":          "224.0.0.0/3 are multicast or reserved; " + remedyRecreateNode,
+		"::ffff:10.244.9.0/120": "::ffff:0.0.0.0/96 are IPv4 in IPv6; " + remedyRecreateNode,
 		"8.8.8.0/24":            "it is outside the cluster's pod ranges [10.244.0.0/16 fd00:244::/48 172.16.0.0/12]; delete the Node, or add the range to podCIDRs of Kith's configuration",
-		"10.244.2.128/25":       "node b already has 10.244.2.0/24; " + fixNode,
-		"10.244.0.0/16":         "node a already has 10.244.1.0/24; " + fixNode,
-		"172.18.0.0/16":         "it covers address 172.18.0.1 of node a; " + fixRange,
-		"172.18.0.3/32":         "it covers address 172.18.0.3 of node c; " + fixRange,
-		"172.20.0.0/24":         "it covers 172.20.0.1, this node's gateway; " + fixRange,
+		"10.244.2.128/25":       "node b already has 10.244.2.0/24; " + remedyRecreateNode,
+		"10.244.0.0/16":         "node a already has 10.244.1.0/24; " + remedyRecreateNode,
+		"172.18.0.0/16":         "it covers address 172.18.0.1 of node a; " + remedyChangePodRange,
+		"172.18.0.3/32":         "it covers address 172.18.0.3 of node c; " + remedyChangePodRange,
+		"172.20.0.0/24":         "it covers 172.20.0.1, this node's gateway; " + remedyChangePodRange,
 	} {
 		t.Run(cidr, func(t *testing.T) {
-			want := Grant(bounded(), asking(), nil)
-			g := Grant(bounded(), append(asking(), newcomer(cidr)), want.Nodes)
+			want := Grant(testBounds(), ungrantedCluster(), nil)
+			g := Grant(testBounds(), append(ungrantedCluster(), newestNode(cidr)), want.Nodes)
 			if len(g.Problems) != 1 || g.Problems[0].Node != "x" || g.Problems[0].Detail != "pod CIDR "+netip.MustParsePrefix(cidr).String()+" refused: "+why {
 				t.Errorf("problems %v, want %s", g.Problems, why)
 			}
@@ -125,7 +125,7 @@ func TestCIDRsRefused(t *testing.T) {
 			}
 		})
 	}
-	g := Grant(Bounds{Self: "a", Services: kithtest.Prefixes("10.96.0.0/12")}, append(asking(), newcomer("10.96.0.10/32", "10.7.0.0/24")), nil)
+	g := Grant(Bounds{Self: "a", Services: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
 	if got := grantedTo(g, "x"); !slices.Equal(got, []string{"10.7.0.0/24"}) {
 		t.Errorf("beside a Service's address it has %v", got)
 	}
@@ -133,10 +133,10 @@ func TestCIDRsRefused(t *testing.T) {
 
 // TestContestedCIDRGoesToPreviousOwnerThenOldest checks that of two overlapping CIDRs, the previously granted one wins,
 // then the older node's, then that of the lower name.
-func TestOldestKeeps(t *testing.T) {
-	first, second := newcomer("10.244.9.0/24"), newcomer("10.244.9.0/25")
+func TestContestedCIDRGoesToPreviousOwnerThenOldest(t *testing.T) {
+	first, second := newestNode("10.244.9.0/24"), newestNode("10.244.9.0/25")
 	second.Name, second.UID = "y", "uy"
-	for name, of := range map[string]struct {
+	for name, tt := range map[string]struct {
 		x, y   time.Time
 		before []Node
 		want   string
@@ -148,10 +148,10 @@ func TestOldestKeeps(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, y := first, second
-			x.Created, y.Created = of.x, of.y
-			g := Grant(bounded(), append(asking(), x, y), of.before)
+			x.Created, y.Created = tt.x, tt.y
+			g := Grant(testBounds(), append(ungrantedCluster(), x, y), tt.before)
 			for _, n := range []string{"x", "y"} {
-				if has := len(grantedTo(g, n)) == 1; has != (n == of.want) {
+				if has := len(grantedTo(g, n)) == 1; has != (n == tt.want) {
 					t.Errorf("node %s has %v", n, grantedTo(g, n))
 				}
 			}
@@ -161,12 +161,12 @@ func TestOldestKeeps(t *testing.T) {
 
 // TestNodeIPCannotRevokeGrantedCIDR checks that even an older node cannot revoke another's granted CIDR by listing an
 // IP in it. Without a previous grant, a CIDR that covers an older node's IP is rejected.
-func TestAddressTakesNoCIDR(t *testing.T) {
-	before := Grant(bounded(), asking(), nil).Nodes
-	liar := asking()
-	liar[1].InternalIPs = append(liar[1].InternalIPs, kithtest.Addrs("10.244.3.7", "10.244.1.9")...)
+func TestNodeIPCannotRevokeGrantedCIDR(t *testing.T) {
+	before := Grant(testBounds(), ungrantedCluster(), nil).Nodes
+	malicious := ungrantedCluster()
+	malicious[1].InternalIPs = append(malicious[1].InternalIPs, kithtest.Addrs("10.244.3.7", "10.244.1.9")...)
 	for name, before := range map[string][]Node{"known": before, "a first look": nil} {
-		g := Grant(bounded(), liar, before)
+		g := Grant(testBounds(), malicious, before)
 		// Without a previous grant there is no way to tell which came first, so the older node's IP wins.
 		want := 2
 		if before == nil {
@@ -186,8 +186,8 @@ func TestAddressTakesNoCIDR(t *testing.T) {
 
 // TestCIDRCoveringLocalNodeIPIsRejected checks that a CIDR that covers the local node's IP is rejected, even if the
 // local node is newer or the CIDR was granted before.
-func TestOwnAddressKeepsOut(t *testing.T) {
-	nodes := asking()
+func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
+	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = kithtest.Addrs("10.244.2.9")
 	for _, before := range [][]Node{nil, {{Name: "b", UID: "ub", PodCIDRs: kithtest.Prefixes("10.244.2.0/24")}}} {
 		if got := grantedTo(Grant(Bounds{Self: "c"}, nodes, before), "b"); len(got) != 1 {
@@ -201,10 +201,10 @@ func TestOwnAddressKeepsOut(t *testing.T) {
 
 // TestClaimOnlyAddressIsProtected checks that an IP that appears only in a node's claim belongs to that node: no pod
 // CIDR may cover it, and a newer node cannot take it through its claim or status.
-func TestClaimedAddressIsItsNodes(t *testing.T) {
+func TestClaimOnlyAddressIsProtected(t *testing.T) {
 	second := kithtest.Addrs("10.50.0.2")
 	nodes := func(change func(*Node)) []Node {
-		out := append(asking(), newcomer())
+		out := append(ungrantedCluster(), newestNode())
 		out[1].Reached = second
 		out[3].InternalIPs = kithtest.Addrs("172.18.0.9")
 		change(&out[3])
@@ -215,7 +215,7 @@ func TestClaimedAddressIsItsNodes(t *testing.T) {
 		change func(*Node)
 		want   string
 	}{
-		"a pod CIDR":    {func(x *Node) { x.Requested = kithtest.Prefixes("10.50.0.0/24") }, "pod CIDR 10.50.0.0/24 refused: it covers address 10.50.0.2 of node b; " + fixRange},
+		"a pod CIDR":    {func(x *Node) { x.Requested = kithtest.Prefixes("10.50.0.0/24") }, "pod CIDR 10.50.0.0/24 refused: it covers address 10.50.0.2 of node b; " + remedyChangePodRange},
 		"another claim": {func(x *Node) { x.Reached = second }, refused},
 		"a status against itself": {func(x *Node) {
 			x.InternalIPs, x.Reached = append(x.InternalIPs, second...), kithtest.Addrs("172.18.0.9")
@@ -240,13 +240,13 @@ func TestClaimedAddressIsItsNodes(t *testing.T) {
 
 // TestGrantRejectsPodServiceAndForeignIPs checks that a node address is rejected if it is a pod IP, a Service IP or
 // another node's IP.
-func TestAddressesRefused(t *testing.T) {
-	nodes := asking()
+func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
+	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = append(nodes[2].InternalIPs, kithtest.Addrs("10.244.2.5", "fd00:244:0:2::5", "172.18.0.2", "10.96.0.1", "127.0.0.1")...)
 	// Compute reports the unusable IPs in a claim
 	nodes[2].Reached = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1")
 	nodes[1].ExternalIPs = kithtest.Addrs("198.51.100.1", "172.18.0.3", "198.51.100.1")
-	g := Grant(bounded(), nodes, Grant(bounded(), asking(), nil).Nodes)
+	g := Grant(testBounds(), nodes, Grant(testBounds(), ungrantedCluster(), nil).Nodes)
 	for i, want := range [][]netip.Addr{kithtest.Addrs("172.18.0.1"), kithtest.Addrs("172.18.0.2", "198.51.100.1"), kithtest.Addrs("172.18.0.3")} {
 		if got := slices.Concat(g.Nodes[i].Addresses, g.Nodes[i].Stated); !slices.Equal(got, want) {
 			t.Errorf("node %s is known by %v, want %v", g.Nodes[i].Name, got, want)
@@ -263,7 +263,7 @@ func TestAddressesRefused(t *testing.T) {
 	if diff := cmp.Diff(want, g.Problems); diff != "" {
 		t.Error(diff)
 	}
-	nodes = asking()
+	nodes = ungrantedCluster()
 	nodes[0].InternalIPs = append(nodes[0].InternalIPs, kithtest.Addrs("172.18.0.3")...)
 	if g := Grant(Bounds{Self: "c"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) {
 		t.Errorf("a node loses its own address: %v", g.Nodes[2].Addresses)
@@ -276,9 +276,9 @@ func TestAddressesRefused(t *testing.T) {
 
 // TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes in Addresses only if the agent's claim
 // or interface list has it, and otherwise in Stated. Any client that may write the status could forge the rest.
-func TestOnlyTheAgentVouches(t *testing.T) {
+func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
-	for name, c := range map[string]struct{ reached, own, vouched, stated []netip.Addr }{
+	for name, c := range map[string]struct{ claimIPs, interfaceIPs, wantConfirmed, wantStatusOnly []netip.Addr }{
 		"an agent's claim and interfaces":     {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "198.51.100.7")},
 		"a claim alone":                       {kithtest.Addrs("172.18.0.3"), nil, kithtest.Addrs("172.18.0.3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3", "198.51.100.7")},
 		"interfaces alone":                    {nil, kithtest.Addrs("172.19.0.3"), kithtest.Addrs("172.19.0.3"), kithtest.Addrs("203.0.113.9", "172.18.0.3", "fc00::3", "198.51.100.7")},
@@ -286,9 +286,9 @@ func TestOnlyTheAgentVouches(t *testing.T) {
 		"no agent: the first of each family":  {nil, nil, kithtest.Addrs("203.0.113.9", "fc00::3"), kithtest.Addrs("172.18.0.3", "172.19.0.3", "198.51.100.7")},
 		"a public address that it really has": {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("198.51.100.7"), kithtest.Addrs("172.18.0.3", "198.51.100.7"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3")},
 	} {
-		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), Reached: c.reached, Own: c.own}
+		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), Reached: c.claimIPs, Own: c.interfaceIPs}
 		got := Grant(Bounds{Self: "a"}, []Node{n}, nil).Nodes[0]
-		if !slices.Equal(got.Addresses, c.vouched) || !slices.Equal(got.Stated, c.stated) {
+		if !slices.Equal(got.Addresses, c.wantConfirmed) || !slices.Equal(got.Stated, c.wantStatusOnly) {
 			t.Errorf("%s: vouched for %v, stated %v", name, got.Addresses, got.Stated)
 		}
 	}
@@ -296,7 +296,7 @@ func TestOnlyTheAgentVouches(t *testing.T) {
 
 // TestAddressesAnnotationRoundTrips checks that the annotation preserves the IPs found on interfaces, and that a
 // malformed value yields none.
-func TestAddressesRoundTrip(t *testing.T) {
+func TestAddressesAnnotationRoundTrips(t *testing.T) {
 	n := Node{InternalIPs: kithtest.Addrs("172.18.0.3", "fc00::3", "172.18.0.3", "203.0.113.9"), ExternalIPs: kithtest.Addrs("198.51.100.7")}
 	want := kithtest.Addrs("172.18.0.3", "fc00::3", "198.51.100.7")
 	got, err := ParseAddresses(FormatAddresses(n.Found(kithtest.Addrs("198.51.100.7", "10.244.1.1", "fc00::3", "172.18.0.3"))))
@@ -326,8 +326,8 @@ func TestGrantsAreDisjoint(t *testing.T) {
 			}
 			nodes = append(nodes, n)
 		}
-		before := Grant(bounded(), nodes[:3], nil).Nodes
-		g := Grant(bounded(), nodes, before)
+		before := Grant(testBounds(), nodes[:3], nil).Nodes
+		g := Grant(testBounds(), nodes, before)
 		var held []netip.Prefix
 		for _, n := range g.Nodes {
 			for _, cidr := range n.PodCIDRs {
@@ -345,7 +345,7 @@ func TestGrantsAreDisjoint(t *testing.T) {
 			}
 		}
 		r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-		if diff := cmp.Diff(g, Grant(bounded(), nodes, before), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
+		if diff := cmp.Diff(g, Grant(testBounds(), nodes, before), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
 			t.Fatalf("the order matters: %s", diff)
 		}
 	}

@@ -83,12 +83,12 @@ const maxAddresses = 8
 // Underlay returns the IPs at which other nodes try to reach n: first those in its claim, which may be on a network
 // that its status does not list, then its InternalIPs.
 func (n Node) Underlay() []netip.Addr {
-	others := slices.DeleteFunc(slices.Clone(n.status()), func(addr netip.Addr) bool { return slices.Contains(n.Reached, addr) })
+	others := slices.DeleteFunc(slices.Clone(n.limitedInternalIPs()), func(addr netip.Addr) bool { return slices.Contains(n.Reached, addr) })
 	return slices.Concat(n.Reached, others)
 }
 
 // limitedInternalIPs returns at most maxAddresses InternalIPs, because a kubelet can list any number.
-func (n Node) status() []netip.Addr {
+func (n Node) limitedInternalIPs() []netip.Addr {
 	return n.InternalIPs[:min(len(n.InternalIPs), maxAddresses)]
 }
 

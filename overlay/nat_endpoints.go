@@ -14,7 +14,7 @@ import (
 const NATEndpointsAnnotation = "kith.network/nat-endpoints"
 
 // maxNATEndpointsBytes limits the annotation to half of the size that the API server allows for all annotations.
-const maxNATEndpoints = 128 << 10
+const maxNATEndpointsBytes = 128 << 10
 
 // NATEndpoints are the source endpoints that a hub observes for the nodes of other sites, by node name and lane. They
 // are candidates for NAT hole punching. They need no signature, because only the named node can complete a handshake
@@ -27,7 +27,7 @@ func (e NATEndpoints) String() string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(e)) {
 		line := fmt.Sprintf("%s %s %s\n", name, e[name][0], e[name][1])
-		if b.Len()+len(line) > maxNATEndpoints {
+		if b.Len()+len(line) > maxNATEndpointsBytes {
 			break
 		}
 		b.WriteString(line)
@@ -39,7 +39,7 @@ func (e NATEndpoints) String() string {
 // text exceeds the size limit.
 func ParseNATEndpoints(text string) NATEndpoints {
 	out := NATEndpoints{}
-	if len(text) > maxNATEndpoints {
+	if len(text) > maxNATEndpointsBytes {
 		return out
 	}
 	for line := range strings.Lines(text) {

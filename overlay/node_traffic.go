@@ -20,7 +20,7 @@ func (r Routing) NodeTraffic(nodes []Node) string {
 	switch {
 	case r.EncryptNodes:
 		return FromAllNodes
-	case multiSite(nodes):
+	case hasMultipleSites(nodes):
 		return FromOtherSites
 	}
 	return ""
@@ -44,10 +44,10 @@ func (n Node) Vouched() []netip.Addr {
 }
 
 // addressClaimants maps each node IP to the nodes that list it in their claim, annotation or status, oldest first.
-func (c *computation) addressClaimants() map[netip.Addr][]string {
+func (c *meshBuilder) addressClaimants() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
 	for _, n := range c.nodes {
-		for _, addr := range slices.Concat(n.Vouched(), n.status(), n.ExternalIPs[:min(len(n.ExternalIPs), maxAddresses)]) {
+		for _, addr := range slices.Concat(n.Vouched(), n.limitedInternalIPs(), n.ExternalIPs[:min(len(n.ExternalIPs), maxAddresses)]) {
 			if !slices.Contains(all[addr], n.Name) {
 				all[addr] = append(all[addr], n.Name)
 			}
@@ -58,31 +58,33 @@ func (c *computation) addressClaimants() map[netip.Addr][]string {
 
 // addNodeIPRoutes adds routes for another node's IPs, and returns those that its peer may have as allowed IPs. The
 // routes do not depend on the peer: without one, the device drops the packets.
-func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
-	if c.claimants == nil {
+func (c *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
+	if c.ipClaimants == nil {
 		return nil
 	}
 	table := c.nodeTable(n)
 	for _, addr := range n.Vouched() {
 		inServices := slices.ContainsFunc(c.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
-		if c.unfit(addr) != "" || inServices {
+		if c.endpointIPProblem(addr) != "" || inServices {
 			continue // Grant reports this as a problem
 		}
 		if !c.routing.inNodeCIDRs(addr) {
 			c.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, c.routing.NodeCIDRs)
 			continue
 		}
-		claimants := c.claimants[addr]
+		claimants := c.ipClaimants[addr]
 		if len(claimants) > 1 {
 			c.problems.add(DuplicateAddress, claimants[1], "address %s also belongs to node %s", addr, claimants[0])
 		}
 		if slices.Contains(claimants, c.local.Name) {
 			continue
 		}
-		if len(claimants) == 1 || c.holds(n, addr) {
-			allowed = append(allowed, single(addr))
+		if len(claimants) == 1 || c.peerHasAllowedIP(n, addr) {
+			allowed = append(allowed, hostPrefix(addr))
 			c.mesh.NodeAddresses = append(c.mesh.NodeAddresses, addr)
-		} else if slices.ContainsFunc(c.nodes, func(other Node) bool { return slices.Contains(claimants, other.Name) && c.holds(&other, addr) }) {
+		} else if slices.ContainsFunc(c.nodes, func(other Node) bool {
+			return slices.Contains(claimants, other.Name) && c.peerHasAllowedIP(&other, addr)
+		}) {
 			continue
 		}
 		if table != 0 {
@@ -93,9 +95,9 @@ func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 }
 
 // nodeTable returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
-func (c *computation) nodeTable(n *Node) int {
-	table := advertisedTable(c.sites, c.advertised, n)
-	if table == 0 && c.advertised == FromAllNodes && n.SigningKey != "" {
+func (c *meshBuilder) nodeTable(n *Node) int {
+	table := advertisedTable(c.sites, c.advertisedTraffic, n)
+	if table == 0 && c.advertisedTraffic == FromAllNodes && n.SigningKey != "" {
 		c.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
 	if c.routing.TunnelClosed && !c.routing.Current.routesNodeTraffic() {
@@ -152,25 +154,25 @@ func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all,
 	return all, sameSite
 }
 
-func (c *computation) addNodeRoute(n *Node, addr netip.Addr, table int) {
+func (c *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
 	if what := c.reservedAs(addr); what != "" {
 		c.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
 		return
 	}
-	i := slices.IndexFunc(c.vouched, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.routing.inNodeCIDRs(own) })
+	i := slices.IndexFunc(c.confirmedIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.routing.inNodeCIDRs(own) })
 	// A route can already exist only if several nodes list the IP.
-	if i < 0 || len(c.claimants[addr]) > 1 && slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.CIDR == single(addr) }) {
+	if i < 0 || len(c.ipClaimants[addr]) > 1 && slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
 		return
 	}
-	c.addRoute(n, Route{CIDR: single(addr), Src: c.vouched[i], Table: table})
-	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: single(addr), Table: table})
+	c.addRoute(n, Route{CIDR: hostPrefix(addr), Src: c.confirmedIPs[i], Table: table})
+	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: hostPrefix(addr), Table: table})
 }
 
 // peerHasAllowedIP reports whether n's peer currently has addr as an allowed IP in the kernel.
-func (c *computation) holds(n *Node, addr netip.Addr) bool {
+func (c *meshBuilder) peerHasAllowedIP(n *Node, addr netip.Addr) bool {
 	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(c.routing.Current.Lanes[:], func(l Lane) bool {
 		return slices.ContainsFunc(l.Peers, func(p Peer) bool {
-			return slices.Contains(p.AllowedIPs, single(addr)) && slices.Contains(p.AllowedIPs, n.PodCIDRs[0])
+			return slices.Contains(p.AllowedIPs, hostPrefix(addr)) && slices.Contains(p.AllowedIPs, n.PodCIDRs[0])
 		})
 	})
 }
@@ -182,7 +184,7 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 // reservedAs describes the reserved use of addr, such as a DNS server, that forbids routing it to a node, or returns
 // "". The API server is excepted, because it often runs on a node and its port is exempt from the tunnel. Nothing is
 // reserved if the operator has set NodeCIDRs, which confirms that those ranges contain only nodes.
-func (c *computation) reservedAs(addr netip.Addr) string {
+func (c *meshBuilder) reservedAs(addr netip.Addr) string {
 	for _, r := range c.routing.Bounds.Reserved {
 		if len(c.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
 			return r.What
@@ -196,8 +198,8 @@ func (c *computation) reservedAs(addr netip.Addr) string {
 func (r Routing) ExemptSources(own []netip.Addr) []netip.Prefix {
 	out := slices.Clone(r.VirtualIPs)
 	for _, addr := range own {
-		if !r.inNodeCIDRs(addr) && !slices.Contains(out, single(addr)) {
-			out = append(out, single(addr))
+		if !r.inNodeCIDRs(addr) && !slices.Contains(out, hostPrefix(addr)) {
+			out = append(out, hostPrefix(addr))
 		}
 	}
 	return out

@@ -14,8 +14,8 @@ import (
 )
 
 // encryptingCluster returns the test cluster after every agent has advertised encryptNodes.
-func encrypting() []Node {
-	nodes := cluster()
+func encryptingCluster() []Node {
+	nodes := testCluster()
 	for i := range nodes {
 		nodes[i].Own, nodes[i].SigningKey, nodes[i].NodeTraffic = nodes[i].InternalIPs, "key", FromAllNodes
 	}
@@ -24,7 +24,7 @@ func encrypting() []Node {
 
 // threeSites returns the test cluster with each node in its own site, and b as the hub.
 func threeSites() []Node {
-	nodes := encrypting()
+	nodes := encryptingCluster()
 	for i := range nodes {
 		nodes[i].Labels, nodes[i].NodeTraffic = map[string]string{SiteLabel: nodes[i].Name}, FromOtherSites
 	}
@@ -32,16 +32,16 @@ func threeSites() []Node {
 	return nodes
 }
 
-func routed(r Routing, nodes []Node, paths map[string]Path) (Mesh, []Problem) {
-	l := local()
+func computeWithRouting(r Routing, nodes []Node, paths map[string]Path) (Mesh, []Problem) {
+	l := testLocal()
 	r.ExemptPorts, r.GossipPort = []uint16{6443}, 7950
 	l.Routing = &r
-	return Compute(l, nodes, claims(nodes), paths)
+	return Compute(l, nodes, claimsFor(nodes), paths)
 }
 
 // tableAndPeer returns the routing table for an address and the peer that has it as an allowed IP, as in "7952 c".
-func treatment(m Mesh, address string) string {
-	cidr, table, peer := single(netip.MustParseAddr(address)), 0, "nobody"
+func tableAndPeer(m Mesh, address string) string {
+	cidr, table, peer := hostPrefix(netip.MustParseAddr(address)), 0, "nobody"
 	for _, r := range m.Routes {
 		if r.CIDR == cidr && slices.Contains(m.Fallbacks, Fallback{CIDR: cidr, Table: r.Table}) {
 			table += r.Table
@@ -55,10 +55,10 @@ func treatment(m Mesh, address string) string {
 	return fmt.Sprint(table, " ", peer)
 }
 
-func TestNodeAddresses(t *testing.T) {
+func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 	const address = "172.18.0.3" // node c's IP
 	on := Routing{EncryptNodes: true}
-	established, _ := routed(on, encrypting(), nil)
+	established, _ := computeWithRouting(on, encryptingCluster(), nil)
 	dns := Bounds{Reserved: []Reserved{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
 	steal := func(n []Node) { n[1].Own = append(n[1].Own, n[2].Own...) }
 	for _, tt := range []struct {
@@ -84,10 +84,10 @@ func TestNodeAddresses(t *testing.T) {
 		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{Services: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			nodes := encrypting()
+			nodes := encryptingCluster()
 			tt.change(nodes)
-			m, problems := routed(tt.routing, nodes, nil)
-			if got := treatment(m, address); got != tt.want {
+			m, problems := computeWithRouting(tt.routing, nodes, nil)
+			if got := tableAndPeer(m, address); got != tt.want {
 				t.Errorf("table and peer: %s, want %s", got, tt.want)
 			}
 			if len(problems) > 1 || (len(problems) == 1) != (tt.problem != "") || tt.problem != "" && problems[0].Kind != tt.problem {
@@ -98,10 +98,10 @@ func TestNodeAddresses(t *testing.T) {
 }
 
 func TestNodeRouteOutlivesItsPeer(t *testing.T) {
-	l, nodes := local(), encrypting()
+	l, nodes := testLocal(), encryptingCluster()
 	l.Routing = &Routing{EncryptNodes: true}
-	m, _ := Compute(l, nodes, claims(nodes[:2]), nil)
-	if got := treatment(m, "172.18.0.3"); got != "7952 nobody" {
+	m, _ := Compute(l, nodes, claimsFor(nodes[:2]), nil)
+	if got := tableAndPeer(m, "172.18.0.3"); got != "7952 nobody" {
 		t.Errorf("without a claim: %s, want a route into the tunnel and no peer", got)
 	}
 }
@@ -115,14 +115,14 @@ func TestSourcePortsAreNotExempt(t *testing.T) {
 	}
 }
 
-func TestPlansForSites(t *testing.T) {
-	plain := mesh(t, cluster(), claims(cluster()))
+func TestMultiSitePlansMatchGolden(t *testing.T) {
+	plain := mustCompute(t, testCluster(), claimsFor(testCluster()))
 	nodes := threeSites()
 	sites := NewSites("a", nodes)
 	relayed := netip.AddrPortFrom(sites.RelayAddress(sites.Hubs[0], "c"), 51820)
-	want, problems := routed(Routing{VirtualIPs: kithtest.Prefixes("172.18.0.100/32")}, nodes, map[string]Path{
-		"b": {Endpoints: [2]netip.AddrPort{sites.Hubs[0].Endpoint, onLane(sites.Hubs[0].Endpoint, 1)}},
-		"c": {Endpoints: [2]netip.AddrPort{relayed, onLane(relayed, 1)}},
+	want, problems := computeWithRouting(Routing{VirtualIPs: kithtest.Prefixes("172.18.0.100/32")}, nodes, map[string]Path{
+		"b": {Endpoints: [2]netip.AddrPort{sites.Hubs[0].Endpoint, withLanePort(sites.Hubs[0].Endpoint, 1)}},
+		"c": {Endpoints: [2]netip.AddrPort{relayed, withLanePort(relayed, 1)}},
 	})
 	if len(problems) > 0 || sites.Via(relayed) != "b" {
 		t.Errorf("problems: %v; the relay is %q", problems, sites.Via(relayed))
@@ -133,23 +133,23 @@ func TestPlansForSites(t *testing.T) {
 	}
 }
 
-func TestMigration(t *testing.T) {
+func TestMigrationSkipsUnmigratedNodes(t *testing.T) {
 	migration := Routing{Migration: Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"b", "c"}}}
-	nodes := cluster()
+	nodes := testCluster()
 	nodes[1].SigningKey = "key"
-	m, problems := routed(migration, nodes, nil)
+	m, problems := computeWithRouting(migration, nodes, nil)
 	if len(problems) != 1 || problems[0].Kind != NotMigrated || problems[0].Node != "c" || len(m.Lanes[0].Peers) != 1 {
 		t.Errorf("problems %v and peers %v, want only c not migrated", problems, m.Lanes[0].Peers)
 	}
-	kithtest.Golden(t, "testdata/migration.txt", Diff(Mesh{}, m).String()+"\n"+Diff(m, mesh(t, nodes, claims(nodes))).String())
+	kithtest.Golden(t, "testdata/migration.txt", Diff(Mesh{}, m).String()+"\n"+Diff(m, mustCompute(t, nodes, claimsFor(nodes))).String())
 
 	migration.Migration.Nodes = []string{"b"}
-	if m, _ = routed(migration, nodes, nil); len(m.Routes) != 4 {
+	if m, _ = computeWithRouting(migration, nodes, nil); len(m.Routes) != 4 {
 		t.Errorf("routes %v: a node that is not listed must be routed into the tunnel", m.Routes)
 	}
 }
 
-func TestHubEndpoints(t *testing.T) {
+func TestHubEndpointsAreValidated(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "", "192.0.2.7": "192.0.2.7:51820", " 192.0.2.7:4000\n": "192.0.2.7:4000", "2001:db8::1": "[2001:db8::1]:51820",
 		"hub.example.com": "last", "192.0.2.300": "last", "127.0.0.1": "last", "192.0.2.7:65535": "last", "192.0.2.7:0": "last", "248.0.0.1": "last",
@@ -188,7 +188,7 @@ func TestRelayAddressesAreStable(t *testing.T) {
 	for i := range 5000 {
 		nodes = append(nodes, Node{Name: fmt.Sprintf("ip-%x", uint32(i)*2654435761), Created: nodes[len(nodes)-1].Created.Add(1)})
 	}
-	older, all := NewSites("a", nodes[:2500]), NewSites("c", slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return byAge(b, a) }))
+	older, all := NewSites("a", nodes[:2500]), NewSites("c", slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return compareByAge(b, a) }))
 	seen := map[netip.Addr]bool{}
 	for i, n := range nodes {
 		address := all.RelayAddress(all.Hubs[0], n.Name)
@@ -208,7 +208,7 @@ func FuzzNATEndpoints(f *testing.F) {
 				t.Fatalf("%s has the endpoints %s", name, at)
 			}
 		}
-		if again := ParseNATEndpoints(parsed.String()); len(text) < maxNATEndpoints/2 && !maps.Equal(parsed, again) {
+		if again := ParseNATEndpoints(parsed.String()); len(text) < maxNATEndpointsBytes/2 && !maps.Equal(parsed, again) {
 			t.Fatalf("%v became %v", parsed, again)
 		}
 	})
@@ -225,7 +225,7 @@ func TestPrivilegedSourcePortsAreNotExempt(t *testing.T) {
 
 func TestRulesPrecedeForeignRules(t *testing.T) {
 	for foreign, want := range map[int]string{0: "70-74", 9: "70-74", 10: "5-9", 64: "55-59", 65: "60-64", 69: "60-64", 70: "65-69", 74: "65-69", 75: "70-74"} {
-		m, _ := routed(Routing{EncryptNodes: true, FirstForeignRule: map[Family]int{IPv4: foreign}}, encrypting(), nil)
+		m, _ := computeWithRouting(Routing{EncryptNodes: true, FirstForeignRule: map[Family]int{IPv4: foreign}}, encryptingCluster(), nil)
 		var priorities []int
 		for _, r := range m.Rules {
 			if r.Family == IPv4 {
@@ -239,7 +239,7 @@ func TestRulesPrecedeForeignRules(t *testing.T) {
 }
 
 func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
-	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
+	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
 	for name, tt := range map[string]struct {
 		current Mesh
 		want    string
@@ -250,8 +250,8 @@ func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
 		"after the routes were flushed": {Mesh{Rules: established.Rules}, "7952 c"},
 		"after the rules were flushed":  {Mesh{Fallbacks: established.Fallbacks}, "7952 c"},
 	} {
-		m, _ := routed(Routing{EncryptNodes: true, TunnelClosed: true, Current: tt.current}, encrypting(), nil)
-		if got := treatment(m, "172.18.0.3"); got != tt.want {
+		m, _ := computeWithRouting(Routing{EncryptNodes: true, TunnelClosed: true, Current: tt.current}, encryptingCluster(), nil)
+		if got := tableAndPeer(m, "172.18.0.3"); got != tt.want {
 			t.Errorf("%s: got table and peer %s, want %s", name, got, tt.want)
 		}
 	}
@@ -259,16 +259,16 @@ func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
 
 func TestGuardCoversRoutedAndAdvertisedAddresses(t *testing.T) {
 	const address = "172.18.0.3" // node c's IP
-	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
-	withdrawn := encrypting()
+	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
+	withdrawn := encryptingCluster()
 	withdrawn[2].NodeTraffic = ""
 	for name, tt := range map[string]struct {
 		nodes             []Node
 		mesh              Mesh
 		guarded, sameSite bool
 	}{
-		"routed and advertised": {encrypting(), established, true, true},
-		"not routed yet":        {encrypting(), Mesh{}, false, false},
+		"routed and advertised": {encryptingCluster(), established, true, true},
+		"not routed yet":        {encryptingCluster(), Mesh{}, false, false},
 		"no longer advertised":  {withdrawn, established, false, false},
 		"in another site":       {threeSites(), established, true, false},
 	} {

@@ -135,7 +135,7 @@ func (s SetUp) String() string         { return s.On.String() + "device up" }
 func (s AddAddress) String() string    { return s.On.String() + "address add " + s.Addr.String() }
 func (s RemoveAddress) String() string { return s.On.String() + "address remove " + s.Addr.String() }
 func (s RemoveRoute) String() string {
-	return s.On.String() + "route remove " + s.CIDR.String() + inTable(s.Table)
+	return s.On.String() + "route remove " + s.CIDR.String() + tableSuffix(s.Table)
 }
 func (s AddUnreachable) String() string {
 	return "unreachable add " + s.CIDR.String()
@@ -150,17 +150,17 @@ func (s SetRoute) String() string {
 	if s.Route.Src.IsValid() {
 		src = s.Route.Src.String()
 	}
-	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + inTable(s.Route.Table)
+	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + tableSuffix(s.Route.Table)
 }
 
-func (s AddFallback) String() string { return "fallback add " + s.CIDR.String() + inTable(s.Table) }
+func (s AddFallback) String() string { return "fallback add " + s.CIDR.String() + tableSuffix(s.Table) }
 func (s RemoveFallback) String() string {
-	return "fallback remove " + s.CIDR.String() + inTable(s.Table)
+	return "fallback remove " + s.CIDR.String() + tableSuffix(s.Table)
 }
 func (s AddRule) String() string    { return "rule add " + s.Rule.String() }
 func (s RemoveRule) String() string { return "rule remove " + s.Rule.String() }
 
-func inTable(table int) string {
+func tableSuffix(table int) string {
 	if table == 0 {
 		return ""
 	}

@@ -9,8 +9,8 @@ import (
 )
 
 // TestDiffMatchesGoldenPlans compares the plan for each kind of change with its golden file.
-func TestPlans(t *testing.T) {
-	base := func(t *testing.T) Mesh { return mesh(t, cluster(), claims(cluster())) }
+func TestDiffMatchesGoldenPlans(t *testing.T) {
+	base := func(t *testing.T) Mesh { return mustCompute(t, testCluster(), claimsFor(testCluster())) }
 	for _, test := range []struct {
 		name   string
 		change func(nodes []Node) []Node
@@ -34,12 +34,12 @@ func TestPlans(t *testing.T) {
 			m.Routes = append(m.Routes, second)
 		}},
 		{name: "preshared-key-agreed", have: func(m *Mesh) { m.Lanes[1].Peers[0].Preshared = Preshared{1} }},
-		{name: "own-key-changed", have: func(m *Mesh) { m.Lanes[1].Key = key('O') }},
+		{name: "own-key-changed", have: func(m *Mesh) { m.Lanes[1].Key = letterKey('O') }},
 		{name: "node-added", change: func(n []Node) []Node {
 			return append(n, Node{Name: "d", Created: n[2].Created, PodCIDRs: kithtest.Prefixes("10.244.4.0/24"), InternalIPs: kithtest.Addrs("172.18.0.4")})
 		}},
 		{name: "node-removed", change: func(n []Node) []Node { return n[:2] }},
-		{name: "key-changed", claim: func(b *claim.Claim) { b.Keys = keys('n') }},
+		{name: "key-changed", claim: func(b *claim.Claim) { b.Keys = letterKeys('n') }},
 		{name: "endpoint-changed", claim: func(b *claim.Claim) { b.Endpoints = kithtest.AddrPorts("172.18.0.77:51820") }},
 		{name: "port-changed", claim: func(b *claim.Claim) { b.Endpoints = kithtest.AddrPorts("172.18.0.2:4500") }},
 		{name: "cidr-moved", change: func(n []Node) []Node {
@@ -59,23 +59,23 @@ func TestPlans(t *testing.T) {
 		{name: "nothing"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			have, nodes := base(t), cluster()
+			have, nodes := base(t), testCluster()
 			if test.have != nil {
 				test.have(&have)
 			}
 			if test.change != nil {
 				nodes = test.change(nodes)
 			}
-			all := claims(nodes)
+			all := claimsFor(nodes)
 			if test.claim != nil {
 				test.claim(&all[1])
 			}
-			golden(t, test.name, Diff(have, mesh(t, nodes, all)).String())
+			checkGoldenPlan(t, test.name, Diff(have, mustCompute(t, nodes, all)).String())
 		})
 	}
 }
 
-func golden(t *testing.T, name, got string) {
+func checkGoldenPlan(t *testing.T, name, got string) {
 	t.Helper()
 	kithtest.Golden(t, filepath.Join("testdata", name+".plan"), got)
 }

@@ -9,13 +9,13 @@ import (
 // no key. It is redacted in logs and formatted output.
 type Preshared [32]byte
 
-const hidden = "(preshared key)"
+const redactedPresharedKey = "(preshared key)"
 
 // IsZero reports whether k is the zero value, which means no key.
 func (k Preshared) IsZero() bool { return k == Preshared{} }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
-func (Preshared) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
+func (Preshared) Format(s fmt.State, _ rune) { io.WriteString(s, redactedPresharedKey) }
 
 // MarshalText returns a placeholder, to keep the key out of JSON and structured logs.
-func (Preshared) MarshalText() ([]byte, error) { return []byte(hidden), nil }
+func (Preshared) MarshalText() ([]byte, error) { return []byte(redactedPresharedKey), nil }

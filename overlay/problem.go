@@ -46,13 +46,13 @@ type Problem struct {
 
 func (p Problem) String() string { return fmt.Sprintf("node %s: %s", p.Node, p.Detail) }
 
-type problems []Problem
+type problemList []Problem
 
-func (p *problems) add(kind ProblemKind, node, format string, args ...any) {
+func (p *problemList) add(kind ProblemKind, node, format string, args ...any) {
 	*p = append(*p, Problem{Kind: kind, Node: node, Detail: fmt.Sprintf(format, args...)})
 }
 
-func (p problems) sorted() []Problem {
+func (p problemList) sorted() []Problem {
 	slices.SortFunc(p, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Detail, b.Detail))
 	})

@@ -30,7 +30,7 @@ func randomNodes(r *rand.Rand) ([]Node, []claim.Claim) {
 		}
 		nodes = append(nodes, n)
 		if r.IntN(6) > 0 {
-			c := claim.Claim{Node: name, Keys: keys(byte('a' + r.IntN(6)))}
+			c := claim.Claim{Node: name, Keys: letterKeys(byte('a' + r.IntN(6)))}
 			if r.IntN(2) == 0 {
 				c.Endpoints = kithtest.AddrPorts("9.9.9.9:9")
 			}
@@ -48,16 +48,16 @@ func randomPaths(r *rand.Rand) map[string]Path {
 	return paths
 }
 
-func TestOrderOfInputDoesNotMatter(t *testing.T) {
+func TestComputeIgnoresInputOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		paths := randomPaths(r)
-		want, problems := Compute(local(), nodes, claims, paths)
+		want, problems := Compute(testLocal(), nodes, claims, paths)
 		for range 5 {
 			r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 			r.Shuffle(len(claims), func(i, j int) { claims[i], claims[j] = claims[j], claims[i] })
-			got, again := Compute(local(), nodes, claims, paths)
+			got, again := Compute(testLocal(), nodes, claims, paths)
 			if diff := diffMesh(want, got); diff != "" || !slices.Equal(problems, again) {
 				t.Fatalf("shuffled input changes the mesh: %s\nproblems %v\nand %v", diff, problems, again)
 			}
@@ -68,11 +68,11 @@ func TestOrderOfInputDoesNotMatter(t *testing.T) {
 	}
 }
 
-func TestNobodyHoldsAnothersAddress(t *testing.T) {
+func TestAllowedIPsNeverOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 300 {
 		nodes, claims := randomNodes(r)
-		m, _ := Compute(local(), nodes, claims, randomPaths(r))
+		m, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
 		held := slices.Clone(m.Unreachable)
 		for lane := range m.Lanes {
 			held := held
@@ -94,31 +94,31 @@ func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
 		nodes, claims := randomNodes(r)
-		have, _ := Compute(local(), nodes, claims, randomPaths(r))
+		have, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
 		nodes, claims = randomNodes(r)
-		want, _ := Compute(local(), nodes, claims, randomPaths(r))
+		want, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
 		if r.IntN(4) == 0 {
 			have = Mesh{Unreachable: have.Unreachable}
 		}
-		k := newKernel(have)
+		k := newKernelModel(have)
 		plan := Diff(have, want)
 		for _, step := range plan.Steps {
-			k.take(t, step)
-			k.mustHold(t, have, want, plan)
+			k.applyStep(t, step)
+			k.checkInvariants(t, have, want, plan)
 		}
-		if left := Diff(k.read(), want); !left.Empty() {
+		if left := Diff(k.currentMesh(), want); !left.Empty() {
 			t.Fatalf("after\n%s\nthere is left\n%s", plan, left)
 		}
 		// Compare the preshared keys directly, because the check above relies on Diff and would miss anything that Diff
 		// ignores.
-		if got := secrets(k.read()); !maps.Equal(got, secrets(want)) {
-			t.Fatalf("after\n%s\npreshared keys %v, want %v", plan, got, secrets(want))
+		if got := presharedKeysOf(k.currentMesh()); !maps.Equal(got, presharedKeysOf(want)) {
+			t.Fatalf("after\n%s\npreshared keys %v, want %v", plan, got, presharedKeysOf(want))
 		}
 	}
 }
 
 // presharedKeysOf returns the first byte of each peer's preshared key, by lane and public key.
-func secrets(m Mesh) map[string]byte {
+func presharedKeysOf(m Mesh) map[string]byte {
 	out := map[string]byte{}
 	for i, lane := range m.Lanes {
 		for _, p := range lane.Peers {
@@ -129,24 +129,24 @@ func secrets(m Mesh) map[string]byte {
 }
 
 // kernelModel simulates the effect of plan steps on WireGuard and the routing table.
-type kernel struct {
+type kernelModel struct {
 	mesh  Mesh
 	lanes [claim.Lanes]kernelLane
 }
 
 type kernelLane struct {
-	allowed map[netip.Prefix]claim.Key
-	peers   map[claim.Key]Peer
+	allowedIPOwners map[netip.Prefix]claim.Key
+	peers           map[claim.Key]Peer
 }
 
-func newKernel(m Mesh) *kernel {
-	k := &kernel{mesh: m}
+func newKernelModel(m Mesh) *kernelModel {
+	k := &kernelModel{mesh: m}
 	for i, lane := range m.Lanes {
-		k.lanes[i] = kernelLane{allowed: make(map[netip.Prefix]claim.Key), peers: make(map[claim.Key]Peer)}
+		k.lanes[i] = kernelLane{allowedIPOwners: make(map[netip.Prefix]claim.Key), peers: make(map[claim.Key]Peer)}
 		for _, p := range lane.Peers {
 			k.lanes[i].peers[p.Key] = p
 			for _, cidr := range p.AllowedIPs {
-				k.lanes[i].allowed[cidr] = p.Key
+				k.lanes[i].allowedIPOwners[cidr] = p.Key
 			}
 		}
 		k.mesh.Lanes[i].Addresses = slices.Clone(lane.Addresses)
@@ -155,7 +155,7 @@ func newKernel(m Mesh) *kernel {
 	return k
 }
 
-func (k *kernel) take(t *testing.T, step Step) {
+func (k *kernelModel) applyStep(t *testing.T, step Step) {
 	t.Helper()
 	switch s := step.(type) {
 	case SetPeer:
@@ -178,30 +178,30 @@ func (k *kernel) take(t *testing.T, step Step) {
 		}
 		lane.peers[s.Key] = p
 		for _, cidr := range s.Allow {
-			lane.allowed[cidr] = s.Key
+			lane.allowedIPOwners[cidr] = s.Key
 		}
 	case DropAllowed:
 		for _, cidr := range s.CIDRs {
-			delete(k.lanes[s.Lane].allowed, cidr)
+			delete(k.lanes[s.Lane].allowedIPOwners, cidr)
 		}
 	case RemovePeer:
 		delete(k.lanes[s.Lane].peers, s.Key)
-		for cidr, holder := range k.lanes[s.Lane].allowed {
+		for cidr, holder := range k.lanes[s.Lane].allowedIPOwners {
 			if holder == s.Key {
-				delete(k.lanes[s.Lane].allowed, cidr)
+				delete(k.lanes[s.Lane].allowedIPOwners, cidr)
 			}
 		}
 	default:
-		k.takeLink(t, step)
+		k.applyLinkStep(t, step)
 	}
 }
 
-func (k *kernel) takeLink(t *testing.T, step Step) {
+func (k *kernelModel) applyLinkStep(t *testing.T, step Step) {
 	t.Helper()
 	m := &k.mesh
 	switch s := step.(type) {
 	case CreateDevice:
-		m.Lanes[s.Lane].Device = local().Devices[s.Lane]
+		m.Lanes[s.Lane].Device = testLocal().Devices[s.Lane]
 	case SetKey:
 		if len(k.lanes[s.Lane].peers) > 0 {
 			t.Fatalf("%s: peers keep their handshakes", s)
@@ -218,32 +218,32 @@ func (k *kernel) takeLink(t *testing.T, step Step) {
 	case RemoveAddress:
 		m.Lanes[s.Lane].Addresses = slices.DeleteFunc(m.Lanes[s.Lane].Addresses, func(a netip.Addr) bool { return a == s.Addr })
 	case SetRoute:
-		k.clear(s.Route.CIDR)
+		k.removeRoutesTo(s.Route.CIDR)
 		m.Routes = append(m.Routes, s.Route)
 	case AddUnreachable:
-		k.clear(s.CIDR)
+		k.removeRoutesTo(s.CIDR)
 		m.Unreachable = append(m.Unreachable, s.CIDR)
 	case RemoveRoute:
 		m.Routes = slices.DeleteFunc(m.Routes, func(r Route) bool { return r.CIDR == s.CIDR && r.Lane == s.Lane })
 	case RemoveUnreachable:
-		k.clear(s.CIDR)
+		k.removeRoutesTo(s.CIDR)
 	default:
 		t.Fatalf("unknown step %T", step)
 	}
 }
 
-func (k *kernel) clear(cidr netip.Prefix) {
+func (k *kernelModel) removeRoutesTo(cidr netip.Prefix) {
 	k.mesh.Routes = slices.DeleteFunc(k.mesh.Routes, func(r Route) bool { return r.CIDR == cidr })
 	k.mesh.Unreachable = slices.DeleteFunc(k.mesh.Unreachable, func(p netip.Prefix) bool { return p == cidr })
 }
 
-func (k *kernel) read() Mesh {
+func (k *kernelModel) currentMesh() Mesh {
 	m := k.mesh
 	for i, lane := range k.lanes {
 		m.Lanes[i].Peers = nil
 		for _, p := range lane.peers {
 			p.AllowedIPs = nil
-			for cidr, holder := range lane.allowed {
+			for cidr, holder := range lane.allowedIPOwners {
 				if holder == p.Key {
 					p.AllowedIPs = append(p.AllowedIPs, cidr)
 				}
@@ -257,7 +257,7 @@ func (k *kernel) read() Mesh {
 
 // checkInvariants checks the state between two steps. A CIDR that is an allowed IP both before and after the plan must
 // be one throughout, and the same applies to having a device route or an unreachable route.
-func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
+func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) {
 	t.Helper()
 	both := func(a, b []netip.Prefix) (out []netip.Prefix) {
 		for _, p := range a {
@@ -268,14 +268,14 @@ func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
 		return out
 	}
 	for i, lane := range k.lanes {
-		for _, cidr := range both(allowedIn(have.Lanes[i]), allowedIn(want.Lanes[i])) {
-			if _, ok := lane.allowed[cidr]; !ok && !resets(have.Lanes[i], want.Lanes[i], cidr) {
+		for _, cidr := range both(allowedIPsOf(have.Lanes[i]), allowedIPsOf(want.Lanes[i])) {
+			if _, ok := lane.allowedIPOwners[cidr]; !ok && !peerIsRecreated(have.Lanes[i], want.Lanes[i], cidr) {
 				t.Fatalf("%s is allowed to nobody on lane %d on the way of\n%s", cidr, i, plan)
 			}
 		}
 	}
-	now := slices.Concat(mainCIDRs(k.mesh.Routes), k.mesh.Unreachable)
-	closed := func(m Mesh) []netip.Prefix { return slices.Concat(mainCIDRs(m.Routes), m.Unreachable) }
+	now := slices.Concat(mainTableCIDRs(k.mesh.Routes), k.mesh.Unreachable)
+	closed := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.Unreachable) }
 	for _, cidr := range both(closed(have), closed(want)) {
 		if !slices.Contains(now, cidr) {
 			t.Fatalf("%s is open on the way of\n%s", cidr, plan)
@@ -285,7 +285,7 @@ func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
 
 // peerIsRecreated reports whether the peer that has cidr is recreated to change its preshared key. That happens only on
 // an idle lane, so the gap in its allowed IPs is harmless.
-func resets(have, want Lane, cidr netip.Prefix) bool {
+func peerIsRecreated(have, want Lane, cidr netip.Prefix) bool {
 	for _, p := range have.Peers {
 		for _, q := range want.Peers {
 			if p.Key == q.Key && p.Preshared != q.Preshared && slices.Contains(p.AllowedIPs, cidr) {
@@ -296,7 +296,7 @@ func resets(have, want Lane, cidr netip.Prefix) bool {
 	return false
 }
 
-func allowedIn(l Lane) (out []netip.Prefix) {
+func allowedIPsOf(l Lane) (out []netip.Prefix) {
 	for _, p := range l.Peers {
 		out = append(out, p.AllowedIPs...)
 	}
@@ -316,9 +316,9 @@ func BenchmarkComputeAndDiff(b *testing.B) {
 		})
 		claims = append(claims, claim.Claim{Node: nodes[i].Name, Keys: [claim.Lanes]claim.Key{k, {31: 1, 0: k[0], 1: k[1]}}})
 	}
-	have, _ := Compute(local(), nodes, claims, nil)
+	have, _ := Compute(testLocal(), nodes, claims, nil)
 	for b.Loop() {
-		want, _ := Compute(local(), nodes, claims, nil)
+		want, _ := Compute(testLocal(), nodes, claims, nil)
 		if plan := Diff(have, want); !plan.Empty() {
 			b.Fatal(plan)
 		}

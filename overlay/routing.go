@@ -35,11 +35,11 @@ const (
 	localSitePriority  = 73
 	LastRulePriority   = 74
 
-	ruleBlock = LastRulePriority - exemptPriority + 1
+	ruleBlockSize = LastRulePriority - exemptPriority + 1
 	// FirstOvertakenPriority is the lowest priority of another program's rule that Kith's rules move ahead of. The free
 	// priorities below let other software still add rules without a priority, to which the kernel assigns one less than
 	// the first rule's.
-	FirstOvertakenPriority = 2 * ruleBlock
+	FirstOvertakenPriority = 2 * ruleBlockSize
 )
 
 // IP protocol numbers.
@@ -103,15 +103,15 @@ func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
 // SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source
 // port is translated to an exempt port would get its replies outside the tunnel.
 func (r Routing) SourcePorts(wireGuardPort uint16) (first, last uint16) {
-	return r.widestRange(wireGuardPort, 1024, math.MaxUint16-1)
+	return r.widestFreePortRange(wireGuardPort, 1024, math.MaxUint16-1)
 }
 
 // PrivilegedSourcePorts is like SourcePorts, but for the ports from 512 to 1023 that rresvport(3) uses.
 func (r Routing) PrivilegedSourcePorts(wireGuardPort uint16) (first, last uint16) {
-	return r.widestRange(wireGuardPort, 512, 1023)
+	return r.widestFreePortRange(wireGuardPort, 512, 1023)
 }
 
-func (r Routing) widestRange(wireGuardPort, from, to uint16) (first, last uint16) {
+func (r Routing) widestFreePortRange(wireGuardPort, from, to uint16) (first, last uint16) {
 	ends := []uint16{to + 1}
 	always, withinSite := r.Exempt(wireGuardPort)
 	for _, p := range slices.Concat(always, withinSite) {
@@ -159,7 +159,7 @@ type Rule struct {
 
 // Target returns the priority of the last of Kith's rules in r's block: LastRulePriority, unless the block has been
 // shifted.
-func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlock + ruleBlock - 1 }
+func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlockSize + ruleBlockSize - 1 }
 
 // String formats the rule like `ip rule`.
 func (r Rule) String() string {
@@ -193,13 +193,13 @@ type Fallback struct {
 }
 
 // isPodRoute reports whether the route leads to a pod CIDR.
-func (r Route) toPods() bool {
+func (r Route) isPodRoute() bool {
 	return r.Table == 0 || r.Table == MeshTable && !IsRelayAddress(r.CIDR.Addr())
 }
 
 // PodRoutes returns the routes to other nodes' pod CIDRs.
 func (m Mesh) PodRoutes() []Route {
-	return slices.DeleteFunc(slices.Clone(m.Routes), func(r Route) bool { return !r.toPods() })
+	return slices.DeleteFunc(slices.Clone(m.Routes), func(r Route) bool { return !r.isPodRoute() })
 }
 
 // PodCIDRs returns each peer's pod CIDRs by node name: its allowed IPs without node IPs and relay addresses. m must
@@ -207,7 +207,7 @@ func (m Mesh) PodRoutes() []Route {
 func (m Mesh) PodCIDRs() map[string][]netip.Prefix {
 	other := map[netip.Prefix]bool{}
 	for _, addr := range m.NodeAddresses {
-		other[single(addr)] = true
+		other[hostPrefix(addr)] = true
 	}
 	out := make(map[string][]netip.Prefix, len(m.Lanes[0].Peers))
 	for _, p := range m.Lanes[0].Peers {
@@ -221,10 +221,10 @@ func (m Mesh) OwnAddresses() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(m.Lanes[0].Addresses), IsRelayAddress)
 }
 
-func single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+func hostPrefix(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
 // addRules adds the routing rules for the tables that have routes, in the order in which they can safely be installed.
-func (c *computation) addRules() {
+func (c *meshBuilder) addRules() {
 	for _, family := range []Family{IPv4, IPv6} {
 		uses := func(table int) bool {
 			return slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.Table == table && FamilyOf(r.CIDR.Addr()) == family })
@@ -235,7 +235,7 @@ func (c *computation) addRules() {
 		}
 		rules, shift := []Rule{{Priority: LastRulePriority, Table: MeshTable}}, 0
 		if nodes {
-			rules, shift = slices.Concat(rules, c.exemptions(family), nodeLookups(family)), c.routing.ruleShift(family)
+			rules, shift = slices.Concat(rules, c.exemptionRules(family), nodeLookupRules(family)), c.routing.ruleShift(family)
 		}
 		for _, r := range rules {
 			r.Family, r.Priority = family, r.Priority-shift
@@ -250,10 +250,10 @@ func (r Routing) ruleShift(family Family) int {
 	if first < FirstOvertakenPriority || first > LastRulePriority {
 		return 0
 	}
-	return ((LastRulePriority-first)/ruleBlock + 1) * ruleBlock
+	return ((LastRulePriority-first)/ruleBlockSize + 1) * ruleBlockSize
 }
 
-func (c *computation) exemptions(family Family) []Rule {
+func (c *meshBuilder) exemptionRules(family Family) []Rule {
 	rules := []Rule{{Priority: exemptPriority, MarkBits: UnderlayMark}}
 	exempt := func(priority int, ports []Port) {
 		for _, p := range ports {
@@ -262,7 +262,7 @@ func (c *computation) exemptions(family Family) []Rule {
 	}
 	always, withinSite := c.routing.Exempt(c.local.ListenPort)
 	exempt(exemptPriority, always)
-	for _, from := range c.routing.ExemptSources(c.vouched) {
+	for _, from := range c.routing.ExemptSources(c.confirmedIPs) {
 		if FamilyOf(from.Addr()) == family {
 			rules = append(rules, Rule{Priority: exemptPriority, From: from})
 		}
@@ -274,7 +274,7 @@ func (c *computation) exemptions(family Family) []Rule {
 // nodeLookupRules returns the rules that look up the tables for node IPs, one per protocol. With a single rule for all
 // protocols, strict reverse path filtering would drop ARP requests from other nodes, because the route back to them
 // would lead into the tunnel.
-func nodeLookups(family Family) []Rule {
+func nodeLookupRules(family Family) []Rule {
 	icmp := uint8(protocolICMP)
 	if family == IPv6 {
 		icmp = protocolICMPv6

@@ -76,21 +76,21 @@ func (n Node) NextHub(defaultPort uint16) string {
 
 // Hub is a node with a public endpoint, which relays tunnels between sites.
 type Hub struct {
-	Name     string
-	Endpoint netip.AddrPort // for lane 0
-	slot     uint32
+	Name      string
+	Endpoint  netip.AddrPort // for lane 0
+	relaySlot uint32
 }
 
 // Sites is the division of a cluster into sites, from one node's point of view. All nodes compute the same hubs and
 // relay addresses from the same Node objects. The zero value is a cluster with one site.
 type Sites struct {
-	Hubs     []Hub // oldest first
-	slots    map[string]uint32
-	remote   map[string]bool // has an entry for each node in another site; true if both agents support sites
-	problems problems
+	Hubs        []Hub // oldest first
+	relaySlots  map[string]uint32
+	remoteNodes map[string]bool // has an entry for each node in another site; true if both agents support sites
+	problems    problemList
 }
 
-func multiSite(nodes []Node) bool {
+func hasMultipleSites(nodes []Node) bool {
 	return slices.ContainsFunc(nodes, func(n Node) bool { return n.Labels[SiteLabel] != nodes[0].Labels[SiteLabel] })
 }
 
@@ -98,23 +98,23 @@ func multiSite(nodes []Node) bool {
 // same relay address, the older one keeps it.
 func NewSites(self string, nodes []Node) Sites {
 	own := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == self })
-	if own < 0 || !multiSite(nodes) {
+	if own < 0 || !hasMultipleSites(nodes) {
 		return Sites{}
 	}
 	site := nodes[own].Labels[SiteLabel]
-	s := Sites{slots: make(map[string]uint32, len(nodes)), remote: map[string]bool{}}
+	s := Sites{relaySlots: make(map[string]uint32, len(nodes)), remoteNodes: map[string]bool{}}
 	nodeSlots, hubSlots := map[uint32]bool{}, map[uint32]bool{}
-	for _, n := range slices.SortedFunc(slices.Values(nodes), byAge) {
-		s.slots[n.Name] = takeSlot(nodeSlots, n.Name, nodeBits)
+	for _, n := range slices.SortedFunc(slices.Values(nodes), compareByAge) {
+		s.relaySlots[n.Name] = allocateSlot(nodeSlots, n.Name, nodeBits)
 		other := n.Labels[SiteLabel] != site
 		if other {
-			s.remote[n.Name] = n.NodeTraffic != "" && nodes[own].NodeTraffic != ""
+			s.remoteNodes[n.Name] = n.NodeTraffic != "" && nodes[own].NodeTraffic != ""
 		}
 		if other && n.NodeTraffic == "" && n.SigningKey != "" {
 			s.problems.add(SitesUnsupported, n.Name, "it is in another site, but its agent does not advertise support for sites")
 		}
 		if endpoint, ok := s.hubEndpoint(n, nodes); ok {
-			s.Hubs = append(s.Hubs, Hub{Name: n.Name, Endpoint: endpoint, slot: takeSlot(hubSlots, n.Name, hubBits)})
+			s.Hubs = append(s.Hubs, Hub{Name: n.Name, Endpoint: endpoint, relaySlot: allocateSlot(hubSlots, n.Name, hubBits)})
 		}
 	}
 	if len(s.Hubs) == 0 {
@@ -123,9 +123,11 @@ func NewSites(self string, nodes []Node) Sites {
 	return s
 }
 
-func byAge(a, b Node) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name)) }
+func compareByAge(a, b Node) int {
+	return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
+}
 
-func takeSlot(taken map[uint32]bool, name string, bits int) uint32 {
+func allocateSlot(taken map[uint32]bool, name string, bits int) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(name))
 	mask := uint32(1)<<bits - 1
@@ -162,11 +164,11 @@ func InPodCIDR(addr netip.Addr, nodes []Node) bool {
 }
 
 // Separates reports whether a node is in another site, and both agents advertise support for sites.
-func (s Sites) Separates(node string) bool { return s.remote[node] }
+func (s Sites) Separates(node string) bool { return s.remoteNodes[node] }
 
 // InOtherSite reports whether a node's label puts it in another site, whatever the agents advertise.
 func (s Sites) InOtherSite(node string) bool {
-	_, other := s.remote[node]
+	_, other := s.remoteNodes[node]
 	return other
 }
 
@@ -180,30 +182,30 @@ func (s Sites) Hub(name string) (Hub, bool) {
 }
 
 // RelayAddress returns the address at which other nodes reach node through hub h.
-func (s Sites) RelayAddress(h Hub, node string) netip.Addr { return h.address(s.slots[node]) }
+func (s Sites) RelayAddress(h Hub, node string) netip.Addr { return h.relayAddress(s.relaySlots[node]) }
 
 // Via returns the name of the hub that relays packets to endpoint, or "" if the endpoint is direct.
 func (s Sites) Via(endpoint netip.AddrPort) string {
 	for _, h := range s.Hubs {
-		if h.prefix().Contains(endpoint.Addr()) {
+		if h.relayPrefix().Contains(endpoint.Addr()) {
 			return h.Name
 		}
 	}
 	return ""
 }
 
-func (h Hub) address(slot uint32) netip.Addr {
+func (h Hub) relayAddress(slot uint32) netip.Addr {
 	b := RelayRange().Addr().As4()
-	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])|h.slot<<nodeBits|slot)
+	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])|h.relaySlot<<nodeBits|slot)
 	return netip.AddrFrom4(b)
 }
 
-func (h Hub) prefix() netip.Prefix { return netip.PrefixFrom(h.address(0), 32-nodeBits) }
+func (h Hub) relayPrefix() netip.Prefix { return netip.PrefixFrom(h.relayAddress(0), 32-nodeBits) }
 
 // addRelayRoutes adds routes to the relay addresses that are reached through peer n, and returns them as its allowed
 // IPs. A hub relays by ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender, and the
 // hub sees only the inner tunnel's ciphertext.
-func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
+func (c *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
 	if len(c.mesh.Unreachable) == 0 {
 		return nil
 	}
@@ -211,9 +213,9 @@ func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
 		route := Route{Table: MeshTable, Src: c.sites.RelayAddress(h, c.local.Name)}
 		switch h.Name {
 		case n.Name:
-			route.CIDR = h.prefix()
+			route.CIDR = h.relayPrefix()
 		case c.local.Name:
-			route.CIDR = single(c.sites.RelayAddress(h, n.Name))
+			route.CIDR = hostPrefix(c.sites.RelayAddress(h, n.Name))
 		default:
 			continue
 		}
@@ -224,7 +226,7 @@ func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
 }
 
 // addLocalRelayAddresses assigns this node's relay address for each hub to both devices.
-func (c *computation) addRelaySelf() {
+func (c *meshBuilder) addLocalRelayAddresses() {
 	if len(c.mesh.Unreachable) == 0 || len(c.sites.Hubs) == 0 {
 		return
 	}
@@ -239,15 +241,15 @@ func (c *computation) addRelaySelf() {
 // relayedMTU returns the largest packet that fits a tunnel nested in a tunnel with the given MTU. It leaves room for
 // WireGuard's padding, which only the device's MTU limits.
 func relayedMTU(direct int) int {
-	mtu := direct - IPv4.overhead()
-	return max(mtu-mtu%padding, minMTU4)
+	mtu := direct - IPv4.tunnelOverhead()
+	return max(mtu-mtu%wgPaddingMultiple, minMTU4)
 }
 
 // Roamed returns a copy of the kernel's mesh m, adjusted as input for Diff. Endpoints in other sites change through NAT
 // and roaming, so the copy makes Diff rewrite them only if Path.Greet is set or the peer is new.
 func (m Mesh) Roamed(want Mesh, paths map[string]Path) Mesh {
 	for lane := range m.Lanes {
-		wanted := byKey(want.Lanes[lane].Peers)
+		wanted := peersByKey(want.Lanes[lane].Peers)
 		m.Lanes[lane].Peers = slices.Clone(m.Lanes[lane].Peers)
 		for i := range m.Lanes[lane].Peers {
 			have := &m.Lanes[lane].Peers[i]

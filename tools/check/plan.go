@@ -114,7 +114,7 @@ func extendedPlan() []round {
 		// These run alone: the first two measure outages, and the last rebuilds the programs with another version.
 		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
-			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigration$", "./internal/adopt")},
+			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationSkipsUnmigratedNodes$", "./internal/adopt")},
 			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseInstalls$", "./internal/adopt")},
 		},
 	}}

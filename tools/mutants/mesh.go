@@ -11,18 +11,18 @@ func inGrants() []mutant {
 		},
 		{
 			name: "a status vouches for itself", file: "overlay/address.go",
-			right: "silent := len(n.Reached) == 0 && len(n.Own) == 0", wrong: "silent := true",
-			pkg: pkg, test: "TestOnlyTheAgentVouches",
+			right: "noAgent := len(n.Reached) == 0 && len(n.Own) == 0", wrong: "noAgent := true",
+			pkg: pkg, test: "TestOnlyAgentConfirmedIPsAreTrusted",
 		},
 		{
 			name: "a claim's address that is another node's", file: file,
-			right: "if g.unfit(addr) == \"\" && !refused(addr, g.anothers(i, addr)) {", wrong: "if g.unfit(addr) == \"\" {",
-			pkg: pkg, test: "TestAddressesRefused",
+			right: `if g.nodeIPProblem(addr) == "" && !refused(addr, g.ownershipConflict(i, addr)) {`, wrong: `if g.nodeIPProblem(addr) == "" {`,
+			pkg: pkg, test: "TestGrantRejectsPodServiceAndForeignIPs",
 		},
 		{
 			name: "an address that only a claim names is nobody's", file: file,
-			right: "for _, addr := range g.nodes[i].Underlay() {", wrong: "for _, addr := range g.nodes[i].status() {",
-			pkg: pkg, test: "TestClaimedAddressIsItsNodes",
+			right: "for _, addr := range g.nodes[i].Underlay() {", wrong: "for _, addr := range g.nodes[i].limitedInternalIPs() {",
+			pkg: pkg, test: "TestClaimOnlyAddressIsProtected",
 		},
 		{
 			name: "pod CIDRs are granted before claims are judged", file: "overlay/engine/nodes.go",
@@ -31,28 +31,28 @@ func inGrants() []mutant {
 		},
 		{
 			name: "another's pod CIDR", file: file,
-			right: "holder, taken := g.granted.holder(cidr); taken", wrong: "holder, taken := g.granted.holder(cidr); taken && false",
-			pkg: pkg, test: "TestNobodyHoldsAnothersAddress",
+			right: "holder, taken := g.granted.findOverlap(cidr); taken", wrong: "holder, taken := g.granted.findOverlap(cidr); taken && false",
+			pkg: pkg, test: "TestAllowedIPsNeverOverlap",
 		},
 		{
 			name: "a pod CIDR over the nodes' addresses", file: file,
-			right: "elder <= known.node && known.node <= i ||", wrong: "elder == i && known.node == i ||",
-			pkg: pkg, test: "TestCIDRsRefused/172.18.0.3/32",
+			right: "oldest <= known.node && known.node <= i ||", wrong: "oldest == i && known.node == i ||",
+			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/172.18.0.3/32",
 		},
 		{
 			name: "a pod CIDR over this node's addresses", file: file,
 			right: "owner.Name == g.bounds.Self {", wrong: "false && owner == nil {",
-			pkg: pkg, test: "TestOwnAddressKeepsOut",
+			pkg: pkg, test: "TestCIDRCoveringLocalNodeIPIsRejected",
 		},
 		{
 			name: "a node's address takes another's pod CIDR", file: file,
-			right: "g.grant(i, cidr, i)", wrong: "g.grant(i, cidr, 0)",
-			pkg: pkg, test: "TestAddressTakesNoCIDR",
+			right: "g.tryGrant(i, cidr, i)", wrong: "g.tryGrant(i, cidr, 0)",
+			pkg: pkg, test: "TestNodeIPCannotRevokeGrantedCIDR",
 		},
 		{
 			name: "a newcomer takes what another holds", file: "overlay/sites.go",
 			right: "a.Created.Compare(b.Created)", wrong: "b.Created.Compare(a.Created)",
-			pkg: pkg, test: "TestOldestKeeps",
+			pkg: pkg, test: "TestContestedCIDRGoesToPreviousOwnerThenOldest",
 		},
 	}
 }
@@ -64,17 +64,17 @@ func inBounds() []mutant {
 		{
 			name: "a pod CIDR that no node can have", file: file,
 			right: "if cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"%s are", wrong: "if false && cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"%s are",
-			pkg: pkg, test: "TestCIDRsRefused/127.0.0.0/24",
+			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/127.0.0.0/24",
 		},
 		{
 			name: "a pod CIDR outside of the pods' ranges", file: file,
 			right: "len(b.Within) > 0 &&", wrong: "false &&",
-			pkg: pkg, test: "TestCIDRsRefused/8.8.8.0/24",
+			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/8.8.8.0/24",
 		},
 		{
 			name: "a pod CIDR over the gateway", file: file,
 			right: "if cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"it covers", wrong: "if false {\n\t\t\treturn fmt.Sprintf(\"it covers",
-			pkg: pkg, test: "TestCIDRsRefused/172.20.0.0/24",
+			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/172.20.0.0/24",
 		},
 		{
 			name: "a pod CIDR of Services' addresses", file: file,
@@ -84,7 +84,7 @@ func inBounds() []mutant {
 		{
 			name: "another node's address", file: file,
 			right: "case owner.node == i:\n", wrong: "case owner.node == i || true:\n",
-			pkg: pkg, test: "TestAddressesRefused",
+			pkg: pkg, test: "TestGrantRejectsPodServiceAndForeignIPs",
 		},
 		{
 			name: "guard and addresses for pods by what Nodes ask for", file: "overlay/engine/nodes.go",
@@ -115,33 +115,33 @@ func inMesh() []mutant {
 	return []mutant{
 		{
 			name: "WireGuard's packets go into the tunnel", file: "overlay/endpoint.go",
-			right: "holder, held := c.grants.holder(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := c.grants.holder(netip.PrefixFrom(addr, addr.BitLen())); held && false",
-			pkg: pkg, test: "TestRefusedEndpoints/in_a_pod_CIDR",
+			right: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held && false",
+			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
 			name: "another's key", file: file,
-			right: "holder, taken := c.keys[key]; taken", wrong: "holder, taken := c.keys[key]; taken && false",
-			pkg: pkg, test: "TestComputeProblems/key_of_another",
+			right: "holder, taken := c.keyOwners[key]; taken", wrong: "holder, taken := c.keyOwners[key]; taken && false",
+			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another",
 		},
 		{
 			name: "this node's own key", file: file,
 			right: "if slices.Contains(c.local.Keys[:], key) {", wrong: "if false {",
-			pkg: pkg, test: "TestComputeProblems/this_node's_key",
+			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/this_node's_key",
 		},
 		{
 			name: "no way into the device for a node without a key", file: file,
 			right: "for _, cidr := range n.PodCIDRs {\n\t\tc.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := c.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tc.addPodRoute",
-			pkg: pkg, test: "TestComputeRoutesAwaitTheKey",
+			pkg: pkg, test: "TestRoutesExistBeforePeerKeyIsKnown",
 		},
 		{
 			name: "own addresses without a pod take the way out", file: file,
-			right: "c.mesh.Unreachable = slices.Clone(own)\n", wrong: "",
-			pkg: pkg, test: "TestComputeDualStack",
+			right: "c.mesh.Unreachable = slices.Clone(own)", wrong: "",
+			pkg: pkg, test: "TestComputeBuildsDualStackMesh",
 		},
 		{
 			name: "routes of more than fits the underlay", file: file,
-			right: "path.Lane, c.local.routeMTU(c.outer)", wrong: "path.Lane, c.local.UnderlayMTU",
-			pkg: pkg, test: "TestComputeMTU",
+			right: "path.Lane, c.local.routeMTU(c.outerFamily)", wrong: "path.Lane, c.local.UnderlayMTU",
+			pkg: pkg, test: "TestComputeDerivesMTUFromUnderlay",
 		},
 	}
 }

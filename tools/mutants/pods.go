@@ -16,7 +16,7 @@ func inOwnPodCIDR() []mutant {
 		},
 		{
 			name: "a later gateway withdraws a granted pod CIDR", file: "overlay/grant.go",
-			right: "bounds = g.retained", wrong: "bounds = g.bounds",
+			right: "bounds = g.retainedBounds", wrong: "bounds = g.bounds",
 			pkg: "./overlay", test: "TestGrantedCIDRSurvivesALaterGatewayOrDNSServer",
 		},
 		{

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func placed(t *testing.T, pairs ...string) []Placed {
+func parseInterfaceAddrs(t *testing.T, pairs ...string) []Placed {
 	t.Helper()
 	var out []Placed
 	for _, pair := range pairs {
@@ -23,8 +23,8 @@ func placed(t *testing.T, pairs ...string) []Placed {
 
 // TestPickAppliesFiltersAndPreferences checks that each setting narrows the candidates, that settings combine, and that
 // the first candidate wins unless a preferred IP matches.
-func TestPick(t *testing.T) {
-	here := placed(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth0 2001:db8::11", "eth1 10.50.0.11", "eth1 10.50.0.100", "eth1 fe80::11",
+func TestPickAppliesFiltersAndPreferences(t *testing.T) {
+	local := parseInterfaceAddrs(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth0 2001:db8::11", "eth1 10.50.0.11", "eth1 10.50.0.100", "eth1 fe80::11",
 		"eth1 fd00:50::11", "eth10 10.60.0.11", "bond0.7 10.70.0.11")
 	for name, test := range map[string]struct {
 		choice    Choice
@@ -50,7 +50,7 @@ func TestPick(t *testing.T) {
 		"another, if there is none":       {Choice{Interface: "eth10"}, kithtest.Addrs("2001:db8::11"), "10.60.0.11"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := test.choice.Pick(here, test.preferred)
+			got, err := test.choice.Pick(local, test.preferred)
 			if (err != nil) != (test.want == "") || err == nil && got.String() != test.want {
 				t.Errorf("%v, %v, want %q", got, err, test.want)
 			}
@@ -60,20 +60,20 @@ func TestPick(t *testing.T) {
 
 // TestPickErrorNamesSettingsAndAddresses checks that the error for an unmatched configuration names the settings, the
 // node's IPs and the remedy.
-func TestPickSaysWhatThereIs(t *testing.T) {
-	here := placed(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth1 10.50.0.11", "eth1 fd00:50::11")
+func TestPickErrorNamesSettingsAndAddresses(t *testing.T) {
+	local := parseInterfaceAddrs(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth1 10.50.0.11", "eth1 fd00:50::11")
 	choice := Choice{Family: IPv4, Interface: "eth9", CIDRs: kithtest.Prefixes("10.80.0.0/16"), Reaches: "192.0.2.1", Sources: kithtest.Addrs("192.0.2.11")}
-	_, err := choice.Pick(here, nil)
+	_, err := choice.Pick(local, nil)
 	const want = "no address of this node matches underlay.family ipv4 and underlay.interface eth9 and underlay.cidrs [10.80.0.0/16] " +
 		"and underlay.reaches 192.0.2.1 (source addresses [192.0.2.11]): it has eth0 (192.0.2.11), eth1 (10.50.0.11, fd00:50::11): " +
 		"change Kith's configuration, or assign the node a matching address"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}
-	if _, err = (Choice{Interface: "eth9"}).Pick(here[:1], nil); err == nil || !strings.Contains(err.Error(), "it has no routable address") {
+	if _, err = (Choice{Interface: "eth9"}).Pick(local[:1], nil); err == nil || !strings.Contains(err.Error(), "it has no routable address") {
 		t.Errorf("without any address: %v", err)
 	}
-	if _, err = (Choice{Interface: "eth["}).Pick(here, nil); err == nil {
+	if _, err = (Choice{Interface: "eth["}).Pick(local, nil); err == nil {
 		t.Error("an expression that is none is taken")
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWithin(t *testing.T) {
-	want := mesh(t, cluster(), claims(cluster()))
+func TestWithinLowersRouteMTUToPathMTU(t *testing.T) {
+	want := mustCompute(t, testCluster(), claimsFor(testCluster()))
 	mtus := func(m Mesh) []int {
 		var out []int
 		for _, r := range m.Routes {
@@ -19,10 +19,10 @@ func TestWithin(t *testing.T) {
 	// want.Routes has the IPv4 routes to b and c, followed by their IPv6 routes.
 	narrow := []Route{{CIDR: want.Routes[1].CIDR, MTU: 1300}, {CIDR: want.Routes[2].CIDR, MTU: 9000}, {CIDR: want.Routes[3].CIDR}}
 	for _, test := range []struct {
-		name string
-		ways map[string]int
-		have []Route
-		want []int
+		name     string
+		pathMTUs map[string]int
+		have     []Route
+		want     []int
 	}{
 		{"nothing known", nil, nil, []int{1440, 1440, 1440, 1440}},
 		{"one way is narrow", map[string]int{"b": 1296}, nil, []int{1296, 1440, 1296, 1440}},
@@ -34,7 +34,7 @@ func TestWithin(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			before := mtus(want)
-			if diff := cmp.Diff(test.want, mtus(want.Within(test.ways, test.have))); diff != "" {
+			if diff := cmp.Diff(test.want, mtus(want.Within(test.pathMTUs, test.have))); diff != "" {
 				t.Errorf("MTUs (-want +got):\n%s", diff)
 			}
 			if diff := cmp.Diff(before, mtus(want)); diff != "" {
@@ -44,7 +44,7 @@ func TestWithin(t *testing.T) {
 	}
 }
 
-func TestFits(t *testing.T) {
+func TestFitsSubtractsTunnelOverhead(t *testing.T) {
 	for _, test := range []struct {
 		mtu      int
 		endpoint string
@@ -59,9 +59,9 @@ func TestFits(t *testing.T) {
 	}
 }
 
-func TestRemake(t *testing.T) {
-	m := mesh(t, cluster(), claims(cluster()))
-	golden(t, "peer-remade", m.Remake("b").String())
+func TestRemakeRecreatesPeerOnBothLanes(t *testing.T) {
+	m := mustCompute(t, testCluster(), claimsFor(testCluster()))
+	checkGoldenPlan(t, "peer-remade", m.Remake("b").String())
 	if plan := m.Remake("x"); !plan.Empty() {
 		t.Errorf("a node without a peer: %s", plan)
 	}

@@ -28,32 +28,32 @@ type Choice struct {
 // Pick returns a global unicast IP from local that matches c. It prefers the first match in preferred, then the first
 // match in the family of preferred[0], then the first match of all. If there is none, the error names the settings, the
 // node's IPs and the remedy.
-func (c Choice) Pick(here []Placed, preferred []netip.Addr) (netip.Addr, error) {
+func (c Choice) Pick(local []Placed, preferred []netip.Addr) (netip.Addr, error) {
 	name, err := regexp.Compile("^(?:" + c.Interface + ")$")
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("read underlay.interface: %w", err)
 	}
-	here = slices.DeleteFunc(slices.Clone(here), func(p Placed) bool { return !p.Addr.IsGlobalUnicast() })
-	var fit []netip.Addr
-	for _, p := range here {
-		if (c.Interface == "" || name.MatchString(p.Interface)) && c.fits(p.Addr) {
-			fit = append(fit, p.Addr)
+	local = slices.DeleteFunc(slices.Clone(local), func(p Placed) bool { return !p.Addr.IsGlobalUnicast() })
+	var matching []netip.Addr
+	for _, p := range local {
+		if (c.Interface == "" || name.MatchString(p.Interface)) && c.matchesAddress(p.Addr) {
+			matching = append(matching, p.Addr)
 		}
 	}
-	if len(fit) == 0 {
+	if len(matching) == 0 {
 		return netip.Addr{}, fmt.Errorf("no address of this node matches %s: it has %s: change Kith's configuration, or assign the node a matching address",
-			c, describe(here))
+			c, describeInterfaces(local))
 	}
 	for _, addr := range preferred {
-		if slices.Contains(fit, addr) {
+		if slices.Contains(matching, addr) {
 			return addr, nil
 		}
 	}
 	same := func(addr netip.Addr) bool { return len(preferred) > 0 && addr.Is4() == preferred[0].Is4() }
-	return fit[max(slices.IndexFunc(fit, same), 0)], nil
+	return matching[max(slices.IndexFunc(matching, same), 0)], nil
 }
 
-func (c Choice) fits(addr netip.Addr) bool {
+func (c Choice) matchesAddress(addr netip.Addr) bool {
 	return (c.Family == Auto || c.Family == FamilyOf(addr)) &&
 		(len(c.CIDRs) == 0 || slices.ContainsFunc(c.CIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })) &&
 		(c.Reaches == "" || slices.Contains(c.Sources, addr))
@@ -78,10 +78,10 @@ func (c Choice) String() string {
 }
 
 // describeInterfaces formats the interfaces and their IPs for an error message.
-func describe(here []Placed) string {
+func describeInterfaces(local []Placed) string {
 	var names []string
 	at := map[string][]string{}
-	for _, p := range here {
+	for _, p := range local {
 		if at[p.Interface] == nil {
 			names = append(names, p.Interface)
 		}

@@ -13,20 +13,20 @@ func Fits(underlayMTU int, endpoint netip.AddrPort) int {
 // Carries returns the size of the encrypted packet that carries an inner packet of the given size to endpoint.
 // WireGuard's padding does not exceed deviceMTU.
 func Carries(size, deviceMTU int, endpoint netip.AddrPort) int {
-	padded := (size + padding - 1) / padding * padding
-	return max(size, min(padded, deviceMTU)) + FamilyOf(endpoint.Addr()).overhead()
+	padded := (size + wgPaddingMultiple - 1) / wgPaddingMultiple * wgPaddingMultiple
+	return max(size, min(padded, deviceMTU)) + FamilyOf(endpoint.Addr()).tunnelOverhead()
 }
 
 // Within returns a copy of m with each route's MTU lowered to the path MTU of its node, given by node name. A node
 // without a known path MTU keeps the MTU of its existing route in have, if that is lower, because it came from an
 // earlier probe. No route's MTU is raised.
-func (m Mesh) Within(ways map[string]int, have []Route) Mesh {
+func (m Mesh) Within(pathMTUs map[string]int, have []Route) Mesh {
 	limits := make(map[netip.Prefix]int, len(m.Routes))
 	for _, r := range have {
 		limits[r.CIDR] = r.MTU
 	}
 	for _, p := range m.Lanes[0].Peers {
-		if mtu, known := ways[p.Name]; known {
+		if mtu, known := pathMTUs[p.Name]; known {
 			for _, cidr := range p.AllowedIPs {
 				limits[cidr] = mtu
 			}
@@ -67,7 +67,7 @@ func (m Mesh) Remake(node string) Plan {
 	for i, lane := range m.Lanes {
 		for _, p := range lane.Peers {
 			if p.Name == node {
-				step, _ := setPeer(nil, p)
+				step, _ := diffPeer(nil, p)
 				step.On = On{i}
 				plan.Steps = append(plan.Steps, RemovePeer{On: On{i}, Key: p.Key}, step)
 			}
