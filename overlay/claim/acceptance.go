@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// Acceptance is an administrator's word that the node with this UID may change to this signing key.
+// Acceptance is an administrator's approval for the node with this UID to replace its pinned signing key with Key.
 type Acceptance struct {
 	UID string
 	Key SigningKey
 }
 
-// ParseAcceptance reads a UID and a key in base64, with space between them.
+// ParseAcceptance parses a Node UID and a base64 signing key, separated by white space.
 func ParseAcceptance(text string) (Acceptance, error) {
 	words := strings.Fields(text)
 	if len(words) != 2 {
@@ -22,24 +22,24 @@ func ParseAcceptance(text string) (Acceptance, error) {
 	return Acceptance{UID: words[0], Key: key}, err
 }
 
-// String is what ParseAcceptance reads.
+// String formats a in the form that ParseAcceptance parses.
 func (a Acceptance) String() string { return a.UID + " " + a.Key.String() }
 
-// FollowKeys lets every signing key give way to the next that its Node object names. It is for the time before the first
-// SetNodes.
+// FollowKeys disables signing key pinning, so that each node's key follows its Node annotation. Call it before the
+// first SetNodes.
 func (s *Store) FollowKeys() { s.follows = true }
 
-// Accept replaces the acceptances, by the nodes' names. They count from the next SetNodes on.
+// Accept replaces the set of acceptances, keyed by node name. They take effect at the next SetNodes.
 func (s *Store) Accept(all map[string]Acceptance) { s.accepted = all }
 
-// accepts reports whether an administrator lets a node have the key that its Node object names.
+// isKeyAccepted reports whether an administrator has accepted the signing key in n's annotation.
 func (s *Store) accepts(n *Node) bool {
 	a, ok := s.accepted[n.Name]
 	return ok && a.UID == n.UID && a.Key.String() == n.SigningKey
 }
 
-// hold keeps a pinned key, whatever the Node object names. It rejects another key once. One that is absent is no
-// lie: its node writes it again.
+// keepPinnedKey keeps a's pinned key, and returns a rejection the first time that n's annotation has a particular
+// different key. A missing annotation is not an error, because the node's agent restores it.
 func (s *Store) hold(a *account, n *Node) error {
 	before := a.other
 	a.other = ""
@@ -52,14 +52,15 @@ func (s *Store) hold(a *account, n *Node) error {
 	return s.reject(n.Name, OtherKey, "annotation %s changed under the same UID", SigningKeyAnnotation)
 }
 
-// KeyChange is a node whose Node object names another signing key than the one that holds. Key is zero if that is none.
+// KeyChange describes a Node whose annotation differs from its pinned signing key, Held. Key is the annotation's key,
+// or zero if it is not a valid key.
 type KeyChange struct {
 	Node string
 	Held SigningKey
 	Acceptance
 }
 
-// KeyChanges returns the changes of signing keys that nobody has accepted, by node.
+// KeyChanges returns the signing key changes that no administrator has accepted, sorted by node name.
 func (s *Store) KeyChanges() []KeyChange {
 	var out []KeyChange
 	for name, a := range s.accounts {

@@ -6,14 +6,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// rekeyed is the same node with another signing key, as after the loss of its disk, or by somebody else's hand.
+// withNewKeys returns a node with p's name and UID but different keys, as after a disk loss or in an impersonation
+// attempt.
 func rekeyed(p person) person {
 	other := newPerson("other " + p.name)
 	other.name, other.uid = p.name, p.uid
 	return other
 }
 
-// heardOf is a store that has heard a under its key.
+// storeWithPinnedKey returns a Store that has verified a's claim through gossip, and so has pinned its signing key.
 func heardOf(t *testing.T, a person) *Store {
 	t.Helper()
 	l := NewStore(gossipPort)
@@ -24,8 +25,8 @@ func heardOf(t *testing.T, a person) *Store {
 	return l
 }
 
-// TestNobodyChangesASigningKey holds that what is written on the Node object of a node that was heard moves nothing: not
-// another key, not one taken away, not one that is none, neither after a restart from disk.
+// TestPinnedKeyIgnoresAnnotationChanges checks that replacing, removing or corrupting the annotation does not change a
+// pinned signing key, including after a restart from the cache.
 func TestNobodyChangesASigningKey(t *testing.T) {
 	a := newPerson("a")
 	thief := rekeyed(a)
@@ -41,7 +42,7 @@ func TestNobodyChangesASigningKey(t *testing.T) {
 		again.SetNodes(l.Published([]Node{a.node(nil)}))
 		for when, l := range map[string]*Store{"live": l, "from disk": again} {
 			l.SetNodes([]Node{test.node})
-			rejected := l.SetNodes([]Node{test.node}) // says nothing a second time
+			rejected := l.SetNodes([]Node{test.node}) // a repeated update must not be rejected again
 			claims := l.Claims()
 			if len(claims) != 1 || claims[0].Epoch != 5 || claims[0].Signing != a.signingKey() {
 				t.Errorf("%s, %s: claims %+v", name, when, claims)
@@ -63,8 +64,8 @@ func TestNobodyChangesASigningKey(t *testing.T) {
 	}
 }
 
-// TestAcceptedKey holds that an administrator's word for just this key under just this UID lets it take the old one's
-// place, that it then holds itself, and that a stale word changes nothing.
+// TestAcceptanceReplacesPinnedKey checks that only an acceptance with the matching UID and key replaces the pinned key,
+// and that the new key is then pinned.
 func TestAcceptedKey(t *testing.T) {
 	a := newPerson("a")
 	next := rekeyed(a)
@@ -92,14 +93,15 @@ func TestAcceptedKey(t *testing.T) {
 	if claims := l.Claims(); claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 1 {
 		t.Errorf("back to the old key: claims %+v, changes %+v", claims, l.KeyChanges())
 	}
-	l.SetNodes([]Node{node}) // accepted, and held already
+	l.SetNodes([]Node{node}) // the accepted key is already pinned
 	if len(l.KeyChanges()) != 0 {
 		t.Errorf("changes %+v", l.KeyChanges())
 	}
 }
 
-// TestNodeThatWasNotHeard holds that a key which the Node object alone has shown gives way to the next: after Kith was
-// removed and installed again, Nodes bear keys that nobody has any more. So do nodes in a file that does not say what holds.
+// TestUnpinnedKeyFollowsAnnotation checks that a key seen only on the Node object can be replaced, because Nodes keep
+// obsolete keys after Kith is reinstalled. The same applies to cache files that predate pinning. A new Node UID also
+// replaces a pinned key.
 func TestNodeThatWasNotHeard(t *testing.T) {
 	a := newPerson("a")
 	next := rekeyed(a)
@@ -119,7 +121,8 @@ func TestNodeThatWasNotHeard(t *testing.T) {
 	}
 }
 
-// TestKeysAreFollowed holds that a store which follows keys takes the next at once, whatever was heard and kept.
+// TestFollowKeysDisablesPinning checks that after FollowKeys, a new key replaces one that was pinned in the cache and
+// verified through gossip.
 func TestKeysAreFollowed(t *testing.T) {
 	a := newPerson("a")
 	next := rekeyed(a)

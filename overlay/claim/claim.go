@@ -1,18 +1,18 @@
-// Package claim models what a node says of itself, and decides what of it holds.
+// Package claim signs and verifies claims: a node's advertisement of its WireGuard keys and endpoints.
 //
-// Input: what Node objects say of their nodes' signing keys and claims (Node), and the records that gossip brings
-// (Heard). Output of a Store: for every node the Claim that holds, and why others were rejected. Sign, Parse and
-// SignedClaim.Verify are the way of a claim from one node to another.
+// [Sign] encodes a claim, and [Parse] and [SignedClaim.Verify] decode and authenticate it. A [Store] takes signing keys
+// and claims from Node annotations ([Node]) and claims from gossip ([Heard]). It returns each node's current [Claim],
+// and the reasons why others were rejected.
 //
 // Invariants:
-//   - A claim holds for one node alone, by name and UID. It verifies with the signing key that the Node object names, and
-//     proves that the node holds the private half of each WireGuard key.
-//   - Of a node's claims the one of the highest epoch holds, in whatever order they come.
-//   - A signing key by which a node was heard holds for as long as its Node object lives. Another under the same UID needs
-//     an Acceptance.
-//   - Work and memory have bounds, whatever comes.
+//   - A claim is valid for only one Node name and UID. It is verified with the signing key in that Node's annotation,
+//     and proves possession of each WireGuard private key.
+//   - Of a node's valid claims, the one with the highest epoch wins, regardless of arrival order.
+//   - A signing key that has authenticated a node in gossip is pinned for the lifetime of its Node object. Replacing it
+//     under the same UID requires an [Acceptance].
+//   - CPU and memory use are bounded for any input.
 //
-// Out of scope: what a mesh is made of claims (package overlay), how they travel, and where keys are kept.
+// Out of scope: building the mesh from claims (package overlay), transport, and key storage.
 package claim
 
 import (
@@ -24,47 +24,46 @@ import (
 	"net/netip"
 )
 
-// Annotations under which a node publishes itself on its own Node object: the key
-// that its claims are verified with, and its claim, signed and in base64.
+// The Node annotations in which an agent publishes its public signing key and its signed claim, both in base64.
 const (
 	SigningKeyAnnotation = "kith.network/signing-public-key"
 	Annotation           = "kith.network/claim"
 )
 
-// Lanes is how many WireGuard devices carry the mesh, so that one can be given a
-// new key while the other carries the traffic.
+// Lanes is the number of WireGuard devices per node. With two, one can be rekeyed while the other carries the traffic.
 const Lanes = 2
 
-// FirstGeneration is that of a node's first keys: there is one before it.
+// FirstGeneration is the key generation of a new node. It is above zero because the second lane has the previous
+// generation.
 const FirstGeneration = 2
 
-// Claim is what a node says of itself. A node has one at a time, that of the
-// highest epoch. A lane without a key is not in use.
+// Claim is a node's advertisement of its WireGuard keys and endpoints. The claim with the highest Epoch replaces all
+// earlier ones. A lane with a zero key is unused.
 type Claim struct {
-	Node, UID           string // of the Node object
+	Node, UID           string // the name and UID of the Node object
 	Epoch               uint64
 	Keys                [Lanes]Key
 	Generation, Settled uint32
-	Endpoints           []netip.AddrPort // of lane 0; those of lane n are n ports higher
-	Signing             SigningKey       // what it was verified with, as Store.Claims says; no part of what is signed
+	Endpoints           []netip.AddrPort // for lane 0; lane n uses the port plus n
+	Signing             SigningKey       // the key that verified the claim; set by Store.Claims, and not itself signed
 }
 
-// Own is a node's own last claim, as it keeps it over restarts: signed, with the UID that it was signed for.
+// Own is the local node's last claim as stored on disk: the signed encoding, and the Node UID that it was signed for.
 type Own struct {
 	UID    string
 	Sealed []byte
 }
 
-// SigningKey is the public half of the key that a node signs its claims with.
+// SigningKey is the Ed25519 public key that verifies a node's claims.
 type SigningKey [ed25519.PublicKeySize]byte
 
-// Signature is one by a SigningKey, or by a lane's key (see ProveKey).
+// Signature is an Ed25519 signature by a node's signing key, or by one of its WireGuard keys (see [ProveKey]).
 type Signature [ed25519.SignatureSize]byte
 
-// Signer signs with a private key that it does not show.
+// Signer signs a message without exposing the private key.
 type Signer func(message []byte) Signature
 
-// Reasons why a claim cannot be read or does not verify.
+// Errors for a claim that cannot be parsed or verified.
 var (
 	ErrVersion    = errors.New("unknown version")
 	ErrMalformed  = errors.New("malformed")
@@ -72,7 +71,7 @@ var (
 	ErrPossession = errors.New("contains a WireGuard key without proof of possession")
 )
 
-// ParseSigningKey reads a key in standard base64.
+// ParseSigningKey parses a key in standard base64.
 func ParseSigningKey(s string) (SigningKey, error) {
 	raw, err := base64.StdEncoding.Strict().DecodeString(s)
 	if err != nil || len(raw) != len(SigningKey{}) {
@@ -83,14 +82,13 @@ func ParseSigningKey(s string) (SigningKey, error) {
 
 func (k SigningKey) String() string { return base64.StdEncoding.EncodeToString(k[:]) }
 
-// Verify tells whether sig is this key's signature of message.
+// Verify reports whether sig is k's signature of message.
 func (k SigningKey) Verify(message []byte, sig Signature) bool {
 	return ed25519.Verify(k[:], message, sig[:])
 }
 
-// Sign signs the claim, and proves with each lane's own key that the node holds
-// it: nobody can claim the public key of another. What Sign returns does not bear
-// the node's name and UID, but holds for no others.
+// Sign encodes and signs c. It also signs with each lane's WireGuard key as proof of possession, so that a node cannot
+// claim another's public key. The encoding omits the node's name and UID, but the signatures cover them.
 func Sign(c Claim, sign Signer, lanes [Lanes]Signer) ([]byte, error) {
 	body, err := c.appendBody(nil)
 	if err != nil {
@@ -107,8 +105,8 @@ func Sign(c Claim, sign Signer, lanes [Lanes]Signer) ([]byte, error) {
 	return append(body, sig[:]...), nil
 }
 
-// The texts that are signed name what they are for, so that a signature for one
-// purpose is none for another.
+// claimMessage returns the bytes that the signing key signs. Each signed message starts with a purpose string for
+// domain separation, so that a signature cannot be reused for another purpose.
 func (c Claim) signed(body []byte) []byte {
 	return append(c.owner("kith claim 1"), body...)
 }
@@ -126,7 +124,7 @@ func (c Claim) owner(purpose string) []byte {
 	return b
 }
 
-// SignedClaim is a claim that has been read and not been verified.
+// SignedClaim is a claim that has been parsed but not yet verified.
 type SignedClaim struct {
 	claim  Claim
 	proofs [Lanes]Signature
@@ -134,10 +132,11 @@ type SignedClaim struct {
 	raw    []byte
 }
 
-// Epoch is the one that the claim says it is of.
+// Epoch returns the claim's epoch, which is not yet authenticated.
 func (s SignedClaim) Epoch() uint64 { return s.claim.Epoch }
 
-// Verify verifies that the claim is the node's own and returns it.
+// Verify checks the signature and the proofs of possession for the given node name, UID and signing key, and returns
+// the claim.
 func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	c := s.claim
 	c.Node, c.UID = node, uid
@@ -152,8 +151,8 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	return c, nil
 }
 
-// MadeFor reports whether a WireGuard key of the claim was proven for this name and UID. Unlike Verify it needs no signing key,
-// and so it does not authenticate the claim.
+// MadeFor reports whether one of the claim's proofs of possession is valid for this node name and UID. Unlike Verify it
+// needs no signing key, and so it does not authenticate the claim.
 func (s SignedClaim) MadeFor(node, uid string) bool {
 	c := s.claim
 	c.Node, c.UID = node, uid

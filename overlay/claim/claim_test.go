@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// person is a node that can sign.
+// testNode is a node with the private keys to sign claims.
 type person struct {
 	name, uid string
 	signing   ed25519.PrivateKey
@@ -98,7 +98,8 @@ func TestClaimRoundTrip(t *testing.T) {
 	}
 }
 
-// TestNoClaimForAnother holds that what one node can sign is no claim of another, and takes nothing of another.
+// TestClaimCannotBeForgedOrReused checks that a claim is invalid under another name or UID, and that a node cannot
+// claim another's WireGuard key.
 func TestNoClaimForAnother(t *testing.T) {
 	a, liar := newPerson("a"), newPerson("b")
 	victim := a.sign(a.claim(3))
@@ -121,7 +122,7 @@ func TestNoClaimForAnother(t *testing.T) {
 	if _, err := open(t, liar.sign(stolen), liar); !errors.Is(err, ErrPossession) {
 		t.Errorf("another's WireGuard key: %v", err)
 	}
-	// The victim's own proof, copied, is bound to the victim's name.
+	// Copying the victim's proof of possession fails too, because it covers the victim's name.
 	copied := bytes.Clone(victim)
 	proofs := len(copied) - 3*len(Signature{})
 	body := copied[:proofs+2*len(Signature{})]
@@ -176,7 +177,8 @@ func TestClaimThatCannotBeSigned(t *testing.T) {
 	}
 }
 
-// TestWireGuardKeys holds that what WireGuard computes from the private key is the public key that is claimed.
+// TestWireGuardKeysMatchX25519 checks that the derived public key is the X25519 public key of the derived private key,
+// and that its proofs verify.
 func TestWireGuardKeys(t *testing.T) {
 	r := rand.NewChaCha8([32]byte{1})
 	for range 50 {
@@ -195,7 +197,7 @@ func TestWireGuardKeys(t *testing.T) {
 			t.Errorf("proof of another message by key %x", seed)
 		}
 	}
-	// Points that no private key has must not upset the arithmetic.
+	// Invalid curve points must fail verification without a panic.
 	minusOne := new(big.Int).Sub(fieldPrime(), big.NewInt(1))
 	for name, k := range map[string]Key{"zero": {}, "one": {1}, "minus one": bytesOf(minusOne), "prime": bytesOf(fieldPrime()), "ones": Key(bytes.Repeat([]byte{255}, 32))} {
 		if k.provenBy([]byte("m"), Signature{}) {
@@ -204,7 +206,7 @@ func TestWireGuardKeys(t *testing.T) {
 	}
 }
 
-// A claim that parses is written back to the same bytes: there is one spelling.
+// FuzzParse checks that the encoding is canonical: any claim that parses encodes to the same bytes.
 func FuzzParse(f *testing.F) {
 	a := newPerson("a")
 	single := a.claim(3)

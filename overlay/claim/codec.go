@@ -7,15 +7,15 @@ import (
 	"net/netip"
 )
 
-// The largest signed claim, of 426 bytes, fits the 512 that gossip grants.
+// With maxEndpoints, the largest signed claim has 426 bytes, which fits memberlist's 512-byte limit for node metadata.
 const (
 	claimVersion = 1
 	maxEndpoints = 8
 )
 
-// appendBody lays the claim out as: version, epoch, generation, settled, keys,
-// endpoints (counted; family 4 or 6, address, port). Sign puts the proofs and the
-// signature behind it. Integers are big-endian. A value has exactly one encoding.
+// appendBody appends the claim's canonical encoding to b: version, epoch, generation, settled generation, keys,
+// endpoint count and endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers are big-endian. Sign
+// appends the proofs of possession and the signature.
 func (c Claim) appendBody(b []byte) ([]byte, error) {
 	if len(c.Endpoints) > maxEndpoints {
 		return nil, fmt.Errorf("%d endpoints, at most %d", len(c.Endpoints), maxEndpoints)
@@ -51,7 +51,7 @@ func appendEndpoint(b []byte, ep netip.AddrPort) []byte {
 	return binary.BigEndian.AppendUint16(b, ep.Port())
 }
 
-// Parse reads what Sign wrote, and nothing else.
+// Parse decodes the output of [Sign] without verifying it. It rejects non-canonical encodings and trailing bytes.
 func Parse(b []byte) (SignedClaim, error) {
 	c := cursor{rest: b}
 	if version := c.byte(); c.failed || version != claimVersion {
@@ -80,8 +80,8 @@ func Parse(b []byte) (SignedClaim, error) {
 	return s, nil
 }
 
-// cursor takes fields off a slice. After a field that is not there, or wrong, it
-// yields zeroes and has failed.
+// fieldReader reads consecutive fields from a byte slice. After a truncated or invalid field, it sets failed and
+// returns zeros.
 type cursor struct {
 	rest   []byte
 	failed bool
@@ -118,7 +118,7 @@ func (c *cursor) endpoint() netip.AddrPort {
 		c.failed = true
 	}
 	addr, _ := netip.AddrFromSlice(c.take(size))
-	// A mapped address would be a second spelling of an IPv4 one.
+	// An IPv4-mapped address would be a second encoding of an IPv4 address.
 	if addr.Is4In6() {
 		c.failed = true
 	}

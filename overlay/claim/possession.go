@@ -7,23 +7,23 @@ import (
 	"slices"
 )
 
-// A WireGuard key of the mesh is an Ed25519 key seen as a point of Curve25519,
-// the same curve in other coordinates (RFC 7748, 4.1). That lets a node sign with
-// it, and so prove that it holds the private half, which WireGuard itself cannot.
+// Each WireGuard key is derived from an Ed25519 key, using the birational map between edwards25519 and Curve25519 (RFC
+// 7748, section 4.1). A node can therefore sign with it to prove possession of the private key, which a plain X25519
+// key cannot do.
 
-// WireGuardKeys returns the private and the public key that WireGuard takes.
+// WireGuardKeys converts an Ed25519 key to the X25519 key pair that WireGuard uses.
 func WireGuardKeys(key ed25519.PrivateKey) (private [32]byte, public Key) {
 	h := sha512.Sum512(key.Seed())
 	private = [32]byte(h[:32])
 	private[0] &= 248
 	private[31] = private[31]&127 | 64
-	// u = (1+y) / (1-y)
+	// Map the Edwards y coordinate to the Montgomery u coordinate: u = (1+y) / (1-y).
 	y := littleEndian(key.Public().(ed25519.PublicKey), signBit)
 	return private, Key(bytesOf(ratio(plusOne(y), oneMinus(y))))
 }
 
-// ProveKey signs with a lane's key. A WireGuard public key has lost one bit of the
-// Ed25519 one: the signature bears it, at a place that is zero in every signature.
+// ProveKey signs message with the Ed25519 key behind a WireGuard key. The X25519 public key lacks the Ed25519 key's
+// sign bit, so the signature carries it in its top bit, which is otherwise always zero.
 func ProveKey(key ed25519.PrivateKey, message []byte) Signature {
 	sig := Signature(ed25519.Sign(key, message))
 	sig[63] |= key.Public().(ed25519.PublicKey)[31] & signBit
@@ -32,20 +32,20 @@ func ProveKey(key ed25519.PrivateKey, message []byte) Signature {
 
 const signBit = 0x80
 
-// provenBy tells whether ProveKey made the proof with the private half of k.
+// verifyProof reports whether proof is the result of ProveKey for message and the private key of k.
 func (k Key) provenBy(message []byte, proof Signature) bool {
 	u := littleEndian(k[:], 0)
 	if u.Cmp(fieldPrime()) >= 0 || plusOne(u).Cmp(fieldPrime()) == 0 {
 		return false
 	}
-	// y = (u-1) / (u+1)
+	// Map the Montgomery u coordinate back to the Edwards y coordinate: y = (u-1) / (u+1).
 	public := bytesOf(ratio(new(big.Int).Sub(u, big.NewInt(1)), plusOne(u)))
 	public[31] |= proof[63] & signBit
 	proof[63] &^= signBit
 	return ed25519.Verify(public[:], message, proof[:])
 }
 
-// fieldPrime is 2^255 - 19.
+// fieldPrime returns 2^255 - 19, the prime of Curve25519's field.
 func fieldPrime() *big.Int {
 	p := new(big.Int).Lsh(big.NewInt(1), 255)
 	return p.Sub(p, big.NewInt(19))
@@ -54,14 +54,14 @@ func fieldPrime() *big.Int {
 func plusOne(n *big.Int) *big.Int  { return new(big.Int).Add(n, big.NewInt(1)) }
 func oneMinus(n *big.Int) *big.Int { return new(big.Int).Sub(big.NewInt(1), n) }
 
-// ratio is a/b in the field; b is not zero.
+// fieldDivide returns a/b modulo fieldPrime. b must not be zero.
 func ratio(a, b *big.Int) *big.Int {
 	p := fieldPrime()
 	q := new(big.Int).ModInverse(new(big.Int).Mod(b, p), p)
 	return q.Mul(q, a).Mod(q, p)
 }
 
-// littleEndian reads a number without the bits of its last byte that mask names.
+// decodeLittleEndian decodes a little-endian integer, ignoring the bits of its last byte that are set in mask.
 func littleEndian(b []byte, mask byte) *big.Int {
 	r := slices.Clone(b)
 	r[len(r)-1] &^= mask

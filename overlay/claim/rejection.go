@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// Cause names why a claim was rejected, for counting.
+// Cause identifies why a claim was rejected. Rejections are counted by cause.
 type Cause string
 
-// The causes.
+// The causes for rejecting a claim.
 const (
 	UnknownNode     Cause = "unknown-node"
 	NoSigningKey    Cause = "no-signing-key"
@@ -34,11 +34,11 @@ func Causes() []Cause {
 	}
 }
 
-// Stale tells of a cause that also occurs where nobody lies: news travel by several
-// ways, and one is the first.
+// Stale reports whether the cause also occurs without an attack or fault, because gossip and the API server deliver
+// updates with different delays.
 func (c Cause) Stale() bool { return c == OldEpoch || c == UnknownNode || c == AddressConflict }
 
-// Rejection is a claim that was not taken. Node is the name it came under.
+// Rejection is the error for a rejected claim. Node is the name under which the claim was received.
 type Rejection struct {
 	Node   string
 	Cause  Cause
@@ -49,8 +49,8 @@ func (r Rejection) Error() string {
 	return fmt.Sprintf("claim of node %q rejected: %s", r.Node, r.Detail)
 }
 
-// Rejections are how many claims under one name were rejected for one cause. Names
-// that no Node has are counted together, under the empty one.
+// Rejections is the number of claims rejected for one node and cause. Names that have no Node are counted together,
+// with an empty Node.
 type Rejections struct {
 	Node  string
 	Cause Cause
@@ -70,7 +70,7 @@ func oldEpoch(node string, got, have uint64) Rejection {
 	return newRejection(node, OldEpoch, "epoch %d is older than the current epoch %d", got, have)
 }
 
-// rejectionOf turns an error of the codec or of Verify into a rejection.
+// rejectionOf converts an error from Parse or SignedClaim.Verify to a Rejection.
 func rejectionOf(node string, err error) Rejection {
 	c := Malformed
 	switch {
@@ -90,7 +90,7 @@ func cause(err error) Cause {
 	return r.Cause
 }
 
-// Reject counts a rejection that others than the store have found reason for.
+// Reject counts a rejection that was detected outside the Store.
 func (s *Store) Reject(r Rejection) { s.count(r.Node, r) }
 
 func (s *Store) reject(node string, cause Cause, format string, args ...any) error {
@@ -108,7 +108,7 @@ func (s *Store) count(node string, err error) error {
 	return err
 }
 
-// forgetRejections keeps the counts of a node that is gone under no name.
+// anonymizeRejections moves the counts of a deleted node to the empty name.
 func (s *Store) forgetRejections(node string) {
 	for key, n := range s.rejected {
 		if key.node == node {
@@ -118,7 +118,7 @@ func (s *Store) forgetRejections(node string) {
 	}
 }
 
-// Rejected returns what was rejected since the store was made, by node and cause.
+// Rejected returns the rejection counts since the Store was created, sorted by node and cause.
 func (s *Store) Rejected() []Rejections {
 	out := make([]Rejections, 0, len(s.rejected))
 	for key, n := range s.rejected {
@@ -130,13 +130,15 @@ func (s *Store) Rejected() []Rejections {
 	return out
 }
 
-// maxHeld bounds the records that wait for their node to be known, maxHeard a record and a name.
+// maxPendingRecords limits the claims that wait for their Node to become known. maxRecordSize limits the length of a
+// claim or member name from gossip.
 const (
 	maxHeld  = 256
 	maxHeard = 512
 )
 
-// held keeps the latest record of each name; the name that came first goes first.
+// pendingRecords holds the latest signed claim of each member whose Node is not known yet. When full, it evicts the
+// oldest name.
 type held struct {
 	records map[string][]byte
 	order   []string

@@ -10,18 +10,17 @@ import (
 	"time"
 )
 
-// Store judges claims and keeps, for every node, the one of the highest epoch
-// that verifies, from the Node object, gossip and the disk alike.
+// Store verifies claims from Node annotations, gossip and the disk cache, and keeps each node's valid claim with the
+// highest epoch.
 //
-// What a claim is judged by comes from Node objects alone. A signing key by which
-// a node was heard holds until its Node object is gone: who can write Node objects
-// cannot give a node another one, nor take it away. Only an Acceptance lets another
-// take its place. What fails is rejected and counted by cause. Work and memory have
-// bounds, whatever gossip brings: a record costs at most a verification within a
-// budget, and records of nodes that are not known yet are held back in a fixed
-// number of places.
+// Signing keys come only from Node objects. Once a key has authenticated a node in gossip, it is pinned until the Node
+// is deleted, so a client that can write Nodes cannot replace or remove it. Only an [Acceptance] can. Rejected claims
+// are counted by cause.
 //
-// It is not safe for concurrent use.
+// CPU and memory use are bounded for any gossip input: a claim costs at most one rate-limited verification, and only a
+// fixed number of claims from unknown nodes are kept for later.
+//
+// A Store is not safe for concurrent use.
 type Store struct {
 	port     uint16
 	accounts map[string]*account
@@ -33,38 +32,36 @@ type Store struct {
 	revision uint64
 }
 
-// Node is what a Node object says of who speaks for it. SigningKey and Claim are the annotations as written; empty
-// means absent.
+// Node is a Node object's identity and its raw signing key and claim annotations, which are empty if absent.
 type Node struct {
 	Name, UID  string
 	SigningKey string
 	Claim      string
-	KeyHeld    bool // SigningKey holds against another under the same UID; no Node object says this
+	KeyHeld    bool // SigningKey is pinned for this UID; set only in Nodes from Store.Published
 }
 
-// account is what the store knows of one node.
+// nodeState is the Store's state for one node.
 type account struct {
 	uid       string
 	key       SigningKey
-	signing   string // the annotations, as last judged
+	signing   string // the raw annotation that key came from
 	published string
-	pinned    bool   // the key holds against another
-	other     string // what the Node object names in place of a pinned key
+	pinned    bool   // key can be replaced only through an Acceptance
+	other     string // the Node's signing key annotation, if it differs from the pinned key
 	claim     Claim
 	record    []byte
 	budget    Budget
-	revision  *uint64 // the store's
+	revision  *uint64 // points to Store.revision
 }
 
-// Heard is what gossip brings: a record under a member's name, and the address
-// that the member is said to be at.
+// Heard is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
 type Heard struct {
 	Name    string
 	Address netip.AddrPort
 	Record  []byte
 }
 
-// NewStore makes the store of a cluster that gossips on port.
+// NewStore returns an empty Store for a cluster that gossips on port.
 func NewStore(port uint16) *Store {
 	return &Store{
 		port:     port,
@@ -75,8 +72,8 @@ func NewStore(port uint16) *Store {
 	}
 }
 
-// SetNodes takes the list of all nodes. It returns what it rejected of their
-// claims, each once.
+// SetNodes updates the Store with the complete list of Nodes. It returns the new rejections of their annotations and
+// pending claims, each only once.
 func (s *Store) SetNodes(nodes []Node) []Rejection {
 	known := make(map[string]bool, len(nodes))
 	var rejections []Rejection
@@ -99,8 +96,8 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 	return rejections
 }
 
-// setNode opens a new account if this is another node under an old name, or one that
-// may have another signing key.
+// setNode updates the state for one Node. It starts afresh if the UID has changed, or if the signing key has changed
+// and is unpinned or accepted.
 func (s *Store) setNode(n *Node) error {
 	a := s.accounts[n.Name]
 	if a != nil && a.uid == n.UID && a.pinned && (n.SigningKey == a.signing || !s.accepts(n)) {
@@ -130,7 +127,7 @@ func (s *Store) setNode(n *Node) error {
 	return s.readClaim(a, n)
 }
 
-// readClaim judges the claim on a Node object.
+// readClaimAnnotation verifies and stores the claim in a Node's annotation.
 func (s *Store) readClaim(a *account, n *Node) error {
 	record, err := base64.StdEncoding.Strict().DecodeString(n.Claim)
 	if err != nil {
@@ -138,12 +135,12 @@ func (s *Store) readClaim(a *account, n *Node) error {
 	}
 	err = a.judge(n.Name, record)
 	if cause(err) == OldEpoch {
-		return nil // an object that lags behind gossip is no lie
+		return nil // the annotation may simply lag behind gossip
 	}
 	return s.count(n.Name, err)
 }
 
-// release judges what was held back until its node is known.
+// verifyPendingRecord verifies the claim, if any, that arrived through gossip before the node's signing key was known.
 func (s *Store) release(name string) error {
 	a := s.accounts[name]
 	if a.key == (SigningKey{}) {
@@ -156,8 +153,8 @@ func (s *Store) release(name string) error {
 	return s.count(name, a.judge(name, record))
 }
 
-// Verify judges what gossip brings, at a time. A nil error means: this is the
-// node's claim, and the member may be where it is said to be.
+// Verify checks a claim from gossip, stores it if it is new, and pins the node's signing key. A nil error means that it
+// is the node's current claim and that it permits the member's address.
 func (s *Store) Verify(h Heard, now time.Time) error {
 	if len(h.Name) > maxHeard || len(h.Record) > maxHeard {
 		return s.reject("", Malformed, "the name or record exceeds the size limit")
@@ -177,7 +174,7 @@ func (s *Store) Verify(h Heard, now time.Time) error {
 	}
 	if !a.pinned && !s.follows {
 		a.pinned = true
-		s.revision++ // it is to be kept
+		s.revision++ // the pin must be saved to the cache
 	}
 	return nil
 }
@@ -196,7 +193,7 @@ func (s *Store) verifyNew(h Heard, a *account, now time.Time) error {
 	return a.accept(h.Name, signed)
 }
 
-// at tells whether a claim lets its member gossip from an address.
+// permitsGossipAddress reports whether addr is the gossip port on one of the claim's endpoint IPs.
 func (s *Store) at(c Claim, addr netip.AddrPort) bool {
 	return addr.Port() == s.port && slices.ContainsFunc(c.Endpoints, func(ep netip.AddrPort) bool {
 		return ep.Addr().Unmap() == addr.Addr().Unmap()
@@ -214,8 +211,8 @@ func (a *account) judge(name string, record []byte) error {
 	return a.accept(name, s)
 }
 
-// accept takes a claim of no lower epoch if it verifies. Of two different ones of
-// one epoch the greater stays, so that the order in which they come is nothing.
+// verifyAndStore verifies a claim whose epoch is at least the current one, and stores it. Of two different claims with
+// the same epoch it keeps the one with the greater encoding, so that arrival order does not matter.
 func (a *account) accept(name string, s SignedClaim) error {
 	c, err := s.Verify(name, a.uid, a.key)
 	if err != nil {
@@ -232,10 +229,10 @@ func (a *account) accept(name string, s SignedClaim) error {
 	return nil
 }
 
-// Revision changes whenever Claims may have changed.
+// Revision returns a counter that changes whenever the result of Claims may have changed.
 func (s *Store) Revision() uint64 { return s.revision }
 
-// Claims returns every node's claim, by name.
+// Claims returns every node's current claim, sorted by node name.
 func (s *Store) Claims() []Claim {
 	var out []Claim
 	for _, a := range s.accounts {
@@ -249,7 +246,7 @@ func (s *Store) Claims() []Claim {
 	return out
 }
 
-// Endpoints returns those of the claim that holds for a node.
+// Endpoints returns the endpoints in the current claim of the node with this name and UID.
 func (s *Store) Endpoints(node, uid string) []netip.AddrPort {
 	a := s.accounts[node]
 	if a == nil || a.uid != uid {
@@ -258,8 +255,8 @@ func (s *Store) Endpoints(node, uid string) []netip.AddrPort {
 	return slices.Clone(a.claim.Endpoints)
 }
 
-// Published returns the nodes with each one's claim and signing key as the store has
-// them in place of the annotations: what has to be kept to begin from here again.
+// Published returns a copy of nodes with the annotations replaced by the Store's claims and signing keys. Passing the
+// result to SetNodes on a new Store restores this state.
 func (s *Store) Published(nodes []Node) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {

@@ -24,7 +24,7 @@ func (p person) heard(record []byte) Heard {
 	return Heard{Name: p.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
 }
 
-// state is what a store holds: each node's epoch and first key, and the rejections.
+// describeStore formats the Store's claims (node, epoch and first endpoint) and its rejection counts.
 func state(l *Store) (claims, rejected []string) {
 	for _, c := range l.Claims() {
 		claims = append(claims, fmt.Sprintf("%s epoch %d %s", c.Node, c.Epoch, c.Endpoints[0]))
@@ -35,7 +35,8 @@ func state(l *Store) (claims, rejected []string) {
 	return claims, rejected
 }
 
-// TestLiesAreRefused is every lie that a member can tell, with what the store holds after it.
+// TestVerifyRejectsInvalidGossipClaims checks that each kind of forged, stale or malformed claim is rejected and
+// counted with the right cause, and leaves the stored claims unchanged.
 func TestLiesAreRefused(t *testing.T) {
 	a, liar := newPerson("a"), newPerson("b")
 	truth := a.claim(5)
@@ -105,7 +106,7 @@ func TestGossipMovesANode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// The Node object follows later, or is written by an agent that has lost its state.
+	// The Node annotation lags behind gossip, or was written by an agent that lost its state.
 	for _, behind := range []uint64{1, 2} {
 		if r := l.SetNodes([]Node{a.node(a.sign(a.claim(behind)))}); len(r) != 0 {
 			t.Errorf("a Node object behind gossip is rejected: %v", r)
@@ -117,7 +118,8 @@ func TestGossipMovesANode(t *testing.T) {
 	}
 }
 
-// TestNodeUnderAnOldName holds that a node made again, or with a new signing key, takes over from what was, at any epoch.
+// TestReplacedNodeStartsAtAnyEpoch checks that a new UID, or a new signing key while the old one is unpinned, replaces
+// a node's claim even with a lower epoch.
 func TestNodeUnderAnOldName(t *testing.T) {
 	a, reborn := newPerson("a"), newPerson("a")
 	reborn.uid = "another"
@@ -158,7 +160,7 @@ func TestMistakesInAnnotations(t *testing.T) {
 		n := good
 		test.change(&n)
 		var got Cause
-		for range 2 { // a resync rejects nothing again
+		for range 2 { // the second call must not reject the annotation again
 			for _, r := range l.SetNodes([]Node{n}) {
 				got += r.Cause
 			}
@@ -173,7 +175,8 @@ func TestMistakesInAnnotations(t *testing.T) {
 	}
 }
 
-// TestEventsInAnyOrder holds that the highest epoch wins, in whatever order Node objects and gossip bring claims.
+// TestHighestEpochWinsInAnyOrder checks that the result does not depend on the order in which claims arrive from Nodes
+// and gossip.
 func TestEventsInAnyOrder(t *testing.T) {
 	a, b := newPerson("a"), newPerson("b")
 	final := []Node{a.node(a.sign(a.claim(3))), b.node(b.sign(b.claim(7)))}
@@ -194,7 +197,7 @@ func TestEventsInAnyOrder(t *testing.T) {
 		for _, happen := range events {
 			happen()
 		}
-		// In the end everybody has heard everything again.
+		// Finally, deliver the latest state again, as a resync would.
 		l.SetNodes(final)
 		_ = l.Verify(a.heard(a.sign(twin)), noon)
 		_ = l.Verify(a.heard(a.sign(a.claim(4))), noon)
@@ -223,7 +226,8 @@ func TestHeldBackUntilTheNodeIsKnown(t *testing.T) {
 	}
 }
 
-// TestFloodIsBounded holds that 100,000 records cost bounded work and memory, and that the truth gets through after them.
+// TestClaimFloodUsesBoundedResources checks that 100,000 invalid claims use bounded CPU and memory, and that a valid
+// claim is accepted afterwards.
 func TestFloodIsBounded(t *testing.T) {
 	a, liar := newPerson("a"), newPerson("b")
 	l := NewStore(gossipPort)
@@ -269,7 +273,7 @@ func TestFloodIsBounded(t *testing.T) {
 	}
 }
 
-// TestPublishedBeginsAgain holds that a store made from what another published has its claims.
+// TestPublishedRestoresStore checks that a new Store initialized from Published has the same claims.
 func TestPublishedBeginsAgain(t *testing.T) {
 	a, b := newPerson("a"), newPerson("b")
 	nodes := []Node{a.node(a.sign(a.claim(1))), b.node(nil)}
