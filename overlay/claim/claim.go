@@ -97,25 +97,25 @@ func Sign(c Claim, sign Signer, lanes [Lanes]Signer) ([]byte, error) {
 	for lane, key := range c.Keys {
 		var proof Signature
 		if !key.IsZero() {
-			proof = lanes[lane](c.possession(lane))
+			proof = lanes[lane](c.possessionMessage(lane))
 		}
 		body = append(body, proof[:]...)
 	}
-	sig := sign(c.signed(body))
+	sig := sign(c.claimMessage(body))
 	return append(body, sig[:]...), nil
 }
 
 // claimMessage returns the bytes that the signing key signs. Each signed message starts with a purpose string for
 // domain separation, so that a signature cannot be reused for another purpose.
-func (c Claim) signed(body []byte) []byte {
-	return append(c.owner("kith claim 1"), body...)
+func (c Claim) claimMessage(body []byte) []byte {
+	return append(c.signingContext("kith claim 1"), body...)
 }
 
-func (c Claim) possession(lane int) []byte {
-	return append(append(c.owner("kith lane key 1"), byte(lane)), c.Keys[lane][:]...)
+func (c Claim) possessionMessage(lane int) []byte {
+	return append(append(c.signingContext("kith lane key 1"), byte(lane)), c.Keys[lane][:]...)
 }
 
-func (c Claim) owner(purpose string) []byte {
+func (c Claim) signingContext(purpose string) []byte {
 	var b []byte
 	for _, s := range []string{purpose, c.Node, c.UID} {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(s)))
@@ -126,10 +126,10 @@ func (c Claim) owner(purpose string) []byte {
 
 // SignedClaim is a claim that has been parsed but not yet verified.
 type SignedClaim struct {
-	claim  Claim
-	proofs [Lanes]Signature
-	sig    Signature
-	raw    []byte
+	claim            Claim
+	possessionProofs [Lanes]Signature
+	sig              Signature
+	raw              []byte
 }
 
 // Epoch returns the claim's epoch, which is not yet authenticated.
@@ -140,11 +140,11 @@ func (s SignedClaim) Epoch() uint64 { return s.claim.Epoch }
 func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	c := s.claim
 	c.Node, c.UID = node, uid
-	if !key.Verify(c.signed(s.raw[:len(s.raw)-len(s.sig)]), s.sig) {
+	if !key.Verify(c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig) {
 		return Claim{}, ErrSignature
 	}
 	for lane, held := range c.Keys {
-		if !held.IsZero() && !held.provenBy(c.possession(lane), s.proofs[lane]) {
+		if !held.IsZero() && !held.verifyProof(c.possessionMessage(lane), s.possessionProofs[lane]) {
 			return Claim{}, fmt.Errorf("lane %d %w", lane, ErrPossession)
 		}
 	}
@@ -157,7 +157,7 @@ func (s SignedClaim) MadeFor(node, uid string) bool {
 	c := s.claim
 	c.Node, c.UID = node, uid
 	for lane, key := range c.Keys {
-		if !key.IsZero() && key.provenBy(c.possession(lane), s.proofs[lane]) {
+		if !key.IsZero() && key.verifyProof(c.possessionMessage(lane), s.possessionProofs[lane]) {
 			return true
 		}
 	}

@@ -17,35 +17,35 @@ import (
 )
 
 // testNode is a node with the private keys to sign claims.
-type person struct {
-	name, uid string
-	signing   ed25519.PrivateKey
-	lanes     [Lanes]ed25519.PrivateKey
+type testNode struct {
+	name, uid         string
+	signingPrivateKey ed25519.PrivateKey
+	lanePrivateKeys   [Lanes]ed25519.PrivateKey
 }
 
-func newPerson(name string) person {
+func newTestNode(name string) testNode {
 	private := func(purpose string) ed25519.PrivateKey {
 		seed := make([]byte, ed25519.SeedSize)
 		copy(seed, purpose+name)
 		return ed25519.NewKeyFromSeed(seed)
 	}
-	return person{name: name, uid: "uid-" + name, signing: private("sign "), lanes: [Lanes]ed25519.PrivateKey{private("lane 0 "), private("lane 1 ")}}
+	return testNode{name: name, uid: "uid-" + name, signingPrivateKey: private("sign "), lanePrivateKeys: [Lanes]ed25519.PrivateKey{private("lane 0 "), private("lane 1 ")}}
 }
 
-func (p person) key(lane int) Key {
-	_, public := WireGuardKeys(p.lanes[lane])
+func (p testNode) laneKey(lane int) Key {
+	_, public := WireGuardKeys(p.lanePrivateKeys[lane])
 	return public
 }
 
-func (p person) claim(epoch uint64) Claim {
+func (p testNode) claim(epoch uint64) Claim {
 	return Claim{
-		Node: p.name, UID: p.uid, Epoch: epoch, Keys: [Lanes]Key{p.key(0), p.key(1)}, Generation: 7, Settled: 6,
+		Node: p.name, UID: p.uid, Epoch: epoch, Keys: [Lanes]Key{p.laneKey(0), p.laneKey(1)}, Generation: 7, Settled: 6,
 		Endpoints: kithtest.AddrPorts("172.18.0."+string('0'+p.name[0]-'a'+1)+":51820", "[fd00:18::1]:51820"),
 	}
 }
 
-func (p person) sign(c Claim) []byte {
-	b, err := Sign(c, signWith(p.signing), [Lanes]Signer{proveWith(p.lanes[0]), proveWith(p.lanes[1])})
+func (p testNode) sign(c Claim) []byte {
+	b, err := Sign(c, signWith(p.signingPrivateKey), [Lanes]Signer{proveWith(p.lanePrivateKeys[0]), proveWith(p.lanePrivateKeys[1])})
 	if err != nil {
 		panic(err)
 	}
@@ -60,13 +60,15 @@ func proveWith(key ed25519.PrivateKey) Signer {
 	return func(m []byte) Signature { return ProveKey(key, m) }
 }
 
-func (p person) signingKey() SigningKey { return SigningKey(p.signing.Public().(ed25519.PublicKey)) }
+func (p testNode) signingKey() SigningKey {
+	return SigningKey(p.signingPrivateKey.Public().(ed25519.PublicKey))
+}
 
-func (p person) node(record []byte) Node {
+func (p testNode) nodeObject(record []byte) Node {
 	return Node{Name: p.name, UID: p.uid, SigningKey: p.signingKey().String(), Claim: base64.StdEncoding.EncodeToString(record)}
 }
 
-func open(t *testing.T, record []byte, by person) (Claim, error) {
+func parseAndVerify(t *testing.T, record []byte, by testNode) (Claim, error) {
 	t.Helper()
 	s, err := Parse(record)
 	if err != nil {
@@ -76,7 +78,7 @@ func open(t *testing.T, record []byte, by person) (Claim, error) {
 }
 
 func TestClaimRoundTrip(t *testing.T) {
-	a := newPerson("a")
+	a := newTestNode("a")
 	largest, least := a.claim(1<<64-1), a.claim(0)
 	largest.Endpoints = nil
 	for range maxEndpoints {
@@ -88,7 +90,7 @@ func TestClaimRoundTrip(t *testing.T) {
 		if len(record) > 512 {
 			t.Errorf("%s: %d bytes", name, len(record))
 		}
-		got, err := open(t, record, a)
+		got, err := parseAndVerify(t, record, a)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -100,13 +102,13 @@ func TestClaimRoundTrip(t *testing.T) {
 
 // TestClaimCannotBeForgedOrReused checks that a claim is invalid under another name or UID, and that a node cannot
 // claim another's WireGuard key.
-func TestNoClaimForAnother(t *testing.T) {
-	a, liar := newPerson("a"), newPerson("b")
+func TestClaimCannotBeForgedOrReused(t *testing.T) {
+	a, attacker := newTestNode("a"), newTestNode("b")
 	victim := a.sign(a.claim(3))
-	if _, err := open(t, victim, liar); !errors.Is(err, ErrSignature) {
+	if _, err := parseAndVerify(t, victim, attacker); !errors.Is(err, ErrSignature) {
 		t.Errorf("another's claim under the own name: %v", err)
 	}
-	as := liar
+	as := attacker
 	as.name, as.uid = a.name, a.uid
 	s, _ := Parse(as.sign(a.claim(4)))
 	if _, err := s.Verify(a.name, a.uid, a.signingKey()); !errors.Is(err, ErrSignature) {
@@ -114,37 +116,37 @@ func TestNoClaimForAnother(t *testing.T) {
 	}
 	reborn := a
 	reborn.uid = "other"
-	if _, err := open(t, victim, reborn); !errors.Is(err, ErrSignature) {
+	if _, err := parseAndVerify(t, victim, reborn); !errors.Is(err, ErrSignature) {
 		t.Errorf("a claim of the Node object before: %v", err)
 	}
-	stolen := liar.claim(5)
-	stolen.Keys[0] = a.key(0)
-	if _, err := open(t, liar.sign(stolen), liar); !errors.Is(err, ErrPossession) {
+	stolen := attacker.claim(5)
+	stolen.Keys[0] = a.laneKey(0)
+	if _, err := parseAndVerify(t, attacker.sign(stolen), attacker); !errors.Is(err, ErrPossession) {
 		t.Errorf("another's WireGuard key: %v", err)
 	}
 	// Copying the victim's proof of possession fails too, because it covers the victim's name.
 	copied := bytes.Clone(victim)
 	proofs := len(copied) - 3*len(Signature{})
 	body := copied[:proofs+2*len(Signature{})]
-	sig := signWith(liar.signing)(liar.claim(3).signed(body))
-	if _, err := open(t, append(body, sig[:]...), liar); !errors.Is(err, ErrPossession) {
+	sig := signWith(attacker.signingPrivateKey)(attacker.claim(3).claimMessage(body))
+	if _, err := parseAndVerify(t, append(body, sig[:]...), attacker); !errors.Is(err, ErrPossession) {
 		t.Errorf("another's WireGuard key with its proof: %v", err)
 	}
 	swapped := a.claim(6)
 	swapped.Keys[0], swapped.Keys[1] = swapped.Keys[1], swapped.Keys[0]
-	if _, err := open(t, a.sign(swapped), a); !errors.Is(err, ErrPossession) {
+	if _, err := parseAndVerify(t, a.sign(swapped), a); !errors.Is(err, ErrPossession) {
 		t.Errorf("a proof for the other key: %v", err)
 	}
 }
 
-func TestEveryBitIsSigned(t *testing.T) {
-	a := newPerson("a")
+func TestTamperedOrTruncatedClaimIsRejected(t *testing.T) {
+	a := newTestNode("a")
 	record := a.sign(a.claim(1))
 	for i := range record {
 		bit := 8*i + i%8
-		bent := bytes.Clone(record)
-		bent[bit/8] ^= 1 << (bit % 8)
-		s, err := Parse(bent)
+		tampered := bytes.Clone(record)
+		tampered[bit/8] ^= 1 << (bit % 8)
+		s, err := Parse(tampered)
 		if err != nil {
 			continue
 		}
@@ -162,8 +164,8 @@ func TestEveryBitIsSigned(t *testing.T) {
 	}
 }
 
-func TestClaimThatCannotBeSigned(t *testing.T) {
-	a := newPerson("a")
+func TestSignRejectsInvalidClaims(t *testing.T) {
+	a := newTestNode("a")
 	many, zone, keyless := a.claim(1), a.claim(1), a.claim(1)
 	for range maxEndpoints {
 		many.Endpoints = append(many.Endpoints, many.Endpoints[0])
@@ -171,7 +173,7 @@ func TestClaimThatCannotBeSigned(t *testing.T) {
 	zone.Endpoints = kithtest.AddrPorts("[fe80::1%eth0]:1")
 	keyless.Keys = [Lanes]Key{}
 	for name, c := range map[string]Claim{"endpoints": many, "zone": zone, "no key": keyless} {
-		if _, err := Sign(c, signWith(a.signing), [Lanes]Signer{proveWith(a.lanes[0]), proveWith(a.lanes[1])}); err == nil {
+		if _, err := Sign(c, signWith(a.signingPrivateKey), [Lanes]Signer{proveWith(a.lanePrivateKeys[0]), proveWith(a.lanePrivateKeys[1])}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
@@ -179,7 +181,7 @@ func TestClaimThatCannotBeSigned(t *testing.T) {
 
 // TestWireGuardKeysMatchX25519 checks that the derived public key is the X25519 public key of the derived private key,
 // and that its proofs verify.
-func TestWireGuardKeys(t *testing.T) {
+func TestWireGuardKeysMatchX25519(t *testing.T) {
 	r := rand.NewChaCha8([32]byte{1})
 	for range 50 {
 		var seed [ed25519.SeedSize]byte
@@ -190,17 +192,17 @@ func TestWireGuardKeys(t *testing.T) {
 		if err != nil || !bytes.Equal(want.PublicKey().Bytes(), public[:]) {
 			t.Fatalf("public key %x is not that of the private one (%v)", public, err)
 		}
-		if !public.provenBy(seed[:], ProveKey(key, seed[:])) {
+		if !public.verifyProof(seed[:], ProveKey(key, seed[:])) {
 			t.Errorf("no proof by key %x", seed)
 		}
-		if public.provenBy([]byte("other"), ProveKey(key, seed[:])) {
+		if public.verifyProof([]byte("other"), ProveKey(key, seed[:])) {
 			t.Errorf("proof of another message by key %x", seed)
 		}
 	}
 	// Invalid curve points must fail verification without a panic.
 	minusOne := new(big.Int).Sub(fieldPrime(), big.NewInt(1))
-	for name, k := range map[string]Key{"zero": {}, "one": {1}, "minus one": bytesOf(minusOne), "prime": bytesOf(fieldPrime()), "ones": Key(bytes.Repeat([]byte{255}, 32))} {
-		if k.provenBy([]byte("m"), Signature{}) {
+	for name, k := range map[string]Key{"zero": {}, "one": {1}, "minus one": encodeLittleEndian(minusOne), "prime": encodeLittleEndian(fieldPrime()), "ones": Key(bytes.Repeat([]byte{255}, 32))} {
+		if k.verifyProof([]byte("m"), Signature{}) {
 			t.Errorf("%s is proven by nothing", name)
 		}
 	}
@@ -208,7 +210,7 @@ func TestWireGuardKeys(t *testing.T) {
 
 // FuzzParse checks that the encoding is canonical: any claim that parses encodes to the same bytes.
 func FuzzParse(f *testing.F) {
-	a := newPerson("a")
+	a := newTestNode("a")
 	single := a.claim(3)
 	single.Keys[1], single.Endpoints = Key{}, nil
 	f.Add(a.sign(a.claim(1)))
@@ -220,7 +222,7 @@ func FuzzParse(f *testing.F) {
 		}
 		proofs := 0
 		again, err := Sign(s.claim, func([]byte) Signature { return s.sig }, [Lanes]Signer{
-			func([]byte) Signature { proofs++; return s.proofs[0] }, func([]byte) Signature { proofs++; return s.proofs[1] },
+			func([]byte) Signature { proofs++; return s.possessionProofs[0] }, func([]byte) Signature { proofs++; return s.possessionProofs[1] },
 		})
 		if err != nil || !bytes.Equal(again, data) {
 			t.Errorf("%x is written back as %x (%v)", data, again, err)

@@ -53,27 +53,27 @@ func appendEndpoint(b []byte, ep netip.AddrPort) []byte {
 
 // Parse decodes the output of [Sign] without verifying it. It rejects non-canonical encodings and trailing bytes.
 func Parse(b []byte) (SignedClaim, error) {
-	c := cursor{rest: b}
-	if version := c.byte(); c.failed || version != claimVersion {
+	c := fieldReader{rest: b}
+	if version := c.readByte(); c.failed || version != claimVersion {
 		return SignedClaim{}, fmt.Errorf("parse claim: %w", ErrVersion)
 	}
 	s := SignedClaim{raw: bytes.Clone(b)}
-	s.claim.Epoch = binary.BigEndian.Uint64(c.take(8))
-	s.claim.Generation = binary.BigEndian.Uint32(c.take(4))
-	s.claim.Settled = binary.BigEndian.Uint32(c.take(4))
+	s.claim.Epoch = binary.BigEndian.Uint64(c.readBytes(8))
+	s.claim.Generation = binary.BigEndian.Uint32(c.readBytes(4))
+	s.claim.Settled = binary.BigEndian.Uint32(c.readBytes(4))
 	for lane := range s.claim.Keys {
-		s.claim.Keys[lane] = Key(c.take(len(Key{})))
+		s.claim.Keys[lane] = Key(c.readBytes(len(Key{})))
 	}
-	for range c.count(maxEndpoints) {
-		s.claim.Endpoints = append(s.claim.Endpoints, c.endpoint())
+	for range c.readCount(maxEndpoints) {
+		s.claim.Endpoints = append(s.claim.Endpoints, c.readEndpoint())
 	}
 	for lane, key := range s.claim.Keys {
-		s.proofs[lane] = Signature(c.take(len(Signature{})))
-		if key.IsZero() && s.proofs[lane] != (Signature{}) {
+		s.possessionProofs[lane] = Signature(c.readBytes(len(Signature{})))
+		if key.IsZero() && s.possessionProofs[lane] != (Signature{}) {
 			c.failed = true
 		}
 	}
-	s.sig = Signature(c.take(len(Signature{})))
+	s.sig = Signature(c.readBytes(len(Signature{})))
 	if c.failed || len(c.rest) > 0 || s.claim.Keys == [Lanes]Key{} {
 		return SignedClaim{}, fmt.Errorf("parse claim: %w", ErrMalformed)
 	}
@@ -82,12 +82,12 @@ func Parse(b []byte) (SignedClaim, error) {
 
 // fieldReader reads consecutive fields from a byte slice. After a truncated or invalid field, it sets failed and
 // returns zeros.
-type cursor struct {
+type fieldReader struct {
 	rest   []byte
 	failed bool
 }
 
-func (c *cursor) take(n int) []byte {
+func (c *fieldReader) readBytes(n int) []byte {
 	if c.failed || len(c.rest) < n {
 		c.failed = true
 		return make([]byte, n)
@@ -97,10 +97,10 @@ func (c *cursor) take(n int) []byte {
 	return field
 }
 
-func (c *cursor) byte() byte { return c.take(1)[0] }
+func (c *fieldReader) readByte() byte { return c.readBytes(1)[0] }
 
-func (c *cursor) count(limit int) int {
-	n := int(c.byte())
+func (c *fieldReader) readCount(limit int) int {
+	n := int(c.readByte())
 	if n > limit {
 		c.failed = true
 		return 0
@@ -108,19 +108,19 @@ func (c *cursor) count(limit int) int {
 	return n
 }
 
-func (c *cursor) endpoint() netip.AddrPort {
+func (c *fieldReader) readEndpoint() netip.AddrPort {
 	size := 16
-	switch c.byte() {
+	switch c.readByte() {
 	case 4:
 		size = 4
 	case 6:
 	default:
 		c.failed = true
 	}
-	addr, _ := netip.AddrFromSlice(c.take(size))
+	addr, _ := netip.AddrFromSlice(c.readBytes(size))
 	// An IPv4-mapped address would be a second encoding of an IPv4 address.
 	if addr.Is4In6() {
 		c.failed = true
 	}
-	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(c.take(2)))
+	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(c.readBytes(2)))
 }

@@ -18,8 +18,8 @@ func WireGuardKeys(key ed25519.PrivateKey) (private [32]byte, public Key) {
 	private[0] &= 248
 	private[31] = private[31]&127 | 64
 	// Map the Edwards y coordinate to the Montgomery u coordinate: u = (1+y) / (1-y).
-	y := littleEndian(key.Public().(ed25519.PublicKey), signBit)
-	return private, Key(bytesOf(ratio(plusOne(y), oneMinus(y))))
+	y := decodeLittleEndian(key.Public().(ed25519.PublicKey), signBit)
+	return private, Key(encodeLittleEndian(fieldDivide(plusOne(y), oneMinus(y))))
 }
 
 // ProveKey signs message with the Ed25519 key behind a WireGuard key. The X25519 public key lacks the Ed25519 key's
@@ -33,13 +33,13 @@ func ProveKey(key ed25519.PrivateKey, message []byte) Signature {
 const signBit = 0x80
 
 // verifyProof reports whether proof is the result of ProveKey for message and the private key of k.
-func (k Key) provenBy(message []byte, proof Signature) bool {
-	u := littleEndian(k[:], 0)
+func (k Key) verifyProof(message []byte, proof Signature) bool {
+	u := decodeLittleEndian(k[:], 0)
 	if u.Cmp(fieldPrime()) >= 0 || plusOne(u).Cmp(fieldPrime()) == 0 {
 		return false
 	}
 	// Map the Montgomery u coordinate back to the Edwards y coordinate: y = (u-1) / (u+1).
-	public := bytesOf(ratio(new(big.Int).Sub(u, big.NewInt(1)), plusOne(u)))
+	public := encodeLittleEndian(fieldDivide(new(big.Int).Sub(u, big.NewInt(1)), plusOne(u)))
 	public[31] |= proof[63] & signBit
 	proof[63] &^= signBit
 	return ed25519.Verify(public[:], message, proof[:])
@@ -55,21 +55,21 @@ func plusOne(n *big.Int) *big.Int  { return new(big.Int).Add(n, big.NewInt(1)) }
 func oneMinus(n *big.Int) *big.Int { return new(big.Int).Sub(big.NewInt(1), n) }
 
 // fieldDivide returns a/b modulo fieldPrime. b must not be zero.
-func ratio(a, b *big.Int) *big.Int {
+func fieldDivide(a, b *big.Int) *big.Int {
 	p := fieldPrime()
 	q := new(big.Int).ModInverse(new(big.Int).Mod(b, p), p)
 	return q.Mul(q, a).Mod(q, p)
 }
 
 // decodeLittleEndian decodes a little-endian integer, ignoring the bits of its last byte that are set in mask.
-func littleEndian(b []byte, mask byte) *big.Int {
+func decodeLittleEndian(b []byte, mask byte) *big.Int {
 	r := slices.Clone(b)
 	r[len(r)-1] &^= mask
 	slices.Reverse(r)
 	return new(big.Int).SetBytes(r)
 }
 
-func bytesOf(n *big.Int) (b [32]byte) {
+func encodeLittleEndian(n *big.Int) (b [32]byte) {
 	n.FillBytes(b[:])
 	slices.Reverse(b[:])
 	return b

@@ -66,7 +66,7 @@ func newRejection(node string, cause Cause, format string, args ...any) Rejectio
 	return Rejection{Node: node, Cause: cause, Detail: fmt.Sprintf(format, args...)}
 }
 
-func oldEpoch(node string, got, have uint64) Rejection {
+func oldEpochRejection(node string, got, have uint64) Rejection {
 	return newRejection(node, OldEpoch, "epoch %d is older than the current epoch %d", got, have)
 }
 
@@ -84,32 +84,32 @@ func rejectionOf(node string, err error) Rejection {
 	return Rejection{Node: node, Cause: c, Detail: err.Error()}
 }
 
-func cause(err error) Cause {
+func causeOf(err error) Cause {
 	var r Rejection
 	errors.As(err, &r)
 	return r.Cause
 }
 
 // Reject counts a rejection that was detected outside the Store.
-func (s *Store) Reject(r Rejection) { s.count(r.Node, r) }
+func (s *Store) Reject(r Rejection) { s.countRejection(r.Node, r) }
 
 func (s *Store) reject(node string, cause Cause, format string, args ...any) error {
-	return s.count(node, newRejection(node, cause, format, args...))
+	return s.countRejection(node, newRejection(node, cause, format, args...))
 }
 
-func (s *Store) count(node string, err error) error {
+func (s *Store) countRejection(node string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if s.accounts[node] == nil {
+	if s.nodes[node] == nil {
 		node = ""
 	}
-	s.rejected[rejectionKey{node, cause(err)}]++
+	s.rejected[rejectionKey{node, causeOf(err)}]++
 	return err
 }
 
 // anonymizeRejections moves the counts of a deleted node to the empty name.
-func (s *Store) forgetRejections(node string) {
+func (s *Store) anonymizeRejections(node string) {
 	for key, n := range s.rejected {
 		if key.node == node {
 			delete(s.rejected, key)
@@ -133,33 +133,33 @@ func (s *Store) Rejected() []Rejections {
 // maxPendingRecords limits the claims that wait for their Node to become known. maxRecordSize limits the length of a
 // claim or member name from gossip.
 const (
-	maxHeld  = 256
-	maxHeard = 512
+	maxPendingRecords = 256
+	maxRecordSize     = 512
 )
 
 // pendingRecords holds the latest signed claim of each member whose Node is not known yet. When full, it evicts the
 // oldest name.
-type held struct {
-	records map[string][]byte
-	order   []string
+type pendingRecords struct {
+	records        map[string][]byte
+	insertionOrder []string
 }
 
-func (h *held) put(name string, record []byte) {
+func (h *pendingRecords) put(name string, record []byte) {
 	if _, ok := h.records[name]; !ok {
-		if len(h.order) == maxHeld {
-			delete(h.records, h.order[0])
-			h.order = slices.Delete(h.order, 0, 1)
+		if len(h.insertionOrder) == maxPendingRecords {
+			delete(h.records, h.insertionOrder[0])
+			h.insertionOrder = slices.Delete(h.insertionOrder, 0, 1)
 		}
-		h.order = append(h.order, name)
+		h.insertionOrder = append(h.insertionOrder, name)
 	}
 	h.records[name] = slices.Clone(record)
 }
 
-func (h *held) take(name string) ([]byte, bool) {
+func (h *pendingRecords) remove(name string) ([]byte, bool) {
 	record, ok := h.records[name]
 	if ok {
 		delete(h.records, name)
-		h.order = slices.DeleteFunc(h.order, func(n string) bool { return n == name })
+		h.insertionOrder = slices.DeleteFunc(h.insertionOrder, func(n string) bool { return n == name })
 	}
 	return record, ok
 }

@@ -22,14 +22,14 @@ import (
 //
 // A Store is not safe for concurrent use.
 type Store struct {
-	port     uint16
-	accounts map[string]*account
-	held     held
-	budget   Budget
-	rejected map[rejectionKey]uint64
-	accepted map[string]Acceptance
-	follows  bool
-	revision uint64
+	gossipPort      uint16
+	nodes           map[string]*nodeState
+	pending         pendingRecords
+	verifyLimit     Budget
+	rejected        map[rejectionKey]uint64
+	acceptances     map[string]Acceptance
+	pinningDisabled bool
+	revision        uint64
 }
 
 // Node is a Node object's identity and its raw signing key and claim annotations, which are empty if absent.
@@ -41,17 +41,17 @@ type Node struct {
 }
 
 // nodeState is the Store's state for one node.
-type account struct {
-	uid       string
-	key       SigningKey
-	signing   string // the raw annotation that key came from
-	published string
-	pinned    bool   // key can be replaced only through an Acceptance
-	other     string // the Node's signing key annotation, if it differs from the pinned key
-	claim     Claim
-	record    []byte
-	budget    Budget
-	revision  *uint64 // points to Store.revision
+type nodeState struct {
+	uid             string
+	key             SigningKey
+	keyAnnotation   string // the raw annotation that key came from
+	claimAnnotation string
+	pinned          bool   // key can be replaced only through an Acceptance
+	unacceptedKey   string // the Node's signing key annotation, if it differs from the pinned key
+	claim           Claim
+	signedBytes     []byte
+	verifyLimit     Budget
+	revision        *uint64 // points to Store.revision
 }
 
 // Heard is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
@@ -64,11 +64,11 @@ type Heard struct {
 // NewStore returns an empty Store for a cluster that gossips on port.
 func NewStore(port uint16) *Store {
 	return &Store{
-		port:     port,
-		accounts: make(map[string]*account),
-		held:     held{records: make(map[string][]byte)},
-		budget:   Budget{Burst: 4096, PerSecond: 512},
-		rejected: make(map[rejectionKey]uint64),
+		gossipPort:  port,
+		nodes:       make(map[string]*nodeState),
+		pending:     pendingRecords{records: make(map[string][]byte)},
+		verifyLimit: Budget{Burst: 4096, PerSecond: 512},
+		rejected:    make(map[rejectionKey]uint64),
 	}
 }
 
@@ -79,18 +79,18 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 	var rejections []Rejection
 	for i := range nodes {
 		known[nodes[i].Name] = true
-		for _, err := range []error{s.setNode(&nodes[i]), s.release(nodes[i].Name)} {
+		for _, err := range []error{s.setNode(&nodes[i]), s.verifyPendingRecord(nodes[i].Name)} {
 			var r Rejection
 			if errors.As(err, &r) {
 				rejections = append(rejections, r)
 			}
 		}
 	}
-	for name := range s.accounts {
+	for name := range s.nodes {
 		if !known[name] {
-			delete(s.accounts, name)
+			delete(s.nodes, name)
 			s.revision++
-			s.forgetRejections(name)
+			s.anonymizeRejections(name)
 		}
 	}
 	return rejections
@@ -99,14 +99,14 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 // setNode updates the state for one Node. It starts afresh if the UID has changed, or if the signing key has changed
 // and is unpinned or accepted.
 func (s *Store) setNode(n *Node) error {
-	a := s.accounts[n.Name]
-	if a != nil && a.uid == n.UID && a.pinned && (n.SigningKey == a.signing || !s.accepts(n)) {
-		if err := s.hold(a, n); err != nil || a.other != "" {
+	a := s.nodes[n.Name]
+	if a != nil && a.uid == n.UID && a.pinned && (n.SigningKey == a.keyAnnotation || !s.isKeyAccepted(n)) {
+		if err := s.keepPinnedKey(a, n); err != nil || a.unacceptedKey != "" {
 			return err
 		}
-	} else if a == nil || a.uid != n.UID || a.signing != n.SigningKey {
-		a = &account{uid: n.UID, signing: n.SigningKey, budget: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
-		s.accounts[n.Name] = a
+	} else if a == nil || a.uid != n.UID || a.keyAnnotation != n.SigningKey {
+		a = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyLimit: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
+		s.nodes[n.Name] = a
 		s.revision++
 		if n.SigningKey == "" {
 			return nil
@@ -115,112 +115,112 @@ func (s *Store) setNode(n *Node) error {
 		if a.key, err = ParseSigningKey(n.SigningKey); err != nil {
 			return s.reject(n.Name, NoSigningKey, "annotation %s: %v", SigningKeyAnnotation, err)
 		}
-		a.pinned = !s.follows && (n.KeyHeld || s.accepts(n))
+		a.pinned = !s.pinningDisabled && (n.KeyHeld || s.isKeyAccepted(n))
 	}
-	if n.Claim == a.published || a.key == (SigningKey{}) {
+	if n.Claim == a.claimAnnotation || a.key == (SigningKey{}) {
 		return nil
 	}
-	a.published = n.Claim
+	a.claimAnnotation = n.Claim
 	if n.Claim == "" {
 		return nil
 	}
-	return s.readClaim(a, n)
+	return s.readClaimAnnotation(a, n)
 }
 
 // readClaimAnnotation verifies and stores the claim in a Node's annotation.
-func (s *Store) readClaim(a *account, n *Node) error {
+func (s *Store) readClaimAnnotation(a *nodeState, n *Node) error {
 	record, err := base64.StdEncoding.Strict().DecodeString(n.Claim)
 	if err != nil {
 		return s.reject(n.Name, Malformed, "annotation %s is not base64", Annotation)
 	}
-	err = a.judge(n.Name, record)
-	if cause(err) == OldEpoch {
+	err = a.parseAndStore(n.Name, record)
+	if causeOf(err) == OldEpoch {
 		return nil // the annotation may simply lag behind gossip
 	}
-	return s.count(n.Name, err)
+	return s.countRejection(n.Name, err)
 }
 
 // verifyPendingRecord verifies the claim, if any, that arrived through gossip before the node's signing key was known.
-func (s *Store) release(name string) error {
-	a := s.accounts[name]
+func (s *Store) verifyPendingRecord(name string) error {
+	a := s.nodes[name]
 	if a.key == (SigningKey{}) {
 		return nil
 	}
-	record, ok := s.held.take(name)
+	record, ok := s.pending.remove(name)
 	if !ok {
 		return nil
 	}
-	return s.count(name, a.judge(name, record))
+	return s.countRejection(name, a.parseAndStore(name, record))
 }
 
 // Verify checks a claim from gossip, stores it if it is new, and pins the node's signing key. A nil error means that it
 // is the node's current claim and that it permits the member's address.
 func (s *Store) Verify(h Heard, now time.Time) error {
-	if len(h.Name) > maxHeard || len(h.Record) > maxHeard {
+	if len(h.Name) > maxRecordSize || len(h.Record) > maxRecordSize {
 		return s.reject("", Malformed, "the name or record exceeds the size limit")
 	}
-	a := s.accounts[h.Name]
+	a := s.nodes[h.Name]
 	if a == nil || a.key == (SigningKey{}) {
-		s.held.put(h.Name, h.Record)
+		s.pending.put(h.Name, h.Record)
 		return s.reject(h.Name, UnknownNode, "its signing key has not been received from the API server yet")
 	}
-	if !bytes.Equal(h.Record, a.record) {
+	if !bytes.Equal(h.Record, a.signedBytes) {
 		if err := s.verifyNew(h, a, now); err != nil {
-			return s.count(h.Name, err)
+			return s.countRejection(h.Name, err)
 		}
 	}
-	if !s.at(a.claim, h.Address) {
+	if !s.permitsGossipAddress(a.claim, h.Address) {
 		return s.reject(h.Name, WrongAddress, "advertised at %s, which is not an endpoint of its claim", h.Address)
 	}
-	if !a.pinned && !s.follows {
+	if !a.pinned && !s.pinningDisabled {
 		a.pinned = true
 		s.revision++ // the pin must be saved to the cache
 	}
 	return nil
 }
 
-func (s *Store) verifyNew(h Heard, a *account, now time.Time) error {
+func (s *Store) verifyNew(h Heard, a *nodeState, now time.Time) error {
 	signed, err := Parse(h.Record)
 	if err != nil {
 		return rejectionOf(h.Name, err)
 	}
 	if signed.Epoch() < a.claim.Epoch {
-		return oldEpoch(h.Name, signed.Epoch(), a.claim.Epoch)
+		return oldEpochRejection(h.Name, signed.Epoch(), a.claim.Epoch)
 	}
-	if !a.budget.Take(now) || !s.budget.Take(now) {
+	if !a.verifyLimit.Take(now) || !s.verifyLimit.Take(now) {
 		return newRejection(h.Name, TooMany, "verification rate limit exceeded")
 	}
-	return a.accept(h.Name, signed)
+	return a.verifyAndStore(h.Name, signed)
 }
 
 // permitsGossipAddress reports whether addr is the gossip port on one of the claim's endpoint IPs.
-func (s *Store) at(c Claim, addr netip.AddrPort) bool {
-	return addr.Port() == s.port && slices.ContainsFunc(c.Endpoints, func(ep netip.AddrPort) bool {
+func (s *Store) permitsGossipAddress(c Claim, addr netip.AddrPort) bool {
+	return addr.Port() == s.gossipPort && slices.ContainsFunc(c.Endpoints, func(ep netip.AddrPort) bool {
 		return ep.Addr().Unmap() == addr.Addr().Unmap()
 	})
 }
 
-func (a *account) judge(name string, record []byte) error {
+func (a *nodeState) parseAndStore(name string, record []byte) error {
 	s, err := Parse(record)
 	if err != nil {
 		return rejectionOf(name, err)
 	}
 	if s.Epoch() < a.claim.Epoch {
-		return oldEpoch(name, s.Epoch(), a.claim.Epoch)
+		return oldEpochRejection(name, s.Epoch(), a.claim.Epoch)
 	}
-	return a.accept(name, s)
+	return a.verifyAndStore(name, s)
 }
 
 // verifyAndStore verifies a claim whose epoch is at least the current one, and stores it. Of two different claims with
 // the same epoch it keeps the one with the greater encoding, so that arrival order does not matter.
-func (a *account) accept(name string, s SignedClaim) error {
+func (a *nodeState) verifyAndStore(name string, s SignedClaim) error {
 	c, err := s.Verify(name, a.uid, a.key)
 	if err != nil {
 		return rejectionOf(name, err)
 	}
-	twice := c.Epoch == a.claim.Epoch && a.record != nil && !bytes.Equal(s.raw, a.record)
-	if !twice || bytes.Compare(s.raw, a.record) > 0 {
-		a.claim, a.record = c, s.raw
+	twice := c.Epoch == a.claim.Epoch && a.signedBytes != nil && !bytes.Equal(s.raw, a.signedBytes)
+	if !twice || bytes.Compare(s.raw, a.signedBytes) > 0 {
+		a.claim, a.signedBytes = c, s.raw
 		*a.revision++
 	}
 	if twice {
@@ -235,8 +235,8 @@ func (s *Store) Revision() uint64 { return s.revision }
 // Claims returns every node's current claim, sorted by node name.
 func (s *Store) Claims() []Claim {
 	var out []Claim
-	for _, a := range s.accounts {
-		if a.record != nil {
+	for _, a := range s.nodes {
+		if a.signedBytes != nil {
 			c := a.claim
 			c.Endpoints, c.Signing = slices.Clone(c.Endpoints), a.key
 			out = append(out, c)
@@ -248,7 +248,7 @@ func (s *Store) Claims() []Claim {
 
 // Endpoints returns the endpoints in the current claim of the node with this name and UID.
 func (s *Store) Endpoints(node, uid string) []netip.AddrPort {
-	a := s.accounts[node]
+	a := s.nodes[node]
 	if a == nil || a.uid != uid {
 		return nil
 	}
@@ -261,13 +261,13 @@ func (s *Store) Published(nodes []Node) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {
 		out[i].Claim = ""
-		a := s.accounts[n.Name]
+		a := s.nodes[n.Name]
 		if a == nil || a.uid != n.UID {
 			continue
 		}
-		out[i].SigningKey, out[i].KeyHeld = a.signing, a.pinned
-		if a.record != nil {
-			out[i].Claim = base64.StdEncoding.EncodeToString(a.record)
+		out[i].SigningKey, out[i].KeyHeld = a.keyAnnotation, a.pinned
+		if a.signedBytes != nil {
+			out[i].Claim = base64.StdEncoding.EncodeToString(a.signedBytes)
 		}
 	}
 	return out

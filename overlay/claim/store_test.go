@@ -17,15 +17,15 @@ import (
 
 const gossipPort = 7946
 
-var noon = time.Unix(1_700_000_000, 0)
+var testTime = time.Unix(1_700_000_000, 0)
 
-func (p person) heard(record []byte) Heard {
+func (p testNode) gossiped(record []byte) Heard {
 	addr := p.claim(0).Endpoints[0].Addr()
 	return Heard{Name: p.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
 }
 
 // describeStore formats the Store's claims (node, epoch and first endpoint) and its rejection counts.
-func state(l *Store) (claims, rejected []string) {
+func describeStore(l *Store) (claims, rejected []string) {
 	for _, c := range l.Claims() {
 		claims = append(claims, fmt.Sprintf("%s epoch %d %s", c.Node, c.Epoch, c.Endpoints[0]))
 	}
@@ -37,49 +37,49 @@ func state(l *Store) (claims, rejected []string) {
 
 // TestVerifyRejectsInvalidGossipClaims checks that each kind of forged, stale or malformed claim is rejected and
 // counted with the right cause, and leaves the stored claims unchanged.
-func TestLiesAreRefused(t *testing.T) {
-	a, liar := newPerson("a"), newPerson("b")
-	truth := a.claim(5)
+func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
+	a, attacker := newTestNode("a"), newTestNode("b")
+	valid := a.claim(5)
 	old := a.sign(a.claim(4))
-	bent := bytes.Clone(a.sign(a.claim(6)))
-	bent[len(bent)-1] ^= 1
-	elsewhere := a.heard(a.sign(truth))
-	elsewhere.Address = liar.heard(nil).Address
-	otherPort := a.heard(a.sign(truth))
+	tampered := bytes.Clone(a.sign(a.claim(6)))
+	tampered[len(tampered)-1] ^= 1
+	elsewhere := a.gossiped(a.sign(valid))
+	elsewhere.Address = attacker.gossiped(nil).Address
+	otherPort := a.gossiped(a.sign(valid))
 	otherPort.Address = netip.AddrPortFrom(otherPort.Address.Addr(), 1)
 	other := a.claim(5)
 	other.Settled++
-	withKey := liar.claim(9)
-	withKey.Keys[0] = a.key(0)
+	withKey := attacker.claim(9)
+	withKey.Keys[0] = a.laneKey(0)
 	for _, test := range []struct {
 		name  string
 		heard Heard
 		cause Cause
 	}{
-		{"another's name", a.heard(liar.sign(liar.claim(9))), BadSignature},
-		{"another's key", liar.heard(liar.sign(withKey)), NotItsKey},
-		{"another's claim", liar.heard(a.sign(a.claim(9))), BadSignature},
-		{"old epoch", a.heard(old), OldEpoch},
-		{"bent signature", a.heard(bent), BadSignature},
-		{"nonsense", a.heard([]byte{claimVersion, 2, 3}), Malformed},
-		{"nothing", a.heard(nil), OtherVersion},
-		{"other version", a.heard([]byte("not a claim")), OtherVersion},
+		{"another's name", a.gossiped(attacker.sign(attacker.claim(9))), BadSignature},
+		{"another's key", attacker.gossiped(attacker.sign(withKey)), NotItsKey},
+		{"another's claim", attacker.gossiped(a.sign(a.claim(9))), BadSignature},
+		{"old epoch", a.gossiped(old), OldEpoch},
+		{"bent signature", a.gossiped(tampered), BadSignature},
+		{"nonsense", a.gossiped([]byte{claimVersion, 2, 3}), Malformed},
+		{"nothing", a.gossiped(nil), OtherVersion},
+		{"other version", a.gossiped([]byte("not a claim")), OtherVersion},
 		{"another's claim at the own address", elsewhere, WrongAddress},
 		{"another's claim at another port", otherPort, WrongAddress},
 		{"a name that nobody has", Heard{Name: "x", Record: old}, UnknownNode},
-		{"an epoch twice", a.heard(a.sign(other)), EpochTwice},
+		{"an epoch twice", a.gossiped(a.sign(other)), EpochTwice},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l := NewStore(gossipPort)
-			if r := l.SetNodes([]Node{a.node(a.sign(truth)), liar.node(liar.sign(liar.claim(1)))}); len(r) != 0 {
+			if r := l.SetNodes([]Node{a.nodeObject(a.sign(valid)), attacker.nodeObject(attacker.sign(attacker.claim(1)))}); len(r) != 0 {
 				t.Fatalf("rejected %v", r)
 			}
-			before, _ := state(l)
-			err := l.Verify(test.heard, noon)
-			if cause(err) != test.cause {
+			before, _ := describeStore(l)
+			err := l.Verify(test.heard, testTime)
+			if causeOf(err) != test.cause {
 				t.Errorf("error %v, want cause %s", err, test.cause)
 			}
-			after, rejected := state(l)
+			after, rejected := describeStore(l)
 			if diff := cmp.Diff(before, after); diff != "" && test.cause != EpochTwice {
 				t.Errorf("the claims changed: %s", diff)
 			}
@@ -94,25 +94,25 @@ func TestLiesAreRefused(t *testing.T) {
 	}
 }
 
-func TestGossipMovesANode(t *testing.T) {
-	a := newPerson("a")
+func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
+	a := newTestNode("a")
 	l := NewStore(gossipPort)
-	l.SetNodes([]Node{a.node(a.sign(a.claim(1)))})
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
 	moved := a.claim(3)
 	moved.Endpoints = kithtest.AddrPorts("9.9.9.9:1")
 	heard := Heard{Name: "a", Address: netip.MustParseAddrPort("9.9.9.9:7946"), Record: a.sign(moved)}
 	for range 2 {
-		if err := l.Verify(heard, noon); err != nil {
+		if err := l.Verify(heard, testTime); err != nil {
 			t.Fatal(err)
 		}
 	}
 	// The Node annotation lags behind gossip, or was written by an agent that lost its state.
 	for _, behind := range []uint64{1, 2} {
-		if r := l.SetNodes([]Node{a.node(a.sign(a.claim(behind)))}); len(r) != 0 {
+		if r := l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(behind)))}); len(r) != 0 {
 			t.Errorf("a Node object behind gossip is rejected: %v", r)
 		}
 	}
-	claims, rejected := state(l)
+	claims, rejected := describeStore(l)
 	if diff := cmp.Diff([]string{"a epoch 3 9.9.9.9:1"}, claims); diff != "" || len(rejected) != 0 {
 		t.Errorf("%s, rejected %v", diff, rejected)
 	}
@@ -120,31 +120,31 @@ func TestGossipMovesANode(t *testing.T) {
 
 // TestReplacedNodeStartsAtAnyEpoch checks that a new UID, or a new signing key while the old one is unpinned, replaces
 // a node's claim even with a lower epoch.
-func TestNodeUnderAnOldName(t *testing.T) {
-	a, reborn := newPerson("a"), newPerson("a")
+func TestReplacedNodeStartsAtAnyEpoch(t *testing.T) {
+	a, reborn := newTestNode("a"), newTestNode("a")
 	reborn.uid = "another"
-	other := newPerson("c")
+	other := newTestNode("c")
 	other.name, other.uid = "a", a.uid
-	for name, after := range map[string]person{"other UID": reborn, "other signing key": other} {
+	for name, after := range map[string]testNode{"other UID": reborn, "other signing key": other} {
 		l := NewStore(gossipPort)
-		l.SetNodes([]Node{a.node(a.sign(a.claim(9)))})
-		l.SetNodes([]Node{after.node(after.sign(after.claim(1)))})
+		l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
+		l.SetNodes([]Node{after.nodeObject(after.sign(after.claim(1)))})
 		if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 {
 			t.Errorf("%s: %+v", name, claims)
 		}
-		if err := l.Verify(a.heard(a.sign(a.claim(10))), noon); cause(err) != BadSignature {
+		if err := l.Verify(a.gossiped(a.sign(a.claim(10))), testTime); causeOf(err) != BadSignature {
 			t.Errorf("%s: the one before: %v", name, err)
 		}
 		l.SetNodes(nil)
-		if _, rejected := state(l); len(l.Claims()) != 0 || len(rejected) != 1 || rejected[0] != " bad-signature 1" {
+		if _, rejected := describeStore(l); len(l.Claims()) != 0 || len(rejected) != 1 || rejected[0] != " bad-signature 1" {
 			t.Errorf("%s: after the node went: %v, %v", name, l.Claims(), rejected)
 		}
 	}
 }
 
-func TestMistakesInAnnotations(t *testing.T) {
-	a := newPerson("a")
-	good := a.node(a.sign(a.claim(1)))
+func TestMalformedAnnotationsAreRejectedOnce(t *testing.T) {
+	a := newTestNode("a")
+	good := a.nodeObject(a.sign(a.claim(1)))
 	for name, test := range map[string]struct {
 		change func(*Node)
 		cause  Cause
@@ -154,7 +154,7 @@ func TestMistakesInAnnotations(t *testing.T) {
 		"short key":     {func(n *Node) { n.SigningKey = "YWJj" }, NoSigningKey},
 		"not base64":    {func(n *Node) { n.Claim = "!" }, Malformed},
 		"not a claim":   {func(n *Node) { n.Claim = base64.StdEncoding.EncodeToString([]byte{claimVersion}) }, Malformed},
-		"other's claim": {func(n *Node) { b := newPerson("b"); n.Claim = b.node(b.sign(b.claim(1))).Claim }, BadSignature},
+		"other's claim": {func(n *Node) { b := newTestNode("b"); n.Claim = b.nodeObject(b.sign(b.claim(1))).Claim }, BadSignature},
 	} {
 		l := NewStore(gossipPort)
 		n := good
@@ -177,9 +177,9 @@ func TestMistakesInAnnotations(t *testing.T) {
 
 // TestHighestEpochWinsInAnyOrder checks that the result does not depend on the order in which claims arrive from Nodes
 // and gossip.
-func TestEventsInAnyOrder(t *testing.T) {
-	a, b := newPerson("a"), newPerson("b")
-	final := []Node{a.node(a.sign(a.claim(3))), b.node(b.sign(b.claim(7)))}
+func TestHighestEpochWinsInAnyOrder(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
+	final := []Node{a.nodeObject(a.sign(a.claim(3))), b.nodeObject(b.sign(b.claim(7)))}
 	twin := a.claim(4)
 	twin.Settled++
 	r := rand.New(rand.NewPCG(1, 2))
@@ -187,11 +187,11 @@ func TestEventsInAnyOrder(t *testing.T) {
 	for round := range 200 {
 		l := NewStore(gossipPort)
 		var events []func()
-		for _, nodes := range [][]Node{nil, final[:1], final, {b.node(b.sign(b.claim(2)))}} {
+		for _, nodes := range [][]Node{nil, final[:1], final, {b.nodeObject(b.sign(b.claim(2)))}} {
 			events = append(events, func() { l.SetNodes(nodes) })
 		}
-		for _, h := range []Heard{a.heard(a.sign(a.claim(4))), a.heard(a.sign(twin)), a.heard(a.sign(a.claim(2))), b.heard(b.sign(b.claim(6)))} {
-			events = append(events, func() { _ = l.Verify(h, noon) })
+		for _, h := range []Heard{a.gossiped(a.sign(a.claim(4))), a.gossiped(a.sign(twin)), a.gossiped(a.sign(a.claim(2))), b.gossiped(b.sign(b.claim(6)))} {
+			events = append(events, func() { _ = l.Verify(h, testTime) })
 		}
 		r.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
 		for _, happen := range events {
@@ -199,8 +199,8 @@ func TestEventsInAnyOrder(t *testing.T) {
 		}
 		// Finally, deliver the latest state again, as a resync would.
 		l.SetNodes(final)
-		_ = l.Verify(a.heard(a.sign(twin)), noon)
-		_ = l.Verify(a.heard(a.sign(a.claim(4))), noon)
+		_ = l.Verify(a.gossiped(a.sign(twin)), testTime)
+		_ = l.Verify(a.gossiped(a.sign(a.claim(4))), testTime)
 		var got []string
 		for _, c := range l.Claims() {
 			got = append(got, fmt.Sprintf("%s %d %d", c.Node, c.Epoch, c.Settled))
@@ -214,13 +214,13 @@ func TestEventsInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestHeldBackUntilTheNodeIsKnown(t *testing.T) {
-	a := newPerson("a")
+func TestGossipClaimIsDeferredUntilNodeIsKnown(t *testing.T) {
+	a := newTestNode("a")
 	l := NewStore(gossipPort)
-	if err := l.Verify(a.heard(a.sign(a.claim(8))), noon); cause(err) != UnknownNode {
+	if err := l.Verify(a.gossiped(a.sign(a.claim(8))), testTime); causeOf(err) != UnknownNode {
 		t.Fatal(err)
 	}
-	l.SetNodes([]Node{a.node(a.sign(a.claim(1)))})
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 8 {
 		t.Errorf("claims %+v", claims)
 	}
@@ -228,58 +228,58 @@ func TestHeldBackUntilTheNodeIsKnown(t *testing.T) {
 
 // TestClaimFloodUsesBoundedResources checks that 100,000 invalid claims use bounded CPU and memory, and that a valid
 // claim is accepted afterwards.
-func TestFloodIsBounded(t *testing.T) {
-	a, liar := newPerson("a"), newPerson("b")
+func TestClaimFloodUsesBoundedResources(t *testing.T) {
+	a, attacker := newTestNode("a"), newTestNode("b")
 	l := NewStore(gossipPort)
-	l.SetNodes([]Node{a.node(a.sign(a.claim(1))), liar.node(liar.sign(liar.claim(1)))})
-	bent := a.sign(a.claim(9))
-	bent[len(bent)-1] ^= 1
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1))), attacker.nodeObject(attacker.sign(attacker.claim(1)))})
+	tampered := a.sign(a.claim(9))
+	tampered[len(tampered)-1] ^= 1
 	for i := range 100_000 {
-		h := a.heard(bent)
+		h := a.gossiped(tampered)
 		if i%2 == 0 {
-			h = Heard{Name: fmt.Sprint("stranger-", i), Record: bent}
+			h = Heard{Name: fmt.Sprint("stranger-", i), Record: tampered}
 		}
-		if l.Verify(h, noon) == nil {
+		if l.Verify(h, testTime) == nil {
 			t.Fatal("taken")
 		}
 	}
 	long := make([]byte, 1<<20)
-	for i := range 2 * maxHeld {
+	for i := range 2 * maxPendingRecords {
 		h := Heard{Name: fmt.Sprint("long-", i), Record: long}
 		if i%2 == 0 {
-			h = Heard{Name: string(long) + h.Name, Record: bent}
+			h = Heard{Name: string(long) + h.Name, Record: tampered}
 		}
-		if l.Verify(h, noon) == nil {
+		if l.Verify(h, testTime) == nil {
 			t.Fatal("taken")
 		}
 	}
-	_, rejected := state(l)
+	_, rejected := describeStore(l)
 	want := []string{" malformed 512", " unknown-node 50000", "a bad-signature 64", "a too-many 49936"}
 	if diff := cmp.Diff(want, rejected); diff != "" {
 		t.Error(diff)
 	}
-	if len(l.held.records) != maxHeld || len(l.held.order) != maxHeld {
-		t.Errorf("%d records held back", len(l.held.records))
+	if len(l.pending.records) != maxPendingRecords || len(l.pending.insertionOrder) != maxPendingRecords {
+		t.Errorf("%d records held back", len(l.pending.records))
 	}
 	size := 0
-	for name, record := range l.held.records {
+	for name, record := range l.pending.records {
 		size += len(name) + len(record)
 	}
-	if size > 2*maxHeld*maxHeard {
+	if size > 2*maxPendingRecords*maxRecordSize {
 		t.Errorf("%d bytes held back", size)
 	}
-	if err := l.Verify(a.heard(a.sign(a.claim(2))), noon.Add(time.Second)); err != nil {
+	if err := l.Verify(a.gossiped(a.sign(a.claim(2))), testTime.Add(time.Second)); err != nil {
 		t.Errorf("after the flood: %v", err)
 	}
 }
 
 // TestPublishedRestoresStore checks that a new Store initialized from Published has the same claims.
-func TestPublishedBeginsAgain(t *testing.T) {
-	a, b := newPerson("a"), newPerson("b")
-	nodes := []Node{a.node(a.sign(a.claim(1))), b.node(nil)}
+func TestPublishedRestoresStore(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
+	nodes := []Node{a.nodeObject(a.sign(a.claim(1))), b.nodeObject(nil)}
 	l := NewStore(gossipPort)
 	l.SetNodes(nodes)
-	_ = l.Verify(a.heard(a.sign(a.claim(5))), noon)
+	_ = l.Verify(a.gossiped(a.sign(a.claim(5))), testTime)
 	again := NewStore(gossipPort)
 	if r := again.SetNodes(l.Published(nodes)); len(r) != 0 {
 		t.Errorf("rejected %v", r)

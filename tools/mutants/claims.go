@@ -7,32 +7,32 @@ func inClaims() []mutant {
 		{
 			name: "another's name: a claim that nobody has signed", file: "overlay/claim/claim.go",
 			right: "if !key.Verify(", wrong: "if false && !key.Verify(",
-			pkg: pkg, test: "TestLiesAreRefused/another's_name",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_name",
 		},
 		{
 			name: "a bent signature", file: "overlay/claim/claim.go",
-			right: "c.signed(s.raw[:len(s.raw)-len(s.sig)]), s.sig)", wrong: "c.signed(s.raw[:len(s.raw)-len(s.sig)]), s.sig) && s.sig[63] == 0",
-			pkg: pkg, test: "TestLiesAreRefused/bent_signature",
+			right: "c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig)", wrong: "c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig) && s.sig[63] == 0",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/bent_signature",
 		},
 		{
 			name: "a claim of the Node object before", file: "overlay/claim/claim.go",
 			right: "{purpose, c.Node, c.UID}", wrong: "{purpose, c.Node}",
-			pkg: pkg, test: "TestNoClaimForAnother", says: "a claim of the Node object before",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a claim of the Node object before",
 		},
 		{
 			name: "another's WireGuard key, without proof", file: "overlay/claim/claim.go",
-			right: "if !held.IsZero() && ", wrong: "if false && ",
-			pkg: pkg, test: "TestLiesAreRefused/another's_key",
+			right: "if !held.IsZero() &&", wrong: "if false &&",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_key",
 		},
 		{
 			name: "another's WireGuard key, with its own proof", file: "overlay/claim/claim.go",
-			right: "append(append(c.owner(\"kith lane key 1\"), byte(lane))", wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
-			pkg: pkg, test: "TestNoClaimForAnother", says: "another's WireGuard key with its proof",
+			right: `append(append(c.signingContext("kith lane key 1"), byte(lane))`, wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "another's WireGuard key with its proof",
 		},
 		{
 			name: "a forged proof of the WireGuard key", file: "overlay/claim/possession.go",
 			right: "return ed25519.Verify(public[:], message, proof[:])", wrong: "return len(message) > 0",
-			pkg: pkg, test: "TestWireGuardKeys", says: "proof of another message",
+			pkg: pkg, test: "TestWireGuardKeysMatchX25519", says: "proof of another message",
 		},
 	}
 }
@@ -43,23 +43,23 @@ func inOldClaims() []mutant {
 	return []mutant{
 		{
 			name: "an old epoch, by gossip", file: "overlay/claim/store.go",
-			right: "if signed.Epoch() < a.claim.Epoch {\n\t\treturn oldEpoch(h.Name", wrong: "if false {\n\t\treturn oldEpoch(h.Name",
-			pkg: pkg, test: "TestLiesAreRefused/old_epoch",
+			right: "if signed.Epoch() < a.claim.Epoch {\n\t\treturn oldEpochRejection(h.Name", wrong: "if false {\n\t\treturn oldEpochRejection(h.Name",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/old_epoch",
 		},
 		{
 			name: "an old epoch, by the Node object", file: "overlay/claim/store.go",
-			right: "if s.Epoch() < a.claim.Epoch {\n\t\treturn oldEpoch(name", wrong: "if false {\n\t\treturn oldEpoch(name",
-			pkg: pkg, test: "TestGossipMovesANode",
+			right: "if s.Epoch() < a.claim.Epoch {\n\t\treturn oldEpochRejection(name", wrong: "if false {\n\t\treturn oldEpochRejection(name",
+			pkg: pkg, test: "TestGossipClaimOverridesStaleAnnotation",
 		},
 		{
 			name: "another's claim from one's own address", file: "overlay/claim/store.go",
-			right: "if !s.at(a.claim, h.Address) {", wrong: "if false {",
-			pkg: pkg, test: "TestLiesAreRefused/another's_claim_at_the_own_address",
+			right: "if !s.permitsGossipAddress(a.claim, h.Address) {", wrong: "if false {",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_claim_at_the_own_address",
 		},
 		{
 			name: "a flood of records under one name", file: "overlay/claim/store.go",
-			right: "if !a.budget.Take(now) || !s.budget.Take(now) {", wrong: "if !s.budget.Take(now) {",
-			pkg: pkg, test: "TestFloodIsBounded",
+			right: "if !a.verifyLimit.Take(now) || !s.verifyLimit.Take(now) {", wrong: "if !s.verifyLimit.Take(now) {",
+			pkg: pkg, test: "TestClaimFloodUsesBoundedResources",
 		},
 		{
 			name: "an epoch that is used again", file: "overlay/engine/own_claim.go",
@@ -81,22 +81,22 @@ func inSigningKeys() []mutant {
 		{
 			name: "another signing key under the same UID", file: file,
 			right: "a.uid == n.UID && a.pinned && (", wrong: "a.uid == n.UID && false && (",
-			pkg: pkg, test: "TestNobodyChangesASigningKey",
+			pkg: pkg, test: "TestPinnedKeyIgnoresAnnotationChanges",
 		},
 		{
 			name: "a signing key that holds until a restart", file: file,
-			right: "(n.KeyHeld || s.accepts(n))", wrong: "s.accepts(n)",
+			right: "(n.KeyHeld || s.isKeyAccepted(n))", wrong: "s.isKeyAccepted(n)",
 			pkg: "./overlay/engine", test: "TestPinnedSigningKeySurvivesRestart",
 		},
 		{
-			name: "a signing key accepted for the Node object before", file: "overlay/claim/acceptance.go",
+			name: "a signing key accepted for the Node object before", file: "overlay/claim/key_pinning.go",
 			right: "a.UID == n.UID && a.Key", wrong: "a.Key",
-			pkg: pkg, test: "TestAcceptedKey",
+			pkg: pkg, test: "TestAcceptanceReplacesPinnedKey",
 		},
 		{
 			name: "a signing key that nobody was heard by holds", file: file,
-			right: "a.pinned = !s.follows && (n.KeyHeld", wrong: "a.pinned = !s.follows && (true",
-			pkg: pkg, test: "TestNodeThatWasNotHeard",
+			right: "a.pinned = !s.pinningDisabled && (n.KeyHeld", wrong: "a.pinned = !s.pinningDisabled && (true",
+			pkg: pkg, test: "TestUnpinnedKeyFollowsAnnotation",
 		},
 		{
 			name: "preshared keys agreed on with whom the Node object names", file: "overlay/engine/peer_view.go",

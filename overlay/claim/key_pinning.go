@@ -27,26 +27,26 @@ func (a Acceptance) String() string { return a.UID + " " + a.Key.String() }
 
 // FollowKeys disables signing key pinning, so that each node's key follows its Node annotation. Call it before the
 // first SetNodes.
-func (s *Store) FollowKeys() { s.follows = true }
+func (s *Store) FollowKeys() { s.pinningDisabled = true }
 
 // Accept replaces the set of acceptances, keyed by node name. They take effect at the next SetNodes.
-func (s *Store) Accept(all map[string]Acceptance) { s.accepted = all }
+func (s *Store) Accept(all map[string]Acceptance) { s.acceptances = all }
 
 // isKeyAccepted reports whether an administrator has accepted the signing key in n's annotation.
-func (s *Store) accepts(n *Node) bool {
-	a, ok := s.accepted[n.Name]
+func (s *Store) isKeyAccepted(n *Node) bool {
+	a, ok := s.acceptances[n.Name]
 	return ok && a.UID == n.UID && a.Key.String() == n.SigningKey
 }
 
 // keepPinnedKey keeps a's pinned key, and returns a rejection the first time that n's annotation has a particular
 // different key. A missing annotation is not an error, because the node's agent restores it.
-func (s *Store) hold(a *account, n *Node) error {
-	before := a.other
-	a.other = ""
-	if n.SigningKey == a.signing || n.SigningKey == "" {
+func (s *Store) keepPinnedKey(a *nodeState, n *Node) error {
+	before := a.unacceptedKey
+	a.unacceptedKey = ""
+	if n.SigningKey == a.keyAnnotation || n.SigningKey == "" {
 		return nil
 	}
-	if a.other = n.SigningKey; a.other == before {
+	if a.unacceptedKey = n.SigningKey; a.unacceptedKey == before {
 		return nil
 	}
 	return s.reject(n.Name, OtherKey, "annotation %s changed under the same UID", SigningKeyAnnotation)
@@ -63,11 +63,11 @@ type KeyChange struct {
 // KeyChanges returns the signing key changes that no administrator has accepted, sorted by node name.
 func (s *Store) KeyChanges() []KeyChange {
 	var out []KeyChange
-	for name, a := range s.accounts {
-		if a.other == "" {
+	for name, a := range s.nodes {
+		if a.unacceptedKey == "" {
 			continue
 		}
-		key, err := ParseSigningKey(a.other)
+		key, err := ParseSigningKey(a.unacceptedKey)
 		if err != nil {
 			key = SigningKey{}
 		}

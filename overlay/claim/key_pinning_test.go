@@ -8,18 +8,18 @@ import (
 
 // withNewKeys returns a node with p's name and UID but different keys, as after a disk loss or in an impersonation
 // attempt.
-func rekeyed(p person) person {
-	other := newPerson("other " + p.name)
+func withNewKeys(p testNode) testNode {
+	other := newTestNode("other " + p.name)
 	other.name, other.uid = p.name, p.uid
 	return other
 }
 
 // storeWithPinnedKey returns a Store that has verified a's claim through gossip, and so has pinned its signing key.
-func heardOf(t *testing.T, a person) *Store {
+func storeWithPinnedKey(t *testing.T, a testNode) *Store {
 	t.Helper()
 	l := NewStore(gossipPort)
-	l.SetNodes([]Node{a.node(a.sign(a.claim(5)))})
-	if err := l.Verify(a.heard(a.sign(a.claim(5))), noon); err != nil {
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(5)))})
+	if err := l.Verify(a.gossiped(a.sign(a.claim(5))), testTime); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -27,19 +27,19 @@ func heardOf(t *testing.T, a person) *Store {
 
 // TestPinnedKeyIgnoresAnnotationChanges checks that replacing, removing or corrupting the annotation does not change a
 // pinned signing key, including after a restart from the cache.
-func TestNobodyChangesASigningKey(t *testing.T) {
-	a := newPerson("a")
-	thief := rekeyed(a)
-	forged := thief.node(thief.sign(thief.claim(9)))
-	absent, bent := forged, forged
-	absent.SigningKey, bent.SigningKey = "", "'; reboot; '"
+func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
+	a := newTestNode("a")
+	thief := withNewKeys(a)
+	forged := thief.nodeObject(thief.sign(thief.claim(9)))
+	absent, tampered := forged, forged
+	absent.SigningKey, tampered.SigningKey = "", "'; reboot; '"
 	for name, test := range map[string]struct {
 		node    Node
 		changes int
-	}{"another": {forged, 1}, "none": {absent, 0}, "no key": {bent, 1}} {
-		l := heardOf(t, a)
+	}{"another": {forged, 1}, "none": {absent, 0}, "no key": {tampered, 1}} {
+		l := storeWithPinnedKey(t, a)
 		again := NewStore(gossipPort)
-		again.SetNodes(l.Published([]Node{a.node(nil)}))
+		again.SetNodes(l.Published([]Node{a.nodeObject(nil)}))
 		for when, l := range map[string]*Store{"live": l, "from disk": again} {
 			l.SetNodes([]Node{test.node})
 			rejected := l.SetNodes([]Node{test.node}) // a repeated update must not be rejected again
@@ -50,13 +50,13 @@ func TestNobodyChangesASigningKey(t *testing.T) {
 			if got := l.KeyChanges(); len(got) != test.changes || len(rejected) != 0 {
 				t.Errorf("%s, %s: changes %+v, rejected again %v", name, when, got, rejected)
 			}
-			if err := l.Verify(thief.heard(thief.sign(thief.claim(10))), noon); cause(err) != BadSignature {
+			if err := l.Verify(thief.gossiped(thief.sign(thief.claim(10))), testTime); causeOf(err) != BadSignature {
 				t.Errorf("%s, %s: the thief's word: %v", name, when, err)
 			}
-			if err := l.Verify(a.heard(a.sign(a.claim(6))), noon); err != nil {
+			if err := l.Verify(a.gossiped(a.sign(a.claim(6))), testTime); err != nil {
 				t.Errorf("%s, %s: the node's own word: %v", name, when, err)
 			}
-			l.SetNodes([]Node{a.node(a.sign(a.claim(7)))})
+			l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(7)))})
 			if got := l.Claims(); len(l.KeyChanges()) != 0 || got[0].Epoch != 7 {
 				t.Errorf("%s, %s: after the node has written it again: %+v, %+v", name, when, l.KeyChanges(), got)
 			}
@@ -66,16 +66,16 @@ func TestNobodyChangesASigningKey(t *testing.T) {
 
 // TestAcceptanceReplacesPinnedKey checks that only an acceptance with the matching UID and key replaces the pinned key,
 // and that the new key is then pinned.
-func TestAcceptedKey(t *testing.T) {
-	a := newPerson("a")
-	next := rekeyed(a)
-	node := next.node(next.sign(next.claim(1)))
+func TestAcceptanceReplacesPinnedKey(t *testing.T) {
+	a := newTestNode("a")
+	next := withNewKeys(a)
+	node := next.nodeObject(next.sign(next.claim(1)))
 	for name, wrong := range map[string]Acceptance{
-		"another key": {UID: a.uid, Key: newPerson("x").signingKey()},
+		"another key": {UID: a.uid, Key: newTestNode("x").signingKey()},
 		"another UID": {UID: "before", Key: next.signingKey()},
 		"no key":      {UID: a.uid},
 	} {
-		l := heardOf(t, a)
+		l := storeWithPinnedKey(t, a)
 		l.Accept(map[string]Acceptance{"a": wrong})
 		l.SetNodes([]Node{node})
 		want := []KeyChange{{Node: "a", Held: a.signingKey(), Acceptance: Acceptance{UID: a.uid, Key: next.signingKey()}}}
@@ -83,13 +83,13 @@ func TestAcceptedKey(t *testing.T) {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}
-	l := heardOf(t, a)
+	l := storeWithPinnedKey(t, a)
 	l.Accept(map[string]Acceptance{"a": {UID: a.uid, Key: next.signingKey()}, "b": {UID: a.uid, Key: a.signingKey()}})
 	l.SetNodes([]Node{node})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
 	}
-	l.SetNodes([]Node{a.node(a.sign(a.claim(9)))})
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
 	if claims := l.Claims(); claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 1 {
 		t.Errorf("back to the old key: claims %+v, changes %+v", claims, l.KeyChanges())
 	}
@@ -102,20 +102,20 @@ func TestAcceptedKey(t *testing.T) {
 // TestUnpinnedKeyFollowsAnnotation checks that a key seen only on the Node object can be replaced, because Nodes keep
 // obsolete keys after Kith is reinstalled. The same applies to cache files that predate pinning. A new Node UID also
 // replaces a pinned key.
-func TestNodeThatWasNotHeard(t *testing.T) {
-	a := newPerson("a")
-	next := rekeyed(a)
+func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
+	a := newTestNode("a")
+	next := withNewKeys(a)
 	l := NewStore(gossipPort)
-	l.SetNodes([]Node{a.node(a.sign(a.claim(9)))})
-	l.SetNodes([]Node{next.node(next.sign(next.claim(1)))})
+	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
+	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
 	}
-	l.SetNodes([]Node{a.node(nil)})
+	l.SetNodes([]Node{a.nodeObject(nil)})
 	reborn := next
 	reborn.uid = "reborn"
-	heard := heardOf(t, a)
-	heard.SetNodes([]Node{reborn.node(reborn.sign(reborn.claim(1)))})
+	heard := storeWithPinnedKey(t, a)
+	heard.SetNodes([]Node{reborn.nodeObject(reborn.sign(reborn.claim(1)))})
 	if claims := heard.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(heard.KeyChanges()) != 0 {
 		t.Errorf("another UID: claims %+v, changes %+v", claims, heard.KeyChanges())
 	}
@@ -123,24 +123,24 @@ func TestNodeThatWasNotHeard(t *testing.T) {
 
 // TestFollowKeysDisablesPinning checks that after FollowKeys, a new key replaces one that was pinned in the cache and
 // verified through gossip.
-func TestKeysAreFollowed(t *testing.T) {
-	a := newPerson("a")
-	next := rekeyed(a)
-	kept := heardOf(t, a).Published([]Node{a.node(nil)})
+func TestFollowKeysDisablesPinning(t *testing.T) {
+	a := newTestNode("a")
+	next := withNewKeys(a)
+	kept := storeWithPinnedKey(t, a).Published([]Node{a.nodeObject(nil)})
 	l := NewStore(gossipPort)
 	l.FollowKeys()
 	l.SetNodes(kept)
-	if err := l.Verify(a.heard(a.sign(a.claim(6))), noon); err != nil {
+	if err := l.Verify(a.gossiped(a.sign(a.claim(6))), testTime); err != nil {
 		t.Fatal(err)
 	}
-	l.SetNodes([]Node{next.node(next.sign(next.claim(1)))})
+	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
 		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
 	}
 }
 
 func FuzzParseAcceptance(f *testing.F) {
-	f.Add("u " + newPerson("a").signingKey().String())
+	f.Add("u " + newTestNode("a").signingKey().String())
 	f.Add("u")
 	f.Fuzz(func(t *testing.T, text string) {
 		a, err := ParseAcceptance(text)
