@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestLateRequestEndsWithOneSecret delays one node's request until the other's, which is older, has been answered.
+// TestCrossedRequestsConvergeOnOneKey checks that both nodes end up with the same key if one's request is delayed until
+// the other's earlier request has been answered.
 func TestLateRequestEndsWithOneSecret(t *testing.T) {
 	a, b := newParty("a"), newParty("b")
 	fromA, late := a.ask(t, b, 0, start), b.ask(t, a, 0, start.Add(time.Millisecond))
@@ -15,7 +16,8 @@ func TestLateRequestEndsWithOneSecret(t *testing.T) {
 	mustShare(t, a, b, 0)
 }
 
-// TestAbandonedRequestDoesNotBlockThePeer covers the node with the lower name, whose pending request has priority.
+// TestAbandonedRequestDoesNotBlockThePeer checks that the node with the lower name, whose pending request has priority,
+// responds to its peer once that request has timed out.
 func TestAbandonedRequestDoesNotBlockThePeer(t *testing.T) {
 	a, b := newParty("a"), newParty("b")
 	a.ask(t, b, 0, start.Add(-answerTime))

@@ -22,22 +22,22 @@ const (
 	signature = len(claim.Signature{})
 )
 
-// message is what is sent. Its payload is an encapsulation key in a request; in an
-// answer the hash of the request and a ciphertext; in a refusal the hash alone.
+// message is a key negotiation message. The payload of a request is an ML-KEM encapsulation key. That of a response is
+// the request's hash and a ciphertext, and that of a decline is only the hash.
 type message struct {
 	kind     byte
 	lane     byte
-	number   uint64 // of the request: it grows
+	number   uint64 // sequence number of the request; increases with each new one
 	from, to string
-	own      claim.Key // of the sender's lane
-	other    claim.Key // of the receiver's
+	own      claim.Key // the sender's WireGuard public key on the lane
+	other    claim.Key // the receiver's WireGuard public key on the lane
 	payload  []byte
 
-	body []byte // all of it but the signature
+	body []byte // the encoded message without the signature
 	sig  claim.Signature
 }
 
-// ErrMalformed says that a message cannot be read.
+// ErrMalformed is returned for a message that cannot be parsed.
 var ErrMalformed = errors.New("malformed")
 
 func payloadSize(kind byte) int {
@@ -50,8 +50,8 @@ func payloadSize(kind byte) int {
 	return sha256.Size
 }
 
-// seal lays the message out and signs it: version, kind, lane, number, both names
-// (counted), both keys, payload, signature. A value has exactly one encoding.
+// encodeAndSign returns the message's canonical encoding: version, kind, lane, sequence number, both names
+// (length-prefixed), both keys, payload and signature.
 func (m *message) seal(self Self, to Other) []byte {
 	m.body = append([]byte{version, m.kind, m.lane}, binary.BigEndian.AppendUint64(nil, m.number)...)
 	for _, name := range []string{m.from, m.to} {
@@ -63,7 +63,8 @@ func (m *message) seal(self Self, to Other) []byte {
 	return append(m.body[:len(m.body):len(m.body)], m.sig[:]...)
 }
 
-// signed is the text under the signature. It names its purpose and both nodes' UIDs.
+// signingInput returns the bytes that are signed: a purpose string for domain separation, both nodes' UIDs, and the
+// body.
 func (m *message) signed(from, to string) []byte {
 	var b []byte
 	for _, s := range []string{"kith preshared key 1", from, to} {
@@ -74,7 +75,7 @@ func (m *message) signed(from, to string) []byte {
 
 func (m *message) hash() [sha256.Size]byte { return sha256.Sum256(m.body) }
 
-// parse reads what seal wrote, and nothing else.
+// parse decodes the output of encodeAndSign without verifying it, and rejects any other input.
 func parse(b []byte) (*message, error) {
 	m := &message{}
 	rest := b
@@ -102,7 +103,7 @@ func parse(b []byte) (*message, error) {
 	return m, nil
 }
 
-// verify tells whether a message is one node's to another, and signed by it.
+// verify checks that the message is addressed to the node with this name and UID, and was sent and signed by from.
 func (m *message) verify(name, uid string, from Other) error {
 	if m.to != name || m.from != from.Name || m.from == name {
 		return ErrStranger

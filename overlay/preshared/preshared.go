@@ -1,26 +1,23 @@
-// Package preshared lets each pair of nodes agree on a secret for each lane, which
-// WireGuard takes as its preshared key: who records the traffic today and has a
-// quantum computer one day does not read it.
+// Package preshared negotiates a WireGuard preshared key for each pair of nodes and each lane (WireGuard device). This
+// protects recorded traffic against a future quantum computer.
 //
-// Input: the keys of both ends of a lane, both nodes' signing keys, and the messages
-// of others. Output: messages, and the secret of each pair of lane keys.
+// Input: both nodes' WireGuard public keys and signing keys, and received messages. Output: messages to send, and a
+// preshared key for each pair of WireGuard keys.
 //
-// One node sends a fresh ML-KEM-768 encapsulation key, the other answers with a
-// ciphertext. Both messages are signed by the node's Ed25519 key and name both nodes,
-// their UIDs, both keys of the lane, and (the answer) the request. The secret comes by
-// HKDF-SHA256 from ML-KEM's and the hash of both messages.
+// One node sends a fresh ML-KEM-768 encapsulation key, and the other responds with a ciphertext. Both messages are
+// signed with the sender's Ed25519 key, and cover both nodes' names, UIDs and WireGuard keys. The response also covers
+// the request. The preshared key is derived with HKDF-SHA256 from the ML-KEM secret and the hashes of both messages.
 //
 // Invariants:
-//   - A secret belongs to the two keys that its lane has now; with either it is void.
-//   - A request is answered once; an older one, one for other keys, one sent back to
-//     its sender, and one by anybody but the node it names are refused.
-//   - A lane that this node uses gets no other secret. Who asks for one has none: what
-//     was shaken hands with before it asked is over, and later handshakes stay what they
-//     are, however late or often its request comes.
-//   - Secrets do not show themselves.
+//   - A preshared key belongs to one pair of WireGuard keys, and is invalid once either changes.
+//   - A request is answered at most once. Replayed, reflected and forged requests, and requests for other keys, are
+//     rejected.
+//   - The key of a lane in use is never replaced. A request for it shows that the peer had no key when it sent the
+//     request. That invalidates earlier handshakes but not later ones, however late or often the request arrives.
+//   - Keys never appear in logs or formatted output.
 //
-// Out of scope: how messages travel, when to ask, the disk, the clock. docs/concepts/encryption.md
-// says what this promises and what not.
+// Out of scope: transport, when to request a key, storage and the clock. docs/concepts/encryption.md describes the
+// guarantees and their limits.
 package preshared
 
 import (
@@ -37,15 +34,16 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Self is this node. One that is not Willing declines what it is asked.
+// Self is the local node's identity. If Willing is false, preshared keys are disabled and the node declines all
+// requests.
 type Self struct {
 	Name, UID string
 	Sign      claim.Signer
 	Willing   bool
 }
 
-// Other is another node, and the keys of both ends of the lanes to it. InUse says
-// which lanes must keep the secret they have.
+// Other describes a peer. Own and Keys are the local node's and the peer's WireGuard public keys, by lane. InUse marks
+// the lanes whose preshared key must not change.
 type Other struct {
 	Name, UID string
 	Signing   claim.SigningKey
@@ -53,17 +51,17 @@ type Other struct {
 	InUse     [claim.Lanes]bool
 }
 
-// Pair is both keys of a lane between two nodes.
+// Pair holds the local node's and a peer's WireGuard public keys on one lane.
 type Pair struct{ Own, Other claim.Key }
 
-// Secret is what was agreed on for a pair of keys.
+// Secret is the preshared key negotiated for a Pair.
 type Secret struct {
 	Pair
 	Key    overlay.Preshared
-	Number uint64 // of the request
+	Number uint64 // sequence number of the request, kept to reject replays
 }
 
-// Why a message is refused. None of them changes a secret.
+// Errors for a rejected message. A rejected message never changes a key.
 var (
 	ErrStranger  = errors.New("unknown sender or wrong recipient")
 	ErrSignature = errors.New("not signed by its sender")
@@ -73,32 +71,33 @@ var (
 	ErrUnasked   = errors.New("unsolicited response")
 )
 
-// Agreements are those of one node with all others. It is not safe for concurrent use.
+// Agreements holds one node's preshared keys and pending negotiations with all peers. It is not safe for concurrent
+// use.
 type Agreements struct {
 	self    Self
 	secrets map[Pair]Secret
 	asked   map[Pair]question
-	without map[Pair]bool // the other declines
+	without map[Pair]bool // the peer has preshared keys disabled
 	wanted  map[Pair]want
 }
 
-// want is the last request for the secret of a lane in use.
+// deferredRequest is a peer's latest request that was rejected because the lane was in use.
 type want struct {
 	number uint64
 	at     time.Time
 }
 
-// question is a request without an answer.
+// pendingRequest is a request that this node has sent and that awaits a response.
 type question struct {
 	message *message
 	key     *mlkem.DecapsulationKey768
 	at      time.Time
 }
 
-// A request that has no answer after this time is repeated.
+// responseTimeout is how long a request waits for a response before it may be repeated.
 const answerTime = 3 * time.Second
 
-// New takes what was agreed on before.
+// New returns an Agreements that starts with the previously negotiated secrets.
 func New(self Self, secrets []Secret) *Agreements {
 	a := &Agreements{
 		self: self, secrets: make(map[Pair]Secret), asked: make(map[Pair]question), without: make(map[Pair]bool),
@@ -110,23 +109,23 @@ func New(self Self, secrets []Secret) *Agreements {
 	return a
 }
 
-// SetUID takes the UID of this node's Node object, which changes when the object is recreated.
+// SetUID updates the local Node's UID, which changes when the Node is recreated.
 func (a *Agreements) SetUID(uid string) { a.self.UID = uid }
 
 func (o Other) pair(lane int) Pair { return Pair{o.Own[lane], o.Keys[lane]} }
 
-// Key returns the secret of a lane to another node; the zero one if there is none.
+// Key returns the preshared key for a lane to o, or the zero key if there is none.
 func (a *Agreements) Key(o Other, lane int) overlay.Preshared { return a.secrets[o.pair(lane)].Key }
 
-// Settled says that a lane has its secret, or that none is to be had.
+// Settled reports whether a lane needs no negotiation: it has a key, or either node has preshared keys disabled.
 func (a *Agreements) Settled(o Other, lane int) bool {
 	return !a.self.Willing || a.without[o.pair(lane)] || !a.Key(o, lane).IsZero()
 }
 
-// Declined says that the other node does without.
+// Declined reports whether the peer has declined to use a preshared key on a lane.
 func (a *Agreements) Declined(o Other, lane int) bool { return a.without[o.pair(lane)] }
 
-// Secrets returns all, by their keys.
+// Secrets returns all negotiated secrets, sorted by their WireGuard keys.
 func (a *Agreements) Secrets() []Secret {
 	out := make([]Secret, 0, len(a.secrets))
 	for _, s := range a.secrets {
@@ -136,7 +135,7 @@ func (a *Agreements) Secrets() []Secret {
 	return out
 }
 
-// Retain forgets what belongs to other pairs of keys.
+// Retain deletes the state for all key pairs except the current ones of the given peers.
 func (a *Agreements) Retain(others []Other) {
 	keep := make(map[Pair]bool, len(others)*claim.Lanes)
 	for _, o := range others {
@@ -158,17 +157,17 @@ func forget[T any](from map[Pair]T, keep map[Pair]bool) {
 	}
 }
 
-// Wanted is when the other end last asked for the secret of a lane in use, as it says
-// itself, and zero if it did not: it had none then.
+// Wanted returns when the peer last requested a key for a lane that was in use, or zero if it has not. The peer had no
+// key at that time. The time is by the peer's clock, but no later than the request's arrival.
 func (a *Agreements) Wanted(o Other, lane int) time.Time { return a.wanted[o.pair(lane)].at }
 
-// Asked says that a request for a lane's secret is on its way.
+// Asked reports whether a request for a lane's key is pending and has not timed out.
 func (a *Agreements) Asked(o Other, lane int, now time.Time) bool {
 	q, ok := a.asked[o.pair(lane)]
 	return ok && now.Sub(q.at) < answerTime
 }
 
-// Ask returns a request for a lane's secret, or nil while one is on its way.
+// Ask returns a new signed request for a lane's key, or nil if one is already pending.
 func (a *Agreements) Ask(o Other, lane int, now time.Time) ([]byte, error) {
 	pair := o.pair(lane)
 	if a.Asked(o, lane, now) {
@@ -192,7 +191,7 @@ func (a *Agreements) message(kind byte, o Other, lane int, number uint64, payloa
 	}
 }
 
-// Sender returns the node that a message says it is from.
+// Sender returns the name of the message's sender, without authenticating it.
 func Sender(b []byte) (string, error) {
 	m, err := parse(b)
 	if err != nil {
@@ -201,14 +200,15 @@ func Sender(b []byte) (string, error) {
 	return m.from, nil
 }
 
-// Heading says what a message is about: one of two with the same heading and the higher number makes the other void.
+// Heading identifies a message's sender, kind and lane. Of two messages with the same Heading, the one with the higher
+// sequence number supersedes the other.
 type Heading struct {
 	From       string
 	Kind, Lane byte
 }
 
-// Verify tells whether a message is one that another node has signed for this one. It changes nothing, and needs less than
-// Hear does: a keeper of messages can ask it for each that comes.
+// Verify checks that b is a message signed by from for the node with this name and UID, and returns its Heading and
+// sequence number. Unlike Hear it is stateless, so a queue can call it for every incoming message.
 func Verify(b []byte, name, uid string, from Other) (about Heading, number uint64, err error) {
 	m, err := parse(b)
 	if err == nil {
@@ -220,7 +220,7 @@ func Verify(b []byte, name, uid string, from Other) (about Heading, number uint6
 	return Heading{From: m.from, Kind: m.kind, Lane: m.lane}, m.number, nil
 }
 
-// Hear takes a message of another node, and returns what to send back, if anything.
+// Hear processes a message from o, and returns the reply to send, or nil if there is none.
 func (a *Agreements) Hear(b []byte, o Other, now time.Time) ([]byte, error) {
 	m, err := parse(b)
 	if err != nil {
@@ -249,7 +249,7 @@ func (a *Agreements) answer(m *message, o Other, now time.Time) ([]byte, error) 
 		a.want(pair, m.number, now)
 		return nil, ErrBusy
 	}
-	// Of two that ask each other at once, the question of the first name counts.
+	// If both nodes send a request at the same time, that of the lower name wins.
 	if a.Asked(o, int(m.lane), now) && a.self.Name < o.Name {
 		return nil, ErrBusy
 	}
@@ -263,7 +263,8 @@ func (a *Agreements) answer(m *message, o Other, now time.Time) ([]byte, error) 
 	return sealed, a.agree(pair, shared, m, reply)
 }
 
-// want notes a request by the time that its number is. One that comes again notes nothing.
+// recordDeferredRequest records a request for a lane in use, unless it is a replay. The sequence number is the sender's
+// Unix time in nanoseconds.
 func (a *Agreements) want(pair Pair, number uint64, now time.Time) {
 	if number > a.wanted[pair].number {
 		a.wanted[pair] = want{number: number, at: time.Unix(0, int64(min(number, uint64(now.UnixNano()))))}
@@ -279,7 +280,7 @@ func (a *Agreements) finish(m *message, o Other) error {
 	if m.kind == decline {
 		delete(a.asked, pair)
 		a.without[pair] = true
-		a.Drop(o, int(m.lane)) // a node is asked to replace a secret only if that completes no handshake
+		a.Drop(o, int(m.lane)) // a replacement is requested only for a key that completes no handshake
 		return nil
 	}
 	shared, err := q.key.Decapsulate(m.payload[sha256.Size:])
@@ -289,7 +290,7 @@ func (a *Agreements) finish(m *message, o Other) error {
 	return a.agree(pair, shared, q.message, m)
 }
 
-// agree derives the secret from what is shared and all that was said.
+// deriveKey derives and stores the preshared key from the ML-KEM secret and the hashes of both messages.
 func (a *Agreements) agree(pair Pair, shared []byte, asked, answered *message) error {
 	first, second := asked.hash(), answered.hash()
 	transcript := append(first[:], second[:]...)
@@ -297,7 +298,8 @@ func (a *Agreements) agree(pair Pair, shared []byte, asked, answered *message) e
 	if err != nil {
 		return fmt.Errorf("derive preshared key with %s: %w", answered.from, err)
 	}
-	// A later request of this node may still be answered, and the other end then has that secret: the highest number wins.
+	// Keep a newer pending request: the peer may still respond to it and switch to that key, because the highest number
+	// wins.
 	if q, ok := a.asked[pair]; ok && q.message.number <= asked.number {
 		delete(a.asked, pair)
 	}
@@ -307,7 +309,8 @@ func (a *Agreements) agree(pair Pair, shared []byte, asked, answered *message) e
 	return nil
 }
 
-// Drop forgets a secret with which no handshake comes about.
+// Drop discards a lane's key, for example because it completes no handshake. It keeps the sequence number, to reject
+// replays.
 func (a *Agreements) Drop(o Other, lane int) {
 	if s, ok := a.secrets[o.pair(lane)]; ok {
 		s.Key = overlay.Preshared{}

@@ -17,7 +17,7 @@ import (
 
 var start = time.Unix(1_000_000, 0)
 
-// party is a node with its agreements, and what the other knows of it.
+// testNode is a node with its keys and negotiation state.
 type party struct {
 	*Agreements
 	private ed25519.PrivateKey
@@ -37,7 +37,7 @@ func (p *party) self(name string) Self {
 	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
 }
 
-// sees is what p knows of another.
+// viewOf returns o as p's peer.
 func (p *party) sees(o *party) Other {
 	return Other{
 		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.private.Public().(ed25519.PublicKey)),
@@ -78,7 +78,7 @@ func TestBothAgree(t *testing.T) {
 		if a.Settled(a.sees(b), lane) {
 			t.Errorf("lane %d is settled before", lane)
 		}
-		b.mustHear(t, a, a.ask(t, b, lane, start)) // lost on the way
+		b.mustHear(t, a, a.ask(t, b, lane, start)) // the response is lost
 		if m := a.ask(t, b, lane, start.Add(answerTime/2)); m != nil {
 			t.Error("asks again at once")
 		}
@@ -182,8 +182,8 @@ func TestRefused(t *testing.T) {
 	mustShare(t, a, b, 0)
 }
 
-// TestWhoAsksHasNone holds that a request for a lane in use, which is refused, says when the other end had no secret; an
-// old one, the same again, and one by anybody else say nothing.
+// TestRequestForBusyLaneSetsWanted checks that a request for a lane in use is rejected but sets Wanted to its time, and
+// that older, repeated and forged requests do not.
 func TestWhoAsksHasNone(t *testing.T) {
 	a, b, c := newParty("a"), newParty("b"), newParty("c")
 	b.inUse[0] = true
@@ -200,7 +200,7 @@ func TestWhoAsksHasNone(t *testing.T) {
 		}
 	}
 	old := a.ask(t, b, 0, start)
-	ahead := a.ask(t, b, 0, start.Add(time.Hour)) // its clock goes before ours
+	ahead := a.ask(t, b, 0, start.Add(time.Hour)) // the sender's clock is an hour ahead
 	forged := b.sees(a)
 	forged.Signing = b.sees(c).Signing
 	hears(ahead, forged, start, ErrSignature)
@@ -260,7 +260,7 @@ func TestSecretDoesNotShow(t *testing.T) {
 	}
 }
 
-// FuzzHear: whatever comes, there is an answer or a refusal, and nothing without a signature changes anything.
+// FuzzHear checks that Hear rejects any message without a valid signature, and that the encoding is canonical.
 func FuzzHear(f *testing.F) {
 	a, b := newParty("a"), newParty("b")
 	m, err := a.Ask(a.sees(b), 1, start)
