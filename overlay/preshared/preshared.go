@@ -74,34 +74,34 @@ var (
 // Agreements holds one node's preshared keys and pending negotiations with all peers. It is not safe for concurrent
 // use.
 type Agreements struct {
-	self    Self
-	secrets map[Pair]Secret
-	asked   map[Pair]question
-	without map[Pair]bool // the peer has preshared keys disabled
-	wanted  map[Pair]want
+	self             Self
+	secrets          map[Pair]Secret
+	pendingRequests  map[Pair]pendingRequest
+	declined         map[Pair]bool // the peer has preshared keys disabled
+	deferredRequests map[Pair]deferredRequest
 }
 
 // deferredRequest is a peer's latest request that was rejected because the lane was in use.
-type want struct {
-	number uint64
-	at     time.Time
+type deferredRequest struct {
+	sequence uint64
+	sentAt   time.Time
 }
 
 // pendingRequest is a request that this node has sent and that awaits a response.
-type question struct {
-	message *message
-	key     *mlkem.DecapsulationKey768
-	at      time.Time
+type pendingRequest struct {
+	message          *message
+	decapsulationKey *mlkem.DecapsulationKey768
+	sentAt           time.Time
 }
 
 // responseTimeout is how long a request waits for a response before it may be repeated.
-const answerTime = 3 * time.Second
+const responseTimeout = 3 * time.Second
 
 // New returns an Agreements that starts with the previously negotiated secrets.
 func New(self Self, secrets []Secret) *Agreements {
 	a := &Agreements{
-		self: self, secrets: make(map[Pair]Secret), asked: make(map[Pair]question), without: make(map[Pair]bool),
-		wanted: make(map[Pair]want),
+		self: self, secrets: make(map[Pair]Secret), pendingRequests: make(map[Pair]pendingRequest), declined: make(map[Pair]bool),
+		deferredRequests: make(map[Pair]deferredRequest),
 	}
 	for _, s := range secrets {
 		a.secrets[s.Pair] = s
@@ -112,18 +112,18 @@ func New(self Self, secrets []Secret) *Agreements {
 // SetUID updates the local Node's UID, which changes when the Node is recreated.
 func (a *Agreements) SetUID(uid string) { a.self.UID = uid }
 
-func (o Other) pair(lane int) Pair { return Pair{o.Own[lane], o.Keys[lane]} }
+func (o Other) keyPair(lane int) Pair { return Pair{o.Own[lane], o.Keys[lane]} }
 
 // Key returns the preshared key for a lane to o, or the zero key if there is none.
-func (a *Agreements) Key(o Other, lane int) overlay.Preshared { return a.secrets[o.pair(lane)].Key }
+func (a *Agreements) Key(o Other, lane int) overlay.Preshared { return a.secrets[o.keyPair(lane)].Key }
 
 // Settled reports whether a lane needs no negotiation: it has a key, or either node has preshared keys disabled.
 func (a *Agreements) Settled(o Other, lane int) bool {
-	return !a.self.Willing || a.without[o.pair(lane)] || !a.Key(o, lane).IsZero()
+	return !a.self.Willing || a.declined[o.keyPair(lane)] || !a.Key(o, lane).IsZero()
 }
 
 // Declined reports whether the peer has declined to use a preshared key on a lane.
-func (a *Agreements) Declined(o Other, lane int) bool { return a.without[o.pair(lane)] }
+func (a *Agreements) Declined(o Other, lane int) bool { return a.declined[o.keyPair(lane)] }
 
 // Secrets returns all negotiated secrets, sorted by their WireGuard keys.
 func (a *Agreements) Secrets() []Secret {
@@ -140,16 +140,16 @@ func (a *Agreements) Retain(others []Other) {
 	keep := make(map[Pair]bool, len(others)*claim.Lanes)
 	for _, o := range others {
 		for lane := range o.Keys {
-			keep[o.pair(lane)] = true
+			keep[o.keyPair(lane)] = true
 		}
 	}
-	forget(a.secrets, keep)
-	forget(a.asked, keep)
-	forget(a.without, keep)
-	forget(a.wanted, keep)
+	deleteExcept(a.secrets, keep)
+	deleteExcept(a.pendingRequests, keep)
+	deleteExcept(a.declined, keep)
+	deleteExcept(a.deferredRequests, keep)
 }
 
-func forget[T any](from map[Pair]T, keep map[Pair]bool) {
+func deleteExcept[T any](from map[Pair]T, keep map[Pair]bool) {
 	for pair := range from {
 		if !keep[pair] {
 			delete(from, pair)
@@ -159,17 +159,19 @@ func forget[T any](from map[Pair]T, keep map[Pair]bool) {
 
 // Wanted returns when the peer last requested a key for a lane that was in use, or zero if it has not. The peer had no
 // key at that time. The time is by the peer's clock, but no later than the request's arrival.
-func (a *Agreements) Wanted(o Other, lane int) time.Time { return a.wanted[o.pair(lane)].at }
+func (a *Agreements) Wanted(o Other, lane int) time.Time {
+	return a.deferredRequests[o.keyPair(lane)].sentAt
+}
 
 // Asked reports whether a request for a lane's key is pending and has not timed out.
 func (a *Agreements) Asked(o Other, lane int, now time.Time) bool {
-	q, ok := a.asked[o.pair(lane)]
-	return ok && now.Sub(q.at) < answerTime
+	q, ok := a.pendingRequests[o.keyPair(lane)]
+	return ok && now.Sub(q.sentAt) < responseTimeout
 }
 
 // Ask returns a new signed request for a lane's key, or nil if one is already pending.
 func (a *Agreements) Ask(o Other, lane int, now time.Time) ([]byte, error) {
-	pair := o.pair(lane)
+	pair := o.keyPair(lane)
 	if a.Asked(o, lane, now) {
 		return nil, nil
 	}
@@ -178,16 +180,16 @@ func (a *Agreements) Ask(o Other, lane int, now time.Time) ([]byte, error) {
 		return nil, fmt.Errorf("request a preshared key from %s: %w", o.Name, err)
 	}
 	number := max(uint64(now.UnixNano()), a.secrets[pair].Number+1)
-	m := a.message(request, o, lane, number, key.EncapsulationKey().Bytes())
-	sealed := m.seal(a.self, o)
-	a.asked[pair] = question{message: m, key: key, at: now}
+	m := a.newMessage(kindRequest, o, lane, number, key.EncapsulationKey().Bytes())
+	sealed := m.encodeAndSign(a.self, o)
+	a.pendingRequests[pair] = pendingRequest{message: m, decapsulationKey: key, sentAt: now}
 	return sealed, nil
 }
 
-func (a *Agreements) message(kind byte, o Other, lane int, number uint64, payload []byte) *message {
+func (a *Agreements) newMessage(kind byte, o Other, lane int, number uint64, payload []byte) *message {
 	return &message{
-		kind: kind, lane: byte(lane), number: number, from: a.self.Name, to: o.Name,
-		own: o.Own[lane], other: o.Keys[lane], payload: payload,
+		kind: kind, lane: byte(lane), sequence: number, from: a.self.Name, to: o.Name,
+		senderKey: o.Own[lane], receiverKey: o.Keys[lane], payload: payload,
 	}
 }
 
@@ -217,7 +219,7 @@ func Verify(b []byte, name, uid string, from Other) (about Heading, number uint6
 	if err != nil {
 		return Heading{}, 0, err
 	}
-	return Heading{From: m.from, Kind: m.kind, Lane: m.lane}, m.number, nil
+	return Heading{From: m.from, Kind: m.kind, Lane: m.lane}, m.sequence, nil
 }
 
 // Hear processes a message from o, and returns the reply to send, or nil if there is none.
@@ -229,24 +231,24 @@ func (a *Agreements) Hear(b []byte, o Other, now time.Time) ([]byte, error) {
 	if err := m.verify(a.self.Name, a.self.UID, o); err != nil {
 		return nil, err
 	}
-	if m.own != o.Keys[m.lane] || m.other != o.Own[m.lane] {
+	if m.senderKey != o.Keys[m.lane] || m.receiverKey != o.Own[m.lane] {
 		return nil, ErrKeys
 	}
-	if m.kind == request {
-		return a.answer(m, o, now)
+	if m.kind == kindRequest {
+		return a.handleRequest(m, o, now)
 	}
-	return nil, a.finish(m, o)
+	return nil, a.handleResponse(m, o)
 }
 
-func (a *Agreements) answer(m *message, o Other, now time.Time) ([]byte, error) {
-	pair, asked := o.pair(int(m.lane)), m.hash()
+func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, error) {
+	pair, requestHash := o.keyPair(int(m.lane)), m.hash()
 	switch {
 	case !a.self.Willing:
-		return a.message(decline, o, int(m.lane), m.number, asked[:]).seal(a.self, o), nil
-	case m.number <= a.secrets[pair].Number:
+		return a.newMessage(kindDecline, o, int(m.lane), m.sequence, requestHash[:]).encodeAndSign(a.self, o), nil
+	case m.sequence <= a.secrets[pair].Number:
 		return nil, ErrReplay
 	case o.InUse[m.lane]:
-		a.want(pair, m.number, now)
+		a.recordDeferredRequest(pair, m.sequence, now)
 		return nil, ErrBusy
 	}
 	// If both nodes send a request at the same time, that of the lower name wins.
@@ -258,62 +260,62 @@ func (a *Agreements) answer(m *message, o Other, now time.Time) ([]byte, error) 
 		return nil, ErrMalformed
 	}
 	shared, ciphertext := key.Encapsulate()
-	reply := a.message(answer, o, int(m.lane), m.number, append(asked[:], ciphertext...))
-	sealed := reply.seal(a.self, o)
-	return sealed, a.agree(pair, shared, m, reply)
+	reply := a.newMessage(kindResponse, o, int(m.lane), m.sequence, append(requestHash[:], ciphertext...))
+	sealed := reply.encodeAndSign(a.self, o)
+	return sealed, a.deriveKey(pair, shared, m, reply)
 }
 
 // recordDeferredRequest records a request for a lane in use, unless it is a replay. The sequence number is the sender's
 // Unix time in nanoseconds.
-func (a *Agreements) want(pair Pair, number uint64, now time.Time) {
-	if number > a.wanted[pair].number {
-		a.wanted[pair] = want{number: number, at: time.Unix(0, int64(min(number, uint64(now.UnixNano()))))}
+func (a *Agreements) recordDeferredRequest(pair Pair, number uint64, now time.Time) {
+	if number > a.deferredRequests[pair].sequence {
+		a.deferredRequests[pair] = deferredRequest{sequence: number, sentAt: time.Unix(0, int64(min(number, uint64(now.UnixNano()))))}
 	}
 }
 
-func (a *Agreements) finish(m *message, o Other) error {
-	pair := o.pair(int(m.lane))
-	q, ok := a.asked[pair]
-	if !ok || q.message.number != m.number || q.message.hash() != [sha256.Size]byte(m.payload[:sha256.Size]) {
+func (a *Agreements) handleResponse(m *message, o Other) error {
+	pair := o.keyPair(int(m.lane))
+	q, ok := a.pendingRequests[pair]
+	if !ok || q.message.sequence != m.sequence || q.message.hash() != [sha256.Size]byte(m.payload[:sha256.Size]) {
 		return ErrUnasked
 	}
-	if m.kind == decline {
-		delete(a.asked, pair)
-		a.without[pair] = true
+	if m.kind == kindDecline {
+		delete(a.pendingRequests, pair)
+		a.declined[pair] = true
 		a.Drop(o, int(m.lane)) // a replacement is requested only for a key that completes no handshake
 		return nil
 	}
-	shared, err := q.key.Decapsulate(m.payload[sha256.Size:])
+	shared, err := q.decapsulationKey.Decapsulate(m.payload[sha256.Size:])
 	if err != nil {
 		return ErrMalformed
 	}
-	return a.agree(pair, shared, q.message, m)
+	return a.deriveKey(pair, shared, q.message, m)
 }
 
 // deriveKey derives and stores the preshared key from the ML-KEM secret and the hashes of both messages.
-func (a *Agreements) agree(pair Pair, shared []byte, asked, answered *message) error {
-	first, second := asked.hash(), answered.hash()
+func (a *Agreements) deriveKey(pair Pair, shared []byte, request, response *message) error {
+	first, second := request.hash(), response.hash()
 	transcript := append(first[:], second[:]...)
 	key, err := hkdf.Key(sha256.New, shared, transcript, "kith preshared key 1", len(overlay.Preshared{}))
 	if err != nil {
-		return fmt.Errorf("derive preshared key with %s: %w", answered.from, err)
+		return fmt.Errorf("derive preshared key with %s: %w", response.from, err)
 	}
 	// Keep a newer pending request: the peer may still respond to it and switch to that key, because the highest number
 	// wins.
-	if q, ok := a.asked[pair]; ok && q.message.number <= asked.number {
-		delete(a.asked, pair)
+	if q, ok := a.pendingRequests[pair]; ok && q.message.sequence <= request.sequence {
+		delete(a.pendingRequests, pair)
 	}
-	delete(a.without, pair)
-	delete(a.wanted, pair)
-	a.secrets[pair] = Secret{Pair: pair, Key: overlay.Preshared(key), Number: asked.number}
+	delete(a.declined, pair)
+	delete(a.deferredRequests, pair)
+	a.secrets[pair] = Secret{Pair: pair, Key: overlay.Preshared(key), Number: request.sequence}
 	return nil
 }
 
 // Drop discards a lane's key, for example because it completes no handshake. It keeps the sequence number, to reject
 // replays.
 func (a *Agreements) Drop(o Other, lane int) {
-	if s, ok := a.secrets[o.pair(lane)]; ok {
+	if s, ok := a.secrets[o.keyPair(lane)]; ok {
 		s.Key = overlay.Preshared{}
-		a.secrets[o.pair(lane)] = s
+		a.secrets[o.keyPair(lane)] = s
 	}
 }

@@ -15,122 +15,122 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-var start = time.Unix(1_000_000, 0)
+var testTime = time.Unix(1_000_000, 0)
 
 // testNode is a node with its keys and negotiation state.
-type party struct {
+type testNode struct {
 	*Agreements
-	private ed25519.PrivateKey
-	keys    [claim.Lanes]claim.Key
-	inUse   [claim.Lanes]bool
+	signingKey ed25519.PrivateKey
+	keys       [claim.Lanes]claim.Key
+	inUse      [claim.Lanes]bool
 }
 
-func newParty(name string) *party {
-	p := &party{private: ed25519.NewKeyFromSeed(bytes.Repeat([]byte(name), ed25519.SeedSize)[:ed25519.SeedSize])}
+func newTestNode(name string) *testNode {
+	p := &testNode{signingKey: ed25519.NewKeyFromSeed(bytes.Repeat([]byte(name), ed25519.SeedSize)[:ed25519.SeedSize])}
 	p.keys = [claim.Lanes]claim.Key{{name[0], 1}, {name[0], 2}}
-	p.Agreements = New(p.self(name), nil)
+	p.Agreements = New(p.newSelf(name), nil)
 	return p
 }
 
-func (p *party) self(name string) Self {
-	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.private, message)) }
+func (p *testNode) newSelf(name string) Self {
+	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.signingKey, message)) }
 	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
 }
 
 // viewOf returns o as p's peer.
-func (p *party) sees(o *party) Other {
+func (p *testNode) viewOf(o *testNode) Other {
 	return Other{
-		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.private.Public().(ed25519.PublicKey)),
+		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),
 		Own: p.keys, Keys: o.keys, InUse: p.inUse,
 	}
 }
 
-func (p *party) ask(t *testing.T, o *party, lane int, at time.Time) []byte {
+func (p *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time) []byte {
 	t.Helper()
-	m, err := p.Ask(p.sees(o), lane, at)
+	m, err := p.Ask(p.viewOf(o), lane, at)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func (p *party) mustHear(t *testing.T, o *party, m []byte) []byte {
+func (p *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 	t.Helper()
-	reply, err := p.Hear(m, p.sees(o), start)
+	reply, err := p.Hear(m, p.viewOf(o), testTime)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return reply
 }
 
-func mustShare(t *testing.T, a, b *party, lane int) {
+func checkSharedKey(t *testing.T, a, b *testNode, lane int) {
 	t.Helper()
-	mine, theirs := a.Key(a.sees(b), lane), b.Key(b.sees(a), lane)
-	if mine.IsZero() || mine != theirs || !a.Settled(a.sees(b), lane) || !b.Settled(b.sees(a), lane) {
+	mine, theirs := a.Key(a.viewOf(b), lane), b.Key(b.viewOf(a), lane)
+	if mine.IsZero() || mine != theirs || !a.Settled(a.viewOf(b), lane) || !b.Settled(b.viewOf(a), lane) {
 		t.Errorf("lane %d: secrets differ or are none", lane)
 	}
 }
 
-func TestBothAgree(t *testing.T) {
-	a, b := newParty("a"), newParty("b")
+func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
 	seen := map[overlay.Preshared]bool{}
 	for lane := range claim.Lanes {
-		if a.Settled(a.sees(b), lane) {
+		if a.Settled(a.viewOf(b), lane) {
 			t.Errorf("lane %d is settled before", lane)
 		}
-		b.mustHear(t, a, a.ask(t, b, lane, start)) // the response is lost
-		if m := a.ask(t, b, lane, start.Add(answerTime/2)); m != nil {
+		b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime)) // the response is lost
+		if m := a.mustRequest(t, b, lane, testTime.Add(responseTimeout/2)); m != nil {
 			t.Error("asks again at once")
 		}
-		a.mustHear(t, b, b.mustHear(t, a, a.ask(t, b, lane, start.Add(answerTime))))
-		mustShare(t, a, b, lane)
-		a.mustHear(t, b, b.mustHear(t, a, a.ask(t, b, lane, start.Add(2*answerTime))))
-		mustShare(t, a, b, lane)
-		seen[a.Key(a.sees(b), lane)] = true
+		a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime.Add(responseTimeout))))
+		checkSharedKey(t, a, b, lane)
+		a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime.Add(2*responseTimeout))))
+		checkSharedKey(t, a, b, lane)
+		seen[a.Key(a.viewOf(b), lane)] = true
 	}
 	if len(seen) != claim.Lanes {
 		t.Error("both lanes have one secret")
 	}
-	again := New(a.self("a"), a.Secrets())
-	if again.Key(a.sees(b), 1) != a.Key(a.sees(b), 1) {
+	again := New(a.newSelf("a"), a.Secrets())
+	if again.Key(a.viewOf(b), 1) != a.Key(a.viewOf(b), 1) {
 		t.Error("what was kept is not there")
 	}
 	b.keys[1] = claim.Key{'n'}
-	if a.Settled(a.sees(b), 1) || !a.Settled(a.sees(b), 0) {
+	if a.Settled(a.viewOf(b), 1) || !a.Settled(a.viewOf(b), 0) {
 		t.Error("the secret is not that of the keys")
 	}
-	a.Retain([]Other{a.sees(b)})
+	a.Retain([]Other{a.viewOf(b)})
 	if got := len(a.Secrets()); got != 1 {
 		t.Errorf("%d secrets kept, want 1", got)
 	}
 }
 
-func TestBothAskAtOnce(t *testing.T) {
-	a, b := newParty("a"), newParty("b")
-	fromA, fromB := a.ask(t, b, 0, start), b.ask(t, a, 0, start)
-	if _, err := a.Hear(fromB, a.sees(b), start); !errors.Is(err, ErrBusy) {
+func TestSimultaneousRequestsFavorLowerName(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
+	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime)
+	if _, err := a.Hear(fromB, a.viewOf(b), testTime); !errors.Is(err, ErrBusy) {
 		t.Errorf("the first name answers: %v", err)
 	}
-	a.mustHear(t, b, b.mustHear(t, a, fromA))
-	mustShare(t, a, b, 0)
+	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
+	checkSharedKey(t, a, b, 0)
 }
 
-func TestAnswersInAnyOrder(t *testing.T) {
-	a, b := newParty("a"), newParty("b")
-	first := a.ask(t, b, 0, start)
-	second := a.ask(t, b, 0, start.Add(answerTime))
-	reply := b.mustHear(t, a, second)
-	if _, err := b.Hear(first, b.sees(a), start); !errors.Is(err, ErrReplay) {
+func TestReorderedOlderRequestIsRejected(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
+	first := a.mustRequest(t, b, 0, testTime)
+	second := a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
+	reply := b.mustReceive(t, a, second)
+	if _, err := b.Hear(first, b.viewOf(a), testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("the older request: %v", err)
 	}
-	a.mustHear(t, b, reply)
-	mustShare(t, a, b, 0)
+	a.mustReceive(t, b, reply)
+	checkSharedKey(t, a, b, 0)
 }
 
-func TestRefused(t *testing.T) {
-	a, b, c := newParty("a"), newParty("b"), newParty("c")
-	good := a.ask(t, b, 0, start)
-	other := b.sees(a)
+func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
+	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
+	good := a.mustRequest(t, b, 0, testTime)
+	other := b.viewOf(a)
 	with := func(change func(o *Other)) Other {
 		o := other
 		change(&o)
@@ -138,16 +138,16 @@ func TestRefused(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		message []byte
-		by      *party
+		by      *testNode
 		from    Other
 		want    error
 	}{
-		"sent back to the sender":      {good, a, a.sees(b), ErrStranger},
-		"for another node":             {good, c, c.sees(a), ErrStranger},
-		"from another node":            {good, b, b.sees(c), ErrStranger},
+		"sent back to the sender":      {good, a, a.viewOf(b), ErrStranger},
+		"for another node":             {good, c, c.viewOf(a), ErrStranger},
+		"from another node":            {good, b, b.viewOf(c), ErrStranger},
 		"of another key of the sender": {good, b, with(func(o *Other) { o.Keys[0] = claim.Key{'x'} }), ErrKeys},
 		"for another own key":          {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
-		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.sees(b).Signing }), ErrSignature},
+		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.viewOf(b).Signing }), ErrSignature},
 		"another UID":                  {good, b, with(func(o *Other) { o.UID = "reborn" }), ErrSignature},
 		"a bent signature":             {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
 		"a bent number":                {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
@@ -156,94 +156,94 @@ func TestRefused(t *testing.T) {
 		"longer":                       {append(bytes.Clone(good), 0), b, other, ErrMalformed},
 		"nothing":                      {nil, b, other, ErrMalformed},
 	} {
-		if reply, err := test.by.Hear(test.message, test.from, start); !errors.Is(err, test.want) || reply != nil {
+		if reply, err := test.by.Hear(test.message, test.from, testTime); !errors.Is(err, test.want) || reply != nil {
 			t.Errorf("%s: %v, want %v", name, err, test.want)
 		}
 		if len(test.by.Secrets()) > 0 {
 			t.Errorf("%s: changes something", name)
 		}
 	}
-	reply := b.mustHear(t, a, good)
-	if _, err := b.Hear(good, other, start); !errors.Is(err, ErrReplay) {
+	reply := b.mustReceive(t, a, good)
+	if _, err := b.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("a request twice: %v", err)
 	}
-	again := New(b.self("b"), b.Secrets())
-	if _, err := again.Hear(good, other, start); !errors.Is(err, ErrReplay) {
+	again := New(b.newSelf("b"), b.Secrets())
+	if _, err := again.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("a request twice, over a restart: %v", err)
 	}
-	a.mustHear(t, b, reply)
-	if _, err := a.Hear(reply, a.sees(b), start); !errors.Is(err, ErrUnasked) {
+	a.mustReceive(t, b, reply)
+	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("an answer twice: %v", err)
 	}
-	a.ask(t, b, 0, start.Add(answerTime))
-	if _, err := a.Hear(reply, a.sees(b), start); !errors.Is(err, ErrUnasked) {
+	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
+	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("the answer to another request: %v", err)
 	}
-	mustShare(t, a, b, 0)
+	checkSharedKey(t, a, b, 0)
 }
 
 // TestRequestForBusyLaneSetsWanted checks that a request for a lane in use is rejected but sets Wanted to its time, and
 // that older, repeated and forged requests do not.
-func TestWhoAsksHasNone(t *testing.T) {
-	a, b, c := newParty("a"), newParty("b"), newParty("c")
+func TestRequestForBusyLaneSetsWanted(t *testing.T) {
+	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	b.inUse[0] = true
-	hears := func(message []byte, from Other, at time.Time, want error) {
+	checkRejected := func(message []byte, from Other, at time.Time, want error) {
 		t.Helper()
 		if reply, err := b.Hear(message, from, at); !errors.Is(err, want) || reply != nil {
 			t.Errorf("error %v, want %v", err, want)
 		}
 	}
-	wanted := func(want time.Time) {
+	checkWanted := func(want time.Time) {
 		t.Helper()
-		if got := b.Wanted(b.sees(a), 0); !got.Equal(want) {
+		if got := b.Wanted(b.viewOf(a), 0); !got.Equal(want) {
 			t.Errorf("wanted at %s, not %s", got, want)
 		}
 	}
-	old := a.ask(t, b, 0, start)
-	ahead := a.ask(t, b, 0, start.Add(time.Hour)) // the sender's clock is an hour ahead
-	forged := b.sees(a)
-	forged.Signing = b.sees(c).Signing
-	hears(ahead, forged, start, ErrSignature)
-	wanted(time.Time{})
-	later := start.Add(10 * time.Minute)
-	hears(old, b.sees(a), later, ErrBusy)
-	wanted(start)
-	hears(ahead, b.sees(a), later, ErrBusy)
+	old := a.mustRequest(t, b, 0, testTime)
+	ahead := a.mustRequest(t, b, 0, testTime.Add(time.Hour)) // the sender's clock is an hour ahead
+	forged := b.viewOf(a)
+	forged.Signing = b.viewOf(c).Signing
+	checkRejected(ahead, forged, testTime, ErrSignature)
+	checkWanted(time.Time{})
+	later := testTime.Add(10 * time.Minute)
+	checkRejected(old, b.viewOf(a), later, ErrBusy)
+	checkWanted(testTime)
+	checkRejected(ahead, b.viewOf(a), later, ErrBusy)
 	for _, message := range [][]byte{old, ahead} {
-		hears(message, b.sees(a), later.Add(time.Minute), ErrBusy)
-		wanted(later)
+		checkRejected(message, b.viewOf(a), later.Add(time.Minute), ErrBusy)
+		checkWanted(later)
 	}
 	b.inUse[0] = false
-	last := a.ask(t, b, 0, start.Add(2*time.Hour))
-	a.mustHear(t, b, b.mustHear(t, a, last))
-	mustShare(t, a, b, 0)
+	last := a.mustRequest(t, b, 0, testTime.Add(2*time.Hour))
+	a.mustReceive(t, b, b.mustReceive(t, a, last))
+	checkSharedKey(t, a, b, 0)
 	b.inUse[0] = true
 	for _, message := range [][]byte{old, ahead, last} {
-		hears(message, b.sees(a), later, ErrReplay)
+		checkRejected(message, b.viewOf(a), later, ErrReplay)
 	}
-	wanted(time.Time{})
+	checkWanted(time.Time{})
 }
 
-func TestOneDeclines(t *testing.T) {
-	a, b := newParty("a"), newParty("b")
+func TestDeclinedRequestSettlesWithoutKey(t *testing.T) {
+	a, b := newTestNode("a"), newTestNode("b")
 	b.Agreements.self.Willing = false
-	if !b.Settled(b.sees(a), 0) {
+	if !b.Settled(b.viewOf(a), 0) {
 		t.Error("who does without waits for a secret")
 	}
-	a.mustHear(t, b, b.mustHear(t, a, a.ask(t, b, 0, start)))
-	if o := a.sees(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
+	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
+	if o := a.viewOf(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
 		t.Error("the refusal is not taken")
 	}
 	b.Agreements.self.Willing = true
-	a.mustHear(t, b, b.mustHear(t, a, a.ask(t, b, 0, start.Add(answerTime))))
-	mustShare(t, a, b, 0)
-	a.Drop(a.sees(b), 0)
-	if a.Settled(a.sees(b), 0) || len(a.Secrets()) != 1 {
+	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(responseTimeout))))
+	checkSharedKey(t, a, b, 0)
+	a.Drop(a.viewOf(b), 0)
+	if a.Settled(a.viewOf(b), 0) || len(a.Secrets()) != 1 {
 		t.Error("what is dropped must be asked for again, and its number kept")
 	}
 }
 
-func TestSecretDoesNotShow(t *testing.T) {
+func TestSecretIsRedactedInLogs(t *testing.T) {
 	s := Secret{Key: overlay.Preshared{0xab, 0xcd, 0xef, 0x12, 0x34}}
 	var log bytes.Buffer
 	slog.New(slog.NewJSONHandler(&log, nil)).Info("secret", "secret", s, "key", s.Key)
@@ -262,27 +262,27 @@ func TestSecretDoesNotShow(t *testing.T) {
 
 // FuzzHear checks that Hear rejects any message without a valid signature, and that the encoding is canonical.
 func FuzzHear(f *testing.F) {
-	a, b := newParty("a"), newParty("b")
-	m, err := a.Ask(a.sees(b), 1, start)
+	a, b := newTestNode("a"), newTestNode("b")
+	m, err := a.Ask(a.viewOf(b), 1, testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
-	reply, err := b.Hear(m, b.sees(a), start)
+	reply, err := b.Hear(m, b.viewOf(a), testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(m)
 	f.Add(reply)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		c := newParty("b")
+		c := newTestNode("b")
 		if got, err := parse(data); err == nil {
 			if again, _ := parse(append(bytes.Clone(got.body), got.sig[:]...)); again.hash() != got.hash() {
 				t.Error("a second encoding")
 			}
 		}
-		o := c.sees(a)
+		o := c.viewOf(a)
 		o.Signing = claim.SigningKey{}
-		if _, err := c.Hear(data, o, start); err == nil {
+		if _, err := c.Hear(data, o, testTime); err == nil {
 			t.Error("taken without a signature")
 		}
 	})

@@ -187,27 +187,27 @@ func inSecrets() []mutant {
 		{
 			name: "a preshared key agreed on with anybody", file: "overlay/preshared/message.go",
 			right: "if !from.Signing.Verify(", wrong: "if false && !from.Signing.Verify(",
-			pkg: pkg, test: "TestRefused",
+			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
 		},
 		{
 			name: "an old request for a preshared key", file: file,
-			right: "case m.number <= a.secrets[pair].Number:", wrong: "case false:",
-			pkg: pkg, test: "TestRefused",
+			right: "case m.sequence <= a.secrets[pair].Number:", wrong: "case false:",
+			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
 		},
 		{
 			name: "a preshared key changed under a lane in use", file: file,
 			right: "case o.InUse[m.lane]:", wrong: "case false:",
-			pkg: pkg, test: "TestRefused",
+			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
 		},
 		{
 			name: "a preshared key declined by a message that answers nothing", file: file,
-			right: "if !ok || q.message.number", wrong: "if ok && q.message.number",
-			pkg: pkg, test: "TestRefused",
+			right: "if !ok || q.message.sequence", wrong: "if ok && q.message.sequence",
+			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
 		},
 		{
 			name: "a preshared key of other keys", file: file,
-			right: "if m.own != o.Keys[m.lane] || m.other != o.Own[m.lane] {", wrong: "if false {",
-			pkg: pkg, test: "TestRefused",
+			right: "if m.senderKey != o.Keys[m.lane] || m.receiverKey != o.Own[m.lane] {", wrong: "if false {",
+			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
 		},
 		{
 			name: "a preshared key that is not set", file: "overlay/diff.go",

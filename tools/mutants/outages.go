@@ -88,8 +88,8 @@ func inKeyRecovery() []mutant {
 		},
 		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
-			right: "ok && q.message.number <= asked.number {", wrong: "ok && q.message != nil {",
-			pkg: "./overlay/preshared", test: "TestLateRequestEndsWithOneSecret",
+			right: "ok && q.message.sequence <= request.sequence {", wrong: "ok && q.message != nil {",
+			pkg: "./overlay/preshared", test: "TestCrossedRequestsConvergeOnOneKey",
 		},
 	}
 }
