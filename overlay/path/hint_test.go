@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// hint lets time go on while something is said to arrive, as an agent looks around.
+// runWithHint advances the simulation by d, and updates the first target's MTU hint every two seconds as an agent
+// would.
 func (w *world) hint(d time.Duration, say func(n int) int) {
 	w.Helper()
 	for n, end := 0, w.now.Add(d); w.now.Before(end); n++ {
@@ -15,7 +16,8 @@ func (w *world) hint(d time.Duration, say func(n int) int) {
 	}
 }
 
-// TestHintIsNoLimit has anybody say anything about a way that carries everything: its size stays, for a few probes.
+// TestFalseHintDoesNotLowerMTU checks that forged hints about a healthy path leave its MTU unchanged and cost only a
+// few probes.
 func TestHintIsNoLimit(t *testing.T) {
 	for name, say := range map[string]func(n int) int{
 		"the least":       func(int) int { return 576 },
@@ -36,18 +38,19 @@ func TestHintIsNoLimit(t *testing.T) {
 				t.Fatalf("%s: the way is taken for %d", name, got)
 			}
 		}
-		// Two sizes and a small one, once in an interval.
+		// Each interval allows one small probe and two sized ones.
 		if extra, most := w.sent-quiet.sent, 3*int(10*time.Minute/w.table.config.Interval); extra > most {
 			t.Errorf("%s: costs %d probes, at most %d expected", name, extra, most)
 		}
 	}
 }
 
-// TestHintIsLookedAtAtOnce: a way that shrinks and says so is known a few lost probes later, whatever else is said.
+// TestHintSpeedsUpMTUDetection checks that a hint lets a reduced path MTU be found after a few lost probes, even if the
+// hint is inaccurate.
 func TestHintIsLookedAtAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		carries, hint, within int
-		want                  int // at last
+		want                  int // the final MTU
 	}{
 		{1300, 1300, 6, 1300}, {1296, 1296, 6, 1296}, {600, 600, 6, 600}, {1300, 700, 6, 1296}, {1000, 1200, 25, 992}, {1000, 576, 25, 992},
 	} {
@@ -65,7 +68,7 @@ func TestHintIsLookedAtAtOnce(t *testing.T) {
 	}
 }
 
-// TestHintsPutNothingOff: a way that grows again is found to, while it is said to be small.
+// TestHintsDoNotDelayMTUIncrease checks that an increased path MTU is found despite continuing hints of a lower one.
 func TestHintsPutNothingOff(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440})
 	w.carries["n"] = 1300
@@ -77,7 +80,7 @@ func TestHintsPutNothingOff(t *testing.T) {
 	}
 }
 
-// TestHintsInSilence: where nothing comes back, a hint says nothing about sizes either.
+// TestHintsAreIgnoredWhileUnresponsive checks that hints do not lower the MTU of a path on which no probes return.
 func TestHintsInSilence(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440})
 	w.run(time.Minute)

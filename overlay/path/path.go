@@ -1,22 +1,24 @@
-// Package path models what a node finds out about its way to each other node through the tunnel: whether packets come
-// back, how long they take, how many are lost, and how large they may be.
+// Package path schedules probes through the tunnel to each peer, and derives each path's reachability, round-trip time,
+// loss and MTU from the responses.
 //
-// Input: the nodes to follow, the time, and the answers to probes. Output: the probes to send now, when to ask again,
-// what is known of each way, and whose peer should be recreated.
+// Input: the nodes to probe, the time, and probe responses. Output: the probes to send, when to call again, the state
+// of each path, and the WireGuard peers to recreate.
 //
-// The largest packet is searched for as in RFC 8899: padded probes that must not be fragmented, and answers. Nobody has
-// to say that a packet was too large; where large ones vanish while small ones come back, there is a black hole.
+// Path MTU discovery follows RFC 8899: it sends padded probes that must not be fragmented, and does not rely on ICMP
+// errors. A path that drops large probes but returns small ones is an MTU black hole.
 //
 // Invariants:
-//   - A size is the result only if it came back, or if it is the smallest. It is never above the target's limit.
-//   - A way that answers has its size found in a bounded number of rounds, and with a few packets in each.
-//   - Silence says nothing about sizes: what was known stays.
-//   - A hint, or a doubt, costs a few probes, at most once in an interval. It changes nothing by itself.
-//   - What is proved came back although nobody on the way could cut it. Probes that find less end the proof.
-//   - A peer is to be recreated at most once in one silence, and only if gossip calls the node alive and not a byte
-//     comes from it.
+//   - The reported MTU is either a size whose probe was answered, or the minimum. It never exceeds the target's limit.
+//   - On a responsive path, the search finishes in a bounded number of rounds of a few packets each.
+//   - An unresponsive path keeps its last known MTU.
+//   - An MTU hint or a contradicting ICMP error never changes the MTU by itself. It triggers a few probes, at most once
+//     per interval.
+//   - An MTU is confirmed (Path.Proved) only by a probe that could not have been fragmented. Finding a lower MTU ends
+//     the confirmation.
+//   - A peer is recreated at most once per outage, and only if gossip reports the node alive and no bytes arrive from
+//     it.
 //
-// Out of scope: sockets, clocks, and what a size means for routes.
+// Out of scope: sockets, clocks, and applying the MTU to routes.
 package path
 
 import (
@@ -27,42 +29,43 @@ import (
 	"time"
 )
 
-// Config sets the pace. A probe that is not answered within Timeout is lost.
+// Config holds the probe timing. A probe without a response within Timeout counts as lost.
 type Config struct {
-	Interval time.Duration // from one small probe of a node to the next
+	Interval time.Duration // time between small liveness probes to a node
 	Timeout  time.Duration
-	Check    time.Duration // from one check of a known size to the next
-	Raise    time.Duration // until a size below the limit is searched for again
-	Patience time.Duration // how long a silence is before the peer is recreated
+	Check    time.Duration // time between checks that the known MTU still works
+	Raise    time.Duration // time until a search for a higher MTU, if the current one is below the limit
+	Patience time.Duration // how long a node is unresponsive before its WireGuard peer is recreated
 }
 
-// Defaults find a black hole and the way round it within 30 seconds, at a cost of two packets in five seconds for
-// each node.
+// Defaults returns a Config that detects an MTU black hole and finds the working size within 30 seconds. It sends about
+// two packets per node every five seconds.
 func Defaults() Config {
 	return Config{
 		Interval: 5 * time.Second, Timeout: time.Second, Check: 10 * time.Second, Raise: 5 * time.Minute, Patience: 10 * time.Second,
 	}
 }
 
-// Target is a node to follow.
+// Target is a node to probe, with the current state of its tunnel.
 type Target struct {
 	Name      string
-	Limit     int   // the largest packet that this end lets into the tunnel
-	Hint      int   // the largest that is said to arrive, by whomever; zero: nobody says
-	Doubted   bool  // somebody says since the last time that less arrives than is proved
-	Received  int64 // bytes that have come from its peer
-	Alive     bool  // as gossip says
-	NoSession bool  // no lane has a handshake that WireGuard would still use
+	Limit     int   // the largest packet that this node can send into the tunnel
+	Hint      int   // the MTU suggested by the kernel's path MTU cache, which is unauthenticated; 0 if unknown
+	Doubted   bool  // since the last update, an ICMP error has reported less than the confirmed MTU
+	Received  int64 // the receive counter of the node's WireGuard peer, in bytes
+	Alive     bool  // gossip reports the node as alive
+	NoSession bool  // neither lane has a usable WireGuard session
 }
 
-// Destination is a node to follow, and the mesh address that probes to it are sent to.
+// Destination is a Target and the mesh IP that its probes are sent to.
 type Destination struct {
 	Target
 	Address netip.Addr
 }
 
-// Probe is a packet to send. The answer bears its number. Size is that of the whole packet in the tunnel; zero means as
-// small as can be. One that is Whole may not be cut by anybody: its answer proves that such packets arrive.
+// Probe is a packet to send. The response echoes Number. Size is the length of the IP packet inside the tunnel, or 0
+// for the smallest possible. If Whole is set, the probe must not be fragmented on the underlay, so its response
+// confirms the path MTU.
 type Probe struct {
 	Node   string
 	Number uint64
@@ -70,19 +73,19 @@ type Probe struct {
 	Whole  bool
 }
 
-// Path is what is known of the way to a node.
+// Path is the measured state of the path to a node.
 type Path struct {
 	Node      string
-	MTU       int           // zero: not known yet
-	Proved    int           // the largest that arrived whole, never above MTU; zero: none
-	ProvedAt  time.Time     // when it was last sent
-	RoundTrip time.Duration // smoothed; zero: no answer yet
-	Loss      float64       // share of the last small probes
-	Silent    time.Time     // since when nothing comes back; zero: it answers
-	Remade    time.Time     // when Remake last named the node; zero: never
-	// Responsive is when the current series of responses without a lost probe began; zero: the last probe was lost.
+	MTU       int           // 0 if not known yet
+	Proved    int           // the confirmed MTU: the largest probe that arrived unfragmented, at most MTU; 0 if none
+	ProvedAt  time.Time     // when the last probe that confirmed Proved was sent
+	RoundTrip time.Duration // smoothed; 0 until the first response
+	Loss      float64       // the fraction of recent small probes that were lost
+	Silent    time.Time     // when the node stopped responding; zero while it responds
+	Remade    time.Time     // when Remake last returned the node; zero if never
+	// Responsive is when the current run of responses without a lost probe started, or zero if the last probe was lost.
 	Responsive time.Time
-	// Probed is when the last probe from the node arrived; zero: none has.
+	// Probed is when the last probe from the node arrived, or zero if none has.
 	Probed time.Time
 	// Unreachable means that the node has been alive in gossip, but unresponsive, for longer than a restart explains.
 	Unreachable bool
@@ -90,22 +93,22 @@ type Path struct {
 	Withheld bool
 }
 
-// Table follows all nodes. It is for one goroutine.
+// Table tracks the paths to all nodes. It is not safe for concurrent use.
 type Table struct {
 	config Config
 	number uint64
 	ways   map[string]*way
-	names  []string  // in order
-	rested time.Time // when Due may look at all of them again
+	names  []string  // the keys of paths, sorted
+	rested time.Time // Due does nothing before this time
 }
 
-// breath bounds how often all ways are looked at, however many answers come.
+// minScanInterval limits how often Due iterates over all paths, however many responses arrive.
 const breath = 50 * time.Millisecond
 
-// New follows nobody yet.
+// New returns a Table without targets.
 func New(config Config) *Table { return &Table{config: config, ways: map[string]*way{}} }
 
-// Follow says whom to probe. What is known of those that stay, stays.
+// Follow sets the nodes to probe. Nodes that were already targets keep their state.
 func (t *Table) Follow(now time.Time, targets []Target) {
 	named := make(map[string]bool, len(targets))
 	for _, target := range targets {
@@ -121,7 +124,7 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 	t.names = slices.Sorted(maps.Keys(t.ways))
 }
 
-// offset spreads the nodes over the interval, so that not all are asked at once.
+// startOffset returns a per-node delay that spreads the probes over the interval.
 func (t *Table) offset(name string) time.Duration {
 	h := fnv.New64a()
 	h.Write([]byte(name))
@@ -131,7 +134,7 @@ func (t *Table) offset(name string) time.Duration {
 // RestsUntil returns the time before which Due does nothing.
 func (t *Table) RestsUntil() time.Time { return t.rested }
 
-// Due returns the probes to send now, and when to ask again if nothing happens before.
+// Due returns the probes to send now, and when to call it again unless a response arrives first.
 func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	if now.Before(t.rested) {
 		return nil, t.rested
@@ -159,7 +162,7 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	return probes, next
 }
 
-// Answer takes the answer of a node to a probe. One that was not asked for changes nothing.
+// Answer records a node's response to the probe with the given number. Unsolicited responses are ignored.
 func (t *Table) Answer(now time.Time, node string, number uint64) {
 	if w := t.ways[node]; w != nil {
 		w.answer(now, number)
@@ -173,7 +176,7 @@ func (t *Table) Probed(now time.Time, node string) {
 	}
 }
 
-// Remake returns the nodes whose peers should be recreated now. It names each once in a silence.
+// Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
 func (t *Table) Remake(now time.Time) []string {
 	var out []string
 	for _, name := range t.names {
@@ -190,7 +193,7 @@ func (t *Table) Stalled(node string) bool {
 	return w != nil && !w.silent.IsZero() && w.idle() > 0
 }
 
-// Paths returns what is known, by name.
+// Paths returns the state of every path, sorted by node name.
 func (t *Table) Paths() []Path {
 	out := make([]Path, 0, len(t.ways))
 	for _, name := range t.names {

@@ -10,14 +10,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// world is a node's table and ways that carry packets up to a size, with a clock that jumps.
+// simNetwork runs a Table against simulated paths, each with its own MTU, on a virtual clock.
 type world struct {
 	*testing.T
 	table   *Table
 	now     time.Time
 	targets []Target
-	carries map[string]int // largest packet that comes back; zero: none
-	loss    float64        // share of the probes whose answers get lost
+	carries map[string]int // the real MTU by node name; 0 drops all probes
+	loss    float64        // the fraction of probes that are lost at random
 	random  *rand.Rand
 	sent    int
 	pending []reply
@@ -45,7 +45,7 @@ func newWorld(t *testing.T, targets ...Target) *world {
 
 func (w *world) follow() { w.table.Follow(w.now, w.targets) }
 
-// run lets time go on.
+// runFor advances the virtual clock by d, sending probes and delivering their responses.
 func (w *world) run(d time.Duration) {
 	end := w.now.Add(d)
 	for {
@@ -85,7 +85,7 @@ func (w *world) path(node string) Path {
 	return Path{}
 }
 
-// best is the size that a search should find.
+// expectedMTU returns the result that a search should have for a path with the given limit and real MTU.
 func best(limit, carries int) int {
 	if carries >= limit {
 		return limit
@@ -107,7 +107,8 @@ func TestSizeIsFound(t *testing.T) {
 	}
 }
 
-// TestBlackHoleIsFound lets ways shrink at any moment, and says how long a packet of the old size was lost at most.
+// TestMTUBlackHoleIsDetectedInTime lowers the path MTU at varying times, and checks that the new MTU is found within 30
+// seconds.
 func TestBlackHoleIsFound(t *testing.T) {
 	var worst time.Duration
 	for n := range 100 {
@@ -192,7 +193,8 @@ func TestRoundTripAndLoss(t *testing.T) {
 	}
 }
 
-// TestLossIsNoBlackHole lets hours pass on a way that loses packets of all sizes alike.
+// TestRandomLossRarelyLowersMTU checks over six hours that loss independent of packet size is rarely mistaken for an
+// MTU black hole.
 func TestLossIsNoBlackHole(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440})
 	w.loss = 0.1
@@ -262,7 +264,7 @@ func TestPeerIsRemadeSoon(t *testing.T) {
 	}
 }
 
-// TestCostIsBounded counts packets: in the steady state, and when all ways turn into black holes at once.
+// TestProbeRateIsBounded counts the probes in the steady state, and when all paths become MTU black holes at once.
 func TestCostIsBounded(t *testing.T) {
 	const nodes = 300
 	var targets []Target

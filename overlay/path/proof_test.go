@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// proof is what is proved of the way, and how long ago its probe was sent.
+// confirmedMTU returns the confirmed MTU of the path to node n, and the age of the probe that confirmed it.
 func (w *world) proof() (int, time.Duration) {
 	w.Helper()
 	p := w.path("n")
 	return p.Proved, w.now.Sub(p.ProvedAt)
 }
 
-// TestProofStaysFresh: what arrives is proved again and again, though some is lost.
+// TestConfirmationIsRenewedDespiteLoss checks that the MTU confirmation stays recent on a path with 5% loss.
 func TestProofStaysFresh(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.loss = 0.05
@@ -29,7 +29,8 @@ func TestProofStaysFresh(t *testing.T) {
 	}
 }
 
-// TestCutProbesProveNothing: where this end may cut what it sends, all arrives, in pieces.
+// TestFragmentableProbesConfirmNothing checks that probes above the hint, which the local kernel may fragment, count
+// toward the MTU but not toward the confirmed MTU.
 func TestCutProbesProveNothing(t *testing.T) {
 	for _, hint := range []int{0, 576, 1300, 1439} {
 		w := newWorld(t, Target{Name: "n", Limit: 1440, Hint: hint})
@@ -51,8 +52,8 @@ func TestCutProbesProveNothing(t *testing.T) {
 	}
 }
 
-// TestProofEndsWithTheWay: on a way that shrinks at any moment, whatever is said, what does not arrive is soon proved no more,
-// and what does is.
+// TestConfirmedMTUFollowsShrinkingPath checks that after the path MTU drops, the old confirmation soon ends and the new
+// MTU is confirmed, even if the hint stays high.
 func TestProofEndsWithTheWay(t *testing.T) {
 	for n := range 50 {
 		w := newWorld(t, Target{Name: "n", Limit: 1440, Hint: 1440})
@@ -70,7 +71,7 @@ func TestProofEndsWithTheWay(t *testing.T) {
 	}
 }
 
-// TestSilenceProvesNothing: without answers, the proof gets old.
+// TestConfirmationAgesWithoutResponses checks that the confirmation is not renewed while the peer is unresponsive.
 func TestSilenceProvesNothing(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.run(time.Minute)
@@ -81,8 +82,8 @@ func TestSilenceProvesNothing(t *testing.T) {
 	}
 }
 
-// TestDoubtIsLookedAtAtOnce: a way that shrinks, of which somebody says so, is known a few lost probes later, and one that does not
-// costs a few probes, however often it is said.
+// TestDoubtedTargetIsProbedImmediately checks that setting Doubted lets a reduced path MTU be found after a few lost
+// probes.
 func TestDoubtIsLookedAtAtOnce(t *testing.T) {
 	for n := range 20 {
 		w := newWorld(t, Target{Name: "n", Limit: 1440, Hint: 1440})

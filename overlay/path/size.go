@@ -6,35 +6,35 @@ import (
 )
 
 const (
-	smallest = 576 // what every way is taken to carry
-	step     = 16  // WireGuard pads packets to this
-	rungs    = 4   // sizes asked for at once
+	smallest = 576 // every path is assumed to carry this size
+	step     = 16  // WireGuard pads packets to a multiple of this
+	rungs    = 4   // the number of sizes probed at once
 )
 
-// sizer finds the largest packet that arrives. Between searches it checks from time to time that the known size still
-// arrives. A search asks for a few sizes at once, between one that arrives and one that does not, in rounds.
+// mtuSearch finds the largest packet that a path carries. Each round of a search probes a few sizes between one that
+// works and one that does not. Between searches, it periodically checks that the known MTU still works.
 type sizer struct {
 	config *Config
 	limit  int
-	mtu    int       // the last result; zero: none yet
-	check  time.Time // when the known size is checked, or a search goes on
-	raise  time.Time // when something larger is tried
-	tries  int       // without an answer
-	heard  bool      // something came back since the first of them
+	mtu    int       // the last result; 0 if there is none yet
+	check  time.Time // when to verify the known MTU, or to continue the search
+	raise  time.Time // when to search for a higher MTU
+	tries  int       // consecutive attempts without a response of the probed size
+	heard  bool      // some probe, of any size, was answered since the first of those attempts
 
-	hint  int       // the last that was looked at
-	pause time.Time // when the next may be
+	hint  int       // the last hint that was handled
+	pause time.Time // earliest time for the next unscheduled recheck
 
 	searching bool
-	suspected bool      // the search is for a hint
-	floor     int       // of such a search: what arrives of this size or more is good for now
-	planned   time.Time // what check was before
-	low, high int       // the largest that arrived, the smallest that did not
+	suspected bool      // the search was triggered by a hint or an ICMP error
+	floor     int       // in a recheck, a working size of at least this is adopted before the search finishes
+	planned   time.Time // the value of nextCheck before the recheck started
+	low, high int       // the largest size that worked, and the smallest that did not
 	asked     []int
 }
 
-// suspect asks at once whether the known size still arrives, and whether the one that is said to does. Anybody may have
-// said it.
+// handleHint immediately probes both the known MTU and a lower hinted one. The hint comes from unauthenticated ICMP
+// errors, so it is never adopted without a probe.
 func (s *sizer) suspect(now time.Time, hint int) {
 	if hint == 0 || hint >= s.mtu {
 		s.hint = hint
@@ -50,7 +50,8 @@ func (s *sizer) suspect(now time.Time, hint int) {
 	}
 }
 
-// again asks at once whether the known size still arrives, or what does.
+// recheckMTU immediately probes the known MTU and several lower sizes, unless a search is running or one ran too
+// recently.
 func (s *sizer) again(now time.Time) {
 	if s.mtu == 0 || s.searching || s.tries > 0 || now.Before(s.pause) {
 		return
@@ -59,7 +60,7 @@ func (s *sizer) again(now time.Time) {
 	s.asked = s.ladder()
 }
 
-// reopen begins a search that first asks for the known size. The next hint or doubt waits.
+// startRecheck starts an unscheduled search that first probes the known MTU. Further rechecks wait for one interval.
 func (s *sizer) reopen(now time.Time, floor int) {
 	planned := s.check
 	s.search(smallest, s.mtu+1)
@@ -68,7 +69,8 @@ func (s *sizer) reopen(now time.Time, floor int) {
 	s.asked = []int{s.mtu}
 }
 
-// bound sets the limit. A known size may be too large now; or it was all there was room for, and now there is more.
+// setLimit sets the largest size to probe. It restarts a running search, and starts one if the known MTU was at the old
+// limit.
 func (s *sizer) bound(now time.Time, limit int) {
 	if limit == s.limit {
 		return
@@ -81,7 +83,8 @@ func (s *sizer) bound(now time.Time, limit int) {
 	}
 }
 
-// doubt starts another search, as the known size may be too large or too small.
+// restartSearch abandons any running search and schedules an immediate check, because the known MTU may be too high or
+// too low.
 func (s *sizer) doubt(now time.Time) {
 	s.searching, s.tries, s.raise = false, 0, now
 	if s.mtu > 0 {
@@ -89,10 +92,10 @@ func (s *sizer) doubt(now time.Time) {
 	}
 }
 
-// hear takes note that small packets come back.
+// onSmallResponse records that the path returns small probes.
 func (s *sizer) hear() { s.heard = true }
 
-// answer takes the proof that a size arrives, also a late one.
+// onResponse records that a probe of the given size was answered, even if late.
 func (s *sizer) answer(now time.Time, size int) {
 	s.heard = true
 	if size > s.limit {
@@ -112,7 +115,7 @@ func (s *sizer) answer(now time.Time, size int) {
 	}
 }
 
-// due returns the sizes to ask for now.
+// dueSizes returns the probe sizes to send now.
 func (s *sizer) due(now time.Time) []int {
 	if s.limit == 0 || now.Before(s.check) {
 		return nil
@@ -136,7 +139,7 @@ func (s *sizer) due(now time.Time) []int {
 	return s.ask(now)
 }
 
-// ask repeats what was not answered, or checks the known size.
+// nextAttempt returns the search's unanswered sizes or, outside a search, the known MTU, and starts the timeout.
 func (s *sizer) ask(now time.Time) []int {
 	if s.tries == 0 {
 		s.heard = false
@@ -155,7 +158,8 @@ func (s *sizer) search(low, high int) {
 	s.asked = s.ladder()
 }
 
-// round goes on with a search: again for what was not answered, or closer.
+// advanceSearch keeps retrying the unanswered sizes until they have failed, and then narrows the range or finishes the
+// search.
 func (s *sizer) round(now time.Time) {
 	switch {
 	case len(s.asked) > 0 && s.tries < enough:
@@ -167,7 +171,7 @@ func (s *sizer) round(now time.Time) {
 	case len(s.asked) > 0:
 		s.high = s.asked[0]
 		if s.suspected && s.low > smallest && s.low >= s.floor {
-			// Until more is found to arrive.
+			// Use the working size right away, while the search continues for a larger one.
 			s.mtu, s.raise = min(s.mtu, s.low), now.Add(s.config.Raise)
 		}
 	}
@@ -177,7 +181,8 @@ func (s *sizer) round(now time.Time) {
 	}
 }
 
-// end takes the result of a search. A hint that came to nothing does not put off what is due for other reasons.
+// finishSearch adopts the result of a search. A recheck that changed nothing restores the previous schedule, so that
+// hints cannot postpone regular checks.
 func (s *sizer) end(now time.Time) {
 	before := s.mtu
 	s.searching, s.mtu = false, min(s.low, s.limit)
@@ -189,12 +194,12 @@ func (s *sizer) end(now time.Time) {
 	s.raise = now.Add(s.config.Raise)
 }
 
-// rest waits for the next check.
+// scheduleCheck resets the attempts and schedules the next periodic check.
 func (s *sizer) rest(now time.Time) {
 	s.tries, s.check = 0, now.Add(s.config.Check)
 }
 
-// ladder divides what lies between low and high; the largest possible size is always among them.
+// candidateSizes returns evenly spaced sizes between low and high, always including the largest possible one.
 func (s *sizer) ladder() []int {
 	top := s.high - 1
 	if top != s.limit {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestStarvedAgentKeepsItsPeer models an agent that gets too little CPU time to read probe responses and WireGuard's counters.
+// TestStarvedAgentKeepsItsPeer checks that a peer is not recreated when the local agent gets too little CPU time to
+// read probe responses and WireGuard's counters.
 func TestStarvedAgentKeepsItsPeer(t *testing.T) {
 	w := newWorld(t, Target{Name: "n", Limit: 1440, Alive: true})
 	w.run(time.Minute)

@@ -3,12 +3,12 @@ package path
 import "time"
 
 const (
-	window  = 20 // small probes that the loss is counted over
-	enough  = 3  // probes in a row without an answer that mean something
-	lateFor = 5  // timeouts for which a late answer is still taken
+	window  = 20 // the number of small probes that loss is measured over
+	enough  = 3  // consecutive lost probes that count as a failure
+	lateFor = 5  // a late response is accepted for this many timeouts
 )
 
-// outcome is what became of a probe.
+// probeOutcome records whether a probe was answered or lost.
 type outcome uint8
 
 const (
@@ -16,34 +16,34 @@ const (
 	lost
 )
 
-// shot is a probe under way.
+// sentProbe is a probe that awaits its response.
 type shot struct {
 	size  int
 	at    time.Time
-	lost  bool // so far
+	lost  bool // the timeout has passed, but a late response may still arrive
 	whole bool
 }
 
-// way is the way to one node.
+// pathState holds the probing state and measurements for one node.
 type way struct {
 	config *Config
 	target Target
 	sizer  sizer
 	sent   map[uint64]shot
 
-	next      time.Time // small probe
-	results   []outcome // of the last small probes
-	missed    int       // in a row
-	asked     time.Time // first of those missed
+	next      time.Time // when the next small probe is due
+	results   []outcome // outcomes of the most recent small probes
+	missed    int       // small probes lost in a row
+	asked     time.Time // when the first of those lost probes was sent
 	silent    time.Time
 	roundTrip time.Duration
-	moved     time.Time // when bytes were last seen to have come
+	moved     time.Time // when the peer's receive counter last changed
 	remade    time.Time
-	proved    shot // the largest that came back whole
+	proved    shot // the largest answered probe that could not have been fragmented
 
 	sampled    time.Time // when the target was last updated
-	unchanged  int       // updates since moved
-	revived    time.Time // when gossip last began to report the node alive
+	unchanged  int       // target updates since lastTraffic
+	revived    time.Time // when gossip last started to report the node alive
 	responsive time.Time
 	probed     time.Time
 }
@@ -69,21 +69,21 @@ func (w *way) follow(now time.Time, target Target) {
 	}
 }
 
-// due returns the sizes to send now.
+// dueSizes returns the sizes of the probes to send now, with 0 for a small probe.
 func (w *way) due(now time.Time) []int {
 	w.expire(now)
 	sizes := w.sizer.due(now)
 	if len(sizes) == 0 && now.Before(w.next) {
 		return nil
 	}
-	// A small one goes with the others: its answer tells a black hole from silence.
+	// Send a small probe along with the large ones. Its response distinguishes an MTU black hole from an outage.
 	w.next = now.Add(w.config.Interval)
 	return append([]int{0}, sizes...)
 }
 
-// withholds reports whether a probe counts as lost without being sent. WireGuard queues the packets for a peer without a session,
-// and wireguard-go spends 64 KiB on each. The keepalive goes on requesting a handshake. Small probes continue at first, because
-// the target may be older than a handshake that has just completed.
+// shouldWithhold reports whether a probe should count as lost without being sent. WireGuard queues the packets for a
+// peer without a session, and wireguard-go uses 64 KiB for each. The keepalive keeps requesting a handshake. Small
+// probes continue at first, because target.NoSession may predate a handshake that has just completed.
 func (w *way) withholds(s shot) bool {
 	return w.target.NoSession && !w.silent.IsZero() && (s.size > 0 || s.at.Sub(w.silent) >= 2*w.config.Patience)
 }
@@ -132,7 +132,7 @@ func (w *way) answer(now time.Time, number uint64) {
 	}
 	delete(w.sent, number)
 	if !w.silent.IsZero() {
-		// The way may be another one now.
+		// The path may have changed during the outage.
 		w.sizer.doubt(now)
 	}
 	w.missed, w.silent = 0, time.Time{}
@@ -151,10 +151,12 @@ func (w *way) answer(now time.Time, number uint64) {
 	}
 }
 
-// goesWhole says whether this end would not cut a probe. Where less is said to arrive, it may; nothing is proved then.
+// sendsUnfragmented reports whether this node sends a probe of the given size without fragmenting it. The kernel may
+// fragment one above its cached path MTU (the hint), and such a probe confirms nothing.
 func (w *way) goesWhole(size int) bool { return size > 0 && size <= w.target.Hint }
 
-// prove notes what came back whole. Something smaller that did says nothing new while that is fresh.
+// recordConfirmation records an answered probe that was not fragmented. A smaller one replaces the current confirmation
+// only after that has become stale.
 func (w *way) prove(s shot) {
 	if s.whole && (s.size >= w.proved.size || s.at.Sub(w.proved.at) > 2*w.config.Check) {
 		w.proved = s
@@ -169,7 +171,7 @@ func (w *way) smooth(trip time.Duration) {
 	w.roundTrip += (trip - w.roundTrip) / 8
 }
 
-// wake is when something may be due.
+// nextDeadline returns when the next probe is due or times out.
 func (w *way) wake() time.Time {
 	wake := w.next
 	if check := w.sizer.check; check.Before(wake) && w.target.Limit > 0 {
@@ -183,8 +185,8 @@ func (w *way) wake() time.Time {
 	return wake
 }
 
-// idle returns for how long the peer's receive counter was observed not to change. Time without a reading does not count, and
-// neither does a single reading: an agent that is starved of CPU time may have taken it long before it was delivered.
+// idleTime returns how long the peer's receive counter was observed not to change. Time without a reading does not
+// count, and neither does a single reading, which a CPU-starved agent may have taken long before it was delivered.
 func (w *way) idle() time.Duration {
 	if w.unchanged < 2 {
 		return 0
@@ -192,7 +194,8 @@ func (w *way) idle() time.Duration {
 	return w.sampled.Sub(w.moved)
 }
 
-// unreachable waits longer while data still arrives from the peer, because then only its agent may be slow.
+// isUnreachable reports whether a live node has been unresponsive for longer than a restart explains. It waits longer
+// while data still arrives from the peer, because then only its agent may be slow.
 func (w *way) unreachable() bool {
 	if !w.target.Alive || w.silent.IsZero() {
 		return false
@@ -206,7 +209,7 @@ func (w *way) remake(now time.Time) bool {
 	if w.silent.IsZero() || now.Sub(w.silent) < patience {
 		return false
 	}
-	// Timeout is the tolerance for readings that are not exactly periodic.
+	// Allow one Timeout of tolerance, because the readings are not exactly periodic.
 	if w.idle() < patience-w.config.Timeout || now.Sub(w.sampled) > w.config.Interval {
 		return false
 	}
@@ -221,7 +224,7 @@ func (w *way) path(name string) Path {
 	p := Path{Node: name, MTU: w.sizer.mtu, RoundTrip: w.roundTrip, Silent: w.silent, Remade: w.remade}
 	p.Responsive, p.Probed, p.Unreachable = w.responsive, w.probed, w.unreachable()
 	p.Withheld = w.withholds(shot{at: w.next})
-	// What is larger than what probes find now is proved no more.
+	// A confirmation above the current MTU is obsolete.
 	if w.proved.size <= p.MTU {
 		p.Proved, p.ProvedAt = w.proved.size, w.proved.at
 	}
