@@ -95,84 +95,84 @@ type Path struct {
 
 // Table tracks the paths to all nodes. It is not safe for concurrent use.
 type Table struct {
-	config Config
-	number uint64
-	ways   map[string]*way
-	names  []string  // the keys of paths, sorted
-	rested time.Time // Due does nothing before this time
+	config          Config
+	lastProbeNumber uint64
+	paths           map[string]*pathState
+	names           []string  // the keys of paths, sorted
+	nextScan        time.Time // Due does nothing before this time
 }
 
 // minScanInterval limits how often Due iterates over all paths, however many responses arrive.
-const breath = 50 * time.Millisecond
+const minScanInterval = 50 * time.Millisecond
 
 // New returns a Table without targets.
-func New(config Config) *Table { return &Table{config: config, ways: map[string]*way{}} }
+func New(config Config) *Table { return &Table{config: config, paths: map[string]*pathState{}} }
 
 // Follow sets the nodes to probe. Nodes that were already targets keep their state.
 func (t *Table) Follow(now time.Time, targets []Target) {
 	named := make(map[string]bool, len(targets))
 	for _, target := range targets {
 		named[target.Name] = true
-		w := t.ways[target.Name]
+		w := t.paths[target.Name]
 		if w == nil {
-			w = newWay(&t.config, now.Add(t.offset(target.Name)))
-			t.ways[target.Name] = w
+			w = newPathState(&t.config, now.Add(t.startOffset(target.Name)))
+			t.paths[target.Name] = w
 		}
-		w.follow(now, target)
+		w.updateTarget(now, target)
 	}
-	maps.DeleteFunc(t.ways, func(name string, _ *way) bool { return !named[name] })
-	t.names = slices.Sorted(maps.Keys(t.ways))
+	maps.DeleteFunc(t.paths, func(name string, _ *pathState) bool { return !named[name] })
+	t.names = slices.Sorted(maps.Keys(t.paths))
 }
 
 // startOffset returns a per-node delay that spreads the probes over the interval.
-func (t *Table) offset(name string) time.Duration {
+func (t *Table) startOffset(name string) time.Duration {
 	h := fnv.New64a()
 	h.Write([]byte(name))
 	return time.Duration(h.Sum64() % uint64(t.config.Interval))
 }
 
 // RestsUntil returns the time before which Due does nothing.
-func (t *Table) RestsUntil() time.Time { return t.rested }
+func (t *Table) RestsUntil() time.Time { return t.nextScan }
 
 // Due returns the probes to send now, and when to call it again unless a response arrives first.
 func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
-	if now.Before(t.rested) {
-		return nil, t.rested
+	if now.Before(t.nextScan) {
+		return nil, t.nextScan
 	}
-	t.rested = now.Add(breath)
+	t.nextScan = now.Add(minScanInterval)
 	var probes []Probe
 	next := now.Add(t.config.Interval)
 	for _, name := range t.names {
-		w := t.ways[name]
-		for _, size := range w.due(now) {
-			t.number++
-			s := shot{size: size, at: now, whole: w.goesWhole(size)}
-			w.sent[t.number] = s
-			if !w.withholds(s) {
-				probes = append(probes, Probe{Node: name, Number: t.number, Size: size, Whole: s.whole})
+		w := t.paths[name]
+		for _, size := range w.dueSizes(now) {
+			t.lastProbeNumber++
+			s := sentProbe{size: size, sentAt: now, unfragmented: w.sendsUnfragmented(size)}
+			w.inFlight[t.lastProbeNumber] = s
+			if !w.shouldWithhold(s) {
+				probes = append(probes, Probe{Node: name, Number: t.lastProbeNumber, Size: size, Whole: s.unfragmented})
 			}
 		}
-		if wake := w.wake(); wake.Before(next) {
+		if wake := w.nextDeadline(); wake.Before(next) {
 			next = wake
 		}
 	}
-	if next.Before(t.rested) {
-		next = t.rested
+	if next.Before(t.nextScan) {
+		next = t.nextScan
 	}
 	return probes, next
 }
 
 // Answer records a node's response to the probe with the given number. Unsolicited responses are ignored.
 func (t *Table) Answer(now time.Time, node string, number uint64) {
-	if w := t.ways[node]; w != nil {
-		w.answer(now, number)
+	if w := t.paths[node]; w != nil {
+		w.onResponse(now, number)
 	}
 }
 
 // Probed records that a probe from a node has arrived.
 func (t *Table) Probed(now time.Time, node string) {
-	if w := t.ways[node]; w != nil {
-		w.probed = now
+	if w := t.paths[node]; w != nil {
+		w.lastProbeReceived = now
 	}
 }
 
@@ -180,7 +180,7 @@ func (t *Table) Probed(now time.Time, node string) {
 func (t *Table) Remake(now time.Time) []string {
 	var out []string
 	for _, name := range t.names {
-		if t.ways[name].remake(now) {
+		if t.paths[name].tryMarkForRecreation(now) {
 			out = append(out, name)
 		}
 	}
@@ -189,15 +189,15 @@ func (t *Table) Remake(now time.Time) []string {
 
 // Stalled reports whether the reason to recreate a node's peer still applies.
 func (t *Table) Stalled(node string) bool {
-	w := t.ways[node]
-	return w != nil && !w.silent.IsZero() && w.idle() > 0
+	w := t.paths[node]
+	return w != nil && !w.unresponsiveSince.IsZero() && w.idleTime() > 0
 }
 
 // Paths returns the state of every path, sorted by node name.
 func (t *Table) Paths() []Path {
-	out := make([]Path, 0, len(t.ways))
+	out := make([]Path, 0, len(t.paths))
 	for _, name := range t.names {
-		out = append(out, t.ways[name].path(name))
+		out = append(out, t.paths[name].snapshot(name))
 	}
 	return out
 }

@@ -8,15 +8,15 @@ import (
 // TestStarvedAgentKeepsItsPeer checks that a peer is not recreated when the local agent gets too little CPU time to
 // read probe responses and WireGuard's counters.
 func TestStarvedAgentKeepsItsPeer(t *testing.T) {
-	w := newWorld(t, Target{Name: "n", Limit: 1440, Alive: true})
-	w.run(time.Minute)
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
+	w.runFor(time.Minute)
 	w.targets[0].Received++
-	w.follow()
-	w.carries["n"] = 0
+	w.updateTargets()
+	w.pathMTUs["n"] = 0
 	for _, stage := range []string{"no reading", "one delayed reading"} {
-		w.run(30 * time.Second)
+		w.runFor(30 * time.Second)
 		if stage != "no reading" {
-			w.follow()
+			w.updateTargets()
 		}
 		if got := w.table.Remake(w.now); len(got) > 0 {
 			t.Fatalf("%s of the counters: the peer is recreated", stage)
@@ -24,24 +24,24 @@ func TestStarvedAgentKeepsItsPeer(t *testing.T) {
 	}
 }
 
-func TestUnreachableNeedsALiveNode(t *testing.T) {
-	w := newWorld(t, Target{Name: "n", Limit: 1440})
+func TestUnreachableRequiresAliveInGossip(t *testing.T) {
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	expect := func(seconds int, unreachable, responsive bool, when string) {
 		for range seconds {
-			w.run(time.Second)
-			w.follow()
+			w.runFor(time.Second)
+			w.updateTargets()
 		}
-		if p := w.path("n"); p.Unreachable != unreachable || p.Responsive.IsZero() == responsive {
+		if p := w.pathTo("n"); p.Unreachable != unreachable || p.Responsive.IsZero() == responsive {
 			t.Errorf("%s: %+v", when, p)
 		}
 	}
 	expect(30, false, true, "responding")
-	w.carries["n"] = 0
+	w.pathMTUs["n"] = 0
 	expect(7, false, false, "just stopped")
 	expect(120, false, false, "down")
 	w.targets[0].Alive = true
 	expect(5, false, false, "just restarted")
 	expect(7, true, false, "alive without a tunnel")
-	w.carries["n"] = 1440
+	w.pathMTUs["n"] = 1440
 	expect(6, false, true, "recovered")
 }

@@ -165,26 +165,26 @@ func inSizes() []mutant {
 			pkg: "./overlay/wireguard/userspace", test: "TestSocketsSendWhole",
 		},
 		{
-			name: "a hint is a limit", file: "overlay/path/way.go",
-			right: "w.sizer.bound(now, target.Limit)", wrong: "w.sizer.bound(now, min(target.Limit, max(smallest, target.Hint)))",
-			pkg: "./overlay/path", test: "TestHintIsNoLimit",
+			name: "a hint is a limit", file: "overlay/path/path_state.go",
+			right: "w.search.setLimit(now, target.Limit)", wrong: "w.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
+			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU",
 		},
 		{
-			name: "hints without end cost probes without end", file: "overlay/path/size.go",
-			right: "if hint == s.hint || s.searching || s.tries > 0 || now.Before(s.pause) {", wrong: "if hint == s.hint || s.searching || s.tries > 0 {",
-			pkg: "./overlay/path", test: "TestHintIsNoLimit", says: "probes, at most",
+			name: "hints without end cost probes without end", file: "overlay/path/mtu_search.go",
+			right: "if hint == s.lastHint || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.searching || s.attempts > 0 {",
+			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU", says: "probes, at most",
 		},
 		{
-			name: "hints put off what is due", file: "overlay/path/size.go",
-			right: "if s.suspected && s.mtu == before {", wrong: "if false && s.suspected && s.mtu == before {",
-			pkg: "./overlay/path", test: "TestHintsPutNothingOff",
+			name: "hints put off what is due", file: "overlay/path/mtu_search.go",
+			right: "if s.isRecheck && s.mtu == before {", wrong: "if false && s.isRecheck && s.mtu == before {",
+			pkg: "./overlay/path", test: "TestHintsDoNotDelayMTUIncrease",
 		},
 	}
 }
 
 // inPlan do the right things in the wrong order, or too early.
 func inPlan() []mutant {
-	const diff, rotation, path = "overlay/diff.go", "overlay/rotation/rotation.go", "overlay/path/size.go"
+	const diff, rotation, path = "overlay/diff.go", "overlay/rotation/rotation.go", "overlay/path/mtu_search.go"
 	return []mutant{
 		{
 			name: "a peer is removed before its CIDR has another", file: diff,
@@ -218,13 +218,13 @@ func inPlan() []mutant {
 		},
 		{
 			name: "black holes are not looked for", file: path,
-			right: "case s.tries == enough:\n\t\ts.search(smallest, s.mtu+1)", wrong: "case s.tries == enough:\n\t\ts.rest(now)\n\t\treturn nil",
-			pkg: "./overlay/path", test: "TestBlackHoleIsFound",
+			right: "case s.attempts == lostProbeThreshold:\n\t\ts.startSearch(minMTU, s.mtu+1)", wrong: "case s.attempts == lostProbeThreshold:\n\t\ts.scheduleCheck(now)\n\t\treturn nil",
+			pkg: "./overlay/path", test: "TestMTUBlackHoleIsDetectedInTime",
 		},
 		{
 			name: "a silence is taken for a black hole", file: path,
-			right: "case len(s.asked) > 0 && !s.heard:", wrong: "case false:",
-			pkg: "./overlay/path", test: "TestSilenceSaysNothingAboutSizes",
+			right: "case len(s.pendingSizes) > 0 && !s.gotResponse:", wrong: "case false:",
+			pkg: "./overlay/path", test: "TestUnresponsivePathKeepsItsMTU",
 		},
 	}
 }

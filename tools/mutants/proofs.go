@@ -39,17 +39,17 @@ func inProofs() []mutant {
 
 // inEvidence prove what was not seen, or do not look where somebody speaks against it.
 func inEvidence() []mutant {
-	const way = "overlay/path/way.go"
+	const way = "overlay/path/path_state.go"
 	return []mutant{
 		{
 			name: "pieces prove the whole", file: way,
 			right: "return size > 0 && size <= w.target.Hint", wrong: "return size > 0",
-			pkg: "./overlay/path", test: "TestCutProbesProveNothing",
+			pkg: "./overlay/path", test: "TestFragmentableProbesConfirmNothing",
 		},
 		{
 			name: "a proof outlives its way", file: way,
-			right: "if w.proved.size <= p.MTU {", wrong: "if w.proved.size > 0 {",
-			pkg: "./overlay/path", test: "TestProofEndsWithTheWay",
+			right: "if w.confirmedProbe.size <= p.MTU {", wrong: "if w.confirmedProbe.size > 0 {",
+			pkg: "./overlay/path", test: "TestConfirmedMTUFollowsShrinkingPath",
 		},
 		{
 			name: "a proof holds for ever", file: "overlay/engine/pmtu_evidence.go",
@@ -62,14 +62,14 @@ func inEvidence() []mutant {
 			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "where another is",
 		},
 		{
-			name: "doubts without end cost probes without end", file: "overlay/path/size.go",
-			right: "if s.mtu == 0 || s.searching || s.tries > 0 || now.Before(s.pause) {", wrong: "if s.mtu == 0 || s.searching || s.tries > 0 {",
-			pkg: "./overlay/path", test: "TestDoubtsAreNoLimit", says: "probes, at most",
+			name: "doubts without end cost probes without end", file: "overlay/path/mtu_search.go",
+			right: "if s.mtu == 0 || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.searching || s.attempts > 0 {",
+			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
 		},
 		{
 			name: "nobody looks where a proof is doubted", file: way,
-			right: "\t\tw.sizer.again(now)\n", wrong: "",
-			pkg: "./overlay/path", test: "TestDoubtIsLookedAtAtOnce",
+			right: "w.search.recheckMTU(now)", wrong: "",
+			pkg: "./overlay/path", test: "TestDoubtedTargetIsProbedImmediately",
 		},
 		{
 			name: "what is said before there is a count is a doubt", file: "overlay/engine/pmtu_evidence.go",

@@ -1,0 +1,121 @@
+package path
+
+import (
+	"testing"
+	"time"
+)
+
+// confirmedMTU returns the confirmed MTU of the path to node n, and the age of the probe that confirmed it.
+func (w *simNetwork) confirmedMTU() (int, time.Duration) {
+	w.Helper()
+	p := w.pathTo("n")
+	return p.Proved, w.now.Sub(p.ProvedAt)
+}
+
+// TestConfirmationIsRenewedDespiteLoss checks that the MTU confirmation stays recent on a path with 5% loss.
+func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	w.lossRate = 0.05
+	w.runFor(time.Minute)
+	stale := 0
+	for range 600 {
+		w.runFor(time.Second)
+		if size, age := w.confirmedMTU(); size != 1440 || age > 3*w.table.config.Check {
+			stale++
+		}
+	}
+	if stale > 12 {
+		t.Errorf("in %d of 600 seconds the whole way is not proved", stale)
+	}
+}
+
+// TestFragmentableProbesConfirmNothing checks that probes above the hint, which the local kernel may fragment, count
+// toward the MTU but not toward the confirmed MTU.
+func TestFragmentableProbesConfirmNothing(t *testing.T) {
+	for _, hint := range []int{0, 576, 1300, 1439} {
+		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: hint})
+		for range 120 {
+			w.runFor(time.Second)
+			if size, _ := w.confirmedMTU(); size > hint {
+				t.Fatalf("%d are said to arrive whole: %d are taken for proved", hint, size)
+			}
+		}
+		if got := w.pathTo("n").MTU; got != 1440 {
+			t.Errorf("%d are said to arrive whole: the way is taken for %d", hint, got)
+		}
+		w.targets[0].Hint = 1440
+		w.updateTargets()
+		w.runFor(2 * w.table.config.Check)
+		if size, _ := w.confirmedMTU(); size != 1440 {
+			t.Errorf("nothing less is said any more: %d are proved", size)
+		}
+	}
+}
+
+// TestConfirmedMTUFollowsShrinkingPath checks that after the path MTU drops, the old confirmation soon ends and the new
+// MTU is confirmed, even if the hint stays high.
+func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
+	for n := range 50 {
+		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+		w.runFor(time.Minute + time.Duration(n)*200*time.Millisecond)
+		pathMTU := minMTU + 16*(n+1)
+		w.pathMTUs["n"] = pathMTU
+		w.runFor(30 * time.Second)
+		if size, _ := w.confirmedMTU(); size > pathMTU {
+			t.Errorf("the way carries %d: %d are proved", pathMTU, size)
+		}
+		w.runFor(30 * time.Second)
+		if size, age := w.confirmedMTU(); size != expectedMTU(1440, pathMTU) || age > 2*w.table.config.Check {
+			t.Errorf("the way carries %d: %d are proved, %s ago", pathMTU, size, age)
+		}
+	}
+}
+
+// TestConfirmationAgesWithoutResponses checks that the confirmation is not renewed while the peer is unresponsive.
+func TestConfirmationAgesWithoutResponses(t *testing.T) {
+	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	w.runFor(time.Minute)
+	w.pathMTUs["n"] = 0
+	w.runFor(time.Minute)
+	if size, age := w.confirmedMTU(); age < 30*time.Second {
+		t.Errorf("after a minute of silence %d were proved %s ago", size, age)
+	}
+}
+
+// TestDoubtedTargetIsProbedImmediately checks that setting Doubted lets a reduced path MTU be found after a few lost
+// probes.
+func TestDoubtedTargetIsProbedImmediately(t *testing.T) {
+	for n := range 20 {
+		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+		w.runFor(time.Minute + time.Duration(n)*500*time.Millisecond)
+		w.targets[0].Doubted = true
+		w.pathMTUs["n"] = 1300
+		for range 3 {
+			w.updateTargets()
+			w.runFor(2 * time.Second)
+		}
+		if got := w.pathTo("n").MTU; got > 1300 {
+			t.Errorf("taken for %d after 6 s of doubt", got)
+		}
+	}
+}
+
+func TestForgedICMPErrorsDoNotLowerMTU(t *testing.T) {
+	quiet, w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440}), newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
+	for _, one := range []*simNetwork{quiet, w} {
+		one.runFor(time.Minute)
+		one.probesSent = 0
+	}
+	quiet.runFor(10 * time.Minute)
+	for range 300 {
+		w.targets[0].Doubted = true
+		w.updateTargets()
+		w.runFor(2 * time.Second)
+		if p := w.pathTo("n"); p.MTU != 1440 || p.Proved != 1440 {
+			t.Fatalf("the way is taken for %+v", p)
+		}
+	}
+	if extra, limit := w.probesSent-quiet.probesSent, 5*int(10*time.Minute/w.table.config.Interval); extra > limit {
+		t.Errorf("costs %d probes, at most %d expected", extra, limit)
+	}
+}
