@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// kind tells a question from its answer.
+// packetKind distinguishes a probe request from its response.
 type kind byte
 
 const (
@@ -14,7 +14,7 @@ const (
 	answer   kind = 2
 )
 
-// packet is the head of a probe; what follows is there for its size.
+// packet is the header of a probe or response. Any bytes after the header are padding.
 type packet struct {
 	kind   kind
 	number uint64
@@ -23,12 +23,12 @@ type packet struct {
 const (
 	magic      = "kith"
 	version    = 1
-	headLength = 16 // magic, version, kind, two bytes of zero, number
+	headLength = 16 // magic, version, kind, two zero bytes, number
 )
 
 var errNotProbe = errors.New("not a probe")
 
-// encode pads the packet to a length, or leaves it at its head's.
+// encode returns the header, padded with zeros to length bytes if it is shorter.
 func (p packet) encode(length int) []byte {
 	b := make([]byte, max(length, headLength))
 	copy(b, magic)

@@ -30,7 +30,7 @@ func TestPacket(t *testing.T) {
 	}
 }
 
-// A packet that parses is written back to the same bytes, up to the padding.
+// FuzzParse checks that any packet that parses encodes to the same header.
 func FuzzParse(f *testing.F) {
 	f.Add(packet{kind: question, number: 1}.encode(0))
 	f.Add(packet{kind: answer, number: 1 << 63}.encode(100))

@@ -1,15 +1,16 @@
-// Package probe is the edge between the ways of package path and the tunnel: it sends probes from this node's mesh
-// addresses, answers those of others, and tells what came back.
+// Package probe does the socket I/O for package path. It sends UDP probes through the tunnel from this node's mesh IPs,
+// and responds to the probes of other nodes.
 //
-// Input: this node's mesh addresses, and the nodes to probe with theirs. Output: what is known of each way, and a signal
-// when a size has changed.
+// Input: the mesh IPs of this node and of the nodes to probe. Output: the state of each path, and a notification when a
+// path MTU changes.
 //
 // Invariants:
-//   - It listens on mesh addresses only, and answers nodes that it knows only, with a packet no larger than theirs.
-//   - A probe is sent at its size or not at all. One that is to stay whole bears ECT(1), which WireGuard copies to its own packet;
-//     rules of this node forbid cutting those, and rules of the other drop what was cut.
+//   - It listens only on mesh IPs, and responds only to known nodes, with a packet no larger than the probe.
+//   - A probe is sent at its full size or not at all. One that must not be fragmented is marked ECT(1), which WireGuard
+//     copies to the outer packet. The sender's nftables rules set DF on such packets, and the receiver's drop their
+//     fragments.
 //
-// Out of scope: when to probe whom, and what an answer or its absence means.
+// Out of scope: scheduling probes and interpreting responses.
 package probe
 
 import (
@@ -25,7 +26,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// Prober probes the ways to other nodes.
+// Prober probes the paths to other nodes, and responds to their probes.
 type Prober struct {
 	port    uint16
 	changed chan struct{}
@@ -41,12 +42,12 @@ type Prober struct {
 	stuck   []string
 }
 
-// New prepares to probe on a port, the same on all nodes.
+// New returns a Prober that uses the given UDP port, which must be the same on all nodes.
 func New(port uint16, config path.Config) *Prober {
 	return &Prober{port: port, table: path.New(config), changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 }
 
-// Follow says what this node's mesh addresses are, and whom to probe. The addresses need not be there yet.
+// Follow sets this node's mesh IPs and the nodes to probe. The IPs need not be assigned to an interface yet.
 func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,7 +62,7 @@ func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 	return p.listen(own)
 }
 
-// listen replaces the sockets if they are others.
+// rebindSockets opens a socket for each mesh IP, replacing the old sockets, unless the IPs are unchanged.
 func (p *Prober) listen(own []netip.Addr) error {
 	if slices.Equal(own, p.own) {
 		return nil
@@ -90,7 +91,7 @@ func (p *Prober) close() error {
 	return failed
 }
 
-// Run probes until ctx ends.
+// Run sends probes until ctx is canceled, and then closes the sockets.
 func (p *Prober) Run(ctx context.Context) error {
 	for {
 		timer := time.NewTimer(time.Until(p.round()))
@@ -107,11 +108,11 @@ func (p *Prober) Run(ctx context.Context) error {
 	}
 }
 
-// round sends what is due, and returns when to look again.
+// sendDueProbes sends the probes that are due, and returns when to call it again.
 func (p *Prober) round() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Every response wakes this loop, and a round visits every peer.
+	// Rate-limit the work: every response wakes the loop in Run, and each pass visits every peer.
 	if rested := p.table.RestsUntil(); time.Now().Before(rested) {
 		return rested
 	}
@@ -129,7 +130,7 @@ func (p *Prober) round() time.Time {
 	return next
 }
 
-// tell signals when there is something to do about the mesh.
+// notifyIfChanged triggers Changed if a path MTU has changed or a peer should be recreated.
 func (p *Prober) tell() {
 	stuck := p.table.Remake(time.Now())
 	p.stuck = append(p.stuck, stuck...)
@@ -156,10 +157,11 @@ func (p *Prober) take(s *socket, got packet, from netip.AddrPort) {
 	signal(p.wake)
 }
 
-// Changed receives after MTUs changed, or when a peer should be recreated. It is for one consumer.
+// Changed returns a channel that fires when the result of MTUs changes or a peer should be recreated. It supports only
+// one receiver.
 func (p *Prober) Changed() <-chan struct{} { return p.changed }
 
-// MTUs returns the largest packet for each node to which the way is known.
+// MTUs returns the known path MTUs, by node name.
 func (p *Prober) MTUs() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,14 +178,14 @@ func (p *Prober) mtus() map[string]int {
 	return out
 }
 
-// Paths returns what is known of each way, by name.
+// Paths returns the state of every path, sorted by node name.
 func (p *Prober) Paths() []path.Path {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.table.Paths()
 }
 
-// Remake returns the nodes whose peers should be recreated now. It names each once in a silence.
+// Remake returns the nodes whose WireGuard peers should be recreated now. It returns a node at most once per outage.
 func (p *Prober) Remake() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

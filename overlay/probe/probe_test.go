@@ -54,7 +54,7 @@ func TestProbersAnswerThoseTheyKnow(t *testing.T) {
 		}
 	}
 	select {
-	case <-a.Changed(): // soon after it is known
+	case <-a.Changed(): // the notification follows shortly after the MTU is found
 	case <-time.After(patience):
 		t.Error("a size was found and nothing changed")
 	}
@@ -63,7 +63,8 @@ func TestProbersAnswerThoseTheyKnow(t *testing.T) {
 	}
 }
 
-// TestStrangersGetNoAnswer asks from an address that is not known, and from another port of one that is.
+// TestProbesFromUnknownSourcesAreIgnored sends probes from an unknown IP and from the wrong port of a known IP, and
+// expects no response.
 func TestStrangersGetNoAnswer(t *testing.T) {
 	start(t, address("127.31.0.1"), target("b", "127.31.0.2"))
 	for _, from := range []string{"127.31.0.3:17947", "127.31.0.2:17948"} {

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// BenchmarkRoundAfterResponse is the work that each probe response causes with 1,000 peers, which send about 400 per second.
+// BenchmarkRoundAfterResponse measures the work that each probe response causes with 1,000 peers, which together send
+// about 400 per second.
 func BenchmarkRoundAfterResponse(b *testing.B) {
 	var targets []path.Destination
 	for i := range 1000 {
@@ -17,7 +18,7 @@ func BenchmarkRoundAfterResponse(b *testing.B) {
 		})
 	}
 	p := New(testPort, path.Defaults())
-	if err := p.Follow(nil, targets); err != nil { // without own addresses, nothing is sent
+	if err := p.Follow(nil, targets); err != nil { // without local IPs, nothing is sent
 		b.Fatal(err)
 	}
 	for b.Loop() {

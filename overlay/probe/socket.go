@@ -13,23 +13,24 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// IP and UDP headers, which belong to a packet's size.
+// The combined sizes of the IP and UDP headers, which count toward a probe's size.
 const (
 	headers4 = 20 + 8
 	headers6 = 40 + 8
 )
 
-// socket sends from one address and receives what comes for it.
+// socket is a UDP socket for probes, bound to one mesh IP.
 type socket struct {
 	conn    *net.UDPConn
 	headers int
-	class   int // of what is sent: the byte of IP's header that has the ECN bits
+	class   int // the current IPv4 TOS or IPv6 traffic class, which contains the ECN bits
 }
 
-// ect1 marks a probe that is to stay whole. Nobody else uses it in a tunnel, but for few senders of TCP that know L4S.
+// ect1 is the ECN codepoint ECT(1), which marks a probe that must not be fragmented. Other traffic rarely uses it,
+// apart from L4S.
 const ect1 = 1
 
-// listen binds to the address, which need not be there yet.
+// listen returns a socket bound to address, which need not be assigned to an interface yet.
 func listen(address netip.AddrPort) (*socket, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
@@ -47,7 +48,7 @@ func listen(address netip.AddrPort) (*socket, error) {
 	return s, nil
 }
 
-// prepare asks that packets are sent at their size or not at all, whatever the route's MTU is.
+// setSocketOptions allows binding to an unassigned IP, and makes the socket ignore the route's MTU and never fragment.
 func prepare(fd int, address netip.Addr) error {
 	level, discover, probe, bind := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE, unix.IP_FREEBIND
 	if address.Is6() {
@@ -59,19 +60,19 @@ func prepare(fd int, address netip.Addr) error {
 	)
 }
 
-// ask sends a probe, marked if it is to stay whole.
+// sendProbe sends a probe, marked with ECT(1) if it must not be fragmented.
 func (s *socket) ask(p path.Probe, to netip.AddrPort) {
 	class := 0
 	if p.Whole {
 		class = ect1
 	}
 	if err := s.mark(class); err != nil {
-		return // what is not sent is not answered
+		return // the probe will time out and count as lost
 	}
 	s.send(packet{question, p.Number}, p.Size, to)
 }
 
-// mark sets the class of what is sent from now on.
+// setTrafficClass sets the TOS or traffic class of the packets sent from now on.
 func (s *socket) mark(class int) error {
 	if class == s.class {
 		return nil
@@ -93,16 +94,17 @@ func (s *socket) mark(class int) error {
 	return nil
 }
 
-// send gives no error: what is not sent is not answered.
+// send sends p, padded to an IP packet of the given size. It ignores errors, because an unsent probe simply counts as
+// lost.
 func (s *socket) send(p packet, size int, to netip.AddrPort) {
 	_, _ = s.conn.WriteToUDPAddrPort(p.encode(size-s.headers), to)
 }
 
-// receive calls back for each probe until the socket is closed.
+// receiveLoop calls handle for each valid packet until the socket is closed.
 func (s *socket) receive(take func(*socket, packet, netip.AddrPort)) {
 	b := make([]byte, headLength)
 	for {
-		// What does not fit is cut off: it is padding.
+		// The buffer holds only the header, so the kernel discards the padding.
 		n, from, err := s.conn.ReadFromUDPAddrPort(b)
 		if errors.Is(err, net.ErrClosed) {
 			return
