@@ -7,45 +7,45 @@ import (
 )
 
 // packetKind distinguishes a probe request from its response.
-type kind byte
+type packetKind byte
 
 const (
-	question kind = 1
-	answer   kind = 2
+	kindRequest  packetKind = 1
+	kindResponse packetKind = 2
 )
 
 // packet is the header of a probe or response. Any bytes after the header are padding.
 type packet struct {
-	kind   kind
+	kind   packetKind
 	number uint64
 }
 
 const (
-	magic      = "kith"
-	version    = 1
-	headLength = 16 // magic, version, kind, two zero bytes, number
+	magic           = "kith"
+	protocolVersion = 1
+	headerLength    = 16 // magic, version, kind, two zero bytes, number
 )
 
 var errNotProbe = errors.New("not a probe")
 
 // encode returns the header, padded with zeros to length bytes if it is shorter.
 func (p packet) encode(length int) []byte {
-	b := make([]byte, max(length, headLength))
+	b := make([]byte, max(length, headerLength))
 	copy(b, magic)
-	b[4], b[5] = version, byte(p.kind)
+	b[4], b[5] = protocolVersion, byte(p.kind)
 	binary.BigEndian.PutUint64(b[8:], p.number)
 	return b
 }
 
 func parse(b []byte) (packet, error) {
-	if len(b) < headLength || string(b[:4]) != magic || b[6] != 0 || b[7] != 0 {
+	if len(b) < headerLength || string(b[:4]) != magic || b[6] != 0 || b[7] != 0 {
 		return packet{}, errNotProbe
 	}
-	if b[4] != version {
+	if b[4] != protocolVersion {
 		return packet{}, fmt.Errorf("probe of version %d", b[4])
 	}
-	p := packet{kind: kind(b[5]), number: binary.BigEndian.Uint64(b[8:])}
-	if p.kind != question && p.kind != answer {
+	p := packet{kind: packetKind(b[5]), number: binary.BigEndian.Uint64(b[8:])}
+	if p.kind != kindRequest && p.kind != kindResponse {
 		return packet{}, fmt.Errorf("probe of kind %d", p.kind)
 	}
 	return p, nil

@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-func TestPacket(t *testing.T) {
-	p := packet{kind: answer, number: 0x0102030405060708}
-	for _, length := range []int{-12, 0, headLength, 1000} {
+func TestPacketRoundTripsAndRejectsMalformed(t *testing.T) {
+	p := packet{kind: kindResponse, number: 0x0102030405060708}
+	for _, length := range []int{-12, 0, headerLength, 1000} {
 		b := p.encode(length)
-		if len(b) != max(length, headLength) {
+		if len(b) != max(length, headerLength) {
 			t.Errorf("length %d: %d bytes", length, len(b))
 		}
 		if got, err := parse(b); err != nil || got != p {
@@ -18,7 +18,7 @@ func TestPacket(t *testing.T) {
 	}
 	good := p.encode(0)
 	for name, change := range map[string]func([]byte) []byte{
-		"cut":             func(b []byte) []byte { return b[:headLength-1] },
+		"cut":             func(b []byte) []byte { return b[:headerLength-1] },
 		"another magic":   func(b []byte) []byte { b[0] = 'K'; return b },
 		"another version": func(b []byte) []byte { b[4] = 2; return b },
 		"another kind":    func(b []byte) []byte { b[5] = 3; return b },
@@ -32,10 +32,10 @@ func TestPacket(t *testing.T) {
 
 // FuzzParse checks that any packet that parses encodes to the same header.
 func FuzzParse(f *testing.F) {
-	f.Add(packet{kind: question, number: 1}.encode(0))
-	f.Add(packet{kind: answer, number: 1 << 63}.encode(100))
+	f.Add(packet{kind: kindRequest, number: 1}.encode(0))
+	f.Add(packet{kind: kindResponse, number: 1 << 63}.encode(100))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, err := parse(b); err == nil && !bytes.Equal(p.encode(0), b[:headLength]) {
+		if p, err := parse(b); err == nil && !bytes.Equal(p.encode(0), b[:headerLength]) {
 			t.Errorf("%x is written back as %x", b, p.encode(0))
 		}
 	})

@@ -32,14 +32,14 @@ type Prober struct {
 	changed chan struct{}
 	wake    chan struct{}
 
-	mu      sync.Mutex
-	table   *path.Table
-	own     []netip.Addr
-	sockets []*socket
-	address map[string]netip.Addr
-	name    map[netip.Addr]string
-	sizes   map[string]int
-	stuck   []string
+	mu           sync.Mutex
+	table        *path.Table
+	localIPs     []netip.Addr
+	sockets      []*socket
+	ipByNode     map[string]netip.Addr
+	nodeByIP     map[netip.Addr]string
+	lastMTUs     map[string]int
+	stalledPeers []string
 }
 
 // New returns a Prober that uses the given UDP port, which must be the same on all nodes.
@@ -51,56 +51,56 @@ func New(port uint16, config path.Config) *Prober {
 func (p *Prober) Follow(own []netip.Addr, targets []path.Destination) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.address, p.name = map[string]netip.Addr{}, map[netip.Addr]string{}
+	p.ipByNode, p.nodeByIP = map[string]netip.Addr{}, map[netip.Addr]string{}
 	follow := make([]path.Target, 0, len(targets))
 	for _, t := range targets {
-		p.address[t.Name], p.name[t.Address] = t.Address, t.Name
+		p.ipByNode[t.Name], p.nodeByIP[t.Address] = t.Address, t.Name
 		follow = append(follow, t.Target)
 	}
 	p.table.Follow(time.Now(), follow)
-	signal(p.wake)
-	return p.listen(own)
+	notifyNonBlocking(p.wake)
+	return p.rebindSockets(own)
 }
 
 // rebindSockets opens a socket for each mesh IP, replacing the old sockets, unless the IPs are unchanged.
-func (p *Prober) listen(own []netip.Addr) error {
-	if slices.Equal(own, p.own) {
+func (p *Prober) rebindSockets(own []netip.Addr) error {
+	if slices.Equal(own, p.localIPs) {
 		return nil
 	}
-	err := p.close()
+	err := p.closeSockets()
 	for _, addr := range own {
 		s, failed := listen(netip.AddrPortFrom(addr, p.port))
 		if failed != nil {
 			return errors.Join(err, failed)
 		}
 		p.sockets = append(p.sockets, s)
-		go s.receive(p.take)
+		go s.receiveLoop(p.handlePacket)
 	}
-	p.own = slices.Clone(own)
+	p.localIPs = slices.Clone(own)
 	return err
 }
 
-func (p *Prober) close() error {
+func (p *Prober) closeSockets() error {
 	var failed error
 	for _, s := range p.sockets {
 		if err := s.conn.Close(); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("close probe socket: %w", err))
 		}
 	}
-	p.sockets, p.own = nil, nil
+	p.sockets, p.localIPs = nil, nil
 	return failed
 }
 
 // Run sends probes until ctx is canceled, and then closes the sockets.
 func (p *Prober) Run(ctx context.Context) error {
 	for {
-		timer := time.NewTimer(time.Until(p.round()))
+		timer := time.NewTimer(time.Until(p.sendDueProbes()))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			return p.close()
+			return p.closeSockets()
 		case <-p.wake:
 		case <-timer.C:
 		}
@@ -109,7 +109,7 @@ func (p *Prober) Run(ctx context.Context) error {
 }
 
 // sendDueProbes sends the probes that are due, and returns when to call it again.
-func (p *Prober) round() time.Time {
+func (p *Prober) sendDueProbes() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Rate-limit the work: every response wakes the loop in Run, and each pass visits every peer.
@@ -118,43 +118,43 @@ func (p *Prober) round() time.Time {
 	}
 	probes, next := p.table.Due(time.Now())
 	for _, probe := range probes {
-		to := p.address[probe.Node]
-		for i, addr := range p.own {
+		to := p.ipByNode[probe.Node]
+		for i, addr := range p.localIPs {
 			if addr.Is4() == to.Is4() {
-				p.sockets[i].ask(probe, netip.AddrPortFrom(to, p.port))
+				p.sockets[i].sendProbe(probe, netip.AddrPortFrom(to, p.port))
 				break
 			}
 		}
 	}
-	p.tell()
+	p.notifyIfChanged()
 	return next
 }
 
 // notifyIfChanged triggers Changed if a path MTU has changed or a peer should be recreated.
-func (p *Prober) tell() {
+func (p *Prober) notifyIfChanged() {
 	stuck := p.table.Remake(time.Now())
-	p.stuck = append(p.stuck, stuck...)
-	sizes := p.mtus()
-	if len(stuck) > 0 || !maps.Equal(sizes, p.sizes) {
-		p.sizes = sizes
-		signal(p.changed)
+	p.stalledPeers = append(p.stalledPeers, stuck...)
+	sizes := p.mtusLocked()
+	if len(stuck) > 0 || !maps.Equal(sizes, p.lastMTUs) {
+		p.lastMTUs = sizes
+		notifyNonBlocking(p.changed)
 	}
 }
 
-func (p *Prober) take(s *socket, got packet, from netip.AddrPort) {
+func (p *Prober) handlePacket(s *socket, got packet, from netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	name, known := p.name[from.Addr()]
+	name, known := p.nodeByIP[from.Addr()]
 	if !known || from.Port() != p.port {
 		return
 	}
-	if got.kind == question {
+	if got.kind == kindRequest {
 		p.table.Probed(time.Now(), name)
-		s.send(packet{answer, got.number}, 0, from)
+		s.send(packet{kindResponse, got.number}, 0, from)
 		return
 	}
 	p.table.Answer(time.Now(), name, got.number)
-	signal(p.wake)
+	notifyNonBlocking(p.wake)
 }
 
 // Changed returns a channel that fires when the result of MTUs changes or a peer should be recreated. It supports only
@@ -165,14 +165,14 @@ func (p *Prober) Changed() <-chan struct{} { return p.changed }
 func (p *Prober) MTUs() map[string]int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mtus()
+	return p.mtusLocked()
 }
 
-func (p *Prober) mtus() map[string]int {
+func (p *Prober) mtusLocked() map[string]int {
 	out := map[string]int{}
-	for _, way := range p.table.Paths() {
-		if way.MTU > 0 {
-			out[way.Node] = way.MTU
+	for _, state := range p.table.Paths() {
+		if state.MTU > 0 {
+			out[state.Node] = state.MTU
 		}
 	}
 	return out
@@ -190,12 +190,12 @@ func (p *Prober) Remake() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The tunnel may have recovered while the caller was busy.
-	stuck := slices.DeleteFunc(p.stuck, func(node string) bool { return !p.table.Stalled(node) })
-	p.stuck = nil
+	stuck := slices.DeleteFunc(p.stalledPeers, func(node string) bool { return !p.table.Stalled(node) })
+	p.stalledPeers = nil
 	return stuck
 }
 
-func signal(c chan<- struct{}) {
+func notifyNonBlocking(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	testPort = 17947
-	patience = 60 * time.Second
+	testPort    = 17947
+	testTimeout = 60 * time.Second
 )
 
-func address(s string) netip.Addr { return netip.MustParseAddr(s) }
+func mustParseAddr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-func start(t *testing.T, own netip.Addr, targets ...path.Destination) *Prober {
+func startProber(t *testing.T, own netip.Addr, targets ...path.Destination) *Prober {
 	t.Helper()
 	config := path.Defaults()
 	config.Interval = 200 * time.Millisecond
@@ -37,15 +37,15 @@ func start(t *testing.T, own netip.Addr, targets ...path.Destination) *Prober {
 	return p
 }
 
-func target(name, addr string) path.Destination {
-	return path.Destination{Target: path.Target{Name: name, Limit: 9000}, Address: address(addr)}
+func newDestination(name, addr string) path.Destination {
+	return path.Destination{Target: path.Target{Name: name, Limit: 9000}, Address: mustParseAddr(addr)}
 }
 
-func TestProbersAnswerThoseTheyKnow(t *testing.T) {
-	a := start(t, address("127.30.0.1"), target("b", "127.30.0.2"), target("c", "127.30.0.3"))
-	start(t, address("127.30.0.2"), target("a", "127.30.0.1"))
-	start(t, address("127.30.0.3"))
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+func TestProberRespondsOnlyToItsTargets(t *testing.T) {
+	a := startProber(t, mustParseAddr("127.30.0.1"), newDestination("b", "127.30.0.2"), newDestination("c", "127.30.0.3"))
+	startProber(t, mustParseAddr("127.30.0.2"), newDestination("a", "127.30.0.1"))
+	startProber(t, mustParseAddr("127.30.0.3"))
+	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		paths := a.Paths()
 		if b, c := paths[0], paths[1]; b.MTU == 9000 && b.RoundTrip > 0 && !c.Silent.IsZero() && c.MTU == 0 {
 			break
@@ -55,7 +55,7 @@ func TestProbersAnswerThoseTheyKnow(t *testing.T) {
 	}
 	select {
 	case <-a.Changed(): // the notification follows shortly after the MTU is found
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Error("a size was found and nothing changed")
 	}
 	if got := a.MTUs(); len(got) != 1 || got["b"] != 9000 {
@@ -65,15 +65,15 @@ func TestProbersAnswerThoseTheyKnow(t *testing.T) {
 
 // TestProbesFromUnknownSourcesAreIgnored sends probes from an unknown IP and from the wrong port of a known IP, and
 // expects no response.
-func TestStrangersGetNoAnswer(t *testing.T) {
-	start(t, address("127.31.0.1"), target("b", "127.31.0.2"))
+func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
+	startProber(t, mustParseAddr("127.31.0.1"), newDestination("b", "127.31.0.2"))
 	for _, from := range []string{"127.31.0.3:17947", "127.31.0.2:17948"} {
 		conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(from)), &net.UDPAddr{IP: net.IPv4(127, 31, 0, 1), Port: testPort})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if _, err := conn.Write(packet{kind: question, number: 1}.encode(0)); err != nil {
+		if _, err := conn.Write(packet{kind: kindRequest, number: 1}.encode(0)); err != nil {
 			t.Fatal(err)
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
@@ -83,13 +83,13 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 	}
 }
 
-func TestAddressesCanChange(t *testing.T) {
-	a := start(t, address("127.32.0.1"), target("b", "127.32.0.2"))
-	start(t, address("127.32.0.2"), target("a", "127.32.0.4"))
-	if err := a.Follow([]netip.Addr{address("127.32.0.4")}, []path.Destination{target("b", "127.32.0.2")}); err != nil {
+func TestFollowRebindsToNewMeshIP(t *testing.T) {
+	a := startProber(t, mustParseAddr("127.32.0.1"), newDestination("b", "127.32.0.2"))
+	startProber(t, mustParseAddr("127.32.0.2"), newDestination("a", "127.32.0.4"))
+	if err := a.Follow([]netip.Addr{mustParseAddr("127.32.0.4")}, []path.Destination{newDestination("b", "127.32.0.2")}); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(patience); a.MTUs()["b"] != 9000; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); a.MTUs()["b"] != 9000; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("known: %+v", a.Paths())
 		}

@@ -22,6 +22,6 @@ func BenchmarkRoundAfterResponse(b *testing.B) {
 		b.Fatal(err)
 	}
 	for b.Loop() {
-		p.round()
+		p.sendDueProbes()
 	}
 }

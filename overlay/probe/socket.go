@@ -15,15 +15,15 @@ import (
 
 // The combined sizes of the IP and UDP headers, which count toward a probe's size.
 const (
-	headers4 = 20 + 8
-	headers6 = 40 + 8
+	headerBytes4 = 20 + 8
+	headerBytes6 = 40 + 8
 )
 
 // socket is a UDP socket for probes, bound to one mesh IP.
 type socket struct {
-	conn    *net.UDPConn
-	headers int
-	class   int // the current IPv4 TOS or IPv6 traffic class, which contains the ECN bits
+	conn         *net.UDPConn
+	headerBytes  int
+	trafficClass int // the current IPv4 TOS or IPv6 traffic class, which contains the ECN bits
 }
 
 // ect1 is the ECN codepoint ECT(1), which marks a probe that must not be fragmented. Other traffic rarely uses it,
@@ -34,22 +34,22 @@ const ect1 = 1
 func listen(address netip.AddrPort) (*socket, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
-		err := raw.Control(func(fd uintptr) { failed = prepare(int(fd), address.Addr()) })
+		err := raw.Control(func(fd uintptr) { failed = setSocketOptions(int(fd), address.Addr()) })
 		return errors.Join(err, failed)
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp", address.String())
 	if err != nil {
 		return nil, fmt.Errorf("listen for probes on %s: %w", address, err)
 	}
-	s := &socket{conn: conn.(*net.UDPConn), headers: headers4}
+	s := &socket{conn: conn.(*net.UDPConn), headerBytes: headerBytes4}
 	if address.Addr().Is6() {
-		s.headers = headers6
+		s.headerBytes = headerBytes6
 	}
 	return s, nil
 }
 
 // setSocketOptions allows binding to an unassigned IP, and makes the socket ignore the route's MTU and never fragment.
-func prepare(fd int, address netip.Addr) error {
+func setSocketOptions(fd int, address netip.Addr) error {
 	level, discover, probe, bind := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE, unix.IP_FREEBIND
 	if address.Is6() {
 		level, discover, probe, bind = unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE, unix.IPV6_FREEBIND
@@ -61,20 +61,20 @@ func prepare(fd int, address netip.Addr) error {
 }
 
 // sendProbe sends a probe, marked with ECT(1) if it must not be fragmented.
-func (s *socket) ask(p path.Probe, to netip.AddrPort) {
+func (s *socket) sendProbe(p path.Probe, to netip.AddrPort) {
 	class := 0
 	if p.Whole {
 		class = ect1
 	}
-	if err := s.mark(class); err != nil {
+	if err := s.setTrafficClass(class); err != nil {
 		return // the probe will time out and count as lost
 	}
-	s.send(packet{question, p.Number}, p.Size, to)
+	s.send(packet{kindRequest, p.Number}, p.Size, to)
 }
 
 // setTrafficClass sets the TOS or traffic class of the packets sent from now on.
-func (s *socket) mark(class int) error {
-	if class == s.class {
+func (s *socket) setTrafficClass(class int) error {
+	if class == s.trafficClass {
 		return nil
 	}
 	raw, err := s.conn.SyscallConn()
@@ -82,7 +82,7 @@ func (s *socket) mark(class int) error {
 		return fmt.Errorf("mark probes: %w", err)
 	}
 	level, option := unix.IPPROTO_IP, unix.IP_TOS
-	if s.headers == headers6 {
+	if s.headerBytes == headerBytes6 {
 		level, option = unix.IPPROTO_IPV6, unix.IPV6_TCLASS
 	}
 	var failed error
@@ -90,19 +90,19 @@ func (s *socket) mark(class int) error {
 	if err = errors.Join(err, failed); err != nil {
 		return fmt.Errorf("mark probes: %w", err)
 	}
-	s.class = class
+	s.trafficClass = class
 	return nil
 }
 
 // send sends p, padded to an IP packet of the given size. It ignores errors, because an unsent probe simply counts as
 // lost.
 func (s *socket) send(p packet, size int, to netip.AddrPort) {
-	_, _ = s.conn.WriteToUDPAddrPort(p.encode(size-s.headers), to)
+	_, _ = s.conn.WriteToUDPAddrPort(p.encode(size-s.headerBytes), to)
 }
 
 // receiveLoop calls handle for each valid packet until the socket is closed.
-func (s *socket) receive(take func(*socket, packet, netip.AddrPort)) {
-	b := make([]byte, headLength)
+func (s *socket) receiveLoop(handle func(*socket, packet, netip.AddrPort)) {
+	b := make([]byte, headerLength)
 	for {
 		// The buffer holds only the header, so the kernel discards the padding.
 		n, from, err := s.conn.ReadFromUDPAddrPort(b)
@@ -113,7 +113,7 @@ func (s *socket) receive(take func(*socket, packet, netip.AddrPort)) {
 			continue
 		}
 		if p, err := parse(b[:n]); err == nil {
-			take(s, p, netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
+			handle(s, p, netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
 		}
 	}
 }

@@ -175,7 +175,7 @@ func inNews() []mutant {
 		{
 			name: "probes of strangers", file: "overlay/probe/probe.go",
 			right: "if !known || from.Port() != p.port {", wrong: "if !known && false {",
-			pkg: "./overlay/probe", test: "TestStrangersGetNoAnswer",
+			pkg: "./overlay/probe", test: "TestProbesFromUnknownSourcesAreIgnored",
 		},
 	}
 }
