@@ -1,11 +1,12 @@
-// Package artifacts builds what a cluster is made of: Kubernetes, etcd, containerd, runc, CoreDNS, the
-// reference CNI plugins, upstream's tests, and container images of them.
+// Package artifacts builds the components of a test cluster: Kubernetes, etcd, containerd, runc, CoreDNS, the reference
+// CNI plugins, upstream's test suites, and their container images.
 //
-// Input: module versions (versions.go) and the Go client, which fetches and verifies modules; a few
-// Debian packages. Output: files in a cache folder, each keyed by version, flags and toolchain, so
-// that an artifact is built once. For the demo, programs that their projects have released are downloaded
-// where that is possible (package released). No registry and no container engine is needed. Out of
-// scope: running any of it (package cluster).
+// Sources are Go modules at the versions in versions.go, which the go command fetches and verifies, and a few Debian
+// packages. Each artifact is built once, and cached under a key of its version, build flags and toolchain. For the
+// demo, upstream release binaries are downloaded where possible (see package released). No image registry or container
+// engine is needed.
+//
+// Package cluster runs the artifacts.
 package artifacts
 
 import (
@@ -28,17 +29,17 @@ import (
 	"github.com/kithnet/kith/e2e/released"
 )
 
-// Builder builds artifacts into a cache folder and says on Progress what it waits for.
+// Builder builds artifacts into a cache directory, and reports its progress to Progress.
 type Builder struct {
-	Cache    string // folder of finished artifacts
-	Module   string // folder of the e2e module
+	Cache    string // directory of finished artifacts
+	Module   string // directory of the e2e module
 	Progress io.Writer
 	start    time.Time
-	released *released.Source // asked before a program is built, unless nil
+	released *released.Source // if set, downloads are tried before building a program
 }
 
-// New makes a Builder for the e2e module around the working directory; the cache is $KITH_CACHE or
-// ~/.cache/kith.
+// New returns a Builder for the checkout that contains the working directory. The cache is $KITH_CACHE, or
+// ~/.cache/kith by default.
 func New(progress io.Writer) (*Builder, error) {
 	cache := os.Getenv("KITH_CACHE")
 	if cache == "" {
@@ -58,7 +59,7 @@ func New(progress io.Writer) (*Builder, error) {
 	return &Builder{Cache: cache, Module: filepath.Join(root, "e2e"), Progress: progress, start: time.Now()}, nil
 }
 
-// RepoRoot finds the checkout that holds the working directory.
+// RepoRoot returns the root of the checkout that contains the working directory.
 func RepoRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -74,12 +75,13 @@ func RepoRoot() (string, error) {
 	}
 }
 
-// Say writes one progress line with the time since the start.
+// Say writes a progress line, prefixed with the time since the Builder was created.
 func (b *Builder) Say(format string, args ...any) {
 	fmt.Fprintf(b.Progress, "[%5.1fs] %s\n", time.Since(b.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// lock keeps two builders off the same cache; the lock goes with the process.
+// lock takes an exclusive lock on the cache, and returns the function that releases it. The lock is also released when
+// the process exits.
 func (b *Builder) lock() (func(), error) {
 	f, err := os.OpenFile(filepath.Join(b.Cache, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -94,7 +96,7 @@ func (b *Builder) lock() (func(), error) {
 	return func() { f.Close() }, nil
 }
 
-// file is where a finished part lies.
+// cachePath returns the path of a finished artifact.
 func (b *Builder) file(name, key string) string {
 	return filepath.Join(b.Cache, "artifacts", name+"-"+key, name)
 }
@@ -104,7 +106,7 @@ func (b *Builder) has(name, key string) bool {
 	return err == nil
 }
 
-// cached returns the path of the part's file, built by make if it is not there yet.
+// buildCached returns the path of an artifact, and calls build to create it if it is not cached.
 func (b *Builder) cached(name, key string, make func(out string) error) (string, error) {
 	out := b.file(name, key)
 	if b.has(name, key) {
@@ -127,7 +129,7 @@ func (b *Builder) cached(name, key string, make func(out string) error) (string,
 	return out, nil
 }
 
-// hash makes a key of the parts' inputs, the toolchain and the architecture.
+// cacheKey hashes the inputs together with the Go version and the architecture.
 func hash(inputs ...string) string {
 	h := sha256.New()
 	for _, s := range append(inputs, runtime.Version(), runtime.GOARCH) {
@@ -136,7 +138,7 @@ func hash(inputs ...string) string {
 	return hex.EncodeToString(h.Sum(nil))[:16]
 }
 
-// hashTree makes a key of the files below dir.
+// hashTree returns a cache key for all files under dir.
 func hashTree(dir string) (string, error) {
 	var inputs []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -150,10 +152,10 @@ func hashTree(dir string) (string, error) {
 	return hash(inputs...), err
 }
 
-// run runs a command to its end; its output is shown only when it fails.
+// runCommand runs a command and returns its standard output. On failure, the error includes all its output.
 func run(ctx context.Context, dir string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	// The Go compiler collects garbage more than it has to: less of it saves a tenth of the processor's time.
+	// Less frequent garbage collection saves the Go compiler a tenth of its CPU time.
 	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

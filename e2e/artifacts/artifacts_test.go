@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/e2e/released"
 )
 
-// TestReleasedOrBuilt: a program is downloaded, or built where the release is not what was pinned.
+// TestChecksumMismatchFallsBackToBuild checks that a program is downloaded if it matches its pinned checksum, and built
+// from source otherwise.
 func TestReleasedOrBuilt(t *testing.T) {
 	const content, program = "released", "runc-clamp"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(content)) }))
@@ -43,7 +44,8 @@ func TestReleasedOrBuilt(t *testing.T) {
 	}
 }
 
-// TestReleasedKubernetes: a release has a binary for each command, and nothing has to be built.
+// TestDownloadedKubernetesNeedsNoBuild checks that nothing is built when the release has a binary for each Kubernetes
+// command.
 func TestReleasedKubernetes(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))
 	defer server.Close()
@@ -87,7 +89,8 @@ func TestPublishedSums(t *testing.T) {
 	}
 }
 
-// TestModulesAreOfTheVersions: what is built has the version that a release would have.
+// TestGoModMatchesPinnedVersions checks that programs built from source have the same version as their downloaded
+// releases.
 func TestModulesAreOfTheVersions(t *testing.T) {
 	content, err := os.ReadFile("../go.mod")
 	if err != nil {

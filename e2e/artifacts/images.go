@@ -9,9 +9,12 @@ import (
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// Image returns the path of an image archive: pause, coredns, agnhost, busybox, flows; conformance is
-// for upstream's ClusterNetworkPolicy suite; kubernetes and etcd are for clusters whose control plane
-// runs in containers; netpol and kube-router are what package peers compares Kith with; flannel is for the migration tests.
+// Image returns the path of an image archive, building it if it is not cached. The names are:
+//   - pause, coredns, agnhost, busybox and flows, for general use
+//   - conformance, for upstream's ClusterNetworkPolicy suite
+//   - kubernetes and etcd, for clusters whose control plane runs in containers
+//   - netpol and kube-router, which package peers compares with Kith
+//   - flannel, for the migration tests
 func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 	unlock, err := b.lock()
 	if err != nil {
@@ -87,7 +90,7 @@ func (b *Builder) netpolImage(ctx context.Context) (image.Image, error) {
 		Files: []image.File{{Path: "/bin/netpol", Source: netpol}}}, err
 }
 
-// kubeRouterImage has kube-router alone: iptables and ipset are the node's, whose folder /usr its container mounts.
+// kubeRouterImage contains only kube-router. Its container mounts the node's /usr, for iptables and ipset.
 func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	if err := b.EnsurePackages(ctx, "ipset"); err != nil {
 		return image.Image{}, err
@@ -96,13 +99,14 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: besideUsr("/kube-router", router)}, err
 }
 
-// flannelImage has flanneld alone. Its container mounts the node's /usr, for iptables and the C library.
+// flannelImage contains only flanneld. Its container mounts the node's /usr, for iptables and the C library.
 func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
 	flanneld, err := b.program(ctx, "flanneld")
 	return image.Image{Names: []string{FlannelImage}, Files: besideUsr("/opt/bin/flanneld", flanneld)}, err
 }
 
-// besideUsr returns one program, a mount point /usr, and the links that lead there.
+// programWithUsrMount returns the image files for one program, a mount point /usr, and the usual symbolic links into
+// /usr.
 func besideUsr(path, source string) []image.File {
 	files := []image.File{{Path: path, Source: source}, {Path: "/usr", Dir: true}}
 	for _, dir := range []string{"/bin", "/sbin", "/lib", "/lib64"} {
@@ -111,7 +115,8 @@ func besideUsr(path, source string) []image.File {
 	return files
 }
 
-// agnhostImage bears upstream's name and content: the specs look for both. cmd/agnhost stands before upstream's program.
+// agnhostImage has the name and contents of upstream's image, because the upstream specs depend on both. cmd/agnhost
+// wraps upstream's program.
 func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
 	agnhost, err := b.program(ctx, "agnhost")
 	if err != nil {
@@ -144,15 +149,16 @@ func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
 	return image.Image{Names: []string{AgnhostImage}, Entrypoint: []string{"/agnhost"}, Cmd: []string{"pause"}, Files: files}, nil
 }
 
-// conformanceImage is agnhost as upstream's ClusterNetworkPolicy suite wants it: under an older name, with bash.
+// conformanceImage is the agnhost image as upstream's ClusterNetworkPolicy suite expects it: under an older tag, and
+// with /bin/bash.
 func (b *Builder) conformanceImage(ctx context.Context) (image.Image, error) {
 	img, err := b.agnhostImage(ctx)
 	img.Names, img.Files = []string{ConformanceImage}, append(img.Files, image.File{Path: "/bin/bash", Link: "/bin/sh"})
 	return img, err
 }
 
-// shell is a small userland. dash is sh: busybox's own shell prefers its applets to programs of the
-// same name in PATH, and its nc lacks UDP.
+// userlandFiles returns the files of a small userland with the given programs. /bin/sh is dash, because busybox's shell
+// prefers its applets to programs in PATH, and its nc applet lacks UDP.
 func (b *Builder) shell(ctx context.Context, programs ...string) ([]image.File, error) {
 	if err := b.EnsurePackages(ctx, NodePackages()...); err != nil {
 		return nil, err

@@ -20,12 +20,13 @@ const KithVersion = "v0.3.0"
 // KithRepository is the image's name without a tag.
 const KithRepository = "docker.io/kithnet/kith"
 
-// KithImage is the image that deploy/kith.yaml names. It is an alias in the archive that is imported directly into nodes,
-// where each import moves it. The archive for registries omits it, because nodes would keep the build that they pulled first.
+// KithImage is the image that deploy/kith.yaml names. It is an alias in the archive that is imported directly into
+// nodes, where each import retags it. The archive for registries omits it, because nodes would keep the build that they
+// pulled first.
 const KithImage = KithRepository + ":" + KithVersion
 
-// Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. Beside it,
-// kith.yaml, pre-upgrade.yaml and values.yaml name the build's tag.
+// Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
+// writes kith.yaml, pre-upgrade.yaml and values.yaml to that directory, which name the build's tag.
 func (b *Builder) Kith(ctx context.Context) (string, error) {
 	b.Say("building the Kith image")
 	root := filepath.Dir(b.Module)
@@ -95,8 +96,8 @@ func (b *Builder) writeIndex(ctx context.Context, archive, repository, tag strin
 	return nil
 }
 
-// lockBuild serializes writers of the build directory. Readers need no lock: archives and manifests are replaced atomically,
-// and go build does not rewrite a program that is up to date.
+// lockBuild serializes writers of the build directory. Readers need no lock: archives and manifests are replaced
+// atomically, and go build does not rewrite a program that is up to date.
 func (b *Builder) lockBuild(root string) (func(), error) {
 	local := *b
 	local.Cache = filepath.Join(root, "build")
@@ -106,7 +107,8 @@ func (b *Builder) lockBuild(root string) (func(), error) {
 	return local.lock()
 }
 
-// buildTag hashes the Go version, go.mod and the programs' source files. Unlike a commit ID, it also covers uncommitted changes.
+// buildTag hashes the Go version, go.mod and the programs' source files. Unlike a commit ID, it also covers uncommitted
+// changes.
 func buildTag(ctx context.Context, root string) (string, error) {
 	format := "{{if and .Module .Module.Main}}"
 	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
@@ -153,7 +155,7 @@ func replaceFile(name, text string) error {
 	return os.Rename(name+".tmp", name)
 }
 
-// kithImage builds the programs of the source tree at root, and returns their image, still without a name.
+// kithImage builds the programs of the source tree at root, and returns their image without a name.
 func kithImage(ctx context.Context, root, version, architecture string) (image.Image, error) {
 	bin := filepath.Join(root, "build", "image")
 	if architecture != runtime.GOARCH {

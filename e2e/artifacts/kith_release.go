@@ -22,8 +22,8 @@ type Release struct {
 // Releases returns the releases from which upgrades are supported, oldest first.
 func Releases() []Release {
 	return []Release{
-		// Of the modules that it uses, only golang.org/x/oauth2 has another version in its own go.mod. That difference
-		// would compile all of client-go again.
+		// This release is built with the next one's go.mod, which differs only in the version of golang.org/x/oauth2
+		// among the modules that it uses. That difference would recompile all of client-go.
 		{Commit: "81b3b15", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "75ce8d8", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "c242c0ec", Version: "v0.2.0", Modules: "c242c0ec"},
@@ -33,7 +33,7 @@ func Releases() []Release {
 // NeedsPreUpgrade reports whether the release's CNI plugin makes a Node NotReady while its agent is replaced.
 func (r Release) NeedsPreUpgrade() bool { return r.Version == "v0.1.0" }
 
-// Export writes paths of a commit, or all of its files, to a directory.
+// Export writes the given paths of a commit, or all of its files, to a directory.
 func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {
 	archive := filepath.Join(dir, "export.tar")
 	defer os.Remove(archive)

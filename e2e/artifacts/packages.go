@@ -29,7 +29,7 @@ func (b *Builder) EnsurePackages(ctx context.Context, names ...string) error {
 	}
 	b.Say("installing Debian packages: %s", strings.Join(missing, " "))
 	env := []string{"DEBIAN_FRONTEND=noninteractive"}
-	// Another apt may be at work: wait for it rather than fail.
+	// Wait for the dpkg lock instead of failing, in case another apt is running.
 	const lock = "DPkg::Lock::Timeout=600"
 	if _, err := run(ctx, "", env, "apt-get", "update", "-q", "-o", lock); err != nil {
 		return fmt.Errorf("install packages: %w", err)

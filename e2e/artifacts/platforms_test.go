@@ -16,8 +16,9 @@ import (
 	"testing"
 )
 
-// TestOtherPlatforms type-checks programs for other machines than most tests run on, and the declarations of all that
-// they import, from source: nothing is compiled or linked, which would take minutes for each platform.
+// TestProgramsTypeCheckOnOtherPlatforms type-checks the programs, and the declarations of their imports, for platforms
+// that the other tests do not run on. It works from source, because compiling and linking would take minutes per
+// platform.
 func TestOtherPlatforms(t *testing.T) {
 	root, err := RepoRoot()
 	if err != nil {
@@ -43,7 +44,7 @@ func TestOtherPlatforms(t *testing.T) {
 	}
 }
 
-// listed is a package as `go list -json` describes it.
+// listedPackage is a package as `go list -json` describes it.
 type listed struct {
 	ImportPath, Dir string
 	GoFiles         []string
@@ -52,7 +53,7 @@ type listed struct {
 	Module          *struct{ GoVersion string }
 }
 
-// typeCheck checks the packages of a list in which each comes after those that it imports.
+// typeCheck type-checks the packages in the output of `go list -deps -json`, which lists dependencies first.
 func typeCheck(list, architecture string) error {
 	checked := map[string]*types.Package{"unsafe": types.Unsafe}
 	for d := json.NewDecoder(strings.NewReader(list)); ; {
@@ -94,7 +95,8 @@ func (p listed) check(checked map[string]*types.Package, architecture string) (*
 	return config.Check(p.ImportPath, set, files, nil)
 }
 
-// importer finds packages among those already checked; names maps an import's path to that of the package meant.
+// checkedImporter resolves imports among the packages that were already checked. importMap maps vendored import paths
+// to package paths.
 type importer struct {
 	names   map[string]string
 	checked map[string]*types.Package

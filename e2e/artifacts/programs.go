@@ -12,25 +12,27 @@ import (
 	"strings"
 )
 
-// program is one binary that the Go client builds.
+// programSpec describes how to build one binary with the go command.
 type program struct {
-	module   string   // module@version that is built in its own folder; "" for a package of this repository
-	local    string   // folder below e2e, when module is ""
-	pkg      string   // package to build, relative to the module or the local folder
-	tags     string   // build tags
-	ldflags  string   // besides -s -w
-	test     bool     // a test binary
+	module   string // module@version to build in its own directory; empty to build in localDir
+	local    string // directory under e2e, if module is empty
+	pkg      string // package to build, relative to the module or to localDir
+	tags     string
+	ldflags  string   // in addition to -s -w
+	test     bool     // build a test binary
 	cgo      bool     // needs the C toolchain
-	inputs   []string // further folders below e2e that it is made of
-	joined   []string // files below e2e that join the package of a module, see join
-	without  []string // packages that the module's main.go imports only to register them, and that are left out
+	inputs   []string // additional directories under e2e that are part of the cache key
+	joined   []string // files under e2e that are added to the module's main package; see patchModule
+	without  []string // blank imports to remove from the module's main.go
 	packages []string // Debian packages that the build needs
 }
 
-// clampingRunc is runc with runc-clamp in itself. It takes the place of both where runc is built, not downloaded.
+// clampingRunc is runc with runc-clamp compiled in. It replaces both programs when runc is built rather than
+// downloaded.
 const clampingRunc = "clamping-runc"
 
-// KubernetesCommands are the names by which the one Kubernetes binary is called; a release has a binary for each.
+// KubernetesCommands returns the names of the Kubernetes programs. A local build is one multi-call binary, whereas a
+// release has a binary for each.
 func KubernetesCommands() []string {
 	return []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubelet", "kubeadm", "kubectl"}
 }
@@ -82,20 +84,21 @@ func programs() map[string]program {
 		"loopback":                {module: plugins, pkg: "./plugins/main/loopback"},
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
 		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
-		"flanneld":                {module: FlannelModule, pkg: ".", without: []string{"backend/udp", "backend/tencentvpc"}}, // need cgo and a cloud SDK
-		"host-local":              {module: plugins, pkg: "./plugins/ipam/host-local"},
-		"portmap":                 {module: plugins, pkg: "./plugins/meta/portmap"},
-		"bandwidth":               {module: plugins, pkg: "./plugins/meta/bandwidth"},
-		"crictl":                  {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
-		"kind":                    {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
-		"runc-clamp":              {local: "cmd/runc-clamp", pkg: "."},
-		"webload":                 {local: "cmd/webload", pkg: "."},
-		"flows":                   {local: "cmd/flows", pkg: "."},
-		"node":                    {local: "cmd/node", pkg: ".", inputs: []string{"node"}},
+		// these backends need cgo and a cloud SDK
+		"flanneld":   {module: FlannelModule, pkg: ".", without: []string{"backend/udp", "backend/tencentvpc"}},
+		"host-local": {module: plugins, pkg: "./plugins/ipam/host-local"},
+		"portmap":    {module: plugins, pkg: "./plugins/meta/portmap"},
+		"bandwidth":  {module: plugins, pkg: "./plugins/meta/bandwidth"},
+		"crictl":     {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
+		"kind":       {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
+		"runc-clamp": {local: "cmd/runc-clamp", pkg: "."},
+		"webload":    {local: "cmd/webload", pkg: "."},
+		"flows":      {local: "cmd/flows", pkg: "."},
+		"node":       {local: "cmd/node", pkg: ".", inputs: []string{"node"}},
 	}
 }
 
-// Program returns the path of a built program, building it if the cache does not hold it.
+// Program returns the path of a program, building it if it is not cached.
 func (b *Builder) Program(ctx context.Context, name string) (string, error) {
 	unlock, err := b.lock()
 	if err != nil {
@@ -192,8 +195,9 @@ func (b *Builder) compile(ctx context.Context, p program, out string) error {
 	return err
 }
 
-// join copies a module and files of this one into a folder: the Go client's overlays cannot add to a module. One of the files
-// has the function main, and the module's is called upstream. It also removes the imports that the program does without.
+// patchModule copies a module to a directory and modifies it there, because the go command's overlays cannot add files
+// to a module. It removes p.omitImports and adds p.extraFiles. One of the added files defines main, so the module's own
+// main is renamed to upstream.
 func (b *Builder) join(to, module string, p program) error {
 	if err := os.CopyFS(to, os.DirFS(module)); err != nil {
 		return err
@@ -228,7 +232,7 @@ func (b *Builder) join(to, module string, p program) error {
 	return nil
 }
 
-// ModuleDir downloads module@version and returns its folder in the module cache.
+// ModuleDir downloads module@version and returns its directory in the module cache.
 func ModuleDir(ctx context.Context, module string) (string, error) {
 	out, err := run(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
 	if err != nil {
@@ -241,7 +245,8 @@ func ModuleDir(ctx context.Context, module string) (string, error) {
 	return m.Dir, nil
 }
 
-// pause is upstream's C program: a Go one would cost a megabyte of memory per pod.
+// buildPause compiles upstream's pause program, which is written in C. A Go version would cost a megabyte of memory per
+// pod.
 func (b *Builder) pause(ctx context.Context) (string, error) {
 	return b.cached("pause", hash("pause", pauseVersion, KubernetesVersion), func(out string) error {
 		if err := b.EnsurePackages(ctx, "gcc", "libc6-dev"); err != nil {

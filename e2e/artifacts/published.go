@@ -2,8 +2,8 @@ package artifacts
 
 import "github.com/kithnet/kith/e2e/released"
 
-// published are the files that the projects themselves have released of the versions in versions.go, with the
-// checksums that they publish beside them (Kubernetes: in its changelog).
+// upstreamReleases returns the projects' own release files for the versions in versions.go, with their published
+// checksums. Kubernetes publishes its checksums in its changelog.
 func published() []released.File {
 	const github = "https://github.com/"
 	return []released.File{

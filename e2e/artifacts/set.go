@@ -11,33 +11,34 @@ import (
 	"github.com/kithnet/kith/e2e/released"
 )
 
-// Set is a folder with all that a quick cluster runs: bin (programs), cni (reference CNI plugins),
-// images (archives every node imports).
+// Set is a directory with everything that a test cluster runs: programs in bin, the reference CNI plugins in cni, and
+// the archives that every node imports in images.
 type Set struct{ Dir string }
 
-// Bin is the folder of programs, or the path of one.
+// Bin returns the directory of programs, or the path of the named program.
 func (s Set) Bin(name ...string) string {
 	return filepath.Join(append([]string{s.Dir, "bin"}, name...)...)
 }
 
-// CNI is the folder of the reference CNI plugins.
+// CNI returns the directory of the reference CNI plugins.
 func (s Set) CNI() string { return filepath.Join(s.Dir, "cni") }
 
-// Images is the folder of image archives.
+// Images returns the directory of image archives.
 func (s Set) Images() string { return filepath.Join(s.Dir, "images") }
 
-// Purpose says what a cluster is for, and thereby what it needs.
+// Purpose selects which artifacts a Set contains.
 type Purpose string
 
 const (
-	Tests Purpose = "tests" // all that the suites use, built here
-	Demo  Purpose = "demo"  // what the demo shows; released programs are downloaded if that is possible
+	Tests Purpose = "tests" // everything that the test suites use, built from source
+	Demo  Purpose = "demo"  // only what the demo needs; release binaries are downloaded if possible
 )
 
-// DownloadsEnv is the environment variable that, set to "off", has the demo's programs built, too.
+// DownloadsEnv is the environment variable that, when set to "off", builds the demo's programs instead of downloading
+// them.
 const DownloadsEnv = "KITH_DOWNLOADS"
 
-// contents are the names of what lies in the folders of a Set.
+// contents returns the names of the artifacts in each directory of a Set.
 func (p Purpose) contents() (bin, cni, images []string) {
 	bin = append([]string{"node", "runc-clamp", "runc", "containerd", "containerd-shim-runc-v2", "ctr", "etcd"}, KubernetesCommands()...)
 	images = []string{"pause", "coredns", "busybox"}
@@ -49,7 +50,7 @@ func (p Purpose) contents() (bin, cni, images []string) {
 	return bin, cni, images
 }
 
-// Cluster makes what the quick cluster needs.
+// Cluster builds or downloads the artifacts of a test cluster, and returns them as a Set.
 func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
 	if err := b.EnsurePackages(ctx, NodePackages()...); err != nil {
 		return Set{}, err
@@ -81,7 +82,7 @@ func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
 	return b.assemble(paths)
 }
 
-// assemble links the files into one folder, named by what it holds.
+// assembleSet hard-links the files into a directory whose name is a hash of their paths.
 func (b *Builder) assemble(paths map[string]string) (Set, error) {
 	set := Set{Dir: filepath.Join(b.Cache, "sets", hash(fmt.Sprint(paths)))}
 	for name, path := range paths {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Tool returns the path of a release tool. It installs a pinned version from conda-forge into the cache once, or uses the PATH
-// on a machine without micromamba.
+// Tool returns the path of a release tool. It installs a pinned version from conda-forge into the cache once, or uses
+// the PATH on a machine without micromamba.
 func (b *Builder) Tool(ctx context.Context, name string) (string, error) {
 	spec, ok := map[string]string{
 		"actionlint": "actionlint=1.7.12", "crane": "crane=0.21.6", "goreleaser": "goreleaser=2.11.2",

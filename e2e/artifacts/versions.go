@@ -1,6 +1,6 @@
 package artifacts
 
-// The versions that are known to fit together.
+// Component versions that are known to work together.
 const (
 	KubernetesVersion = "v1.36.3"
 	etcdVersion       = "v3.6.8"
@@ -16,12 +16,12 @@ const (
 	// FlannelModule is the plugin that the migration tests start from.
 	FlannelModule = "github.com/flannel-io/flannel@v0.28.11"
 
-	// What package peers compares Kith with.
+	// Versions of the policy engines that package peers compares with Kith.
 	KubeNetworkPoliciesVersion = "v0.8.0"
 	KubeRouterVersion          = "v2.1.0"
 )
 
-// Names under which the cluster knows its images.
+// Names of the images in the cluster.
 const (
 	PauseImage       = "registry.k8s.io/pause:" + pauseVersion
 	CoreDNSImage     = "registry.k8s.io/coredns/coredns:" + corednsVersion
