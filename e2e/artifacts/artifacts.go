@@ -97,19 +97,19 @@ func (b *Builder) lock() (func(), error) {
 }
 
 // cachePath returns the path of a finished artifact.
-func (b *Builder) file(name, key string) string {
+func (b *Builder) cachePath(name, key string) string {
 	return filepath.Join(b.Cache, "artifacts", name+"-"+key, name)
 }
 
-func (b *Builder) has(name, key string) bool {
-	_, err := os.Stat(b.file(name, key))
+func (b *Builder) isCached(name, key string) bool {
+	_, err := os.Stat(b.cachePath(name, key))
 	return err == nil
 }
 
 // buildCached returns the path of an artifact, and calls build to create it if it is not cached.
-func (b *Builder) cached(name, key string, make func(out string) error) (string, error) {
-	out := b.file(name, key)
-	if b.has(name, key) {
+func (b *Builder) buildCached(name, key string, build func(out string) error) (string, error) {
+	out := b.cachePath(name, key)
+	if b.isCached(name, key) {
 		return out, nil
 	}
 	dir := filepath.Dir(out)
@@ -117,20 +117,20 @@ func (b *Builder) cached(name, key string, make func(out string) error) (string,
 		return "", fmt.Errorf("part %s: %w", name, err)
 	}
 	b.Say("building %s", name)
-	began := time.Now()
+	start := time.Now()
 	tmp := filepath.Join(dir, "."+name)
-	if err := make(tmp); err != nil {
+	if err := build(tmp); err != nil {
 		return "", fmt.Errorf("build %s: %w", name, err)
 	}
 	if err := os.Rename(tmp, out); err != nil {
 		return "", fmt.Errorf("part %s: %w", name, err)
 	}
-	b.Say("built %s in %.0fs", name, time.Since(began).Seconds())
+	b.Say("built %s in %.0fs", name, time.Since(start).Seconds())
 	return out, nil
 }
 
 // cacheKey hashes the inputs together with the Go version and the architecture.
-func hash(inputs ...string) string {
+func cacheKey(inputs ...string) string {
 	h := sha256.New()
 	for _, s := range append(inputs, runtime.Version(), runtime.GOARCH) {
 		fmt.Fprintf(h, "%d:%s,", len(s), s)
@@ -149,11 +149,11 @@ func hashTree(dir string) (string, error) {
 		inputs = append(inputs, path[len(dir):], string(content))
 		return err
 	})
-	return hash(inputs...), err
+	return cacheKey(inputs...), err
 }
 
 // runCommand runs a command and returns its standard output. On failure, the error includes all its output.
-func run(ctx context.Context, dir string, env []string, args ...string) (string, error) {
+func runCommand(ctx context.Context, dir string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	// Less frequent garbage collection saves the Go compiler a tenth of its CPU time.
 	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)

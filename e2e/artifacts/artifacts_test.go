@@ -19,13 +19,13 @@ import (
 
 // TestChecksumMismatchFallsBackToBuild checks that a program is downloaded if it matches its pinned checksum, and built
 // from source otherwise.
-func TestReleasedOrBuilt(t *testing.T) {
+func TestChecksumMismatchFallsBackToBuild(t *testing.T) {
 	const content, program = "released", "runc-clamp"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(content)) }))
 	defer server.Close()
 	for pinned, wantReleased := range map[string]bool{content: true, "another": false} {
-		var said strings.Builder
-		b := &Builder{Cache: t.TempDir(), Module: "..", Progress: &said, start: time.Now()}
+		var progress strings.Builder
+		b := &Builder{Cache: t.TempDir(), Module: "..", Progress: &progress, start: time.Now()}
 		sum := sha256.Sum256([]byte(pinned))
 		b.released = released.New(filepath.Join(b.Cache, "released"), []released.File{
 			{URL: server.URL, Sums: map[string]string{runtime.GOARCH: hex.EncodeToString(sum[:])}, Programs: []string{program}},
@@ -38,19 +38,19 @@ func TestReleasedOrBuilt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if (string(got) == content) != wantReleased || strings.Contains(said.String(), "built from source") == wantReleased {
-			t.Errorf("pinned %q: got %.20q and said:\n%s", pinned, got, &said)
+		if (string(got) == content) != wantReleased || strings.Contains(progress.String(), "built from source") == wantReleased {
+			t.Errorf("pinned %q: got %.20q and said:\n%s", pinned, got, &progress)
 		}
 	}
 }
 
 // TestDownloadedKubernetesNeedsNoBuild checks that nothing is built when the release has a binary for each Kubernetes
 // command.
-func TestReleasedKubernetes(t *testing.T) {
+func TestDownloadedKubernetesNeedsNoBuild(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))
 	defer server.Close()
-	var said strings.Builder
-	b := &Builder{Cache: t.TempDir(), Module: "..", Progress: &said, start: time.Now()}
+	var progress strings.Builder
+	b := &Builder{Cache: t.TempDir(), Module: "..", Progress: &progress, start: time.Now()}
 	var files []released.File
 	for _, name := range KubernetesCommands() {
 		sum := sha256.Sum256([]byte("/" + name))
@@ -66,14 +66,14 @@ func TestReleasedKubernetes(t *testing.T) {
 			t.Errorf("%s is %q, %v", name, got, err)
 		}
 	}
-	if strings.Contains(said.String(), "building") {
-		t.Errorf("said:\n%s", &said)
+	if strings.Contains(progress.String(), "building") {
+		t.Errorf("said:\n%s", &progress)
 	}
 }
 
-func TestPublishedSums(t *testing.T) {
+func TestDemoProgramsHavePinnedChecksums(t *testing.T) {
 	programs := []string{}
-	for _, f := range published() {
+	for _, f := range upstreamReleases() {
 		programs = append(programs, f.Programs...)
 		for _, arch := range []string{"amd64", "arm64"} {
 			if !regexp.MustCompile(`^([0-9a-f]{64}|[0-9a-f]{128})$`).MatchString(f.Sums[arch]) {
@@ -91,7 +91,7 @@ func TestPublishedSums(t *testing.T) {
 
 // TestGoModMatchesPinnedVersions checks that programs built from source have the same version as their downloaded
 // releases.
-func TestModulesAreOfTheVersions(t *testing.T) {
+func TestGoModMatchesPinnedVersions(t *testing.T) {
 	content, err := os.ReadFile("../go.mod")
 	if err != nil {
 		t.Fatal(err)

@@ -21,10 +21,10 @@ func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	defer unlock()
-	return b.image(ctx, name)
+	return b.imageLocked(ctx, name)
 }
 
-func (b *Builder) image(ctx context.Context, name string) (string, error) {
+func (b *Builder) imageLocked(ctx context.Context, name string) (string, error) {
 	describe, ok := map[string]func(context.Context) (image.Image, error){
 		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage,
 		"busybox": b.busyboxImage, "flows": b.flowsImage, "conformance": b.conformanceImage, "kubernetes": b.kubernetesImage, "etcd": b.etcdImage,
@@ -37,44 +37,44 @@ func (b *Builder) image(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("image %s: %w", name, err)
 	}
-	return b.cached(name+".tar", hash(fmt.Sprintf("%+v", img)), func(out string) error { return image.Write(out, img) })
+	return b.buildCached(name+".tar", cacheKey(fmt.Sprintf("%+v", img)), func(out string) error { return image.Write(out, img) })
 }
 
 func (b *Builder) pauseImage(ctx context.Context) (image.Image, error) {
-	pause, err := b.program(ctx, "pause")
+	pause, err := b.programLocked(ctx, "pause")
 	return image.Image{Names: []string{PauseImage}, Entrypoint: []string{"/pause"}, User: "65535:65535",
 		Files: []image.File{{Path: "/pause", Source: pause}}}, err
 }
 
 func (b *Builder) corednsImage(ctx context.Context) (image.Image, error) {
-	coredns, err := b.program(ctx, "coredns")
+	coredns, err := b.programLocked(ctx, "coredns")
 	return image.Image{Names: []string{CoreDNSImage}, Entrypoint: []string{"/coredns"},
 		Files: []image.File{{Path: "/coredns", Source: coredns}}}, err
 }
 
 func (b *Builder) etcdImage(ctx context.Context) (image.Image, error) {
-	etcd, err := b.program(ctx, "etcd")
+	etcd, err := b.programLocked(ctx, "etcd")
 	return image.Image{Names: []string{"registry.k8s.io/etcd:" + etcdVersion[1:] + "-0"}, Files: []image.File{
 		{Path: "/usr/local/bin/etcd", Source: etcd}, {Path: "/var/lib/etcd", Dir: true}}}, err
 }
 
 func (b *Builder) busyboxImage(ctx context.Context) (image.Image, error) {
-	files, err := b.shell(ctx)
+	files, err := b.userlandFiles(ctx)
 	return image.Image{Names: []string{BusyboxImage}, Cmd: []string{"sh"}, Files: files}, err
 }
 
 func (b *Builder) flowsImage(ctx context.Context) (image.Image, error) {
-	flows, err := b.program(ctx, "flows")
+	flows, err := b.programLocked(ctx, "flows")
 	return image.Image{Names: []string{FlowsImage}, Entrypoint: []string{"/flows"},
 		Files: []image.File{{Path: "/flows", Source: flows}}}, err
 }
 
 func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {
-	binary, err := b.program(ctx, "kubernetes")
+	binary, err := b.programLocked(ctx, "kubernetes")
 	if err != nil {
 		return image.Image{}, err
 	}
-	files, err := b.shell(ctx, "nft", "conntrack")
+	files, err := b.userlandFiles(ctx, "nft", "conntrack")
 	files = append(files, image.File{Path: "/usr/local/bin/kubernetes", Source: binary}, image.File{Path: "/run", Dir: true})
 	var names []string
 	for _, c := range KubernetesCommands()[:4] {
@@ -85,7 +85,7 @@ func (b *Builder) kubernetesImage(ctx context.Context) (image.Image, error) {
 }
 
 func (b *Builder) netpolImage(ctx context.Context) (image.Image, error) {
-	netpol, err := b.program(ctx, "netpol")
+	netpol, err := b.programLocked(ctx, "netpol")
 	return image.Image{Names: []string{KubeNetworkPoliciesImage}, Cmd: []string{"/bin/netpol"},
 		Files: []image.File{{Path: "/bin/netpol", Source: netpol}}}, err
 }
@@ -95,19 +95,19 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	if err := b.EnsurePackages(ctx, "ipset"); err != nil {
 		return image.Image{}, err
 	}
-	router, err := b.program(ctx, "kube-router")
-	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: besideUsr("/kube-router", router)}, err
+	router, err := b.programLocked(ctx, "kube-router")
+	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: programWithUsrMount("/kube-router", router)}, err
 }
 
 // flannelImage contains only flanneld. Its container mounts the node's /usr, for iptables and the C library.
 func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
-	flanneld, err := b.program(ctx, "flanneld")
-	return image.Image{Names: []string{FlannelImage}, Files: besideUsr("/opt/bin/flanneld", flanneld)}, err
+	flanneld, err := b.programLocked(ctx, "flanneld")
+	return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
 }
 
 // programWithUsrMount returns the image files for one program, a mount point /usr, and the usual symbolic links into
 // /usr.
-func besideUsr(path, source string) []image.File {
+func programWithUsrMount(path, source string) []image.File {
 	files := []image.File{{Path: path, Source: source}, {Path: "/usr", Dir: true}}
 	for _, dir := range []string{"/bin", "/sbin", "/lib", "/lib64"} {
 		files = append(files, image.File{Path: dir, Link: "usr" + dir})
@@ -118,15 +118,15 @@ func besideUsr(path, source string) []image.File {
 // agnhostImage has the name and contents of upstream's image, because the upstream specs depend on both. cmd/agnhost
 // wraps upstream's program.
 func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
-	agnhost, err := b.program(ctx, "agnhost")
+	agnhost, err := b.programLocked(ctx, "agnhost")
 	if err != nil {
 		return image.Image{}, err
 	}
-	front, err := b.program(ctx, "agnhost-front")
+	front, err := b.programLocked(ctx, "agnhost-front")
 	if err != nil {
 		return image.Image{}, err
 	}
-	files, err := b.shell(ctx, "curl", "ss", "nc", "dig", "nslookup")
+	files, err := b.userlandFiles(ctx, "curl", "ss", "nc", "dig", "nslookup")
 	if err != nil {
 		return image.Image{}, err
 	}
@@ -159,7 +159,7 @@ func (b *Builder) conformanceImage(ctx context.Context) (image.Image, error) {
 
 // userlandFiles returns the files of a small userland with the given programs. /bin/sh is dash, because busybox's shell
 // prefers its applets to programs in PATH, and its nc applet lacks UDP.
-func (b *Builder) shell(ctx context.Context, programs ...string) ([]image.File, error) {
+func (b *Builder) userlandFiles(ctx context.Context, programs ...string) ([]image.File, error) {
 	if err := b.EnsurePackages(ctx, NodePackages()...); err != nil {
 		return nil, err
 	}

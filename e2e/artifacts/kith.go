@@ -114,7 +114,7 @@ func buildTag(ctx context.Context, root string) (string, error) {
 	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
 		format += "{{range ." + field + "}}{{slice $.Dir (len $.Module.Dir)}}/{{.}}\n{{end}}"
 	}
-	list, err := run(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux"}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
+	list, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux"}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
 	if err != nil {
 		return "", fmt.Errorf("list the image's sources: %w", err)
 	}
@@ -176,7 +176,7 @@ func kithImage(ctx context.Context, root, version, architecture string) (image.I
 		}
 	}
 	build := []string{"go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", bin}
-	if _, err := run(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}, append(build, packages...)...); err != nil {
+	if _, err := runCommand(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}, append(build, packages...)...); err != nil {
 		return image.Image{}, fmt.Errorf("build the programs for %s: %w", architecture, err)
 	}
 	img := image.Image{Entrypoint: []string{"/kith-agent"}}

@@ -37,10 +37,10 @@ func (r Release) NeedsPreUpgrade() bool { return r.Version == "v0.1.0" }
 func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {
 	archive := filepath.Join(dir, "export.tar")
 	defer os.Remove(archive)
-	if _, err := run(ctx, filepath.Dir(b.Module), nil, append([]string{"git", "archive", "-o", archive, commit}, paths...)...); err != nil {
+	if _, err := runCommand(ctx, filepath.Dir(b.Module), nil, append([]string{"git", "archive", "-o", archive, commit}, paths...)...); err != nil {
 		return fmt.Errorf("export commit %s, which needs the full Git history (git fetch --unshallow): %w", commit, err)
 	}
-	_, err := run(ctx, dir, nil, "tar", "-xf", archive)
+	_, err := runCommand(ctx, dir, nil, "tar", "-xf", archive)
 	return err
 }
 
@@ -51,7 +51,7 @@ func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
 		return "", err
 	}
 	defer unlock()
-	return b.cached("kith-"+r.Commit+".tar", hash(r.Commit, r.Version, r.Modules), func(out string) error {
+	return b.buildCached("kith-"+r.Commit+".tar", cacheKey(r.Commit, r.Version, r.Modules), func(out string) error {
 		root, err := os.MkdirTemp("", "kith-release-")
 		if err != nil {
 			return err

@@ -31,11 +31,11 @@ func (b *Builder) EnsurePackages(ctx context.Context, names ...string) error {
 	env := []string{"DEBIAN_FRONTEND=noninteractive"}
 	// Wait for the dpkg lock instead of failing, in case another apt is running.
 	const lock = "DPkg::Lock::Timeout=600"
-	if _, err := run(ctx, "", env, "apt-get", "update", "-q", "-o", lock); err != nil {
+	if _, err := runCommand(ctx, "", env, "apt-get", "update", "-q", "-o", lock); err != nil {
 		return fmt.Errorf("install packages: %w", err)
 	}
 	install := append([]string{"apt-get", "install", "-q", "-y", "-o", lock, "--no-install-recommends"}, missing...)
-	if _, err := run(ctx, "", env, install...); err != nil {
+	if _, err := runCommand(ctx, "", env, install...); err != nil {
 		return fmt.Errorf("install packages: %w", err)
 	}
 	return nil

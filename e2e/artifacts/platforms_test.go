@@ -19,7 +19,7 @@ import (
 // TestProgramsTypeCheckOnOtherPlatforms type-checks the programs, and the declarations of their imports, for platforms
 // that the other tests do not run on. It works from source, because compiling and linking would take minutes per
 // platform.
-func TestOtherPlatforms(t *testing.T) {
+func TestProgramsTypeCheckOnOtherPlatforms(t *testing.T) {
 	root, err := RepoRoot()
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestOtherPlatforms(t *testing.T) {
 }
 
 // listedPackage is a package as `go list -json` describes it.
-type listed struct {
+type listedPackage struct {
 	ImportPath, Dir string
 	GoFiles         []string
 	ImportMap       map[string]string
@@ -57,7 +57,7 @@ type listed struct {
 func typeCheck(list, architecture string) error {
 	checked := map[string]*types.Package{"unsafe": types.Unsafe}
 	for d := json.NewDecoder(strings.NewReader(list)); ; {
-		var p listed
+		var p listedPackage
 		if err := d.Decode(&p); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
@@ -74,7 +74,7 @@ func typeCheck(list, architecture string) error {
 	}
 }
 
-func (p listed) check(checked map[string]*types.Package, architecture string) (*types.Package, error) {
+func (p listedPackage) check(checked map[string]*types.Package, architecture string) (*types.Package, error) {
 	set := token.NewFileSet()
 	var files []*ast.File
 	for _, name := range p.GoFiles {
@@ -85,7 +85,7 @@ func (p listed) check(checked map[string]*types.Package, architecture string) (*
 		files = append(files, f)
 	}
 	config := types.Config{
-		Importer:         importer{p.ImportMap, checked},
+		Importer:         checkedImporter{p.ImportMap, checked},
 		Sizes:            types.SizesFor("gc", architecture),
 		IgnoreFuncBodies: !strings.HasPrefix(p.ImportPath, "github.com/kithnet/kith/"),
 	}
@@ -97,13 +97,13 @@ func (p listed) check(checked map[string]*types.Package, architecture string) (*
 
 // checkedImporter resolves imports among the packages that were already checked. importMap maps vendored import paths
 // to package paths.
-type importer struct {
-	names   map[string]string
-	checked map[string]*types.Package
+type checkedImporter struct {
+	importMap map[string]string
+	checked   map[string]*types.Package
 }
 
-func (i importer) Import(path string) (*types.Package, error) {
-	if name, ok := i.names[path]; ok {
+func (i checkedImporter) Import(path string) (*types.Package, error) {
+	if name, ok := i.importMap[path]; ok {
 		path = name
 	}
 	if pkg := i.checked[path]; pkg != nil {

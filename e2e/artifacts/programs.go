@@ -13,18 +13,18 @@ import (
 )
 
 // programSpec describes how to build one binary with the go command.
-type program struct {
-	module   string // module@version to build in its own directory; empty to build in localDir
-	local    string // directory under e2e, if module is empty
-	pkg      string // package to build, relative to the module or to localDir
-	tags     string
-	ldflags  string   // in addition to -s -w
-	test     bool     // build a test binary
-	cgo      bool     // needs the C toolchain
-	inputs   []string // additional directories under e2e that are part of the cache key
-	joined   []string // files under e2e that are added to the module's main package; see patchModule
-	without  []string // blank imports to remove from the module's main.go
-	packages []string // Debian packages that the build needs
+type programSpec struct {
+	module         string // module@version to build in its own directory; empty to build in localDir
+	localDir       string // directory under e2e, if module is empty
+	pkg            string // package to build, relative to the module or to localDir
+	tags           string
+	ldflags        string   // in addition to -s -w
+	test           bool     // build a test binary
+	cgo            bool     // needs the C toolchain
+	inputDirs      []string // additional directories under e2e that are part of the cache key
+	extraFiles     []string // files under e2e that are added to the module's main package; see patchModule
+	omitImports    []string // blank imports to remove from the module's main.go
+	debianPackages []string // Debian packages that the build needs
 }
 
 // clampingRunc is runc with runc-clamp compiled in. It replaces both programs when runc is built rather than
@@ -51,7 +51,7 @@ func kubernetesLDFlags() string {
 	return strings.Join(flags, " ")
 }
 
-func programs() map[string]program {
+func programSpecs() map[string]programSpec {
 	const (
 		containerd = "github.com/containerd/containerd/v2@" + containerdVersion
 		plugins    = "github.com/containernetworking/plugins@" + pluginsVersion
@@ -59,42 +59,42 @@ func programs() map[string]program {
 		version    = "-X github.com/containerd/containerd/v2/version.Version=" + containerdVersion
 	)
 	k8s := kubernetesLDFlags()
-	runc := program{module: "github.com/opencontainers/runc@" + runcVersion, pkg: ".", tags: "seccomp", cgo: true,
-		ldflags: "-X main.version=" + runcVersion, packages: []string{"gcc", "libc6-dev", "libseccomp-dev", "pkg-config"}}
+	runc := programSpec{module: "github.com/opencontainers/runc@" + runcVersion, pkg: ".", tags: "seccomp", cgo: true,
+		ldflags: "-X main.version=" + runcVersion, debianPackages: []string{"gcc", "libc6-dev", "libseccomp-dev", "pkg-config"}}
 	clamping := runc
-	clamping.tags, clamping.inputs = "seccomp inside", []string{"cmd/runc-clamp"}
-	clamping.joined = []string{"cmd/runc-clamp/clamp.go", "cmd/runc-clamp/inside.go", "cmd/runc-clamp/process.go"}
-	return map[string]program{
-		"kubernetes":              {local: "upstream/kubernetes", pkg: ".", tags: "upstream", ldflags: k8s},
-		"kubectl":                 {local: "upstream/kubernetes", pkg: "k8s.io/kubernetes/cmd/kubectl", ldflags: k8s},
-		"agnhost":                 {local: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
-		"netpol.test":             {local: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
-		"cnp.test":                {local: "upstream/cnp", pkg: ".", tags: "upstream", test: true},
-		"agnhost-front":           {local: "cmd/agnhost", pkg: "."},
-		"ginkgo":                  {local: "upstream/netpol", pkg: "github.com/onsi/ginkgo/v2/ginkgo"},
-		"coredns":                 {local: "upstream/coredns", pkg: ".", tags: "upstream"},
-		"etcd":                    {local: "upstream/etcd", pkg: ".", tags: "upstream"},
+	clamping.tags, clamping.inputDirs = "seccomp inside", []string{"cmd/runc-clamp"}
+	clamping.extraFiles = []string{"cmd/runc-clamp/clamp.go", "cmd/runc-clamp/inside.go", "cmd/runc-clamp/process.go"}
+	return map[string]programSpec{
+		"kubernetes":              {localDir: "upstream/kubernetes", pkg: ".", tags: "upstream", ldflags: k8s},
+		"kubectl":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/cmd/kubectl", ldflags: k8s},
+		"agnhost":                 {localDir: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
+		"netpol.test":             {localDir: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
+		"cnp.test":                {localDir: "upstream/cnp", pkg: ".", tags: "upstream", test: true},
+		"agnhost-front":           {localDir: "cmd/agnhost", pkg: "."},
+		"ginkgo":                  {localDir: "upstream/netpol", pkg: "github.com/onsi/ginkgo/v2/ginkgo"},
+		"coredns":                 {localDir: "upstream/coredns", pkg: ".", tags: "upstream"},
+		"etcd":                    {localDir: "upstream/etcd", pkg: ".", tags: "upstream"},
 		"containerd":              {module: containerd, pkg: "./cmd/containerd", tags: slim, ldflags: version},
 		"containerd-shim-runc-v2": {module: containerd, pkg: "./cmd/containerd-shim-runc-v2", tags: slim, ldflags: version},
 		"ctr":                     {module: containerd, pkg: "./cmd/ctr", tags: slim, ldflags: version},
-		"netpol":                  {local: "peers/agents", pkg: "sigs.k8s.io/kube-network-policies/cmd"},
-		"kube-router":             {local: "peers/agents", pkg: "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router"},
+		"netpol":                  {localDir: "peers/agents", pkg: "sigs.k8s.io/kube-network-policies/cmd"},
+		"kube-router":             {localDir: "peers/agents", pkg: "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router"},
 		"runc":                    runc,
 		clampingRunc:              clamping,
 		"loopback":                {module: plugins, pkg: "./plugins/main/loopback"},
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
 		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
 		// these backends need cgo and a cloud SDK
-		"flanneld":   {module: FlannelModule, pkg: ".", without: []string{"backend/udp", "backend/tencentvpc"}},
+		"flanneld":   {module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}},
 		"host-local": {module: plugins, pkg: "./plugins/ipam/host-local"},
 		"portmap":    {module: plugins, pkg: "./plugins/meta/portmap"},
 		"bandwidth":  {module: plugins, pkg: "./plugins/meta/bandwidth"},
 		"crictl":     {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
 		"kind":       {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
-		"runc-clamp": {local: "cmd/runc-clamp", pkg: "."},
-		"webload":    {local: "cmd/webload", pkg: "."},
-		"flows":      {local: "cmd/flows", pkg: "."},
-		"node":       {local: "cmd/node", pkg: ".", inputs: []string{"node"}},
+		"runc-clamp": {localDir: "cmd/runc-clamp", pkg: "."},
+		"webload":    {localDir: "cmd/webload", pkg: "."},
+		"flows":      {localDir: "cmd/flows", pkg: "."},
+		"node":       {localDir: "cmd/node", pkg: ".", inputDirs: []string{"node"}},
 	}
 }
 
@@ -105,12 +105,12 @@ func (b *Builder) Program(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	defer unlock()
-	return b.program(ctx, name)
+	return b.programLocked(ctx, name)
 }
 
-func (b *Builder) program(ctx context.Context, name string) (string, error) {
+func (b *Builder) programLocked(ctx context.Context, name string) (string, error) {
 	if name == "pause" {
-		return b.pause(ctx)
+		return b.buildPause(ctx)
 	}
 	part := name
 	// Tests run kubectl thousands of times, and it starts much faster without the servers' packages.
@@ -120,7 +120,7 @@ func (b *Builder) program(ctx context.Context, name string) (string, error) {
 	if (name == "runc-clamp" || name == "runc") && b.released == nil {
 		part = clampingRunc
 	}
-	p, ok := programs()[part]
+	p, ok := programSpecs()[part]
 	if !ok {
 		return "", fmt.Errorf("no artifact is called %q", name)
 	}
@@ -128,22 +128,22 @@ func (b *Builder) program(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("artifact %s: %w", part, err)
 	}
-	if b.released != nil && !b.has(part, key) {
+	if b.released != nil && !b.isCached(part, key) {
 		if path := b.released.Program(ctx, name); path != "" {
 			return path, nil
 		}
 	}
-	return b.cached(part, key, func(out string) error { return b.compile(ctx, p, out) })
+	return b.buildCached(part, key, func(out string) error { return b.compile(ctx, p, out) })
 }
 
-func (b *Builder) programKey(name string, p program) (string, error) {
+func (b *Builder) programKey(name string, p programSpec) (string, error) {
 	inputs := []string{name, p.module, p.pkg, p.tags, p.ldflags, fmt.Sprint(p.cgo, p.test)}
-	inputs = append(inputs, p.without...)
-	folders := p.inputs
+	inputs = append(inputs, p.omitImports...)
+	dirs := p.inputDirs
 	if p.module == "" {
-		folders = append([]string{p.local}, folders...)
+		dirs = append([]string{p.localDir}, dirs...)
 	}
-	for _, dir := range folders {
+	for _, dir := range dirs {
 		tree, err := hashTree(filepath.Join(b.Module, dir))
 		if err != nil {
 			return "", err
@@ -157,27 +157,27 @@ func (b *Builder) programKey(name string, p program) (string, error) {
 		}
 		inputs = append(inputs, string(versions))
 	}
-	return hash(inputs...), nil
+	return cacheKey(inputs...), nil
 }
 
-func (b *Builder) compile(ctx context.Context, p program, out string) error {
-	if err := b.EnsurePackages(ctx, p.packages...); err != nil {
+func (b *Builder) compile(ctx context.Context, p programSpec, out string) error {
+	if err := b.EnsurePackages(ctx, p.debianPackages...); err != nil {
 		return err
 	}
-	dir := filepath.Join(b.Module, p.local)
+	dir := filepath.Join(b.Module, p.localDir)
 	if p.module != "" {
 		var err error
 		if dir, err = ModuleDir(ctx, p.module); err != nil {
 			return err
 		}
 	}
-	if len(p.joined)+len(p.without) > 0 {
+	if len(p.extraFiles)+len(p.omitImports) > 0 {
 		joined, err := os.MkdirTemp("", "kith-joined-")
 		if err != nil {
 			return err
 		}
 		defer os.RemoveAll(joined)
-		if err := b.join(joined, dir, p); err != nil {
+		if err := b.patchModule(joined, dir, p); err != nil {
 			return err
 		}
 		dir = joined
@@ -191,14 +191,14 @@ func (b *Builder) compile(ctx context.Context, p program, out string) error {
 	if p.cgo {
 		cgo = "CGO_ENABLED=1"
 	}
-	_, err := run(ctx, dir, []string{cgo}, args...)
+	_, err := runCommand(ctx, dir, []string{cgo}, args...)
 	return err
 }
 
 // patchModule copies a module to a directory and modifies it there, because the go command's overlays cannot add files
 // to a module. It removes p.omitImports and adds p.extraFiles. One of the added files defines main, so the module's own
 // main is renamed to upstream.
-func (b *Builder) join(to, module string, p program) error {
+func (b *Builder) patchModule(to, module string, p programSpec) error {
 	if err := os.CopyFS(to, os.DirFS(module)); err != nil {
 		return err
 	}
@@ -207,10 +207,10 @@ func (b *Builder) join(to, module string, p program) error {
 	if err != nil {
 		return err
 	}
-	for _, pkg := range p.without {
+	for _, pkg := range p.omitImports {
 		content = regexp.MustCompile(`(?m)^\t_ ".*/`+regexp.QuoteMeta(pkg)+`"\n`).ReplaceAll(content, nil)
 	}
-	if len(p.joined) == 0 {
+	if len(p.extraFiles) == 0 {
 		return os.WriteFile(own, content, 0o644)
 	}
 	renamed := bytes.Replace(content, []byte("\nfunc main() {"), []byte("\nfunc upstream() {"), 1)
@@ -220,7 +220,7 @@ func (b *Builder) join(to, module string, p program) error {
 	if err := os.WriteFile(own, renamed, 0o644); err != nil {
 		return err
 	}
-	for _, f := range p.joined {
+	for _, f := range p.extraFiles {
 		content, err := os.ReadFile(filepath.Join(b.Module, f))
 		if err != nil {
 			return err
@@ -234,7 +234,7 @@ func (b *Builder) join(to, module string, p program) error {
 
 // ModuleDir downloads module@version and returns its directory in the module cache.
 func ModuleDir(ctx context.Context, module string) (string, error) {
-	out, err := run(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
+	out, err := runCommand(ctx, os.TempDir(), nil, "go", "mod", "download", "-json", module)
 	if err != nil {
 		return "", fmt.Errorf("download %s: %w", module, err)
 	}
@@ -247,8 +247,8 @@ func ModuleDir(ctx context.Context, module string) (string, error) {
 
 // buildPause compiles upstream's pause program, which is written in C. A Go version would cost a megabyte of memory per
 // pod.
-func (b *Builder) pause(ctx context.Context) (string, error) {
-	return b.cached("pause", hash("pause", pauseVersion, KubernetesVersion), func(out string) error {
+func (b *Builder) buildPause(ctx context.Context) (string, error) {
+	return b.buildCached("pause", cacheKey("pause", pauseVersion, KubernetesVersion), func(out string) error {
 		if err := b.EnsurePackages(ctx, "gcc", "libc6-dev"); err != nil {
 			return err
 		}
@@ -257,7 +257,7 @@ func (b *Builder) pause(ctx context.Context) (string, error) {
 			return err
 		}
 		source := filepath.Join(dir, "build", "pause", "linux", "pause.c")
-		_, err = run(ctx, dir, nil, "gcc", "-Os", "-s", "-static", "-DVERSION="+pauseVersion, "-o", out, source)
+		_, err = runCommand(ctx, dir, nil, "gcc", "-Os", "-s", "-static", "-DVERSION="+pauseVersion, "-o", out, source)
 		return err
 	})
 }

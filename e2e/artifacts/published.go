@@ -4,7 +4,7 @@ import "github.com/kithnet/kith/e2e/released"
 
 // upstreamReleases returns the projects' own release files for the versions in versions.go, with their published
 // checksums. Kubernetes publishes its checksums in its changelog.
-func published() []released.File {
+func upstreamReleases() []released.File {
 	const github = "https://github.com/"
 	return []released.File{
 		{

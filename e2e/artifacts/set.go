@@ -62,38 +62,38 @@ func (b *Builder) Cluster(ctx context.Context, purpose Purpose) (Set, error) {
 	defer unlock()
 	if purpose == Demo && os.Getenv(DownloadsEnv) != "off" {
 		downloading := *b
-		downloading.released = released.New(filepath.Join(b.Cache, "released"), published(), b.Say)
+		downloading.released = released.New(filepath.Join(b.Cache, "released"), upstreamReleases(), b.Say)
 		b = &downloading
 	}
 	paths := map[string]string{}
 	bin, cni, images := purpose.contents()
-	for _, folder := range []struct {
+	for _, dir := range []struct {
 		name, suffix string
 		files        []string
 		make         func(context.Context, string) (string, error)
-	}{{"bin", "", bin, b.program}, {"cni", "", cni, b.program}, {"images", ".tar", images, b.image}} {
-		for _, file := range folder.files {
-			path := filepath.Join(folder.name, file+folder.suffix)
-			if paths[path], err = folder.make(ctx, file); err != nil {
+	}{{"bin", "", bin, b.programLocked}, {"cni", "", cni, b.programLocked}, {"images", ".tar", images, b.imageLocked}} {
+		for _, file := range dir.files {
+			path := filepath.Join(dir.name, file+dir.suffix)
+			if paths[path], err = dir.make(ctx, file); err != nil {
 				return Set{}, err
 			}
 		}
 	}
-	return b.assemble(paths)
+	return b.assembleSet(paths)
 }
 
 // assembleSet hard-links the files into a directory whose name is a hash of their paths.
-func (b *Builder) assemble(paths map[string]string) (Set, error) {
-	set := Set{Dir: filepath.Join(b.Cache, "sets", hash(fmt.Sprint(paths)))}
+func (b *Builder) assembleSet(paths map[string]string) (Set, error) {
+	set := Set{Dir: filepath.Join(b.Cache, "sets", cacheKey(fmt.Sprint(paths)))}
 	for name, path := range paths {
-		if err := link(path, filepath.Join(set.Dir, name)); err != nil {
+		if err := hardLink(path, filepath.Join(set.Dir, name)); err != nil {
 			return Set{}, fmt.Errorf("assemble parts: %w", err)
 		}
 	}
 	return set, nil
 }
 
-func link(from, to string) error {
+func hardLink(from, to string) error {
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}

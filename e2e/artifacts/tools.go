@@ -34,7 +34,7 @@ func (b *Builder) Tool(ctx context.Context, name string) (string, error) {
 	if err := os.RemoveAll(prefix); err != nil {
 		return "", err
 	}
-	if _, err := run(ctx, "", nil, "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec); err != nil {
+	if _, err := runCommand(ctx, "", nil, "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec); err != nil {
 		return "", err
 	}
 	return program, os.WriteFile(complete, nil, 0o644)
