@@ -1,9 +1,9 @@
-// Package basics checks what any cluster owes its pods: they reach each other, services, names and
-// the outside, and the outside and the node reach them.
+// Package basics checks basic pod networking: pods reach each other, Services, DNS and an external host, and are
+// reachable from that host and from their nodes.
 //
-// Input: a Cluster, of any kind, with a working pod network and no policies. Output: one subtest for
-// each check, over each address family that pods have. Invariants: what it makes lies in one
-// namespace, which it removes. Out of scope: policy, the mesh itself.
+// It works on any kind of Cluster with a pod network and no policies, and runs one subtest per check, over each IP
+// family that pods have. All its objects are in one namespace, which it deletes afterward. It does not test policy or
+// the mesh itself.
 package basics
 
 import (
@@ -17,18 +17,18 @@ import (
 	"time"
 )
 
-// Cluster is how the checks reach a cluster and a host outside of it.
+// Cluster gives the checks access to a cluster and to an external host.
 type Cluster interface {
 	// Kubectl runs kubectl as administrator.
 	Kubectl(ctx context.Context, args ...string) (string, error)
 	// Apply applies manifests.
 	Apply(ctx context.Context, manifests string) error
-	// OutsideRun runs a command on a host outside the cluster that reaches the nodes, has curl, and
-	// serves `agnhost netexec` on port 8080.
+	// OutsideRun runs a command on the external host. That host must reach the nodes, have curl, and serve `agnhost
+	// netexec` on port 8080.
 	OutsideRun(ctx context.Context, args ...string) (string, error)
-	// OutsideAddresses are that host's addresses.
+	// OutsideAddresses returns the external host's IPs.
 	OutsideAddresses() []netip.Addr
-	// Kubeconfig is the path of the administrator's.
+	// Kubeconfig returns the path of the administrator's kubeconfig.
 	Kubeconfig() string
 }
 
@@ -38,32 +38,33 @@ const (
 	hostPort  = "18080"
 )
 
-// pod is what the checks know of a pod.
+// podInfo is a pod's name, node and IPs.
 type pod struct {
 	name, node string
 	addresses  []netip.Addr
 }
 
-// suite is a cluster with the pods of the checks in it.
+// suite is a cluster with the test pods deployed.
 type suite struct {
 	Cluster
-	kith     string                  // the program
-	nodes    map[string][]netip.Addr // InternalIPs
-	web      []pod                   // one on each node
-	single   pod                     // another pod, alone behind its service
-	host     []pod                   // host network, one on each node
+	kith     string                  // path of the kith CLI
+	nodes    map[string][]netip.Addr // InternalIPs by node name
+	web      []pod                   // one per node
+	single   pod                     // the only backend of its Service
+	host     []pod                   // one per node
 	services map[string][]netip.Addr
 }
 
-// Run makes the pods, runs all checks and removes what it made. What `kith test` checks, that program does here.
+// Run creates the test pods, runs all checks and deletes the pods. It uses `kith test` for the checks that the CLI
+// covers.
 func Run(t *testing.T, c Cluster, kith string) { (&suite{Cluster: c, kith: kith}).run(t, "") }
 
-// Services does the same with the checks of what kube-proxy does.
+// Services is like Run, but runs only the checks that depend on kube-proxy.
 func Services(t *testing.T, c Cluster, kith string) {
 	(&suite{Cluster: c, kith: kith}).run(t, "KithTestServices NodePort HostPort DNS NodeAndPod")
 }
 
-// run runs the checks of these names; none: all.
+// run runs the checks named in the space-separated list only, or all of them if it is empty.
 func (s *suite) run(t *testing.T, only string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
@@ -130,8 +131,8 @@ func (s *suite) prepare(ctx context.Context) error {
 	return s.readNodesAndServices(ctx)
 }
 
-// makeNamespace returns when the namespace has what pods in it need: without, the API server refuses those that nobody
-// makes again.
+// makeNamespace creates the namespace and waits for its default service account. Without it, the API server rejects
+// pods, and no controller recreates a bare pod.
 func (s *suite) makeNamespace(ctx context.Context) error {
 	if err := s.Apply(ctx, namespaceManifest); err != nil {
 		return err
@@ -144,7 +145,7 @@ func (s *suite) makeNamespace(ctx context.Context) error {
 	}
 }
 
-// object is the part of Kubernetes objects that the checks read.
+// kubeObject is the part of a Pod, Node or Service that the checks read.
 type object struct {
 	Metadata struct{ Name string }
 	Spec     struct {
@@ -203,7 +204,7 @@ func (s *suite) readNodesAndServices(ctx context.Context) error {
 	s.services = map[string][]netip.Addr{}
 	for _, v := range services {
 		for _, ip := range v.Spec.ClusterIPs {
-			// A headless service has none.
+			// A headless Service has no ClusterIP.
 			if a, err := netip.ParseAddr(ip); err == nil {
 				s.services[v.Metadata.Name] = append(s.services[v.Metadata.Name], a)
 			}
@@ -212,12 +213,12 @@ func (s *suite) readNodesAndServices(ctx context.Context) error {
 	return nil
 }
 
-// in runs a shell script in a pod.
+// runInPod runs a shell script in a pod.
 func (s *suite) in(ctx context.Context, p pod, script string) (string, error) {
 	return s.Kubectl(ctx, "-n", namespace, "exec", p.name, "--", "sh", "-c", script)
 }
 
-// url is the address of a path served at an address and port.
+// httpURL returns the URL of a path on the given IP and port.
 func url(a netip.Addr, port, path string) string {
 	host := a.String()
 	if a.Is6() {

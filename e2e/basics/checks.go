@@ -29,7 +29,7 @@ func (s *suite) everyNodeReady(ctx context.Context, t *testing.T) {
 	}
 }
 
-// families: every pod has one address of each family that services have.
+// checkIPFamilies checks that every pod has one IP of each family that Services have.
 func (s *suite) families(_ context.Context, t *testing.T) {
 	count := func(addrs []netip.Addr) (v4, v6 int) {
 		for _, a := range addrs {
@@ -49,7 +49,8 @@ func (s *suite) families(_ context.Context, t *testing.T) {
 	}
 }
 
-// probes: the ready pods have passed theirs; a pod that fails its own is restarted.
+// checkProbes checks that a pod that fails its liveness probe is restarted. The other pods are ready, so their probes
+// have passed.
 func (s *suite) probes(ctx context.Context, t *testing.T) {
 	var restarts string
 	for range 150 {
@@ -82,14 +83,14 @@ func (s *suite) logs(ctx context.Context, t *testing.T) {
 	}
 }
 
-// exchange is a question that pods ask about pods.
+// podProbe is a command that each source pod runs against each destination pod, and a check of its output.
 type exchange struct {
 	from, to []pod
-	ask      func(to netip.Addr) string // the command
+	ask      func(to netip.Addr) string // returns the shell command for a destination IP
 	want     func(from, to pod, line string) bool
 }
 
-// each asks every pod about every address of the others, one script for each pod.
+// runProbe runs the probe from every source pod to every IP of every destination pod, with one exec per source.
 func (s *suite) each(ctx context.Context, t *testing.T, x exchange) {
 	for _, from := range x.from {
 		var script []string
@@ -169,7 +170,7 @@ func (s *suite) dns(ctx context.Context, t *testing.T) {
 	}
 }
 
-// podToOutside: the outside host has no route to pods, and sees the address of the pod's node.
+// checkPodToOutside checks that the external host, which has no route to pods, sees the IP of the pod's node.
 func (s *suite) podToOutside(ctx context.Context, t *testing.T) {
 	for _, p := range s.web {
 		for _, a := range s.OutsideAddresses() {
@@ -185,7 +186,7 @@ func (s *suite) podToOutside(ctx context.Context, t *testing.T) {
 	}
 }
 
-// nodeAndPod: each node reaches each pod, and each pod each node.
+// checkNodeAndPod checks that each node reaches each pod, and that each pod reaches each node.
 func (s *suite) nodeAndPod(ctx context.Context, t *testing.T) {
 	s.each(ctx, t, exchange{from: s.host, to: s.web,
 		ask:  func(a netip.Addr) string { return curl + url(a, "8080", "/hostname") },

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Found is what `kith test -o json` says.
+// Found is the result that `kith test -o json` prints.
 type Found struct {
 	Nodes   []string
 	Results []struct {
@@ -26,11 +26,12 @@ type Found struct {
 // RequestTimeout replaces the CLI's default of 10 s, which an exec can exceed when several clusters share two CPUs.
 const RequestTimeout = "--request-timeout=60s"
 
-// KithTest runs `kith test`, and returns its exit code and what it found.
+// KithTest runs `kith test`, and returns its exit code and results.
 func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (code int, found Found, err error) {
 	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"test", "-o", "json", RequestTimeout}, args)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig)
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, time.Minute // it removes its pods
+	// on SIGTERM, it deletes its pods
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, time.Minute
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -40,7 +41,7 @@ func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (
 	return cmd.ProcessState.ExitCode(), found, nil
 }
 
-// kithTest: it passes, and has run every check for which the cluster has addresses.
+// checkKithTest checks that `kith test` passes, and that it runs every check for which the cluster has IPs.
 func (s *suite) kithTest(ctx context.Context, t *testing.T) { s.connected(ctx, t, 15) }
 
 func (s *suite) kithTestServices(ctx context.Context, t *testing.T) {
