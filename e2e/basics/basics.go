@@ -39,7 +39,7 @@ const (
 )
 
 // podInfo is a pod's name, node and IPs.
-type pod struct {
+type podInfo struct {
 	name, node string
 	addresses  []netip.Addr
 }
@@ -47,21 +47,21 @@ type pod struct {
 // suite is a cluster with the test pods deployed.
 type suite struct {
 	Cluster
-	kith     string                  // path of the kith CLI
-	nodes    map[string][]netip.Addr // InternalIPs by node name
-	web      []pod                   // one per node
-	single   pod                     // the only backend of its Service
-	host     []pod                   // one per node
-	services map[string][]netip.Addr
+	kithPath        string                  // path of the kith CLI
+	nodeIPs         map[string][]netip.Addr // InternalIPs by node name
+	webPods         []podInfo               // one per node
+	singlePod       podInfo                 // the only backend of its Service
+	hostNetworkPods []podInfo               // one per node
+	clusterIPs      map[string][]netip.Addr
 }
 
 // Run creates the test pods, runs all checks and deletes the pods. It uses `kith test` for the checks that the CLI
 // covers.
-func Run(t *testing.T, c Cluster, kith string) { (&suite{Cluster: c, kith: kith}).run(t, "") }
+func Run(t *testing.T, c Cluster, kith string) { (&suite{Cluster: c, kithPath: kith}).run(t, "") }
 
 // Services is like Run, but runs only the checks that depend on kube-proxy.
 func Services(t *testing.T, c Cluster, kith string) {
-	(&suite{Cluster: c, kith: kith}).run(t, "KithTestServices NodePort HostPort DNS NodeAndPod")
+	(&suite{Cluster: c, kithPath: kith}).run(t, "KithTestServices NodePort HostPort DNS NodeAndPod")
 }
 
 // run runs the checks named in the space-separated list only, or all of them if it is empty.
@@ -73,7 +73,7 @@ func (s *suite) run(t *testing.T, only string) {
 			t.Errorf("clean up: %v", err)
 		}
 	})
-	if err := s.prepare(ctx); err != nil {
+	if err := s.deployPods(ctx); err != nil {
 		events, _ := s.Kubectl(context.Background(), "-n", namespace, "get", "pods,events", "-o", "wide")
 		t.Fatalf("prepare: %v\n%s", err, events)
 	}
@@ -81,19 +81,19 @@ func (s *suite) run(t *testing.T, only string) {
 		name string
 		run  func(context.Context, *testing.T)
 	}{
-		{"EveryNodeReady", s.everyNodeReady},
-		{"Families", s.families},
-		{"Probes", s.probes},
-		{"Exec", s.exec},
-		{"Logs", s.logs},
-		{"KithTest", s.kithTest},
-		{"PodToPodPing", s.podToPodPing},
-		{"NodePort", s.nodePort},
-		{"HostPort", s.hostPort},
-		{"DNS", s.dns},
-		{"PodToOutsideMasqueraded", s.podToOutside},
-		{"NodeAndPod", s.nodeAndPod},
-		{"KithTestServices", s.kithTestServices},
+		{"EveryNodeReady", s.checkNodesReady},
+		{"Families", s.checkIPFamilies},
+		{"Probes", s.checkProbes},
+		{"Exec", s.checkExec},
+		{"Logs", s.checkLogs},
+		{"KithTest", s.checkKithTest},
+		{"PodToPodPing", s.checkPodToPodPing},
+		{"NodePort", s.checkNodePort},
+		{"HostPort", s.checkHostPort},
+		{"DNS", s.checkDNS},
+		{"PodToOutsideMasqueraded", s.checkPodToOutside},
+		{"NodeAndPod", s.checkNodeAndPod},
+		{"KithTestServices", s.checkKithTestServices},
 	} {
 		if only == "" && check.name != "KithTestServices" || slices.Contains(strings.Fields(only), check.name) {
 			t.Run(check.name, func(t *testing.T) { check.run(ctx, t) })
@@ -101,7 +101,7 @@ func (s *suite) run(t *testing.T, only string) {
 	}
 }
 
-func (s *suite) prepare(ctx context.Context) error {
+func (s *suite) deployPods(ctx context.Context) error {
 	if err := s.makeNamespace(ctx); err != nil {
 		return err
 	}
@@ -114,20 +114,20 @@ func (s *suite) prepare(ctx context.Context) error {
 		}
 	}
 	var err error
-	if s.web, err = s.pods(ctx, "app=web"); err != nil {
+	if s.webPods, err = s.runningPods(ctx, "app=web"); err != nil {
 		return err
 	}
-	if s.host, err = s.pods(ctx, "app=host"); err != nil {
+	if s.hostNetworkPods, err = s.runningPods(ctx, "app=host"); err != nil {
 		return err
 	}
-	single, err := s.pods(ctx, "app=single")
+	single, err := s.runningPods(ctx, "app=single")
 	if err != nil {
 		return err
 	}
-	if len(single) != 1 || len(s.web) == 0 || len(s.host) != len(s.web) {
-		return fmt.Errorf("%d pods alone, %d web, %d host", len(single), len(s.web), len(s.host))
+	if len(single) != 1 || len(s.webPods) == 0 || len(s.hostNetworkPods) != len(s.webPods) {
+		return fmt.Errorf("%d pods alone, %d web, %d host", len(single), len(s.webPods), len(s.hostNetworkPods))
 	}
-	s.single = single[0]
+	s.singlePod = single[0]
 	return s.readNodesAndServices(ctx)
 }
 
@@ -137,16 +137,16 @@ func (s *suite) makeNamespace(ctx context.Context) error {
 	if err := s.Apply(ctx, namespaceManifest); err != nil {
 		return err
 	}
-	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		_, err := s.Kubectl(ctx, "-n", namespace, "get", "serviceaccount", "default")
-		if err == nil || time.Since(began) > 2*time.Minute {
+		if err == nil || time.Since(start) > 2*time.Minute {
 			return err
 		}
 	}
 }
 
 // kubeObject is the part of a Pod, Node or Service that the checks read.
-type object struct {
+type kubeObject struct {
 	Metadata struct{ Name string }
 	Spec     struct {
 		NodeName   string
@@ -159,23 +159,23 @@ type object struct {
 	}
 }
 
-func (s *suite) list(ctx context.Context, args ...string) ([]object, error) {
+func (s *suite) listObjects(ctx context.Context, args ...string) ([]kubeObject, error) {
 	out, err := s.Kubectl(ctx, append(append([]string{"get"}, args...), "-o", "json")...)
 	if err != nil {
 		return nil, err
 	}
-	var l struct{ Items []object }
+	var l struct{ Items []kubeObject }
 	if err := json.Unmarshal([]byte(out), &l); err != nil {
 		return nil, fmt.Errorf("kubectl get %s: %w", strings.Join(args, " "), err)
 	}
 	return l.Items, nil
 }
 
-func (s *suite) pods(ctx context.Context, selector string) ([]pod, error) {
-	items, err := s.list(ctx, "pods", "-n", namespace, "-l", selector, "--field-selector=status.phase=Running")
-	var pods []pod
+func (s *suite) runningPods(ctx context.Context, selector string) ([]podInfo, error) {
+	items, err := s.listObjects(ctx, "pods", "-n", namespace, "-l", selector, "--field-selector=status.phase=Running")
+	var pods []podInfo
 	for _, i := range items {
-		p := pod{name: i.Metadata.Name, node: i.Spec.NodeName}
+		p := podInfo{name: i.Metadata.Name, node: i.Spec.NodeName}
 		for _, a := range i.Status.PodIPs {
 			p.addresses = append(p.addresses, a.IP)
 		}
@@ -185,28 +185,28 @@ func (s *suite) pods(ctx context.Context, selector string) ([]pod, error) {
 }
 
 func (s *suite) readNodesAndServices(ctx context.Context) error {
-	nodes, err := s.list(ctx, "nodes")
+	nodes, err := s.listObjects(ctx, "nodes")
 	if err != nil {
 		return err
 	}
-	s.nodes = map[string][]netip.Addr{}
+	s.nodeIPs = map[string][]netip.Addr{}
 	for _, n := range nodes {
 		for _, a := range n.Status.Addresses {
 			if addr, err := netip.ParseAddr(a.Address); err == nil && a.Type == "InternalIP" {
-				s.nodes[n.Metadata.Name] = append(s.nodes[n.Metadata.Name], addr)
+				s.nodeIPs[n.Metadata.Name] = append(s.nodeIPs[n.Metadata.Name], addr)
 			}
 		}
 	}
-	services, err := s.list(ctx, "services", "-n", namespace)
+	services, err := s.listObjects(ctx, "services", "-n", namespace)
 	if err != nil {
 		return err
 	}
-	s.services = map[string][]netip.Addr{}
+	s.clusterIPs = map[string][]netip.Addr{}
 	for _, v := range services {
 		for _, ip := range v.Spec.ClusterIPs {
 			// A headless Service has no ClusterIP.
 			if a, err := netip.ParseAddr(ip); err == nil {
-				s.services[v.Metadata.Name] = append(s.services[v.Metadata.Name], a)
+				s.clusterIPs[v.Metadata.Name] = append(s.clusterIPs[v.Metadata.Name], a)
 			}
 		}
 	}
@@ -214,12 +214,12 @@ func (s *suite) readNodesAndServices(ctx context.Context) error {
 }
 
 // runInPod runs a shell script in a pod.
-func (s *suite) in(ctx context.Context, p pod, script string) (string, error) {
+func (s *suite) runInPod(ctx context.Context, p podInfo, script string) (string, error) {
 	return s.Kubectl(ctx, "-n", namespace, "exec", p.name, "--", "sh", "-c", script)
 }
 
 // httpURL returns the URL of a path on the given IP and port.
-func url(a netip.Addr, port, path string) string {
+func httpURL(a netip.Addr, port, path string) string {
 	host := a.String()
 	if a.Is6() {
 		host = "[" + host + "]"
@@ -227,4 +227,4 @@ func url(a netip.Addr, port, path string) string {
 	return "http://" + host + ":" + port + path
 }
 
-const curl = "curl -sS -m 30 "
+const curlPrefix = "curl -sS -m 30 "

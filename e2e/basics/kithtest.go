@@ -42,23 +42,23 @@ func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (
 }
 
 // checkKithTest checks that `kith test` passes, and that it runs every check for which the cluster has IPs.
-func (s *suite) kithTest(ctx context.Context, t *testing.T) { s.connected(ctx, t, 15) }
+func (s *suite) checkKithTest(ctx context.Context, t *testing.T) { s.requireKithTestPasses(ctx, t, 15) }
 
-func (s *suite) kithTestServices(ctx context.Context, t *testing.T) {
-	s.connected(ctx, t, 7, "--only=clusterip,hairpin,nodeport,hostport,dns")
+func (s *suite) checkKithTestServices(ctx context.Context, t *testing.T) {
+	s.requireKithTestPasses(ctx, t, 7, "--only=clusterip,hairpin,nodeport,hostport,dns")
 }
 
-func (s *suite) connected(ctx context.Context, t *testing.T, results int, args ...string) {
-	code, found, err := KithTest(ctx, s.kith, s.Kubeconfig(), append(args, "--patience=60s")...)
-	if code != 0 || err != nil || len(found.Nodes) != len(s.nodes) || len(found.Results) < results {
+func (s *suite) requireKithTestPasses(ctx context.Context, t *testing.T, minResults int, args ...string) {
+	code, found, err := KithTest(ctx, s.kithPath, s.Kubeconfig(), append(args, "--patience=60s")...)
+	if code != 0 || err != nil || len(found.Nodes) != len(s.nodeIPs) || len(found.Results) < minResults {
 		t.Errorf("code %d, %v: %+v", code, err, found)
 	}
 	absent := "pod → pod over IPv6"
-	if s.single.addresses[0].Is6() {
+	if s.singlePod.addresses[0].Is6() {
 		absent = "pod → pod over IPv4"
 	}
 	for _, r := range found.Results {
-		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.services["web"]) > 1 || r.Title != absent) {
+		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.clusterIPs["web"]) > 1 || r.Title != absent) {
 			t.Errorf("%+v", r)
 		}
 	}
