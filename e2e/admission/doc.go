@@ -1,5 +1,5 @@
-// Package admission has Kubernetes' own evaluation judge what the shipped admission policies let an agent do. It has no
-// other content.
+// Package admission tests what the shipped admission policies allow an agent to do, using Kubernetes' own CEL
+// evaluator. It contains only tests.
 //
-// Out of scope: that the API server asks these policies, and RBAC (TestAgentTokenHasLeastPrivilege of package e2e).
+// TestAgentTokenHasLeastPrivilege in package e2e covers RBAC, and that the API server enforces these policies.
 package admission

@@ -23,8 +23,9 @@ import (
 
 const notReady = "kith.network/agent-not-ready"
 
-// TestAgentsChangeOfTheirNode: an agent takes one taint away, and sets one condition to False. All else of a Node, also fields
-// that later versions of Kubernetes may have, stays as it is.
+// TestAgentMayOnlyClearItsTaintAndCondition checks that, besides its annotations, an agent may only remove its startup
+// taint and set NetworkUnavailable to False. Every other field of a Node is protected, including those that later
+// Kubernetes versions may add.
 func TestAgentsChangeOfTheirNode(t *testing.T) {
 	const (
 		spec, status = "", "status"
@@ -90,7 +91,8 @@ func TestAgentsChangeOfTheirNode(t *testing.T) {
 		{"all conditions away", status, func(n *corev1.Node) { n.Status.Conditions = nil }, condition},
 		{"address", status, func(n *corev1.Node) { n.Status.Addresses[0].Address = "192.0.2.9" }, nothing},
 		{"addresses away", status, func(n *corev1.Node) { n.Status.Addresses = nil }, nothing},
-		{"capacity", status, func(n *corev1.Node) { n.Status.Capacity = corev1.ResourceList{} }, ""}, // as empty as before
+		// empty before and after, so not a change
+		{"capacity", status, func(n *corev1.Node) { n.Status.Capacity = corev1.ResourceList{} }, ""},
 		{"kubelet's version", status, func(n *corev1.Node) { n.Status.NodeInfo.KubeletVersion = "v0" }, nothing},
 		{"a volume", status, func(n *corev1.Node) { n.Status.VolumesInUse = []corev1.UniqueVolumeName{"x"} }, nothing},
 		{"another subresource", "other", func(*corev1.Node) {}, "only patch Nodes that exist"},
@@ -107,7 +109,7 @@ func TestAgentsChangeOfTheirNode(t *testing.T) {
 	}
 }
 
-// node waits for its agent, and has what others say of it.
+// newUnreadyNode returns a Node that is waiting for its agent, and has taints and conditions from other controllers.
 func node() *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
@@ -122,7 +124,8 @@ func node() *corev1.Node {
 	}
 }
 
-// policy returns the verdicts of a shipped policy on what the agent of node n1 changes: why it denies that.
+// compilePolicy compiles a shipped admission policy. The returned function evaluates a change by the agent of node n1,
+// and returns the reasons for denying it.
 func policy(t *testing.T, name string) func(before, after *corev1.Node, subresource string) []string {
 	t.Helper()
 	p := shipped(t, name)
@@ -158,7 +161,7 @@ func policy(t *testing.T, name string) func(before, after *corev1.Node, subresou
 	}
 }
 
-// shipped reads a policy from the manifest.
+// readShippedPolicy reads an admission policy from deploy/kith.yaml.
 func shipped(t *testing.T, name string) admission1.ValidatingAdmissionPolicy {
 	t.Helper()
 	text, err := os.ReadFile("../../deploy/kith.yaml")
