@@ -21,12 +21,12 @@ import (
 	"k8s.io/apiserver/pkg/cel/environment"
 )
 
-const notReady = "kith.network/agent-not-ready"
+const notReadyTaint = "kith.network/agent-not-ready"
 
 // TestAgentMayOnlyClearItsTaintAndCondition checks that, besides its annotations, an agent may only remove its startup
 // taint and set NetworkUnavailable to False. Every other field of a Node is protected, including those that later
 // Kubernetes versions may add.
-func TestAgentsChangeOfTheirNode(t *testing.T) {
+func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 	const (
 		spec, status = "", "status"
 		nothing      = "only change a Node's annotations, startup taint"
@@ -48,24 +48,24 @@ func TestAgentsChangeOfTheirNode(t *testing.T) {
 			n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return slices.Contains(keys, t.Key) })
 		}
 	}
-	judge := policy(t, "kith-node")
+	evaluate := compilePolicy(t, "kith-node")
 	for _, tt := range []struct {
 		name        string
 		subresource string
 		change      func(*corev1.Node)
-		denied      string
+		wantDenial  string
 	}{
 		{"nothing", spec, func(*corev1.Node) {}, ""},
 		{"an annotation", spec, func(n *corev1.Node) { n.Annotations = map[string]string{"kith.network/claim": "x"} }, ""},
 		{"another's annotation", spec, func(n *corev1.Node) { n.Annotations = map[string]string{"example.com/x": "x"} }, "annotations kith.network/*"},
-		{"our taint away", spec, without(notReady), ""},
+		{"our taint away", spec, without(notReadyTaint), ""},
 		{"one of our taints away", spec, func(n *corev1.Node) { n.Spec.Taints = n.Spec.Taints[1:] }, taint},
 		{"another's taint away", spec, without("example.com/dedicated"), taint},
 		{"all taints away", spec, func(n *corev1.Node) { n.Spec.Taints = nil }, taint},
 		{"our taint with another effect", spec, func(n *corev1.Node) { n.Spec.Taints[0].Effect = corev1.TaintEffectPreferNoSchedule }, taint},
 		{"one more of our taint", spec, func(n *corev1.Node) { n.Spec.Taints = append(n.Spec.Taints, n.Spec.Taints[0]) }, taint},
 		{"a new taint", spec, func(n *corev1.Node) {
-			without(notReady)(n)
+			without(notReadyTaint)(n)
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: "example.com/x", Effect: corev1.TaintEffectNoExecute})
 		}, taint},
 		{"another value of a taint", spec, func(n *corev1.Node) { n.Spec.Taints[1].Value = "x" }, taint},
@@ -98,24 +98,24 @@ func TestAgentsChangeOfTheirNode(t *testing.T) {
 		{"another subresource", "other", func(*corev1.Node) {}, "only patch Nodes that exist"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			before := node()
+			before := newUnreadyNode()
 			after := before.DeepCopy()
 			tt.change(after)
-			got := judge(before, after, tt.subresource)
-			if tt.denied == "" && len(got) > 0 || tt.denied != "" && !strings.Contains(strings.Join(got, "\n"), tt.denied) {
-				t.Errorf("denied because of %q, want %q", got, tt.denied)
+			got := evaluate(before, after, tt.subresource)
+			if tt.wantDenial == "" && len(got) > 0 || tt.wantDenial != "" && !strings.Contains(strings.Join(got, "\n"), tt.wantDenial) {
+				t.Errorf("denied because of %q, want %q", got, tt.wantDenial)
 			}
 		})
 	}
 }
 
 // newUnreadyNode returns a Node that is waiting for its agent, and has taints and conditions from other controllers.
-func node() *corev1.Node {
+func newUnreadyNode() *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
 		Spec: corev1.NodeSpec{ProviderID: "cloud://1", PodCIDR: "10.1.0.0/24", PodCIDRs: []string{"10.1.0.0/24"}, Taints: []corev1.Taint{
-			{Key: notReady, Effect: corev1.TaintEffectNoExecute}, {Key: "example.com/dedicated", Effect: corev1.TaintEffectNoSchedule},
-			{Key: notReady, Effect: corev1.TaintEffectNoSchedule}}},
+			{Key: notReadyTaint, Effect: corev1.TaintEffectNoExecute}, {Key: "example.com/dedicated", Effect: corev1.TaintEffectNoSchedule},
+			{Key: notReadyTaint, Effect: corev1.TaintEffectNoSchedule}}},
 		Status: corev1.NodeStatus{
 			Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}},
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionFalse},
@@ -126,9 +126,9 @@ func node() *corev1.Node {
 
 // compilePolicy compiles a shipped admission policy. The returned function evaluates a change by the agent of node n1,
 // and returns the reasons for denying it.
-func policy(t *testing.T, name string) func(before, after *corev1.Node, subresource string) []string {
+func compilePolicy(t *testing.T, name string) func(before, after *corev1.Node, subresource string) []string {
 	t.Helper()
-	p := shipped(t, name)
+	p := readShippedPolicy(t, name)
 	compiler, err := cel.NewCompositedCompiler(environment.MustBaseEnvSet(environment.DefaultCompatibilityVersion()))
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func policy(t *testing.T, name string) func(before, after *corev1.Node, subresou
 }
 
 // readShippedPolicy reads an admission policy from deploy/kith.yaml.
-func shipped(t *testing.T, name string) admission1.ValidatingAdmissionPolicy {
+func readShippedPolicy(t *testing.T, name string) admission1.ValidatingAdmissionPolicy {
 	t.Helper()
 	text, err := os.ReadFile("../../deploy/kith.yaml")
 	if err != nil {
