@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// BenchmarkAdd is where the time of an ADD goes, step by step, as the agent's metrics have it. Pods start one after the other, in a
+// BenchmarkAdd reports the time of each step of a CNI ADD, from the agent's metrics. Pods start one at a time, in a
 // namespace with 1,000 policies.
 func BenchmarkAdd(b *testing.B) {
 	const pods = 20
@@ -30,7 +30,7 @@ func BenchmarkAdd(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// addSteps returns how many seconds all ADDs of a node have spent in each step.
+// addStepSeconds returns the total time that a node's ADDs have spent in each step.
 func (l *live) addSteps(node string) map[string]float64 {
 	l.Helper()
 	text, err := l.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")

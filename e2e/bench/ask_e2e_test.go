@@ -20,7 +20,7 @@ const (
 	askTimes = 11
 )
 
-// BenchmarkAsk is how long a person waits for kith why and for the last hundred records of kith flows: the whole commands, medians.
+// BenchmarkAsk reports the median wall time of kith why, and of kith flows for the last 100 records.
 func BenchmarkAsk(b *testing.B) {
 	c := &running{B: b, Cluster: openCluster(b)}
 	builder, err := artifacts.New(os.Stderr)

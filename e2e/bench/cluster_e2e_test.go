@@ -14,13 +14,13 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// running is a benchmark with its cluster.
+// benchCluster is a benchmark and the cluster that it runs on.
 type running struct {
 	*testing.B
 	*cluster.Cluster
 }
 
-// openCluster is the cluster that KITH_E2E_CLUSTER names, or one of its own.
+// openCluster opens the cluster that KITH_E2E_CLUSTER names, or starts one for the benchmark.
 func openCluster(b *testing.B) *cluster.Cluster {
 	b.Helper()
 	if os.Geteuid() != 0 {
@@ -58,7 +58,7 @@ func must(b *testing.B, what string, err error) {
 	}
 }
 
-// resident returns the RSS of a node's agent in kB.
+// agentRSS returns the resident set size of a node's agent in kB.
 func (c *running) resident(node string) int {
 	c.Helper()
 	pids, err := c.Processes(node, "kith-agent")

@@ -1,5 +1,5 @@
-// Package bench measures Kith on real clusters: benchmarks that need root and the build tag e2e. They use the cluster
-// that KITH_E2E_CLUSTER names and leave it as it was, or bring one up and take it down.
+// Package bench has benchmarks of Kith on real clusters. They need root and the build tag e2e. They use the cluster
+// that KITH_E2E_CLUSTER names and restore it afterward, or else start and stop their own.
 //
-// Out of scope: what needs no cluster. That is measured beside the code it measures.
+// Benchmarks that need no cluster are in the packages that they measure.
 package bench

@@ -29,11 +29,12 @@ const (
 	liveWait     = 20 * time.Second
 )
 
-// BenchmarkPolicyToLive is how long after the API server's answer to a new policy the last datagram passes that the
-// policy denies, on connections that are open, in a cluster with 1,000 policies; and after its deletion until the first
-// passes again. There are connections of UDP and of TCP, between pods of one node and between nodes; the slowest counts.
-// A TCP connection that was cut goes on when it may, after its sender's retransmission timeout: that time is the
-// sender's, and only UDP tells when the way was open.
+// BenchmarkPolicyToLive measures how quickly a policy change affects open connections, in a cluster with 1,000
+// policies. From the API server's response, "cut" is the time until the last newly denied datagram passes, and "open"
+// is the time until the first newly allowed one does.
+//
+// It uses UDP and TCP, within a node and between nodes, and reports the slowest. TCP is excluded from "open", because a
+// blocked TCP connection resumes only after its sender's retransmission timeout.
 func BenchmarkPolicyToLive(b *testing.B) {
 	l := newLive(b)
 	l.connect()
@@ -55,20 +56,20 @@ func BenchmarkPolicyToLive(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// live is a cluster with open connections to a pod.
+// policyBench is a cluster with many policies, and open connections to one pod.
 type live struct {
 	*testing.B
 	*cluster.Cluster
 	client kubernetes.Interface
 	lab    *window.Lab
-	flows  []*window.Flow // of datagrams
+	flows  []*window.Flow
 	tcp    []*window.Flow
 
 	mu   sync.Mutex
 	ends map[netip.Addr]*window.End
 }
 
-// newLive makes three pods, and the policies.
+// newPolicyBench creates three pods and the policies.
 func newLive(b *testing.B) *live {
 	b.Helper()
 	l := &live{B: b, Cluster: openCluster(b), ends: map[netip.Addr]*window.End{}}
@@ -99,7 +100,7 @@ func newLive(b *testing.B) *live {
 	return l
 }
 
-// connect opens the connections.
+// startFlows opens a UDP flow and a TCP connection to the receiver from each sender.
 func (l *live) connect() {
 	l.Helper()
 	receiver := l.end("receiver")
@@ -122,7 +123,7 @@ func (l *live) found(e *window.End) {
 	l.ends[e.Address] = e
 }
 
-// end waits for a pod.
+// awaitPod waits until a pod has an IP, and returns its network namespace.
 func (l *live) end(name string) *window.End {
 	l.Helper()
 	for began := time.Now(); time.Since(began) < 6*liveWait; time.Sleep(200 * time.Millisecond) {
@@ -154,7 +155,8 @@ spec:
 `, name, liveSpace, node, artifacts.PauseImage)
 }
 
-// livePolicy: each tenth selects the receiver too, so that all of them are in its rules.
+// numberedPolicy returns the i-th policy. Every tenth one selects the receiver, so that they contribute to its rules.
+// Policy 0 allows the measured flows.
 func livePolicy(i int) *networkingv1.NetworkPolicy {
 	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("p%d", i)}}
 	p.Spec.PodSelector.MatchLabels = map[string]string{"role": fmt.Sprintf("app%d", i)}
@@ -176,7 +178,7 @@ func from(roles ...string) []networkingv1.NetworkPolicyIngressRule {
 	return []networkingv1.NetworkPolicyIngressRule{{From: peers}}
 }
 
-// change has the one policy that allows the flows deny or allow them, and says how long it took.
+// measureChange updates policy 0 to deny or allow the flows, and returns the time until all flows reflect it.
 func (l *live) change(state expected) time.Duration {
 	l.Helper()
 	p := livePolicy(0)
@@ -204,7 +206,7 @@ func (l *live) change(state expected) time.Duration {
 	return slowest
 }
 
-// expected is what a policy makes of the flows.
+// flowVerdict is the effect of a policy on the flows.
 type expected string
 
 const (
@@ -212,7 +214,7 @@ const (
 	allowed expected = "allowed"
 )
 
-// opens returns when the first datagram arrived.
+// awaitFirstDelivery waits until a flow delivers a datagram, and returns its arrival time.
 func (l *live) opens(f *window.Flow) time.Time {
 	l.Helper()
 	for began := time.Now(); time.Since(began) < liveWait; time.Sleep(time.Millisecond) {
@@ -224,7 +226,8 @@ func (l *live) opens(f *window.Flow) time.Time {
 	return time.Time{}
 }
 
-// cut returns when the last datagram that passed after a change was sent; if none did, when the change was.
+// awaitLastDelivery waits until a flow stops. It returns when the last delivered datagram was sent, or the time of the
+// change if none was delivered after it.
 func (l *live) cut(f *window.Flow, change time.Time) time.Time {
 	l.Helper()
 	const quiet = 200 * time.Millisecond

@@ -18,22 +18,27 @@ const (
 	recordsSpace   = "records"
 	recordsRounds  = 5
 	recordsSeconds = 5
-	// ticks is what /proc counts processor time in, each second.
+	// clockTicksPerSecond is the unit of CPU times in /proc (USER_HZ).
 	ticks = 100
 )
 
-// recording is a cluster with two pods on one node, and a third that takes nothing from them.
+// recordsBench is a cluster with a client, a server and an isolated pod on one node.
 type recording struct {
 	*running
 	node, config string
 }
 
-// loaded is what one run gives: how much there was in a second, and what part of a processor the node's agent took.
+// loadResult is the result of one run: operations per second, and the fraction of a CPU that the node's agent used.
 type loaded struct{ perSecond, agent float64 }
 
-// BenchmarkRecords is what kith flows costs a node: how many connections a second a pod opens while they are recorded, of those
-// that it opens while nothing is, and the agent's part of a processor; how many packets a second an open connection carries, likewise; and the same of a flood of denied datagrams. Runs with and
-// without records take turns, because machines are noisy; each number is the median, and each part that of the rounds.
+// BenchmarkRecords measures the cost of flow recording on a node. It compares, with recording on and off:
+//   - the rate of new connections, and the agent's CPU use
+//   - the packet rate of an open connection
+//   - the rate of a flood of denied datagrams, and the agent's CPU use
+//   - the agent's memory
+//
+// Runs with and without recording alternate, because machines are noisy. Each figure is a median, and each ratio is the
+// median of the rounds' ratios.
 func BenchmarkRecords(b *testing.B) {
 	r := &recording{running: &running{B: b, Cluster: openCluster(b)}}
 	r.node = r.Members[0].Name
@@ -66,7 +71,7 @@ func BenchmarkRecords(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// part is how much there was with records, of that without them in the same round.
+// medianRatio returns the median, over the rounds, of the rate with recording divided by the rate without.
 func part(all map[string][]loaded) float64 {
 	var rounds []loaded
 	for i, on := range all["on"] {
@@ -75,7 +80,7 @@ func part(all map[string][]loaded) float64 {
 	return median(rounds).perSecond
 }
 
-// median takes each number's.
+// median returns the median of each field separately.
 func median(all []loaded) loaded {
 	var perSecond, agent []float64
 	for _, l := range all {
@@ -132,7 +137,8 @@ metadata: {name: server, namespace: records}
 spec: {podSelector: {matchLabels: {app: server}}, ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}]}
 `
 
-// configure gives the agents a configuration, and waits until they run with it. It is also called when the benchmark is over.
+// reconfigureAgents replaces the agents' configuration, restarts them, and waits until they are ready. It also runs
+// during cleanup, so it cannot use the benchmark's context.
 func (r *recording) configure(text string) {
 	r.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": text}})
@@ -147,7 +153,7 @@ func (r *recording) configure(text string) {
 	}
 }
 
-// load has the client load another pod.
+// runLoad runs a load generator in the client pod against another pod.
 func (r *recording) load(how, pod string) loaded {
 	r.Helper()
 	address, err := r.Kubectl(r.Context(), "-n", recordsSpace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
@@ -161,7 +167,7 @@ func (r *recording) load(how, pod string) loaded {
 	return loaded{said.PerSecond, float64(after-before) / ticks / recordsSeconds}
 }
 
-// worked is the agent's processor time until now, in ticks.
+// agentCPUTicks returns the CPU time that the agent has used so far.
 func (r *recording) worked() (sum int) {
 	r.Helper()
 	pids, err := r.Processes(r.node, "kith-agent")
