@@ -13,25 +13,25 @@ import (
 // namespace with 1,000 policies.
 func BenchmarkAdd(b *testing.B) {
 	const pods = 20
-	l := newLive(b)
+	l := newPolicyBench(b)
 	node := l.Members[1].Name
-	before, started := l.addSteps(node), 0
+	before, started := l.addStepSeconds(node), 0
 	for b.Loop() {
 		for range pods {
 			started++
 			name := fmt.Sprintf("new%d", started)
-			must(b, "make pod", l.Apply(b.Context(), livePod(name, node)))
-			l.end(name)
+			must(b, "make pod", l.Apply(b.Context(), pausePodYAML(name, node)))
+			l.awaitPod(name)
 		}
 	}
-	for step, seconds := range l.addSteps(node) {
+	for step, seconds := range l.addStepSeconds(node) {
 		b.ReportMetric(1000*(seconds-before[step])/float64(started), step+"_ms")
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
 // addStepSeconds returns the total time that a node's ADDs have spent in each step.
-func (l *live) addSteps(node string) map[string]float64 {
+func (l *policyBench) addStepSeconds(node string) map[string]float64 {
 	l.Helper()
 	text, err := l.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
 	must(l.B, "ask for metrics", err)

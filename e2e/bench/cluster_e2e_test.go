@@ -15,7 +15,7 @@ import (
 )
 
 // benchCluster is a benchmark and the cluster that it runs on.
-type running struct {
+type benchCluster struct {
 	*testing.B
 	*cluster.Cluster
 }
@@ -59,7 +59,7 @@ func must(b *testing.B, what string, err error) {
 }
 
 // agentRSS returns the resident set size of a node's agent in kB.
-func (c *running) resident(node string) int {
+func (c *benchCluster) agentRSS(node string) int {
 	c.Helper()
 	pids, err := c.Processes(node, "kith-agent")
 	must(c.B, "find agent", err)
@@ -74,7 +74,7 @@ func (c *running) resident(node string) int {
 	return kB
 }
 
-func (c *running) kubectl(args ...string) {
+func (c *benchCluster) kubectl(args ...string) {
 	c.Helper()
 	_, err := c.Kubectl(c.Context(), args...)
 	must(c.B, "use the cluster", err)

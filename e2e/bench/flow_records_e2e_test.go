@@ -15,21 +15,21 @@ import (
 )
 
 const (
-	recordsSpace   = "records"
-	recordsRounds  = 5
-	recordsSeconds = 5
+	recordsNamespace = "records"
+	recordsRounds    = 5
+	recordsSeconds   = 5
 	// clockTicksPerSecond is the unit of CPU times in /proc (USER_HZ).
-	ticks = 100
+	clockTicksPerSecond = 100
 )
 
 // recordsBench is a cluster with a client, a server and an isolated pod on one node.
-type recording struct {
-	*running
+type recordsBench struct {
+	*benchCluster
 	node, config string
 }
 
 // loadResult is the result of one run: operations per second, and the fraction of a CPU that the node's agent used.
-type loaded struct{ perSecond, agent float64 }
+type loadResult struct{ perSecond, agentCPU float64 }
 
 // BenchmarkRecords measures the cost of flow recording on a node. It compares, with recording on and off:
 //   - the rate of new connections, and the agent's CPU use
@@ -40,19 +40,19 @@ type loaded struct{ perSecond, agent float64 }
 // Runs with and without recording alternate, because machines are noisy. Each figure is a median, and each ratio is the
 // median of the rounds' ratios.
 func BenchmarkRecords(b *testing.B) {
-	r := &recording{running: &running{B: b, Cluster: openCluster(b)}}
+	r := &recordsBench{benchCluster: &benchCluster{B: b, Cluster: openCluster(b)}}
 	r.node = r.Members[0].Name
-	r.prepare()
+	r.deployPods()
 	modes := map[string]string{"off": "\nflows: {memoryMiB: off}\n", "on": "\nflows: {record: all}\n"}
 	for b.Loop() {
-		connections, packets, floods, memory := map[string][]loaded{}, map[string][]loaded{}, map[string][]loaded{}, map[string][]loaded{}
+		connections, packets, floods, memory := map[string][]loadResult{}, map[string][]loadResult{}, map[string][]loadResult{}, map[string][]loadResult{}
 		for range recordsRounds {
 			for mode, setting := range modes {
-				r.configure(r.config + setting)
-				connections[mode] = append(connections[mode], r.load("dial", "server"))
-				packets[mode] = append(packets[mode], r.load("flood", "server"))
-				floods[mode] = append(floods[mode], r.load("flood", "closed"))
-				memory[mode] = append(memory[mode], loaded{perSecond: float64(r.resident(r.node)) / 1024})
+				r.reconfigureAgents(r.config + setting)
+				connections[mode] = append(connections[mode], r.runLoad("dial", "server"))
+				packets[mode] = append(packets[mode], r.runLoad("flood", "server"))
+				floods[mode] = append(floods[mode], r.runLoad("flood", "closed"))
+				memory[mode] = append(memory[mode], loadResult{perSecond: float64(r.agentRSS(r.node)) / 1024})
 			}
 		}
 		for mode := range modes {
@@ -60,38 +60,38 @@ func BenchmarkRecords(b *testing.B) {
 		}
 		on, off := median(connections["on"]), median(connections["off"])
 		b.ReportMetric(on.perSecond, "connections/s")
-		b.ReportMetric(100*part(connections), "%_of_those_unrecorded")
-		b.ReportMetric(100*(on.agent-off.agent), "%_of_a_core_connections")
-		b.ReportMetric(100*part(packets), "%_of_packets_unrecorded")
+		b.ReportMetric(100*medianRatio(connections), "%_of_those_unrecorded")
+		b.ReportMetric(100*(on.agentCPU-off.agentCPU), "%_of_a_core_connections")
+		b.ReportMetric(100*medianRatio(packets), "%_of_packets_unrecorded")
 		on, off = median(floods["on"]), median(floods["off"])
 		b.ReportMetric(on.perSecond, "denied/s")
-		b.ReportMetric(100*(on.agent-off.agent), "%_of_a_core_denied")
+		b.ReportMetric(100*(on.agentCPU-off.agentCPU), "%_of_a_core_denied")
 		b.ReportMetric(median(memory["on"]).perSecond-median(memory["off"]).perSecond, "MB_more")
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
 // medianRatio returns the median, over the rounds, of the rate with recording divided by the rate without.
-func part(all map[string][]loaded) float64 {
-	var rounds []loaded
+func medianRatio(all map[string][]loadResult) float64 {
+	var rounds []loadResult
 	for i, on := range all["on"] {
-		rounds = append(rounds, loaded{perSecond: on.perSecond / all["off"][i].perSecond})
+		rounds = append(rounds, loadResult{perSecond: on.perSecond / all["off"][i].perSecond})
 	}
 	return median(rounds).perSecond
 }
 
 // median returns the median of each field separately.
-func median(all []loaded) loaded {
+func median(all []loadResult) loadResult {
 	var perSecond, agent []float64
 	for _, l := range all {
-		perSecond, agent = append(perSecond, l.perSecond), append(agent, l.agent)
+		perSecond, agent = append(perSecond, l.perSecond), append(agent, l.agentCPU)
 	}
 	slices.Sort(perSecond)
 	slices.Sort(agent)
-	return loaded{perSecond[len(all)/2], agent[len(all)/2]}
+	return loadResult{perSecond[len(all)/2], agent[len(all)/2]}
 }
 
-func (r *recording) prepare() {
+func (r *recordsBench) deployPods() {
 	r.Helper()
 	builder, err := artifacts.New(os.Stderr)
 	must(r.B, "find parts", err)
@@ -101,17 +101,17 @@ func (r *recording) prepare() {
 	r.config, err = r.Kubectl(r.Context(), "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)
 	must(r.B, "read configuration", err)
 	r.Cleanup(func() {
-		r.configure(r.config)
-		if _, err := r.Kubectl(context.Background(), "delete", "namespace", recordsSpace, "--timeout=300s"); err != nil {
+		r.reconfigureAgents(r.config)
+		if _, err := r.Kubectl(context.Background(), "delete", "namespace", recordsNamespace, "--timeout=300s"); err != nil {
 			r.Error(err)
 		}
 	})
 	var pods strings.Builder
 	for _, name := range []string{"client", "server", "closed"} {
-		fmt.Fprintf(&pods, recordsPod, name, recordsSpace, r.node, artifacts.FlowsImage)
+		fmt.Fprintf(&pods, recordsPod, name, recordsNamespace, r.node, artifacts.FlowsImage)
 	}
-	must(r.B, "make pods", r.Apply(r.Context(), "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+recordsSpace+"}\n---"+pods.String()+recordsPolicy))
-	r.kubectl("-n", recordsSpace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
+	must(r.B, "make pods", r.Apply(r.Context(), "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+recordsNamespace+"}\n---"+pods.String()+recordsPolicy))
+	r.kubectl("-n", recordsNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
 }
 
 const recordsPod = `
@@ -139,7 +139,7 @@ spec: {podSelector: {matchLabels: {app: server}}, ingress: [{from: [{podSelector
 
 // reconfigureAgents replaces the agents' configuration, restarts them, and waits until they are ready. It also runs
 // during cleanup, so it cannot use the benchmark's context.
-func (r *recording) configure(text string) {
+func (r *recordsBench) reconfigureAgents(text string) {
 	r.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": text}})
 	must(r.B, "write configuration", err)
@@ -154,21 +154,21 @@ func (r *recording) configure(text string) {
 }
 
 // runLoad runs a load generator in the client pod against another pod.
-func (r *recording) load(how, pod string) loaded {
+func (r *recordsBench) runLoad(mode, pod string) loadResult {
 	r.Helper()
-	address, err := r.Kubectl(r.Context(), "-n", recordsSpace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
+	address, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
 	must(r.B, "find "+pod, err)
-	before := r.worked()
-	out, err := r.Kubectl(r.Context(), "-n", recordsSpace, "exec", "client", "--", "/flows", how, fmt.Sprint(recordsSeconds), address+":8080")
-	must(r.B, how, err)
-	after := r.worked()
-	var said struct{ PerSecond float64 }
-	must(r.B, "read "+out, json.Unmarshal([]byte(out), &said))
-	return loaded{said.PerSecond, float64(after-before) / ticks / recordsSeconds}
+	before := r.agentCPUTicks()
+	out, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "exec", "client", "--", "/flows", mode, fmt.Sprint(recordsSeconds), address+":8080")
+	must(r.B, mode, err)
+	after := r.agentCPUTicks()
+	var result struct{ PerSecond float64 }
+	must(r.B, "read "+out, json.Unmarshal([]byte(out), &result))
+	return loadResult{result.PerSecond, float64(after-before) / clockTicksPerSecond / recordsSeconds}
 }
 
 // agentCPUTicks returns the CPU time that the agent has used so far.
-func (r *recording) worked() (sum int) {
+func (r *recordsBench) agentCPUTicks() (sum int) {
 	r.Helper()
 	pids, err := r.Processes(r.node, "kith-agent")
 	must(r.B, "find agent", err)

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	askSpace = "ask"
-	askTimes = 11
+	cliNamespace = "ask"
+	cliRuns      = 11
 )
 
 // BenchmarkAsk reports the median wall time of kith why, and of kith flows for the last 100 records.
 func BenchmarkAsk(b *testing.B) {
-	c := &running{B: b, Cluster: openCluster(b)}
+	c := &benchCluster{B: b, Cluster: openCluster(b)}
 	builder, err := artifacts.New(os.Stderr)
 	must(b, "find parts", err)
 	program := filepath.Join(b.TempDir(), "kith")
@@ -34,31 +34,31 @@ func BenchmarkAsk(b *testing.B) {
 	must(b, "build image", err)
 	must(b, "load image", c.Load(b.Context(), archive))
 	b.Cleanup(func() {
-		if _, err := c.Kubectl(context.Background(), "delete", "namespace", askSpace, "--timeout=300s"); err != nil {
+		if _, err := c.Kubectl(context.Background(), "delete", "namespace", cliNamespace, "--timeout=300s"); err != nil {
 			b.Error(err)
 		}
 	})
-	pods := "apiVersion: v1\nkind: Namespace\nmetadata: {name: " + askSpace + "}\n---"
+	pods := "apiVersion: v1\nkind: Namespace\nmetadata: {name: " + cliNamespace + "}\n---"
 	for i, name := range []string{"client", "server"} {
-		pods += fmt.Sprintf(recordsPod, name, askSpace, c.Members[i].Name, artifacts.FlowsImage)
+		pods += fmt.Sprintf(recordsPod, name, cliNamespace, c.Members[i].Name, artifacts.FlowsImage)
 	}
 	must(b, "make pods", c.Apply(b.Context(), pods))
-	c.kubectl("-n", askSpace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
+	c.kubectl("-n", cliNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
 	for b.Loop() {
 		for name, args := range map[string][]string{
-			"why_ms": {"why", askSpace + "/client", askSpace + "/server:8080"}, "flows_ms": {"flows", "--last", "100"},
+			"why_ms": {"why", cliNamespace + "/client", cliNamespace + "/server:8080"}, "flows_ms": {"flows", "--last", "100"},
 		} {
-			var took []time.Duration
-			for range askTimes {
+			var durations []time.Duration
+			for range cliRuns {
 				cmd := exec.CommandContext(b.Context(), program, args...)
 				cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig())
-				began := time.Now()
+				start := time.Now()
 				out, err := cmd.CombinedOutput()
 				must(b, string(out), err)
-				took = append(took, time.Since(began))
+				durations = append(durations, time.Since(start))
 			}
-			slices.Sort(took)
-			b.ReportMetric(float64(took[askTimes/2].Milliseconds()), name)
+			slices.Sort(durations)
+			b.ReportMetric(float64(durations[cliRuns/2].Milliseconds()), name)
 		}
 	}
 	b.ReportMetric(0, "ns/op")
