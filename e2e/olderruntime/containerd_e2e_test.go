@@ -25,7 +25,7 @@ import (
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// inside names the folder of the parts, in the process that has namespaces of its own.
+// childDirEnv is set in the child process that runs in new namespaces. It names the directory of programs and images.
 const inside = "KITH_TEST_OLDER_RUNTIME"
 
 const config = `version = 2
@@ -49,7 +49,8 @@ state = "/run/containerd"
     conf_dir = %q
 `
 
-// TestDebiansContainerd: a pod of a runtime that knows CNI 1.0.0 alone gets its network, and gives it back.
+// TestPodNetworkWorksOnContainerd16 checks that a runtime that supports only CNI 1.0.0 can set up and tear down a pod's
+// network.
 func TestDebiansContainerd(t *testing.T) {
 	if dir := os.Getenv(inside); dir != "" {
 		live(t, dir)
@@ -59,7 +60,7 @@ func TestDebiansContainerd(t *testing.T) {
 	gather(t, dir)
 	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), inside+"="+dir)
-	// With the first process of the namespace all of its children end, shims too.
+	// When PID 1 of the new PID namespace exits, the kernel kills all its descendants, including the shims.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, Cloneflags: unix.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -68,7 +69,8 @@ func TestDebiansContainerd(t *testing.T) {
 	}
 }
 
-// gather puts into a folder what runs in the namespaces: bin, cni, agent.test, pause.tar, index.tar.
+// collectFiles fills a directory with everything that runs in the namespaces: bin, cni, agent.test, pause.tar and
+// index.tar.
 func gather(t *testing.T, dir string) {
 	t.Helper()
 	builder, err := artifacts.New(os.Stderr)
@@ -87,7 +89,7 @@ func gather(t *testing.T, dir string) {
 		"cni/kith-portmap": filepath.Join(set.CNI(), "portmap"), "cni/kith-bandwidth": filepath.Join(set.CNI(), "bandwidth"),
 		"cni/loopback": filepath.Join(set.CNI(), "loopback"), "bin/runc": set.Bin("runc"), "bin/runc-clamp": set.Bin("runc-clamp"),
 		"pause.tar": filepath.Join(set.Images(), "pause.tar"),
-		// This is what the agent writes: a test beside it holds that.
+		// A test in cni/conflist checks that the agent writes exactly this file.
 		"net.d/05-kith.conflist": filepath.Join(root, "cni", "conflist", "testdata", "default.conflist"),
 	} {
 		must(t, name, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
@@ -95,7 +97,7 @@ func gather(t *testing.T, dir string) {
 	}
 }
 
-// live is the node: an agent with everything but policy and mesh, containerd, and a pod.
+// runNode acts as a node. It starts containerd and an agent without policy and mesh, and runs a pod.
 func live(t *testing.T, dir string) {
 	must(t, "own mounts", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	must(t, "own /proc", unix.Mount("proc", "/proc", "proc", 0, ""))
@@ -169,7 +171,7 @@ func lifeOfPod(t *testing.T, runtime cri.RuntimeServiceClient) {
 	t.Logf("%s %s: %s", version.RuntimeName, version.RuntimeVersion, address)
 }
 
-// start starts a program that runs as long as the test.
+// startDaemon starts a program that runs until the test ends.
 func start(t *testing.T, env []string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(args[0], args[1:]...)
@@ -182,7 +184,7 @@ func start(t *testing.T, env []string, args ...string) {
 	})
 }
 
-// wait asks again and again until the answer is right.
+// pollUntilSuccess calls check until it succeeds, and fails the test after three minutes.
 func wait(t *testing.T, what string, ask func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

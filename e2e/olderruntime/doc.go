@@ -1,6 +1,6 @@
-// Package olderruntime tries Kith's CNI plugin under a container runtime of before CNI 1.1.0: Debian's containerd 1.6.
-// It has no other content. The kubelet of today no longer speaks to that release, so the test is the kubelet: it asks over
-// the CRI for a pod's sandbox, and takes it down.
+// Package olderruntime tests Kith's CNI plugin under a container runtime that predates CNI 1.1.0: Debian's containerd
+// 1.6. It contains only tests. Current kubelets do not support that release, so the test creates and removes a pod
+// sandbox directly through the CRI.
 //
-// Out of scope: newer runtimes, which the clusters of package e2e run on; libcni alone (cmd/kith-cni).
+// The clusters of package e2e cover newer runtimes, and cmd/kith-cni covers libcni itself.
 package olderruntime
