@@ -26,9 +26,9 @@ import (
 )
 
 // childDirEnv is set in the child process that runs in new namespaces. It names the directory of programs and images.
-const inside = "KITH_TEST_OLDER_RUNTIME"
+const childDirEnv = "KITH_TEST_OLDER_RUNTIME"
 
-const config = `version = 2
+const containerdConfig = `version = 2
 root = "/var/lib/containerd"
 state = "/run/containerd"
 [grpc]
@@ -51,15 +51,15 @@ state = "/run/containerd"
 
 // TestPodNetworkWorksOnContainerd16 checks that a runtime that supports only CNI 1.0.0 can set up and tear down a pod's
 // network.
-func TestDebiansContainerd(t *testing.T) {
-	if dir := os.Getenv(inside); dir != "" {
-		live(t, dir)
+func TestPodNetworkWorksOnContainerd16(t *testing.T) {
+	if dir := os.Getenv(childDirEnv); dir != "" {
+		runNode(t, dir)
 		return
 	}
 	dir := t.TempDir()
-	gather(t, dir)
+	collectFiles(t, dir)
 	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
-	cmd.Env = append(os.Environ(), inside+"="+dir)
+	cmd.Env = append(os.Environ(), childDirEnv+"="+dir)
 	// When PID 1 of the new PID namespace exits, the kernel kills all its descendants, including the shims.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, Cloneflags: unix.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
@@ -71,7 +71,7 @@ func TestDebiansContainerd(t *testing.T) {
 
 // collectFiles fills a directory with everything that runs in the namespaces: bin, cni, agent.test, pause.tar and
 // index.tar.
-func gather(t *testing.T, dir string) {
+func collectFiles(t *testing.T, dir string) {
 	t.Helper()
 	builder, err := artifacts.New(os.Stderr)
 	must(t, "artifacts", err)
@@ -83,8 +83,8 @@ func gather(t *testing.T, dir string) {
 	}))
 	root, err := artifacts.RepoRoot()
 	must(t, "checkout", err)
-	run(t, "go", "-C", root, "build", "-o", dir+"/cni/kith-cni", "./cmd/kith-cni")
-	run(t, "go", "-C", root, "test", "-c", "-tags", "kernel", "-o", dir+"/agent.test", "./cmd/kith-cni")
+	runCommand(t, "go", "-C", root, "build", "-o", dir+"/cni/kith-cni", "./cmd/kith-cni")
+	runCommand(t, "go", "-C", root, "test", "-c", "-tags", "kernel", "-o", dir+"/agent.test", "./cmd/kith-cni")
 	for name, path := range map[string]string{
 		"cni/kith-portmap": filepath.Join(set.CNI(), "portmap"), "cni/kith-bandwidth": filepath.Join(set.CNI(), "bandwidth"),
 		"cni/loopback": filepath.Join(set.CNI(), "loopback"), "bin/runc": set.Bin("runc"), "bin/runc-clamp": set.Bin("runc-clamp"),
@@ -93,42 +93,42 @@ func gather(t *testing.T, dir string) {
 		"net.d/05-kith.conflist": filepath.Join(root, "cni", "conflist", "testdata", "default.conflist"),
 	} {
 		must(t, name, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
-		run(t, "cp", path, filepath.Join(dir, name))
+		runCommand(t, "cp", path, filepath.Join(dir, name))
 	}
 }
 
 // runNode acts as a node. It starts containerd and an agent without policy and mesh, and runs a pod.
-func live(t *testing.T, dir string) {
+func runNode(t *testing.T, dir string) {
 	must(t, "own mounts", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	must(t, "own /proc", unix.Mount("proc", "/proc", "proc", 0, ""))
 	for _, path := range []string{"/run", "/var/lib"} {
 		must(t, "own "+path, unix.Mount("tmpfs", path, "tmpfs", 0, ""))
 	}
-	run(t, "ip", "link", "set", "lo", "up")
-	run(t, "ip", "addr", "add", "192.0.2.1/32", "dev", "lo")
+	runCommand(t, "ip", "link", "set", "lo", "up")
+	runCommand(t, "ip", "addr", "add", "192.0.2.1/32", "dev", "lo")
 	path := filepath.Join(dir, "usr/bin") + ":" + filepath.Join(dir, "bin") + ":" + os.Getenv("PATH")
 	must(t, "path", os.Setenv("PATH", path))
-	must(t, "configuration", os.WriteFile(dir+"/config.toml", fmt.Appendf(nil, config, artifacts.PauseImage, dir+"/bin/runc-clamp", dir+"/cni", dir+"/net.d"), 0o600))
+	must(t, "configuration", os.WriteFile(dir+"/config.toml", fmt.Appendf(nil, containerdConfig, artifacts.PauseImage, dir+"/bin/runc-clamp", dir+"/cni", dir+"/net.d"), 0o600))
 	must(t, "agent's folder", os.Symlink("node/run", "/run/kith"))
-	start(t, []string{"KITH_TEST_AGENT=/run/node"}, dir+"/agent.test")
-	start(t, nil, dir+"/usr/bin/containerd", "--config", dir+"/config.toml")
+	startDaemon(t, []string{"KITH_TEST_AGENT=/run/node"}, dir+"/agent.test")
+	startDaemon(t, nil, dir+"/usr/bin/containerd", "--config", dir+"/config.toml")
 	conn, err := grpc.NewClient("unix:///run/containerd/containerd.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, "dial containerd", err)
 	runtime := cri.NewRuntimeServiceClient(conn)
-	wait(t, "containerd's network", func(ctx context.Context) error { return networkReady(ctx, runtime) })
-	wait(t, "the agent", func(context.Context) error {
+	pollUntilSuccess(t, "containerd's network", func(ctx context.Context) error { return networkReady(ctx, runtime) })
+	pollUntilSuccess(t, "the agent", func(context.Context) error {
 		c, err := net.Dial("unix", "/run/kith/agent.sock")
 		if err == nil {
 			_ = c.Close()
 		}
 		return err
 	})
-	run(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "import", "--snapshotter", "native", dir+"/pause.tar")
-	run(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "import", "--all-platforms", "--no-unpack", dir+"/index.tar")
-	if images := run(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "ls"); !strings.Contains(images, "linux/amd64,linux/arm64") {
+	runCommand(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "import", "--snapshotter", "native", dir+"/pause.tar")
+	runCommand(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "import", "--all-platforms", "--no-unpack", dir+"/index.tar")
+	if images := runCommand(t, dir+"/usr/bin/ctr", "-n", "k8s.io", "images", "ls"); !strings.Contains(images, "linux/amd64,linux/arm64") {
 		t.Errorf("no image for two architectures:\n%s", images)
 	}
-	lifeOfPod(t, runtime)
+	checkPodLifecycle(t, runtime)
 }
 
 func networkReady(ctx context.Context, runtime cri.RuntimeServiceClient) error {
@@ -144,7 +144,7 @@ func networkReady(ctx context.Context, runtime cri.RuntimeServiceClient) error {
 	return nil
 }
 
-func lifeOfPod(t *testing.T, runtime cri.RuntimeServiceClient) {
+func checkPodLifecycle(t *testing.T, runtime cri.RuntimeServiceClient) {
 	version, err := runtime.Version(t.Context(), &cri.VersionRequest{})
 	must(t, "version", err)
 	if !strings.HasPrefix(strings.TrimPrefix(version.RuntimeVersion, "v"), "1.") {
@@ -160,19 +160,19 @@ func lifeOfPod(t *testing.T, runtime cri.RuntimeServiceClient) {
 	if len(status.Status.Network.AdditionalIps) != 1 {
 		t.Errorf("the pod has %v, want an address of each family", status.Status.Network)
 	}
-	run(t, "ping", "-c1", "-W20", address)
+	runCommand(t, "ping", "-c1", "-W20", address)
 	_, err = runtime.StopPodSandbox(t.Context(), &cri.StopPodSandboxRequest{PodSandboxId: pod.PodSandboxId})
 	must(t, "stop pod", err)
 	_, err = runtime.RemovePodSandbox(t.Context(), &cri.RemovePodSandboxRequest{PodSandboxId: pod.PodSandboxId})
 	must(t, "remove pod", err)
-	if left := run(t, "ip", "-o", "link"); strings.Contains(left, "kith-") {
+	if left := runCommand(t, "ip", "-o", "link"); strings.Contains(left, "kith-") {
 		t.Errorf("left behind:\n%s", left)
 	}
 	t.Logf("%s %s: %s", version.RuntimeName, version.RuntimeVersion, address)
 }
 
 // startDaemon starts a program that runs until the test ends.
-func start(t *testing.T, env []string, args ...string) {
+func startDaemon(t *testing.T, env []string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), env...)
@@ -185,12 +185,12 @@ func start(t *testing.T, env []string, args ...string) {
 }
 
 // pollUntilSuccess calls check until it succeeds, and fails the test after three minutes.
-func wait(t *testing.T, what string, ask func(context.Context) error) {
+func pollUntilSuccess(t *testing.T, what string, check func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	for {
-		err := ask(ctx)
+		err := check(ctx)
 		if err == nil {
 			return
 		}
@@ -202,7 +202,7 @@ func wait(t *testing.T, what string, ask func(context.Context) error) {
 	}
 }
 
-func run(t *testing.T, args ...string) string {
+func runCommand(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput()
 	if err != nil {
