@@ -6,18 +6,19 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// additions are what this machine and the engine at hand need beyond the file people know.
+// configOverrides are the settings that this machine and its container engine need in addition to a standard kind
+// configuration file.
 type additions struct {
 	name string
-	// apiServerAddress is where the API server's port is published; empty leaves kind's own choice.
+	// apiServerAddress is the IP on which the API server's port is published. Empty keeps kind's default.
 	apiServerAddress string
-	// proxyMode is kube-proxy's; empty leaves kind's own choice.
+	// proxyMode is the kube-proxy mode. Empty keeps kind's default.
 	proxyMode string
-	// patches are pieces of kubeadm's and the kubelet's configuration, in YAML, each with its kind.
+	// patches are YAML patches for the kubeadm and kubelet configurations. Each names the kind that it patches.
 	patches []string
 }
 
-// configure adds to a kind configuration file without touching what it says about anything else.
+// applyOverrides applies overrides to a kind configuration file, and keeps all its other settings.
 func configure(file []byte, add additions) ([]byte, error) {
 	var cluster map[string]any
 	if err := yaml.UnmarshalStrict(file, &cluster); err != nil {

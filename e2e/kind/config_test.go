@@ -60,7 +60,8 @@ kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfigurati
 	}
 }
 
-// TestShippedFiles holds the shape people know: no default CNI, three nodes, the usual pod subnet.
+// TestShippedConfigsHaveStandardLayout checks that the files in deploy/kind disable the default CNI, and have three
+// nodes and the usual pod subnet.
 func TestShippedFiles(t *testing.T) {
 	for name, subnet := range map[string]string{
 		"cluster.yaml":    "192.168.0.0/16",

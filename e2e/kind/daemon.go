@@ -24,24 +24,24 @@ const (
 	socket     = runDir + "/docker.sock"
 	recordFile = runDir + "/engine.json"
 	logFile    = runDir + "/engine.log"
-	// cgroup is the parent of all that the engine runs.
+	// engineCgroup is the parent cgroup of all the engine's containers.
 	cgroup = "kith-kind"
-	// uplink is the veth into the engine's network namespace, and its two ends' addresses (of the range that
-	// is set aside for benchmarks: no real network has them).
+	// uplink is the veth pair into the engine's network namespace. Its IPs are in 198.18.0.0/15, which is reserved for
+	// benchmarks and so does not collide with real networks.
 	uplink      = "kindup0"
 	rootAddress = "198.19.254.1"
 	hostAddress = "198.19.254.2"
 )
 
-// slow is how long a busy machine may take for a daemon's start or end, which is a matter of seconds.
+// daemonTimeout limits the start or stop of a daemon on a busy machine. It normally takes seconds.
 const slow = 2 * time.Minute
 
-// daemon is an engine that this package started. The record on disk is what Down goes by.
+// dockerDaemon is a Docker engine that this package started. It is saved in recordFile, so that Down can find it.
 type daemon struct {
 	PID int `json:"pid"`
-	// Start is the process's start time in kernel ticks: a recycled process id has another.
+	// Start is the process's start time in clock ticks, which distinguishes it from a later process with the same PID.
 	Start string `json:"start"`
-	// Tools is the tree of unpacked packages.
+	// Tools is the directory of the unpacked Debian packages.
 	Tools string `json:"tools"`
 }
 
@@ -56,7 +56,7 @@ func (d daemon) engine() engine {
 	}
 }
 
-// inside is the command line that enters the engine's network namespace.
+// nsenterPrefix returns the command prefix that enters the engine's network namespace.
 func (d daemon) inside() []string {
 	return []string{"nsenter", "--net", "--target", strconv.Itoa(d.PID)}
 }
@@ -73,7 +73,7 @@ func searchPath(tools []string) string {
 	return strings.Join(append(tools, os.Getenv("PATH"), "/usr/sbin", "/sbin"), ":")
 }
 
-// runningDaemon finds the engine that an earlier Up started, if it still runs.
+// runningDaemon returns the engine that an earlier Up started, and whether it is still running.
 func runningDaemon() (daemon, bool) {
 	data, err := os.ReadFile(recordFile)
 	if err != nil {
@@ -91,7 +91,7 @@ func (d daemon) alive() bool {
 	return err == nil && start == d.Start
 }
 
-// startTime reads field 22 of a process's stat; a process that only waits to be reaped counts as gone.
+// startTime returns field 22 of /proc/PID/stat. It treats a zombie as exited.
 func startTime(pid int) (string, error) {
 	data, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
@@ -126,15 +126,16 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 	return d, nil
 }
 
-// weighCgroup gives the engine's cgroup the CPU weight of three nodes. Each node of another test cluster has a top-level cgroup
-// with the default weight, so on a busy machine a whole kind cluster would otherwise get as much CPU time as one of them.
+// setCgroupWeight gives the engine's cgroup the CPU weight of three nodes. Each node of another test cluster has a
+// top-level cgroup with the default weight, so on a busy machine a whole kind cluster would otherwise get as much CPU
+// time as one of them.
 func weighCgroup() error {
 	for _, h := range []struct{ root, marker, file, weight string }{
 		{"/sys/fs/cgroup/cpu", "cpu.shares", "cpu.shares", "3072"},
 		{"/sys/fs/cgroup", "cgroup.controllers", "cpu.weight", "300"},
 	} {
 		if _, err := os.Stat(filepath.Join(h.root, h.marker)); err != nil {
-			continue // the other version of cgroups
+			continue // the host uses the other cgroup version
 		}
 		dir := filepath.Join(h.root, cgroup)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -147,8 +148,8 @@ func weighCgroup() error {
 	return nil
 }
 
-// clear removes the containers that an engine before this one left in the store when it was killed: their clusters
-// ended with it.
+// removeStaleContainers removes the containers that a killed engine left in the store. Their clusters died with that
+// engine.
 func (d daemon) clear(ctx context.Context) error {
 	e := d.engine()
 	out, err := e.docker(ctx, "ps", "--all", "--quiet")
@@ -160,8 +161,8 @@ func (d daemon) clear(ctx context.Context) error {
 	return err
 }
 
-// engineTools unpacks Docker's packages into the cache. They are not installed: that would start the engine as
-// a service, in the machine's own network namespace.
+// engineTools unpacks Docker's packages into the cache. Installing them would start the engine as a service in the
+// host's network namespace.
 func engineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
 	if err := b.EnsurePackages(ctx, artifacts.NodePackages()...); err != nil {
 		return "", err
@@ -181,7 +182,8 @@ func engineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
 	return tree, os.Rename(work, tree)
 }
 
-// enterScript gives the engine a /sys of its own network namespace, the machine's cgroups kept, and becomes it.
+// enterScript mounts a sysfs for the new network namespace, keeps the host's cgroups under it, and then execs the
+// engine.
 const enterScript = `set -e
 mkdir -p "$1"
 mount --rbind /sys/fs/cgroup "$1"
@@ -192,8 +194,8 @@ shift
 exec "$@"`
 
 func launch(tools, data, runtime string) (daemon, error) {
-	// Of an engine that was killed: its process id may be another's by now, and the link may live as long as something
-	// in its network namespace.
+	// Clean up after a killed engine. Its PID may have been reused, and its veth lives as long as anything is in its
+	// network namespace.
 	pidFile := runDir + "/docker.pid"
 	_ = os.Remove(pidFile)
 	removeUplink()
@@ -214,7 +216,7 @@ func launch(tools, data, runtime string) (daemon, error) {
 	if err := cmd.Start(); err != nil {
 		return daemon{}, err
 	}
-	go func() { _ = cmd.Wait() }() // so that it does not stay a zombie while this process lives
+	go func() { _ = cmd.Wait() }() // reap the child if it exits before this process does
 	d.PID = cmd.Process.Pid
 	if d.Start, err = startTime(d.PID); err != nil {
 		return daemon{}, fmt.Errorf("it ended at once (see %s): %w", logFile, err)
@@ -226,7 +228,7 @@ func launch(tools, data, runtime string) (daemon, error) {
 	return d, os.WriteFile(recordFile, record, 0o600)
 }
 
-// libraryPath lets programs of the tree find libraries that came with it.
+// libraryPath returns the environment that lets the unpacked programs find their unpacked libraries.
 func libraryPath(tree string) []string {
 	folders, err := filepath.Glob(filepath.Join(tree, "usr", "lib", "*-linux-gnu"))
 	if err != nil || len(folders) == 0 {
@@ -235,7 +237,7 @@ func libraryPath(tree string) []string {
 	return []string{"LD_LIBRARY_PATH=" + strings.Join(folders, ":")}
 }
 
-// ready waits until the engine answers, and then connects its network namespace with the machine's.
+// awaitAndConnect waits until the engine responds, and then connects its network namespace to the host's.
 func (d daemon) ready(ctx context.Context) error {
 	e := d.engine()
 	err := poll(ctx, slow, func() error {
@@ -263,7 +265,7 @@ func (d daemon) ready(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the engine and what it ran; its image store stays in the cache.
+// stop stops the engine and its containers. Its image store stays in the cache.
 func (d daemon) stop(ctx context.Context) error {
 	if d.alive() {
 		if err := syscall.Kill(d.PID, syscall.SIGTERM); err != nil {
@@ -280,7 +282,7 @@ func (d daemon) stop(ctx context.Context) error {
 		return err
 	}
 	removeCgroups()
-	// The kernel takes its time to clean a network namespace up: the veth may outlive the engine for a while.
+	// Delete the veth explicitly, because the kernel tears down a network namespace asynchronously.
 	removeUplink()
 	return os.RemoveAll(runDir)
 }
@@ -291,8 +293,8 @@ func removeUplink() {
 	}
 }
 
-// removeCgroups removes the engine's empty cgroups, innermost first, in every hierarchy. One that is still busy
-// stays: the kernel refuses to remove it.
+// removeCgroups removes the engine's empty cgroups, innermost first, in every hierarchy. The kernel refuses to remove
+// one that is still in use.
 func removeCgroups() {
 	for _, pattern := range []string{"/sys/fs/cgroup/" + cgroup, "/sys/fs/cgroup/*/" + cgroup} {
 		roots, _ := filepath.Glob(pattern)

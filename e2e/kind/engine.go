@@ -12,22 +12,23 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// publicImage is the node image that this version of kind uses by itself.
+// publicImage is the default node image of the pinned kind version.
 const publicImage = "kindest/node:v1.37.0@sha256:a1ed56cfb0e7b93589bdf97c8cd566405a265939e3620fc4f5de89adff580ae5"
 
-// engine is a Docker engine: how to reach it, and what clusters in it need.
+// dockerEngine describes how to reach a Docker engine, and the settings that its clusters need.
 type engine struct {
 	env []string
-	// tools are folders searched for programs before PATH.
+	// toolDirs are searched for programs before PATH.
 	tools []string
-	// enter goes before kind's own command line: what runs it where the engine's ports are.
+	// kindPrefix is prepended to kind's command line, to run kind in the network namespace of the engine's ports.
 	enter []string
 	// apiServerAddress and proxyMode go into kind's configuration.
 	apiServerAddress string
 	proxyMode        string
 }
 
-// findEngine prefers the user's engine with the public image, and else starts one with an image built here.
+// findEngine returns an engine and a node image. It prefers the user's engine with the public image. Otherwise it
+// starts an engine and builds an image.
 func findEngine(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (engine, string, error) {
 	user := userEngine()
 	if user.works(ctx) {
@@ -56,7 +57,7 @@ func (e engine) docker(ctx context.Context, args ...string) (string, error) {
 	return run(e.command(ctx, e.find("docker"), args...))
 }
 
-// kind runs kind, which itself runs docker and looks for free ports.
+// runKind runs kind, which runs docker and probes for free ports.
 func (e engine) kind(ctx context.Context, program string, args ...string) (string, error) {
 	line := slices.Concat(e.enter, []string{program}, args)
 	return run(e.command(ctx, line[0], line[1:]...))
@@ -68,7 +69,7 @@ func (e engine) command(ctx context.Context, program string, args ...string) *ex
 	return cmd
 }
 
-// find looks a program up among the engine's own tools first.
+// lookPath returns the path of a program in the engine's tool directories, or its bare name if it is not there.
 func (e engine) find(program string) string {
 	for _, dir := range e.tools {
 		path := filepath.Join(dir, program)
@@ -79,8 +80,8 @@ func (e engine) find(program string) string {
 	return program
 }
 
-// patience lets a cluster start on a machine that is busy with others, and its disk be slow: a cluster that lives
-// for a test need not outlive a power cut.
+// slowHostPatches returns kubeadm patches that let a cluster start on a busy machine with a slow disk. They disable
+// fsync, because a test cluster need not survive a power loss.
 func patience() []string {
 	const timeouts = `
 timeouts:

@@ -1,14 +1,16 @@
-// Package kind brings up real kind clusters, with nothing but the Go client and Debian packages at hand.
+// Package kind starts real kind clusters, using only the go command and Debian packages.
 //
-// Input: a kind configuration file as people write it, and a Builder for parts. Output: a running cluster, its
-// kubeconfig (usable from this machine as it is), and ways to run things on its nodes.
+// Up takes a standard kind configuration file and an artifacts.Builder. It returns a running cluster, with a kubeconfig
+// that works from this machine, and methods that run commands on its nodes.
 //
-// Where the user's own Docker engine works and can pull kind's public node image, that is what is used.
-// Else an engine is started from unpacked Debian packages, in network and mount namespaces of its own, and the
-// node image is built here from debootstrap and the parts. Invariants: that engine never touches the machine's
-// own network namespace, but for one veth (its API servers' way in); nothing is installed as a service; Down
-// ends only what Up started, by recorded process id, and leaves only the cache. Out of scope: what runs on the
-// cluster, but for installing Kith.
+// It uses the user's Docker engine if that works and can pull kind's public node image. Otherwise it starts an engine
+// from unpacked Debian packages, in separate network and mount namespaces, and builds the node image from debootstrap
+// and the artifacts.
+//
+// Invariants:
+//   - An engine started by Up adds only one veth to the host's network namespace, for access to the API servers.
+//   - Nothing is installed as a service.
+//   - Down stops only what Up started, by recorded PID, and leaves only the cache.
 package kind
 
 import (
@@ -29,7 +31,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// runDir holds what lives no longer than the clusters.
+// runDir holds the files that exist only while clusters are running.
 const runDir = "/run/kith-kind"
 
 // Cluster is a running kind cluster.
@@ -37,13 +39,13 @@ type Cluster struct {
 	Name string
 
 	engine  engine
-	kind    string // path of kind
-	kubectl string // path of a kubectl of the nodes' version
+	kind    string
+	kubectl string // kubectl of the same version as the nodes
 	outside []netip.Addr
 }
 
-// Up creates the cluster that the configuration file describes, under the name given. Its nodes are not ready:
-// they have no CNI yet.
+// Up creates a cluster with the given name from a kind configuration file. Its nodes are NotReady, because they have no
+// CNI plugin yet.
 func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cluster, error) {
 	unlock, err := lock()
 	if err != nil {
@@ -95,7 +97,7 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 	return err
 }
 
-// Down deletes the named cluster if it is there, and ends the engine that Up started once it holds no cluster.
+// Down deletes the named cluster if it exists. It stops the engine that Up started once that has no clusters.
 func Down(ctx context.Context, b *artifacts.Builder, name string) error {
 	unlock, err := lock()
 	if err != nil {
@@ -157,7 +159,7 @@ func clusters(ctx context.Context, e engine, program string) ([]string, error) {
 	return strings.Fields(out), err
 }
 
-// Nodes names the cluster's nodes.
+// Nodes returns the sorted names of the cluster's nodes.
 func (c *Cluster) Nodes(ctx context.Context) ([]string, error) {
 	out, err := c.engine.kind(ctx, c.kind, "get", "nodes", "-q", "--name", c.Name)
 	names := strings.Fields(out)
@@ -165,7 +167,7 @@ func (c *Cluster) Nodes(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// Exec runs a command on a node, in its namespaces, and returns what it printed.
+// Exec runs a command in a node's container, and returns its standard output.
 func (c *Cluster) Exec(ctx context.Context, node string, args ...string) (string, error) {
 	return c.engine.docker(ctx, append([]string{"exec", node}, args...)...)
 }
@@ -179,12 +181,12 @@ func (c *Cluster) Load(ctx context.Context, archive string) error {
 // Kubeconfig is the path of an administrator's kubeconfig.
 func (c *Cluster) Kubeconfig() string { return kubeconfig(c.Name) }
 
-// Kubectl runs kubectl against the cluster and returns what it prints.
+// Kubectl runs kubectl against the cluster and returns its standard output.
 func (c *Cluster) Kubectl(ctx context.Context, args ...string) (string, error) {
 	return run(c.kube(ctx, args))
 }
 
-// Apply applies manifests.
+// Apply runs kubectl apply on the given YAML.
 func (c *Cluster) Apply(ctx context.Context, manifests string) error {
 	cmd := c.kube(ctx, []string{"apply", "-f", "-"})
 	cmd.Stdin = strings.NewReader(manifests)
@@ -196,7 +198,8 @@ func (c *Cluster) kube(ctx context.Context, args []string) *exec.Cmd {
 	return exec.CommandContext(ctx, c.kubectl, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
 }
 
-// Shell runs a bash script in dir, with kind and kubectl pointed at the cluster. It stops at the first command that fails.
+// Shell runs a bash script in dir, with kind and kubectl pointed at the cluster. It stops at the first command that
+// fails.
 func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error) {
 	const programs = `kind() { "$KIND" "$@"; }; kubectl() { "$KUBECTL" "$@"; }` + "\n"
 	cmd := c.engine.command(ctx, "bash", "-exc", programs+script)
@@ -204,7 +207,8 @@ func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error)
 	return run(cmd)
 }
 
-// Install loads the image of Kith and applies its manifest, then waits until every node enforces and DNS answers.
+// Install loads the image of Kith and applies its manifest, then waits until the agents, the nodes and CoreDNS are
+// ready.
 func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
 	if err := c.Load(ctx, archive); err != nil {
 		return fmt.Errorf("install Kith: %w", err)
@@ -224,7 +228,8 @@ func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
 
 func kubeconfig(name string) string { return filepath.Join(runDir, name+".kubeconfig") }
 
-// lock keeps two Ups or Downs apart; the lock goes with the process.
+// lockRunDir serializes Up and Down across processes, and returns the function that releases the lock. The lock is also
+// released when the process exits.
 func lock() (func(), error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
 		return nil, fmt.Errorf("kind: %w", err)
@@ -239,7 +244,7 @@ func lock() (func(), error) {
 	return func() { file.Close() }, nil
 }
 
-// run runs a command to its end and returns its standard output; all of its output is in the error.
+// runCommand runs a command and returns its standard output. On failure, the error includes all its output.
 func run(cmd *exec.Cmd) (string, error) {
 	var stdout, both bytes.Buffer
 	cmd.Stdout = io.MultiWriter(&stdout, &both)
@@ -250,7 +255,7 @@ func run(cmd *exec.Cmd) (string, error) {
 	return stdout.String(), nil
 }
 
-// poll tries until it succeeds or time is up, and then returns the last error.
+// poll calls try until it succeeds or the timeout expires, and returns the last error.
 func poll(ctx context.Context, limit time.Duration, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -18,7 +18,8 @@ import (
 
 const name = "kith-e2e"
 
-// TestKind installs Kith on a dual-stack kind cluster, with the README's commands, and checks what a cluster owes its pods.
+// TestQuickStartWorksOnKind installs Kith on a dual-stack kind cluster with the README's commands, and checks basic pod
+// networking.
 func TestKind(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test makes namespaces and mounts: run it as root")
@@ -38,7 +39,7 @@ func TestKind(t *testing.T) {
 			t.Errorf("take the cluster down: %v", err)
 		}
 	}
-	down() // what a test that was killed has left
+	down() // remove any cluster that a killed test left behind
 	t.Cleanup(down)
 	cluster, err := kind.Up(ctx, builder, name, filepath.Join(deploy, "kind", "dual-stack.yaml"))
 	if err != nil {
@@ -53,7 +54,8 @@ func TestKind(t *testing.T) {
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 
-// explain writes the cluster's state to a file, so that the test's output ends with the failed assertion.
+// saveClusterState writes the cluster's state to a file rather than to the log, so that the test's output ends with the
+// failed assertion.
 func explain(t *testing.T, cluster *kind.Cluster, file string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -18,12 +18,13 @@ import (
 	"github.com/kithnet/kith/e2e/node"
 )
 
-// nodeLayout changes when what nodeImage makes of the same parts changes.
+// nodeLayoutVersion is part of the image's tag. Change it when nodeImage produces a different image from the same
+// artifacts.
 const nodeLayout = "3"
 
 const imageName = "kith/node"
 
-// nodeImage returns the name of a node image in the engine, made of the parts if it is not there yet.
+// nodeImage returns the name of the node image, and builds it from the artifacts if the engine does not have it.
 func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d daemon) (string, error) {
 	archives, err := nodeArchives(ctx, b, set)
 	if err != nil {
@@ -50,7 +51,8 @@ func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d d
 	return name, removeOthers(ctx, d.engine(), name)
 }
 
-// removeOthers removes node images of other parts: half a gigabyte each. The engine keeps what a cluster uses.
+// removeOldNodeImages removes all node images except keep, because each takes half a gigabyte. The engine refuses to
+// remove one that a cluster uses.
 func removeOthers(ctx context.Context, e engine, keep string) error {
 	out, err := e.docker(ctx, "images", "--format", "{{.Repository}}:{{.Tag}}", imageName)
 	if err != nil {
@@ -64,8 +66,8 @@ func removeOthers(ctx context.Context, e engine, keep string) error {
 	return nil
 }
 
-// nodeArchives are the images that every node holds from the start: the quick cluster's, and those of a control
-// plane that runs in containers.
+// nodeArchives returns the images to preload on every node: those of the Set, and those of a control plane that runs in
+// containers.
 func nodeArchives(ctx context.Context, b *artifacts.Builder, set artifacts.Set) ([]string, error) {
 	archives, err := filepath.Glob(filepath.Join(set.Images(), "*.tar"))
 	if err != nil {
@@ -82,7 +84,7 @@ func nodeArchives(ctx context.Context, b *artifacts.Builder, set artifacts.Set) 
 	return archives, nil
 }
 
-// nodeTree is a node's file system in the making.
+// nodeTree is the root file system of a node image while it is being built.
 type nodeTree struct {
 	dir      string
 	base     string
@@ -94,7 +96,7 @@ func makeNode(ctx context.Context, n nodeTree) error {
 	if err := os.RemoveAll(n.dir); err != nil {
 		return err
 	}
-	// Hard links: the base is not written to, files are only ever replaced.
+	// Hard links are safe, because files are replaced and never modified in place.
 	if _, err := run(exec.CommandContext(ctx, "cp", "-al", n.base, n.dir)); err != nil {
 		return err
 	}
@@ -165,8 +167,8 @@ func (n nodeTree) protectHost(context.Context) error {
 		os.RemoveAll(filepath.Join(n.dir, "usr/lib/sysctl.d")))
 }
 
-// containerdConfig changes kind's containerd configuration for machines without CAP_SYS_RESOURCE, and names
-// the pause image that the node holds.
+// containerdConfig adapts kind's containerd configuration to machines without CAP_SYS_RESOURCE, and selects the
+// preloaded pause image.
 func containerdConfig(config string) string {
 	lines := strings.Split(config, "\n")
 	for i, line := range lines {
@@ -184,7 +186,8 @@ func containerdConfig(config string) string {
 	return strings.Join(lines, "\n")
 }
 
-// containerSpec does to containerd's default container what kind's base image does: product files, no limits.
+// containerSpec changes containerd's default OCI spec as kind's base image does: it adds the mount-product-files hook
+// and removes the rlimits.
 func containerSpec(data []byte) ([]byte, error) {
 	var spec map[string]any
 	if err := json.Unmarshal(data, &spec); err != nil {
@@ -199,7 +202,8 @@ func containerSpec(data []byte) ([]byte, error) {
 	return json.Marshal(spec)
 }
 
-// write replaces a file of the tree, never its content: that is shared with the base.
+// replaceFile replaces a file in the tree. It must not write in place, because the file may be a hard link into the
+// base.
 func (n nodeTree) write(path string, data []byte) error {
 	path = filepath.Join(n.dir, path)
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
@@ -208,7 +212,7 @@ func (n nodeTree) write(path string, data []byte) error {
 	return os.WriteFile(path, data, 0o644)
 }
 
-// preload fills the node's image store by a containerd of its own that lives only for this.
+// preloadImages fills the node's image store, using a temporary containerd.
 func (n nodeTree) preload(ctx context.Context) error {
 	work, err := os.MkdirTemp("", "kith-preload-")
 	if err != nil {
@@ -246,7 +250,7 @@ func (n nodeTree) preload(ctx context.Context) error {
 	return nil
 }
 
-// importTree streams the tree into the engine as an image of one layer.
+// importTree streams the tree into the engine as a single-layer image.
 func importTree(ctx context.Context, e engine, tree, name string) error {
 	pack := exec.CommandContext(ctx, "tar", "-C", tree, "--numeric-owner", "-c", ".")
 	stream, err := pack.StdoutPipe()

@@ -10,13 +10,13 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// network is the engine's network that kind puts its nodes on.
+// kindNetwork is the Docker network to which kind connects its nodes.
 const network = "kind"
 
 func outsideName(cluster string) string { return cluster + "-outside" }
 
-// startOutside puts a host beside the nodes that is no part of the cluster: it serves `agnhost netexec`, and
-// knows no route to any pod.
+// startOutside starts an external host: a container on the nodes' network that is not part of the cluster. It serves
+// `agnhost netexec`, and has no route to any pod.
 func (c *Cluster) startOutside(ctx context.Context, b *artifacts.Builder) error {
 	archive, err := b.Image(ctx, "agnhost")
 	if err != nil {
@@ -53,10 +53,11 @@ func removeOutside(ctx context.Context, e engine, cluster string) error {
 	return err
 }
 
-// OutsideAddresses are the addresses of a host beside the nodes that is no part of the cluster.
+// OutsideAddresses returns the IPs of the external host, a container on the nodes' network that is not part of the
+// cluster.
 func (c *Cluster) OutsideAddresses() []netip.Addr { return c.outside }
 
-// OutsideRun runs a command on that host.
+// OutsideRun runs a command on the external host and returns its standard output.
 func (c *Cluster) OutsideRun(ctx context.Context, args ...string) (string, error) {
 	return c.engine.docker(ctx, append([]string{"exec", outsideName(c.Name)}, args...)...)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/e2e/kind"
 )
 
-// quickStart runs the README's quick start on a cluster that exists already, and asserts the results that its comments promise.
+// runQuickStart runs the README's quick start on an existing cluster, and asserts the results that its comments state.
 func quickStart(t *testing.T, cluster *kind.Cluster, root string) {
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	if err != nil {
@@ -36,10 +36,11 @@ func quickStart(t *testing.T, cluster *kind.Cluster, root string) {
 				fmt.Fprintf(&script, "test \"$(%s)\" = \"%s\n", command, text)
 			case comment == "times out":
 				promises++
-				// 143 is the SIGTERM of timeout; a crash or a refused connection gives another code.
+				// 143 means that timeout sent SIGTERM. A crash or a refused connection gives another code.
 				fmt.Fprintf(&script, "code=0; %s || code=$?; test $code = 143\n", command)
 			case strings.HasSuffix(command, "kith test"):
-				// Its default limits assume that the cluster does not share two CPUs with another one.
+				// Raise the timeouts of kith test, whose defaults assume that the cluster does not share two CPUs with
+				// another one.
 				fmt.Fprintln(&script, command, "--timeout=60s", basics.RequestTimeout)
 			default:
 				fmt.Fprintln(&script, strings.ReplaceAll(command, "--name kith", "--name "+cluster.Name))

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// basePackages are what kind's own base image installs, less what only other storage and rootless modes need.
+// basePackages returns the packages of kind's base image, without those that only other storage drivers and rootless
+// mode need.
 func basePackages() []string {
 	return []string{
 		"systemd", "systemd-sysv", "dbus", "conntrack", "iptables", "nftables", "iproute2", "ethtool", "util-linux", "mount",
@@ -21,8 +22,8 @@ func basePackages() []string {
 	}
 }
 
-// trimScript does to a fresh Debian tree what kind's base image does: kind's files in (the module cache lost their
-// modes), no services but the node's own.
+// trimScript prepares a fresh Debian tree as kind's base image does. It copies kind's files and restores their modes,
+// which the module cache does not keep, and disables all services except the node's.
 const trimScript = `set -e
 umask 022
 cd "$1"
@@ -38,8 +39,8 @@ rm -rf var/cache/apt/archives/*.deb var/lib/apt/lists/* usr/share/doc usr/share/
 chroot . systemctl enable kubelet.service containerd.service undo-mount-hacks.service
 chroot . systemctl mask systemd-binfmt.service`
 
-// rootfs returns a folder with a Debian system and kind's own node files, made once per Debian release and
-// version of kind.
+// baseRootfs returns a directory with a Debian system and kind's node files. It is built once per Debian release and
+// kind version.
 func rootfs(ctx context.Context, b *artifacts.Builder, d daemon) (string, error) {
 	release, err := codename()
 	if err != nil {
@@ -71,7 +72,8 @@ func rootfs(ctx context.Context, b *artifacts.Builder, d daemon) (string, error)
 	return dir, os.Rename(work, dir)
 }
 
-// codename is this machine's Debian release: programs built here run with its C library.
+// debianCodename returns this machine's Debian release. The node image must match it, because locally built programs
+// link against its C library.
 func codename() (string, error) {
 	data, err := os.ReadFile("/etc/os-release")
 	if err != nil {
