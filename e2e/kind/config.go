@@ -8,7 +8,7 @@ import (
 
 // configOverrides are the settings that this machine and its container engine need in addition to a standard kind
 // configuration file.
-type additions struct {
+type configOverrides struct {
 	name string
 	// apiServerAddress is the IP on which the API server's port is published. Empty keeps kind's default.
 	apiServerAddress string
@@ -19,7 +19,7 @@ type additions struct {
 }
 
 // applyOverrides applies overrides to a kind configuration file, and keeps all its other settings.
-func configure(file []byte, add additions) ([]byte, error) {
+func applyOverrides(file []byte, add configOverrides) ([]byte, error) {
 	var cluster map[string]any
 	if err := yaml.UnmarshalStrict(file, &cluster); err != nil {
 		return nil, fmt.Errorf("read kind configuration: %w", err)

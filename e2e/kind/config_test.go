@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-func TestConfigure(t *testing.T) {
+func TestApplyOverridesKeepsOtherSettings(t *testing.T) {
 	const file = `
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
@@ -20,11 +20,11 @@ kubeadmConfigPatches:
 `
 	tests := []struct {
 		name, file string
-		add        additions
+		add        configOverrides
 		want       string
-		fails      bool
+		wantErr    bool
 	}{
-		{name: "only the name", file: file, add: additions{name: "other"}, want: `
+		{name: "only the name", file: file, add: configOverrides{name: "other"}, want: `
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 name: other
@@ -32,7 +32,7 @@ networking:
   podSubnet: 192.168.0.0/16
 kubeadmConfigPatches: ["kind: ClusterConfiguration\n"]
 `},
-		{name: "everything", file: file, add: additions{"n", "192.0.2.1", "nftables", []string{"kind: KubeletConfiguration\nfailCgroupV1: false\n"}}, want: `
+		{name: "everything", file: file, add: configOverrides{"n", "192.0.2.1", "nftables", []string{"kind: KubeletConfiguration\nfailCgroupV1: false\n"}}, want: `
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 name: "n"
@@ -42,18 +42,18 @@ networking:
   kubeProxyMode: nftables
 kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfiguration\nfailCgroupV1: false\n"]
 `},
-		{name: "no networking yet", file: "kind: Cluster\n", add: additions{name: "n", proxyMode: "nftables"},
+		{name: "no networking yet", file: "kind: Cluster\n", add: configOverrides{name: "n", proxyMode: "nftables"},
 			want: "kind: Cluster\nname: 'n'\nnetworking: {kubeProxyMode: nftables}\n"},
-		{name: "another kind", file: "kind: Pod\n", fails: true},
-		{name: "not YAML", file: "kind: [\n", fails: true},
+		{name: "another kind", file: "kind: Pod\n", wantErr: true},
+		{name: "not YAML", file: "kind: [\n", wantErr: true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			got, err := configure([]byte(test.file), test.add)
-			if (err != nil) != test.fails {
-				t.Fatalf("error %v, want one: %v", err, test.fails)
+			got, err := applyOverrides([]byte(test.file), test.add)
+			if (err != nil) != test.wantErr {
+				t.Fatalf("error %v, want one: %v", err, test.wantErr)
 			}
-			if diff := cmp.Diff(decode(t, []byte(test.want)), decode(t, got)); diff != "" {
+			if diff := cmp.Diff(decodeYAML(t, []byte(test.want)), decodeYAML(t, got)); diff != "" {
 				t.Errorf("configuration (-want +got):\n%s", diff)
 			}
 		})
@@ -62,7 +62,7 @@ kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfigurati
 
 // TestShippedConfigsHaveStandardLayout checks that the files in deploy/kind disable the default CNI, and have three
 // nodes and the usual pod subnet.
-func TestShippedFiles(t *testing.T) {
+func TestShippedConfigsHaveStandardLayout(t *testing.T) {
 	for name, subnet := range map[string]string{
 		"cluster.yaml":    "192.168.0.0/16",
 		"dual-stack.yaml": "192.168.0.0/16,fd00:192:168::/56",
@@ -71,7 +71,7 @@ func TestShippedFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cluster := decode(t, file)
+		cluster := decodeYAML(t, file)
 		networking, _ := cluster["networking"].(map[string]any)
 		if networking["disableDefaultCNI"] != true || networking["podSubnet"] != subnet {
 			t.Errorf("%s: networking is %v", name, networking)
@@ -87,7 +87,7 @@ func TestShippedFiles(t *testing.T) {
 	}
 }
 
-func decode(t *testing.T, data []byte) map[string]any {
+func decodeYAML(t *testing.T, data []byte) map[string]any {
 	t.Helper()
 	var value map[string]any
 	if err := yaml.Unmarshal(data, &value); err != nil {

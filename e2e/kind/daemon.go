@@ -21,23 +21,23 @@ import (
 )
 
 const (
-	socket     = runDir + "/docker.sock"
-	recordFile = runDir + "/engine.json"
-	logFile    = runDir + "/engine.log"
+	dockerSocket = runDir + "/docker.sock"
+	recordFile   = runDir + "/engine.json"
+	logFile      = runDir + "/engine.log"
 	// engineCgroup is the parent cgroup of all the engine's containers.
-	cgroup = "kith-kind"
+	engineCgroup = "kith-kind"
 	// uplink is the veth pair into the engine's network namespace. Its IPs are in 198.18.0.0/15, which is reserved for
 	// benchmarks and so does not collide with real networks.
-	uplink      = "kindup0"
-	rootAddress = "198.19.254.1"
-	hostAddress = "198.19.254.2"
+	uplink       = "kindup0"
+	hostSideIP   = "198.19.254.1"
+	engineSideIP = "198.19.254.2"
 )
 
 // daemonTimeout limits the start or stop of a daemon on a busy machine. It normally takes seconds.
-const slow = 2 * time.Minute
+const daemonTimeout = 2 * time.Minute
 
 // dockerDaemon is a Docker engine that this package started. It is saved in recordFile, so that Down can find it.
-type daemon struct {
+type dockerDaemon struct {
 	PID int `json:"pid"`
 	// Start is the process's start time in clock ticks, which distinguishes it from a later process with the same PID.
 	Start string `json:"start"`
@@ -45,28 +45,28 @@ type daemon struct {
 	Tools string `json:"tools"`
 }
 
-func (d daemon) engine() engine {
-	tools := toolFolders(d.Tools)
-	return engine{
-		tools:            tools,
-		enter:            d.inside(),
-		env:              []string{"DOCKER_HOST=unix://" + socket, "PATH=" + searchPath(tools)},
-		apiServerAddress: hostAddress,
+func (d dockerDaemon) engine() dockerEngine {
+	tools := toolDirs(d.Tools)
+	return dockerEngine{
+		toolDirs:         tools,
+		kindPrefix:       d.nsenterPrefix(),
+		env:              []string{"DOCKER_HOST=unix://" + dockerSocket, "PATH=" + searchPath(tools)},
+		apiServerAddress: engineSideIP,
 		proxyMode:        "nftables",
 	}
 }
 
 // nsenterPrefix returns the command prefix that enters the engine's network namespace.
-func (d daemon) inside() []string {
+func (d dockerDaemon) nsenterPrefix() []string {
 	return []string{"nsenter", "--net", "--target", strconv.Itoa(d.PID)}
 }
 
-func toolFolders(tree string) []string {
-	var folders []string
+func toolDirs(tree string) []string {
+	var dirs []string
 	for _, dir := range []string{"usr/sbin", "usr/bin", "sbin", "bin"} {
-		folders = append(folders, filepath.Join(tree, dir))
+		dirs = append(dirs, filepath.Join(tree, dir))
 	}
-	return folders
+	return dirs
 }
 
 func searchPath(tools []string) string {
@@ -74,19 +74,19 @@ func searchPath(tools []string) string {
 }
 
 // runningDaemon returns the engine that an earlier Up started, and whether it is still running.
-func runningDaemon() (daemon, bool) {
+func runningDaemon() (dockerDaemon, bool) {
 	data, err := os.ReadFile(recordFile)
 	if err != nil {
-		return daemon{}, false
+		return dockerDaemon{}, false
 	}
-	var d daemon
+	var d dockerDaemon
 	if json.Unmarshal(data, &d) != nil {
-		return daemon{}, false
+		return dockerDaemon{}, false
 	}
 	return d, d.alive()
 }
 
-func (d daemon) alive() bool {
+func (d dockerDaemon) alive() bool {
 	start, err := startTime(d.PID)
 	return err == nil && start == d.Start
 }
@@ -104,24 +104,24 @@ func startTime(pid int) (string, error) {
 	return fields[19], nil
 }
 
-func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (daemon, error) {
+func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (dockerDaemon, error) {
 	if d, ok := runningDaemon(); ok {
 		return d, nil
 	}
 	tools, err := engineTools(ctx, b)
 	if err != nil {
-		return daemon{}, fmt.Errorf("container engine: %w", err)
+		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
 	b.Say("starting a container engine")
-	if err := weighCgroup(); err != nil {
-		return daemon{}, fmt.Errorf("container engine: %w", err)
+	if err := setCgroupWeight(); err != nil {
+		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
-	d, err := launch(tools, filepath.Join(b.Cache, "kind", "docker"), set.Bin("runc-clamp"))
+	d, err := launchDockerd(tools, filepath.Join(b.Cache, "kind", "docker"), set.Bin("runc-clamp"))
 	if err != nil {
-		return daemon{}, fmt.Errorf("container engine: %w", err)
+		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
-	if err := errors.Join(d.ready(ctx), d.clear(ctx)); err != nil {
-		return daemon{}, errors.Join(fmt.Errorf("container engine: %w (see %s)", err, logFile), d.stop(context.WithoutCancel(ctx)))
+	if err := errors.Join(d.awaitAndConnect(ctx), d.removeStaleContainers(ctx)); err != nil {
+		return dockerDaemon{}, errors.Join(fmt.Errorf("container engine: %w (see %s)", err, logFile), d.stop(context.WithoutCancel(ctx)))
 	}
 	return d, nil
 }
@@ -129,7 +129,7 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 // setCgroupWeight gives the engine's cgroup the CPU weight of three nodes. Each node of another test cluster has a
 // top-level cgroup with the default weight, so on a busy machine a whole kind cluster would otherwise get as much CPU
 // time as one of them.
-func weighCgroup() error {
+func setCgroupWeight() error {
 	for _, h := range []struct{ root, marker, file, weight string }{
 		{"/sys/fs/cgroup/cpu", "cpu.shares", "cpu.shares", "3072"},
 		{"/sys/fs/cgroup", "cgroup.controllers", "cpu.weight", "300"},
@@ -137,7 +137,7 @@ func weighCgroup() error {
 		if _, err := os.Stat(filepath.Join(h.root, h.marker)); err != nil {
 			continue // the host uses the other cgroup version
 		}
-		dir := filepath.Join(h.root, cgroup)
+		dir := filepath.Join(h.root, engineCgroup)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
@@ -150,14 +150,14 @@ func weighCgroup() error {
 
 // removeStaleContainers removes the containers that a killed engine left in the store. Their clusters died with that
 // engine.
-func (d daemon) clear(ctx context.Context) error {
+func (d dockerDaemon) removeStaleContainers(ctx context.Context) error {
 	e := d.engine()
-	out, err := e.docker(ctx, "ps", "--all", "--quiet")
+	out, err := e.runDocker(ctx, "ps", "--all", "--quiet")
 	left := strings.Fields(out)
 	if err != nil || len(left) == 0 {
 		return err
 	}
-	_, err = e.docker(ctx, append([]string{"rm", "--force", "--volumes"}, left...)...)
+	_, err = e.runDocker(ctx, append([]string{"rm", "--force", "--volumes"}, left...)...)
 	return err
 }
 
@@ -193,7 +193,7 @@ ip link set lo up
 shift
 exec "$@"`
 
-func launch(tools, data, runtime string) (daemon, error) {
+func launchDockerd(tools, data, runtime string) (dockerDaemon, error) {
 	// Clean up after a killed engine. Its PID may have been reused, and its veth lives as long as anything is in its
 	// network namespace.
 	pidFile := runDir + "/docker.pid"
@@ -201,47 +201,47 @@ func launch(tools, data, runtime string) (daemon, error) {
 	removeUplink()
 	log, err := os.Create(logFile)
 	if err != nil {
-		return daemon{}, err
+		return dockerDaemon{}, err
 	}
 	defer log.Close()
-	d := daemon{Tools: tools}
+	d := dockerDaemon{Tools: tools}
 	e := d.engine()
-	cmd := exec.Command("sh", "-c", enterScript, "sh", runDir+"/cgroup", e.find("dockerd"),
-		"--host", "unix://"+socket, "--data-root", data, "--exec-root", runDir+"/exec", "--pidfile", pidFile,
-		"--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", "/"+cgroup, "--default-cgroupns-mode", "private",
+	cmd := exec.Command("sh", "-c", enterScript, "sh", runDir+"/cgroup", e.lookPath("dockerd"),
+		"--host", "unix://"+dockerSocket, "--data-root", data, "--exec-root", runDir+"/exec", "--pidfile", pidFile,
+		"--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", "/"+engineCgroup, "--default-cgroupns-mode", "private",
 		"--add-runtime", "clamp="+runtime, "--default-runtime", "clamp")
 	cmd.Env = append(os.Environ(), append(e.env, libraryPath(tools)...)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Unshareflags: unix.CLONE_NEWNS | unix.CLONE_NEWNET}
 	if err := cmd.Start(); err != nil {
-		return daemon{}, err
+		return dockerDaemon{}, err
 	}
 	go func() { _ = cmd.Wait() }() // reap the child if it exits before this process does
 	d.PID = cmd.Process.Pid
 	if d.Start, err = startTime(d.PID); err != nil {
-		return daemon{}, fmt.Errorf("it ended at once (see %s): %w", logFile, err)
+		return dockerDaemon{}, fmt.Errorf("it ended at once (see %s): %w", logFile, err)
 	}
 	record, err := json.Marshal(d)
 	if err != nil {
-		return daemon{}, err
+		return dockerDaemon{}, err
 	}
 	return d, os.WriteFile(recordFile, record, 0o600)
 }
 
 // libraryPath returns the environment that lets the unpacked programs find their unpacked libraries.
 func libraryPath(tree string) []string {
-	folders, err := filepath.Glob(filepath.Join(tree, "usr", "lib", "*-linux-gnu"))
-	if err != nil || len(folders) == 0 {
+	dirs, err := filepath.Glob(filepath.Join(tree, "usr", "lib", "*-linux-gnu"))
+	if err != nil || len(dirs) == 0 {
 		return nil
 	}
-	return []string{"LD_LIBRARY_PATH=" + strings.Join(folders, ":")}
+	return []string{"LD_LIBRARY_PATH=" + strings.Join(dirs, ":")}
 }
 
 // awaitAndConnect waits until the engine responds, and then connects its network namespace to the host's.
-func (d daemon) ready(ctx context.Context) error {
+func (d dockerDaemon) awaitAndConnect(ctx context.Context) error {
 	e := d.engine()
-	err := poll(ctx, slow, func() error {
-		if !e.works(ctx) {
+	err := poll(ctx, daemonTimeout, func() error {
+		if !e.isResponding(ctx) {
 			return errors.New("it does not answer")
 		}
 		return nil
@@ -250,15 +250,15 @@ func (d daemon) ready(ctx context.Context) error {
 		return err
 	}
 	pid := strconv.Itoa(d.PID)
-	inside := append(d.inside(), "ip")
+	inside := append(d.nsenterPrefix(), "ip")
 	for _, args := range [][]string{
 		{"ip", "link", "add", uplink, "type", "veth", "peer", "name", uplink, "netns", pid},
-		{"ip", "address", "add", rootAddress + "/30", "dev", uplink},
+		{"ip", "address", "add", hostSideIP + "/30", "dev", uplink},
 		{"ip", "link", "set", uplink, "up"},
-		append(inside, "address", "add", hostAddress+"/30", "dev", uplink),
+		append(inside, "address", "add", engineSideIP+"/30", "dev", uplink),
 		append(inside, "link", "set", uplink, "up"),
 	} {
-		if _, err := run(exec.CommandContext(ctx, args[0], args[1:]...)); err != nil {
+		if _, err := runCommand(exec.CommandContext(ctx, args[0], args[1:]...)); err != nil {
 			return err
 		}
 	}
@@ -266,13 +266,13 @@ func (d daemon) ready(ctx context.Context) error {
 }
 
 // stop stops the engine and its containers. Its image store stays in the cache.
-func (d daemon) stop(ctx context.Context) error {
+func (d dockerDaemon) stop(ctx context.Context) error {
 	if d.alive() {
 		if err := syscall.Kill(d.PID, syscall.SIGTERM); err != nil {
 			return fmt.Errorf("stop container engine: %w", err)
 		}
 	}
-	err := poll(ctx, slow, func() error {
+	err := poll(ctx, daemonTimeout, func() error {
 		if d.alive() {
 			return fmt.Errorf("stop container engine: process %d does not end", d.PID)
 		}
@@ -289,14 +289,14 @@ func (d daemon) stop(ctx context.Context) error {
 
 func removeUplink() {
 	if _, err := os.Stat("/sys/class/net/" + uplink); err == nil {
-		_, _ = run(exec.Command("ip", "link", "delete", uplink))
+		_, _ = runCommand(exec.Command("ip", "link", "delete", uplink))
 	}
 }
 
 // removeCgroups removes the engine's empty cgroups, innermost first, in every hierarchy. The kernel refuses to remove
 // one that is still in use.
 func removeCgroups() {
-	for _, pattern := range []string{"/sys/fs/cgroup/" + cgroup, "/sys/fs/cgroup/*/" + cgroup} {
+	for _, pattern := range []string{"/sys/fs/cgroup/" + engineCgroup, "/sys/fs/cgroup/*/" + engineCgroup} {
 		roots, _ := filepath.Glob(pattern)
 		for _, root := range roots {
 			var dirs []string

@@ -16,12 +16,12 @@ import (
 const publicImage = "kindest/node:v1.37.0@sha256:a1ed56cfb0e7b93589bdf97c8cd566405a265939e3620fc4f5de89adff580ae5"
 
 // dockerEngine describes how to reach a Docker engine, and the settings that its clusters need.
-type engine struct {
+type dockerEngine struct {
 	env []string
 	// toolDirs are searched for programs before PATH.
-	tools []string
+	toolDirs []string
 	// kindPrefix is prepended to kind's command line, to run kind in the network namespace of the engine's ports.
-	enter []string
+	kindPrefix []string
 	// apiServerAddress and proxyMode go into kind's configuration.
 	apiServerAddress string
 	proxyMode        string
@@ -29,49 +29,49 @@ type engine struct {
 
 // findEngine returns an engine and a node image. It prefers the user's engine with the public image. Otherwise it
 // starts an engine and builds an image.
-func findEngine(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (engine, string, error) {
+func findEngine(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (dockerEngine, string, error) {
 	user := userEngine()
-	if user.works(ctx) {
+	if user.isResponding(ctx) {
 		b.Say("pulling %s", publicImage)
-		if _, err := user.docker(ctx, "pull", publicImage); err == nil {
+		if _, err := user.runDocker(ctx, "pull", publicImage); err == nil {
 			return user, publicImage, nil
 		}
 		b.Say("the public node image cannot be pulled")
 	}
 	d, err := startDaemon(ctx, b, set)
 	if err != nil {
-		return engine{}, "", err
+		return dockerEngine{}, "", err
 	}
 	image, err := nodeImage(ctx, b, set, d)
 	return d.engine(), image, err
 }
 
-func userEngine() engine { return engine{} }
+func userEngine() dockerEngine { return dockerEngine{} }
 
-func (e engine) works(ctx context.Context) bool {
-	_, err := e.docker(ctx, "version", "--format", "{{.Server.Version}}")
+func (e dockerEngine) isResponding(ctx context.Context) bool {
+	_, err := e.runDocker(ctx, "version", "--format", "{{.Server.Version}}")
 	return err == nil
 }
 
-func (e engine) docker(ctx context.Context, args ...string) (string, error) {
-	return run(e.command(ctx, e.find("docker"), args...))
+func (e dockerEngine) runDocker(ctx context.Context, args ...string) (string, error) {
+	return runCommand(e.command(ctx, e.lookPath("docker"), args...))
 }
 
 // runKind runs kind, which runs docker and probes for free ports.
-func (e engine) kind(ctx context.Context, program string, args ...string) (string, error) {
-	line := slices.Concat(e.enter, []string{program}, args)
-	return run(e.command(ctx, line[0], line[1:]...))
+func (e dockerEngine) runKind(ctx context.Context, program string, args ...string) (string, error) {
+	line := slices.Concat(e.kindPrefix, []string{program}, args)
+	return runCommand(e.command(ctx, line[0], line[1:]...))
 }
 
-func (e engine) command(ctx context.Context, program string, args ...string) *exec.Cmd {
+func (e dockerEngine) command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), e.env...)
 	return cmd
 }
 
 // lookPath returns the path of a program in the engine's tool directories, or its bare name if it is not there.
-func (e engine) find(program string) string {
-	for _, dir := range e.tools {
+func (e dockerEngine) lookPath(program string) string {
+	for _, dir := range e.toolDirs {
 		path := filepath.Join(dir, program)
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
 			return path
@@ -82,7 +82,7 @@ func (e engine) find(program string) string {
 
 // slowHostPatches returns kubeadm patches that let a cluster start on a busy machine with a slow disk. They disable
 // fsync, because a test cluster need not survive a power loss.
-func patience() []string {
+func slowHostPatches() []string {
 	const timeouts = `
 timeouts:
   controlPlaneComponentHealthCheck: 10m0s
@@ -104,8 +104,8 @@ scheduler: {extraArgs: [{name: leader-elect, value: 'false'}]}
 	}
 }
 
-func (e engine) additions(name string) additions {
-	add := additions{name: name, apiServerAddress: e.apiServerAddress, proxyMode: e.proxyMode, patches: patience()}
+func (e dockerEngine) overrides(name string) configOverrides {
+	add := configOverrides{name: name, apiServerAddress: e.apiServerAddress, proxyMode: e.proxyMode, patches: slowHostPatches()}
 	var fs unix.Statfs_t
 	if unix.Statfs("/sys/fs/cgroup", &fs) != nil || fs.Type != unix.CGROUP2_SUPER_MAGIC {
 		add.patches = append(add.patches, "kind: KubeletConfiguration\nfailCgroupV1: false\n")

@@ -38,16 +38,16 @@ const runDir = "/run/kith-kind"
 type Cluster struct {
 	Name string
 
-	engine  engine
-	kind    string
-	kubectl string // kubectl of the same version as the nodes
-	outside []netip.Addr
+	engine      dockerEngine
+	kindPath    string
+	kubectlPath string // kubectl of the same version as the nodes
+	outsideIPs  []netip.Addr
 }
 
 // Up creates a cluster with the given name from a kind configuration file. Its nodes are NotReady, because they have no
 // CNI plugin yet.
 func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cluster, error) {
-	unlock, err := lock()
+	unlock, err := lockRunDir()
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func Up(ctx context.Context, b *artifacts.Builder, name, configFile string) (*Cl
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Name: name, engine: engine, kind: program, kubectl: set.Bin("kubectl")}
+	c := &Cluster{Name: name, engine: engine, kindPath: program, kubectlPath: set.Bin("kubectl")}
 	b.Say("creating kind cluster %s", name)
 	if err := c.create(ctx, configFile, image); err != nil {
 		return nil, fmt.Errorf("kind cluster %s: %w", name, err)
@@ -80,7 +80,7 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 	if err != nil {
 		return err
 	}
-	config, err := configure(file, c.engine.additions(c.Name))
+	config, err := applyOverrides(file, c.engine.overrides(c.Name))
 	if err != nil {
 		return fmt.Errorf("%s: %w", configFile, err)
 	}
@@ -93,13 +93,13 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 	if image != "" {
 		args = append(args, "--image", image)
 	}
-	_, err = c.engine.kind(ctx, c.kind, args...)
+	_, err = c.engine.runKind(ctx, c.kindPath, args...)
 	return err
 }
 
 // Down deletes the named cluster if it exists. It stops the engine that Up started once that has no clusters.
 func Down(ctx context.Context, b *artifacts.Builder, name string) error {
-	unlock, err := lock()
+	unlock, err := lockRunDir()
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func Down(ctx context.Context, b *artifacts.Builder, name string) error {
 		return err
 	}
 	own, running := runningDaemon()
-	engines := []engine{userEngine()}
+	engines := []dockerEngine{userEngine()}
 	if running {
 		engines = append(engines, own.engine())
 	}
@@ -121,7 +121,7 @@ func Down(ctx context.Context, b *artifacts.Builder, name string) error {
 	if !running {
 		return nil
 	}
-	left, err := clusters(ctx, own.engine(), program)
+	left, err := listClusters(ctx, own.engine(), program)
 	if err != nil {
 		return err
 	}
@@ -132,36 +132,36 @@ func Down(ctx context.Context, b *artifacts.Builder, name string) error {
 	return own.stop(ctx)
 }
 
-func deleteCluster(ctx context.Context, e engine, program, name string) error {
-	if !e.works(ctx) {
+func deleteCluster(ctx context.Context, e dockerEngine, program, name string) error {
+	if !e.isResponding(ctx) {
 		return nil
 	}
 	if err := removeOutside(ctx, e, name); err != nil {
 		return err
 	}
-	names, err := clusters(ctx, e, program)
+	names, err := listClusters(ctx, e, program)
 	if err != nil || !slices.Contains(names, name) {
 		return err
 	}
-	if _, err := e.kind(ctx, program, "delete", "cluster", "--name", name, "--kubeconfig", kubeconfig(name)); err != nil {
+	if _, err := e.runKind(ctx, program, "delete", "cluster", "--name", name, "--kubeconfig", kubeconfigPath(name)); err != nil {
 		return err
 	}
 	for _, suffix := range []string{"", ".lock"} {
-		if err := os.Remove(kubeconfig(name) + suffix); err != nil && !os.IsNotExist(err) {
+		if err := os.Remove(kubeconfigPath(name) + suffix); err != nil && !os.IsNotExist(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-func clusters(ctx context.Context, e engine, program string) ([]string, error) {
-	out, err := e.kind(ctx, program, "get", "clusters", "-q")
+func listClusters(ctx context.Context, e dockerEngine, program string) ([]string, error) {
+	out, err := e.runKind(ctx, program, "get", "clusters", "-q")
 	return strings.Fields(out), err
 }
 
 // Nodes returns the sorted names of the cluster's nodes.
 func (c *Cluster) Nodes(ctx context.Context) ([]string, error) {
-	out, err := c.engine.kind(ctx, c.kind, "get", "nodes", "-q", "--name", c.Name)
+	out, err := c.engine.runKind(ctx, c.kindPath, "get", "nodes", "-q", "--name", c.Name)
 	names := strings.Fields(out)
 	slices.Sort(names)
 	return names, err
@@ -169,33 +169,33 @@ func (c *Cluster) Nodes(ctx context.Context) ([]string, error) {
 
 // Exec runs a command in a node's container, and returns its standard output.
 func (c *Cluster) Exec(ctx context.Context, node string, args ...string) (string, error) {
-	return c.engine.docker(ctx, append([]string{"exec", node}, args...)...)
+	return c.engine.runDocker(ctx, append([]string{"exec", node}, args...)...)
 }
 
 // Load imports an image archive on every node.
 func (c *Cluster) Load(ctx context.Context, archive string) error {
-	_, err := c.engine.kind(ctx, c.kind, "load", "image-archive", archive, "--name", c.Name)
+	_, err := c.engine.runKind(ctx, c.kindPath, "load", "image-archive", archive, "--name", c.Name)
 	return err
 }
 
 // Kubeconfig is the path of an administrator's kubeconfig.
-func (c *Cluster) Kubeconfig() string { return kubeconfig(c.Name) }
+func (c *Cluster) Kubeconfig() string { return kubeconfigPath(c.Name) }
 
 // Kubectl runs kubectl against the cluster and returns its standard output.
 func (c *Cluster) Kubectl(ctx context.Context, args ...string) (string, error) {
-	return run(c.kube(ctx, args))
+	return runCommand(c.kubectlCommand(ctx, args))
 }
 
 // Apply runs kubectl apply on the given YAML.
 func (c *Cluster) Apply(ctx context.Context, manifests string) error {
-	cmd := c.kube(ctx, []string{"apply", "-f", "-"})
+	cmd := c.kubectlCommand(ctx, []string{"apply", "-f", "-"})
 	cmd.Stdin = strings.NewReader(manifests)
-	_, err := run(cmd)
+	_, err := runCommand(cmd)
 	return err
 }
 
-func (c *Cluster) kube(ctx context.Context, args []string) *exec.Cmd {
-	return exec.CommandContext(ctx, c.kubectl, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
+func (c *Cluster) kubectlCommand(ctx context.Context, args []string) *exec.Cmd {
+	return exec.CommandContext(ctx, c.kubectlPath, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
 }
 
 // Shell runs a bash script in dir, with kind and kubectl pointed at the cluster. It stops at the first command that
@@ -203,8 +203,8 @@ func (c *Cluster) kube(ctx context.Context, args []string) *exec.Cmd {
 func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error) {
 	const programs = `kind() { "$KIND" "$@"; }; kubectl() { "$KUBECTL" "$@"; }` + "\n"
 	cmd := c.engine.command(ctx, "bash", "-exc", programs+script)
-	cmd.Dir, cmd.Env = dir, append(cmd.Env, "KIND="+c.kind, "KUBECTL="+c.kubectl, "KUBECONFIG="+c.Kubeconfig())
-	return run(cmd)
+	cmd.Dir, cmd.Env = dir, append(cmd.Env, "KIND="+c.kindPath, "KUBECTL="+c.kubectlPath, "KUBECONFIG="+c.Kubeconfig())
+	return runCommand(cmd)
 }
 
 // Install loads the image of Kith and applies its manifest, then waits until the agents, the nodes and CoreDNS are
@@ -226,11 +226,11 @@ func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
 	return nil
 }
 
-func kubeconfig(name string) string { return filepath.Join(runDir, name+".kubeconfig") }
+func kubeconfigPath(name string) string { return filepath.Join(runDir, name+".kubeconfig") }
 
 // lockRunDir serializes Up and Down across processes, and returns the function that releases the lock. The lock is also
 // released when the process exits.
-func lock() (func(), error) {
+func lockRunDir() (func(), error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
 		return nil, fmt.Errorf("kind: %w", err)
 	}
@@ -245,7 +245,7 @@ func lock() (func(), error) {
 }
 
 // runCommand runs a command and returns its standard output. On failure, the error includes all its output.
-func run(cmd *exec.Cmd) (string, error) {
+func runCommand(cmd *exec.Cmd) (string, error) {
 	var stdout, both bytes.Buffer
 	cmd.Stdout = io.MultiWriter(&stdout, &both)
 	cmd.Stderr = &both
@@ -256,8 +256,8 @@ func run(cmd *exec.Cmd) (string, error) {
 }
 
 // poll calls try until it succeeds or the timeout expires, and returns the last error.
-func poll(ctx context.Context, limit time.Duration, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func poll(ctx context.Context, timeout time.Duration, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		err := try()

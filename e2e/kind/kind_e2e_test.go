@@ -16,11 +16,11 @@ import (
 	"github.com/kithnet/kith/e2e/kind"
 )
 
-const name = "kith-e2e"
+const clusterName = "kith-e2e"
 
 // TestQuickStartWorksOnKind installs Kith on a dual-stack kind cluster with the README's commands, and checks basic pod
 // networking.
-func TestKind(t *testing.T) {
+func TestQuickStartWorksOnKind(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test makes namespaces and mounts: run it as root")
 	}
@@ -35,28 +35,28 @@ func TestKind(t *testing.T) {
 	}
 	deploy := filepath.Join(filepath.Dir(builder.Module), "deploy")
 	down := func() {
-		if err := kind.Down(context.Background(), builder, name); err != nil {
+		if err := kind.Down(context.Background(), builder, clusterName); err != nil {
 			t.Errorf("take the cluster down: %v", err)
 		}
 	}
 	down() // remove any cluster that a killed test left behind
 	t.Cleanup(down)
-	cluster, err := kind.Up(ctx, builder, name, filepath.Join(deploy, "kind", "dual-stack.yaml"))
+	cluster, err := kind.Up(ctx, builder, clusterName, filepath.Join(deploy, "kind", "dual-stack.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			explain(t, cluster, filepath.Join(filepath.Dir(builder.Module), "build", "logs", "kind-cluster.log"))
+			saveClusterState(t, cluster, filepath.Join(filepath.Dir(builder.Module), "build", "logs", "kind-cluster.log"))
 		}
 	})
-	quickStart(t, cluster, filepath.Dir(builder.Module))
+	runQuickStart(t, cluster, filepath.Dir(builder.Module))
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 
 // saveClusterState writes the cluster's state to a file rather than to the log, so that the test's output ends with the
 // failed assertion.
-func explain(t *testing.T, cluster *kind.Cluster, file string) {
+func saveClusterState(t *testing.T, cluster *kind.Cluster, file string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var text []byte

@@ -20,47 +20,47 @@ import (
 
 // nodeLayoutVersion is part of the image's tag. Change it when nodeImage produces a different image from the same
 // artifacts.
-const nodeLayout = "3"
+const nodeLayoutVersion = "3"
 
 const imageName = "kith/node"
 
 // nodeImage returns the name of the node image, and builds it from the artifacts if the engine does not have it.
-func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d daemon) (string, error) {
+func nodeImage(ctx context.Context, b *artifacts.Builder, set artifacts.Set, d dockerDaemon) (string, error) {
 	archives, err := nodeArchives(ctx, b, set)
 	if err != nil {
 		return "", err
 	}
-	base, err := rootfs(ctx, b, d)
+	base, err := baseRootfs(ctx, b, d)
 	if err != nil {
 		return "", fmt.Errorf("node image: %w", err)
 	}
-	key := sha256.Sum256([]byte(strings.Join(append(archives, base, set.Dir, nodeLayout), " ")))
+	key := sha256.Sum256([]byte(strings.Join(append(archives, base, set.Dir, nodeLayoutVersion), " ")))
 	name := imageName + ":" + hex.EncodeToString(key[:6])
-	if _, err := d.engine().docker(ctx, "image", "inspect", name); err == nil {
+	if _, err := d.engine().runDocker(ctx, "image", "inspect", name); err == nil {
 		return name, nil
 	}
 	b.Say("building the node image")
 	work := filepath.Join(b.Cache, "kind", "node")
-	err = makeNode(ctx, nodeTree{dir: work, base: base, set: set, archives: archives})
+	err = buildNodeTree(ctx, nodeTree{dir: work, baseDir: base, set: set, archives: archives})
 	if err == nil {
 		err = importTree(ctx, d.engine(), work, name)
 	}
 	if err := errors.Join(err, os.RemoveAll(work)); err != nil {
 		return "", fmt.Errorf("node image: %w", err)
 	}
-	return name, removeOthers(ctx, d.engine(), name)
+	return name, removeOldNodeImages(ctx, d.engine(), name)
 }
 
 // removeOldNodeImages removes all node images except keep, because each takes half a gigabyte. The engine refuses to
 // remove one that a cluster uses.
-func removeOthers(ctx context.Context, e engine, keep string) error {
-	out, err := e.docker(ctx, "images", "--format", "{{.Repository}}:{{.Tag}}", imageName)
+func removeOldNodeImages(ctx context.Context, e dockerEngine, keep string) error {
+	out, err := e.runDocker(ctx, "images", "--format", "{{.Repository}}:{{.Tag}}", imageName)
 	if err != nil {
 		return fmt.Errorf("node images: %w", err)
 	}
 	for name := range strings.FieldsSeq(out) {
 		if name != keep {
-			_, _ = e.docker(ctx, "rmi", name)
+			_, _ = e.runDocker(ctx, "rmi", name)
 		}
 	}
 	return nil
@@ -87,20 +87,20 @@ func nodeArchives(ctx context.Context, b *artifacts.Builder, set artifacts.Set) 
 // nodeTree is the root file system of a node image while it is being built.
 type nodeTree struct {
 	dir      string
-	base     string
+	baseDir  string
 	set      artifacts.Set
 	archives []string
 }
 
-func makeNode(ctx context.Context, n nodeTree) error {
+func buildNodeTree(ctx context.Context, n nodeTree) error {
 	if err := os.RemoveAll(n.dir); err != nil {
 		return err
 	}
 	// Hard links are safe, because files are replaced and never modified in place.
-	if _, err := run(exec.CommandContext(ctx, "cp", "-al", n.base, n.dir)); err != nil {
+	if _, err := runCommand(exec.CommandContext(ctx, "cp", "-al", n.baseDir, n.dir)); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{n.programs, n.configure, n.protectHost, n.preload} {
+	for _, step := range []func(context.Context) error{n.installPrograms, n.writeConfig, n.protectHost, n.preloadImages} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -108,8 +108,8 @@ func makeNode(ctx context.Context, n nodeTree) error {
 	return nil
 }
 
-func (n nodeTree) programs(context.Context) error {
-	places := map[string]string{
+func (n nodeTree) installPrograms(context.Context) error {
+	destinations := map[string]string{
 		n.set.Bin("kubernetes"):              "usr/bin/kubernetes",
 		n.set.Bin("containerd"):              "usr/local/bin/containerd",
 		n.set.Bin("containerd-shim-runc-v2"): "usr/local/bin/containerd-shim-runc-v2",
@@ -118,9 +118,9 @@ func (n nodeTree) programs(context.Context) error {
 		n.set.Bin("runc-clamp"):              "usr/local/sbin/runc-clamp",
 	}
 	for _, plugin := range []string{"loopback", "host-local", "ptp", "portmap"} {
-		places[filepath.Join(n.set.CNI(), plugin)] = "opt/cni/bin/" + plugin
+		destinations[filepath.Join(n.set.CNI(), plugin)] = "opt/cni/bin/" + plugin
 	}
-	for from, to := range places {
+	for from, to := range destinations {
 		if err := os.Link(from, filepath.Join(n.dir, to)); err != nil {
 			return err
 		}
@@ -133,8 +133,8 @@ func (n nodeTree) programs(context.Context) error {
 	return nil
 }
 
-func (n nodeTree) configure(ctx context.Context) error {
-	if err := n.write("kind/version", []byte(artifacts.KubernetesVersion)); err != nil {
+func (n nodeTree) writeConfig(ctx context.Context) error {
+	if err := n.replaceFile("kind/version", []byte(artifacts.KubernetesVersion)); err != nil {
 		return err
 	}
 	const file = "etc/containerd/config.toml"
@@ -142,10 +142,10 @@ func (n nodeTree) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := n.write(file, []byte(containerdConfig(string(config)))); err != nil {
+	if err := n.replaceFile(file, []byte(containerdConfig(string(config)))); err != nil {
 		return err
 	}
-	spec, err := run(exec.CommandContext(ctx, n.set.Bin("ctr"), "oci", "spec"))
+	spec, err := runCommand(exec.CommandContext(ctx, n.set.Bin("ctr"), "oci", "spec"))
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (n nodeTree) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.write("etc/containerd/cri-base.json", hooked)
+	return n.replaceFile("etc/containerd/cri-base.json", hooked)
 }
 
 // protectHost keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
@@ -163,7 +163,7 @@ func (n nodeTree) protectHost(context.Context) error {
 		unit += fmt.Sprintf("ExecStartPre=/bin/sh -c 'test -e %[2]s || { cat %[1]s >%[2]s && mount --bind %[2]s %[1]s; }'\n",
 			path, "/run/sysctl-"+filepath.Base(path))
 	}
-	return errors.Join(n.write("etc/systemd/system/kubelet.service.d/20-host-sysctls.conf", []byte(unit)),
+	return errors.Join(n.replaceFile("etc/systemd/system/kubelet.service.d/20-host-sysctls.conf", []byte(unit)),
 		os.RemoveAll(filepath.Join(n.dir, "usr/lib/sysctl.d")))
 }
 
@@ -204,7 +204,7 @@ func containerSpec(data []byte) ([]byte, error) {
 
 // replaceFile replaces a file in the tree. It must not write in place, because the file may be a hard link into the
 // base.
-func (n nodeTree) write(path string, data []byte) error {
+func (n nodeTree) replaceFile(path string, data []byte) error {
 	path = filepath.Join(n.dir, path)
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return err
@@ -213,7 +213,7 @@ func (n nodeTree) write(path string, data []byte) error {
 }
 
 // preloadImages fills the node's image store, using a temporary containerd.
-func (n nodeTree) preload(ctx context.Context) error {
+func (n nodeTree) preloadImages(ctx context.Context) error {
 	work, err := os.MkdirTemp("", "kith-preload-")
 	if err != nil {
 		return err
@@ -236,10 +236,10 @@ func (n nodeTree) preload(ctx context.Context) error {
 		_ = containerd.Wait()
 	}()
 	ctr := func(args ...string) error {
-		_, err := run(exec.CommandContext(ctx, n.set.Bin("ctr"), append([]string{"--address", address, "--namespace", "k8s.io"}, args...)...))
+		_, err := runCommand(exec.CommandContext(ctx, n.set.Bin("ctr"), append([]string{"--address", address, "--namespace", "k8s.io"}, args...)...))
 		return err
 	}
-	if err := poll(ctx, slow, func() error { return ctr("version") }); err != nil {
+	if err := poll(ctx, daemonTimeout, func() error { return ctr("version") }); err != nil {
 		return err
 	}
 	for _, archive := range n.archives {
@@ -251,18 +251,18 @@ func (n nodeTree) preload(ctx context.Context) error {
 }
 
 // importTree streams the tree into the engine as a single-layer image.
-func importTree(ctx context.Context, e engine, tree, name string) error {
+func importTree(ctx context.Context, e dockerEngine, tree, name string) error {
 	pack := exec.CommandContext(ctx, "tar", "-C", tree, "--numeric-owner", "-c", ".")
 	stream, err := pack.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	load := e.command(ctx, e.find("docker"), "import", "--change", "ENV container=docker",
+	load := e.command(ctx, e.lookPath("docker"), "import", "--change", "ENV container=docker",
 		"--change", `ENTRYPOINT ["/usr/local/bin/entrypoint", "/sbin/init"]`, "-", name)
 	load.Stdin = stream
 	if err := pack.Start(); err != nil {
 		return err
 	}
-	_, err = run(load)
+	_, err = runCommand(load)
 	return errors.Join(err, pack.Wait())
 }

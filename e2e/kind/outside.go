@@ -11,7 +11,7 @@ import (
 )
 
 // kindNetwork is the Docker network to which kind connects its nodes.
-const network = "kind"
+const kindNetwork = "kind"
 
 func outsideName(cluster string) string { return cluster + "-outside" }
 
@@ -22,15 +22,15 @@ func (c *Cluster) startOutside(ctx context.Context, b *artifacts.Builder) error 
 	if err != nil {
 		return err
 	}
-	if _, err := c.engine.docker(ctx, "load", "--quiet", "--input", archive); err != nil {
+	if _, err := c.engine.runDocker(ctx, "load", "--quiet", "--input", archive); err != nil {
 		return fmt.Errorf("outside host: %w", err)
 	}
-	if _, err := c.engine.docker(ctx, "run", "--detach", "--name", outsideName(c.Name), "--network", network,
+	if _, err := c.engine.runDocker(ctx, "run", "--detach", "--name", outsideName(c.Name), "--network", kindNetwork,
 		artifacts.AgnhostImage, "netexec", "--http-port=8080", "--udp-port=8081"); err != nil {
 		return fmt.Errorf("outside host: %w", err)
 	}
 	const format = "{{range .NetworkSettings.Networks}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}"
-	out, err := c.engine.docker(ctx, "inspect", "--format", format, outsideName(c.Name))
+	out, err := c.engine.runDocker(ctx, "inspect", "--format", format, outsideName(c.Name))
 	if err != nil {
 		return fmt.Errorf("outside host: %w", err)
 	}
@@ -39,25 +39,25 @@ func (c *Cluster) startOutside(ctx context.Context, b *artifacts.Builder) error 
 		if err != nil {
 			return fmt.Errorf("outside host: %w", err)
 		}
-		c.outside = append(c.outside, address)
+		c.outsideIPs = append(c.outsideIPs, address)
 	}
 	return nil
 }
 
-func removeOutside(ctx context.Context, e engine, cluster string) error {
-	names, err := e.docker(ctx, "ps", "--all", "--format", "{{.Names}}")
+func removeOutside(ctx context.Context, e dockerEngine, cluster string) error {
+	names, err := e.runDocker(ctx, "ps", "--all", "--format", "{{.Names}}")
 	if err != nil || !slices.Contains(strings.Fields(names), outsideName(cluster)) {
 		return err
 	}
-	_, err = e.docker(ctx, "rm", "--force", "--volumes", outsideName(cluster))
+	_, err = e.runDocker(ctx, "rm", "--force", "--volumes", outsideName(cluster))
 	return err
 }
 
 // OutsideAddresses returns the IPs of the external host, a container on the nodes' network that is not part of the
 // cluster.
-func (c *Cluster) OutsideAddresses() []netip.Addr { return c.outside }
+func (c *Cluster) OutsideAddresses() []netip.Addr { return c.outsideIPs }
 
 // OutsideRun runs a command on the external host and returns its standard output.
 func (c *Cluster) OutsideRun(ctx context.Context, args ...string) (string, error) {
-	return c.engine.docker(ctx, append([]string{"exec", outsideName(c.Name)}, args...)...)
+	return c.engine.runDocker(ctx, append([]string{"exec", outsideName(c.Name)}, args...)...)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // runQuickStart runs the README's quick start on an existing cluster, and asserts the results that its comments state.
-func quickStart(t *testing.T, cluster *kind.Cluster, root string) {
+func runQuickStart(t *testing.T, cluster *kind.Cluster, root string) {
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	if err != nil {
 		t.Fatal(err)

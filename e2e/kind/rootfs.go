@@ -41,8 +41,8 @@ chroot . systemctl mask systemd-binfmt.service`
 
 // baseRootfs returns a directory with a Debian system and kind's node files. It is built once per Debian release and
 // kind version.
-func rootfs(ctx context.Context, b *artifacts.Builder, d daemon) (string, error) {
-	release, err := codename()
+func baseRootfs(ctx context.Context, b *artifacts.Builder, d dockerDaemon) (string, error) {
+	release, err := debianCodename()
 	if err != nil {
 		return "", err
 	}
@@ -60,13 +60,13 @@ func rootfs(ctx context.Context, b *artifacts.Builder, d daemon) (string, error)
 	if err := os.RemoveAll(work); err != nil {
 		return "", err
 	}
-	debootstrap := d.engine().command(ctx, d.engine().find("debootstrap"), "--variant=minbase", "--include="+strings.Join(basePackages(), ","), release, work)
+	debootstrap := d.engine().command(ctx, d.engine().lookPath("debootstrap"), "--variant=minbase", "--include="+strings.Join(basePackages(), ","), release, work)
 	debootstrap.Env = append(debootstrap.Env, "DEBOOTSTRAP_DIR="+filepath.Join(d.Tools, "usr", "share", "debootstrap"))
-	if _, err := run(debootstrap); err != nil {
+	if _, err := runCommand(debootstrap); err != nil {
 		return "", err
 	}
 	files := filepath.Join(module, "images", "base", "files")
-	if _, err := run(exec.CommandContext(ctx, "sh", "-c", trimScript, "sh", work, files)); err != nil {
+	if _, err := runCommand(exec.CommandContext(ctx, "sh", "-c", trimScript, "sh", work, files)); err != nil {
 		return "", err
 	}
 	return dir, os.Rename(work, dir)
@@ -74,7 +74,7 @@ func rootfs(ctx context.Context, b *artifacts.Builder, d daemon) (string, error)
 
 // debianCodename returns this machine's Debian release. The node image must match it, because locally built programs
 // link against its C library.
-func codename() (string, error) {
+func debianCodename() (string, error) {
 	data, err := os.ReadFile("/etc/os-release")
 	if err != nil {
 		return "", err
