@@ -63,7 +63,7 @@ func standardPlan() []round {
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		stageQueue{
-			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|NoOpenWindow/Upgrade", ".")},
+			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|TestNoOpenWindowForDeniedTraffic/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
 			{"faults", "seeded random faults on a flat cluster", endToEnd("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
 		},
@@ -114,7 +114,7 @@ func extendedPlan() []round {
 		// These run alone: the first two measure outages, and the last rebuilds the programs with another version.
 		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
-			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationSkipsUnmigratedNodes$", "./internal/adopt")},
+			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationFromFlannelKeepsServiceUp$", "./internal/adopt")},
 			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseInstalls$", "./internal/adopt")},
 		},
 	}}
