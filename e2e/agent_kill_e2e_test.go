@@ -62,10 +62,10 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 	changes, pathMTU := stopMonitors()
 	for node, a := range after {
 		if len(changes[node]) > 0 {
-			t.Errorf("%s: the rules changed though nothing had to: %d changes, first: %q", node, len(changes[node]), changes[node][0])
+			t.Errorf("%s: got %d ruleset changes, want none; first: %q", node, len(changes[node]), changes[node][0])
 		}
 		if a.writes < 0 || a.writes > len(pathMTU[node]) {
-			t.Errorf("%s: the new agent wrote %d objects, but only these had to change: %q", node, a.writes, pathMTU[node])
+			t.Errorf("%s: the new agent wrote %d objects, want at most the path MTU changes %q", node, a.writes, pathMTU[node])
 		} else if a.writes > 0 {
 			t.Logf("%s: the new agent wrote %d objects for path MTUs: %q", node, a.writes, pathMTU[node])
 		}
@@ -116,7 +116,7 @@ func startFlows(ctx context.Context, t *testing.T) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("flows do not come up: %+v", flowStates(context.Background(), t, "role=client"))
+			t.Fatalf("timed out waiting for all flows to open: %+v", flowStates(context.Background(), t, "role=client"))
 		case <-time.After(time.Second):
 		}
 	}
@@ -211,7 +211,7 @@ func checkIntrudersDenied(ctx context.Context, t *testing.T) {
 		}
 		for intruder, ip := range intruders {
 			if strings.Contains(out+"\n", "from "+ip+"\n") {
-				t.Errorf("server %s heard intruder %s", server, intruder)
+				t.Errorf("server %s received traffic from intruder %s", server, intruder)
 			}
 		}
 	}
@@ -262,7 +262,7 @@ func awaitAgentsRestarted(ctx context.Context, t *testing.T, before map[string]a
 			return
 		}
 		if time.Since(start) > 3*time.Minute {
-			t.Fatalf("%d agents are not back", waiting)
+			t.Fatalf("%d agents have not restarted", waiting)
 		}
 		time.Sleep(500 * time.Millisecond)
 	}
@@ -286,7 +286,7 @@ func awaitRulesIdle(ctx context.Context, t *testing.T) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("the rules still change: %v", ctx.Err())
+			t.Fatalf("timed out waiting for the rulesets to stop changing: %v", ctx.Err())
 		case <-time.After(200 * time.Millisecond):
 		}
 	}

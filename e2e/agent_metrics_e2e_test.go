@@ -83,7 +83,7 @@ func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
 			for _, r := range g.Rules {
 				pending = pending || r.Health != "ok"
 				if r.State == "firing" {
-					t.Errorf("%s fires on a cluster that is well", r.Name)
+					t.Errorf("alert %s fires on a healthy cluster", r.Name)
 				}
 			}
 		}

@@ -32,11 +32,11 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	}
 	tests := []accessCase{
 		{"own annotation", config, annotate(own, "kith.network/test", `"1"`), ""},
-		{"own annotation away", config, annotate(own, "kith.network/test", "null"), ""},
+		{"remove own annotation", config, annotate(own, "kith.network/test", "null"), ""},
 		{"another node", config, annotate(other, "kith.network/test", `"1"`), "the Node that it runs on"},
-		{"a token of no node", unbound, annotate(own, "kith.network/test", `"1"`), "the Node that it runs on"},
-		{"another's annotation", config, annotate(own, "example.com/test", `"1"`), "annotations kith.network/*"},
-		{"another's annotation away", config, annotate(own, "node.alpha.kubernetes.io/ttl", "null"), "annotations kith.network/*"},
+		{"token not bound to a node", unbound, annotate(own, "kith.network/test", `"1"`), "the Node that it runs on"},
+		{"foreign annotation", config, annotate(own, "example.com/test", `"1"`), "annotations kith.network/*"},
+		{"remove a foreign annotation", config, annotate(own, "node.alpha.kubernetes.io/ttl", "null"), "annotations kith.network/*"},
 		{"label", config, patchNodeMetadataArgs(own, `{"labels":{"test":"1"}}`), "only change a Node's annotations"},
 		{"finalizer", config, patchNodeMetadataArgs(own, `{"finalizers":["example.com/test"]}`), "only change a Node's annotations"},
 		{"spec", config, []string{"patch", "node", own, "--type", "merge", "-p", `{"spec":{"unschedulable":true}}`}, "only change a Node's annotations"},
@@ -45,21 +45,21 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 		{"the gossip key", config, []string{"-n", "kith-system", "get", "secret", "kith-gossip", "-o", "name"}, ""},
 		{"another secret", config, []string{"-n", "kith-system", "get", "secret", "other"}, "forbidden"},
 		{"all secrets", config, []string{"-n", "kith-system", "get", "secrets"}, "forbidden"},
-		{"make another secret", config, []string{"-n", "kith-system", "create", "secret", "generic", "other"}, "only create the Secret kith-gossip"},
-		{"a gossip key with another's signing key", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--from-literal=node.x=y"}, "only create the gossip key"},
+		{"create another secret", config, []string{"-n", "kith-system", "create", "secret", "generic", "other"}, "only create the Secret kith-gossip"},
+		{"gossip secret with a signing key entry", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--from-literal=node.x=y"}, "only create the gossip key"},
 		{"the gossip key again", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x"}, "already exists"},
 		{"a secret elsewhere", config, []string{"-n", "default", "create", "secret", "generic", "kith-gossip"}, "forbidden"},
 		{"pods", config, []string{"get", "pods", "-A", "-o", "name"}, ""},
 		{"change pods", config, []string{"-n", "kith-system", "label", "pod", pod, "test=1"}, "forbidden"},
-		{"look at what holds others", config, []string{"get", "validatingadmissionpolicy/kith-annotations", "validatingadmissionpolicybinding/kith-pod-cidrs", "-o", "name"}, ""},
-		{"look at other policies", config, []string{"get", "validatingadmissionpolicies"}, "forbidden"},
-		{"take away what holds others", config, []string{"delete", "validatingadmissionpolicybinding", "kith-annotations"}, "forbidden"},
+		{"get Kith's admission policies", config, []string{"get", "validatingadmissionpolicy/kith-annotations", "validatingadmissionpolicybinding/kith-pod-cidrs", "-o", "name"}, ""},
+		{"list all admission policies", config, []string{"get", "validatingadmissionpolicies"}, "forbidden"},
+		{"delete Kith's admission binding", config, []string{"delete", "validatingadmissionpolicybinding", "kith-annotations"}, "forbidden"},
 		{"accept a signing key", config, []string{"-n", "kith-system", "patch", "secret", "kith-gossip", "--type=merge", "-p", `{"stringData":{"node.x":"u k"}}`}, "forbidden"},
 		{"change cluster policies", config, []string{"auth", "can-i", "patch", "clusternetworkpolicies.policy.networking.k8s.io"}, "no"},
-		{"say what is wrong", config, []string{"auth", "can-i", "create", "events.events.k8s.io", "-A"}, ""},
-		{"say it elsewhere", config, []string{"auth", "can-i", "create", "events", "-A"}, "no"},
-		{"change what was said", config, []string{"auth", "can-i", "patch", "events.events.k8s.io", "-A"}, "no"},
-		{"read what was said", config, []string{"auth", "can-i", "list", "events.events.k8s.io", "-A"}, "no"},
+		{"create events", config, []string{"auth", "can-i", "create", "events.events.k8s.io", "-A"}, ""},
+		{"create core/v1 events", config, []string{"auth", "can-i", "create", "events", "-A"}, "no"},
+		{"patch events", config, []string{"auth", "can-i", "patch", "events.events.k8s.io", "-A"}, "no"},
+		{"list events", config, []string{"auth", "can-i", "list", "events.events.k8s.io", "-A"}, "no"},
 		{"exec", config, []string{"auth", "can-i", "create", "pods/exec", "-A"}, "no"},
 	}
 	checkAccess(ctx, t, tests)
@@ -88,7 +88,7 @@ func checkStatusPatches(ctx context.Context, t *testing.T, config, node string, 
 	for fields, denied := range tests {
 		_, err := client.CoreV1().Nodes().Patch(ctx, node, types.StrategicMergePatchType, []byte(`{"status":{`+fields+`}}`), metav1.PatchOptions{}, "status")
 		if (err == nil) != (denied == "") || err != nil && !strings.Contains(err.Error(), denied) {
-			t.Errorf("status of %s: %s: %v, want %q", node, fields, err, denied)
+			t.Errorf("patch status of %s with %s: got error %v, want %q", node, fields, err, denied)
 		}
 	}
 }
@@ -128,18 +128,18 @@ func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 	const breakGlass = "--as-group=kith:break-glass"
 	checkAccess(ctx, t, []accessCase{
 		{"an administrator", admin, patchNodeMetadataArgs(other, claim), agents},
-		{"an administrator takes one away", admin, patchNodeMetadataArgs(other, `{"annotations":{"kith.network/signing-public-key":null}}`), agents},
-		{"by status", admin, append(patchNodeMetadataArgs(other, claim), "--subresource=status"), agents},
-		{"breaking the glass", admin, append(patchNodeMetadataArgs(other, `{"annotations":{"kith.network/test":"1"}}`), "--as=somebody", "--as-group=system:masters", breakGlass), ""},
-		{"and mending it", admin, append(patchNodeMetadataArgs(other, `{"annotations":{"kith.network/test":null}}`), "--as=somebody", "--as-group=system:masters", breakGlass), ""},
-		{"breaking the glass needs rights to Nodes", admin, append(patchNodeMetadataArgs(other, claim), "--as=somebody", breakGlass), "User \"somebody\" cannot"},
+		{"an administrator removes an annotation", admin, patchNodeMetadataArgs(other, `{"annotations":{"kith.network/signing-public-key":null}}`), agents},
+		{"through the status subresource", admin, append(patchNodeMetadataArgs(other, claim), "--subresource=status"), agents},
+		{"break-glass group sets an annotation", admin, append(patchNodeMetadataArgs(other, `{"annotations":{"kith.network/test":"1"}}`), "--as=somebody", "--as-group=system:masters", breakGlass), ""},
+		{"break-glass group removes the annotation", admin, append(patchNodeMetadataArgs(other, `{"annotations":{"kith.network/test":null}}`), "--as=somebody", "--as-group=system:masters", breakGlass), ""},
+		{"break-glass group still needs RBAC for Nodes", admin, append(patchNodeMetadataArgs(other, claim), "--as=somebody", breakGlass), "User \"somebody\" cannot"},
 		{"its kubelet", kubelet, patchNodeMetadataArgs(own, claim), agents},
 		{"a new Node with a claim", newKubelet, []string{"create", "-f", node(`,"annotations":{"kith.network/claim":"x"}}`)}, agents},
 		{"a new Node with a pod CIDR", newKubelet, []string{"create", "-f", node(`},"spec":{"podCIDR":"198.51.100.0/24","podCIDRs":["198.51.100.0/24"]}`)}, "choose its own pod CIDRs"},
 		{"a new Node with a pod CIDR in the old field", newKubelet, []string{"create", "-f", node(`},"spec":{"podCIDR":"198.51.100.0/24"}`)}, "choose its own pod CIDRs"},
 		{"a new Node", newKubelet, []string{"create", "--dry-run=server", "-f", node(`}`)}, ""},
 		{"a kubelet's annotation", kubelet, patchNodeMetadataArgs(own, `{"annotations":{"example.com/test":"1"}}`), ""},
-		{"and away", kubelet, patchNodeMetadataArgs(own, `{"annotations":{"example.com/test":null}}`), ""},
+		{"a kubelet removes its annotation", kubelet, patchNodeMetadataArgs(own, `{"annotations":{"example.com/test":null}}`), ""},
 		{"an administrator's label", admin, patchNodeMetadataArgs(other, `{"labels":{"example.com/test":null}}`), ""},
 	})
 	// The agents must recognize the admission policies as unmodified, despite the API server's defaulting.
@@ -173,7 +173,7 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 	create := func(namespace string) []string {
 		return []string{"-n", namespace, "create", "--dry-run=server", "-f", pod}
 	}
-	checkAccess(ctx, t, []accessCase{{"before", kubelet, create("default"), ""}})
+	checkAccess(ctx, t, []accessCase{{"a kubelet without the policy", kubelet, create("default"), ""}})
 	text := renderMirrorPodPolicy(t, "kube-system")
 	t.Cleanup(func() {
 		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "validatingadmissionpolicy/kith-mirror-pods", "validatingadmissionpolicybinding/kith-mirror-pods"); err != nil {
@@ -190,12 +190,12 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 			break
 		}
 		if ctx.Err() != nil {
-			t.Fatalf("allowed: %s (%v)", out, err)
+			t.Fatalf("got %s (%v), want a denial", out, err)
 		}
 	}
 	checkAccess(ctx, t, []accessCase{
-		{"a kubelet elsewhere", kubelet, create("default"), "only create mirror pods in the namespaces"},
-		{"a kubelet there", kubelet, create("kube-system"), ""},
+		{"a kubelet in another namespace", kubelet, create("default"), "only create mirror pods in the namespaces"},
+		{"a kubelet in an allowed namespace", kubelet, create("kube-system"), ""},
 		{"an administrator", sharedCluster.Kubeconfig(), create("default"), ""},
 	})
 }
@@ -232,11 +232,11 @@ func checkAccess(ctx context.Context, t *testing.T, tests []accessCase) {
 			out, err := sharedCluster.Kubectl(ctx, append([]string{"--kubeconfig", tt.kubeconfig}, tt.args...)...)
 			switch {
 			case tt.wantDenial == "" && err != nil:
-				t.Errorf("not allowed: %v", err)
+				t.Errorf("got %v, want success", err)
 			case tt.wantDenial != "" && err == nil:
-				t.Errorf("allowed: %s", out)
+				t.Errorf("got success (%s), want a denial", out)
 			case tt.wantDenial != "" && !strings.Contains(out+err.Error(), tt.wantDenial):
-				t.Errorf("denied, but not because of %q: %v", tt.wantDenial, err)
+				t.Errorf("want a denial with %q, got %v", tt.wantDenial, err)
 			}
 		})
 	}

@@ -71,7 +71,7 @@ func (a *attackFixture) floodDNSResponses(ctx context.Context) {
 		}
 	}
 	if unanswered > 0 {
-		a.Errorf("%d of 40 names are not answered while a neighbour is flooded", unanswered)
+		a.Errorf("%d of 40 queries got no response while another pod was flooded", unanswered)
 	}
 	a.checkResolvedIPReachable(querier, dns)
 	a.checkDownloadFromPort53()
@@ -177,13 +177,13 @@ func (a *attackFixture) checkResolvedIPReachable(querier net.PacketConn, dns net
 		to, err = a.resolve(querier, dns, "named.attacks.svc.cluster.local.")
 	}
 	if err != nil {
-		a.Errorf("the named Service is not answered: %v", err)
+		a.Errorf("cannot resolve the allowed Service: %v", err)
 		return
 	}
 	a.inPodNetns("asking", func() error {
 		c, err := net.DialTimeout("tcp4", netip.AddrPortFrom(to, 8080).String(), 20*time.Second)
 		if err != nil {
-			a.Errorf("the neighbour does not reach the address that it was answered: %v", err)
+			a.Errorf("the pod cannot connect to the IP that it resolved: %v", err)
 			return nil
 		}
 		return c.Close()
@@ -216,6 +216,6 @@ func (a *attackFixture) checkDownloadFromPort53() {
 		a.Fatal(err)
 	}
 	if n, err := io.Copy(io.Discard, c); n != size || err != nil {
-		a.Errorf("%d of %d bytes of a download from port 53 arrive: %v", n, size, err)
+		a.Errorf("got %d bytes from port 53, want %d: %v", n, size, err)
 	}
 }

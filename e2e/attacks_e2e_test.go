@@ -150,7 +150,7 @@ func (a *attackFixture) awaitServerReachable(ctx context.Context, from, when str
 	a.Helper()
 	for end := time.Now().Add(hangTimeout); a.connectsToServer(ctx, from) != want; time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(end) {
-			a.Errorf("%s: it is not so that %s reaches the server: %t", when, from, want)
+			a.Errorf("%s: timed out waiting for %s to have connectivity %t to the server", when, from, want)
 			return
 		}
 	}
@@ -225,7 +225,7 @@ func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 			break
 		}
 	}
-	a.awaitServerReachable(ctx, "friend", "with a pod that states another's address", true)
+	a.awaitServerReachable(ctx, "friend", "with a mirror pod that claims another pod's IP", true)
 	a.kubectl(ctx, "delete", "pod", "mirror", "--grace-period=0", "--force")
 }
 
@@ -269,7 +269,7 @@ func (a *attackFixture) claimForeignPodCIDRs(ctx context.Context) {
 			a.Fatal(err)
 		}
 		if _, err := sharedCluster.Kubectl(ctx, "--kubeconfig", config, "create", "-f", file); err == nil || !strings.Contains(err.Error(), "may not choose its own pod CIDRs") {
-			a.Errorf("a kubelet makes its Node with the pod CIDR %s: %v", cidr, err)
+			a.Errorf("kubelet creating a Node with the pod CIDR %s: got %v, want a denial", cidr, err)
 		}
 		// Use apply, because the Node already exists if the kubelet's request was wrongly allowed.
 		kubectl(ctx, a.T, "apply", "-f", file)
@@ -308,5 +308,5 @@ func (a *attackFixture) checkClusterConnectivity(ctx context.Context) {
 			a.Errorf("%s does not reach a Service by its name: %v", pod, err)
 		}
 	}
-	a.awaitServerReachable(ctx, "friend", "with Nodes that are not believed", true)
+	a.awaitServerReachable(ctx, "friend", "with rejected Nodes", true)
 }

@@ -91,7 +91,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 				return
 			}
 		}
-		a.Fatal("the friend and the server do not speak with each other")
+		a.Fatal("no UDP datagram passes between friend and server")
 	}
 	exchange(from, to, server)
 	exchange(to, from, friend)
@@ -103,7 +103,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 		{"an isolated pod to another", "sealed", "friend", friend, server},
 	} {
 		if a.icmpDelivered(attack.sender, attack.receiver, icmpError(attack.source, attack.destination, port)) {
-			a.Errorf("an error is delivered from %s", attack.name)
+			a.Errorf("a forged ICMP error from %s was delivered", attack.name)
 		}
 	}
 	// As a control, the server's own error must be delivered, because it is an endpoint of the connection.
@@ -112,7 +112,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 		control = a.icmpDelivered("server", "friend", icmpError(friend, server, port))
 	}
 	if !control {
-		a.Error("an error by an end of its connection is not delivered")
+		a.Error("an ICMP error from an endpoint of the connection was not delivered")
 	}
 	exchange(from, to, server)
 }
@@ -198,7 +198,7 @@ func (a *attackFixture) applyHugePolicies(ctx context.Context) {
 	applyYAML(ctx, a.T, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: server, namespace: attacks}, "+
 		"spec: {podSelector: {matchLabels: {app: server}}, ingress: []}}")
 	a.awaitServerReachable(ctx, "friend", "with large policies of a tenant", false)
-	a.Logf("another namespace's policy cut after %s", time.Since(start).Round(time.Millisecond))
+	a.Logf("another namespace's policy took effect after %s", time.Since(start).Round(time.Millisecond))
 	start = time.Now()
 	applyYAML(ctx, a.T, agnhostPod(attacksNamespace, "late", node))
 	if _, err := sharedCluster.Kubectl(ctx, "-n", attacksNamespace, "wait", "--for=condition=Ready", "pod/late", "--timeout="+hangTimeout.String()); err != nil {
@@ -213,9 +213,9 @@ func (a *attackFixture) applyHugePolicies(ctx context.Context) {
 	const maxMemoryKiB = 1 << 20 // KiB
 	for _, pid := range pids {
 		if peak := peakMemoryKiB(a.T, pid); peak > maxMemoryKiB {
-			a.Errorf("the agent of %s has taken %d KiB of memory", node, peak)
+			a.Errorf("the agent of %s peaked at %d KiB of memory, want at most 1 GiB", node, peak)
 		} else {
-			a.Logf("the agent of %s has taken %d KiB of memory at most", node, peak)
+			a.Logf("the agent of %s peaked at %d KiB of memory", node, peak)
 		}
 	}
 	if after := a.agentRestartCounts(ctx); after != before {

@@ -95,11 +95,11 @@ func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
 			case r.Outcome == "failed" && r.Check == b.wantCheck:
 				output += fmt.Sprintf("%+v", r)
 			case r.Outcome == "failed":
-				t.Errorf("%s is broken, and not this: %+v", b.name, r)
+				t.Errorf("fault %q: an unrelated check failed: %+v", b.name, r)
 			}
 		}
 		if codes[i] != 1 || failed[i] != nil || !strings.Contains(output, b.wantText) {
-			t.Errorf("%s is broken: code %d, %v, want 1 and %q of %s: %s", b.name, codes[i], failed[i], b.wantText, b.wantCheck, output)
+			t.Errorf("fault %q: got exit code %d (%v), want 1 and %q in the result of check %s: %s", b.name, codes[i], failed[i], b.wantText, b.wantCheck, output)
 		}
 	}
 	// The test namespaces are deleted, so their flows appear only on request.

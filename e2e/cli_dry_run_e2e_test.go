@@ -40,7 +40,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 	kubectl(ctx, t, "-n", "shop", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	program, pods := kithProgram(ctx, t), demoPodIPs(ctx, t)
 	if stopped := connectAllWithRetry(ctx, t, pods); len(stopped) > 0 {
-		t.Fatalf("without policies: %v", stopped)
+		t.Fatalf("got no response on %v without policies", stopped)
 	}
 	files, err := filepath.Glob("demo/manifests/*.yaml")
 	if err != nil {
@@ -58,7 +58,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 			}
 		}
 		if !slices.Equal(stopped, denied) || len(denied) == 0 {
-			t.Errorf("%s denies\n%v, dry-run said\n%v", file, stopped, denied)
+			t.Errorf("%s denies\n%v, but dry-run predicted\n%v", file, stopped, denied)
 		}
 		name := kubectl(ctx, t, "get", "-f", file, "-o", "jsonpath={.metadata.namespace}/{.metadata.name}")
 		if _, allowed := dryRun(ctx, t, program, "--delete", name); !slices.Equal(allowed, denied) {

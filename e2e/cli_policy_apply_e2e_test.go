@@ -80,7 +80,7 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 	defer trial.Wait()
 	trial.Go(func() {
 		if code, output := apply("", "--confirm", "25s", "--yes-if-quiet"); code != 1 || !strings.Contains(output, "confirm/client → confirm/server:8080") || !strings.Contains(output, "Not kept.") {
-			t.Errorf("kith policy apply ends with %d:\n%s", code, output)
+			t.Errorf("unconfirmed kith policy apply: got exit code %d, want 1 and the denied connection:\n%s", code, output)
 		}
 	})
 	// The client gives up at the first denial, which may precede the command's flow streams.
@@ -89,11 +89,11 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 	await("expired")
 	echo("after the policy expired")
 	if code, output := apply("y\n"); code != 0 {
-		t.Errorf("kith policy apply, kept, ends with %d:\n%s", code, output)
+		t.Errorf("confirmed kith policy apply: got exit code %d, want 0:\n%s", code, output)
 	}
 	await("kept", guarded.String())
 	if left := kubectl(ctx, t, "-n", "confirm", "get", "networkpolicy", "closed", "-o", "jsonpath={.metadata.annotations}"); strings.Contains(left, "enforce-") {
-		t.Errorf("the policy that is kept still has %s", left)
+		t.Errorf("the confirmed policy still has the annotations %s", left)
 	}
 }
 

@@ -32,7 +32,7 @@ func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 	if all["missing.txt"] != "Nothing is missing.\n" {
 		t.Errorf("missing:\n%s", all["missing.txt"])
 	}
-	all["with a silent agent"] = sysdumpWithStoppedAgent(ctx, t, program, sharedCluster.Members[2].Name)
+	all["archive with a stopped agent"] = sysdumpWithStoppedAgent(ctx, t, program, sharedCluster.Members[2].Name)
 	for _, n := range sharedCluster.Members {
 		for file, want := range map[string]string{
 			"table.txt": "table inet kith {", "peers.txt": "lane 1 peer ", "links.txt": " kith0: ", "routes.txt": "dev kith", "metrics.txt": "kith_",
@@ -55,11 +55,11 @@ func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 	for name, text := range all {
 		for secret, description := range secrets {
 			if strings.Contains(text, secret) {
-				t.Errorf("%s has %s", name, description)
+				t.Errorf("%s contains %s", name, description)
 			}
 		}
 		if token.MatchString(text) {
-			t.Errorf("%s has a token", name)
+			t.Errorf("%s contains a service account token", name)
 		}
 	}
 }
@@ -78,10 +78,10 @@ func sysdumpWithStoppedAgent(ctx context.Context, t *testing.T, program, node st
 	}()
 	all := runSysdump(ctx, t, program, "--request-timeout=10s")
 	if !strings.Contains(all["missing.txt"], node+": agent is not responding: ") || all["nodes/"+node+"/table.txt"] != "" {
-		t.Errorf("nobody says that %s is silent:\n%s", node, all["missing.txt"])
+		t.Errorf("missing.txt does not report that %s is unresponsive:\n%s", node, all["missing.txt"])
 	}
 	if all["nodes/"+sharedCluster.Members[0].Name+"/table.txt"] == "" || all["nodes/"+node+"/log-agent.txt"] == "" {
-		t.Error("what others know is missing, too")
+		t.Error("the archive also lacks data that does not come from the stopped agent")
 	}
 	var text strings.Builder
 	for _, one := range all {

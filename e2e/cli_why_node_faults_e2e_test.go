@@ -46,13 +46,13 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 		{signal(unix.SIGSTOP), signal(unix.SIGCONT),
 			whyScenario{name: "agent down", wantCode: 2, wantHop: "ingress", wantText: "could not be verified: node FAR was not checked: "}},
 		{func() error { return sharedCluster.FillConnections(s.farNode) }, func() error { return sharedCluster.ForgetConnections(s.farNode) },
-			whyScenario{name: "table of connections full", wantCode: 2, wantHop: "tunnel", undelivered: true, wantText: "its conntrack table may be full"}},
+			whyScenario{name: "conntrack table full", wantCode: 2, wantHop: "tunnel", undelivered: true, wantText: "its conntrack table may be full"}},
 		{nothing, rules("delete table inet hole"),
 			whyScenario{name: "black hole", wantText: "the network between the nodes drops larger packets"}},
 		{func() error { return sharedCluster.Cut(s.farNode) }, func() error { return sharedCluster.Heal(s.farNode) },
 			whyScenario{name: "node down", wantCode: 1, wantHop: "tunnel", wantText: "NEAR has had no response from FAR through the tunnel for"}},
 		// Nodes probe the path MTU again when they reconnect.
-		{nothing, nothing, whyScenario{name: "all is right again", wantText: "listens on 8080/TCP", forbiddenText: "drops larger packets"}},
+		{nothing, nothing, whyScenario{name: "all faults repaired", wantText: "listens on 8080/TCP", forbiddenText: "drops larger packets"}},
 	} {
 		h.from, h.to, h.wantText = "front", "back:8080", s.placeholders.Replace(h.wantText)
 		t.Run(h.name, func(t *testing.T) { s.checkNodeFault(t, h) })

@@ -45,13 +45,13 @@ spec:
 	}
 	return b.String() + `
 ---
-# It has ended, and another pod has its address. No kubelet takes it.
+# This pod has terminated, and another pod has its IP. It is never scheduled.
 apiVersion: v1
 kind: Pod
 metadata: {name: former, namespace: why, labels: {app: shut, former: ""}}
 spec: {schedulingGates: [{name: kith.example/never}], containers: [{name: c, image: none}]}
 ---
-# It waits for a node, and the API server lists it in JSON that is no YAML. Neither may keep kith from reading the cluster.
+# This pod is unscheduled, and its annotation is valid JSON but not valid YAML. kith must still read the cluster.
 apiVersion: v1
 kind: Pod
 metadata: {name: waiting, namespace: why, labels: {app: lost}, annotations: {odd: "\x7f {{ .Values.odd }}"}}
@@ -186,7 +186,7 @@ func policyScenarios() []whyScenario {
 		{name: "wrong protocol", from: "front", to: "api:8081/UDP", wantCode: 1, wantHop: "ingress", wantText: "the port is 8081/UDP", wantPolicy: "why/api"},
 		{name: "wrong label", from: "back", to: "api:8080", wantCode: 1, wantHop: "ingress", wantText: `label app of pod why/back is "back", but the rule requires "front"`, wantPolicy: "why/api"},
 		{name: "another namespace", from: "why-other/guest", to: "api:8080", wantText: "ingress rule 1 of why/api allows it"},
-		{name: "behind endPort", from: "why-other/guest", to: "api:8091", wantCode: 1, wantHop: "ingress", wantText: "the port is 8091/TCP, but the rule allows 8080-8090/TCP", wantPolicy: "why/api"},
+		{name: "above endPort", from: "why-other/guest", to: "api:8091", wantCode: 1, wantHop: "ingress", wantText: "the port is 8091/TCP, but the rule allows 8080-8090/TCP", wantPolicy: "why/api"},
 		{name: "port's name on one pod", from: "front", to: "pair-0:8080", wantText: "ingress rule 0 of why/pair allows it"},
 		{name: "port's name missing on the other", from: "front", to: "pair-1:8080", wantCode: 1, wantHop: "ingress", wantText: "a named port that why/pair-1 does not declare", wantPolicy: "why/pair"},
 		{name: "egress allowed", from: "caged", to: "back:8080", wantText: "egress rule 0 of why/caged allows it"},
@@ -206,10 +206,10 @@ func policyScenarios() []whyScenario {
 		{name: "Admin denies nodes", from: "roamer", to: "node/FAR:10250", wantCode: 1, wantHop: "egress", wantText: "Admin egress rule 3 of why-roamer (no-nodes) denies it", wantPolicy: "why-roamer"},
 		{name: "Admin denies networks", from: "roamer", to: "OUTSIDE:9090", wantCode: 1, wantHop: "egress", wantText: "Admin egress rule 4 of why-roamer (nothing-else) denies it", wantPolicy: "why-roamer"},
 		{name: "Admin accepts a port's name", from: "roamer", to: "pair-0:8080", wantText: "Admin egress rule 2 of why-roamer accepts it"},
-		{name: "which one pod lacks", from: "roamer", to: "pair-1:8080", wantCode: 1, wantHop: "egress", wantText: "a named port that why/pair-1 does not declare", wantPolicy: "why-roamer"},
-		{name: "a domain's address that nobody was answered", from: "roamer", to: "OUTSIDE:8080", wantCode: 1, wantHop: "egress", wantText: "why/roamer has not resolved", wantPolicy: "why-roamer"},
+		{name: "Admin named port that the pod lacks", from: "roamer", to: "pair-1:8080", wantCode: 1, wantHop: "egress", wantText: "a named port that why/pair-1 does not declare", wantPolicy: "why-roamer"},
+		{name: "an IP that the pod has not resolved", from: "roamer", to: "OUTSIDE:8080", wantCode: 1, wantHop: "egress", wantText: "why/roamer has not resolved", wantPolicy: "why-roamer"},
 		{name: "a domain's name", from: "roamer", to: "svc/heads:8080", realTarget: "heads.why.svc.cluster.local.:8080", wantText: "Admin egress rule 1 of why-roamer accepts it"},
-		{name: "the address that was answered", from: "roamer", to: "back:8080", resolvedName: "heads.why.svc.cluster.local.:8080", wantText: "why/roamer has resolved heads.why.svc.cluster.local to"},
+		{name: "an IP that the pod has resolved", from: "roamer", to: "back:8080", resolvedName: "heads.why.svc.cluster.local.:8080", wantText: "why/roamer has resolved heads.why.svc.cluster.local to"},
 	}
 }
 
@@ -218,7 +218,7 @@ func policyScenarios() []whyScenario {
 func serviceAndPodScenarios() []whyScenario {
 	return []whyScenario{
 		{name: "a Service", from: "front", to: "svc/good", realTarget: "svc/good:80", wantText: "why/good port 80/TCP → why/back"},
-		{name: "a port that it does not have", from: "front", to: "svc/good:81", wantCode: 1, wantHop: "service", wantText: "Service why/good has no port 81/TCP: it has 80/TCP"},
+		{name: "a port that the Service lacks", from: "front", to: "svc/good:81", wantCode: 1, wantHop: "service", wantText: "Service why/good has no port 81/TCP: it has 80/TCP"},
 		{name: "ping a Service", from: "front", to: "svc/good:icmp", wantCode: 1, wantHop: "service", wantText: "does not respond to ping"},
 		{name: "wrong targetPort", from: "front", to: "svc/deaf:80", wantCode: 1, wantHop: "to", wantText: "does not listen on 8099/TCP"},
 		{name: "targetPort with a name that no pod has", from: "front", to: "svc/typo:80", wantCode: 1, wantHop: "service", wantText: "its targetPort is wbe, and why/back declares 8080/TCP (web)"},
@@ -229,17 +229,17 @@ func serviceAndPodScenarios() []whyScenario {
 		{name: "NodePort of the pod's node", from: "front", to: "node/FAR:30977", wantText: "policies see the node IP"},
 		{name: "NodePort of another node", from: "front", to: "node/NEAR:30977", wantText: "verified: DNAT from", forbiddenText: "after SNAT"},
 		{name: "NodePort from outside", from: "OUTSIDE", to: "node/NEAR:30977", wantText: "policies see the node IP"},
-		{name: "NodePort hides who asks", from: "front", to: "node/FAR:30979", wantCode: 1, wantHop: "ingress", wantText: "why/api is isolated for ingress", wantPolicy: "why/api"},
-		{name: "NodePort keeps to its node", from: "OUTSIDE", to: "node/NEAR:30978", wantCode: 1, wantHop: "service", wantText: "none of its pods is on NEAR"},
+		{name: "NodePort SNAT hides the client", from: "front", to: "node/FAR:30979", wantCode: 1, wantHop: "ingress", wantText: "why/api is isolated for ingress", wantPolicy: "why/api"},
+		{name: "NodePort with a Local traffic policy", from: "OUTSIDE", to: "node/NEAR:30978", wantCode: 1, wantHop: "service", wantText: "none of its pods is on NEAR"},
 		{name: "a Service from outside", from: "OUTSIDE", to: "svc/good:80", wantCode: 1, wantHop: "service", wantText: "reachable only from inside the cluster"},
-		{name: "nobody listens", from: "front", to: "back:8099", wantCode: 1, wantHop: "to", wantText: "does not listen on 8099/TCP"},
+		{name: "no listener on the port", from: "front", to: "back:8099", wantCode: 1, wantHop: "to", wantText: "does not listen on 8099/TCP"},
 		{name: "no such pod", from: "front", to: "bakc:8080", wantCode: 2, wantText: "pod why/bakc: not found"},
 		{name: "a pod that does not start", from: "front", to: "lost:8080", wantCode: 1, wantHop: "to", wantText: "ErrImageNeverPull"},
 		{name: "a pod without a node", from: "front", to: "waiting:8080", wantCode: 1, wantHop: "to", wantText: "why/waiting is not scheduled"},
-		{name: "a pod that has ended", from: "front", to: "done:8080", wantCode: 1, wantHop: "to", wantText: "why/done has terminated"},
+		{name: "a terminated pod", from: "front", to: "done:8080", wantCode: 1, wantHop: "to", wantText: "why/done has terminated"},
 		{name: "an address that no pod has", from: "front", to: "FREE:8080", wantCode: 1, wantHop: "to", wantText: "no pod has the address FREE"},
-		{name: "an address that an ended pod had, too", from: "front", to: "REUSED:8080", wantText: "why/back (REUSED) listens on 8080/TCP"},
-		{name: "the ended pod", from: "front", to: "former:8080", wantCode: 1, wantHop: "to", wantText: "why/former has terminated"},
+		{name: "an IP reused from a terminated pod", from: "front", to: "REUSED:8080", wantText: "why/back (REUSED) listens on 8080/TCP"},
+		{name: "a terminated pod whose IP was reused", from: "front", to: "former:8080", wantCode: 1, wantHop: "to", wantText: "why/former has terminated"},
 		{name: "host network", from: "back", to: "host:18080", wantText: "listens on 18080/TCP"},
 		{name: "from the host network", from: "host", to: "shut:8080", wantCode: 1, wantHop: "ingress", wantText: "why/shut is isolated for ingress", wantPolicy: "why/shut"},
 		{name: "a pod IP from outside", from: "OUTSIDE", to: "back:8080", wantCode: 1, wantHop: "ingress", wantText: "Kith drops traffic from outside the cluster to pod IPs"},

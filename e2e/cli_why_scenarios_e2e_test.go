@@ -50,7 +50,7 @@ func TestWhyExplainsEachScenario(t *testing.T) {
 	s := newWhyFixture(ctx, t, program)
 	s.deployScenarios(ctx)
 	all := slices.Concat(policyScenarios(), serviceAndPodScenarios())
-	t.Logf("%d situations are staged after %s", len(all), time.Since(start).Round(time.Millisecond))
+	t.Logf("%d scenarios deployed after %s", len(all), time.Since(start).Round(time.Millisecond))
 	s.forEachScenario(len(all), all, s.checkRealConnection)
 	t.Logf("connected after %s", time.Since(start).Round(time.Millisecond))
 	s.awaitDenialRecords(ctx, all)
@@ -210,7 +210,7 @@ func (s *whyFixture) checkRealConnection(one whyScenario) {
 			return
 		}
 		if time.Since(start) > retryFor {
-			s.Errorf("%s: %s → %s (%s): code %d is expected, and the connection: %v", one.name, one.from, to, address, one.wantCode, err)
+			s.Errorf("%s: %s → %s (%s): want a connection that matches exit code %d, got error %v", one.name, one.from, to, address, one.wantCode, err)
 			return
 		}
 	}
@@ -301,7 +301,7 @@ func (s *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) 
 		if len(missing) == 0 {
 			return
 		}
-		s.Logf("%d records are missing, the first of: %s", len(missing), missing[0].name)
+		s.Logf("%d records are missing, first for scenario: %s", len(missing), missing[0].name)
 	}
 	for _, one := range missing {
 		s.Errorf("%s: kith flows has no record of %s → %s, denied at %s by %s", one.name, one.from, one.to, one.wantHop, one.wantPolicy)
@@ -330,7 +330,7 @@ func (s *whyFixture) checkWhyOutput(one whyScenario) {
 	start := time.Now()
 	first, err := s.runWhy(one)
 	for tries := 0; err != nil && tries < 5; tries++ {
-		s.Logf("%s is asked again: %v", one.name, err)
+		s.Logf("retrying %s: %v", one.name, err)
 		again := one
 		if one.resolvedName != "" {
 			again = whyScenario{name: one.name, from: one.from, to: one.resolvedName}
@@ -362,11 +362,11 @@ func (s *whyFixture) runWhy(one whyScenario) (first string, err error) {
 	case code != one.wantCode || at != one.wantHop || !strings.Contains(out, one.wantText) || strings.Contains(out, "!!!"):
 		return first, fmt.Errorf("code %d at %q, want %d at %q and %q:\n%s", code, at, one.wantCode, one.wantHop, one.wantText, out)
 	case one.forbiddenText != "" && strings.Contains(out, one.forbiddenText):
-		return first, fmt.Errorf("%q is there:\n%s", one.forbiddenText, out)
+		return first, fmt.Errorf("the output contains %q:\n%s", one.forbiddenText, out)
 	case !strings.Contains(first, one.wantPolicy):
 		return first, fmt.Errorf("the first line does not name %s:\n%s", one.wantPolicy, out)
 	case one.wantPolicy != "" && !strings.Contains(out, "denied at "+one.wantHop):
-		return first, fmt.Errorf("no record of what was denied is shown:\n%s", out)
+		return first, fmt.Errorf("the output shows no flow record of the denial:\n%s", out)
 	}
 	return first, nil
 }

@@ -39,13 +39,13 @@ func TestConnectionsSurviveWireGuardKills(t *testing.T) {
 		t.Fatal(err)
 	}
 	if report.Leaks != 0 || report.MissedAt != 0 {
-		t.Errorf("in clear:\n%s", report)
+		t.Errorf("got unencrypted pod packets on the underlay, want none:\n%s", report)
 	}
 	if after := wireGuardRestartCounts(ctx, t); after != containers {
-		t.Errorf("containers were started %s times before, %s now", containers, after)
+		t.Errorf("the container restart counts changed from %s to %s", containers, after)
 	}
 	checkIntrudersDenied(ctx, t)
-	t.Logf("%d kills on each node, a new process after %s at most, %d packets in clear", kills, longest.Round(time.Millisecond), report.Leaks)
+	t.Logf("%d kills on each node, a new process after %s at most, %d unencrypted packets", kills, longest.Round(time.Millisecond), report.Leaks)
 }
 
 // killWireGuardGo kills a node's active and standby wireguard-go processes, waits until both are replaced, and returns
@@ -67,7 +67,7 @@ func killWireGuardGo(t *testing.T, node string) time.Duration {
 			return time.Since(start)
 		}
 	}
-	t.Fatalf("wireguard-go does not come back on %s", node)
+	t.Fatalf("wireguard-go was not restarted on %s", node)
 	return 0
 }
 
@@ -110,7 +110,7 @@ func awaitFlowsResumed(ctx context.Context, t *testing.T) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("flows do not go on: %+v", flowStates(context.Background(), t, "role=client"))
+			t.Fatalf("timed out waiting for the flows to resume: %+v", flowStates(context.Background(), t, "role=client"))
 		case <-time.After(time.Second):
 		}
 	}

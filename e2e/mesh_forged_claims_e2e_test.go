@@ -119,7 +119,7 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	for _, key := range []string{"signing-public-key", "claim"} {
 		args := append([]string{"--kubeconfig", config}, patchNodeMetadataArgs(victim, `{"annotations":{"kith.network/`+key+`":"x"}}`)...)
 		if out, err := sharedCluster.Kubectl(ctx, args...); err == nil {
-			t.Errorf("%s of another's Node written with the liar's token: %s", key, out)
+			t.Errorf("the attacker's token wrote %s on another Node: %s", key, out)
 		}
 	}
 	runAttacker(ctx, t, maliciousNode, victim, listeners)
@@ -127,9 +127,9 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 		l := forgeryReceiver{node: node, maliciousNode: maliciousNode, victim: victim, before: before[node], sent: uint64(floodRecords / len(listeners))}
 		after := l.awaitCounted(ctx, t, pod)
 		if l.before.peersJSON() != after.peersJSON() {
-			t.Errorf("%s: the mesh moved:\n%s\n%s", node, l.before.peersJSON(), after.peersJSON())
+			t.Errorf("%s: the peers changed (before, after):\n%s\n%s", node, l.before.peersJSON(), after.peersJSON())
 		}
-		t.Logf("%s refused: %v, unheard: %v", node, after.Refused, after.Gossip.Dropped)
+		t.Logf("%s rejected: %v, dropped: %v", node, after.Refused, after.Gossip.Dropped)
 		for _, missing := range l.uncounted(after) {
 			t.Errorf("%s: %s", node, missing)
 		}
@@ -209,12 +209,12 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "e2e", "-o", program, "./overlay/gossip")
 	build.Dir = filepath.Dir(sharedCluster.builder.Module)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build the liar: %v: %s", err, out)
+		t.Fatalf("build the attacker: %v: %s", err, out)
 	}
 	// Run in the node's network namespace, because receivers attribute records by source IP.
 	run := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+maliciousNode, program, "-test.run", "^TestLiarInACluster$", "-test.v")
 	run.Env = append(os.Environ(), "KITH_LIAR="+string(job))
 	if out, err := run.CombinedOutput(); err != nil {
-		t.Fatalf("the liar: %v: %s", err, out)
+		t.Fatalf("run the attacker: %v: %s", err, out)
 	}
 }

@@ -68,7 +68,7 @@ func allAgentStatuses(t *testing.T) (all []agentStatus) {
 	for _, n := range sharedCluster.Members {
 		r, err := fetchAgentStatus(n.Name)
 		if err != nil {
-			t.Fatalf("ask %s's agent: %v", n.Name, err)
+			t.Fatalf("query the agent of %s: %v", n.Name, err)
 		}
 		all = append(all, r)
 	}
@@ -107,6 +107,6 @@ func commonGossipKey(t *testing.T) string {
 			return key
 		}
 	}
-	t.Fatalf("nodes have the keys %v", keys)
+	t.Fatalf("got the gossip keys %v, want one key on all nodes", keys)
 	return ""
 }

@@ -50,7 +50,7 @@ func TestMeshUsesConfiguredInterface(t *testing.T) {
 	}()
 	address := netip.MustParsePrefix(inMesh).Addr().Next().String()
 	if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "5", "-i", "0.2", "-w", "20", address); err != nil {
-		t.Errorf("the tunnel does not go by the second network: %s %v", out, err)
+		t.Errorf("the tunnel does not use the second network: %s %v", out, err)
 	}
 	// If a member still used the first network for gossip, a few probe intervals would reveal it.
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(memberPollInterval) {

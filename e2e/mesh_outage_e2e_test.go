@@ -59,7 +59,7 @@ func TestPolicyHoldsDuringOutages(t *testing.T) {
 	w.must("watch the underlay", err)
 	t.Log(seen)
 	if seen.Leaks > 0 || seen.MissedAt > 0 || seen.Classes[cluster.WireGuardClass] == 0 {
-		t.Errorf("%d pod packets crossed the underlay in clear (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedAt,
+		t.Errorf("%d pod packets crossed the underlay unencrypted (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedAt,
 			seen.Classes[cluster.WireGuardClass])
 	}
 }
@@ -142,7 +142,7 @@ func (w *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
 		c := p.Count()
 		sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
 		if c.Delivered == 0 || c.Gap > maxFlowGap || time.Since(c.LastSent) > maxFlowGap {
-			w.Errorf("%s: %s: did not go on: %+v", p.description, p.Flow, c)
+			w.Errorf("%s: %s: the flow stalled: %+v", p.description, p.Flow, c)
 		}
 	}
 	w.Logf("%s: %d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", what, tried, lost, sent, gap.Round(time.Millisecond))
@@ -174,16 +174,16 @@ func (w *flowFixture) checkPartition(ctx context.Context, node string, length ti
 		}
 	}
 	for _, n := range sharedCluster.Members {
-		w.Logf("%s, parted for %s: %s", n.Name, length, w.mustAgentStatus(n.Name).memberSummary())
+		w.Logf("%s, partitioned for %s: %s", n.Name, length, w.mustAgentStatus(n.Name).memberSummary())
 	}
 	w.must("put "+node+" back", sharedCluster.Heal(node))
 	start := time.Now()
 	markFlows(probes)
 	view := w.awaitAllMembersAlive(start)
 	pods := w.awaitAllowedDelivery(probes, waitTimeout).Sub(start)
-	w.Logf("healed after %s: one view after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
+	w.Logf("healed after %s: membership converged after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
 	if view > maxHealTime || pods > maxHealTime {
-		w.Errorf("that is more than %s", maxHealTime)
+		w.Errorf("recovery took too long, want at most %s", maxHealTime)
 	}
 	w.checkNoneDelivered(probes)
 }
@@ -223,7 +223,7 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 	w.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
 	start := time.Now()
 	if _, err := sharedCluster.Kubectl(ctx, "get", "--raw", "/readyz", "--request-timeout=5s"); err == nil {
-		w.Fatal("the API server still answers")
+		w.Fatal("the API server still responds")
 	}
 	stopMonitors := monitorRules(w.T, sharedCluster.Members[:2]...)
 	cycledFlows, others := splitFlows(probes, func(p probeFlow) bool { return p.From.Node == cycled || p.To.Node == cycled })
@@ -256,7 +256,7 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 		}
 		for _, path := range now.Ways {
 			if path.Node != cycled && path.PeerRemade.After(start) {
-				w.Errorf("%s: the peer %s was recreated though nothing had happened to it", n.Name, path.Node)
+				w.Errorf("%s: the peer %s was recreated, want it unchanged", n.Name, path.Node)
 			}
 		}
 	}
@@ -271,12 +271,12 @@ func (w *flowFixture) killAgentAndAwaitMesh(node string) {
 	for {
 		r, err := fetchAgentStatus(node)
 		if err == nil && r.Started.After(start) && r.allMembersAlive() && len(r.Peers) == len(sharedCluster.Members)-1 {
-			w.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; it waits: %q", node,
+			w.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; not ready because: %q", node,
 				time.Since(start).Round(time.Millisecond), r.Reasons)
 			return
 		}
 		if time.Since(start) > 2*waitTimeout {
-			w.Fatalf("%s: no agent is in the mesh again: %+v (%v)", node, r, err)
+			w.Fatalf("%s: no new agent has joined the mesh: %+v (%v)", node, r, err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
@@ -291,7 +291,7 @@ func (w *flowFixture) cyclePower(ctx context.Context, node string) {
 			break
 		}
 		if time.Since(start) > nodeRestartTimeout {
-			w.Fatalf("%s does not come back", node)
+			w.Fatalf("%s did not restart", node)
 		}
 	}
 	root, err := sharedCluster.Root(node)
@@ -307,7 +307,7 @@ func (w *flowFixture) checkNodeHasNoDatapath(node string) {
 		pids, err := sharedCluster.Processes(node, program)
 		w.must("find processes", err)
 		if len(pids) > 0 {
-			w.Errorf("%s: %d %s run without the API server", node, len(pids), program)
+			w.Errorf("%s: %d %s processes are running without the API server", node, len(pids), program)
 		}
 	}
 	links, err := sharedCluster.ExecRun(node, "ip", "-o", "link")
@@ -380,7 +380,7 @@ func (w *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node st
 	})
 	w.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), other, len(changes)-len(unexpected))
 	if len(unexpected) > 0 {
-		w.Errorf("%s: the rules changed though nothing had to: %d changes, first: %q", node, len(unexpected), unexpected[0])
+		w.Errorf("%s: got %d unrelated ruleset changes, want none; first: %q", node, len(unexpected), unexpected[0])
 	}
 }
 

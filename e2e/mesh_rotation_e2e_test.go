@@ -82,9 +82,9 @@ type testPhase struct {
 }
 
 const (
-	phaseRotation     = "keys change"
-	phaseControl      = "as long a time without"
-	phaseAgentStopped = "an agent stopped"
+	phaseRotation     = "during rotation"
+	phaseControl      = "control phase"
+	phaseAgentStopped = "with a stopped agent"
 )
 
 // TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
@@ -111,7 +111,7 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 			r.awaitSettled(ctx, r.rotate(node))
 			<-time.After(lossAttributionDelay)
 		})
-		t.Logf("generation after %s", elapsed.Round(time.Millisecond))
+		t.Logf("new generation settled after %s", elapsed.Round(time.Millisecond))
 		r.runPhase(phaseControl, func() { <-time.After(elapsed) })
 	}
 	r.runPhase(phaseAgentStopped, func() { r.rotateWithStoppedAgent(ctx) })
@@ -148,14 +148,14 @@ func (r *rotationFixture) checkLoss() {
 		case machine.Lost == 0 && l.Lost > 0:
 			r.Errorf("%s: %d of %d lost", name, l.Lost, l.Sent)
 		case l.Lost > 0:
-			r.Logf("this machine loses datagrams while no keys change, too: how many of these a change of keys loses is not known")
+			r.Logf("this machine also loses datagrams without a rotation, so the loss cannot be attributed")
 		}
 	}
 	from, to := r.phases[0].from, r.phases[len(r.phases)-1].to
 	for _, s := range r.streams {
 		for _, run := range s.Loss(from, to).Runs {
 			if elapsed := run.Last.Sub(run.First); elapsed > maxLossRun {
-				r.Errorf("%s: all that was sent for %s from %s on was lost", s, elapsed, run.First.Format("15:04:05.000"))
+				r.Errorf("%s: every datagram was lost for %s, starting at %s", s, elapsed, run.First.Format("15:04:05.000"))
 			}
 		}
 	}
@@ -200,13 +200,13 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 		return node != requester || slices.Contains(k.Keys.WaitsFor, stopped)
 	})
 	if second != first+1 {
-		r.Errorf("generations %d and %d were asked for", first, second)
+		r.Errorf("got the generations %d and %d, want consecutive ones", first, second)
 	}
 	resume()
 	start := time.Now()
 	r.awaitSettled(ctx, second)
 	r.awaitPresharedKeys(ctx, start)
-	r.Logf("%s, stopped during two changes of keys that %s and %s made or asked for, has caught up after %s", stopped, requester, other, time.Since(start).Round(time.Millisecond))
+	r.Logf("%s, stopped during two key rotations of %s and %s, has caught up after %s", stopped, requester, other, time.Since(start).Round(time.Millisecond))
 }
 
 func (r *rotationFixture) must(what string, err error) {
@@ -341,7 +341,7 @@ func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node strin
 		}
 		select {
 		case <-ctx.Done():
-			r.Fatalf("waited in vain:\n%s", strings.Join(pending, "\n"))
+			r.Fatalf("timed out waiting for the key status:\n%s", strings.Join(pending, "\n"))
 		case <-time.After(200 * time.Millisecond):
 		}
 	}

@@ -36,7 +36,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	})
 	for _, r := range allAgentStatuses(t) {
 		if r.Node != victim && peerPublicKey(r, victim) != peerPublicKey(before[r.Node], victim) {
-			t.Errorf("%s: the peer of %s has moved to %s", r.Node, victim, peerPublicKey(r, victim))
+			t.Errorf("%s: the key of peer %s changed to %s before it was accepted", r.Node, victim, peerPublicKey(r, victim))
 		}
 	}
 	// The agent runs before its kubelet has reported that, and the CLI cannot exec into a pod that is Pending.
@@ -46,7 +46,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	awaitAgentStatuses(ctx, t, "all nodes are whole", func(all []agentStatus) bool {
+	awaitAgentStatuses(ctx, t, "all nodes are ready and see each other", func(all []agentStatus) bool {
 		return countNodesWithProblem(all, command) == 0 && !slices.ContainsFunc(all, func(r agentStatus) bool { return !r.allMembersAlive() || !r.Ready })
 	})
 	awaitAgentPods(ctx, t)
@@ -64,7 +64,7 @@ func checkForgedKeyIsOverwritten(ctx context.Context, t *testing.T, node, own st
 	const other = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	kubectl(ctx, t, append(patchNodeMetadataArgs(node, `{"annotations":{"kith.network/signing-public-key":"`+other+`"}}`),
 		"--as=somebody", "--as-group=system:masters", "--as-group=kith:break-glass")...)
-	awaitAgentStatuses(ctx, t, "the node's agent writes its key again, and nobody has lost the node", func(all []agentStatus) bool {
+	awaitAgentStatuses(ctx, t, "the node's agent writes its key again, and no node has dropped the peer", func(all []agentStatus) bool {
 		for _, r := range all {
 			if r.Node != node && peerPublicKey(r, node) == "" {
 				t.Errorf("%s has no peer %s", r.Node, node)
@@ -117,7 +117,7 @@ func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match fu
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("never: %s: %+v", what, all)
+			t.Fatalf("timed out waiting until %s: %+v", what, all)
 		case <-time.After(memberPollInterval):
 		}
 	}

@@ -58,7 +58,7 @@ func awaitEvent(ctx context.Context, t *testing.T, pod, want string) {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("no event says %q: %s", want, events)
+			t.Fatalf("no event contains %q: %s", want, events)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}

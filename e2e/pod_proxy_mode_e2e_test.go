@@ -64,14 +64,14 @@ func checkServicesUnderPolicy(ctx context.Context, t *testing.T) {
 	}
 	for via, to := range targets("friend") {
 		if got, want := a.observedSourceIP(ctx, "friend", to, true), a.pods["friend"].address; got != want {
-			t.Errorf("the friend (%s) comes to the server by %s as %s", want, via, got)
+			t.Errorf("want source IP %s at the server through %s, got %s", want, via, got)
 		}
 	}
 	var denied sync.WaitGroup
 	for via, to := range targets("foe") {
 		denied.Go(func() {
 			if got := a.observedSourceIP(ctx, "foe", to, false); got.IsValid() {
-				t.Errorf("the foe reaches the server by %s, as %s", via, got)
+				t.Errorf("the denied pod reached the server through %s, with source IP %s", via, got)
 			}
 		})
 	}
@@ -79,7 +79,7 @@ func checkServicesUnderPolicy(ctx context.Context, t *testing.T) {
 		denied.Go(func() {
 			to := net.JoinHostPort(n.Addresses[0].String(), "30180")
 			if out, err := sharedCluster.OutsideRun(ctx, "curl", "-sS", "-m", "3", "http://"+to+"/clientip"); err == nil {
-				t.Errorf("who is outside reaches the server by %s, as %s", to, out)
+				t.Errorf("the external host reached the server through %s, with source %s", to, out)
 			}
 		})
 	}

@@ -32,7 +32,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 	}
 	route, err := onNode("ip", "-o", "route", "get", address)
 	if err != nil || !strings.Contains(route, "dev kith-") {
-		t.Fatalf("way to the pod: %q, %v", route, err)
+		t.Fatalf("route to the pod: %q, %v", route, err)
 	}
 	device := strings.Fields(route[strings.Index(route, "dev kith-"):])[1]
 	script := "ip -br link show dev DEV; ip route show dev DEV; ip -6 route show dev DEV; ip neigh show dev DEV; sysctl net.ipv4.ip_forward " +
@@ -58,7 +58,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 				t.Fatalf("after %s: was\n%sis\n%s", command, before, now)
 			}
 		}
-		t.Logf("%s: as before after %s", command, time.Since(start).Round(time.Millisecond))
+		t.Logf("%s: repaired after %s", command, time.Since(start).Round(time.Millisecond))
 		if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "1", "-W", "20", address); err != nil {
 			t.Errorf("after %s another node does not reach the pod: %s %v", command, out, err)
 		}
@@ -68,7 +68,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "1", "-w", "20", address); err != nil {
-		t.Errorf("where iptables drops what is forwarded, another node does not reach the pod: %s %v", out, err)
+		t.Errorf("with the iptables FORWARD policy DROP, another node does not reach the pod: %s %v", out, err)
 	}
 	if _, err := onNode("iptables", "-P", "FORWARD", "ACCEPT"); err != nil {
 		t.Fatal(err)
@@ -91,6 +91,6 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 	// Discard standard error, where ip complains about stale namespace names on the machine.
 	out, err := onNode("sh", "-c", "(ip route show "+address+"; ip -o link show | grep "+device+") 2>/dev/null || true")
 	if err != nil || strings.TrimSpace(out) != "" {
-		t.Errorf("after the pod was deleted: %q, %v", out, err)
+		t.Errorf("got %q (%v) after the pod was deleted, want no route or link", out, err)
 	}
 }

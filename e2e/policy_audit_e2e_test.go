@@ -118,7 +118,7 @@ func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditC
 	for i, c := range cases {
 		id := fmt.Sprintf("%s%02d-", suite, i)
 		if would := a.denials.connections(id); !slices.Equal(would, want[id]) {
-			a.Errorf("%s: the records say that the policies would deny\n%v, want\n%v", c.name, would, want[id])
+			a.Errorf("%s: got would-deny records for\n%v, want\n%v", c.name, would, want[id])
 		}
 	}
 }

@@ -35,7 +35,7 @@ func checkCRDVersionChanges(ctx context.Context, t *testing.T) {
 	}
 	names := kubectl(ctx, t, "get", "crd", "clusternetworkpolicies.policy.networking.k8s.io", "-o", "jsonpath={.spec.versions[*].name}")
 	if names != "v1alpha2 v1beta1" {
-		t.Fatalf("the definition has the versions %q: let this test follow", names)
+		t.Fatalf("the CRD has the versions %q: update this test", names)
 	}
 	applyYAML(ctx, t, keepOutPolicy)
 	t.Cleanup(func() {

@@ -73,7 +73,7 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	applyYAML(ctx, t, clusterPolicy("names", "Admin", "client", domainEgressRules))
 	kubectlInTiers(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/names", "--timeout=600s")
 	if !awaitReachability(ctx, t, "client", address, false) {
-		t.Error("the address is reached before a name server answered with it")
+		t.Error("the IP is reachable before the pod has resolved it")
 	}
 	// Connect once, with a timeout below the DNS retry interval. An unchanged SYN retransmission count shows that the
 	// first packet passed, however slow the machine is.
@@ -86,7 +86,7 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	}
 	for to, want := range map[string]bool{address: true, other: false} {
 		if !awaitReachability(ctx, t, "client", to, want) {
-			t.Errorf("%s is reached: %t", to, !want)
+			t.Errorf("%s: got reachable %t, want the opposite", to, !want)
 		}
 	}
 	t.Run("a record has the name", func(t *testing.T) { checkFlowRecordHasDomain(ctx, t) })
@@ -98,7 +98,7 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	}
 	for to, want := range map[string]bool{allowed: true, other: false} {
 		if !awaitReachability(ctx, t, "client", to, want) {
-			t.Errorf("after the agent came back, %s is reached: %t", to, !want)
+			t.Errorf("after the agent restart, %s: got reachable %t, want the opposite", to, !want)
 		}
 	}
 }

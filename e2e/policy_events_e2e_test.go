@@ -35,7 +35,7 @@ func TestRefusedPolicyHasAnEvent(t *testing.T) {
 			"jsonpath={range .items[*]}{.message}{end}")
 		if events != "" {
 			if strings.Count(events, "spec.ingress[0]: ") != 1 {
-				t.Errorf("events: %s", events)
+				t.Errorf("got the events %s, want exactly one", events)
 			}
 			return
 		}

@@ -86,7 +86,7 @@ func TestCaptureDetectsCleartextPodTraffic(t *testing.T) {
 		t.Fatal(err)
 	}
 	if seen.Leaks == 0 {
-		t.Errorf("packets to pods in clear were not seen:\n%s", seen)
+		t.Errorf("the capture missed unencrypted packets to pod IPs:\n%s", seen)
 	}
 }
 

@@ -77,7 +77,7 @@ func checkNodeLocalDNS(ctx context.Context, t *testing.T) {
 		applyYAML(ctx, t, clusterPolicy("cached", "Admin", "cached", step.rules))
 		for name, want := range step.wantReachable {
 			if !awaitReachability(ctx, t, "cached", name, want) {
-				t.Errorf("%s: %s is reached: %t", step.name, name, !want)
+				t.Errorf("%s: %s: got reachable %t, want the opposite", step.name, name, !want)
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	program := kithProgram(ctx, t)
 	connects := func() bool { return podConnects(ctx, t, "selfcheck", "front", address+":8080", time.Second) }
 	if connects() {
-		t.Fatal("the pod is open")
+		t.Fatal("the isolated pod is reachable")
 	}
 	key := nl.NewRtAttr(unix.NLA_F_NESTED|unix.NFTA_LIST_ELEM, nil)
 	key.AddRtAttr(unix.NLA_F_NESTED|unix.NFTA_SET_ELEM_KEY, nil).AddRtAttr(unix.NFTA_DATA_VALUE, ipv4Bytes(address))
@@ -93,16 +93,16 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 				break
 			}
 			if time.Since(start) > waitTimeout {
-				t.Fatalf("%s: kith status does not say %q:\n%s", fault.name, missing, out)
+				t.Fatalf("%s: kith status does not report %q:\n%s", fault.name, missing, out)
 			}
 		}
-		t.Logf("%s: kith status has it after %s", fault.name, time.Since(start).Round(time.Millisecond))
+		t.Logf("%s: kith status reports it after %s", fault.name, time.Since(start).Round(time.Millisecond))
 	}
 	if err := runInNodeNetns(node, "nft", "delete table inet mine"); err != nil {
 		t.Error(err)
 	}
 	if connects() {
-		t.Error("the pod is open after all was put right")
+		t.Error("the isolated pod is reachable after the repair")
 	}
 	if logged, err := loggedDisagreements(ctx); !slices.ContainsFunc(logged, concernsTamperedPod) {
 		t.Errorf("the check for unexpected disagreements would miss this one: found %q, error %v", logged, err)

@@ -112,7 +112,7 @@ func TestTiersApplyInOrder(t *testing.T) {
 		for name, path := range paths {
 			tried.Go(func() {
 				if want := strings.Contains(step.wantReachable, name); !awaitReachability(ctx, t, path[0], path[1], want) {
-					t.Errorf("%s: %s reaches %s (%s) is not %t", step.name, path[0], path[1], name, want)
+					t.Errorf("%s: %s to %s (%s): timed out, want reachable %t", step.name, path[0], path[1], name, want)
 				}
 			})
 		}
@@ -133,7 +133,7 @@ func checkAddressAnnotations(ctx context.Context, t *testing.T) {
 		published := kubectl(ctx, t, "get", "node", m.Name, "-o", `jsonpath={.metadata.annotations.kith\.network/addresses}`)
 		internal := strings.Fields(kubectl(ctx, t, "get", "node", m.Name, "-o", `jsonpath={.status.addresses[?(@.type=="InternalIP")].address}`))
 		if published != strings.Join(internal, ",") || published == "" {
-			t.Errorf("the agent of %s tells the addresses %q, its Node has %q", m.Name, published, internal)
+			t.Errorf("the agent of %s publishes the addresses %q, want %q", m.Name, published, internal)
 		}
 	}
 }
@@ -149,7 +149,7 @@ func awaitPoliciesEnforced(ctx context.Context, t *testing.T) {
 			output = kubectlInTiers(ctx, t, "get", "clusternetworkpolicy", name, "-o", `jsonpath=Accepted={.status.conditions[?(@.type=="Accepted")].status} `+
 				`Enforced={.status.conditions[?(@.type=="Enforced")].status} {.status.conditions[?(@.type=="Enforced")].message}`)
 			if time.Now().After(end) {
-				t.Errorf("policy %s says %q, want %q", name, output, want)
+				t.Errorf("policy %s: got conditions %q, want %q", name, output, want)
 				break
 			}
 		}

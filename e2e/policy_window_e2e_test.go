@@ -69,7 +69,7 @@ func TestNoOpenWindowForDeniedTraffic(t *testing.T) {
 	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIServerStopped(ctx) })
 	t.Run("Upgrade", func(t *testing.T) { w.withT(t).checkRollingRestart(ctx) })
 	t.Run("NamespaceEnds", func(t *testing.T) { w.withT(t).checkNamespaceDeletion(ctx) })
-	t.Logf("datagrams of a flow were apart by %s", w.lab.Pace())
+	t.Logf("interval between the datagrams of a flow: %s", w.lab.Pace())
 }
 
 // flowFixture holds long-lived pods of each role on each node, and runs probe flows between them.
@@ -367,11 +367,11 @@ func (w *flowFixture) checkPodStarts(ctx context.Context) {
 			w.Logf("%d of %d pods started", len(all), podStartCount)
 		}
 	}
-	w.Logf("%d pods started, %d addresses used again, %d denied datagrams tried", podStartCount, reused, tried)
+	w.Logf("%d pods started, %d IPs reused, %d denied datagrams tried", podStartCount, reused, tried)
 	if primaryFamily() == unix.AF_INET6 {
-		w.Logf("a node has too many IPv6 addresses for one to come back: address reuse is tried on clusters of IPv4 only")
+		w.Logf("IP reuse is not tested, because a node's IPv6 range is too large")
 	} else if reused < minIPReuses {
-		w.Errorf("%d addresses were used again, want %d", reused, minIPReuses)
+		w.Errorf("got %d reused IPs, want at least %d", reused, minIPReuses)
 	}
 	w.reportFirstDelivery(all)
 }
@@ -422,7 +422,7 @@ func (w *flowFixture) reportFirstDelivery(pods []startedPod) {
 	for _, s := range pods {
 		at, ok := answered[s.pod]
 		if !ok {
-			w.Errorf("no agent says when it answered for pod %s", s.pod)
+			w.Errorf("no agent recorded the time of ADD for pod %s", s.pod)
 		}
 		chain = append(chain, s.addReturnedAt.Sub(at))
 		for _, p := range s.probes {
@@ -495,7 +495,7 @@ func (w *flowFixture) checkFlowsDuring(event func()) {
 	for _, p := range probes {
 		for start := time.Now(); p.allowed && p.Count().Delivered == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Since(start) > waitTimeout {
-				w.Errorf("%s: %s: an allowed flow has ended", p.description, p.Flow)
+				w.Errorf("%s: %s: an allowed flow has stopped", p.description, p.Flow)
 				break
 			}
 		}
@@ -587,8 +587,8 @@ func (w *flowFixture) checkLabelChanges(ctx context.Context) {
 		w.checkNoneDelivered(never)
 		stopFlows(append(flips, never...))
 	}
-	w.Logf("%d label changes: what they deny was cut after %s", labelChangeCount, window.SpreadOf(closing))
-	w.Logf("%d label changes: what they allow passed after %s", labelChangeCount, window.SpreadOf(opening))
+	w.Logf("%d label changes: newly denied flows stopped after %s", labelChangeCount, window.SpreadOf(closing))
+	w.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.SpreadOf(opening))
 }
 
 // startLabelFlows starts the flows whose verdict the i-th label change flips, and flows that stay denied. Each kind has

@@ -37,7 +37,7 @@ func (w *flowFixture) checkEstablishedConnections(ctx context.Context) {
 				if role == "friend" {
 					opening = append(opening, seen.First.Sub(answered))
 				} else if elapsed := max(0, seen.LastSent.Sub(answered)); seen.Delivered > 0 && elapsed > maxPropagationDelay {
-					w.Errorf("%s: %s: what was sent until %s after the change was delivered", c.description, c.Flow, elapsed)
+					w.Errorf("%s: %s: data sent up to %s after the change was delivered", c.description, c.Flow, elapsed)
 				} else if seen.Delivered > 0 {
 					closing = append(closing, elapsed)
 				} else {
@@ -46,7 +46,7 @@ func (w *flowFixture) checkEstablishedConnections(ctx context.Context) {
 			}
 		}
 	}
-	w.Logf("%d open connections: cut after %s, gone on after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
+	w.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
 }
 
 // awaitFastPath waits until at least want TCP connections on a node have the current fast path stamp.

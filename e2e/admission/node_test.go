@@ -57,11 +57,11 @@ func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 	}{
 		{"nothing", spec, func(*corev1.Node) {}, ""},
 		{"an annotation", spec, func(n *corev1.Node) { n.Annotations = map[string]string{"kith.network/claim": "x"} }, ""},
-		{"another's annotation", spec, func(n *corev1.Node) { n.Annotations = map[string]string{"example.com/x": "x"} }, "annotations kith.network/*"},
-		{"our taint away", spec, without(notReadyTaint), ""},
-		{"one of our taints away", spec, func(n *corev1.Node) { n.Spec.Taints = n.Spec.Taints[1:] }, taint},
-		{"another's taint away", spec, without("example.com/dedicated"), taint},
-		{"all taints away", spec, func(n *corev1.Node) { n.Spec.Taints = nil }, taint},
+		{"foreign annotation", spec, func(n *corev1.Node) { n.Annotations = map[string]string{"example.com/x": "x"} }, "annotations kith.network/*"},
+		{"remove Kith's taint", spec, without(notReadyTaint), ""},
+		{"remove only one of Kith's taints", spec, func(n *corev1.Node) { n.Spec.Taints = n.Spec.Taints[1:] }, taint},
+		{"remove a foreign taint", spec, without("example.com/dedicated"), taint},
+		{"remove all taints", spec, func(n *corev1.Node) { n.Spec.Taints = nil }, taint},
 		{"our taint with another effect", spec, func(n *corev1.Node) { n.Spec.Taints[0].Effect = corev1.TaintEffectPreferNoSchedule }, taint},
 		{"one more of our taint", spec, func(n *corev1.Node) { n.Spec.Taints = append(n.Spec.Taints, n.Spec.Taints[0]) }, taint},
 		{"a new taint", spec, func(n *corev1.Node) {
@@ -71,26 +71,26 @@ func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 		{"another value of a taint", spec, func(n *corev1.Node) { n.Spec.Taints[1].Value = "x" }, taint},
 		{"cordon", spec, func(n *corev1.Node) { n.Spec.Unschedulable = true }, nothing},
 		{"pod CIDR", spec, func(n *corev1.Node) { n.Spec.PodCIDRs = []string{"10.9.0.0/24"} }, nothing},
-		{"provider away", spec, func(n *corev1.Node) { n.Spec.ProviderID = "" }, nothing},
+		{"remove the provider ID", spec, func(n *corev1.Node) { n.Spec.ProviderID = "" }, nothing},
 		{"label", spec, func(n *corev1.Node) { n.Labels = map[string]string{"x": "y"} }, nothing},
 
-		{"the network is there", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionFalse), ""},
-		{"the network is there, with an annotation", status, func(n *corev1.Node) {
+		{"NetworkUnavailable False", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionFalse), ""},
+		{"NetworkUnavailable False with a foreign annotation", status, func(n *corev1.Node) {
 			set(corev1.NodeNetworkUnavailable, corev1.ConditionFalse)(n)
 			n.Annotations = map[string]string{"example.com/x": "x"}
 		}, "annotations kith.network/*"},
-		{"the network is away", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionTrue), condition},
-		{"nobody knows of the network", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionUnknown), condition},
-		{"the network's condition away", status, func(n *corev1.Node) { n.Status.Conditions = n.Status.Conditions[:1] }, condition},
-		{"twice", status, func(n *corev1.Node) {
+		{"NetworkUnavailable True", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionTrue), condition},
+		{"NetworkUnavailable Unknown", status, set(corev1.NodeNetworkUnavailable, corev1.ConditionUnknown), condition},
+		{"remove NetworkUnavailable", status, func(n *corev1.Node) { n.Status.Conditions = n.Status.Conditions[:1] }, condition},
+		{"duplicate NetworkUnavailable", status, func(n *corev1.Node) {
 			set(corev1.NodeNetworkUnavailable, corev1.ConditionFalse)(n)
 			n.Status.Conditions = append(n.Status.Conditions, n.Status.Conditions[1])
 		}, condition},
 		{"ready", status, set(corev1.NodeReady, corev1.ConditionTrue), condition},
 		{"a new condition", status, set("Other", corev1.ConditionFalse), condition},
-		{"all conditions away", status, func(n *corev1.Node) { n.Status.Conditions = nil }, condition},
+		{"remove all conditions", status, func(n *corev1.Node) { n.Status.Conditions = nil }, condition},
 		{"address", status, func(n *corev1.Node) { n.Status.Addresses[0].Address = "192.0.2.9" }, nothing},
-		{"addresses away", status, func(n *corev1.Node) { n.Status.Addresses = nil }, nothing},
+		{"remove all addresses", status, func(n *corev1.Node) { n.Status.Addresses = nil }, nothing},
 		// empty before and after, so not a change
 		{"capacity", status, func(n *corev1.Node) { n.Status.Capacity = corev1.ResourceList{} }, ""},
 		{"kubelet's version", status, func(n *corev1.Node) { n.Status.NodeInfo.KubeletVersion = "v0" }, nothing},
@@ -103,7 +103,7 @@ func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 			tt.change(after)
 			got := evaluate(before, after, tt.subresource)
 			if tt.wantDenial == "" && len(got) > 0 || tt.wantDenial != "" && !strings.Contains(strings.Join(got, "\n"), tt.wantDenial) {
-				t.Errorf("denied because of %q, want %q", got, tt.wantDenial)
+				t.Errorf("got the denials %q, want %q", got, tt.wantDenial)
 			}
 		})
 	}

@@ -39,7 +39,7 @@ func TestChecksumMismatchFallsBackToBuild(t *testing.T) {
 			t.Fatal(err)
 		}
 		if (string(got) == content) != wantReleased || strings.Contains(progress.String(), "built from source") == wantReleased {
-			t.Errorf("pinned %q: got %.20q and said:\n%s", pinned, got, &progress)
+			t.Errorf("pinned %q: got %.20q and the progress output:\n%s", pinned, got, &progress)
 		}
 	}
 }
@@ -67,7 +67,7 @@ func TestDownloadedKubernetesNeedsNoBuild(t *testing.T) {
 		}
 	}
 	if strings.Contains(progress.String(), "building") {
-		t.Errorf("said:\n%s", &progress)
+		t.Errorf("got a build, want only downloads:\n%s", &progress)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestGoModMatchesPinnedVersions(t *testing.T) {
 		"k8s.io/kubernetes": KubernetesVersion, "go.etcd.io/etcd/server/v3": etcdVersion, "github.com/coredns/coredns": corednsVersion,
 	} {
 		if !strings.Contains(string(content), module+" "+version+"\n") {
-			t.Errorf("e2e/go.mod does not have %s %s, as versions.go says", module, version)
+			t.Errorf("e2e/go.mod does not have %s %s, which versions.go specifies", module, version)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (s *suite) checkKithTestServices(ctx context.Context, t *testing.T) {
 func (s *suite) requireKithTestPasses(ctx context.Context, t *testing.T, minResults int, args ...string) {
 	code, found, err := KithTest(ctx, s.kithPath, s.Kubeconfig(), append(args, "--patience=60s")...)
 	if code != 0 || err != nil || len(found.Nodes) != len(s.nodeIPs) || len(found.Results) < minResults {
-		t.Errorf("code %d, %v: %+v", code, err, found)
+		t.Errorf("got exit code %d (%v), want 0 and results for all nodes: %+v", code, err, found)
 	}
 	absent := "pod → pod over IPv6"
 	if s.singlePod.addresses[0].Is6() {
@@ -63,6 +63,6 @@ func (s *suite) requireKithTestPasses(ctx context.Context, t *testing.T, minResu
 		}
 	}
 	if _, err := s.Kubectl(ctx, "wait", "--for=delete", "namespace", "-l", "kith.network/test", "--timeout=600s"); err != nil {
-		t.Errorf("it leaves something: %v", err)
+		t.Errorf("kith test left a namespace behind: %v", err)
 	}
 }

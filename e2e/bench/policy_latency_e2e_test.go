@@ -52,7 +52,7 @@ func BenchmarkPolicyToLive(b *testing.B) {
 		report("cut", window.SpreadOf(cut))
 		report("open", window.SpreadOf(open))
 	}
-	b.Logf("datagrams of a flow were apart by %s", l.sender.Pace())
+	b.Logf("interval between the datagrams of a flow: %s", l.sender.Pace())
 	b.ReportMetric(0, "ns/op")
 }
 

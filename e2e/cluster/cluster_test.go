@@ -18,9 +18,9 @@ func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
 		owner Process
 		want  string
 	}{
-		{"its owner lives", Self(), "uses it"},
-		{"nobody owns it", Process{}, "take it down first"},
-		{"its owner is gone", Process{PID: exited.Process.Pid, Start: "1"}, ""},
+		{"owner is running", Self(), "uses it"},
+		{"no owner", Process{}, "take it down first"},
+		{"owner has exited", Process{PID: exited.Process.Pid, Start: "1"}, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -33,11 +33,11 @@ func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
 			}
 			err := c.removeAbandoned()
 			if got := err == nil; got != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
-				t.Errorf("%v, want %q", err, tt.want)
+				t.Errorf("got error %v, want %q", err, tt.want)
 			}
 			_, statErr := os.Stat(c.dir)
 			if (statErr == nil) != (tt.want != "") {
-				t.Errorf("its folder: %v", statErr)
+				t.Errorf("stat of the cluster's directory: got %v, want it removed only if the owner has exited", statErr)
 			}
 		})
 	}
@@ -54,6 +54,6 @@ func TestRemoveAbandonedWithoutStateFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(c.dir); !os.IsNotExist(err) {
-		t.Errorf("its folder stays: %v", err)
+		t.Errorf("stat of the cluster's directory: got %v, want it removed", err)
 	}
 }

@@ -67,7 +67,7 @@ func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error)
 			repeatFailures(t, console.String())
 			return code, err
 		}
-		t.Logf("THE EMULATOR FAILED, all is run once more: %v", err)
+		t.Logf("THE EMULATOR FAILED, running all tests again: %v", err)
 	}
 }
 
@@ -118,7 +118,7 @@ func runPackage(t *testing.T, pkg string, job guest.Job) {
 		t.Fatal(err)
 	}
 	if code != 0 {
-		t.Errorf("the tests of %s ended with code %d in the guest", pkg, code)
+		t.Errorf("the tests of %s exited with code %d in the guest", pkg, code)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestResolveOrdersDependenciesFirst(t *testing.T) {
 		want      []string
 		wantErr   bool
 	}{
-		{"what it depends on comes first", []string{"wireguard"}, []string{"chacha_x86_64", "libchacha", "udp_tunnel", "wireguard"}, false},
+		{"dependencies come first", []string{"wireguard"}, []string{"chacha_x86_64", "libchacha", "udp_tunnel", "wireguard"}, false},
 		{"each once", []string{"veth", "libchacha", "wireguard", "veth"}, []string{"veth", "chacha_x86_64", "libchacha", "udp_tunnel", "wireguard"}, false},
 		{"built in", []string{"crc32", "af_unix", "veth"}, []string{"veth"}, false},
 		{"unknown", []string{"veth", "ipx"}, nil, true},
@@ -78,7 +78,7 @@ func TestResolveOrdersDependenciesFirst(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			list, err := set.resolve(t.Context(), test.requested)
 			if (err != nil) != test.wantErr {
-				t.Fatalf("error %v, want one: %v", err, test.wantErr)
+				t.Fatalf("got error %v, want an error: %v", err, test.wantErr)
 			}
 			var got []string
 			for _, m := range list {

@@ -51,7 +51,7 @@ kubeadmConfigPatches: ["kind: ClusterConfiguration\n", "kind: KubeletConfigurati
 		t.Run(test.name, func(t *testing.T) {
 			got, err := applyOverrides([]byte(test.file), test.add)
 			if (err != nil) != test.wantErr {
-				t.Fatalf("error %v, want one: %v", err, test.wantErr)
+				t.Fatalf("got error %v, want an error: %v", err, test.wantErr)
 			}
 			if diff := cmp.Diff(decodeYAML(t, []byte(test.want)), decodeYAML(t, got)); diff != "" {
 				t.Errorf("configuration (-want +got):\n%s", diff)

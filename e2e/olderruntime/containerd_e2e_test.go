@@ -65,7 +65,7 @@ func TestPodNetworkWorksOnContainerd16(t *testing.T) {
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
 	if err != nil {
-		t.Errorf("in namespaces of its own, which needs root: %v", err)
+		t.Errorf("run the test in new namespaces, which needs root: %v", err)
 	}
 }
 
@@ -148,7 +148,7 @@ func checkPodLifecycle(t *testing.T, runtime cri.RuntimeServiceClient) {
 	version, err := runtime.Version(t.Context(), &cri.VersionRequest{})
 	must(t, "version", err)
 	if !strings.HasPrefix(strings.TrimPrefix(version.RuntimeVersion, "v"), "1.") {
-		t.Errorf("%s %s is no older runtime", version.RuntimeName, version.RuntimeVersion)
+		t.Errorf("got %s %s, want version 1.x", version.RuntimeName, version.RuntimeVersion)
 	}
 	pod, err := runtime.RunPodSandbox(t.Context(), &cri.RunPodSandboxRequest{Config: &cri.PodSandboxConfig{
 		Metadata: &cri.PodSandboxMetadata{Name: "p", Namespace: "ns", Uid: "u"}, Linux: &cri.LinuxPodSandboxConfig{},

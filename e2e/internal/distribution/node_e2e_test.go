@@ -73,7 +73,7 @@ func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 	l.must(err)
 	before := l.awaitGuestStatus("the agent reports", func(r agentStatus) bool { return r.Ready })
 	if s, err := l.readFlowState("client"); err != nil || s.Echoes != cut.Echoes {
-		t.Errorf("echoes went on after the cut: %+v, then %+v (%v)", cut, s, err)
+		t.Errorf("echoes continued after the policy denied them: %+v, then %+v (%v)", cut, s, err)
 	}
 	if before.Device.Kind != "kernel" {
 		t.Errorf("the guest's WireGuard is %q, want kernel", before.Device.Kind)
