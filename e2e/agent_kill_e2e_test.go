@@ -15,19 +15,13 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
 	flowsPerPair = 6 // on three nodes: 3 clients × 3 servers × 6 = 54 flows
 	flowsPort    = "9000"
 )
-
-// flowState is the last JSON line that `flows hold` or `flows probe` printed.
-type flowState struct {
-	Open, Echoes, Broken, Attempts, Reached int
-	LongestMS                               int64
-	Errors                                  []string
-}
 
 // TestAgentKillKeepsConnectionsAndPolicy kills the agent on every node while allowed connections are open and denied
 // ones are attempted.
@@ -177,15 +171,15 @@ func podAddresses(ctx context.Context, t *testing.T, selector string) map[string
 	return addresses
 }
 
-func flowStates(ctx context.Context, t *testing.T, selector string) map[string]flowState {
+func flowStates(ctx context.Context, t *testing.T, selector string) map[string]fixture.FlowState {
 	t.Helper()
-	states := map[string]flowState{}
+	states := map[string]fixture.FlowState{}
 	for pod := range podAddresses(ctx, t, selector) {
 		out, err := sharedCluster.Kubectl(ctx, "-n", "flows", "logs", pod, "--tail=1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		var s flowState
+		var s fixture.FlowState
 		if err := json.Unmarshal([]byte(out), &s); err != nil && strings.TrimSpace(out) != "" {
 			t.Fatalf("log of %s: %q: %v", pod, out, err)
 		}

@@ -272,15 +272,6 @@ func agentKubeconfig(ctx context.Context, t *testing.T, bound ...string) string 
 	return path
 }
 
-func kubectl(ctx context.Context, t *testing.T, args ...string) string {
-	t.Helper()
-	out, err := sharedCluster.Kubectl(ctx, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return strings.TrimSpace(out)
-}
-
 // TestAgentClearsNotReadyTaintAndCondition checks that the agent removes its not-ready taint and clears
 // NetworkUnavailable whenever they are set again.
 func TestAgentClearsNotReadyTaintAndCondition(t *testing.T) {

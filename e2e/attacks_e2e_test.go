@@ -12,8 +12,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/kithnet/kith/e2e/artifacts"
 )
 
 const (
@@ -80,22 +78,6 @@ kind: NetworkPolicy
 metadata: {name: sealed, namespace: attacks}
 spec: {podSelector: {matchLabels: {app: sealed}}, policyTypes: [Ingress, Egress]}
 `
-
-// agnhostPod returns the manifest of a pod that serves TCP port 8080 and UDP port 8081.
-func agnhostPod(namespace, app, node string) string {
-	return fmt.Sprintf(`
----
-apiVersion: v1
-kind: Pod
-metadata: {name: %[2]s, namespace: %[1]s, labels: {app: %[2]s}}
-spec:
-  nodeName: %[3]s
-  terminationGracePeriodSeconds: 1
-  tolerations: [{operator: Exists}]
-  containers:
-  - {name: c, image: "%[4]s", args: [netexec, --http-port=8080, --udp-port=8081]}
-`, namespace, app, node, artifacts.AgnhostImage)
-}
 
 func newAttackFixture(ctx context.Context, t *testing.T) *attackFixture {
 	t.Helper()

@@ -5,25 +5,11 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/kithnet/kith/e2e/basics"
 )
-
-// runCLI runs kith against the shared cluster and returns its exit code and combined output.
-func runCLI(t *testing.T, program, args string) (int, string) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig())...)
-	out, err := cmd.CombinedOutput()
-	if cmd.ProcessState == nil {
-		t.Fatal(err)
-	}
-	return cmd.ProcessState.ExitCode(), string(out)
-}
 
 const restrictedPod = `
 apiVersion: v1

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -108,18 +107,6 @@ func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
 			t.Errorf("kith %s: code %d, want test flows: %t\n%s", args, code, want, out)
 		}
 	}
-}
-
-// undoOnCleanup registers f as a cleanup with a one-minute timeout, and reports its error.
-func undoOnCleanup(t *testing.T, f func(context.Context) error) {
-	t.Helper()
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err := f(ctx); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 // addForeignForwardRule adds a rule to a node's forward hook in a table that is not Kith's, until the test ends.

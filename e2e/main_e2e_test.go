@@ -36,6 +36,9 @@ var sharedCluster struct {
 // clusters.
 const testTimeout = 12 * time.Minute
 
+// waitTimeout is the default time to wait for an expected result, such as the delivery of an allowed datagram.
+const waitTimeout = 60 * time.Second
+
 // loadClass is how much CPU a parallel test uses.
 type loadClass int
 

@@ -14,32 +14,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
-
-// trustStatus is the part of an agent's status that covers its peers and the gossip records it rejected.
-type trustStatus struct {
-	Node    string
-	Peers   []peerStatus
-	Keys    struct{ WaitsFor []string }
-	Refused []rejectionCount
-	Gossip  struct{ Dropped []rejectionCount }
-
-	Problems []string
-}
-
-type peerStatus struct {
-	Node, PublicKey, Endpoint, PresharedKey string
-	AllowedIPs                              []string
-}
-
-type rejectionCount struct {
-	Node, Cause string
-	Count       uint64
-}
 
 // rejectedOrDropped returns the number of a node's records that were rejected, plus all that were dropped by a full
 // socket or queue.
-func (s trustStatus) rejectedOrDropped(node string) (n uint64) {
+func rejectedOrDropped(s fixture.AgentStatus, node string) (n uint64) {
 	for _, r := range append(s.Refused, s.Gossip.Dropped...) {
 		if r.Node == node || r.Cause == "socket-full" || r.Cause == "queue-full" {
 			n += r.Count
@@ -48,15 +29,20 @@ func (s trustStatus) rejectedOrDropped(node string) (n uint64) {
 	return n
 }
 
-func (s trustStatus) peersJSON() string {
-	slices.SortFunc(s.Peers, func(a, b peerStatus) int {
+// peersJSON returns a canonical form of the peers' configuration and preshared key state, for comparison.
+func peersJSON(s fixture.AgentStatus) string {
+	var peers []fixture.Peer
+	for _, p := range s.Peers {
+		peers = append(peers, fixture.Peer{PeerConfig: p.PeerConfig, PresharedKey: p.PresharedKey})
+	}
+	slices.SortFunc(peers, func(a, b fixture.Peer) int {
 		return strings.Compare(a.Node+a.PublicKey, b.Node+b.PublicKey)
 	})
-	text, _ := json.Marshal(s.Peers)
+	text, _ := json.Marshal(peers)
 	return string(text)
 }
 
-func (s trustStatus) rejected(node, cause string) (n uint64) {
+func rejectedForCause(s fixture.AgentStatus, node, cause string) (n uint64) {
 	for _, r := range s.Refused {
 		if r.Node == node && r.Cause == cause {
 			n += r.Count
@@ -65,13 +51,12 @@ func (s trustStatus) rejected(node, cause string) (n uint64) {
 	return n
 }
 
-func readTrustStatus(ctx context.Context, t *testing.T, pod string) trustStatus {
+// execAgentStatus returns the output of `kith status --local` in an agent's pod.
+func execAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
-	var s trustStatus
+	var s fixture.AgentStatus
 	out := kubectl(ctx, t, "-n", "kith-system", "exec", pod, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
-	var wrapped struct {
-		Nodes []struct{ Report trustStatus }
-	}
+	var wrapped fixture.ClusterStatus
 	if err := json.Unmarshal([]byte(out), &wrapped); err == nil && len(wrapped.Nodes) > 0 {
 		return wrapped.Nodes[0].Report
 	}
@@ -81,13 +66,13 @@ func readTrustStatus(ctx context.Context, t *testing.T, pod string) trustStatus 
 	return s
 }
 
-// settledTrustStatus returns the status once all preshared keys are agreed, because a new pair of nodes changes lanes
+// settledAgentStatus returns the status once all preshared keys are agreed, because a new pair of nodes changes lanes
 // at that point.
-func settledTrustStatus(ctx context.Context, t *testing.T, pod string) trustStatus {
+func settledAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
-	for ; ; time.Sleep(time.Second) { // readTrustStatus fails the test when ctx is done
-		s := readTrustStatus(ctx, t, pod)
-		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p peerStatus) bool { return p.PresharedKey != "agreed" }) {
+	for ; ; time.Sleep(time.Second) { // execAgentStatus fails the test when ctx is done
+		s := execAgentStatus(ctx, t, pod)
+		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p fixture.Peer) bool { return p.PresharedKey != "agreed" }) {
 			return s
 		}
 	}
@@ -111,9 +96,9 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 			listeners[fields[i]] = fields[i+1]
 		}
 	}
-	before := map[string]trustStatus{}
+	before := map[string]fixture.AgentStatus{}
 	for node, pod := range listeners {
-		before[node] = settledTrustStatus(ctx, t, pod)
+		before[node] = settledAgentStatus(ctx, t, pod)
 	}
 	config := agentKubeconfig(ctx, t, "--bound-object-kind", "Pod", "--bound-object-name", pod)
 	for _, key := range []string{"signing-public-key", "claim"} {
@@ -126,8 +111,8 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	for node, pod := range listeners {
 		l := forgeryReceiver{node: node, maliciousNode: maliciousNode, victim: victim, before: before[node], sent: uint64(floodRecords / len(listeners))}
 		after := l.awaitCounted(ctx, t, pod)
-		if l.before.peersJSON() != after.peersJSON() {
-			t.Errorf("%s: the peers changed (before, after):\n%s\n%s", node, l.before.peersJSON(), after.peersJSON())
+		if peersJSON(l.before) != peersJSON(after) {
+			t.Errorf("%s: the peers changed (before, after):\n%s\n%s", node, peersJSON(l.before), peersJSON(after))
 		}
 		t.Logf("%s rejected: %v, dropped: %v", node, after.Refused, after.Gossip.Dropped)
 		for _, missing := range l.uncounted(after) {
@@ -139,24 +124,24 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 // forgeryReceiver is a node that receives the forged records.
 type forgeryReceiver struct {
 	node, maliciousNode, victim string
-	before                      trustStatus
+	before                      fixture.AgentStatus
 	sent                        uint64 // number of flood records sent to this node
 }
 
 // awaitCounted waits up to a minute for the node to count all forgeries, and returns its last status. Counting lags,
 // because the agent must drain its socket, and learns of kernel drops only with a later packet.
-func (l forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) trustStatus {
+func (l forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
 	for start := time.Now(); ; time.Sleep(time.Second) {
-		if after := readTrustStatus(ctx, t, pod); len(l.uncounted(after)) == 0 || time.Since(start) > time.Minute {
+		if after := execAgentStatus(ctx, t, pod); len(l.uncounted(after)) == 0 || time.Since(start) > time.Minute {
 			return after
 		}
 	}
 }
 
 // uncounted describes the forgeries that the node's status does not count yet.
-func (l forgeryReceiver) uncounted(after trustStatus) (all []string) {
-	if counted := after.rejectedOrDropped(l.maliciousNode) - l.before.rejectedOrDropped(l.maliciousNode); counted < l.sent {
+func (l forgeryReceiver) uncounted(after fixture.AgentStatus) (all []string) {
+	if counted := rejectedOrDropped(after, l.maliciousNode) - rejectedOrDropped(l.before, l.maliciousNode); counted < l.sent {
 		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", l.sent, counted))
 	}
 	for _, want := range []struct{ name, cause string }{
@@ -164,7 +149,7 @@ func (l forgeryReceiver) uncounted(after trustStatus) (all []string) {
 		{l.victim, "bad-signature"}, {l.victim, "wrong-address"}, {"", "unknown-node"},
 	} {
 		// A node ignores records about itself.
-		if l.node != want.name && after.rejected(want.name, want.cause) <= l.before.rejected(want.name, want.cause) {
+		if l.node != want.name && rejectedForCause(after, want.name, want.cause) <= rejectedForCause(l.before, want.name, want.cause) {
 			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
 		}
 	}

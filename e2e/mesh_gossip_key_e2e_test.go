@@ -58,23 +58,6 @@ func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 	}
 }
 
-// memberPollInterval is the interval between polls of the agents' status. Polls use the agents' Unix sockets, because
-// an exec per pod and poll would take the CPU time that the agents need to respond to gossip probes.
-const memberPollInterval = 100 * time.Millisecond
-
-// allAgentStatuses returns the status of every node's agent.
-func allAgentStatuses(t *testing.T) (all []agentStatus) {
-	t.Helper()
-	for _, n := range sharedCluster.Members {
-		r, err := fetchAgentStatus(n.Name)
-		if err != nil {
-			t.Fatalf("query the agent of %s: %v", n.Name, err)
-		}
-		all = append(all, r)
-	}
-	return all
-}
-
 func requireAllMembersAlive(t *testing.T) {
 	t.Helper()
 	if member := firstNonAliveMember(t); member != "" {

@@ -8,10 +8,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestMeshFaultsAreReported changes a node as other software would. An agent must report each fault, and clear the
@@ -46,7 +47,7 @@ func TestMeshFaultsAreReported(t *testing.T) {
 				if _, err := sharedCluster.ExecRun(node, "sh", "-c", fault.undo); err != nil {
 					t.Fatal(err)
 				}
-				awaitAgentStatuses(ctx, t, "the problem is cleared", func(all []agentStatus) bool {
+				awaitAgentStatuses(ctx, t, "the problem is cleared", func(all []fixture.AgentStatus) bool {
 					return countNodesWithProblem(all, fault.want) == 0 && allAliveAndReady(all)
 				})
 			}()
@@ -54,7 +55,7 @@ func TestMeshFaultsAreReported(t *testing.T) {
 				t.Fatal(err)
 			}
 			start := time.Now()
-			awaitAgentStatuses(ctx, t, "an agent reports "+fault.want, func(all []agentStatus) bool { return countNodesWithProblem(all, fault.want) > 0 })
+			awaitAgentStatuses(ctx, t, "an agent reports "+fault.want, func(all []fixture.AgentStatus) bool { return countNodesWithProblem(all, fault.want) > 0 })
 			t.Logf("reported after %s", time.Since(start).Round(100*time.Millisecond))
 		})
 	}
@@ -80,7 +81,7 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 	}
 	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+clone)
 	// A real clone registers a new Node. This one reuses a Node whose signing key the others have pinned.
-	awaitAgentStatuses(ctx, t, "the clone publishes a signing key", func(all []agentStatus) bool { return othersAwaitAcceptance(all, clone) })
+	awaitAgentStatuses(ctx, t, "the clone publishes a signing key", func(all []fixture.AgentStatus) bool { return othersAwaitAcceptance(all, clone) })
 	// kith mesh accept needs pods/exec, which does not work on a Node without addresses.
 	acceptance := kubectl(ctx, t, "get", "node", clone, "-o", `jsonpath={.metadata.uid} {.metadata.annotations.kith\.network/signing-public-key}`)
 	kubectl(ctx, t, "-n", "kith-system", "patch", "secret", "kith-gossip", "-p", fmt.Sprintf(`{"stringData":{"node.%s":%q}}`, clone, acceptance))
@@ -90,7 +91,7 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 		}
 	}
 	meshAddress := podCIDROf(ctx, t, clone).Addr().Next().String()
-	awaitAgentStatuses(ctx, t, "the tunnel to the clone works", func(all []agentStatus) bool {
+	awaitAgentStatuses(ctx, t, "the tunnel to the clone works", func(all []fixture.AgentStatus) bool {
 		_, err := sharedCluster.ExecRun(original, "ping", "-c1", "-W1", meshAddress)
 		return err == nil && allAliveAndReady(all)
 	})
@@ -112,7 +113,7 @@ func withholdInternalIP(ctx context.Context, t *testing.T, node string) {
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		kubectl(ctx, t, "delete", "validatingadmissionpolicybinding,validatingadmissionpolicy", "no-internal-ip")
-		awaitAgentStatuses(ctx, t, "the addresses are restored", func([]agentStatus) bool { return set(addresses) == nil })
+		awaitAgentStatuses(ctx, t, "the addresses are restored", func([]fixture.AgentStatus) bool { return set(addresses) == nil })
 		awaitAgentPods(ctx, t)
 	})
 	applyYAML(ctx, t, fmt.Sprintf(`apiVersion: admissionregistration.k8s.io/v1
@@ -128,7 +129,7 @@ kind: ValidatingAdmissionPolicyBinding
 metadata: {name: no-internal-ip}
 spec: {policyName: no-internal-ip, validationActions: [Deny]}
 `, node))
-	awaitAgentStatuses(ctx, t, "the policy is enforced", func([]agentStatus) bool { return set(addresses, "--dry-run=server") != nil })
+	awaitAgentStatuses(ctx, t, "the policy is enforced", func([]fixture.AgentStatus) bool { return set(addresses, "--dry-run=server") != nil })
 	if err := set("null"); err != nil {
 		t.Fatal(err)
 	}
@@ -151,8 +152,4 @@ func stateFile(t *testing.T, node, name string) string {
 func podCIDROf(ctx context.Context, t *testing.T, node string) netip.Prefix {
 	t.Helper()
 	return netip.MustParsePrefix(kubectl(ctx, t, "get", "node", node, "-o", "jsonpath={.spec.podCIDR}"))
-}
-
-func allAliveAndReady(all []agentStatus) bool {
-	return !slices.ContainsFunc(all, func(r agentStatus) bool { return !r.allMembersAlive() || !r.Ready })
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestMeshUsesConfiguredInterface checks that the configuration can move the tunnels and gossip to a second network
@@ -60,8 +61,8 @@ func TestMeshUsesConfiguredInterface(t *testing.T) {
 
 // meshUsesEndpoints returns a predicate that is true when every node is ready, considers all members alive, and has all
 // its peer endpoints at the given IPs.
-func meshUsesEndpoints(addresses []netip.Addr) func([]agentStatus) bool {
-	return func(all []agentStatus) bool {
+func meshUsesEndpoints(addresses []netip.Addr) func([]fixture.AgentStatus) bool {
+	return func(all []fixture.AgentStatus) bool {
 		for _, r := range all {
 			matching := 0
 			for _, p := range r.Peers {
@@ -69,7 +70,7 @@ func meshUsesEndpoints(addresses []netip.Addr) func([]agentStatus) bool {
 					matching++
 				}
 			}
-			if !r.Ready || !r.allMembersAlive() || matching != len(all)-1 {
+			if !r.Ready || !allMembersAlive(r) || matching != len(all)-1 {
 				return false
 			}
 		}

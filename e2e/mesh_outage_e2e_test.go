@@ -4,12 +4,8 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
-	"net"
-	"net/http"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -21,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -50,13 +47,13 @@ func TestPolicyHoldsDuringOutages(t *testing.T) {
 	defer cancel()
 	w := newFlowFixture(ctx, t, outageSendInterval)
 	underlay, err := sharedCluster.Capture()
-	w.must("watch the underlay", err)
+	fixture.MustDo(w, "watch the underlay", err)
 	first, last := sharedCluster.Members[0], sharedCluster.Members[len(sharedCluster.Members)-1]
 	t.Run("OneNodeCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, last.Name, length) })
 	t.Run("ControlPlaneCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, first.Name, length) })
 	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIOutage(ctx, length) })
 	seen, err := underlay.Stop()
-	w.must("watch the underlay", err)
+	fixture.MustDo(w, "watch the underlay", err)
 	t.Log(seen)
 	if seen.Leaks > 0 || seen.MissedAt > 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("%d pod packets crossed the underlay unencrypted (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedAt,
@@ -87,7 +84,7 @@ func (w *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
 	for _, from := range nodes {
 		for _, to := range nodes {
 			f, err := w.lab.Stream(w.peers["friend"][from.Name], w.peers["target"][to.Name])
-			w.must("connect", err)
+			fixture.MustDo(w, "connect", err)
 			all = append(all, probeFlow{f, "connection friend → target, " + from.Name + " → " + to.Name, true})
 		}
 	}
@@ -162,7 +159,7 @@ func (w *flowFixture) checkPartition(ctx context.Context, node string, length ti
 	probes := w.startPairFlows()
 	defer stopFlows(probes)
 	w.awaitAllowedDelivery(probes, waitTimeout)
-	w.must("cut "+node+" off", sharedCluster.Cut(node))
+	fixture.MustDo(w, "cut "+node+" off", sharedCluster.Cut(node))
 	w.Cleanup(func() { _ = sharedCluster.Heal(node) })
 	markFlows(probes)
 	w.sleepUntil(ctx, "partition", time.Now().Add(length))
@@ -174,9 +171,9 @@ func (w *flowFixture) checkPartition(ctx context.Context, node string, length ti
 		}
 	}
 	for _, n := range sharedCluster.Members {
-		w.Logf("%s, partitioned for %s: %s", n.Name, length, w.mustAgentStatus(n.Name).memberSummary())
+		w.Logf("%s, partitioned for %s: %s", n.Name, length, memberSummary(w.mustAgentStatus(n.Name)))
 	}
-	w.must("put "+node+" back", sharedCluster.Heal(node))
+	fixture.MustDo(w, "put "+node+" back", sharedCluster.Heal(node))
 	start := time.Now()
 	markFlows(probes)
 	view := w.awaitAllMembersAlive(start)
@@ -195,7 +192,7 @@ func (w *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
 	for {
 		converged := 0
 		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); err == nil && r.allMembersAlive() {
+			if r, err := fetchAgentStatus(n.Name); err == nil && allMembersAlive(r) {
 				converged++
 			}
 		}
@@ -215,11 +212,11 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 	defer stopFlows(probes)
 	w.awaitAllowedDelivery(probes, waitTimeout)
 	awaitRulesIdle(ctx, w.T)
-	before := map[string]agentStatus{}
+	before := map[string]fixture.AgentStatus{}
 	for _, n := range sharedCluster.Members {
 		before[n.Name] = w.mustAgentStatus(n.Name)
 	}
-	w.must("take the API server away", sharedCluster.LoseAPI())
+	fixture.MustDo(w, "take the API server away", sharedCluster.LoseAPI())
 	w.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
 	start := time.Now()
 	if _, err := sharedCluster.Kubectl(ctx, "get", "--raw", "/readyz", "--request-timeout=5s"); err == nil {
@@ -240,7 +237,7 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 		}
 	}
 	restarted := time.Now()
-	w.must("bring the API server back", sharedCluster.ReturnAPI())
+	fixture.MustDo(w, "bring the API server back", sharedCluster.ReturnAPI())
 	w.awaitRecovery(ctx, restarted, cycled)
 	w.checkUninterrupted("API away and back", others)
 	changed, _ := stopMonitors()
@@ -251,7 +248,7 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 	}
 	for _, n := range sharedCluster.Members[:2] {
 		now := w.mustAgentStatus(n.Name)
-		if was, is := before[n.Name].Peers, now.Peers; !reflect.DeepEqual(was, is) {
+		if was, is := before[n.Name].PeerConfigs(), now.PeerConfigs(); !reflect.DeepEqual(was, is) {
 			w.Errorf("%s: the peers have changed: %+v, now %+v", n.Name, was, is)
 		}
 		for _, path := range now.Ways {
@@ -270,7 +267,7 @@ func (w *flowFixture) killAgentAndAwaitMesh(node string) {
 	w.killAgent(node)
 	for {
 		r, err := fetchAgentStatus(node)
-		if err == nil && r.Started.After(start) && r.allMembersAlive() && len(r.Peers) == len(sharedCluster.Members)-1 {
+		if err == nil && r.Started.After(start) && allMembersAlive(r) && len(r.Peers) == len(sharedCluster.Members)-1 {
 			w.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; not ready because: %q", node,
 				time.Since(start).Round(time.Millisecond), r.Reasons)
 			return
@@ -285,7 +282,7 @@ func (w *flowFixture) killAgentAndAwaitMesh(node string) {
 // cyclePower restarts a node, and waits until its kubelet is running.
 func (w *flowFixture) cyclePower(ctx context.Context, node string) {
 	w.Helper()
-	w.must("cycle power of "+node, sharedCluster.Restart(node))
+	fixture.MustDo(w, "cycle power of "+node, sharedCluster.Restart(node))
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		if pids, err := sharedCluster.Processes(node, "kubelet"); err == nil && len(pids) > 0 {
 			break
@@ -295,8 +292,8 @@ func (w *flowFixture) cyclePower(ctx context.Context, node string) {
 		}
 	}
 	root, err := sharedCluster.Root(node)
-	w.must("find node", err)
-	w.must("watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+	fixture.MustDo(w, "find node", err)
+	fixture.MustDo(w, "watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
 }
 
 // checkNodeHasNoDatapath checks that a rebooted node has no pods and no Kith interfaces. It has no agent either,
@@ -305,13 +302,13 @@ func (w *flowFixture) checkNodeHasNoDatapath(node string) {
 	w.Helper()
 	for _, program := range []string{"kith-agent", "pause"} {
 		pids, err := sharedCluster.Processes(node, program)
-		w.must("find processes", err)
+		fixture.MustDo(w, "find processes", err)
 		if len(pids) > 0 {
 			w.Errorf("%s: %d %s processes are running without the API server", node, len(pids), program)
 		}
 	}
 	links, err := sharedCluster.ExecRun(node, "ip", "-o", "link")
-	w.must("read links", err)
+	fixture.MustDo(w, "read links", err)
 	if strings.Contains(links, "kith") {
 		w.Errorf("%s has links of Kith without an agent:\n%s", node, links)
 	}
@@ -325,7 +322,7 @@ func (w *flowFixture) awaitRecovery(ctx context.Context, start time.Time, restar
 	ready := map[string]bool{}
 	for len(ready) < len(sharedCluster.Members) {
 		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && r.allMembersAlive() {
+			if r, err := fetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && allMembersAlive(r) {
 				ready[n.Name] = true
 				w.Logf("%s enforces and sees all others %s after the API server came back", n.Name, time.Since(start).Round(100*time.Millisecond))
 			}
@@ -356,7 +353,7 @@ func (w *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *w
 	w.Helper()
 	for start := time.Now(); time.Since(start) < nodeRestartTimeout; time.Sleep(200 * time.Millisecond) {
 		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
-		w.must("read pod", err)
+		fixture.MustDo(w, "read pod", err)
 		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
 			if e := w.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.Found.After(old.Born) {
 				return e
@@ -393,31 +390,7 @@ func containsIPIn(prefixes []netip.Prefix, line string) bool {
 	})
 }
 
-// agentStatus is the part of an agent's status that the tests read.
-type agentStatus struct {
-	Node     string
-	Started  time.Time
-	Ready    bool
-	Reasons  []string
-	Problems []string
-	Apply    struct {
-		At     time.Time
-		Writes int
-	}
-	Gossip  struct{ Keys []string }
-	Claim   struct{ SigningKey string }
-	Members []struct{ Node, State string }
-	Peers   []struct {
-		Node, PublicKey, Endpoint string
-		AllowedIPs                []string
-	}
-	Ways []struct {
-		Node       string
-		PeerRemade time.Time
-	}
-}
-
-func (r agentStatus) memberSummary() string {
+func memberSummary(r fixture.AgentStatus) string {
 	var all []string
 	for _, m := range r.Members {
 		all = append(all, m.Node+" "+m.State)
@@ -425,38 +398,10 @@ func (r agentStatus) memberSummary() string {
 	return strings.Join(all, ", ")
 }
 
-func (r agentStatus) allMembersAlive() bool {
-	alive := 0
-	for _, m := range r.Members {
-		if m.State == "alive" {
-			alive++
-		}
-	}
-	return alive == len(sharedCluster.Members)
-}
-
 // mustAgentStatus returns the status of a node's agent, and fails the test on error.
-func (w *flowFixture) mustAgentStatus(node string) agentStatus {
+func (w *flowFixture) mustAgentStatus(node string) fixture.AgentStatus {
 	w.Helper()
 	r, err := fetchAgentStatus(node)
-	w.must("ask "+node+"'s agent", err)
+	fixture.MustDo(w, "ask "+node+"'s agent", err)
 	return r
-}
-
-// fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
-func fetchAgentStatus(node string) (r agentStatus, err error) {
-	root, err := sharedCluster.Root(node)
-	if err != nil {
-		return r, err
-	}
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
-	}
-	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-	answer, err := client.Get("http://agent/v1/status")
-	if err != nil {
-		return r, err
-	}
-	defer answer.Body.Close()
-	return r, json.NewDecoder(answer.Body).Decode(&r)
 }

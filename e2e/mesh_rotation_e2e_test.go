@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -52,19 +53,6 @@ spec:
       containers: [{name: pause, image: "` + artifacts.PauseImage + `"}]
 ---
 `
-
-// keyStatus is the part of an agent's status that covers its WireGuard keys.
-type keyStatus struct {
-	Keys struct {
-		Generation, Settled uint32
-		WaitsFor            []string
-	}
-	Peers []struct {
-		Node, PresharedKey string
-		LastHandshake      time.Time
-	}
-	Problems []string
-}
 
 // rotationFixture runs UDP streams between pods on all nodes during key rotations.
 type rotationFixture struct {
@@ -103,7 +91,7 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 	r := newRotationFixture(ctx, t)
 	r.awaitPresharedKeys(ctx, time.Time{}) // a node that an earlier test disconnected may still be negotiating
 	capture, err := sharedCluster.Capture()
-	r.must("watch the underlay", err)
+	fixture.MustDo(r, "watch the underlay", err)
 	r.startStreams()
 	for i := range rotations {
 		node := sharedCluster.Members[i%len(sharedCluster.Members)].Name
@@ -119,7 +107,7 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 		s.Stop()
 	}
 	seen, err := capture.Stop()
-	r.must("watch the underlay", err)
+	fixture.MustDo(r, "watch the underlay", err)
 	t.Logf("the underlay meanwhile:\n%s", seen)
 	if seen.Leaks != 0 || seen.MissedAt != 0 {
 		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedAt)
@@ -190,13 +178,15 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 	r.Helper()
 	requester, other := sharedCluster.Members[0].Name, sharedCluster.Members[1].Name
 	stopped := sharedCluster.Members[len(sharedCluster.Members)-1].Name
-	r.must("stop agent", sharedCluster.Signal(stopped, "kith-agent", unix.SIGSTOP))
-	resume := sync.OnceFunc(func() { r.must("let agent go on", sharedCluster.Signal(stopped, "kith-agent", unix.SIGCONT)) })
+	fixture.MustDo(r, "stop agent", sharedCluster.Signal(stopped, "kith-agent", unix.SIGSTOP))
+	resume := sync.OnceFunc(func() {
+		fixture.MustDo(r, "let agent go on", sharedCluster.Signal(stopped, "kith-agent", unix.SIGCONT))
+	})
 	defer resume()
 	first := r.rotate(requester)
-	r.awaitKeyStatus(ctx, func(node string, k keyStatus) bool { return node == stopped || k.Keys.Generation >= first })
+	r.awaitKeyStatus(ctx, func(node string, k fixture.AgentStatus) bool { return node == stopped || k.Keys.Generation >= first })
 	second := r.rotate(requester)
-	r.awaitKeyStatus(ctx, func(node string, k keyStatus) bool {
+	r.awaitKeyStatus(ctx, func(node string, k fixture.AgentStatus) bool {
 		return node != requester || slices.Contains(k.Keys.WaitsFor, stopped)
 	})
 	if second != first+1 {
@@ -209,17 +199,10 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 	r.Logf("%s, stopped during two key rotations of %s and %s, has caught up after %s", stopped, requester, other, time.Since(start).Round(time.Millisecond))
 }
 
-func (r *rotationFixture) must(what string, err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatalf("%s: %v", what, err)
-	}
-}
-
 func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	t.Helper()
 	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agents: map[string]*http.Client{}}
-	r.must("make pods", sharedCluster.Apply(ctx, rotationManifest))
+	fixture.MustDo(r, "make pods", sharedCluster.Apply(ctx, rotationManifest))
 	t.Cleanup(func() {
 		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "rotation", "--timeout=600s"); err != nil {
 			t.Error(err)
@@ -235,8 +218,8 @@ func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	found := make(chan *window.End, 100)
 	for _, n := range sharedCluster.Members {
 		root, err := sharedCluster.Root(n.Name)
-		r.must("find node", err)
-		r.must("find pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.End) { found <- e }))
+		fixture.MustDo(r, "find node", err)
+		fixture.MustDo(r, "find pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.End) { found <- e }))
 		r.agents[n.Name] = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
 		}}, Timeout: 20 * time.Second}
@@ -267,7 +250,7 @@ func (r *rotationFixture) startStreams() {
 				rate = mainPairRate
 			}
 			s, err := window.NewStream(r.pods[a.Name], r.pods[b.Name], uint16(firstStreamPort+len(r.streams)), rate)
-			r.must("start stream", err)
+			fixture.MustDo(r, "start stream", err)
 			r.streams = append(r.streams, s)
 		}
 	}
@@ -297,21 +280,21 @@ func (r *rotationFixture) callAgent(node, method, path string, answer any) error
 func (r *rotationFixture) rotate(node string) uint32 {
 	r.Helper()
 	var answer struct{ Generation uint32 }
-	r.must("ask for new keys", r.callAgent(node, http.MethodPost, "/v1/mesh/rotate", &answer))
+	fixture.MustDo(r, "ask for new keys", r.callAgent(node, http.MethodPost, "/v1/mesh/rotate", &answer))
 	return answer.Generation
 }
 
 // awaitSettled waits until every node is settled in the given generation.
 func (r *rotationFixture) awaitSettled(ctx context.Context, generation uint32) {
 	r.Helper()
-	r.awaitKeyStatus(ctx, func(_ string, k keyStatus) bool { return k.Keys.Settled >= generation })
+	r.awaitKeyStatus(ctx, func(_ string, k fixture.AgentStatus) bool { return k.Keys.Settled >= generation })
 }
 
 // awaitPresharedKeys waits until no node waits for another, and every pair has a preshared key and a handshake after
 // the given time.
 func (r *rotationFixture) awaitPresharedKeys(ctx context.Context, since time.Time) {
 	r.Helper()
-	r.awaitKeyStatus(ctx, func(_ string, k keyStatus) bool {
+	r.awaitKeyStatus(ctx, func(_ string, k fixture.AgentStatus) bool {
 		ok := len(k.Keys.WaitsFor) == 0 && len(k.Peers) == len(sharedCluster.Members)-1
 		for _, p := range k.Peers {
 			ok = ok && p.PresharedKey == "agreed" && p.LastHandshake.After(since)
@@ -322,12 +305,12 @@ func (r *rotationFixture) awaitPresharedKeys(ctx context.Context, since time.Tim
 
 // awaitKeyStatus waits until every node's status satisfies the predicate. It tries an empty status first, so that the
 // predicate can skip a stopped agent.
-func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node string, k keyStatus) bool) {
+func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node string, k fixture.AgentStatus) bool) {
 	r.Helper()
 	for {
 		var pending []string
 		for node := range r.agents {
-			var k keyStatus
+			var k fixture.AgentStatus
 			var err error
 			if !ok(node, k) {
 				err = r.callAgent(node, http.MethodGet, "/v1/status", &k)

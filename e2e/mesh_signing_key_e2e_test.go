@@ -5,13 +5,12 @@ package e2e
 import (
 	"context"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestNewSigningKeyRequiresAcceptance restarts an agent with a new signing key under the same Node object. The other
@@ -21,7 +20,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	_, _, victim := pickAgent(ctx, t)
-	before := map[string]agentStatus{}
+	before := map[string]fixture.AgentStatus{}
 	for _, r := range allAgentStatuses(t) {
 		before[r.Node] = r
 	}
@@ -31,7 +30,7 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	}
 	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim)
 	command := "kith mesh accept " + victim
-	awaitAgentStatuses(ctx, t, "all others name the node and the command", func(all []agentStatus) bool {
+	awaitAgentStatuses(ctx, t, "all others name the node and the command", func(all []fixture.AgentStatus) bool {
 		return othersAwaitAcceptance(all, victim)
 	})
 	for _, r := range allAgentStatuses(t) {
@@ -46,8 +45,8 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	awaitAgentStatuses(ctx, t, "all nodes are ready and see each other", func(all []agentStatus) bool {
-		return countNodesWithProblem(all, command) == 0 && !slices.ContainsFunc(all, func(r agentStatus) bool { return !r.allMembersAlive() || !r.Ready })
+	awaitAgentStatuses(ctx, t, "all nodes are ready and see each other", func(all []fixture.AgentStatus) bool {
+		return countNodesWithProblem(all, command) == 0 && !slices.ContainsFunc(all, func(r fixture.AgentStatus) bool { return !allMembersAlive(r) || !r.Ready })
 	})
 	awaitAgentPods(ctx, t)
 	for _, r := range allAgentStatuses(t) {
@@ -64,7 +63,7 @@ func checkForgedKeyIsOverwritten(ctx context.Context, t *testing.T, node, own st
 	const other = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	kubectl(ctx, t, append(patchNodeMetadataArgs(node, `{"annotations":{"kith.network/signing-public-key":"`+other+`"}}`),
 		"--as=somebody", "--as-group=system:masters", "--as-group=kith:break-glass")...)
-	awaitAgentStatuses(ctx, t, "the node's agent writes its key again, and no node has dropped the peer", func(all []agentStatus) bool {
+	awaitAgentStatuses(ctx, t, "the node's agent writes its key again, and no node has dropped the peer", func(all []fixture.AgentStatus) bool {
 		for _, r := range all {
 			if r.Node != node && peerPublicKey(r, node) == "" {
 				t.Errorf("%s has no peer %s", r.Node, node)
@@ -77,58 +76,16 @@ func checkForgedKeyIsOverwritten(ctx context.Context, t *testing.T, node, own st
 
 // othersAwaitAcceptance reports whether all other nodes ask for the node's key to be accepted. It ignores the node's
 // own status, because a node whose previous key was accepted has pinned that key too.
-func othersAwaitAcceptance(all []agentStatus, node string) bool {
-	others := slices.DeleteFunc(slices.Clone(all), func(r agentStatus) bool { return r.Node == node })
+func othersAwaitAcceptance(all []fixture.AgentStatus, node string) bool {
+	others := slices.DeleteFunc(slices.Clone(all), func(r fixture.AgentStatus) bool { return r.Node == node })
 	return countNodesWithProblem(others, "kith mesh accept "+node) == len(others)
 }
 
-// countNodesWithProblem counts the nodes that have a problem containing text.
-func countNodesWithProblem(all []agentStatus, text string) (n int) {
-	for _, r := range all {
-		if slices.ContainsFunc(r.Problems, func(p string) bool { return strings.Contains(p, text) }) {
-			n++
-		}
-	}
-	return n
-}
-
-func peerPublicKey(r agentStatus, node string) string {
+func peerPublicKey(r fixture.AgentStatus, node string) string {
 	for _, p := range r.Peers {
 		if p.Node == node {
 			return p.PublicKey
 		}
 	}
 	return ""
-}
-
-// awaitAgentStatuses polls until all agents respond and their statuses satisfy the predicate. An agent that is starting
-// does not respond.
-func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match func([]agentStatus) bool) {
-	t.Helper()
-	for {
-		var all []agentStatus
-		for _, n := range sharedCluster.Members {
-			if r, err := fetchAgentStatus(n.Name); err == nil {
-				all = append(all, r)
-			}
-		}
-		if len(all) == len(sharedCluster.Members) && match(all) {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("timed out waiting until %s: %+v", what, all)
-		case <-time.After(memberPollInterval):
-		}
-	}
-}
-
-// kithProgram returns the path of the CLI that was built for the image.
-func kithProgram(_ context.Context, t *testing.T) string {
-	t.Helper()
-	archive, err := sharedCluster.image()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join(filepath.Dir(archive), "image", "kith")
 }

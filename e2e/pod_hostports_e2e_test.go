@@ -4,7 +4,6 @@ package e2e
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -68,13 +67,4 @@ func awaitEvent(ctx context.Context, t *testing.T, pod, want string) {
 func linksAndPodRoutes(t *testing.T, node string) string {
 	t.Helper()
 	return runOnNode(t, node, "sh", "-c", "ls /sys/class/net; ip route show | grep 'dev kith-'; true")
-}
-
-func runOnNode(t *testing.T, node string, args ...string) string {
-	t.Helper()
-	out, err := sharedCluster.ExecRun(node, args...)
-	if err != nil {
-		t.Fatal(fmt.Errorf("%s: %w", node, err))
-	}
-	return out
 }

@@ -4,10 +4,8 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -53,18 +51,6 @@ func TestNodesAreReachedUnmasqueraded(t *testing.T) {
 	}
 }
 
-// reconfigureAgents replaces the agents' configuration, restarts them, and waits until they are ready.
-func reconfigureAgents(ctx context.Context, t *testing.T, config string) {
-	t.Helper()
-	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": config}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	kubectl(ctx, t, "-n", "kith-system", "patch", "configmap", "kith", "--type=merge", "-p", string(patch))
-	kubectl(ctx, t, "-n", "kith-system", "delete", "pods", "-l", "app.kubernetes.io/name=kith", "--timeout=600s")
-	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
-}
-
 // awaitNoMasqueradeSet waits until the set nomasquerade4 on the test pod's node has elements, and returns its listing.
 func awaitNoMasqueradeSet(ctx context.Context, t *testing.T) (set string) {
 	t.Helper()
@@ -76,11 +62,6 @@ func awaitNoMasqueradeSet(ctx context.Context, t *testing.T) (set string) {
 		}
 	}
 	return set
-}
-
-func commandOutput(ctx context.Context, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
-	return string(out), err
 }
 
 // awaitTestPodConnects waits until the pod "shown" connects to the given address.

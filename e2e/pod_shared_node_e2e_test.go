@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const kithConflist = "/etc/cni/net.d/05-kith.conflist"
@@ -46,13 +49,12 @@ func (f nodeFixture) startPod(t *testing.T, pod, ports string) netip.Addr {
 
 func (nodeFixture) await(t *testing.T, what string, match func() bool) {
 	t.Helper()
-	start := time.Now()
-	for ; !match(); time.Sleep(200 * time.Millisecond) {
-		if time.Since(start) > 2*time.Minute {
-			t.Fatal("timed out: ", what)
+	fixture.Poller{Timeout: 2 * time.Minute, Interval: 200 * time.Millisecond}.Await(t, what, func() error {
+		if !match() {
+			return errors.New("the condition is false")
 		}
-	}
-	t.Logf("%s after %s", what, time.Since(start).Round(100*time.Millisecond))
+		return nil
+	})
 }
 
 func (f nodeFixture) awaitProblem(t *testing.T, text string) {

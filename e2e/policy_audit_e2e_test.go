@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/reach"
 )
 
@@ -146,7 +147,7 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 		}
 	}
 	for _, path := range paths {
-		a.must(a.api.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":null}}`)).Do(ctx).Error())
+		fixture.Must(a, a.api.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":null}}`)).Do(ctx).Error())
 	}
 	var stopped []string
 	limit := 300 * time.Millisecond
@@ -160,16 +161,9 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 	}
 	a.Logf("%s: %d connections", c.name, len(want))
 	for _, path := range paths {
-		a.must(a.api.Delete().AbsPath(path).Do(ctx).Error())
+		fixture.Must(a, a.api.Delete().AbsPath(path).Do(ctx).Error())
 	}
 	return want
-}
-
-func (a *auditRunner) must(err error) {
-	a.Helper()
-	if err != nil {
-		a.Fatal(err)
-	}
 }
 
 // createPolicy creates a policy and returns its API path.
@@ -179,7 +173,7 @@ func (a *auditRunner) createPolicy(ctx context.Context, text string) string {
 	if m := regexp.MustCompile(`(?m)^  namespace: (\S+)$`).FindStringSubmatch(text); m != nil {
 		path = "/apis/networking.k8s.io/v1/namespaces/" + m[1] + "/networkpolicies"
 	}
-	a.must(a.api.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
+	fixture.Must(a, a.api.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
 	path += "/" + regexp.MustCompile(`(?m)^  name: (\S+)$`).FindStringSubmatch(text)[1]
 	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() }) // usually deleted already
 	return path
@@ -190,18 +184,18 @@ func (a *auditRunner) createPolicy(ctx context.Context, text string) string {
 func (a *auditRunner) expectedDenials(ctx context.Context, policies string) []string {
 	a.Helper()
 	file := filepath.Join(a.TempDir(), "all.yaml")
-	a.must(os.WriteFile(file, []byte(a.podManifests+"---\n"+policies), 0o600))
+	fixture.Must(a, os.WriteFile(file, []byte(a.podManifests+"---\n"+policies), 0o600))
 	var ports []string
 	for _, p := range a.ports {
 		ports = append(ports, p.String())
 	}
 	out, err := exec.CommandContext(ctx, a.kithPath, "policy", "matrix", "-f", file, "--ports", strings.Join(ports, ","), "-o", "json").Output()
-	a.must(err)
+	fixture.Must(a, err)
 	var cells []struct {
 		From, To, Protocol, Verdict string
 		Port                        uint16
 	}
-	a.must(json.Unmarshal(out, &cells))
+	fixture.Must(a, json.Unmarshal(out, &cells))
 	denied := []string{}
 	for _, c := range cells {
 		if c.From != c.To && c.Verdict == "deny" {

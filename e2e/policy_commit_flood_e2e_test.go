@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
@@ -186,7 +187,7 @@ func expectFromNode(ctx context.Context, t *testing.T, node string, to net.Addr,
 func agentCommits(ctx context.Context, t *testing.T, node string) uint64 {
 	t.Helper()
 	pod := kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+node, "-o", "name")
-	var status struct{ Apply struct{ Transactions uint64 } }
+	var status fixture.AgentStatus
 	out := kubectl(ctx, t, "-n", "kith-system", "exec", pod, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
 	if err := json.Unmarshal([]byte(out), &status); err != nil || status.Apply.Transactions == 0 {
 		t.Fatalf("read the agent's status: %v: %s", err, out)

@@ -156,13 +156,6 @@ func awaitPoliciesEnforced(ctx context.Context, t *testing.T) {
 	}
 }
 
-func applyYAML(ctx context.Context, t *testing.T, text string) {
-	t.Helper()
-	if err := sharedCluster.Apply(ctx, text); err != nil {
-		t.Fatal(err)
-	}
-}
-
 func kubectlInTiers(ctx context.Context, t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := sharedCluster.Kubectl(ctx, append([]string{"-n", "tiers"}, args...)...)

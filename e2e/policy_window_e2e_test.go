@@ -22,6 +22,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -40,8 +41,6 @@ const (
 	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
 	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
 	maxPropagationDelay = 2 * time.Second
-	// waitTimeout is the default time to wait for an expected result, such as the delivery of an allowed datagram.
-	waitTimeout = 60 * time.Second
 )
 
 // TestNoOpenWindowForDeniedTraffic sends one datagram per millisecond on many flows, from the moment each pod has a
@@ -120,26 +119,19 @@ func (w *flowFixture) withT(t *testing.T) *flowFixture {
 	return &c
 }
 
-func (w *flowFixture) must(what string, err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatalf("%s: %v", what, err)
-	}
-}
-
 // newFlowFixture creates the long-lived pods. period is the interval between the datagrams of a flow.
 func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *flowFixture {
 	t.Helper()
 	w := &flowFixture{T: t, lab: window.Start(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.End]string{}}
 	config, err := clientcmd.BuildConfigFromFlags("", sharedCluster.Kubeconfig())
-	w.must("read kubeconfig", err)
+	fixture.MustDo(w, "read kubeconfig", err)
 	config.QPS, config.Burst = 500, 500
 	w.client, err = kubernetes.NewForConfig(config)
-	w.must("make client", err)
+	fixture.MustDo(w, "make client", err)
 	for _, n := range sharedCluster.Members {
 		root, err := sharedCluster.Root(n.Name)
-		w.must("find node", err)
-		w.must("watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+		fixture.MustDo(w, "find node", err)
+		fixture.MustDo(w, "watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
 	}
 	t.Cleanup(func() {
 		_, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", windowNamespace, "window-flip", "window-end",
@@ -148,7 +140,7 @@ func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *fl
 			t.Error(err)
 		}
 	})
-	w.must("make namespaces and policies", sharedCluster.Apply(ctx, windowManifests))
+	fixture.MustDo(w, "make namespaces and policies", sharedCluster.Apply(ctx, windowManifests))
 	waitServiceAccounts(ctx, t, windowNamespace, "window-flip")
 	w.peers = w.createLongLivedPods(ctx)
 	return w
@@ -249,7 +241,7 @@ func (w *flowFixture) createPod(ctx context.Context, namespace, role, node strin
 		p.Spec.Containers[0] = corev1.Container{Name: "shell", Image: artifacts.BusyboxImage, Command: []string{"sh", "-c", "trap '' TERM; sleep 3600"}}
 	}
 	p, err := w.client.CoreV1().Pods(namespace).Create(ctx, p, metav1.CreateOptions{})
-	w.must("make pod", err)
+	fixture.MustDo(w, "make pod", err)
 	return p
 }
 
@@ -258,7 +250,7 @@ func (w *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.
 	w.Helper()
 	for {
 		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
-		w.must("read pod", err)
+		fixture.MustDo(w, "read pod", err)
 		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
 			if e := w.netnsIndex.lookup(a); e != nil {
 				return e
@@ -278,7 +270,7 @@ type probeFlow struct {
 func (w *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
 	w.Helper()
 	f, err := w.lab.Flow(from, to)
-	w.must("start flow", err)
+	fixture.MustDo(w, "start flow", err)
 	return probeFlow{f, kind, allowed}
 }
 
@@ -360,7 +352,7 @@ func (w *flowFixture) checkPodStarts(ctx context.Context) {
 		}
 		w.usedIPs[s.netns.Address] = true
 		tried += w.checkNoneDelivered(s.probes)
-		w.must("leave pod", s.netns.Close())
+		fixture.MustDo(w, "leave pod", s.netns.Close())
 		all = append(all, s)
 		if len(all)%podDeleteBatchSize == 0 {
 			w.deletePods(ctx, all[len(all)-podDeleteBatchSize:])
@@ -384,7 +376,7 @@ func (w *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
 		args = append(args, s.pod)
 	}
 	_, err := sharedCluster.Kubectl(ctx, args...)
-	w.must("delete pods", err)
+	fixture.MustDo(w, "delete pods", err)
 }
 
 // startPodWithFlows creates a pod, on the nodes in turn, and starts its flows as soon as its network namespace appears.
@@ -405,7 +397,7 @@ func (w *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
 		stopFlows(s.probes)
 		var err error
 		s.addReturnedAt, err = e.Returned(ctx)
-		w.must("learn when ADD returned", err)
+		fixture.MustDo(w, "learn when ADD returned", err)
 		return s
 	case <-time.After(2 * waitTimeout):
 		w.Fatalf("pod %s has no network after %s", pod.Name, 2*waitTimeout)
@@ -452,9 +444,9 @@ func (w *flowFixture) agentAddTimes() map[string]time.Time {
 	all := map[string]time.Time{}
 	for _, n := range sharedCluster.Members {
 		root, err := sharedCluster.Root(n.Name)
-		w.must("find node", err)
+		fixture.MustDo(w, "find node", err)
 		times, err := window.Answered(root, windowNamespace)
-		w.must("read when agents answered", err)
+		fixture.MustDo(w, "read when agents answered", err)
 		maps.Copy(all, times)
 	}
 	return all
@@ -524,7 +516,7 @@ func (w *flowFixture) killAgent(node string) {
 	w.Helper()
 	for start := time.Now(); time.Since(start) < waitTimeout; time.Sleep(50 * time.Millisecond) {
 		pids, err := sharedCluster.Processes(node, "kith-agent")
-		w.must("find agent", err)
+		fixture.MustDo(w, "find agent", err)
 		if len(pids) == 0 || sharedCluster.Kill(node, "kith-agent") != nil {
 			continue
 		}
@@ -554,7 +546,7 @@ func (w *flowFixture) awaitAgentsReady(ctx context.Context) {
 		}
 	}
 	_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
-	w.must("wait for agents", err)
+	fixture.MustDo(w, "wait for agents", err)
 }
 
 // checkLabelChanges changes the labels of senders or of their namespace, and measures when the receivers' nodes enforce
@@ -616,7 +608,7 @@ func (w *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
 		zone := map[bool]string{true: "inside", false: "outside"}[allow]
 		_, err := w.client.CoreV1().Namespaces().Patch(ctx, "window-flip", types.MergePatchType,
 			fmt.Appendf(nil, `{"metadata":{"labels":{"zone":%q}}}`, zone), metav1.PatchOptions{})
-		w.must("label namespace", err)
+		fixture.MustDo(w, "label namespace", err)
 		return
 	}
 	role := map[bool]string{true: "friend", false: "stranger"}[allow]
@@ -628,7 +620,7 @@ func (w *flowFixture) setRole(ctx context.Context, pod, role string) {
 	w.Helper()
 	_, err := w.client.CoreV1().Pods(windowNamespace).Patch(ctx, pod, types.MergePatchType,
 		fmt.Appendf(nil, `{"metadata":{"labels":{"role":%q}}}`, role), metav1.PatchOptions{})
-	w.must("label pod", err)
+	fixture.MustDo(w, "label pod", err)
 }
 
 // awaitFlowState waits until a flow delivers or, if passes is false, until it has delivered nothing for 300 ms.
@@ -653,8 +645,10 @@ func (w *flowFixture) awaitFlowState(p probeFlow, passes bool) {
 func (w *flowFixture) checkAPIServerStopped(ctx context.Context) {
 	w.checkFlowsDuring(func() {
 		control := sharedCluster.Members[0].Name
-		w.must("stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))
-		defer func() { w.must("continue API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGCONT)) }()
+		fixture.MustDo(w, "stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))
+		defer func() {
+			fixture.MustDo(w, "continue API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGCONT))
+		}()
 		for _, n := range sharedCluster.Members {
 			w.killAgent(n.Name)
 		}
@@ -666,7 +660,7 @@ func (w *flowFixture) checkAPIServerStopped(ctx context.Context) {
 func (w *flowFixture) checkRollingRestart(ctx context.Context) {
 	w.checkFlowsDuring(func() {
 		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "restart", "daemonset/kith")
-		w.must("restart agents", err)
+		fixture.MustDo(w, "restart agents", err)
 		w.awaitAgentsReady(ctx)
 	})
 }
@@ -674,7 +668,7 @@ func (w *flowFixture) checkRollingRestart(ctx context.Context) {
 // checkNamespaceDeletion deletes a namespace whose pods terminate slowly. Its policies must stay enforced until the
 // pods are gone.
 func (w *flowFixture) checkNamespaceDeletion(ctx context.Context) {
-	w.must("make namespace", sharedCluster.Apply(ctx, deletedNamespaceManifests))
+	fixture.MustDo(w, "make namespace", sharedCluster.Apply(ctx, deletedNamespaceManifests))
 	waitServiceAccounts(ctx, w.T, "window-end")
 	for _, n := range sharedCluster.Members {
 		p := w.createPod(ctx, "window-end", "ending", n.Name)
@@ -685,7 +679,7 @@ func (w *flowFixture) checkNamespaceDeletion(ctx context.Context) {
 	}
 	time.Sleep(time.Second)
 	_, err := sharedCluster.Kubectl(ctx, "delete", "namespace", "window-end", "--timeout=600s")
-	w.must("delete namespace", err)
+	fixture.MustDo(w, "delete namespace", err)
 	time.Sleep(time.Second)
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -55,12 +56,12 @@ func (w *flowFixture) awaitFastPath(node string, want int) {
 	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		rules, err := sharedCluster.ExecRun(node, "nft", "list", "chain", "inet", "kith", "fast_path")
-		w.must("list the fast path", err)
+		fixture.MustDo(w, "list the fast path", err)
 		all, err := sharedCluster.ExecRun(node, "conntrack", "-L", "-p", "tcp")
-		w.must("list connections", err)
+		fixture.MustDo(w, "list connections", err)
 		if m := stampRule.FindStringSubmatch(rules); m != nil {
 			stamp, err := strconv.ParseUint(m[1], 0, 32)
-			w.must("parse the stamp", err)
+			fixture.MustDo(w, "parse the stamp", err)
 			if n := strings.Count(all, fmt.Sprintf(" mark=%d ", stamp)); n >= want {
 				w.Logf("%d connections on %s use the fast path", n, node)
 				return

@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // BenchmarkAdd reports the time of each step of a CNI ADD, from the agent's metrics. Pods start one at a time, in a
@@ -20,7 +22,7 @@ func BenchmarkAdd(b *testing.B) {
 		for range pods {
 			started++
 			name := fmt.Sprintf("new%d", started)
-			must(b, "make pod", l.Apply(b.Context(), pausePodYAML(name, node)))
+			fixture.MustDo(b, "make pod", l.Apply(b.Context(), pausePodYAML(name, node)))
 			l.awaitPod(name)
 		}
 	}
@@ -34,11 +36,11 @@ func BenchmarkAdd(b *testing.B) {
 func (l *policyBench) addStepSeconds(node string) map[string]float64 {
 	l.Helper()
 	text, err := l.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
-	must(l.B, "ask for metrics", err)
+	fixture.MustDo(l.B, "ask for metrics", err)
 	sums := map[string]float64{}
 	for _, m := range regexp.MustCompile(`kith_cni_add_step_duration_seconds_sum\{step="(\w+)"\} (\S+)`).FindAllStringSubmatch(text, -1) {
 		sums[m[1]], err = strconv.ParseFloat(m[2], 64)
-		must(l.B, "read "+m[0], err)
+		fixture.MustDo(l.B, "read "+m[0], err)
 	}
 	if len(sums) == 0 {
 		l.Fatalf("the agent of %s reports no steps", node)

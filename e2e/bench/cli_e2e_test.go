@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
@@ -24,15 +25,15 @@ const (
 func BenchmarkAsk(b *testing.B) {
 	c := &benchCluster{B: b, Cluster: openCluster(b)}
 	builder, err := artifacts.New(os.Stderr)
-	must(b, "find parts", err)
+	fixture.MustDo(b, "find parts", err)
 	program := filepath.Join(b.TempDir(), "kith")
 	build := exec.CommandContext(b.Context(), "go", "build", "-o", program, "./cmd/kith")
 	build.Dir = filepath.Dir(builder.Module)
 	out, err := build.CombinedOutput()
-	must(b, "build kith: "+string(out), err)
+	fixture.MustDo(b, "build kith: "+string(out), err)
 	archive, err := builder.Image(b.Context(), "flows")
-	must(b, "build image", err)
-	must(b, "load image", c.Load(b.Context(), archive))
+	fixture.MustDo(b, "build image", err)
+	fixture.MustDo(b, "load image", c.Load(b.Context(), archive))
 	b.Cleanup(func() {
 		if _, err := c.Kubectl(context.Background(), "delete", "namespace", cliNamespace, "--timeout=300s"); err != nil {
 			b.Error(err)
@@ -42,7 +43,7 @@ func BenchmarkAsk(b *testing.B) {
 	for i, name := range []string{"client", "server"} {
 		pods += fmt.Sprintf(recordsPod, name, cliNamespace, c.Members[i].Name, artifacts.FlowsImage)
 	}
-	must(b, "make pods", c.Apply(b.Context(), pods))
+	fixture.MustDo(b, "make pods", c.Apply(b.Context(), pods))
 	c.kubectl("-n", cliNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
 	for b.Loop() {
 		for name, args := range map[string][]string{
@@ -54,7 +55,7 @@ func BenchmarkAsk(b *testing.B) {
 				cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig())
 				start := time.Now()
 				out, err := cmd.CombinedOutput()
-				must(b, string(out), err)
+				fixture.MustDo(b, string(out), err)
 				durations = append(durations, time.Since(start))
 			}
 			slices.Sort(durations)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
@@ -94,12 +95,12 @@ func median(all []loadResult) loadResult {
 func (r *recordsBench) deployPods() {
 	r.Helper()
 	builder, err := artifacts.New(os.Stderr)
-	must(r.B, "find parts", err)
+	fixture.MustDo(r.B, "find parts", err)
 	archive, err := builder.Image(r.Context(), "flows")
-	must(r.B, "build image", err)
-	must(r.B, "load image", r.Load(r.Context(), archive))
+	fixture.MustDo(r.B, "build image", err)
+	fixture.MustDo(r.B, "load image", r.Load(r.Context(), archive))
 	r.config, err = r.Kubectl(r.Context(), "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)
-	must(r.B, "read configuration", err)
+	fixture.MustDo(r.B, "read configuration", err)
 	r.Cleanup(func() {
 		r.reconfigureAgents(r.config)
 		if _, err := r.Kubectl(context.Background(), "delete", "namespace", recordsNamespace, "--timeout=300s"); err != nil {
@@ -110,7 +111,7 @@ func (r *recordsBench) deployPods() {
 	for _, name := range []string{"client", "server", "closed"} {
 		fmt.Fprintf(&pods, recordsPod, name, recordsNamespace, r.node, artifacts.FlowsImage)
 	}
-	must(r.B, "make pods", r.Apply(r.Context(), "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+recordsNamespace+"}\n---"+pods.String()+recordsPolicy))
+	fixture.MustDo(r.B, "make pods", r.Apply(r.Context(), "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+recordsNamespace+"}\n---"+pods.String()+recordsPolicy))
 	r.kubectl("-n", recordsNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
 }
 
@@ -142,14 +143,14 @@ spec: {podSelector: {matchLabels: {app: server}}, ingress: [{from: [{podSelector
 func (r *recordsBench) reconfigureAgents(text string) {
 	r.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": text}})
-	must(r.B, "write configuration", err)
+	fixture.MustDo(r.B, "write configuration", err)
 	for _, args := range [][]string{
 		{"patch", "configmap", "kith", "--type=merge", "-p", string(patch)},
 		{"delete", "pods", "-l", "app.kubernetes.io/name=kith", "--timeout=120s"},
 		{"rollout", "status", "daemonset/kith", "--timeout=180s"},
 	} {
 		_, err := r.Kubectl(context.Background(), append([]string{"-n", "kith-system"}, args...)...)
-		must(r.B, "configure agents", err)
+		fixture.MustDo(r.B, "configure agents", err)
 	}
 }
 
@@ -157,13 +158,13 @@ func (r *recordsBench) reconfigureAgents(text string) {
 func (r *recordsBench) runLoad(mode, pod string) loadResult {
 	r.Helper()
 	address, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
-	must(r.B, "find "+pod, err)
+	fixture.MustDo(r.B, "find "+pod, err)
 	before := r.agentCPUTicks()
 	out, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "exec", "client", "--", "/flows", mode, fmt.Sprint(recordsSeconds), address+":8080")
-	must(r.B, mode, err)
+	fixture.MustDo(r.B, mode, err)
 	after := r.agentCPUTicks()
 	var result struct{ PerSecond float64 }
-	must(r.B, "read "+out, json.Unmarshal([]byte(out), &result))
+	fixture.MustDo(r.B, "read "+out, json.Unmarshal([]byte(out), &result))
 	return loadResult{result.PerSecond, float64(after-before) / clockTicksPerSecond / recordsSeconds}
 }
 
@@ -171,17 +172,17 @@ func (r *recordsBench) runLoad(mode, pod string) loadResult {
 func (r *recordsBench) agentCPUTicks() (sum int) {
 	r.Helper()
 	pids, err := r.Processes(r.node, "kith-agent")
-	must(r.B, "find agent", err)
+	fixture.MustDo(r.B, "find agent", err)
 	if len(pids) != 1 {
 		r.Fatalf("%d agents run on %s", len(pids), r.node)
 	}
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pids[0]))
-	must(r.B, "read processor time", err)
+	fixture.MustDo(r.B, "read processor time", err)
 	_, rest, _ := strings.Cut(string(text), ") ")
 	for _, field := range strings.Fields(rest)[11:13] { // utime, stime: see proc_pid_stat(5)
 		n := 0
 		_, err := fmt.Sscan(field, &n)
-		must(r.B, "read processor time", err)
+		fixture.MustDo(r.B, "read processor time", err)
 		sum += n
 	}
 	return sum

@@ -19,6 +19,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -75,14 +76,14 @@ func newPolicyBench(b *testing.B) *policyBench {
 	l := &policyBench{B: b, Cluster: openCluster(b), podsByIP: map[netip.Addr]*window.End{}}
 	ctx := l.Context()
 	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
-	must(l.B, "read kubeconfig", err)
+	fixture.MustDo(l.B, "read kubeconfig", err)
 	config.QPS, config.Burst = 500, 500
 	l.client, err = kubernetes.NewForConfig(config)
-	must(l.B, "make client", err)
+	fixture.MustDo(l.B, "make client", err)
 	for _, n := range l.Members {
 		root, err := l.Root(n.Name)
-		must(l.B, "find node", err)
-		must(l.B, "watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: unix.AF_INET}, l.addPod))
+		fixture.MustDo(l.B, "find node", err)
+		fixture.MustDo(l.B, "watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: unix.AF_INET}, l.addPod))
 	}
 	l.Cleanup(func() {
 		if _, err := l.Kubectl(context.Background(), "delete", "namespace", policyNamespace, "--timeout=300s"); err != nil {
@@ -90,11 +91,11 @@ func newPolicyBench(b *testing.B) *policyBench {
 		}
 	})
 	here, there := l.Members[0].Name, l.Members[1].Name
-	must(l.B, "make pods", l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+policyNamespace+"}\n---\n"+
+	fixture.MustDo(l.B, "make pods", l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+policyNamespace+"}\n---\n"+
 		pausePodYAML("receiver", here)+pausePodYAML("local", here)+pausePodYAML("remote", there)))
 	for i := range policyCount {
 		_, err := l.client.NetworkingV1().NetworkPolicies(policyNamespace).Create(ctx, numberedPolicy(i), metav1.CreateOptions{})
-		must(l.B, "make policy", err)
+		fixture.MustDo(l.B, "make policy", err)
 	}
 	l.awaitPod("remote")
 	return l
@@ -107,11 +108,11 @@ func (l *policyBench) startFlows() {
 	l.sender = window.Start(l.Context(), time.Millisecond)
 	for _, name := range []string{"local", "remote"} {
 		f, err := l.sender.Flow(l.awaitPod(name), receiver)
-		must(l.B, "start flow", err)
+		fixture.MustDo(l.B, "start flow", err)
 		l.udpFlows = append(l.udpFlows, f)
 		l.awaitFirstDelivery(f)
 		f, err = l.sender.Stream(l.awaitPod(name), receiver)
-		must(l.B, "open connection", err)
+		fixture.MustDo(l.B, "open connection", err)
 		l.tcpFlows = append(l.tcpFlows, f)
 		l.awaitFirstDelivery(f)
 	}
@@ -128,7 +129,7 @@ func (l *policyBench) awaitPod(name string) *window.End {
 	l.Helper()
 	for start := time.Now(); time.Since(start) < 6*flowTimeout; time.Sleep(200 * time.Millisecond) {
 		p, err := l.client.CoreV1().Pods(policyNamespace).Get(l.Context(), name, metav1.GetOptions{})
-		must(l.B, "read pod", err)
+		fixture.MustDo(l.B, "read pod", err)
 		a, _ := netip.ParseAddr(p.Status.PodIP)
 		l.mu.Lock()
 		e := l.podsByIP[a]
@@ -186,7 +187,7 @@ func (l *policyBench) measureChange(state flowVerdict) time.Duration {
 		p.Spec.Ingress = nil
 	}
 	_, err := l.client.NetworkingV1().NetworkPolicies(policyNamespace).Update(l.Context(), p, metav1.UpdateOptions{})
-	must(l.B, "change policy", err)
+	fixture.MustDo(l.B, "change policy", err)
 	answered := time.Now()
 	all := slices.Concat(l.udpFlows, l.tcpFlows)
 	for _, f := range all {

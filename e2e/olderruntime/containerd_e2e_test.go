@@ -23,6 +23,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/debian"
 	"github.com/kithnet/kith/e2e/image"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // childDirEnv is set in the child process that runs in new namespaces. It names the directory of programs and images.
@@ -74,15 +75,15 @@ func TestPodNetworkWorksOnContainerd16(t *testing.T) {
 func collectFiles(t *testing.T, dir string) {
 	t.Helper()
 	builder, err := artifacts.New(os.Stderr)
-	must(t, "artifacts", err)
+	fixture.MustDo(t, "artifacts", err)
 	set, err := builder.Cluster(t.Context(), artifacts.Tests)
-	must(t, "artifacts", err)
-	must(t, "Debian's containerd", debian.Unpack(t.Context(), "containerd", dir))
-	must(t, "index", image.WriteIndex(dir+"/index.tar", "example.com/two:v1", map[string]image.Image{
+	fixture.MustDo(t, "artifacts", err)
+	fixture.MustDo(t, "Debian's containerd", debian.Unpack(t.Context(), "containerd", dir))
+	fixture.MustDo(t, "index", image.WriteIndex(dir+"/index.tar", "example.com/two:v1", map[string]image.Image{
 		"amd64": {Files: []image.File{{Path: "/etc/motd", Text: "amd64"}}}, "arm64": {Files: []image.File{{Path: "/etc/motd", Text: "arm64"}}},
 	}))
 	root, err := artifacts.RepoRoot()
-	must(t, "checkout", err)
+	fixture.MustDo(t, "checkout", err)
 	runCommand(t, "go", "-C", root, "build", "-o", dir+"/cni/kith-cni", "./cmd/kith-cni")
 	runCommand(t, "go", "-C", root, "test", "-c", "-tags", "kernel", "-o", dir+"/agent.test", "./cmd/kith-cni")
 	for name, path := range map[string]string{
@@ -92,28 +93,28 @@ func collectFiles(t *testing.T, dir string) {
 		// A test in cni/conflist checks that the agent writes exactly this file.
 		"net.d/05-kith.conflist": filepath.Join(root, "cni", "conflist", "testdata", "default.conflist"),
 	} {
-		must(t, name, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		fixture.MustDo(t, name, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
 		runCommand(t, "cp", path, filepath.Join(dir, name))
 	}
 }
 
 // runNode acts as a node. It starts containerd and an agent without policy and mesh, and runs a pod.
 func runNode(t *testing.T, dir string) {
-	must(t, "own mounts", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
-	must(t, "own /proc", unix.Mount("proc", "/proc", "proc", 0, ""))
+	fixture.MustDo(t, "own mounts", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
+	fixture.MustDo(t, "own /proc", unix.Mount("proc", "/proc", "proc", 0, ""))
 	for _, path := range []string{"/run", "/var/lib"} {
-		must(t, "own "+path, unix.Mount("tmpfs", path, "tmpfs", 0, ""))
+		fixture.MustDo(t, "own "+path, unix.Mount("tmpfs", path, "tmpfs", 0, ""))
 	}
 	runCommand(t, "ip", "link", "set", "lo", "up")
 	runCommand(t, "ip", "addr", "add", "192.0.2.1/32", "dev", "lo")
 	path := filepath.Join(dir, "usr/bin") + ":" + filepath.Join(dir, "bin") + ":" + os.Getenv("PATH")
-	must(t, "path", os.Setenv("PATH", path))
-	must(t, "configuration", os.WriteFile(dir+"/config.toml", fmt.Appendf(nil, containerdConfig, artifacts.PauseImage, dir+"/bin/runc-clamp", dir+"/cni", dir+"/net.d"), 0o600))
-	must(t, "agent's folder", os.Symlink("node/run", "/run/kith"))
+	fixture.MustDo(t, "path", os.Setenv("PATH", path))
+	fixture.MustDo(t, "configuration", os.WriteFile(dir+"/config.toml", fmt.Appendf(nil, containerdConfig, artifacts.PauseImage, dir+"/bin/runc-clamp", dir+"/cni", dir+"/net.d"), 0o600))
+	fixture.MustDo(t, "agent's folder", os.Symlink("node/run", "/run/kith"))
 	startDaemon(t, []string{"KITH_TEST_AGENT=/run/node"}, dir+"/agent.test")
 	startDaemon(t, nil, dir+"/usr/bin/containerd", "--config", dir+"/config.toml")
 	conn, err := grpc.NewClient("unix:///run/containerd/containerd.sock", grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, "dial containerd", err)
+	fixture.MustDo(t, "dial containerd", err)
 	runtime := cri.NewRuntimeServiceClient(conn)
 	pollUntilSuccess(t, "containerd's network", func(ctx context.Context) error { return networkReady(ctx, runtime) })
 	pollUntilSuccess(t, "the agent", func(context.Context) error {
@@ -146,25 +147,25 @@ func networkReady(ctx context.Context, runtime cri.RuntimeServiceClient) error {
 
 func checkPodLifecycle(t *testing.T, runtime cri.RuntimeServiceClient) {
 	version, err := runtime.Version(t.Context(), &cri.VersionRequest{})
-	must(t, "version", err)
+	fixture.MustDo(t, "version", err)
 	if !strings.HasPrefix(strings.TrimPrefix(version.RuntimeVersion, "v"), "1.") {
 		t.Errorf("got %s %s, want version 1.x", version.RuntimeName, version.RuntimeVersion)
 	}
 	pod, err := runtime.RunPodSandbox(t.Context(), &cri.RunPodSandboxRequest{Config: &cri.PodSandboxConfig{
 		Metadata: &cri.PodSandboxMetadata{Name: "p", Namespace: "ns", Uid: "u"}, Linux: &cri.LinuxPodSandboxConfig{},
 	}})
-	must(t, "run pod", err)
+	fixture.MustDo(t, "run pod", err)
 	status, err := runtime.PodSandboxStatus(t.Context(), &cri.PodSandboxStatusRequest{PodSandboxId: pod.PodSandboxId})
-	must(t, "status", err)
+	fixture.MustDo(t, "status", err)
 	address := status.Status.Network.Ip
 	if len(status.Status.Network.AdditionalIps) != 1 {
 		t.Errorf("the pod has %v, want an address of each family", status.Status.Network)
 	}
 	runCommand(t, "ping", "-c1", "-W20", address)
 	_, err = runtime.StopPodSandbox(t.Context(), &cri.StopPodSandboxRequest{PodSandboxId: pod.PodSandboxId})
-	must(t, "stop pod", err)
+	fixture.MustDo(t, "stop pod", err)
 	_, err = runtime.RemovePodSandbox(t.Context(), &cri.RemovePodSandboxRequest{PodSandboxId: pod.PodSandboxId})
-	must(t, "remove pod", err)
+	fixture.MustDo(t, "remove pod", err)
 	if left := runCommand(t, "ip", "-o", "link"); strings.Contains(left, "kith-") {
 		t.Errorf("left behind:\n%s", left)
 	}
@@ -177,7 +178,7 @@ func startDaemon(t *testing.T, env []string, args ...string) {
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
-	must(t, "start "+args[0], cmd.Start())
+	fixture.MustDo(t, "start "+args[0], cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
@@ -209,11 +210,4 @@ func runCommand(t *testing.T, args ...string) string {
 		t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 	return string(out)
-}
-
-func must(t *testing.T, what string, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
 }

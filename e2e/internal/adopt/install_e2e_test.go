@@ -18,6 +18,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const userPolicies = `
@@ -52,7 +53,7 @@ spec:
 // nodes while a pod still runs.
 func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	l := newTestCluster(t, 2, cluster.IPv4).withCheckout()
-	l.kubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
+	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	l.waitForNodes()
 	l.runOnNode(1, "iptables -P FORWARD DROP") // makes the agent add rules
 	before := l.snapshot()
@@ -73,10 +74,10 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	})
 
 	checkContains(t, l.runKith(1, "uninstall", "--cleanup"), "ENFORCEMENT ENDS", "not confirmed")
-	l.kubectl("-n", "kith-system", "get", "daemonset/kith")
+	l.MustKubectl("-n", "kith-system", "get", "daemonset/kith")
 	l.runKith(0, "uninstall", "--cleanup", "--yes")
 	l.checkSnapshot("install and uninstall --cleanup", before)
-	if got := l.kubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
+	if got := l.MustKubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
 		t.Errorf("the policies still have the conditions %s", got)
 	}
 }
@@ -84,10 +85,10 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 // waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds
 // old.
 func (l *testCluster) waitForNodes() {
-	l.t.Helper()
+	l.T.Helper()
 	l.kubectlWithTimeout("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
 	for i := range l.Members {
-		eventually(l.t, func() error {
+		eventually(l.T, func() error {
 			_, err := l.ExecRun(l.nodeName(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
 			return err
 		})
@@ -107,16 +108,16 @@ wireguard: {implementation: %s, rotation: off}
 
 // checkRendering compares kith install --dry-run with the chart.
 func (l *testCluster) checkRendering() {
-	l.t.Helper()
+	l.T.Helper()
 	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
 		values := "createNamespace: true\nimage: {repository: example.com/kith, tag: v9}\nimagePullSecrets: [{name: login}]\nconfig:\n  " + strings.ReplaceAll(config, "\n", "\n  ")
-		chart := runCommand(l.t, "", nil, toolPath(l.t, "helm"), "template", "kith", repoPath(l.t, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(l.t, values))
-		cli := l.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(l.t, config))
+		chart := runCommand(l.T, "", nil, toolPath(l.T, "helm"), "template", "kith", repoPath(l.T, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(l.T, values))
+		cli := l.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(l.T, config))
 		ignored := cmpopts.IgnoreMapEntries(func(key string, _ any) bool {
 			return key == "helm.sh/chart" || key == "app.kubernetes.io/managed-by" || key == "checksum/config"
 		})
-		if diff := cmp.Diff(decodeManifest(l.t, chart), decodeManifest(l.t, cli), ignored); diff != "" {
-			l.t.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
+		if diff := cmp.Diff(decodeManifest(l.T, chart), decodeManifest(l.T, cli), ignored); diff != "" {
+			l.T.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
 		}
 	}
 }
@@ -129,18 +130,18 @@ func decodeManifest(t *testing.T, manifest string) map[string]map[string]any {
 	for _, text := range regexp.MustCompile(`(?m)^---\n`).Split(manifest, -1) {
 		var head corev1.ConfigMap
 		var object map[string]any
-		must(t, yaml.Unmarshal([]byte(text), &head))
+		fixture.Must(t, yaml.Unmarshal([]byte(text), &head))
 		if head.Kind == "DaemonSet" {
 			var set appsv1.DaemonSet
-			must(t, yaml.UnmarshalStrict([]byte(text), &set))
+			fixture.Must(t, yaml.UnmarshalStrict([]byte(text), &set))
 			normal, err := json.Marshal(set)
-			must(t, err)
+			fixture.Must(t, err)
 			text = string(normal)
 		}
-		must(t, yaml.Unmarshal([]byte(text), &object))
+		fixture.Must(t, yaml.Unmarshal([]byte(text), &object))
 		if head.Kind == "ConfigMap" {
 			var config any
-			must(t, yaml.Unmarshal([]byte(head.Data["kith.yaml"]), &config))
+			fixture.Must(t, yaml.Unmarshal([]byte(head.Data["kith.yaml"]), &config))
 			object["data"] = config
 		}
 		if head.Kind != "" {
@@ -170,16 +171,16 @@ func TestInstallUpgradesManifestButRefusesHelm(t *testing.T) {
 	before := l.snapshot()
 	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[1]
 	old, err := builder.ReleaseImage(t.Context(), release)
-	must(t, err)
-	must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
-	must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
+	fixture.Must(t, err)
+	fixture.Must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
+	fixture.Must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
 
 	checkContains(t, l.runKith(0, "install", "--image", l.image), "0 errors, 0 warnings", "DaemonSet kith-pre-upgrade: 2 of 2")
-	checkContains(t, l.kubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
+	checkContains(t, l.MustKubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
 	checkContains(t, l.runKith(0, "version"), strings.TrimPrefix(l.image, artifacts.KithRepository+":"))
 	l.runKith(0, "install", "--config", writeTempFile(t, "health: {port: 7960}\nrunDir: /run/kith"))
 	l.runOnNode(1, "curl -fs http://127.0.0.1:7960/readyz")
-	agents := func() string { return l.kubectl("-n", "kith-system", "get", "pods", "-o", "name") }
+	agents := func() string { return l.MustKubectl("-n", "kith-system", "get", "pods", "-o", "name") }
 	running := agents()
 	if l.runKith(0, "install"); agents() != running {
 		t.Errorf("a repeated install replaced the pods\n%s", running)

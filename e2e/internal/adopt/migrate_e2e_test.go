@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/image"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestMigrationFromFlannelKeepsServiceUp moves three nodes from flannel to Kith while a Service is under load.
@@ -53,18 +54,18 @@ func TestMigrationFromFlannelKeepsServiceUp(t *testing.T) {
 const flannelMTU, kithMTU = "1450", "1440"
 
 func (l *testCluster) migrateAll() {
-	l.t.Helper()
-	l.checkAvailabilityDuring("all nodes", func() { checkContains(l.t, l.runKith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
-	checkContains(l.t, l.runKith(1, "migrate", "finish", "--yes"), "flannel is still installed")
+	l.T.Helper()
+	l.checkAvailabilityDuring("all nodes", func() { checkContains(l.T, l.runKith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
+	checkContains(l.T, l.runKith(1, "migrate", "finish", "--yes"), "flannel is still installed")
 	l.checkAvailabilityDuring("finish", func() {
-		l.kubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
-		checkContains(l.t, l.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
+		l.MustKubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
+		checkContains(l.T, l.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
 		l.runKith(0, "migrate", "finish", "--yes")
 	})
 	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
 	l.checkWorkloads(kithMTU)
 	if out := l.runKith(0, "status"); strings.Contains(out, "Migration") {
-		l.t.Error("kith status still reports the migration")
+		l.T.Error("kith status still reports the migration")
 	}
 	l.runKith(0, "test")
 	l.checkEnforcement()
@@ -72,12 +73,12 @@ func (l *testCluster) migrateAll() {
 
 // interruptKith kills the CLI shortly after it has printed the text after.
 func (l *testCluster) interruptKith(after string, args ...string) {
-	l.t.Helper()
+	l.T.Helper()
 	cmd := l.kithCommand(args...)
 	out, err := cmd.StdoutPipe()
-	must(l.t, err)
+	l.Must(err)
 	cmd.Stderr = cmd.Stdout
-	must(l.t, cmd.Start())
+	l.Must(cmd.Start())
 	var seen strings.Builder
 	for lines := bufio.NewScanner(out); !strings.Contains(seen.String(), after) && lines.Scan(); {
 		seen.WriteString(lines.Text() + "\n")
@@ -85,24 +86,24 @@ func (l *testCluster) interruptKith(after string, args ...string) {
 	time.Sleep(700 * time.Millisecond)
 	_ = cmd.Process.Kill() // the exit status is checked below
 	if err := cmd.Wait(); cmd.ProcessState.Exited() {
-		l.t.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
+		l.T.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
 	}
 }
 
 func (l *testCluster) checkDisruptionBudget() {
-	l.t.Helper()
+	l.T.Helper()
 	web := func() string {
-		return l.kubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.nodeName(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
+		return l.MustKubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.nodeName(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
 	}
 	budget := func(n int) {
-		l.kubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
+		l.MustKubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
 	}
 	l.kubectlWithTimeout("rollout", "status", "deployment/web")
 	before := web()
 	budget(0)
-	checkContains(l.t, l.runKith(1, "migrate", "--yes", "--node", l.nodeName(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
+	checkContains(l.T, l.runKith(1, "migrate", "--yes", "--node", l.nodeName(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
 	if after := web(); after != before || before == "" {
-		l.t.Errorf("the protected pods changed from %q to %q", before, after)
+		l.T.Errorf("the protected pods changed from %q to %q", before, after)
 	}
 	budget(1)
 }
@@ -116,16 +117,16 @@ const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
 func newFlannelCluster(t *testing.T) *testCluster {
 	l, builder := newTestCluster(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
-	must(t, err)
-	must(t, l.Load(t.Context(), archive))
+	fixture.Must(t, err)
+	fixture.Must(t, l.Load(t.Context(), archive))
 	l.waitForNodes()
 	l.addPlugins("bridge", "host-local", "portmap", "loopback")
 	for i := range l.Members {
-		cidr := l.kubectl("get", "node", l.nodeName(i), "-o", "jsonpath={.spec.podCIDR}")
-		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.nodeName(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
+		cidr := l.MustKubectl("get", "node", l.nodeName(i), "-o", "jsonpath={.spec.podCIDR}")
+		fixture.Must(t, os.WriteFile(filepath.Join(l.NodeDir(l.nodeName(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
 	}
 	source, err := artifacts.ModuleDir(t.Context(), artifacts.FlannelModule)
-	must(t, err)
+	fixture.Must(t, err)
 	manifest := runCommand(t, source, nil, "cat", "Documentation/kube-flannel.yml")
 	for _, edit := range [][2]string{
 		{`(?s)      initContainers:.*?\n(      containers:)`, "$1"},
@@ -209,32 +210,32 @@ spec:
 `
 
 func (l *testCluster) startWorkloads() {
-	l.t.Helper()
-	program, err := newBuilder(l.t).Program(l.t.Context(), "webload")
-	must(l.t, err)
-	archive := filepath.Join(l.t.TempDir(), "webload.tar")
-	must(l.t, image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
-	must(l.t, l.Load(l.t.Context(), archive))
-	must(l.t, l.WaitReady(l.t.Context()))
+	l.T.Helper()
+	program, err := newBuilder(l.T).Program(l.T.Context(), "webload")
+	l.Must(err)
+	archive := filepath.Join(l.T.TempDir(), "webload.tar")
+	l.Must(image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
+	l.Must(l.Load(l.T.Context(), archive))
+	l.Must(l.WaitReady(l.T.Context()))
 	l.apply(webWorkloads)
 	l.kubectlWithTimeout("rollout", "status", "deployment/web")
 	l.apply(fmt.Sprintf(clientDaemonSet, "client") + "---" + fmt.Sprintf(clientDaemonSet, "denied"))
 	l.kubectlWithTimeout("rollout", "status", "daemonset")
 	for _, n := range l.Members {
 		cmd := l.Outside(program, "get", fmt.Sprintf("http://%s:30081", n.Addresses[0]), filepath.Join(l.NodeDir(n.Name), "log", "nodeport-"+n.Name+".requests"))
-		must(l.t, cmd.Start())
-		l.t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+		l.Must(cmd.Start())
+		l.T.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 	}
 }
 
 // checkWorkloads waits until every node's hostPort and NodePort lead to pods with the given MTU, which identifies their
 // CNI plugin.
 func (l *testCluster) checkWorkloads(mtu string) {
-	l.t.Helper()
+	l.T.Helper()
 	for _, n := range l.Members {
 		for _, port := range []int{8089, 30081} {
-			eventually(l.t, func() error {
-				out, err := l.OutsideRun(l.t.Context(), "curl", "-sm2", fmt.Sprintf("http://%s:%d", n.Addresses[0], port))
+			eventually(l.T, func() error {
+				out, err := l.OutsideRun(l.T.Context(), "curl", "-sm2", fmt.Sprintf("http://%s:%d", n.Addresses[0], port))
 				if out != mtu {
 					return fmt.Errorf("port %d of node %s: got MTU %q (%v), want %s", port, n.Name, out, err, mtu)
 				}
@@ -253,13 +254,13 @@ func (r loggedRequest) failed() bool { return r.response == "-" }
 
 // readRequestLogs returns, by log file, the chronological requests of each client whose name has the prefix.
 func (l *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest {
-	l.t.Helper()
+	l.T.Helper()
 	files, err := filepath.Glob(filepath.Join(l.NodeDir("*"), "log", prefix+"-*.requests"))
-	must(l.t, err)
+	l.Must(err)
 	all := map[string][]loggedRequest{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		must(l.t, err)
+		l.Must(err)
 		var list []loggedRequest
 		for line := range strings.Lines(string(text)) {
 			var r loggedRequest
@@ -298,7 +299,7 @@ func (l *testCluster) longestOutage(prefix string, since time.Time) (longest tim
 		}
 	}
 	if sent < 20 {
-		l.t.Errorf("the %s clients sent only %d requests", prefix, sent)
+		l.T.Errorf("the %s clients sent only %d requests", prefix, sent)
 	}
 	return longest, fmt.Sprintf("%d of %d requests failed, longest outage %.2f s (%s)", failed, sent, longest.Seconds(), worst)
 }
@@ -306,22 +307,22 @@ func (l *testCluster) longestOutage(prefix string, since time.Time) (longest tim
 // checkAvailabilityDuring checks that the Service stays available to pods while a step runs. NodePorts are only logged,
 // because they are unavailable on a node that switches plugins.
 func (l *testCluster) checkAvailabilityDuring(name string, step func()) {
-	l.t.Helper()
+	l.T.Helper()
 	start := time.Now()
 	step()
 	l.kubectlWithTimeout("rollout", "status", "daemonset")
 	time.Sleep(3 * time.Second) // includes the requests of the clients that have just started
 	longest, summary := l.longestOutage("client", start)
 	_, nodePorts := l.longestOutage("nodeport", start)
-	l.t.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
+	l.T.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
 	if longest > 2*time.Second {
-		l.t.Errorf("%s: the Service had an outage of %s", name, longest)
+		l.T.Errorf("%s: the Service had an outage of %s", name, longest)
 	}
 }
 
 // checkEnforcement checks that flannel's pods served the denied clients, and that Kith's pods never did.
 func (l *testCluster) checkEnforcement() {
-	l.t.Helper()
+	l.T.Helper()
 	responses := func(prefix string) map[string]int {
 		counts := map[string]int{}
 		for _, list := range l.readRequestLogs(prefix) {
@@ -332,8 +333,8 @@ func (l *testCluster) checkEnforcement() {
 		return counts
 	}
 	allowed, denied := responses("client"), responses("denied")
-	l.t.Logf("responses by MTU: %v to allowed clients, %v to denied ones", allowed, denied)
+	l.T.Logf("responses by MTU: %v to allowed clients, %v to denied ones", allowed, denied)
 	if allowed[kithMTU] == 0 || denied[kithMTU] > 0 || denied["-"] == 0 || len(denied) != 2 {
-		l.t.Error("want responses from Kith's pods to the allowed clients only, and from flannel's to both")
+		l.T.Error("want responses from Kith's pods to the allowed clients only, and from flannel's to both")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/node"
 )
 
@@ -56,22 +57,22 @@ spec:
 type expectedProblem struct{ code, node, detail string }
 
 func (l *testCluster) checkPreflight(code int, wanted []expectedProblem, args ...string) {
-	l.t.Helper()
+	l.T.Helper()
 	type problem struct {
 		Code, Detail, Remedy string
 		Nodes                []string
 	}
 	var report struct{ Problems []problem }
 	out := l.runKith(code, append([]string{"preflight", "-o", "json", "--image", l.image}, args...)...)
-	must(l.t, json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
+	l.Must(json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
 	if len(wanted) == 0 && len(report.Problems) > 0 {
-		l.t.Errorf("want no problems, got %+v", report.Problems)
+		l.T.Errorf("want no problems, got %+v", report.Problems)
 	}
 	for _, want := range wanted {
 		if !slices.ContainsFunc(report.Problems, func(p problem) bool {
 			return p.Code == want.code && strings.Contains(p.Detail, want.detail) && p.Remedy != "" && (want.node == "" || slices.Contains(p.Nodes, want.node))
 		}) {
-			l.t.Errorf("%+v is missing from %+v", want, report.Problems)
+			l.T.Errorf("%+v is missing from %+v", want, report.Problems)
 		}
 	}
 }
@@ -88,14 +89,14 @@ func TestPreflightFindsEachInjectedProblem(t *testing.T) {
 	l.checkPreflight(0, nil)
 	l.checkSnapshot("a killed and a repeated preflight", before)
 
-	cidr := l.kubectl("get", "node", l.nodeName(2), "-o", "jsonpath={.spec.podCIDR}")
+	cidr := l.MustKubectl("get", "node", l.nodeName(2), "-o", "jsonpath={.spec.podCIDR}")
 	l.runOnNode(0, `echo '{"type":"bridge"}' | tee /etc/cni/net.d/00-other.conf > /etc/cni/net.d/99-other.conf
 		ip route add blackhole `+cidr+`
 		nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp length > 1400 drop'`)
 	l.runOnNode(1, `nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp dport 51821 drop; add rule inet site in tcp dport 7950 drop'
 		sed -i s,/opt/cni/bin,/usr/lib/cni, `+node.ConfigDir+`/containerd.toml
 		printf '#!/bin/sh\nexec sleep 3600\n' > /tmp/idle; chmod +x /tmp/idle; mount --bind /tmp/idle `+node.BinDir+`/kube-proxy`)
-	must(t, l.Kill(l.nodeName(1), "kube-proxy"))
+	fixture.Must(t, l.Kill(l.nodeName(1), "kube-proxy"))
 	l.runOnNode(2, "ip link set eth0 mtu 1300; nc -dklu 51820 >/dev/null 2>&1 &")
 	l.apply(ciliumPolicy + "---" + overlappingNode)
 	l.checkPreflight(1, []expectedProblem{

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
@@ -52,7 +53,7 @@ func TestPublishedReleaseInstalls(t *testing.T) {
 			}
 			l.waitForNodes()
 			checkContains(t, l.runKith(0, strings.Fields("install "+by.flags)...), image)
-			must(t, l.WaitReady(t.Context()))
+			fixture.Must(t, l.WaitReady(t.Context()))
 			l.runKith(0, "test")
 			checkContains(t, l.runKith(0, "version"), by.version, releaseVersion)
 		})
@@ -63,7 +64,7 @@ func checkArtifacts(t *testing.T, dir string) {
 	t.Helper()
 	verified := runCommand(t, dir, nil, "sha256sum", "--check", "checksums.txt")
 	entries, err := os.ReadDir(dir)
-	must(t, err)
+	fixture.Must(t, err)
 	sboms := 0
 	for _, e := range entries {
 		if e.Name() != "checksums.txt" && e.Name() != "krew.yaml" {
@@ -81,13 +82,13 @@ func checkArtifacts(t *testing.T, dir string) {
 			Platforms []struct{ URI, SHA256 string }
 		}
 	}
-	must(t, yaml.Unmarshal([]byte(runCommand(t, dir, nil, "cat", "krew.yaml")), &krew))
+	fixture.Must(t, yaml.Unmarshal([]byte(runCommand(t, dir, nil, "cat", "krew.yaml")), &krew))
 	if len(krew.Spec.Platforms) != 5 || sboms != 5+2 || krew.Spec.Version != releaseVersion {
 		t.Errorf("want 5 archives, and an SBOM for each and for 2 images: got %+v and %d SBOMs", krew.Spec, sboms)
 	}
 	for _, p := range krew.Spec.Platforms {
 		archive, err := os.ReadFile(filepath.Join(dir, filepath.Base(p.URI)))
-		if must(t, err); fmt.Sprintf("%x", sha256.Sum256(archive)) != p.SHA256 {
+		if fixture.Must(t, err); fmt.Sprintf("%x", sha256.Sum256(archive)) != p.SHA256 {
 			t.Errorf("krew.yaml has the wrong checksum for %s", p.URI)
 		}
 	}
@@ -126,6 +127,6 @@ func (r imageRegistry) serve(t *testing.T, prefix ...string) {
 	t.Helper()
 	args := append(prefix, r.program, "serve", r.config)
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	must(t, cmd.Start())
+	fixture.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 }

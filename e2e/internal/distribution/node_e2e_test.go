@@ -4,7 +4,6 @@ package distribution
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +22,7 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 const (
@@ -46,7 +46,7 @@ spec:
 // traffic and enforces the policy.
 func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 	l := startTestCluster(t)
-	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
+	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	var targets []string
 	for _, ip := range l.runFlowsPod("server", guestNode, "serve", ":9000") {
 		targets = append(targets, net.JoinHostPort(ip, "9000"))
@@ -55,36 +55,36 @@ func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 		t.Fatalf("the server is at %q, want an address in each of %s", targets, l.PodCIDRs())
 	}
 	capture, err := l.Capture()
-	l.must(err)
+	l.Must(err)
 	clientIPs := l.runFlowsPod("client", hostNode, append([]string{"hold", "1"}, targets...)...)
 	l.runFlowsPod("denied", hostNode, append([]string{"probe"}, targets...)...)
 	l.awaitEchoes(len(targets))
-	l.awaitFlows("denied", "the denied pod has tried", func(s flowState) bool { return s.Attempts >= 20 })
+	l.awaitFlows("denied", "the denied pod has tried", func(s fixture.FlowState) bool { return s.Attempts >= 20 })
 	if s, err := l.readFlowState("denied"); err != nil || s.Reached > 0 {
 		t.Errorf("the denied pod connected: %+v (%v)", s, err)
 	}
-	l.kubectl("delete", "pod", "denied", "--wait=false")
+	l.MustKubectl("delete", "pod", "denied", "--wait=false")
 
-	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
+	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
 	l.await("the policy cuts the open connections", l.checkClientStalled)
 	// The guest responds to a status request in between, which shows that the policy stopped the echoes, not a slow
 	// guest.
 	cut, err := l.readFlowState("client")
-	l.must(err)
-	before := l.awaitGuestStatus("the agent reports", func(r agentStatus) bool { return r.Ready })
+	l.Must(err)
+	before := l.awaitGuestStatus("the agent reports", func(r fixture.AgentStatus) bool { return r.Ready })
 	if s, err := l.readFlowState("client"); err != nil || s.Echoes != cut.Echoes {
 		t.Errorf("echoes continued after the policy denied them: %+v, then %+v (%v)", cut, s, err)
 	}
 	if before.Device.Kind != "kernel" {
 		t.Errorf("the guest's WireGuard is %q, want kernel", before.Device.Kind)
 	}
-	l.must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
+	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	l.awaitEchoes(len(targets))
 
 	l.rotateKeys(before)
 	l.awaitEchoes(len(targets))
 
-	sources := strings.Fields(strings.ReplaceAll(l.kubectl("logs", "server"), "from ", ""))
+	sources := strings.Fields(strings.ReplaceAll(l.MustKubectl("logs", "server"), "from ", ""))
 	slices.Sort(sources)
 	if slices.Sort(clientIPs); !slices.Equal(sources, clientIPs) {
 		t.Errorf("the server received packets from %q, want only %q", sources, clientIPs)
@@ -93,45 +93,36 @@ func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 	if err != nil || seen.Leaks != 0 || seen.MissedAt != 0 || seen.Classes[cluster.WireGuardClass] == 0 {
 		t.Errorf("want WireGuard and no pod IP on the underlay (%v):\n%s", err, seen)
 	}
-	if events := l.kubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
+	if events := l.MustKubectl("get", "events", "-A", "--field-selector=reason=KernelDisagrees"); events != "" {
 		t.Errorf("the kernel disagrees with the policies:\n%s", events)
 	}
 }
 
-type testCluster struct {
-	*cluster.Cluster
-	t        *testing.T
-	repoRoot string
-}
+// testCluster is a two-node cluster whose worker runs in a QEMU guest.
+type testCluster struct{ *fixture.Cluster }
 
 func startTestCluster(t *testing.T) testCluster {
-	ctx, l := t.Context(), testCluster{t: t}
+	ctx := t.Context()
 	builder, err := artifacts.New(t.Output())
-	l.must(err)
-	l.repoRoot = filepath.Dir(builder.Module)
+	fixture.Must(t, err)
 	set, err := builder.Cluster(ctx, artifacts.Tests)
-	l.must(err)
+	fixture.Must(t, err)
 	kith, err := builder.Kith(ctx)
-	l.must(err)
+	fixture.Must(t, err)
 	flows, err := builder.Image(ctx, "flows")
-	l.must(err)
+	fixture.Must(t, err)
 	kernel, err := guest.Fetch(ctx, builder)
-	l.must(err)
-	spec := cluster.Spec{Name: "dist", Nodes: 2, CNI: cluster.Kith, Owner: cluster.Self(),
-		Stack: cmp.Or(cluster.Stack(os.Getenv("KITH_E2E_STACK")), cluster.IPv4)}
-	l.Cluster, err = cluster.Up(ctx, filepath.Join(builder.Cache, "run"), spec, set, t.Output())
-	if l.Cluster != nil {
-		t.Cleanup(l.stop)
-	}
-	l.must(err)
-	l.must(errors.Join(l.Load(ctx, kith), l.Load(ctx, flows)))
-	l.kubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
-	l.must(l.MoveToGuest(ctx, guestNode, kernel))
+	fixture.Must(t, err)
+	spec := cluster.Spec{Name: "dist", Nodes: 2, Stack: cmp.Or(cluster.Stack(os.Getenv("KITH_E2E_STACK")), cluster.IPv4)}
+	l := testCluster{fixture.StartCluster(t, builder, set, spec)}
+	l.Must(errors.Join(l.Load(ctx, kith), l.Load(ctx, flows)))
+	l.MustKubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
+	l.Must(l.MoveToGuest(ctx, guestNode, kernel))
 	l.raiseEmulatorPriority(l.Members[1].Process.PID)
-	l.kubectl("apply", "-f", filepath.Join(l.repoRoot, "deploy", "kith.yaml"))
-	l.kubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
-	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
-	release := l.kubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
+	l.MustKubectl("apply", "-f", filepath.Join(l.RepoRoot, "deploy", "kith.yaml"))
+	l.MustKubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPUPatch)
+	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
+	release := l.MustKubectl("get", "node", guestNode, "-o", "jsonpath={.status.nodeInfo.kernelVersion}")
 	if "linux-image-"+release != kernel.Package {
 		t.Fatalf("%s runs Linux %s, want %s", guestNode, release, kernel.Package)
 	}
@@ -148,65 +139,34 @@ func (l testCluster) raiseEmulatorPriority(pid int) {
 		err = nil
 	}
 	if err := errors.Join(err, unix.Setpriority(unix.PRIO_PGRP, pid, -5)); err != nil {
-		l.t.Logf("the guest keeps its priority, and will be slow on a busy machine: %v", err)
+		l.T.Logf("the guest keeps its priority, and will be slow on a busy machine: %v", err)
 	}
-}
-
-func (l testCluster) stop() {
-	if l.t.Failed() {
-		dir := filepath.Join(l.repoRoot, "build", "logs", l.Name+"-nodes")
-		l.t.Logf("the nodes' logs are in %s (%v)", dir, l.SaveLogs(context.Background(), dir))
-	}
-	l.must(l.Down())
-}
-
-func (l testCluster) must(err error) {
-	l.t.Helper()
-	if err != nil {
-		l.t.Fatal(err)
-	}
-}
-
-func (l testCluster) kubectl(args ...string) string {
-	l.t.Helper()
-	out, err := l.Kubectl(l.t.Context(), args...)
-	l.must(err)
-	return out
 }
 
 func (l testCluster) await(what string, check func() error) {
-	l.t.Helper()
-	start := time.Now()
-	for err := check(); err != nil; err = check() {
-		if time.Since(start) > 6*time.Minute {
-			l.t.Fatalf("waited until %s: %v", what, err)
-		}
-		time.Sleep(2 * time.Second)
-	}
-	l.t.Logf("%s after %s", what, time.Since(start).Round(time.Second))
+	l.T.Helper()
+	fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}.Await(l.T, what, check)
 }
 
 // runFlowsPod starts a pod that runs the flows program, and returns the pod's IPs.
 func (l testCluster) runFlowsPod(role, node string, args ...string) []string {
-	l.t.Helper()
-	l.kubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
+	l.T.Helper()
+	l.MustKubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
 		fmt.Sprintf(`{"spec": {"nodeName": %q, "terminationGracePeriodSeconds": 0}}`, node), "--"}, args...)...)
-	l.kubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/"+role)
-	return strings.Fields(l.kubectl("get", "pod", role, "-o", "jsonpath={.status.podIPs[*].ip}"))
+	l.MustKubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/"+role)
+	return strings.Fields(l.MustKubectl("get", "pod", role, "-o", "jsonpath={.status.podIPs[*].ip}"))
 }
 
-type flowState struct{ Open, Echoes, Broken, Attempts, Reached int }
-
-func (l testCluster) readFlowState(pod string) (s flowState, err error) {
-	err = json.Unmarshal([]byte(l.kubectl("logs", "--tail=1", pod)), &s)
+func (l testCluster) readFlowState(pod string) (s fixture.FlowState, err error) {
+	err = json.Unmarshal([]byte(l.MustKubectl("logs", "--tail=1", pod)), &s)
 	if s.Broken > 0 {
-		l.t.Fatalf("a connection of %s was reset: %+v", pod, s)
+		l.T.Fatalf("a connection of %s was reset: %+v", pod, s)
 	}
 	return s, err
 }
 
-func (l testCluster) awaitFlows(pod, what string, done func(flowState) bool) {
-	l.t.Helper()
+func (l testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) bool) {
+	l.T.Helper()
 	l.await(what, func() error {
 		if s, err := l.readFlowState(pod); err != nil || !done(s) {
 			return fmt.Errorf("%+v (%v)", s, err)
@@ -216,33 +176,27 @@ func (l testCluster) awaitFlows(pod, what string, done func(flowState) bool) {
 }
 
 func (l testCluster) awaitEchoes(connections int) {
-	l.t.Helper()
+	l.T.Helper()
 	before, _ := l.readFlowState("client") // zero until the pod prints its first line
-	l.awaitFlows("client", "traffic flows", func(s flowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
+	l.awaitFlows("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
 // checkClientStalled returns nil if the client's counters, printed once per second, did not change over its last five
 // lines.
 func (l testCluster) checkClientStalled() error {
-	lines := strings.Fields(l.kubectl("logs", "--tail=5", "client"))
+	lines := strings.Fields(l.MustKubectl("logs", "--tail=5", "client"))
 	if len(lines) != 5 || lines[0] != lines[4] {
 		return fmt.Errorf("the client reports %s", lines)
 	}
 	return nil
 }
 
-type agentStatus struct {
-	Ready  bool
-	Device struct{ Kind string }
-	Keys   struct{ Generation, Settled uint64 }
-}
-
-func (l testCluster) awaitGuestStatus(what string, done func(agentStatus) bool) (r agentStatus) {
-	l.t.Helper()
-	agent := l.kubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
+func (l testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus) bool) (r fixture.AgentStatus) {
+	l.T.Helper()
+	agent := l.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
 		"--field-selector=spec.nodeName="+guestNode, "-o", "jsonpath={.items[0].metadata.name}")
 	l.await(what, func() error {
-		out, err := l.Kubectl(l.t.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
+		out, err := l.Kubectl(l.T.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &r)); err != nil || !done(r) {
 			return fmt.Errorf("%s (%v)", out, err)
 		}
@@ -251,10 +205,10 @@ func (l testCluster) awaitGuestStatus(what string, done func(agentStatus) bool) 
 	return r
 }
 
-func (l testCluster) rotateKeys(before agentStatus) {
-	kith := filepath.Join(l.repoRoot, "build", "image", "kith")
-	if out, err := exec.CommandContext(l.t.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
-		l.t.Fatalf("kith mesh rotate: %v\n%s", err, out)
+func (l testCluster) rotateKeys(before fixture.AgentStatus) {
+	kith := filepath.Join(l.RepoRoot, "build", "image", "kith")
+	if out, err := exec.CommandContext(l.T.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
+		l.T.Fatalf("kith mesh rotate: %v\n%s", err, out)
 	}
-	l.awaitGuestStatus("the guest sends with new keys", func(r agentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
+	l.awaitGuestStatus("the guest sends with new keys", func(r fixture.AgentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
 }

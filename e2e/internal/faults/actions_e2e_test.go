@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // action is one kind of change or fault.
@@ -228,7 +230,7 @@ func replacePod(r role) func(*runningFault) (func() error, error) {
 // rotateMeshKeys starts a WireGuard key rotation. It repeats the request after an agent restart, because the agent
 // keeps a pending request only in memory.
 func rotateMeshKeys(f *runningFault) (func() error, error) {
-	var requested struct{ Generation int }
+	var requested struct{ Generation uint32 }
 	var requestedAt time.Time
 	request := func() error {
 		start := time.Now()
@@ -242,11 +244,11 @@ func rotateMeshKeys(f *runningFault) (func() error, error) {
 	f.afterRepair(func() error {
 		return f.awaitEvery(cliInterval, "all nodes use the new keys", func() error {
 			s := f.runStatus().decode()
-			if s.all(func(r report) bool { return r.Keys.Settled >= requested.Generation }) {
+			if s.All(func(r fixture.AgentStatus) bool { return r.Keys.Settled >= requested.Generation }) {
 				return nil
 			}
 			err := fmt.Errorf("got %+v, want generation %d", s, requested.Generation)
-			if s.all(func(r report) bool { return r.Keys.Generation < requested.Generation }) && !s.all(func(r report) bool { return r.Started.Before(requestedAt) }) {
+			if s.All(func(r fixture.AgentStatus) bool { return r.Keys.Generation < requested.Generation }) && !s.All(func(r fixture.AgentStatus) bool { return r.Started.Before(requestedAt) }) {
 				err = errors.Join(err, request())
 			}
 			return err
@@ -258,7 +260,7 @@ func rotateMeshKeys(f *runningFault) (func() error, error) {
 func rotateGossipKey(f *runningFault) (func() error, error) {
 	old := f.gossipKey
 	f.afterRepair(func() error {
-		return f.awaitReports("all nodes drop the old key", func(r report) bool {
+		return f.awaitReports("all nodes drop the old key", func(r fixture.AgentStatus) bool {
 			if len(r.Gossip.Keys) != 1 || r.Gossip.Keys[0] == old {
 				return false
 			}

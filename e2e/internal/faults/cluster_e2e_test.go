@@ -23,6 +23,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
@@ -69,8 +70,9 @@ type pod struct{ name, uid string }
 
 // buildOutputs holds the binaries and images that the clusters run.
 type buildOutputs struct {
-	set                                artifacts.Set
-	repoRoot, image, cliPath, cacheDir string
+	builder                  *artifacts.Builder
+	set                      artifacts.Set
+	repoRoot, image, cliPath string
 }
 
 // testCluster is a cluster with Kith, pods, policies and traffic. Its methods return errors instead of failing the
@@ -90,37 +92,31 @@ type testCluster struct {
 	reboots sync.RWMutex
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func buildAll(t *testing.T) buildOutputs {
 	builder, err := artifacts.New(t.Output())
-	must(t, err)
-	b := buildOutputs{repoRoot: filepath.Dir(builder.Module), cacheDir: builder.Cache, cliPath: filepath.Join(t.TempDir(), "kith")}
+	fixture.Must(t, err)
+	b := buildOutputs{builder: builder, repoRoot: filepath.Dir(builder.Module), cliPath: filepath.Join(t.TempDir(), "kith")}
 	b.set, err = builder.Cluster(t.Context(), artifacts.Tests)
-	must(t, err)
+	fixture.Must(t, err)
 	b.image, err = builder.Kith(t.Context())
-	must(t, err)
+	fixture.Must(t, err)
 	// Use a copy of the CLI, in case the checkout is rebuilt during a long run.
 	cli, err := os.ReadFile(filepath.Join(b.repoRoot, "build", "image", "kith"))
-	must(t, errors.Join(err, os.WriteFile(b.cliPath, cli, 0o755)))
+	fixture.Must(t, errors.Join(err, os.WriteFile(b.cliPath, cli, 0o755)))
 	return b
 }
 
 func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testCluster {
 	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
 	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
-		CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self(), SmallStateDisks: true}
-	var err error
-	if l.cluster, err = cluster.Up(l.ctx, filepath.Join(b.cacheDir, "run"), spec, b.set, t.Output()); l.cluster != nil {
-		t.Cleanup(func() { l.stop(t) })
-	}
-	must(t, err)
-	must(t, l.cluster.FenceHost())
+		Stack: cluster.IPv4, SmallStateDisks: true}
+	l.cluster = fixture.StartCluster(t, b.builder, b.set, spec).Cluster
+	t.Cleanup(func() { // runs before the cluster is stopped
+		for _, n := range l.nodes {
+			l.detachAll(n)
+		}
+	})
+	fixture.Must(t, l.cluster.FenceHost())
 	var logs []string
 	for i, member := range l.cluster.Members {
 		if (member.NAT != "") != (topology.nodes[i] == behindNAT) {
@@ -128,7 +124,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 		}
 		n := newNode(i, member.Name, topology.nodes[i])
 		route, err := l.cluster.ExecRun(n.name, "ip", "route", "show", "default")
-		must(t, err)
+		fixture.Must(t, err)
 		n.ip, n.gateway = member.Addresses[0], strings.Fields(route)[2]
 		l.nodes, logs = append(l.nodes, n), append(logs, filepath.Join(l.cluster.NodeDir(n.name), "log", "containerd.log"))
 	}
@@ -137,20 +133,9 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	}
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
-	must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.repoRoot, "deploy", "kith.yaml")))
-	must(t, inOrder(l.startEndpoints, l.startTraffic))
+	fixture.Must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.repoRoot, "deploy", "kith.yaml")))
+	fixture.Must(t, inOrder(l.startEndpoints, l.startTraffic))
 	return l
-}
-
-func (l *testCluster) stop(t *testing.T) {
-	for _, n := range l.nodes {
-		l.detachAll(n)
-	}
-	if t.Failed() {
-		dir := filepath.Join(l.repoRoot, "build", "logs", l.cluster.Name+"-nodes")
-		t.Logf("the nodes' last logs are in %s (%v)", dir, l.cluster.SaveLogs(context.Background(), dir))
-	}
-	must(t, l.cluster.Down())
 }
 
 func (l *testCluster) startEndpoints() (err error) {
@@ -193,7 +178,7 @@ func (l *testCluster) startTraffic() error {
 	return inOrder(l.awaitPolicies, func() error {
 		return l.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
 			run := l.runStatus()
-			if run.exitCode != 0 || !run.decode().all(func(r report) bool { return r.encryptsTo(len(l.nodes) - 1) }) {
+			if run.exitCode != 0 || !run.decode().All(func(r fixture.AgentStatus) bool { return encryptsNodeTraffic(r, len(l.nodes)-1) }) {
 				return fmt.Errorf("exit code %d: %s", run.exitCode, run.problems())
 			}
 			l.gossipKey = run.decode().Nodes[0].Report.Gossip.Keys[0]
@@ -230,15 +215,11 @@ func (l *testCluster) await(what string, check func() error) error {
 }
 
 func (l *testCluster) awaitEvery(interval time.Duration, what string, check func() error) error {
-	for start := time.Now(); ; time.Sleep(interval) {
-		err := check()
-		if err == nil {
-			return nil
-		}
-		if time.Since(start) > waitTimeout || l.ctx.Err() != nil {
-			return fmt.Errorf("waited %s until %s: %w", waitTimeout, what, err)
-		}
+	poller := fixture.Poller{Timeout: waitTimeout, Interval: interval}
+	if err := poller.Until(l.ctx, check); err != nil {
+		return fmt.Errorf("waited %s until %s: %w", waitTimeout, what, err)
 	}
+	return nil
 }
 
 // repeatInBackground calls a function until it fails or stop is called. stop returns its error.
@@ -473,28 +454,17 @@ func (l *testCluster) runStatus() (run statusRun) {
 	return run
 }
 
-func (l *testCluster) awaitReports(what string, check func(report) bool) error {
+func (l *testCluster) awaitReports(what string, check func(fixture.AgentStatus) bool) error {
 	return l.awaitEvery(cliInterval, what, func() error {
-		if run := l.runStatus(); !run.decode().all(check) {
+		if run := l.runStatus(); !run.decode().All(check) {
 			return fmt.Errorf("got %+v", run.decode())
 		}
 		return nil
 	})
 }
 
-type status struct {
-	Problems []struct{ Severity, Code, Object, Detail string }
-	Nodes    []struct{ Report report }
-}
-
-type report struct {
-	Started time.Time
-	Keys    struct{ Generation, Settled int }
-	Gossip  struct{ Keys []string }
-	Peers   []struct{ NodeTrafficEncrypted bool }
-}
-
-func (r report) encryptsTo(peers int) bool {
+// encryptsNodeTraffic reports whether an agent encrypts node traffic to exactly the given number of peers.
+func encryptsNodeTraffic(r fixture.AgentStatus, peers int) bool {
 	for _, p := range r.Peers {
 		if p.NodeTrafficEncrypted {
 			peers--
@@ -503,12 +473,8 @@ func (r report) encryptsTo(peers int) bool {
 	return peers == 0
 }
 
-func (s status) all(check func(report) bool) bool {
-	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Nodes, func(n struct{ Report report }) bool { return !check(n.Report) })
-}
-
 // decode parses the output of kith status. The result has no nodes if the CLI printed an error instead.
-func (r statusRun) decode() (s status) {
+func (r statusRun) decode() (s fixture.ClusterStatus) {
 	_ = json.Unmarshal([]byte(r.output), &s)
 	return s
 }

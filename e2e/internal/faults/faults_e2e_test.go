@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 type topology struct {
@@ -130,7 +131,7 @@ func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 					t.Fatalf("the cluster is in an unknown state after seed %d, so no further seed was run", seed)
 				}
 			}
-			must(t, l.awaitDeletions())
+			fixture.Must(t, l.awaitDeletions())
 		})
 	}
 }

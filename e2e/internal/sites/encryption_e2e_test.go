@@ -27,7 +27,7 @@ spec:
 // control plane.
 func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
-	l.must(l.Install(t.Context(), l.image, l.manifestPath()))
+	l.Must(l.Install(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	first, worker := l.members[0], l.members[2]
 	toHost := fmt.Sprintf("why default/pod-0 node/%s:%d", worker.Name, nodePort)
@@ -43,7 +43,7 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.checkStreamsSurvive("turning encryption on", streams)
 	l.checkNoCleartext("with empty neighbor tables", func() {
 		for _, m := range l.members {
-			l.runOnNode(m.Name, "ip", "neighbor", "flush", "all", "nud", "all", "dev", "eth0")
+			l.MustExec(m.Name, "ip", "neighbor", "flush", "all", "nud", "all", "dev", "eth0")
 		}
 	})
 	l.checkSources(first, worker)
@@ -58,7 +58,7 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.checkNoCleartext("during a key rotation", l.rotateKeys)
 	l.checkStreamsSurvive("a restart and a rotation", streams)
 	l.checkNoCleartext("after the devices were deleted", func() {
-		l.runOnNode(worker.Name, "sh", "-c", "ip link delete kith0; ip link delete kith1")
+		l.MustExec(worker.Name, "sh", "-c", "ip link delete kith0; ip link delete kith1")
 		l.awaitPeers("the devices are back", isFullyEncrypted)
 	})
 
@@ -66,7 +66,7 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.rebootBehindProxy(worker, first)
 	l.awaitPeers("the rebooted node has rejoined", isFullyEncrypted)
 	l.checkNoCleartext("after a reboot", func() {})
-	l.runOnNode(worker.Name, "sh", "-c", "rm -rf /var/lib/kith/*")
+	l.MustExec(worker.Name, "sh", "-c", "rm -rf /var/lib/kith/*")
 	l.reboot(worker)
 	l.awaitOutput("status", "SigningKeyChanged")
 	l.await("the new key is accepted", func() error { _, err := l.runKith("mesh", "accept", worker.Name); return err })
@@ -77,7 +77,7 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.awaitOutput("status", "Traffic to node IPs is not encrypted")
 	l.checkOnlyNodeTrafficIsCleartext()
 	for _, m := range l.members {
-		if left := l.runOnNode(m.Name, "sh", "-c", "ip rule; ip -6 rule; ip route show table all"); strings.Contains(left, " 795") || strings.Contains(left, "goto") {
+		if left := l.MustExec(m.Name, "sh", "-c", "ip rule; ip -6 rule; ip route show table all"); strings.Contains(left, " 795") || strings.Contains(left, "goto") {
 			t.Errorf("%s still has rules or routes for node traffic:\n%s", m.Name, left)
 		}
 	}
@@ -85,22 +85,22 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 
 // checkOnlyNodeTrafficIsCleartext requires that the capture shows the marker for exactly the paths to node IPs.
 func (l *testCluster) checkOnlyNodeTrafficIsCleartext() {
-	l.t.Helper()
+	l.T.Helper()
 	search, err := l.SearchUnderlay(cleartextMarker)
-	l.must(err)
+	l.Must(err)
 	l.awaitPaths(l.allPaths())
 	found, err := search.Stop()
-	l.must(err)
+	l.Must(err)
 	for _, r := range l.allPaths() {
 		if readable := found[r.name] > 0; readable != r.toNodeIP {
-			l.t.Errorf("without encryptNodes, %s is readable on the underlay: %t", r.name, readable)
+			l.T.Errorf("without encryptNodes, %s is readable on the underlay: %t", r.name, readable)
 		}
 	}
 }
 
 // checkSources requires that a server on a node sees the IP of the client's node.
 func (l *testCluster) checkSources(from, to *testNode) {
-	l.t.Helper()
+	l.T.Helper()
 	for family, want := range from.Addresses {
 		for _, namespace := range []string{nodeNetns(from.Name), from.podNetns} {
 			r := connPath{name: "source", clientNetns: namespace, network: "tcp", to: netip.AddrPortFrom(to.Addresses[family], nodePort)}
@@ -116,7 +116,7 @@ func (l *testCluster) checkSources(from, to *testNode) {
 
 // checkIPBlockVerdicts requires that an ipBlock admits the clients of one node to a hostPort, and not those of another.
 func (l *testCluster) checkIPBlockVerdicts() {
-	l.t.Helper()
+	l.T.Helper()
 	toHostPort := func(from *testNode) (all []connPath) {
 		for _, r := range pathsBetween(from, l.members[1]) {
 			if r.to.Port() == hostPort {
@@ -125,7 +125,7 @@ func (l *testCluster) checkIPBlockVerdicts() {
 		}
 		return all
 	}
-	l.must(l.Apply(l.t.Context(), fmt.Sprintf(fromNodeOnlyPolicy, l.members[0].Addresses[0], l.members[0].Addresses[1])))
+	l.Must(l.Apply(l.T.Context(), fmt.Sprintf(fromNodeOnlyPolicy, l.members[0].Addresses[0], l.members[0].Addresses[1])))
 	l.await("the policy denies the other node", func() error {
 		denied := toHostPort(l.members[2])
 		if failed, _ := exchangeAll(denied); len(failed) < len(denied) {
@@ -134,12 +134,12 @@ func (l *testCluster) checkIPBlockVerdicts() {
 		return nil
 	})
 	l.awaitPaths(toHostPort(l.members[0]))
-	l.kubectl("delete", "networkpolicy", "from-node")
+	l.MustKubectl("delete", "networkpolicy", "from-node")
 	l.awaitPaths(toHostPort(l.members[2]))
 }
 
 func (l *testCluster) reboot(m *testNode) {
-	l.must(l.Restart(m.Name))
+	l.Must(l.Restart(m.Name))
 	l.enableStrictRPFilter(m.Name)
 	l.serveEchoOn(m)
 }

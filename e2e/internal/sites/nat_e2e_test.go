@@ -12,24 +12,25 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // TestHubsRelayBetweenNATSites uses two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with
 // encryptNodes on. Neither the underlay nor the hub may see relayed traffic unencrypted.
 func TestHubsRelayBetweenNATSites(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
+	l.Must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	home, symmetric := l.members[1], l.members[2]
 	hub := l.awaitRelay(home, symmetric)
 	l.checkNoCleartext("across sites", func() {})
 
 	search, err := l.SearchNode(hub, cleartextMarker)
-	l.must(err)
+	l.Must(err)
 	toHub := pathsBetween(home, l.memberByName(hub))
 	l.awaitPaths(append(pathsBetween(home, symmetric), toHub...))
 	found, err := search.Stop()
-	l.must(err)
+	l.Must(err)
 	for _, r := range pathsBetween(home, symmetric) {
 		if found[r.name] > 0 {
 			t.Errorf("the hub can read %s", r.name)
@@ -48,15 +49,15 @@ func (l *testCluster) memberByName(name string) *testNode {
 			return m
 		}
 	}
-	l.t.Fatalf("there is no node %q", name)
+	l.T.Fatalf("there is no node %q", name)
 	return nil
 }
 
 // awaitRelay waits for a healthy mesh, and returns the hub that relays between two nodes. It also shows that pods/exec
 // works on every node, because kith status uses it.
 func (l *testCluster) awaitRelay(a, b *testNode) (hub string) {
-	l.t.Helper()
-	l.awaitPeers("all pairs are connected", func(from string, to peer) bool {
+	l.T.Helper()
+	l.awaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
 		if from == a.Name && to.Node == b.Name {
 			hub = to.Via
 			return hub != "" && isFullyEncrypted(from, to)
@@ -70,17 +71,17 @@ func (l *testCluster) awaitRelay(a, b *testNode) (hub string) {
 // connections are open.
 func TestConnectionsSurviveSiteFaults(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.kubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
-	l.kubectl("label", "nodes", "--all", "kith.network/site-")
-	l.must(l.Load(t.Context(), l.image))
-	l.kubectl("apply", "-f", l.manifestPath())
-	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
+	l.MustKubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
+	l.MustKubectl("label", "nodes", "--all", "kith.network/site-")
+	l.Must(l.Load(t.Context(), l.image))
+	l.MustKubectl("apply", "-f", l.manifestPath())
+	l.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 	l.startServers()
 	l.runGuideCommands()
 	l.awaitPaths(l.allPaths())
 	l.reconfigureAgents("encryptNodes: true")
 	home, symmetric, office := l.members[1], l.members[2], l.members[4]
-	direct := func(from string, to peer) bool {
+	direct := func(from string, to fixture.Peer) bool {
 		return isFullyEncrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
 	}
 	streams := l.openStreams()
@@ -95,26 +96,26 @@ func TestConnectionsSurviveSiteFaults(t *testing.T) {
 	l.rotateKeys()
 	l.checkStreamsSurvive("two key rotations", streams)
 	for _, m := range []*testNode{home, symmetric, office} {
-		l.must(l.FlushNAT(m.Name))
+		l.Must(l.FlushNAT(m.Name))
 	}
 	l.checkStreamsSurvive("the NATs lost their state", streams)
 	l.awaitPeers("the path is direct after the flush", direct)
-	l.must(l.RenumberNAT(home.Name))
+	l.Must(l.RenumberNAT(home.Name))
 	l.checkStreamsSurvive("a site's address changed", streams)
 	l.awaitPeers("the path is direct at the new address", direct)
 
 	hub := l.awaitRelay(home, symmetric)
-	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint=192.0.2.300")
+	l.MustKubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint=192.0.2.300")
 	l.awaitOutput("status", "HubEndpointInvalid", "relayed by "+hub)
 	l.checkStreamsSurvive("a malformed endpoint", streams)
-	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.memberByName(hub).Addresses[0].String())
+	l.MustKubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.memberByName(hub).Addresses[0].String())
 	l.checkDuplicateAddress(home)
 	l.checkStreamsSurvive("a duplicate address", streams)
 
 	hub = l.awaitRelay(home, symmetric)
-	l.must(l.Cut(hub))
+	l.Must(l.Cut(hub))
 	l.checkStreamsSurvive("the hub was cut off", streamsWithoutNode(streams, hub))
-	l.must(l.Heal(hub))
+	l.Must(l.Heal(hub))
 	if now := l.awaitRelay(home, symmetric); now == hub {
 		t.Errorf("the relay is still %s", hub)
 	}
@@ -123,18 +124,18 @@ func TestConnectionsSurviveSiteFaults(t *testing.T) {
 
 // checkDuplicateAddress registers a second Node with a member's IP, and removes it once kith status reports it.
 func (l *testCluster) checkDuplicateAddress(m *testNode) {
-	l.must(l.Apply(l.t.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
+	l.Must(l.Apply(l.T.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
 	l.awaitOutput("status", "DuplicateNodeAddress")
 	l.awaitPaths(pathsBetween(l.members[0], m))
-	l.kubectl("delete", "node", "twin")
+	l.MustKubectl("delete", "node", "twin")
 }
 
 // runGuideCommands runs the kubectl commands of both setups in docs/install/sites.md, with this cluster's names and
 // IPs.
 func (l *testCluster) runGuideCommands() {
-	guide, err := os.ReadFile(filepath.Join(l.repoRoot, "docs", "install", "sites.md"))
-	l.must(err)
+	guide, err := os.ReadFile(filepath.Join(l.RepoRoot, "docs", "install", "sites.md"))
+	l.Must(err)
 	// The first and the fourth node share the public network, so they represent one cloud and provide both hubs.
 	name := func(i int) string { return l.Members[i].Name }
 	local := strings.NewReplacer(
@@ -143,13 +144,13 @@ func (l *testCluster) runGuideCommands() {
 		"laptop", name(4))
 	ran := 0
 	for _, line := range regexp.MustCompile(`(?m)^kubectl (label|annotate) .*$`).FindAllString(string(guide), -1) {
-		cmd := exec.CommandContext(l.t.Context(), l.Set.Bin("kubectl"), append(strings.Fields(local.Replace(line))[1:], "--overwrite", "--kubeconfig", l.Kubeconfig())...)
+		cmd := exec.CommandContext(l.T.Context(), l.Set.Bin("kubectl"), append(strings.Fields(local.Replace(line))[1:], "--overwrite", "--kubeconfig", l.Kubeconfig())...)
 		if out, err := cmd.CombinedOutput(); err != nil {
-			l.t.Fatalf("%s: %v\n%s", line, err, out)
+			l.T.Fatalf("%s: %v\n%s", line, err, out)
 		}
 		ran++
 	}
 	if ran < 6 {
-		l.t.Fatalf("found only %d commands in the guide", ran)
+		l.T.Fatalf("found only %d commands in the guide", ran)
 	}
 }

@@ -23,14 +23,14 @@ const proxyPort = 8443
 
 // runPerIPFamily runs a shell script on a node once per IP family, with $ip set to "ip -4" or "ip -6".
 func (l *testCluster) runPerIPFamily(m *testNode, script string) {
-	l.t.Helper()
-	l.runOnNode(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
+	l.T.Helper()
+	l.MustExec(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
 }
 
 // checkForeignRules adds wg-quick's routing rules, which Kith's rules must precede, and then a rule that Kith cannot
 // precede.
 func (l *testCluster) checkForeignRules(m *testNode) {
-	l.t.Helper()
+	l.T.Helper()
 	l.checkNoCleartext("with the routing rules of wg-quick", func() {
 		l.runPerIPFamily(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
 		l.awaitPeers("Kith's rules come first again", isFullyEncrypted)
@@ -39,11 +39,11 @@ func (l *testCluster) checkForeignRules(m *testNode) {
 		l.runPerIPFamily(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
 		l.awaitOutput("status", "RouteConflict", "ip rule 2")
 		if _, err := l.runKith("status"); exitCode(err) != 1 {
-			l.t.Errorf("kith status: got %v, want exit code 1", err)
+			l.T.Errorf("kith status: got %v, want exit code 1", err)
 		}
 		out, err := l.runKith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", l.members[0].Name, nodePort))
 		if exitCode(err) != 1 || !strings.Contains(out, "instead of kith0") {
-			l.t.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
+			l.T.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
 		}
 		l.runPerIPFamily(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
 		l.awaitPeers("the rules are gone", isFullyEncrypted)
@@ -59,15 +59,15 @@ func exitCode(err error) int {
 
 // checkUnreportedAddresses connects to a floating address of a node, which its Node does not list.
 func (l *testCluster) checkUnreportedAddresses(from, to *testNode) {
-	l.t.Helper()
+	l.T.Helper()
 	var all []connPath
 	for _, nodeIP := range to.Addresses {
 		octets := nodeIP.AsSlice()
 		octets[len(octets)-1] = 99
 		floating, _ := netip.AddrFromSlice(octets)
 		// A deprecated address is never chosen as a source.
-		l.runOnNode(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
-		defer l.runOnNode(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
+		l.MustExec(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
+		defer l.MustExec(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
 		for _, namespace := range []string{from.podNetns, nodeNetns(from.Name)} {
 			for _, port := range []uint16{hostPort, nodePort} {
 				at := netip.AddrPortFrom(floating, port)
@@ -80,24 +80,24 @@ func (l *testCluster) checkUnreportedAddresses(from, to *testNode) {
 
 // checkPrivilegedPort requires that a pod's source port below 1024 is still below 1024 after SNAT.
 func (l *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
-	l.t.Helper()
+	l.T.Helper()
 	for _, nodeIP := range to.Addresses {
 		port++ // the previous port is in TIME-WAIT
 		var conn net.Conn
-		l.must(nsenter.Path(from.podNetns, func() (err error) {
+		l.Must(nsenter.Path(from.podNetns, func() (err error) {
 			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: waitTimeout}
 			conn, err = dialer.Dial("tcp", netip.AddrPortFrom(nodeIP, nodePort).String())
 			return err
 		}))
-		l.must(conn.SetDeadline(time.Now().Add(waitTimeout)))
+		l.Must(conn.SetDeadline(time.Now().Add(waitTimeout)))
 		var echo, source string
 		_, err := io.WriteString(conn, "port\n")
 		if err == nil {
 			_, err = fmt.Fscan(bufio.NewReader(conn), &echo, &source)
 		}
-		l.must(errors.Join(err, conn.Close()))
+		l.Must(errors.Join(err, conn.Close()))
 		if got := netip.MustParseAddrPort(source).Port(); got >= 1024 {
-			l.t.Errorf("to %s: got source port %d for %d, want one below 1024", nodeIP, got, port)
+			l.T.Errorf("to %s: got source port %d for %d, want one below 1024", nodeIP, got, port)
 		}
 	}
 }
@@ -105,19 +105,19 @@ func (l *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
 // rebootBehindProxy reboots a node whose kubelet reaches the API server only through a proxy on another node, on a port
 // that is not exempt from encryption. The proxy starts late, which keeps the node in the state before its agent runs.
 func (l *testCluster) rebootBehindProxy(m, proxy *testNode) {
-	l.t.Helper()
+	l.T.Helper()
 	server := netip.AddrPortFrom(l.members[0].Addresses[0], 6443).String()
 	at := netip.AddrPortFrom(proxy.Addresses[0], proxyPort).String()
 	path, err := l.KubeletConfig(m.Name)
-	l.must(err)
+	l.Must(err)
 	config, err := os.ReadFile(path)
-	l.must(err)
+	l.Must(err)
 	if !bytes.Contains(config, []byte(server)) {
-		l.t.Fatalf("%s does not name the API server %s", path, server)
+		l.T.Fatalf("%s does not name the API server %s", path, server)
 	}
-	l.must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
-	l.must(l.Restart(m.Name))
-	l.must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
+	l.Must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
+	l.Must(l.Restart(m.Name))
+	l.Must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
 	l.enableStrictRPFilter(m.Name)
 
 	var early []connPath
@@ -141,11 +141,11 @@ func (l *testCluster) rebootBehindProxy(m, proxy *testNode) {
 // startTCPProxy listens on an address of a node, and forwards TCP connections to another address until the test ends.
 func (l *testCluster) startTCPProxy(m *testNode, from, to string) {
 	var listener net.Listener
-	l.must(nsenter.Path(nodeNetns(m.Name), func() (err error) {
+	l.Must(nsenter.Path(nodeNetns(m.Name), func() (err error) {
 		listener, err = net.Listen("tcp", from)
 		return err
 	}))
-	context.AfterFunc(l.t.Context(), func() { _ = listener.Close() })
+	context.AfterFunc(l.T.Context(), func() { _ = listener.Close() })
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
 			go func() {

@@ -19,15 +19,15 @@ const recoveryLimit = 15 * time.Second
 // to the other site must recover promptly, and no node may change its stored preshared keys.
 func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "outages", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
-	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
+	l.Must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	home, symmetric := l.members[1], l.members[2]
 	l.awaitRelay(home, symmetric)
 	keys := l.settledPresharedKeys()
 	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
-		l.must(l.Cut(home.Name))
+		l.Must(l.Cut(home.Name))
 		time.Sleep(length)
-		l.must(l.Heal(home.Name))
+		l.Must(l.Heal(home.Name))
 		recovery := l.measureRecovery()
 		t.Logf("after an outage of %s, all pairs carry traffic after %s", length, recovery.Round(100*time.Millisecond))
 		if recovery > recoveryLimit {
@@ -48,7 +48,7 @@ func (l *testCluster) settledPresharedKeys() (checksums string) {
 		time.Sleep(5 * time.Second)
 		checksums = ""
 		for _, m := range l.members {
-			checksums += m.Name + " " + l.runOnNode(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
+			checksums += m.Name + " " + l.MustExec(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
 		}
 		if checksums != before {
 			return fmt.Errorf("they changed to:\n%s", checksums)
@@ -65,7 +65,7 @@ func (l *testCluster) measureRecovery() time.Duration {
 	var pairs sync.WaitGroup
 	l.forEachPair(func(from, to *testNode) {
 		conn, err := connPath{clientNetns: from.podNetns, network: "udp", to: netip.AddrPortFrom(to.podIPs[0], podPort)}.dial()
-		l.must(err)
+		l.Must(err)
 		pairs.Go(func() {
 			defer conn.Close()
 			reply := make([]byte, 256)

@@ -74,8 +74,8 @@ func (l *testCluster) startServers() {
 		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePortBase+i, hostNodePortBase+i)
 		l.members = append(l.members, &testNode{Node: n, index: i})
 	}
-	l.await("the pods are created", func() error { return l.Apply(l.t.Context(), objects.String()) })
-	l.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
+	l.await("the pods are created", func() error { return l.Apply(l.T.Context(), objects.String()) })
+	l.MustKubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
 	for _, m := range l.members {
 		l.serveEchoOn(m)
 	}
@@ -100,7 +100,7 @@ func (l *testCluster) serveEchoOn(m *testNode) {
 }
 
 func (l *testCluster) queryIPs(object, path string) (out []netip.Addr) {
-	for _, text := range strings.Fields(l.kubectl("get", object, "-o", "jsonpath="+path)) {
+	for _, text := range strings.Fields(l.MustKubectl("get", object, "-o", "jsonpath="+path)) {
 		out = append(out, netip.MustParseAddr(text))
 	}
 	return out
@@ -118,13 +118,13 @@ func hasAddress(a netip.Addr) error {
 func (l *testCluster) startEchoServer(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
-	l.must(nsenter.Path(namespace, func() (err error) {
+	l.Must(nsenter.Path(namespace, func() (err error) {
 		if streams, err = net.Listen("tcp", fmt.Sprint(":", port)); err == nil {
 			datagrams, err = net.ListenPacket("udp", fmt.Sprint(":", port))
 		}
 		return err
 	}))
-	context.AfterFunc(l.t.Context(), func() { _ = errors.Join(streams.Close(), datagrams.Close()) })
+	context.AfterFunc(l.T.Context(), func() { _ = errors.Join(streams.Close(), datagrams.Close()) })
 	go func() {
 		for conn, err := streams.Accept(); err == nil; conn, err = streams.Accept() {
 			go func() {
@@ -244,7 +244,7 @@ func exchangeAll(all []connPath) (failed []connPath, err error) {
 
 // awaitPaths waits until each path has carried the marker.
 func (l *testCluster) awaitPaths(all []connPath) {
-	l.t.Helper()
+	l.T.Helper()
 	l.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
 		all, err = exchangeAll(all)
 		return err
@@ -254,10 +254,10 @@ func (l *testCluster) awaitPaths(all []connPath) {
 // checkNoCleartext sends the marker over all paths while do runs and once more after it, and fails if it is readable on
 // the underlay.
 func (l *testCluster) checkNoCleartext(during string, do func()) {
-	l.t.Helper()
+	l.T.Helper()
 	search, err := l.SearchUnderlay(cleartextMarker)
-	l.must(err)
-	ctx, stop := context.WithCancel(l.t.Context())
+	l.Must(err)
+	ctx, stop := context.WithCancel(l.T.Context())
 	all := l.allPaths()
 	var sending sync.WaitGroup
 	sending.Go(func() {
@@ -270,7 +270,7 @@ func (l *testCluster) checkNoCleartext(during string, do func()) {
 	sending.Wait()
 	l.awaitPaths(l.allPaths())
 	if found, err := search.Stop(); err != nil || len(found) > 0 {
-		l.t.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
+		l.T.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
 	}
 }
 
@@ -298,8 +298,8 @@ func (l *testCluster) openStreams() (all []*echoStream) {
 func (l *testCluster) openStream(r connPath) *echoStream {
 	r.network = "tcp"
 	conn, err := r.dial()
-	l.must(err)
-	context.AfterFunc(l.t.Context(), func() { _ = conn.Close() })
+	l.Must(err)
+	context.AfterFunc(l.T.Context(), func() { _ = conn.Close() })
 	s := &echoStream{name: r.name, lastReply: time.Now()}
 	go func() {
 		for replies := bufio.NewReader(conn); err == nil; time.Sleep(100 * time.Millisecond) {
@@ -320,7 +320,7 @@ func (l *testCluster) openStream(r connPath) *echoStream {
 // checkStreamsSurvive waits until every stream has made progress after an event, fails if one broke, and logs the
 // longest gap.
 func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
-	l.t.Helper()
+	l.T.Helper()
 	since, longest := time.Now().Add(time.Second), time.Duration(0)
 	l.await("the connections resume after "+event, func() error {
 		for _, s := range all {
@@ -329,7 +329,7 @@ func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
 			longest, s.longestGap = max(longest, s.longestGap), 0
 			s.mu.Unlock()
 			if err != nil {
-				l.t.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
+				l.T.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
 			}
 			if last.Before(since) {
 				return fmt.Errorf("the connection between the %s hangs", s.name)
@@ -337,7 +337,7 @@ func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
 		}
 		return nil
 	})
-	l.t.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
+	l.T.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
 }
 
 func streamsWithoutNode(all []*echoStream, node string) []*echoStream {

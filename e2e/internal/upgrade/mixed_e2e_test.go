@@ -12,14 +12,8 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
-
-// agentStatus is the part of `kith status --local -o json` that the test reads.
-type agentStatus struct {
-	Version     string
-	Keys        struct{ Generation, Settled uint32 }
-	Diagnostics []struct{ Severity, Code, Detail string }
-}
 
 // runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce
 // the policies on them, complete a key rotation that either of them starts, and report no error.
@@ -46,9 +40,9 @@ func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Relea
 func (s *upgradeScenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
-	must(t, err)
+	fixture.Must(t, err)
 	manifest, err := os.ReadFile(filepath.Join(root, "build", "kith.yaml"))
-	must(t, err)
+	fixture.Must(t, err)
 	const rolling = "type: RollingUpdate\n    rollingUpdate:\n"
 	if n := strings.Count(string(manifest), rolling); n != 1 {
 		t.Fatalf("got %d matches for the agents' update strategy in the manifest, want 1", n)
@@ -64,7 +58,7 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	t.Helper()
 	want := s.healthyStatus(t, initiator).Keys.Generation + 1
 	_, err := s.runCLI(t, initiator, "mesh", "rotate", "--local")
-	must(t, err)
+	fixture.Must(t, err)
 	for _, node := range s.Members {
 		eventually(t, func() error {
 			if got := s.healthyStatus(t, node).Keys; got.Settled < want {
@@ -76,15 +70,15 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 }
 
 // healthyStatus waits until a node's agent is ready and reports no error.
-func (s *upgradeScenario) healthyStatus(t *testing.T, node cluster.Node) (status agentStatus) {
+func (s *upgradeScenario) healthyStatus(t *testing.T, node cluster.Node) (status fixture.AgentStatus) {
 	t.Helper()
 	eventually(t, func() error {
 		out, err := s.runCLI(t, node, "status", "--local", "-o", "json")
 		if err != nil {
 			return err
 		}
-		status = agentStatus{}
-		must(t, json.Unmarshal([]byte(out), &status))
+		status = fixture.AgentStatus{}
+		fixture.Must(t, json.Unmarshal([]byte(out), &status))
 		for _, problem := range status.Diagnostics {
 			if problem.Severity == "error" {
 				return fmt.Errorf("%s reports %+v", node.Name, problem)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
@@ -32,18 +33,18 @@ func TestInstallsOnOldestKubernetes(t *testing.T) {
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 	kubectl.apply(t, networksPolicy)
 	checkPolicy := kubectl.preservationCheck(t, networksPolicy)
-	must(t, kubectl.expectRejection(t, "cidr", strings.Replace(networksPolicy, "/24", "/33", 1), "apply", "-f", "-"))
+	fixture.Must(t, kubectl.expectRejection(t, "cidr", strings.Replace(networksPolicy, "/24", "/33", 1), "apply", "-f", "-"))
 	t.Run("Admission", func(t *testing.T) { testAdmission(t, kubectl) })
 	t.Run("PolicyReader", func(t *testing.T) { testPolicyReader(t, kubectl) })
 	t.Run("NewerCRD", func(t *testing.T) { testNewerCRD(t, kubectl) })
 
 	// Earlier releases documented this command for uninstalling.
-	must(t, kubectl.expectRejection(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
+	fixture.Must(t, kubectl.expectRejection(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
 	checkPolicy()
 	// No namespace controller runs here.
 	_, err := kubectl.tryRun(t, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kith-system"}}`,
 		"replace", "--raw", "/api/v1/namespaces/kith-system/finalize", "-f", "-")
-	must(t, err)
+	fixture.Must(t, err)
 	eventually(t, func() error {
 		_, err := kubectl.tryRun(t, "", "delete", "crd", clusterPolicyCRD)
 		return err
@@ -71,8 +72,8 @@ func testAdmission(t *testing.T, kubectl clusterTool) {
 		return kubectl.expectRejection(t, "only create the Secret", "", agent, "-n", "kith-system", "create", "secret", "generic", "other", "--dry-run=server")
 	})
 	kubectl.run(t, agent, "-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--dry-run=server")
-	must(t, kubectl.expectRejection(t, "its own Kith agent", "", "annotate", "node", "n1", "kith.network/claim=x"))
-	must(t, kubectl.expectRejection(t, "the Node that it runs on", "", agent, "annotate", "node", "n1", "kith.network/claim=x"))
+	fixture.Must(t, kubectl.expectRejection(t, "its own Kith agent", "", "annotate", "node", "n1", "kith.network/claim=x"))
+	fixture.Must(t, kubectl.expectRejection(t, "the Node that it runs on", "", agent, "annotate", "node", "n1", "kith.network/claim=x"))
 	kubectl.run(t, "-n", "kith-system", "run", "agent", "--image=kith", `--overrides={"spec":{"nodeName":"n1","serviceAccountName":"kith"}}`)
 	token := kubectl.run(t, "-n", "kith-system", "create", "token", "kith", "--bound-object-kind=Pod", "--bound-object-name=agent")
 	kubectl.run(t, "--token="+strings.TrimSpace(token), "annotate", "node", "n1", "kith.network/claim=x")
@@ -85,7 +86,7 @@ func testPolicyReader(t *testing.T, kubectl clusterTool) {
 		return err
 	})
 	for _, request := range []string{"get secrets", "create pods --subresource=exec", "patch networkpolicies"} {
-		must(t, kubectl.expectRejection(t, "\nno\n", "", strings.Fields("--as=reader -n kith-system auth can-i "+request)...))
+		fixture.Must(t, kubectl.expectRejection(t, "\nno\n", "", strings.Fields("--as=reader -n kith-system auth can-i "+request)...))
 	}
 }
 
@@ -96,7 +97,7 @@ func testNewerCRD(t *testing.T, kubectl clusterTool) {
 	for _, version := range []string{"v0.9.1", "v0.10.0", "v1.0.0-rc.1"} {
 		kubectl.run(t, "annotate", "--overwrite", "crd", clusterPolicyCRD, key+"="+version)
 	}
-	must(t, kubectl.expectRejection(t, "clusterNetworkPolicies.install=false", "", "apply", "-f", "deploy/kith.yaml"))
+	fixture.Must(t, kubectl.expectRejection(t, "clusterNetworkPolicies.install=false", "", "apply", "-f", "deploy/kith.yaml"))
 	kubectl.run(t, "annotate", "crd", clusterPolicyCRD, key+"-")
 }
 
@@ -123,13 +124,13 @@ func startAPIServer(t *testing.T) clusterTool {
 	dir, token := t.TempDir(), rand.Text()
 	port := testport.Reserve(t).Port()
 	kubectl := clusterTool{condaProgram(t, oldestKubectl, "kubectl"), filepath.Join(dir, "kubeconfig")}
-	must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
+	fixture.Must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
 clusters: [{name: test, cluster: {server: "https://127.0.0.1:%d", certificate-authority: apiserver.crt}}]
 users: [{name: test, user: {token: %q}}]
 contexts: [{name: test, context: {cluster: test, user: test}}]
 current-context: test
 `, port, token), 0o600))
-	must(t, os.WriteFile(filepath.Join(dir, "tokens"), []byte(token+",admin,admin,system:masters\n"), 0o600))
+	fixture.Must(t, os.WriteFile(filepath.Join(dir, "tokens"), []byte(token+",admin,admin,system:masters\n"), 0o600))
 	startInBackground(t, dir, store, "--listen-client-urls=unix://client:0", "--advertise-client-urls=unix://client:0",
 		"--listen-peer-urls=unix://peer:0", "--unsafe-no-fsync")
 	startInBackground(t, dir, server, "--etcd-servers=unix://"+dir+"/client:0", "--cert-dir=.", fmt.Sprint("--secure-port=", port),
@@ -151,7 +152,7 @@ func startInBackground(t *testing.T, dir, program string, args ...string) {
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	must(t, cmd.Start())
+	fixture.Must(t, cmd.Start())
 	t.Cleanup(func() {
 		if err := cmd.Wait(); t.Failed() {
 			t.Logf("%s: %v\n%s", program, err, out.String()[max(0, out.Len()-2000):])

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
 // conda-forge package specs.
@@ -28,26 +29,15 @@ const (
 	waitTimeout = 3 * time.Minute
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
-	err := check()
-	for end := time.Now().Add(waitTimeout); err != nil && time.Now().Before(end); err = check() {
-		time.Sleep(250 * time.Millisecond)
-	}
-	must(t, err)
+	fixture.Poller{Timeout: waitTimeout, Interval: 250 * time.Millisecond}.Require(t, check)
 }
 
 func newBuilder(t *testing.T) *artifacts.Builder {
 	t.Helper()
 	builder, err := artifacts.New(os.Stderr)
-	must(t, err)
+	fixture.Must(t, err)
 	return builder
 }
 
@@ -61,12 +51,12 @@ func condaProgram(t *testing.T, spec, program string) string {
 		if _, err := exec.LookPath("micromamba"); err != nil {
 			t.Fatalf("this test installs %s from conda-forge: install micromamba and add it to PATH", spec)
 		}
-		must(t, os.RemoveAll(prefix))
+		fixture.Must(t, os.RemoveAll(prefix))
 		create := exec.CommandContext(t.Context(), "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec)
 		if out, err := create.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", create, err, out)
 		}
-		must(t, os.WriteFile(complete, nil, 0o644))
+		fixture.Must(t, os.WriteFile(complete, nil, 0o644))
 	}
 	return filepath.Join(prefix, "bin", program)
 }
@@ -77,7 +67,7 @@ type clusterTool struct{ path, kubeconfig string }
 func (c clusterTool) tryRun(t *testing.T, stdin string, args ...string) (string, error) {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
-	must(t, err)
+	fixture.Must(t, err)
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), c.path, args...)
 	cmd.Dir, cmd.Stdin, cmd.Stderr = root, strings.NewReader(stdin), &stderr
@@ -92,7 +82,7 @@ func (c clusterTool) tryRun(t *testing.T, stdin string, args ...string) (string,
 func (c clusterTool) run(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := c.tryRun(t, "", args...)
-	must(t, err)
+	fixture.Must(t, err)
 	return out
 }
 
@@ -122,7 +112,7 @@ func (c clusterTool) preservationCheck(t *testing.T, manifest string) func() {
 		t.Helper()
 		out, err := c.tryRun(t, manifest, "get", "-f", "-", "-o",
 			"custom-columns=NAME:.metadata.name,UID:.metadata.uid,GENERATION:.metadata.generation,DELETED:.metadata.deletionTimestamp")
-		must(t, err)
+		fixture.Must(t, err)
 		return out
 	}
 	before := state()
@@ -147,7 +137,7 @@ func (c clusterTool) checkUninstalled(t *testing.T) {
 func exportRelease(t *testing.T, r artifacts.Release) string {
 	t.Helper()
 	dir := t.TempDir()
-	must(t, newBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
+	fixture.Must(t, newBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
 	return dir
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -68,16 +69,16 @@ func newTrafficGenerator(t *testing.T, c *cluster.Cluster, kubectl clusterTool) 
 	tr := &trafficGenerator{kubectl: kubectl, sender: window.Start(t.Context(), 20*time.Millisecond)}
 	for _, node := range c.Members {
 		root, err := c.Root(node.Name)
-		must(t, err)
+		fixture.Must(t, err)
 		site := window.Site{Node: node.Name, Root: root, Family: unix.AF_INET}
-		must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.podsByIP.Store(e.Address.String(), e) }))
+		fixture.Must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.podsByIP.Store(e.Address.String(), e) }))
 	}
 	t.Cleanup(func() {
 		for _, f := range slices.Concat(tr.udp, tr.tcp, tr.denied) {
 			f.Stop()
 		}
 		for _, e := range tr.podsByIP.Range {
-			must(t, e.(*window.End).Close())
+			fixture.Must(t, e.(*window.End).Close())
 		}
 	})
 	return tr
@@ -102,11 +103,11 @@ func (tr *trafficGenerator) awaitPod(t *testing.T, name string) (end *window.End
 func (tr *trafficGenerator) startAllowedFlows(t *testing.T, from, to *window.End) {
 	t.Helper()
 	udp, err := tr.sender.Flow(from, to)
-	must(t, err)
+	fixture.Must(t, err)
 	tr.udp = append(tr.udp, udp)
 	waitDelivered(t, "UDP", udp)
 	tcp, err := tr.sender.Stream(from, to)
-	must(t, err)
+	fixture.Must(t, err)
 	tr.tcp = append(tr.tcp, tcp)
 }
 
@@ -114,7 +115,7 @@ func (tr *trafficGenerator) startAllowedFlows(t *testing.T, from, to *window.End
 func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.End) {
 	t.Helper()
 	f, err := tr.sender.Flow(from, to)
-	must(t, err)
+	fixture.Must(t, err)
 	tr.denied = append(tr.denied, f)
 }
 

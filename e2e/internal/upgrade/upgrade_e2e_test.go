@@ -14,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/fixture"
 	"github.com/kithnet/kith/e2e/window"
 )
 
@@ -30,7 +31,7 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 		t.Fatal("this test creates network namespaces and mounts: run it as root")
 	}
 	image, err := newBuilder(t).Kith(t.Context())
-	must(t, err)
+	fixture.Must(t, err)
 	releases := artifacts.Releases()
 	for i, release := range releases {
 		for _, by := range []struct{ name, helm string }{{"manifest", ""}, {"helm3", helm3Package}, {"helm4", helm4Package}} {
@@ -83,24 +84,19 @@ func newScenario(t *testing.T, release artifacts.Release, image string) *upgrade
 	// The demo's set has the fewest images to import.
 	t.Setenv(artifacts.DownloadsEnv, "off")
 	set, err := builder.Cluster(t.Context(), artifacts.Demo)
-	must(t, err)
+	fixture.Must(t, err)
 	old, err := builder.ReleaseImage(t.Context(), release)
-	must(t, err)
-	spec := cluster.Spec{Name: "upgrade", Nodes: 2, CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self()}
-	c, err := cluster.Up(t.Context(), filepath.Join(builder.Cache, "run"), spec, set, t.Output())
-	if c != nil {
-		t.Cleanup(func() {
-			if t.Failed() {
-				logCluster(t, c)
-			}
-			must(t, c.Down())
-		})
-	}
-	must(t, err)
+	fixture.Must(t, err)
+	c := fixture.StartCluster(t, builder, set, cluster.Spec{Name: "upgrade", Nodes: 2, Stack: cluster.IPv4}).Cluster
+	t.Cleanup(func() {
+		if t.Failed() {
+			logCluster(t, c)
+		}
+	})
 	s := &upgradeScenario{Cluster: c, kubectl: clusterTool{set.Bin("kubectl"), c.Kubeconfig()}}
 	s.kubectl.run(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
-	must(t, c.Load(t.Context(), old))
-	must(t, c.Load(t.Context(), image))
+	fixture.Must(t, c.Load(t.Context(), old))
+	fixture.Must(t, c.Load(t.Context(), image))
 	return s
 }
 
@@ -246,7 +242,7 @@ func (s *upgradeScenario) checkRestart(t *testing.T) {
 	onNodes := func(command string) {
 		for _, node := range s.Members {
 			_, err := s.ExecRun(node.Name, "sh", "-c", command)
-			must(t, err)
+			fixture.Must(t, err)
 		}
 	}
 	onNodes("chown 1000:1000 /opt/cni/bin /etc/cni/net.d && rm /opt/cni/bin/kith-bandwidth")

@@ -1,0 +1,111 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+// memberPollInterval is the interval between polls of the agents' status. Polls use the agents' Unix sockets, because
+// an exec per pod and poll would take the CPU time that the agents need to respond to gossip probes.
+const memberPollInterval = 100 * time.Millisecond
+
+// fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
+func fetchAgentStatus(node string) (r fixture.AgentStatus, err error) {
+	root, err := sharedCluster.Root(node)
+	if err != nil {
+		return r, err
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
+	}
+	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	answer, err := client.Get("http://agent/v1/status")
+	if err != nil {
+		return r, err
+	}
+	defer answer.Body.Close()
+	return r, json.NewDecoder(answer.Body).Decode(&r)
+}
+
+// allAgentStatuses returns the status of every node's agent.
+func allAgentStatuses(t *testing.T) (all []fixture.AgentStatus) {
+	t.Helper()
+	for _, n := range sharedCluster.Members {
+		r, err := fetchAgentStatus(n.Name)
+		if err != nil {
+			t.Fatalf("query the agent of %s: %v", n.Name, err)
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// awaitAgentStatuses polls until all agents respond and their statuses satisfy the predicate. An agent that is starting
+// does not respond.
+func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match func([]fixture.AgentStatus) bool) {
+	t.Helper()
+	for {
+		var all []fixture.AgentStatus
+		for _, n := range sharedCluster.Members {
+			if r, err := fetchAgentStatus(n.Name); err == nil {
+				all = append(all, r)
+			}
+		}
+		if len(all) == len(sharedCluster.Members) && match(all) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			t.Fatalf("timed out waiting until %s: %+v", what, all)
+		case <-time.After(memberPollInterval):
+		}
+	}
+}
+
+// allMembersAlive reports whether an agent considers every node of the cluster alive.
+func allMembersAlive(r fixture.AgentStatus) bool {
+	alive := 0
+	for _, m := range r.Members {
+		if m.State == "alive" {
+			alive++
+		}
+	}
+	return alive == len(sharedCluster.Members)
+}
+
+func allAliveAndReady(all []fixture.AgentStatus) bool {
+	return !slices.ContainsFunc(all, func(r fixture.AgentStatus) bool { return !allMembersAlive(r) || !r.Ready })
+}
+
+// countNodesWithProblem counts the nodes that have a problem containing text.
+func countNodesWithProblem(all []fixture.AgentStatus, text string) (n int) {
+	for _, r := range all {
+		if slices.ContainsFunc(r.Problems, func(p string) bool { return strings.Contains(p, text) }) {
+			n++
+		}
+	}
+	return n
+}
+
+// reconfigureAgents replaces the agents' configuration, restarts them, and waits until they are ready.
+func reconfigureAgents(ctx context.Context, t *testing.T, config string) {
+	t.Helper()
+	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": config}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	kubectl(ctx, t, "-n", "kith-system", "patch", "configmap", "kith", "--type=merge", "-p", string(patch))
+	kubectl(ctx, t, "-n", "kith-system", "delete", "pods", "-l", "app.kubernetes.io/name=kith", "--timeout=600s")
+	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
+}

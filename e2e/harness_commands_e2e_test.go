@@ -1,0 +1,95 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/internal/fixture"
+)
+
+// kubectl runs kubectl against the shared cluster, and returns its trimmed output. It fails the test on error.
+func kubectl(ctx context.Context, t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := sharedCluster.Kubectl(ctx, args...)
+	fixture.Must(t, err)
+	return strings.TrimSpace(out)
+}
+
+func applyYAML(ctx context.Context, t *testing.T, text string) {
+	t.Helper()
+	if err := sharedCluster.Apply(ctx, text); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func runOnNode(t *testing.T, node string, args ...string) string {
+	t.Helper()
+	out, err := sharedCluster.ExecRun(node, args...)
+	if err != nil {
+		t.Fatal(fmt.Errorf("%s: %w", node, err))
+	}
+	return out
+}
+
+func commandOutput(ctx context.Context, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
+	return string(out), err
+}
+
+// kithProgram returns the path of the CLI that was built for the image.
+func kithProgram(_ context.Context, t *testing.T) string {
+	t.Helper()
+	archive, err := sharedCluster.image()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(filepath.Dir(archive), "image", "kith")
+}
+
+// runCLI runs kith against the shared cluster and returns its exit code and combined output.
+func runCLI(t *testing.T, program, args string) (int, string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig())...)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return cmd.ProcessState.ExitCode(), string(out)
+}
+
+// undoOnCleanup registers f as a cleanup with a one-minute timeout, and reports its error.
+func undoOnCleanup(t *testing.T, f func(context.Context) error) {
+	t.Helper()
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		if err := f(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// agnhostPod returns the manifest of a pod that serves TCP port 8080 and UDP port 8081.
+func agnhostPod(namespace, app, node string) string {
+	return fmt.Sprintf(`
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: %[2]s, namespace: %[1]s, labels: {app: %[2]s}}
+spec:
+  nodeName: %[3]s
+  terminationGracePeriodSeconds: 1
+  tolerations: [{operator: Exists}]
+  containers:
+  - {name: c, image: "%[4]s", args: [netexec, --http-port=8080, --udp-port=8081]}
+`, namespace, app, node, artifacts.AgnhostImage)
+}
