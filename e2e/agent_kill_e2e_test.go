@@ -58,10 +58,10 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 		if len(changes[node]) > 0 {
 			t.Errorf("%s: got %d ruleset changes, want none; first: %q", node, len(changes[node]), changes[node][0])
 		}
-		if a.writes < 0 || a.writes > len(pathMTU[node]) {
-			t.Errorf("%s: the new agent wrote %d objects, want at most the path MTU changes %q", node, a.writes, pathMTU[node])
-		} else if a.writes > 0 {
-			t.Logf("%s: the new agent wrote %d objects for path MTUs: %q", node, a.writes, pathMTU[node])
+		if a.nftWrites < 0 || a.nftWrites > len(pathMTU[node]) {
+			t.Errorf("%s: the new agent wrote %d objects, want at most the path MTU changes %q", node, a.nftWrites, pathMTU[node])
+		} else if a.nftWrites > 0 {
+			t.Logf("%s: the new agent wrote %d objects for path MTUs: %q", node, a.nftWrites, pathMTU[node])
 		}
 	}
 	t.Run("Definitions", func(t *testing.T) { checkCRDVersionChanges(ctx, t) })
@@ -213,9 +213,9 @@ func checkIntrudersDenied(ctx context.Context, t *testing.T) {
 
 // agentState is the state of an agent that is compared before and after the kill.
 type agentState struct {
-	restarts string
-	ready    string
-	writes   int
+	restarts  string
+	ready     string
+	nftWrites int
 }
 
 func agentStates(ctx context.Context, t *testing.T) map[string]agentState {
@@ -231,9 +231,9 @@ func agentStates(ctx context.Context, t *testing.T) map[string]agentState {
 		if len(f) != 4 {
 			t.Fatalf("agent pod: %q", line)
 		}
-		a := agentState{restarts: f[2], ready: f[3], writes: -1}
+		a := agentState{restarts: f[2], ready: f[3], nftWrites: -1}
 		if r, err := fetchAgentStatus(f[0]); err == nil {
-			a.writes = r.Apply.Writes
+			a.nftWrites = r.Apply.Writes
 		}
 		all[f[0]] = a
 	}
@@ -247,7 +247,7 @@ func awaitAgentsRestarted(ctx context.Context, t *testing.T, before map[string]a
 	for {
 		waiting := 0
 		for node, a := range agentStates(ctx, t) {
-			if a.restarts == before[node].restarts || a.ready != "true" || a.writes < 0 {
+			if a.restarts == before[node].restarts || a.ready != "true" || a.nftWrites < 0 {
 				waiting++
 			}
 		}

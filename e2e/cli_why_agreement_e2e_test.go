@@ -46,7 +46,7 @@ func whyPolicies() []string {
 type whyFault struct {
 	name, inject, repair string
 	inPod                bool
-	slow                 bool // agents need seconds to confirm the fault, and the tunnel needs seconds to recover
+	slowToDetect         bool // agents need seconds to confirm the fault, and the tunnel needs seconds to recover
 }
 
 func whyFaults() []whyFault {
@@ -58,7 +58,7 @@ func whyFaults() []whyFault {
 	}
 	const eachNATTable = `for t in kube-proxy nat cni_hostport; do if nft list tables | grep -qx "table ip $t"; then nft "add table ip $t %s"; fi; done`
 	inPod, tunnel := firewall("firewall in the pod", "input priority 0", "tcp dport 8080 drop"), firewall("tunnel blocked", "input priority -5", "udp dport 51820-51821 drop")
-	inPod.inPod, tunnel.slow = true, true
+	inPod.inPod, tunnel.slowToDetect = true, true
 	return []whyFault{
 		firewall("one port blocked", "forward priority 10", "ip daddr POD tcp dport { 22, 8080 } drop"),
 		{name: "NAT rules lost", inject: fmt.Sprintf(eachNATTable, "{ flags dormant; }"), repair: fmt.Sprintf(eachNATTable, "")},
@@ -195,11 +195,11 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	}
 	w.runShellIn(where, fill(f.inject))
 	defer func() {
-		if w.runShellIn(where, fill(f.repair)); f.slow {
+		if w.runShellIn(where, fill(f.repair)); f.slowToDetect {
 			w.awaitTunnels(pod, "passes")
 		}
 	}()
-	if f.slow {
+	if f.slowToDetect {
 		w.awaitTunnels(pod, "stops")
 	}
 	defer w.applyPolicy(fill(spec))()

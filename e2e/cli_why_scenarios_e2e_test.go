@@ -218,7 +218,7 @@ func (s *whyFixture) checkRealConnection(one whyScenario) {
 
 // connectFrom connects from the pod, node or external host with the given IP. For UDP and ICMP, it waits for a reply.
 func (s *whyFixture) connectFrom(from, to, port string, limit time.Duration) error {
-	return s.inNetnsOf(from, func() error { return dial(to, port, limit) })
+	return s.inNetnsOf(from, func() error { return tryConnect(to, port, limit) })
 }
 
 // inNetnsOf runs a function in the network namespace of the pod or node with the given IP, or else in that of the
@@ -236,7 +236,7 @@ func (s *whyFixture) inNetnsOf(from string, do func() error) error {
 	return nsenter.Path(file, do)
 }
 
-func dial(to, port string, limit time.Duration) error {
+func tryConnect(to, port string, limit time.Duration) error {
 	if port == "icmp" {
 		seconds := fmt.Sprint(max(1, int(limit.Seconds())))
 		return exec.Command("ping", "-c", "1", "-W", seconds, to).Run()

@@ -27,9 +27,9 @@ import (
 var sharedCluster struct {
 	*cluster.Cluster
 	builder   *artifacts.Builder
-	image     func() (string, error) // builds the image and its programs on the first call
-	sysctls   map[string]string      // the host's sysctls before the cluster started
-	loadSlots [saturating]sync.Mutex // one per load class; see runBesideConformance
+	image     func() (string, error)       // builds the image and its programs on the first call
+	sysctls   map[string]string            // the host's sysctls before the cluster started
+	loadSlots [saturatesMachine]sync.Mutex // one per load class; see runBesideConformance
 }
 
 // testTimeout stops a test that hangs. It is not an assertion, so it allows for a machine that is busy with other
@@ -45,7 +45,7 @@ type loadClass int
 const (
 	mostlyIdle loadClass = iota
 	cpuBound
-	saturating // saturates a small machine, so only the conformance suite may run concurrently
+	saturatesMachine // saturates a small machine, so only the conformance suite may run concurrently
 )
 
 // runBesideConformance runs the test in parallel with the ClusterNetworkPolicy conformance suite, which is mostly idle.
@@ -55,7 +55,7 @@ func runBesideConformance(t *testing.T, l loadClass) {
 	t.Helper()
 	t.Parallel()
 	for slot := range sharedCluster.loadSlots {
-		if l == saturating || l == loadClass(slot) {
+		if l == saturatesMachine || l == loadClass(slot) {
 			sharedCluster.loadSlots[slot].Lock()
 			t.Cleanup(sharedCluster.loadSlots[slot].Unlock)
 		}

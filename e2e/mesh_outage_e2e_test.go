@@ -67,7 +67,7 @@ func (w *flowFixture) startPairFlows() []probeFlow {
 	var all []probeFlow
 	for _, from := range sharedCluster.Members {
 		for _, to := range sharedCluster.Members {
-			friend, foe, target, guarded := w.peers["friend"], w.peers["foe"], w.peers["target"], w.peers["guarded"]
+			friend, foe, target, guarded := w.podsByRole["friend"], w.podsByRole["foe"], w.podsByRole["target"], w.podsByRole["guarded"]
 			suffix := ", " + from.Name + " → " + to.Name
 			all = append(all, w.startFlow(friend[from.Name], target[to.Name], "friend → target"+suffix, true),
 				w.startFlow(foe[from.Name], target[to.Name], "foe → target"+suffix, false),
@@ -83,7 +83,7 @@ func (w *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
 	var all []probeFlow
 	for _, from := range nodes {
 		for _, to := range nodes {
-			f, err := w.lab.Stream(w.peers["friend"][from.Name], w.peers["target"][to.Name])
+			f, err := w.sender.Stream(w.podsByRole["friend"][from.Name], w.podsByRole["target"][to.Name])
 			fixture.MustDo(w, "connect", err)
 			all = append(all, probeFlow{f, "connection friend → target, " + from.Name + " → " + to.Name, true})
 		}
@@ -332,7 +332,7 @@ func (w *flowFixture) awaitRecovery(ctx context.Context, start time.Time, restar
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	for role, peers := range w.peers {
+	for role, peers := range w.podsByRole {
 		old := peers[restarted]
 		name, namespace := w.podNames[old], windowNamespace
 		if role == "flip" {

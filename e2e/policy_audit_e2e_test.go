@@ -60,7 +60,7 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 		t.Fatal(err)
 	}
 	base := auditRunner{T: t, api: client.Discovery().RESTClient(), kithPath: kithProgram(ctx, t), denials: &auditDenials{byCase: map[string]map[string]bool{}}}
-	base.denials.follow(ctx, t, base.kithPath)
+	base.denials.followFlowRecords(ctx, t, base.kithPath)
 	known := watchPods(ctx, t)
 	netpol, cnp := base, base
 	netpol.ports = []reach.Port{{Number: 80, Protocol: "TCP"}, {Number: 81, Protocol: "TCP"}}
@@ -213,8 +213,8 @@ type auditDenials struct {
 	byCase map[string]map[string]bool
 }
 
-// follow starts reading flow records in the background until ctx is canceled.
-func (w *auditDenials) follow(ctx context.Context, t *testing.T, program string) {
+// followFlowRecords starts reading flow records in the background until ctx is canceled.
+func (w *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, "flows", "--audit", "--follow", "-o", "json", basics.RequestTimeout)
 	cmd.Env, cmd.Stderr = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig()), os.Stderr

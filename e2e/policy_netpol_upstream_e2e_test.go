@@ -43,7 +43,7 @@ func TestNetworkPolicyUpstream(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	runBesideConformance(t, saturating)
+	runBesideConformance(t, saturatesMachine)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	report := filepath.Join(t.TempDir(), "report.json")

@@ -68,16 +68,16 @@ func TestNoOpenWindowForDeniedTraffic(t *testing.T) {
 	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIServerStopped(ctx) })
 	t.Run("Upgrade", func(t *testing.T) { w.withT(t).checkRollingRestart(ctx) })
 	t.Run("NamespaceEnds", func(t *testing.T) { w.withT(t).checkNamespaceDeletion(ctx) })
-	t.Logf("interval between the datagrams of a flow: %s", w.lab.Pace())
+	t.Logf("interval between the datagrams of a flow: %s", w.sender.Pace())
 }
 
 // flowFixture holds long-lived pods of each role on each node, and runs probe flows between them.
 type flowFixture struct {
 	*testing.T
 	client     kubernetes.Interface
-	lab        *window.Lab
+	sender     *window.Lab
 	netnsIndex *podNetnsIndex
-	peers      map[string]map[string]*window.End // long-lived pods by role and node
+	podsByRole map[string]map[string]*window.End // long-lived pods by role and node
 	podNames   map[*window.End]string
 	usedIPs    map[netip.Addr]bool
 }
@@ -122,7 +122,7 @@ func (w *flowFixture) withT(t *testing.T) *flowFixture {
 // newFlowFixture creates the long-lived pods. period is the interval between the datagrams of a flow.
 func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *flowFixture {
 	t.Helper()
-	w := &flowFixture{T: t, lab: window.Start(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.End]string{}}
+	w := &flowFixture{T: t, sender: window.Start(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.End]string{}}
 	config, err := clientcmd.BuildConfigFromFlags("", sharedCluster.Kubeconfig())
 	fixture.MustDo(w, "read kubeconfig", err)
 	config.QPS, config.Burst = 500, 500
@@ -142,7 +142,7 @@ func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *fl
 	})
 	fixture.MustDo(w, "make namespaces and policies", sharedCluster.Apply(ctx, windowManifests))
 	waitServiceAccounts(ctx, t, windowNamespace, "window-flip")
-	w.peers = w.createLongLivedPods(ctx)
+	w.podsByRole = w.createLongLivedPods(ctx)
 	return w
 }
 
@@ -269,7 +269,7 @@ type probeFlow struct {
 
 func (w *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
 	w.Helper()
-	f, err := w.lab.Flow(from, to)
+	f, err := w.sender.Flow(from, to)
 	fixture.MustDo(w, "start flow", err)
 	return probeFlow{f, kind, allowed}
 }
@@ -281,7 +281,7 @@ func (w *flowFixture) startTargetFlows(target *window.End, node string) []probeF
 	if target.Node == node {
 		where = "local"
 	}
-	peer := func(role string) *window.End { return w.peers[role][node] }
+	peer := func(role string) *window.End { return w.podsByRole[role][node] }
 	return []probeFlow{
 		w.startFlow(peer("friend"), target, "friend → target, "+where, true),
 		w.startFlow(target, peer("friend"), "target → friend, "+where, true),
@@ -457,7 +457,7 @@ func (w *flowFixture) startAllTargetFlows() []probeFlow {
 	w.Helper()
 	var probes []probeFlow
 	for i, n := range sharedCluster.Members {
-		target := w.peers["target"][n.Name]
+		target := w.podsByRole["target"][n.Name]
 		probes = append(probes, w.startTargetFlows(target, n.Name)...)
 		probes = append(probes, w.startTargetFlows(target, sharedCluster.Members[(i+1)%len(sharedCluster.Members)].Name)...)
 	}
@@ -588,16 +588,16 @@ func (w *flowFixture) checkLabelChanges(ctx context.Context) {
 func (w *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
 	w.Helper()
 	here, there := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
-	sender, receiver := w.peers["friend"], "guarded"
+	sender, receiver := w.podsByRole["friend"], "guarded"
 	if i%4 >= 2 {
-		sender, receiver = w.peers["flip"], "zoned"
+		sender, receiver = w.podsByRole["flip"], "zoned"
 	}
 	return []probeFlow{
-			w.startFlow(sender[here], w.peers[receiver][here], receiver, false),
-			w.startFlow(sender[here], w.peers[receiver][there], receiver, false),
+			w.startFlow(sender[here], w.podsByRole[receiver][here], receiver, false),
+			w.startFlow(sender[here], w.podsByRole[receiver][there], receiver, false),
 		}, []probeFlow{
-			w.startFlow(sender[here], w.peers["server"][here], "server", false),
-			w.startFlow(sender[here], w.peers["server"][there], "server", false),
+			w.startFlow(sender[here], w.podsByRole["server"][here], "server", false),
+			w.startFlow(sender[here], w.podsByRole["server"][there], "server", false),
 		}
 }
 
@@ -612,7 +612,7 @@ func (w *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
 		return
 	}
 	role := map[bool]string{true: "friend", false: "stranger"}[allow]
-	w.setRole(ctx, w.podNames[w.peers["friend"][sharedCluster.Members[i/2%len(sharedCluster.Members)].Name]], role)
+	w.setRole(ctx, w.podNames[w.podsByRole["friend"][sharedCluster.Members[i/2%len(sharedCluster.Members)].Name]], role)
 }
 
 // setRole changes the role label of a long-lived pod.
@@ -673,8 +673,8 @@ func (w *flowFixture) checkNamespaceDeletion(ctx context.Context) {
 	for _, n := range sharedCluster.Members {
 		p := w.createPod(ctx, "window-end", "ending", n.Name)
 		e := w.awaitPodNetns(ctx, p)
-		foe := w.startFlow(w.peers["foe"][sharedCluster.Members[0].Name], e, "foe → ending", false)
-		out := w.startFlow(e, w.peers["foe"][sharedCluster.Members[0].Name], "ending → foe", false)
+		foe := w.startFlow(w.podsByRole["foe"][sharedCluster.Members[0].Name], e, "foe → ending", false)
+		out := w.startFlow(e, w.podsByRole["foe"][sharedCluster.Members[0].Name], "ending → foe", false)
 		defer func() { w.checkNoneDelivered([]probeFlow{foe, out}); stopFlows([]probeFlow{foe, out}) }()
 	}
 	time.Sleep(time.Second)

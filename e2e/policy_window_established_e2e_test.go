@@ -26,7 +26,7 @@ func (w *flowFixture) checkEstablishedConnections(ctx context.Context) {
 		w.awaitFastPath(nodes[0].Name, len(conns)/2)
 		for _, role := range []string{"stranger", "friend"} {
 			for _, n := range nodes {
-				w.setRole(ctx, w.podNames[w.peers["friend"][n.Name]], role)
+				w.setRole(ctx, w.podNames[w.podsByRole["friend"][n.Name]], role)
 			}
 			answered := time.Now()
 			for _, c := range conns {
