@@ -20,12 +20,12 @@ type action struct {
 	class actionClass
 	// runsOnKinds restricts the action to these kinds of nodes. Zero means all.
 	runsOnKinds nodeKind
-	// uses lists the resources that no other action of the round may use on the same node.
-	uses nodeResource
-	// disrupts selects the allowed flows that may fail until the repair. Nil means none.
-	disrupts func(*node, *flow) bool
-	// stalls is set if the node's agent cannot react to other faults and repairs while this action is in effect.
-	stalls stallCause
+	// usesResources lists the resources that no other action of the round may use on the same node.
+	usesResources nodeResource
+	// disruptsFlow selects the allowed flows that may fail until the repair. Nil means none.
+	disruptsFlow func(*node, *flow) bool
+	// stallsAgent is set if the node's agent cannot react to other faults and repairs while this action is in effect.
+	stallsAgent stallCause
 	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to
 	// undo.
 	inject func(*runningFault) (repair func() error, err error)
@@ -65,62 +65,62 @@ func allActions() []*action {
 	return []*action{
 		{name: "network-policy", inject: addNetworkPolicy},
 		{name: "cluster-policy", inject: addClusterPolicy},
-		{name: "pod-label", uses: resourcePods, inject: labelPod},
+		{name: "pod-label", usesResources: resourcePods, inject: labelPod},
 		{name: "namespace-label", inject: labelNamespace},
-		{name: "replace-trusted-pod", uses: resourcePods, disrupts: podTraffic, inject: replacePod(trusted)},
-		{name: "replace-untrusted-pod", uses: resourcePods, disrupts: podTraffic, inject: replacePod(untrusted)},
+		{name: "replace-trusted-pod", usesResources: resourcePods, disruptsFlow: podTraffic, inject: replacePod(roleTrusted)},
+		{name: "replace-untrusted-pod", usesResources: resourcePods, disruptsFlow: podTraffic, inject: replacePod(roleUntrusted)},
 		{name: "rotate-mesh-keys", runsOnKinds: controlPlane, inject: rotateMeshKeys},
 		{name: "rotate-gossip-key", runsOnKinds: controlPlane, inject: rotateGossipKey},
 
-		{name: "kill-agent", class: instantFault, uses: resourceAgent, stalls: agentDown, inject: killAction(agentProgram)},
-		{name: "kill-wireguard", class: instantFault, uses: resourceAgent, disrupts: meshTraffic, inject: killAction(wireGuardProgram)},
-		{name: "reboot", class: instantFault, uses: ^nodeResource(0), disrupts: allTraffic, stalls: apiLost, inject: reboot},
-		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, uses: resourceLink, disrupts: meshTraffic, stalls: apiLost, inject: flushNAT},
+		{name: "kill-agent", class: instantFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: killAction(agentProgram)},
+		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: meshTraffic, inject: killAction(wireGuardProgram)},
+		{name: "reboot", class: instantFault, usesResources: ^nodeResource(0), disruptsFlow: allTraffic, stallsAgent: apiLost, inject: reboot},
+		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, usesResources: resourceLink, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: flushNAT},
 
-		{name: "freeze-agent", class: lastingFault, uses: resourceAgent, stalls: agentDown, inject: freezeAgent},
-		{name: "line-outage", class: lastingFault, uses: resourceLink, disrupts: meshTraffic, stalls: apiLost, inject: disconnectUplink},
-		{name: "link-down", class: lastingFault, uses: resourceLink | resourceRoutes, disrupts: meshTraffic, stalls: apiLost, inject: shellAction(
+		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
+		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: disconnectUplink},
+		{name: "link-down", class: lastingFault, usesResources: resourceLink | resourceRoutes, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: shellAction(
 			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},
-		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, uses: resourceAPIServer, stalls: apiLost, inject: blockAPIServer},
-		{name: "route-via-pod", class: lastingFault, uses: resourceAgent | resourcePods | resourceRoutes, inject: routeViaPod},
-		{name: "route-over-pod", class: lastingFault, uses: resourceRoutes, disrupts: meshTraffic, inject: shellAction(
+		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, usesResources: resourceAPIServer, stallsAgent: apiLost, inject: blockAPIServer},
+		{name: "route-via-pod", class: lastingFault, usesResources: resourceAgent | resourcePods | resourceRoutes, inject: routeViaPod},
+		{name: "route-over-pod", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
 			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
 		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever
 		// enters it.
-		{name: "wg-quick-rules", class: lastingFault, uses: resourceRoutes, disrupts: meshTraffic, inject: shellAction(
+		{name: "wg-quick-rules", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
 			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
 			"ip route get 198.51.100.1 | grep 'table 51820'",
 			"ip rule del table main suppress_prefixlength 0; ip rule del table 51820; ip route flush table 51820")},
-		{name: "firewall-forward", class: lastingFault, uses: resourceFirewall, disrupts: forwardedTraffic, inject: nftChainAction(
+		{name: "firewall-forward", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: forwardedTraffic, inject: nftChainAction(
 			"type filter hook forward priority 0; policy drop;")},
-		{name: "firewall-wireguard", class: lastingFault, uses: resourceFirewall, disrupts: meshTraffic, inject: nftChainAction(
+		{name: "firewall-wireguard", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: meshTraffic, inject: nftChainAction(
 			"type filter hook input priority 0; udp dport 51820-51821 drop;")},
 		// Docker sets this policy, and the agent adds its own exceptions.
-		{name: "iptables-forward", class: lastingFault, uses: resourceFirewall | resourceAgent, inject: shellAction(
+		{name: "iptables-forward", class: lastingFault, usesResources: resourceFirewall | resourceAgent, inject: shellAction(
 			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
-		{name: "pod-mac", class: lastingFault, uses: resourcePods, disrupts: podTraffic, inject: changeMAC},
+		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: podTraffic, inject: changeMAC},
 		{name: "full-disk", class: lastingFault, inject: fillDisk},
 	}
 }
 
 func podTraffic(n *node, f *flow) bool {
-	return f.from.node == n && f.from.role != host || f.to.node == n && f.to.role != host
+	return f.from.node == n && f.from.role != roleHost || f.to.node == n && f.to.role != roleHost
 }
 
 // meshTraffic selects flows between the node and others, and flows that the node may relay.
 func meshTraffic(n *node, f *flow) bool {
-	return f.from.node != f.to.node && (f.touches(n) || f.mayBeRelayedBy(n))
+	return f.from.node != f.to.node && (f.hasEndpointOn(n) || f.mayBeRelayedBy(n))
 }
 
 func forwardedTraffic(n *node, f *flow) bool { return podTraffic(n, f) || f.mayBeRelayedBy(n) }
 
-func allTraffic(n *node, f *flow) bool { return f.touches(n) || f.mayBeRelayedBy(n) }
+func allTraffic(n *node, f *flow) bool { return f.hasEndpointOn(n) || f.mayBeRelayedBy(n) }
 
 // shellAction builds an action from three scripts that run on the node. They can use $GATEWAY, and $POD and
 // $REMOTE_POD, which are the IPs of the trusted pods on this node and the next.
 func shellAction(inject, confirm, repair string) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
-		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trusted), f.traffic.address(f.target.next.trusted))
+		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trustedPod), f.traffic.address(f.target.next.trustedPod))
 		run := func(script string) error { return f.runOnNode(f.target, variables+script) }
 		return func() error { return run(repair) }, run(inject + "\n" + confirm)
 	}
@@ -147,7 +147,7 @@ func inOrder(steps ...func() error) error {
 
 // awaitInterruption confirms that the node's trusted pod no longer reaches the next node's.
 func (f *runningFault) awaitInterruption() error {
-	probe := f.traffic.findUDPFlow(f.target.trusted, f.target.next.trusted, trustedPort)
+	probe := f.traffic.findUDPFlow(f.target.trustedPod, f.target.next.trustedPod, trustedPort)
 	return f.await("the traffic stops", func() error {
 		if time.Since(f.traffic.state(probe).lastReply) < 3*probeInterval {
 			return fmt.Errorf("%s still gets replies", probe)
@@ -158,7 +158,7 @@ func (f *runningFault) awaitInterruption() error {
 
 // openPort allows a denied port from the node's untrusted pod to the next node's trusted pod, and then denies it again.
 func (f *runningFault) openPort(port uint16, allow, deny func() error) (func() error, error) {
-	probe := f.traffic.findUDPFlow(f.target.untrusted, f.target.next.trusted, port)
+	probe := f.traffic.findUDPFlow(f.target.untrustedPod, f.target.next.trustedPod, port)
 	f.traffic.suspendDenial(probe)
 	before := f.traffic.state(probe).arrived
 	f.afterRepair(func() error { return f.awaitDenial(probe) })
@@ -203,7 +203,7 @@ func addClusterPolicy(f *runningFault) (func() error, error) {
 // labelPod opens a port by labeling the untrusted pod. This also changes the identity of a pod that the Admin tier
 // denies.
 func labelPod(f *runningFault) (func() error, error) {
-	pod := f.target.untrusted.pod.name
+	pod := f.target.untrustedPod.pod.name
 	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
 }
 
@@ -213,7 +213,7 @@ func labelNamespace(f *runningFault) (func() error, error) {
 }
 
 // replacePod builds an action that moves the traffic to a new pod as soon as it has a network, and deletes the old pod.
-func replacePod(r role) func(*runningFault) (func() error, error) {
+func replacePod(r endpointRole) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		e := f.target.endpoint(r)
 		old := e.pod
@@ -297,7 +297,7 @@ func reboot(f *runningFault) (func() error, error) {
 	f.afterRepair(func() error {
 		err := f.await("the agent is ready", func() error { return f.requireAgentReady(n) })
 		f.updateRecord(func(r *faultRecord) { r.agentReadyAt = time.Now() })
-		return errors.Join(err, f.attachPod(n.trusted), f.attachPod(n.untrusted))
+		return errors.Join(err, f.attachPod(n.trustedPod), f.attachPod(n.untrustedPod))
 	})
 	// An API server that is still starting would not survive an outage in the next round.
 	f.afterRepair(f.kubectl("get", "--raw", "/readyz"))
@@ -341,12 +341,12 @@ func routeViaPod(f *runningFault) (func() error, error) {
 // changeMAC changes the MAC address inside the pod, as the tuning plugin does.
 func changeMAC(f *runningFault) (func() error, error) {
 	const foreign = "02:00:00:00:00:42"
-	before, err := f.runInPod(f.target.trusted, "ip -brief link show eth0")
+	before, err := f.runInPod(f.target.trustedPod, "ip -brief link show eth0")
 	if err != nil {
 		return nil, err
 	}
 	set := func(mac string) error {
-		_, err := f.runInPod(f.target.trusted, fmt.Sprintf("ip link set eth0 address %s; ip link show eth0 | grep %[1]s", mac))
+		_, err := f.runInPod(f.target.trustedPod, fmt.Sprintf("ip link set eth0 address %s; ip link show eth0 | grep %[1]s", mac))
 		return err
 	}
 	return func() error { return set(strings.Fields(before)[2]) }, set(foreign)
@@ -362,7 +362,7 @@ func fillDisk(f *runningFault) (func() error, error) {
 	stopFilling := f.repeatInBackground(fill)
 	repair := func() error { return errors.Join(stopFilling(), f.cluster.FreeStateDisk(f.target.name)) }
 	f.afterRepair(func() error {
-		p, err := f.createPod(f.target, idle)
+		p, err := f.createPod(f.target, roleIdle)
 		if err == nil {
 			_, err = f.awaitSandbox(f.target, p)
 		}
@@ -371,7 +371,7 @@ func fillDisk(f *runningFault) (func() error, error) {
 	// The agent appends to a file, so pods still start until its last block is full. Only a long fault waits for that.
 	const maxPods = 12
 	for range maxPods {
-		p, err := f.createPod(f.target, idle)
+		p, err := f.createPod(f.target, roleIdle)
 		if err == nil {
 			err = f.await("the runtime tries to start the pod", func() error { return f.sandboxes.requireAttempt(p.name) })
 		}

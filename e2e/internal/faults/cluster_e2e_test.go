@@ -45,23 +45,23 @@ const (
 )
 
 type node struct {
-	index                    int
-	name                     string
-	kind                     nodeKind
-	ip                       netip.Addr
-	gateway                  string
-	next                     *node // the next node in a ring of all nodes
-	host, trusted, untrusted *endpoint
+	index                                 int
+	name                                  string
+	kind                                  nodeKind
+	ip                                    netip.Addr
+	gateway                               string
+	next                                  *node // the next node in a ring of all nodes
+	hostNetwork, trustedPod, untrustedPod *endpoint
 }
 
 func newNode(index int, name string, kind nodeKind) *node {
 	n := &node{index: index, name: name, kind: kind}
-	n.host, n.trusted, n.untrusted = &endpoint{node: n, role: host}, &endpoint{node: n, role: trusted}, &endpoint{node: n, role: untrusted}
+	n.hostNetwork, n.trustedPod, n.untrustedPod = &endpoint{node: n, role: roleHost}, &endpoint{node: n, role: roleTrusted}, &endpoint{node: n, role: roleUntrusted}
 	return n
 }
 
-func (n *node) endpoint(r role) *endpoint {
-	return map[role]*endpoint{host: n.host, trusted: n.trusted, untrusted: n.untrusted}[r]
+func (n *node) endpoint(r endpointRole) *endpoint {
+	return map[endpointRole]*endpoint{roleHost: n.hostNetwork, roleTrusted: n.trustedPod, roleUntrusted: n.untrustedPod}[r]
 }
 
 func (n *node) netnsPath() string { return "/run/netns/" + n.name }
@@ -88,8 +88,8 @@ type testCluster struct {
 	gossipKey string
 
 	podCount atomic.Int32
-	// reboots is held for writing while Cluster.Restart replaces a node's process.
-	reboots sync.RWMutex
+	// rebootMu is held for writing while Cluster.Restart replaces a node's process.
+	rebootMu sync.RWMutex
 }
 
 func buildAll(t *testing.T) buildOutputs {
@@ -140,18 +140,18 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 
 func (l *testCluster) startEndpoints() (err error) {
 	for _, n := range l.nodes {
-		for _, e := range []*endpoint{n.trusted, n.untrusted} {
+		for _, e := range []*endpoint{n.trustedPod, n.untrustedPod} {
 			if e.pod, err = l.createPod(n, e.role); err != nil {
 				return err
 			}
 		}
 	}
 	for _, n := range l.nodes {
-		if err := errors.Join(l.prepareHost(n), l.attachPod(n.trusted), l.attachPod(n.untrusted)); err != nil {
+		if err := errors.Join(l.prepareHost(n), l.attachPod(n.trustedPod), l.attachPod(n.untrustedPod)); err != nil {
 			return err
 		}
 		// This also proves that the runtime's log has the expected format.
-		if err := l.await("containerd logs the start", func() error { return l.sandboxes.requireAttempt(n.trusted.pod.name) }); err != nil {
+		if err := l.await("containerd logs the start", func() error { return l.sandboxes.requireAttempt(n.trustedPod.pod.name) }); err != nil {
 			return err
 		}
 	}
@@ -257,7 +257,7 @@ func (l *testCluster) apply(objects string) func() error {
 	}
 }
 
-func (l *testCluster) createPod(n *node, r role) (pod, error) {
+func (l *testCluster) createPod(n *node, r endpointRole) (pod, error) {
 	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, l.podCount.Add(1))}
 	err := inOrder(l.apply(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
 		return l.untilAccepted(func(ctx context.Context) (err error) {
@@ -318,13 +318,13 @@ func (l *testCluster) attachPod(e *endpoint) error {
 
 // prepareHost sets up a node after it has booted. Every second node uses strict reverse path filtering.
 func (l *testCluster) prepareHost(n *node) error {
-	return errors.Join(l.traffic.attach(n.host, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
+	return errors.Join(l.traffic.attach(n.hostNetwork, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
 	}))
 }
 
 func (l *testCluster) detachAll(n *node) {
-	for _, e := range []*endpoint{n.host, n.trusted, n.untrusted} {
+	for _, e := range []*endpoint{n.hostNetwork, n.trustedPod, n.untrustedPod} {
 		l.traffic.detach(e)
 	}
 }
@@ -335,9 +335,9 @@ func (l *testCluster) powerCycle(n *node) error {
 		return err
 	}
 	l.detachAll(n)
-	l.reboots.Lock()
+	l.rebootMu.Lock()
 	err = l.cluster.Restart(n.name)
-	l.reboots.Unlock()
+	l.rebootMu.Unlock()
 	if err != nil {
 		return err
 	}
@@ -349,8 +349,8 @@ func (l *testCluster) powerCycle(n *node) error {
 
 // betweenReboots runs a function while no node is rebooting. Use it for anything that looks up a node's process.
 func (l *testCluster) betweenReboots(do func() error) error {
-	l.reboots.RLock()
-	defer l.reboots.RUnlock()
+	l.rebootMu.RLock()
+	defer l.rebootMu.RUnlock()
 	return do()
 }
 

@@ -12,7 +12,7 @@ func TestInvariantsDetectViolations(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(1000+second), 0) }
 	span := func(from, to int) interval { return interval{at(from), at(to)} }
 	first, second, third := newNode(0, "n1", controlPlane), newNode(1, "n2", publicNode), newNode(2, "n3", publicNode)
-	podFlow, hostFlow := &flow{from: second.trusted, to: third.trusted}, &flow{from: second.host, to: third.host}
+	podFlow, hostFlow := &flow{from: second.trustedPod, to: third.trustedPod}, &flow{from: second.hostNetwork, to: third.hostNetwork}
 	faults := func(name string, n *node, from, to int) []faultRecord {
 		table := allActions()
 		a := table[slices.IndexFunc(table, func(a *action) bool { return a.name == name })]

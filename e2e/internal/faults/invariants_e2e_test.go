@@ -58,7 +58,7 @@ func (i interval) String() string { return formatLogTime(i.from) + " to " + form
 // formatLogTime formats a time like the nodes' logs.
 func formatLogTime(t time.Time) string { return t.UTC().Format("15:04:05.0") }
 
-func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+func latestTime(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
 
 type faultRecord struct {
 	*action
@@ -101,7 +101,7 @@ func readableMarkers(h *roundHistory) []string {
 // reply to it.
 func (h *roundHistory) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
-		fromNode := p.flow.from == f.target.host || p.reply && p.flow.to == f.target.host
+		fromNode := p.flow.from == f.target.hostNetwork || p.reply && p.flow.to == f.target.hostNetwork
 		return f.rebooted && fromNode && p.sent.After(f.from) && (f.agentReadyAt.IsZero() || p.sent.Before(f.agentReadyAt))
 	})
 }
@@ -117,7 +117,7 @@ func summarizePackets(packets []probe, verb string) (lines []string) {
 		groups[name] = append(groups[name], p.sent)
 	}
 	for name, times := range groups {
-		lines = append(lines, fmt.Sprintf("%s %s: %d packets, sent from %s", name, verb, len(times), interval{slices.MinFunc(times, time.Time.Compare), latest(times...)}))
+		lines = append(lines, fmt.Sprintf("%s %s: %d packets, sent from %s", name, verb, len(times), interval{slices.MinFunc(times, time.Time.Compare), latestTime(times...)}))
 	}
 	slices.Sort(lines)
 	return lines
@@ -134,21 +134,21 @@ func lateRecoveries(h *roundHistory) (violations []string) {
 
 // recoveryTime returns how long an outage continued after the repair of the faults that explain it.
 func (h *roundHistory) recoveryTime(o outage) time.Duration {
-	disrupts := func(f faultRecord) bool { return f.disrupts != nil && f.disrupts(f.target, o.flow) }
+	disrupts := func(f faultRecord) bool { return f.disruptsFlow != nil && f.disruptsFlow(f.target, o.flow) }
 	disrupted, repaired := slices.ContainsFunc(h.faults, disrupts), o.from
 	for _, f := range h.faults {
 		// A stalled agent must not break a flow, but it cannot restore one that another fault broke.
 		involved := allTraffic(f.target, o.flow) || f.cutsOffAPIServer()
-		explains := disrupts(f) || disrupted && f.stalls != 0 && involved
+		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved
 		if explains && f.from.Before(o.to) && f.from.Sub(repaired) <= recoveryLimit {
-			repaired = latest(repaired, f.to)
+			repaired = latestTime(repaired, f.to)
 		}
 	}
 	return o.to.Sub(repaired)
 }
 
 func (f faultRecord) cutsOffAPIServer() bool {
-	return f.stalls == apiLost && f.target.kind == controlPlane
+	return f.stallsAgent == apiLost && f.target.kind == controlPlane
 }
 
 // failures returns the intervals during which allowed traffic was sent and failed, or a pod failed to start.
@@ -195,7 +195,7 @@ func (h *roundHistory) lastRepair() time.Time {
 	last := h.from
 	for _, f := range h.faults {
 		if f.class != routineOperation {
-			last = latest(last, f.to)
+			last = latestTime(last, f.to)
 		}
 	}
 	return last

@@ -108,22 +108,22 @@ func renderPolicies(nodes []*node) string {
 func addFlows(t *trafficGenerator, nodes []*node) {
 	for _, a := range nodes {
 		for _, b := range nodes {
-			t.addFlow(allowed, udp, a.untrusted, b.trusted, publicPort)
-			t.addFlow(denied, udp, a.untrusted, b.trusted, trustedPort)     // by ingress isolation
-			t.addFlow(denied, udp, a.untrusted, b.trusted, adminDeniedPort) // by identity
-			t.addFlow(denied, udp, a.trusted, b.untrusted, trustedPort)     // by egress isolation
+			t.addFlow(allowed, udp, a.untrustedPod, b.trustedPod, publicPort)
+			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, trustedPort)     // by ingress isolation
+			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, adminDeniedPort) // by identity
+			t.addFlow(denied, udp, a.trustedPod, b.untrustedPod, trustedPort)     // by egress isolation
 			if a != b {
-				t.addFlow(allowed, udp, a.trusted, b.trusted, trustedPort)
-				t.addFlow(allowed, udp, a.host, b.host, nodePort)
+				t.addFlow(allowed, udp, a.trustedPod, b.trustedPod, trustedPort)
+				t.addFlow(allowed, udp, a.hostNetwork, b.hostNetwork, nodePort)
 			}
 		}
 		b := a.next
-		t.addFlow(allowed, udp, a.trusted, b.host, nodePort)
-		t.addFlow(allowed, udp, a.host, b.untrusted, publicPort)
-		t.addFlow(allowed, tcp, a.trusted, b.trusted, trustedPort)
-		t.addFlow(allowed, tcp, a.host, b.host, nodePort)
+		t.addFlow(allowed, udp, a.trustedPod, b.hostNetwork, nodePort)
+		t.addFlow(allowed, udp, a.hostNetwork, b.untrustedPod, publicPort)
+		t.addFlow(allowed, tcp, a.trustedPod, b.trustedPod, trustedPort)
+		t.addFlow(allowed, tcp, a.hostNetwork, b.hostNetwork, nodePort)
 		for port := uint16(networkPolicyPort); port <= lastPort; port++ {
-			t.addFlow(denied, udp, a.untrusted, b.trusted, port)
+			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, port)
 		}
 	}
 }

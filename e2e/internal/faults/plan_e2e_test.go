@@ -52,9 +52,9 @@ func (p faultPlan) String() string {
 
 // planner deals actions from a shuffled deck, so that a seed uses all of them about equally often.
 type planner struct {
-	random        *rand.Rand
-	actions, deck []*action
-	nodes         []nodeKind
+	random                   *rand.Rand
+	actions, shuffledActions []*action
+	nodes                    []nodeKind
 }
 
 // newPlan returns a plan of count steps. Consecutive seeds cycle through the actions that can be long faults.
@@ -80,16 +80,16 @@ func newPlan(seed, count int, table []*action, nodes []nodeKind) (rounds faultPl
 // fillRound adds steps until the round has the given size, or no action is compatible with it.
 func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRound {
 	for i, refilled := 0, false; len(r) < size; {
-		if i == len(p.deck) {
+		if i == len(p.shuffledActions) {
 			if refilled {
 				break
 			}
 			for _, j := range p.random.Perm(len(p.actions)) {
-				p.deck = append(p.deck, p.actions[j])
+				p.shuffledActions = append(p.shuffledActions, p.actions[j])
 			}
 			refilled = true
 		}
-		s, ok := p.pickNode(p.deck[i], r)
+		s, ok := p.pickNode(p.shuffledActions[i], r)
 		if !ok {
 			i++
 			continue
@@ -98,7 +98,7 @@ func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRou
 		if s.class != routineOperation && s.class != instantFault {
 			s.holdFor = p.randomDuration(minShortHold, maxShortHold)
 		}
-		r, p.deck = append(r, s), slices.Delete(p.deck, i, i+1)
+		r, p.shuffledActions = append(r, s), slices.Delete(p.shuffledActions, i, i+1)
 	}
 	slices.SortStableFunc(r, func(a, b planStep) int { return int(a.startAfter - b.startAfter) })
 	return r
@@ -107,7 +107,9 @@ func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRou
 // pickNode picks a node on which no step of the round uses the action's resources.
 func (p *planner) pickNode(a *action, r planRound) (planStep, bool) {
 	for _, node := range p.random.Perm(len(p.nodes)) {
-		conflicts := func(s planStep) bool { return s.node == node && (s.action == a || s.uses&a.uses != 0) }
+		conflicts := func(s planStep) bool {
+			return s.node == node && (s.action == a || s.usesResources&a.usesResources != 0)
+		}
 		if a.runsOn(p.nodes[node]) && !slices.ContainsFunc(r, conflicts) {
 			return planStep{action: a, node: node}, true
 		}

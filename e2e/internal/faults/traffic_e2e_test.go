@@ -32,21 +32,21 @@ const (
 )
 
 type (
-	role     string
-	verdict  string
-	protocol string
+	endpointRole string
+	verdict      string
+	protocol     string
 )
 
 const (
-	trusted, untrusted, idle, host role     = "trusted", "untrusted", "idle", "host"
-	allowed, denied                verdict  = "allowed", "denied"
-	udp, tcp                       protocol = "udp", "tcp"
+	roleTrusted, roleUntrusted, roleIdle, roleHost endpointRole = "trusted", "untrusted", "idle", "host"
+	allowed, denied                                verdict      = "allowed", "denied"
+	udp, tcp                                       protocol     = "udp", "tcp"
 )
 
 // endpoint is a node, or whichever pod currently has a role on it.
 type endpoint struct {
 	node *node
-	role role
+	role endpointRole
 	pod  pod // changed only by actions that use the node's pods
 
 	sockets *endpointSockets // guarded by traffic.mu; nil while the node or pod is down
@@ -91,7 +91,7 @@ func (f *flow) String() string {
 	return fmt.Sprintf("%s to %s (%s %d)", f.from, f.to, f.protocol, f.port)
 }
 
-func (f *flow) touches(n *node) bool { return f.from.node == n || f.to.node == n }
+func (f *flow) hasEndpointOn(n *node) bool { return f.from.node == n || f.to.node == n }
 
 func (f *flow) mayBeRelayedBy(n *node) bool {
 	return f.from.node != f.to.node && f.from.node.kind == behindNAT && f.to.node.kind == behindNAT && n.kind != behindNAT
@@ -241,8 +241,8 @@ func (t *trafficGenerator) serveUDP(e *endpoint, conn *net.UDPConn) {
 	}
 }
 
-// padding returns enough data to make a TCP exchange use full-sized packets.
-func padding() []byte { return []byte(strings.Repeat("x", 2000) + "\n") }
+// tcpPadding returns enough data to make a TCP exchange use full-sized packets.
+func tcpPadding() []byte { return []byte(strings.Repeat("x", 2000) + "\n") }
 
 func serveTCP(listener net.Listener) {
 	for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
@@ -252,7 +252,7 @@ func serveTCP(listener net.Listener) {
 			lines := bufio.NewReader(conn)
 			request, err := lines.ReadString('\n')
 			if _, errPadding := lines.ReadString('\n'); errors.Join(err, errPadding) == nil {
-				_, _ = conn.Write(append([]byte(strings.Replace(request, "false", "true", 1)), padding()...))
+				_, _ = conn.Write(append([]byte(strings.Replace(request, "false", "true", 1)), tcpPadding()...))
 				_, _ = lines.ReadByte() // until the client closes
 			}
 		}()
@@ -289,7 +289,7 @@ func (t *trafficGenerator) recordReply(f *flow) {
 func (f *flow) outageUntil(now time.Time) (outage, bool) {
 	o := outage{flow: f, interval: interval{f.lastReply, now}, probedSince: now}
 	if f.from.sockets != nil && f.to.sockets != nil {
-		o.probedSince = latest(f.lastReply, f.from.sockets.openedAt, f.to.sockets.openedAt)
+		o.probedSince = latestTime(f.lastReply, f.from.sockets.openedAt, f.to.sockets.openedAt)
 	}
 	return o, f.verdict == allowed && !f.lastReply.IsZero() && o.length() >= minOutage
 }
@@ -343,9 +343,9 @@ func (t *trafficGenerator) exchangeTCP(f *flow) {
 	}
 	defer closeWithReset(conn)
 	_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
-	_, _ = conn.Write(append(request.encode(), padding()...)) // a write error makes the read fail
+	_, _ = conn.Write(append(request.encode(), tcpPadding()...)) // a write error makes the read fail
 	request.reply = true
-	want := append(request.encode(), padding()...)
+	want := append(request.encode(), tcpPadding()...)
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(conn, got); err == nil && string(got) == string(want) {
 		t.recordReply(f)
@@ -354,7 +354,7 @@ func (t *trafficGenerator) exchangeTCP(f *flow) {
 
 // requireReplies fails unless every allowed flow works, and has had a reply after the given time.
 func (t *trafficGenerator) requireReplies(after time.Time) error {
-	after = latest(after, time.Now().Add(-minOutage))
+	after = latestTime(after, time.Now().Add(-minOutage))
 	for _, f := range t.flows {
 		if f.verdict == allowed && !t.state(f).lastReply.After(after) {
 			return fmt.Errorf("%s gets no reply", f)
