@@ -1,9 +1,10 @@
-// Command agnhost stands before upstream's program of that name, which takes a tenth of a second of a processor to begin:
-// the specs connect some ten thousand times, to some hundred pods. It connects and serves by itself, SCTP by packets, up to
-// the first answer, where the kernel has no SCTP sockets. Everything else it leaves to /agnhost-upstream.
+// Command agnhost is a fast front end for Kubernetes' agnhost test program. The upstream binary needs 0.1 s of CPU time
+// to start, and the conformance specs run it about ten thousand times against a few hundred pods. This command
+// implements the two subcommands below itself, and execs /agnhost-upstream for everything else. If the kernel has no
+// SCTP sockets, it emulates SCTP with raw INIT and INIT ACK packets.
 //
-//	agnhost porter                                        with SERVE_TCP_PORT_N=TEXT set, or UDP, or SCTP: serve port N
-//	agnhost connect --protocol=P --timeout=D HOST:PORT    say whether it answers, in upstream's words
+//	agnhost porter                                      serve port N for each SERVE_{TCP,UDP,SCTP}_PORT_N=TEXT
+//	agnhost connect --protocol=P --timeout=D HOST:PORT  test a connection, with upstream's error messages
 package main
 
 import (
@@ -25,7 +26,7 @@ const upstream = "/agnhost-upstream"
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
-		// The specs read exactly this word.
+		// The conformance specs match the error text exactly, so it gets no prefix.
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -42,7 +43,7 @@ func run(args []string) error {
 		flags.SetOutput(io.Discard)
 		protocol := flags.String("protocol", "tcp", "")
 		timeout := flags.Duration("timeout", 0, "")
-		// Upstream takes flags behind the address, too.
+		// Upstream also accepts flags after the address.
 		var to string
 		err := flags.Parse(args[1:])
 		if err == nil && flags.NArg() > 0 {
@@ -70,7 +71,7 @@ func hasSCTP() bool {
 	return true
 }
 
-// initiate returns nil when an INIT is answered in time.
+// connectRawSCTP sends SCTP INIT packets from a raw socket, and returns nil if an INIT ACK arrives before the timeout.
 func initiate(address string, timeout time.Duration) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reach opens a connection, and over UDP waits for an answer. What it returns begins with the word by which upstream tells
-// the cause.
+// connect opens a TCP connection, or sends a UDP datagram and waits for a reply. The error starts with upstream's
+// keyword for the cause: TIMEOUT, DNS, REFUSED or OTHER.
 func reach(protocol, to string, timeout time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -45,7 +45,8 @@ func reach(protocol, to string, timeout time.Duration) error {
 	}
 }
 
-// wait returns after a time, and later where the machine is so busy that it lets this program run late: then servers answer late, too.
+// sleepInSteps sleeps for d in short steps. On an overloaded machine every step overruns, which extends the timeout
+// just when servers also respond late.
 func wait(long time.Duration) {
 	const moment = 10 * time.Millisecond
 	for range long / moment {

@@ -11,14 +11,15 @@ import (
 	"github.com/kithnet/kith/e2e/sctp"
 )
 
-// port is one that the environment asks to serve.
+// servedPort is a port to listen on, from a SERVE_* environment variable.
 type port struct {
 	protocol string // TCP, UDP or SCTP
 	number   uint16
-	text     string // what it answers
+	text     string // response body
 }
 
-// ownPorts returns the ports that an environment asks for, and none if one of them is upstream's to serve.
+// parseServedPorts returns the ports that the SERVE_* variables in environ request. It returns nil if any of them must
+// be served by the upstream binary.
 func ownPorts(environ []string) []port {
 	var all []port
 	for _, e := range environ {
@@ -38,7 +39,7 @@ func ownPorts(environ []string) []port {
 	return all
 }
 
-// serveAll serves ports until one fails.
+// serveAll serves all ports concurrently, and returns the first error.
 func serveAll(ports []port) error {
 	failed := make(chan error)
 	for _, p := range ports {
@@ -72,7 +73,7 @@ func (p port) serve() error {
 			if err != nil {
 				return err
 			}
-			// A client that has gone is no failure.
+			// Ignore write errors: the client may already have closed its socket.
 			_, _ = conn.WriteTo([]byte(p.text), from)
 		}
 	default:
@@ -80,7 +81,8 @@ func (p port) serve() error {
 	}
 }
 
-// respond answers one HTTP request, as upstream does. Package net/http would cost each connection that this program makes.
+// respond replies to one HTTP request, as upstream does. It avoids net/http, whose initialization would slow down every
+// "agnhost connect".
 func (p port) respond(conn net.Conn) {
 	defer conn.Close()
 	for request := bufio.NewReader(conn); ; {
@@ -95,7 +97,7 @@ func (p port) respond(conn net.Conn) {
 	}
 }
 
-// initiated answers every INIT to a port.
+// serveRawSCTP replies to every SCTP INIT for the port, over IPv4 and IPv6 raw sockets.
 func (p port) initiated() error {
 	errs := make(chan error, 2)
 	for _, network := range []string{"ip4:132", "ip6:132"} {

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestOwnPorts: a port that only upstream can serve leaves all of them to it.
+// TestParseServedPortsDefersToUpstream checks that one unsupported SERVE_* variable leaves all ports to the upstream
+// binary.
 func TestOwnPorts(t *testing.T) {
 	got := ownPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
 	if want := []port{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
@@ -22,7 +23,6 @@ func TestOwnPorts(t *testing.T) {
 	}
 }
 
-// TestRespond: what speaks HTTP to a TCP port gets the text.
 func TestRespond(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
