@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/e2e/sctp"
 )
 
-const upstream = "/agnhost-upstream"
+const upstreamBinary = "/agnhost-upstream"
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -34,7 +34,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) == 1 && args[0] == "porter" {
-		if ports := ownPorts(os.Environ()); len(ports) > 0 {
+		if ports := parseServedPorts(os.Environ()); len(ports) > 0 {
 			return serveAll(ports)
 		}
 	}
@@ -53,13 +53,13 @@ func run(args []string) error {
 		if err == nil && flags.NArg() == 0 {
 			switch {
 			case *protocol == "tcp", *protocol == "udp":
-				return reach(*protocol, to, *timeout)
+				return connect(*protocol, to, *timeout)
 			case *protocol == "sctp" && !hasSCTP():
-				return initiate(to, *timeout)
+				return connectRawSCTP(to, *timeout)
 			}
 		}
 	}
-	return unix.Exec(upstream, os.Args, os.Environ())
+	return unix.Exec(upstreamBinary, os.Args, os.Environ())
 }
 
 func hasSCTP() bool {
@@ -72,7 +72,7 @@ func hasSCTP() bool {
 }
 
 // connectRawSCTP sends SCTP INIT packets from a raw socket, and returns nil if an INIT ACK arrives before the timeout.
-func initiate(address string, timeout time.Duration) error {
+func connectRawSCTP(address string, timeout time.Duration) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return err

@@ -12,35 +12,35 @@ import (
 )
 
 // servedPort is a port to listen on, from a SERVE_* environment variable.
-type port struct {
+type servedPort struct {
 	protocol string // TCP, UDP or SCTP
 	number   uint16
-	text     string // response body
+	response string // response body
 }
 
 // parseServedPorts returns the ports that the SERVE_* variables in environ request. It returns nil if any of them must
 // be served by the upstream binary.
-func ownPorts(environ []string) []port {
-	var all []port
+func parseServedPorts(environ []string) []servedPort {
+	var all []servedPort
 	for _, e := range environ {
 		name, text, _ := strings.Cut(e, "=")
-		asked, ok := strings.CutPrefix(name, "SERVE_")
+		spec, ok := strings.CutPrefix(name, "SERVE_")
 		if !ok {
 			continue
 		}
-		protocol, number, _ := strings.Cut(asked, "_PORT_")
+		protocol, number, _ := strings.Cut(spec, "_PORT_")
 		n, err := strconv.ParseUint(number, 10, 16)
 		known := protocol == "TCP" || protocol == "UDP" || protocol == "SCTP" && !hasSCTP()
 		if err != nil || !known {
 			return nil
 		}
-		all = append(all, port{protocol, uint16(n), text})
+		all = append(all, servedPort{protocol, uint16(n), text})
 	}
 	return all
 }
 
 // serveAll serves all ports concurrently, and returns the first error.
-func serveAll(ports []port) error {
+func serveAll(ports []servedPort) error {
 	failed := make(chan error)
 	for _, p := range ports {
 		go func() { failed <- fmt.Errorf("%s port %d: %w", p.protocol, p.number, p.serve()) }()
@@ -48,7 +48,7 @@ func serveAll(ports []port) error {
 	return <-failed
 }
 
-func (p port) serve() error {
+func (p servedPort) serve() error {
 	address := fmt.Sprintf(":%d", p.number)
 	switch p.protocol {
 	case "TCP":
@@ -74,16 +74,16 @@ func (p port) serve() error {
 				return err
 			}
 			// Ignore write errors: the client may already have closed its socket.
-			_, _ = conn.WriteTo([]byte(p.text), from)
+			_, _ = conn.WriteTo([]byte(p.response), from)
 		}
 	default:
-		return p.initiated()
+		return p.serveRawSCTP()
 	}
 }
 
 // respond replies to one HTTP request, as upstream does. It avoids net/http, whose initialization would slow down every
 // "agnhost connect".
-func (p port) respond(conn net.Conn) {
+func (p servedPort) respond(conn net.Conn) {
 	defer conn.Close()
 	for request := bufio.NewReader(conn); ; {
 		line, err := request.ReadString('\n')
@@ -91,22 +91,22 @@ func (p port) respond(conn net.Conn) {
 			return
 		}
 		if strings.TrimSpace(line) == "" {
-			fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(p.text), p.text)
+			fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(p.response), p.response)
 			return
 		}
 	}
 }
 
 // serveRawSCTP replies to every SCTP INIT for the port, over IPv4 and IPv6 raw sockets.
-func (p port) initiated() error {
+func (p servedPort) serveRawSCTP() error {
 	errs := make(chan error, 2)
 	for _, network := range []string{"ip4:132", "ip6:132"} {
-		go func() { errs <- answer(network, p.number) }()
+		go func() { errs <- replyToSCTPInits(network, p.number) }()
 	}
 	return errors.Join(<-errs, <-errs)
 }
 
-func answer(network string, port uint16) error {
+func replyToSCTPInits(network string, port uint16) error {
 	conn, err := net.ListenPacket(network, "")
 	if err != nil {
 		return err

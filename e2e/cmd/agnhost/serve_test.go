@@ -12,18 +12,18 @@ import (
 // TestParseServedPortsDefersToUpstream checks that one unsupported SERVE_* variable leaves all ports to the upstream
 // binary.
 func TestOwnPorts(t *testing.T) {
-	got := ownPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
-	if want := []port{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
+	got := parseServedPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
+	if want := []servedPort{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 	for _, other := range []string{"SERVE_TLS_PORT_443=foo", "SERVE_PORT_80=foo", "SERVE_TCP_PORT_http=foo"} {
-		if got := ownPorts([]string{"SERVE_TCP_PORT_80=foo", other}); got != nil {
+		if got := parseServedPorts([]string{"SERVE_TCP_PORT_80=foo", other}); got != nil {
 			t.Errorf("with %s: %v, want none", other, got)
 		}
 	}
 }
 
-func TestRespond(t *testing.T) {
+func TestTCPPortRepliesToHTTPRequest(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestRespond(t *testing.T) {
 	defer listener.Close()
 	go func() {
 		if conn, err := listener.Accept(); err == nil {
-			port{text: "foo"}.respond(conn)
+			servedPort{response: "foo"}.respond(conn)
 		}
 	}()
 	response, err := (&http.Client{Timeout: time.Minute}).Get("http://" + listener.Addr().String())

@@ -12,11 +12,11 @@ import (
 
 // connect opens a TCP connection, or sends a UDP datagram and waits for a reply. The error starts with upstream's
 // keyword for the cause: TIMEOUT, DNS, REFUSED or OTHER.
-func reach(protocol, to string, timeout time.Duration) error {
+func connect(protocol, to string, timeout time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if timeout > 0 {
-		go func() { wait(timeout); cancel() }()
+		go func() { sleepInSteps(timeout); cancel() }()
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, protocol, to)
 	if err == nil {
@@ -30,11 +30,11 @@ func reach(protocol, to string, timeout time.Duration) error {
 		}
 	}
 	var dns *net.DNSError
-	var timed net.Error
+	var netErr net.Error
 	switch {
 	case err == nil:
 		return nil
-	case ctx.Err() != nil || errors.As(err, &timed) && timed.Timeout():
+	case ctx.Err() != nil || errors.As(err, &netErr) && netErr.Timeout():
 		return errors.New("TIMEOUT")
 	case errors.As(err, &dns):
 		return fmt.Errorf("DNS: %w", err)
@@ -47,9 +47,9 @@ func reach(protocol, to string, timeout time.Duration) error {
 
 // sleepInSteps sleeps for d in short steps. On an overloaded machine every step overruns, which extends the timeout
 // just when servers also respond late.
-func wait(long time.Duration) {
-	const moment = 10 * time.Millisecond
-	for range long / moment {
-		time.Sleep(moment)
+func sleepInSteps(d time.Duration) {
+	const step = 10 * time.Millisecond
+	for range d / step {
+		time.Sleep(step)
 	}
 }
