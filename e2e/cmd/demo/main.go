@@ -1,6 +1,6 @@
-// Command demo brings a three-node cluster up, installs Kith, shows policies at work, and ends with what
-// crossed the wires between the nodes. It takes the cluster down again unless KEEP=1. On a cluster that is
-// up already, named by KITH_E2E_CLUSTER, it shows only the policies.
+// Command demo starts a three-node cluster, installs Kith, demonstrates policies, and finally summarizes the packets
+// captured between the nodes. It removes the cluster afterward unless KEEP=1. If KITH_E2E_CLUSTER names a running
+// cluster, the demo uses it and skips the installation and removal.
 package main
 
 import (
@@ -70,7 +70,7 @@ func run(ctx context.Context) error {
 	return errors.Join(err, end(c, cli(builder)))
 }
 
-// onCluster captures from before Kith is installed until the last step.
+// runWithCapture runs install and the demo while it captures underlay packets, and then prints the results.
 func onCluster(ctx context.Context, c *cluster.Cluster, builder *artifacts.Builder, install func() error) error {
 	capture, err := c.Capture()
 	if err != nil {
@@ -102,7 +102,8 @@ func cells(wrong int) error {
 	return nil
 }
 
-// prove shows what crossed the wires since before Kith was installed.
+// checkEncryption stops the capture and prints its summary. It fails if a pod IP appeared in an outer header, if such
+// packets may have been missed, or if no WireGuard packet was seen.
 func prove(capture *cluster.Capture) error {
 	seen, err := capture.Stop()
 	if err != nil {
@@ -131,7 +132,7 @@ func status(ctx context.Context, c *cluster.Cluster, kith string) error {
 	return nil
 }
 
-// end takes the cluster down, or tells how to use it and how to do that later.
+// finishCluster removes the cluster or, with KEEP=1, prints how to use it and remove it later.
 func end(c *cluster.Cluster, kith string) error {
 	if !keep() {
 		return c.Down()
