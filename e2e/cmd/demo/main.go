@@ -43,7 +43,7 @@ func run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return onCluster(ctx, c, builder, func() error { return nil })
+		return runWithCapture(ctx, c, builder, func() error { return nil })
 	}
 	set, err := builder.Cluster(ctx, artifacts.Demo)
 	if err != nil {
@@ -54,24 +54,24 @@ func run(ctx context.Context) error {
 		return err
 	}
 	spec := cluster.Spec{Name: "lab", Nodes: 3, CNI: cluster.Kith, Stack: cluster.IPv4}
-	if !keep() {
+	if !keepCluster() {
 		spec.Owner = cluster.Self()
 	}
 	fmt.Printf("\nStarting a cluster of %d nodes without a CNI plugin, then applying deploy/kith.yaml with encryptNodes: true\n", spec.Nodes)
 	c, err := cluster.Up(ctx, dir, spec, set, os.Stdout)
 	if err == nil {
-		err = onCluster(ctx, c, builder, func() error {
+		err = runWithCapture(ctx, c, builder, func() error {
 			return c.InstallWithNodeEncryption(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"))
 		})
 	}
 	if c == nil {
 		return err
 	}
-	return errors.Join(err, end(c, cli(builder)))
+	return errors.Join(err, finishCluster(c, cliPath(builder)))
 }
 
 // runWithCapture runs install and the demo while it captures underlay packets, and then prints the results.
-func onCluster(ctx context.Context, c *cluster.Cluster, builder *artifacts.Builder, install func() error) error {
+func runWithCapture(ctx context.Context, c *cluster.Cluster, builder *artifacts.Builder, install func() error) error {
 	capture, err := c.Capture()
 	if err != nil {
 		return err
@@ -79,14 +79,14 @@ func onCluster(ctx context.Context, c *cluster.Cluster, builder *artifacts.Build
 	if err := install(); err != nil {
 		return err
 	}
-	wrong, err := show(ctx, c)
+	mismatches, err := runDemo(ctx, c)
 	if err != nil {
 		return err
 	}
-	return errors.Join(cells(wrong), prove(capture), status(ctx, c, cli(builder)))
+	return errors.Join(reportMismatches(mismatches), checkEncryption(capture), printStatus(ctx, c, cliPath(builder)))
 }
 
-func show(ctx context.Context, c *cluster.Cluster) (wrong int, err error) {
+func runDemo(ctx context.Context, c *cluster.Cluster) (mismatches int, err error) {
 	d := demo.Demo{Cluster: c, Out: os.Stdout}
 	if _, err := unix.IoctlGetTermios(int(os.Stdout.Fd()), unix.TCGETS); err == nil && os.Getenv("NO_COLOR") == "" {
 		d.Paint = demo.Terminal()
@@ -94,9 +94,9 @@ func show(ctx context.Context, c *cluster.Cluster) (wrong int, err error) {
 	return d.Run(ctx)
 }
 
-func cells(wrong int) error {
-	if wrong > 0 {
-		return fmt.Errorf("%d cells are not as expected", wrong)
+func reportMismatches(mismatches int) error {
+	if mismatches > 0 {
+		return fmt.Errorf("%d cells are not as expected", mismatches)
 	}
 	fmt.Println("\nEvery cell is as expected.")
 	return nil
@@ -104,7 +104,7 @@ func cells(wrong int) error {
 
 // checkEncryption stops the capture and prints its summary. It fails if a pod IP appeared in an outer header, if such
 // packets may have been missed, or if no WireGuard packet was seen.
-func prove(capture *cluster.Capture) error {
+func checkEncryption(capture *cluster.Capture) error {
 	seen, err := capture.Stop()
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func prove(capture *cluster.Capture) error {
 	return nil
 }
 
-func status(ctx context.Context, c *cluster.Cluster, kith string) error {
+func printStatus(ctx context.Context, c *cluster.Cluster, kith string) error {
 	fmt.Println("\nkith status:")
 	cmd := exec.CommandContext(ctx, kith, "status")
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig())
@@ -133,8 +133,8 @@ func status(ctx context.Context, c *cluster.Cluster, kith string) error {
 }
 
 // finishCluster removes the cluster or, with KEEP=1, prints how to use it and remove it later.
-func end(c *cluster.Cluster, kith string) error {
-	if !keep() {
+func finishCluster(c *cluster.Cluster, kith string) error {
+	if !keepCluster() {
 		return c.Down()
 	}
 	export, err := c.Export(kith)
@@ -142,8 +142,8 @@ func end(c *cluster.Cluster, kith string) error {
 	return err
 }
 
-func cli(b *artifacts.Builder) string {
+func cliPath(b *artifacts.Builder) string {
 	return filepath.Join(filepath.Dir(b.Module), "build", "image", "kith")
 }
 
-func keep() bool { return os.Getenv("KEEP") == "1" }
+func keepCluster() bool { return os.Getenv("KEEP") == "1" }
