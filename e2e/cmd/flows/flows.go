@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// state is what hold and probe print.
+// connStats holds the counters that the hold and probe subcommands print as JSON.
 type state struct {
 	mu        sync.Mutex
-	Open      int      `json:"open"`      // connections that are up now
-	Echoes    int      `json:"echoes"`    // messages that came back
-	Broken    int      `json:"broken"`    // connections that ended
-	LongestMS int64    `json:"longestMS"` // the longest wait for an echo
-	Attempts  int      `json:"attempts"`  // of probe
-	Reached   int      `json:"reached"`   // attempts of probe that connected
+	Open      int      `json:"open"`      // connections that are currently open
+	Echoes    int      `json:"echoes"`    // echo replies received
+	Broken    int      `json:"broken"`    // connections that failed after they were established
+	LongestMS int64    `json:"longestMS"` // longest echo round trip
+	Attempts  int      `json:"attempts"`  // TCP connection attempts of the probe subcommand
+	Reached   int      `json:"reached"`   // attempts that succeeded
 	Errors    []string `json:"errors,omitempty"`
 }
 
@@ -44,7 +44,8 @@ func hold(count int, addresses []string) error {
 	return nil
 }
 
-// hold connects once, patiently, and then never again: a connection that ends stays ended.
+// holdConnection retries until it has connected, and then exchanges echoes. It never reconnects, so a broken connection
+// stays visible in the counters.
 func (s *state) hold(address string) {
 	var conn net.Conn
 	for {
@@ -97,7 +98,7 @@ func (s *state) probeTCP(address string) {
 	}
 }
 
-// probeUDP uses a new source port for each datagram: none may pass as part of an older flow.
+// probeUDP sends each datagram from a new source port, so that none is accepted as part of an older conntrack entry.
 func probeUDP(address string) {
 	for {
 		if conn, err := net.Dial("udp", address); err == nil {

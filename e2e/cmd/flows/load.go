@@ -10,10 +10,11 @@ import (
 	"time"
 )
 
-// dialers are how many open connections at the same time.
+// concurrentDialers is the number of goroutines that open connections.
 const dialers = 4
 
-// load has some goroutines do something for that many seconds, and prints how often they did it in a second.
+// measureRate calls op repeatedly from several goroutines for the given number of seconds, and prints the calls per
+// second as JSON.
 func load(seconds string, goroutines int, something func() error) error {
 	n, err := strconv.Atoi(seconds)
 	if err != nil {
@@ -43,7 +44,8 @@ func load(seconds string, goroutines int, something func() error) error {
 	return json.NewEncoder(os.Stdout).Encode(map[string]float64{"perSecond": float64(sum) / time.Since(began).Seconds()})
 }
 
-// dial opens connections, one after the other, and resets each at once: none waits for its port to be free again.
+// measureConnectRate opens TCP connections as fast as it can. It closes each with a reset, so that no source port stays
+// in TIME_WAIT.
 func dial(seconds, address string) error {
 	return load(seconds, dialers, func() error {
 		conn, err := net.DialTimeout("tcp", address, 5*time.Second)
@@ -57,7 +59,7 @@ func dial(seconds, address string) error {
 	})
 }
 
-// flood sends datagrams as fast as one socket can.
+// floodUDP sends datagrams from one socket as fast as it can.
 func flood(seconds, address string) error {
 	conn, err := net.Dial("udp", address)
 	if err != nil {

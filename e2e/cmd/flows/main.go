@@ -1,12 +1,13 @@
-// Command flows keeps connections open between pods and tells what became of them.
+// Command flows generates traffic between test pods and reports the results.
 //
-//	flows serve ADDRESS                 echo what TCP connections say; name each source of TCP or UDP traffic once
-//	flows hold COUNT ADDRESS...         keep COUNT connections to each address busy
-//	flows probe ADDRESS...              try again and again to connect, and send datagrams, to each address
-//	flows dial SECONDS ADDRESS          open as many connections as it can
-//	flows flood SECONDS ADDRESS         send as many datagrams as it can
+//	flows serve ADDRESS          echo TCP data; print each new TCP or UDP source IP once
+//	flows hold COUNT ADDRESS...  keep COUNT connections to each address busy
+//	flows probe ADDRESS...       keep connecting and sending datagrams to each address
+//	flows dial SECONDS ADDRESS   open as many connections as possible
+//	flows flood SECONDS ADDRESS  send as many datagrams as possible
 //
-// dial and flood print how many there were in a second. hold and probe print one line of JSON a second, so that the last line of a pod's log is its state.
+// dial and flood print their rate per second. hold and probe print their counters as one line of JSON every second, so
+// the last line of a pod's log is its current state.
 package main
 
 import (
@@ -49,7 +50,7 @@ func run(args []string) error {
 	return fmt.Errorf("unknown command %q", args[0])
 }
 
-// serve prints "from ADDRESS" when a source is heard for the first time.
+// serve runs a TCP echo server and a UDP sink, and prints "from IP" the first time it sees each source IP.
 func serve(address string) error {
 	var known sync.Map
 	heard := func(from string) {
