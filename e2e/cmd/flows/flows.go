@@ -10,7 +10,7 @@ import (
 )
 
 // connStats holds the counters that the hold and probe subcommands print as JSON.
-type state struct {
+type connStats struct {
 	mu        sync.Mutex
 	Open      int      `json:"open"`      // connections that are currently open
 	Echoes    int      `json:"echoes"`    // echo replies received
@@ -21,32 +21,32 @@ type state struct {
 	Errors    []string `json:"errors,omitempty"`
 }
 
-func (s *state) change(f func(*state)) {
+func (s *connStats) update(f func(*connStats)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f(s)
 }
 
-func (s *state) report() {
+func (s *connStats) printEverySecond() {
 	for range time.Tick(time.Second) {
-		s.change(func(s *state) { json.NewEncoder(os.Stdout).Encode(s) })
+		s.update(func(s *connStats) { json.NewEncoder(os.Stdout).Encode(s) })
 	}
 }
 
-func hold(count int, addresses []string) error {
-	s := &state{}
+func holdConnections(count int, addresses []string) error {
+	s := &connStats{}
 	for _, a := range addresses {
 		for range count {
-			go s.hold(a)
+			go s.holdConnection(a)
 		}
 	}
-	s.report()
+	s.printEverySecond()
 	return nil
 }
 
 // holdConnection retries until it has connected, and then exchanges echoes. It never reconnects, so a broken connection
 // stays visible in the counters.
-func (s *state) hold(address string) {
+func (s *connStats) holdConnection(address string) {
 	var conn net.Conn
 	for {
 		var err error
@@ -55,44 +55,44 @@ func (s *state) hold(address string) {
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	s.change(func(s *state) { s.Open++ })
-	err := s.echo(conn)
-	s.change(func(s *state) { s.Open--; s.Broken++; s.Errors = append(s.Errors, address+": "+err.Error()) })
+	s.update(func(s *connStats) { s.Open++ })
+	err := s.echoUntilError(conn)
+	s.update(func(s *connStats) { s.Open--; s.Broken++; s.Errors = append(s.Errors, address+": "+err.Error()) })
 }
 
-func (s *state) echo(conn net.Conn) error {
+func (s *connStats) echoUntilError(conn net.Conn) error {
 	message, back := []byte("still here"), make([]byte, 10)
 	for {
-		began := time.Now()
+		start := time.Now()
 		if _, err := conn.Write(message); err != nil {
 			return err
 		}
 		if _, err := io.ReadFull(conn, back); err != nil {
 			return err
 		}
-		wait := time.Since(began).Milliseconds()
-		s.change(func(s *state) { s.Echoes++; s.LongestMS = max(s.LongestMS, wait) })
+		wait := time.Since(start).Milliseconds()
+		s.update(func(s *connStats) { s.Echoes++; s.LongestMS = max(s.LongestMS, wait) })
 		time.Sleep(200 * time.Millisecond)
 	}
 }
 
-func probe(addresses []string) error {
-	s := &state{}
+func probeAddresses(addresses []string) error {
+	s := &connStats{}
 	for _, a := range addresses {
 		go s.probeTCP(a)
 		go probeUDP(a)
 	}
-	s.report()
+	s.printEverySecond()
 	return nil
 }
 
-func (s *state) probeTCP(address string) {
+func (s *connStats) probeTCP(address string) {
 	for {
 		conn, err := net.DialTimeout("tcp", address, 250*time.Millisecond)
-		s.change(func(s *state) { s.Attempts++ })
+		s.update(func(s *connStats) { s.Attempts++ })
 		if err == nil {
 			conn.Close()
-			s.change(func(s *state) { s.Reached++; s.Errors = append(s.Errors, "connected to "+address) })
+			s.update(func(s *connStats) { s.Reached++; s.Errors = append(s.Errors, "connected to "+address) })
 			time.Sleep(50 * time.Millisecond)
 		}
 	}

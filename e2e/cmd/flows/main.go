@@ -39,13 +39,13 @@ func run(args []string) error {
 		if err != nil {
 			return err
 		}
-		return hold(count, args[2:])
+		return holdConnections(count, args[2:])
 	case "probe":
-		return probe(args[1:])
+		return probeAddresses(args[1:])
 	case "dial":
-		return dial(args[1], args[len(args)-1])
+		return measureConnectRate(args[1], args[len(args)-1])
 	case "flood":
-		return flood(args[1], args[len(args)-1])
+		return floodUDP(args[1], args[len(args)-1])
 	}
 	return fmt.Errorf("unknown command %q", args[0])
 }
@@ -53,7 +53,7 @@ func run(args []string) error {
 // serve runs a TCP echo server and a UDP sink, and prints "from IP" the first time it sees each source IP.
 func serve(address string) error {
 	var known sync.Map
-	heard := func(from string) {
+	logSource := func(from string) {
 		host, _, _ := net.SplitHostPort(from)
 		if _, old := known.LoadOrStore(host, true); !old {
 			fmt.Println("from", host)
@@ -67,7 +67,7 @@ func serve(address string) error {
 		buf := make([]byte, 2048)
 		for {
 			if _, from, err := packets.ReadFrom(buf); err == nil {
-				heard(from.String())
+				logSource(from.String())
 			}
 		}
 	}()
@@ -80,7 +80,7 @@ func serve(address string) error {
 		if err != nil {
 			return err
 		}
-		heard(conn.RemoteAddr().String())
+		logSource(conn.RemoteAddr().String())
 		go func() {
 			defer conn.Close()
 			io.Copy(conn, conn)
