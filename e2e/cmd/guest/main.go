@@ -1,9 +1,9 @@
-// Command guest runs a static program as root on Debian's cloud kernel in an emulated machine, and exits with
-// its exit code:
+// Command guest runs a static program as root in a virtual machine with Debian's cloud kernel, and exits with the
+// program's exit code:
 //
 //	go run ./cmd/guest [-env KEY=value] [-file GUESTPATH=HOSTPATH] [-timeout 10m] [-verbose] PROGRAM [args]
 //
-// Run it inside the checkout: it compiles the guest's init process with the go command.
+// Run it inside the checkout, because it compiles the guest's init process with the go command.
 package main
 
 import (
