@@ -1,5 +1,5 @@
-// Command image builds Kith's container image without a container engine: build/kith-image.tar, for this machine's
-// architecture; with -index, build/kith-image-index.tar, for amd64 and arm64.
+// Command image builds Kith's container image without a container engine. It writes build/kith-image.tar for this
+// machine's architecture or, with -index, build/kith-image-index.tar for amd64 and arm64.
 package main
 
 import (
