@@ -1,6 +1,6 @@
-// Command kind is behind `make kind`: a kind cluster with Kith on it.
+// Command kind implements `make kind`: it creates or deletes a kind cluster that runs Kith.
 //
-//	go run ./cmd/kind up   [-config FILE] [-name NAME] [-cni kith|none]
+//	go run ./cmd/kind up [-config FILE] [-name NAME] [-cni kith|none]
 //	go run ./cmd/kind down [-name NAME]
 package main
 
