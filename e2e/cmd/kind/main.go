@@ -48,16 +48,16 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch args[0] {
 	case "up":
-		return up(ctx, builder, request{name: *name, config: *config, cni: *cni, root: root})
+		return createCluster(ctx, builder, upOptions{name: *name, config: *config, cni: *cni, root: root})
 	case "down":
 		return kind.Down(ctx, builder, *name)
 	}
 	return fmt.Errorf("%q is neither up nor down", args[0])
 }
 
-type request struct{ name, config, cni, root string }
+type upOptions struct{ name, config, cni, root string }
 
-func up(ctx context.Context, builder *artifacts.Builder, r request) error {
+func createCluster(ctx context.Context, builder *artifacts.Builder, r upOptions) error {
 	if r.cni != "kith" && r.cni != "none" {
 		return fmt.Errorf("cni %q is neither kith nor none", r.cni)
 	}
