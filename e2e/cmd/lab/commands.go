@@ -20,7 +20,7 @@ type lab struct {
 	dir     string
 }
 
-// command runs one command; those but up and artifacts need a cluster that is up.
+// runCommand runs one subcommand. All except "up" and "artifacts" operate on a running cluster.
 func (l lab) command(ctx context.Context, name string, args []string) error {
 	switch name {
 	case "up":
@@ -93,7 +93,8 @@ func (l lab) up(ctx context.Context) error {
 	return err
 }
 
-// artifacts builds the artifacts named and prints their paths, or all that a cluster needs.
+// buildArtifacts builds the named programs and prints their paths. Without names, it builds everything that a cluster
+// needs.
 func (l lab) artifacts(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		_, err := l.builder.Cluster(ctx, artifacts.Tests)

@@ -1,4 +1,4 @@
-// Command lab runs the quick cluster: real Kubernetes nodes in namespaces of this machine.
+// Command lab manages the local test cluster, whose Kubernetes nodes run in Linux namespaces on this machine.
 package main
 
 import (
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string) error {
 		return errors.New("no command given")
 	}
 	rest := flags.Args()[1:]
-	// What follows these is another program's command line, flags and all.
+	// The arguments of kubectl, exec and outside belong to another program, so they are not parsed as flags.
 	if command != "kubectl" && command != "exec" && command != "outside" {
 		if err := flags.Parse(rest); err != nil {
 			return err
