@@ -13,22 +13,22 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-type lab struct {
-	spec    cluster.Spec
-	capture time.Duration
-	builder *artifacts.Builder
-	dir     string
+type labCLI struct {
+	spec            cluster.Spec
+	captureDuration time.Duration
+	builder         *artifacts.Builder
+	runDir          string
 }
 
 // runCommand runs one subcommand. All except "up" and "artifacts" operate on a running cluster.
-func (l lab) command(ctx context.Context, name string, args []string) error {
+func (l labCLI) runCommand(ctx context.Context, name string, args []string) error {
 	switch name {
 	case "up":
-		return l.up(ctx)
+		return l.startCluster(ctx)
 	case "artifacts":
-		return l.artifacts(ctx, args)
+		return l.buildArtifacts(ctx, args)
 	}
-	c, err := cluster.Open(l.dir, l.spec.Name, os.Stderr)
+	c, err := cluster.Open(l.runDir, l.spec.Name, os.Stderr)
 	if name == "down" && errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -42,13 +42,13 @@ func (l lab) command(ctx context.Context, name string, args []string) error {
 		_, err := fmt.Println(c.Kubeconfig())
 		return err
 	case "install":
-		return l.install(ctx, c)
+		return l.installKith(ctx, c)
 	case "capture":
-		return l.watch(ctx, c)
+		return l.captureUnderlay(ctx, c)
 	case "kubectl":
-		return attached(exec.CommandContext(ctx, c.Set.Bin("kubectl"), append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...))
+		return runWithStdio(exec.CommandContext(ctx, c.Set.Bin("kubectl"), append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...))
 	case "outside":
-		return attached(c.Outside(args...))
+		return runWithStdio(c.Outside(args...))
 	}
 	if len(args) == 0 {
 		return fmt.Errorf("%s: unknown command, or an argument is missing", name)
@@ -59,7 +59,7 @@ func (l lab) command(ctx context.Context, name string, args []string) error {
 		if err != nil {
 			return err
 		}
-		return attached(cmd)
+		return runWithStdio(cmd)
 	case "proxy":
 		return c.SetProxy(ctx, cluster.Proxy(args[0]))
 	case "load":
@@ -74,17 +74,17 @@ func (l lab) command(ctx context.Context, name string, args []string) error {
 	return fmt.Errorf("unknown command %q", name)
 }
 
-func (l lab) up(ctx context.Context) error {
+func (l labCLI) startCluster(ctx context.Context) error {
 	set, err := l.builder.Cluster(ctx, artifacts.Tests)
 	if err != nil {
 		return err
 	}
-	c, err := cluster.Up(ctx, l.dir, l.spec, set, os.Stderr)
+	c, err := cluster.Up(ctx, l.runDir, l.spec, set, os.Stderr)
 	if err != nil {
 		return err
 	}
 	if l.spec.CNI == cluster.Kith {
-		if err := l.install(ctx, c); err != nil {
+		if err := l.installKith(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -95,7 +95,7 @@ func (l lab) up(ctx context.Context) error {
 
 // buildArtifacts builds the named programs and prints their paths. Without names, it builds everything that a cluster
 // needs.
-func (l lab) artifacts(ctx context.Context, names []string) error {
+func (l labCLI) buildArtifacts(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		_, err := l.builder.Cluster(ctx, artifacts.Tests)
 		return err
@@ -110,7 +110,7 @@ func (l lab) artifacts(ctx context.Context, names []string) error {
 	return nil
 }
 
-func (l lab) install(ctx context.Context, c *cluster.Cluster) error {
+func (l labCLI) installKith(ctx context.Context, c *cluster.Cluster) error {
 	archive, err := l.builder.Kith(ctx)
 	if err != nil {
 		return err
@@ -118,10 +118,10 @@ func (l lab) install(ctx context.Context, c *cluster.Cluster) error {
 	return c.Install(ctx, archive, filepath.Join(filepath.Dir(l.builder.Module), "deploy", "kith.yaml"))
 }
 
-func (l lab) watch(ctx context.Context, c *cluster.Cluster) error {
-	if l.capture > 0 {
+func (l labCLI) captureUnderlay(ctx context.Context, c *cluster.Cluster) error {
+	if l.captureDuration > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, l.capture)
+		ctx, cancel = context.WithTimeout(ctx, l.captureDuration)
 		defer cancel()
 	}
 	capture, err := c.Capture()
@@ -137,7 +137,7 @@ func (l lab) watch(ctx context.Context, c *cluster.Cluster) error {
 	return nil
 }
 
-func attached(cmd *exec.Cmd) error {
+func runWithStdio(cmd *exec.Cmd) error {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return cmd.Run()
 }

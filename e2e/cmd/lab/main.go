@@ -52,14 +52,14 @@ func main() {
 func run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("lab", flag.ContinueOnError)
 	flags.Usage = func() { fmt.Fprint(flags.Output(), usage); flags.PrintDefaults() }
-	l := lab{}
+	l := labCLI{}
 	flags.StringVar(&l.spec.Name, "name", "lab", "name of the cluster")
 	flags.IntVar(&l.spec.Nodes, "nodes", 3, "number of nodes")
 	cni := flags.String("cni", string(cluster.None), "kith or none")
 	stack := flags.String("stack", string(cluster.IPv4), "ipv4, ipv6, dual or dual-ipv6")
 	proxy := flags.String("proxy", string(cluster.NFTables), "kube-proxy's mode: nftables or iptables")
 	topology := flags.String("topology", string(cluster.Flat), "flat, or nat for hubs and sites behind NAT routers")
-	flags.DurationVar(&l.capture, "for", 0, "how long to capture; 0: until interrupted")
+	flags.DurationVar(&l.captureDuration, "for", 0, "how long to capture; 0: until interrupted")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -85,6 +85,6 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	l.builder, l.dir = builder, filepath.Join(builder.Cache, "run")
-	return l.command(ctx, command, rest)
+	l.builder, l.runDir = builder, filepath.Join(builder.Cache, "run")
+	return l.runCommand(ctx, command, rest)
 }
