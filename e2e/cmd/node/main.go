@@ -1,5 +1,6 @@
-// Command node is one node of the quick cluster: `start` clones it, `init` is its pid 1, `boot`
-// imports images and becomes the kubelet. `outside` is the server on the host beside the nodes.
+// Command node runs one node of the local test cluster. "start" creates the node's namespaces, "init" is PID 1 inside
+// them, and "boot" imports images and then execs the kubelet. "outside" runs the HTTP server of the host outside the
+// cluster.
 package main
 
 import (
