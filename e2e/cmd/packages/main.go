@@ -1,5 +1,5 @@
-// Command packages installs the Debian packages that it is given, those that are missing. With -unpack it installs nothing and lays
-// them out in a folder.
+// Command packages installs those of the given Debian packages that are missing. With -unpack, it extracts them into a
+// directory instead of installing them.
 package main
 
 import (
