@@ -25,12 +25,12 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, folder, release string, names []string) error {
-	if folder != "" && release != "" {
-		return debian.UnpackRelease(ctx, folder, release, names...)
+func run(ctx context.Context, dir, release string, names []string) error {
+	if dir != "" && release != "" {
+		return debian.UnpackRelease(ctx, dir, release, names...)
 	}
-	if folder != "" {
-		return debian.UnpackAll(ctx, folder, names...)
+	if dir != "" {
+		return debian.UnpackAll(ctx, dir, names...)
 	}
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {
