@@ -1,4 +1,4 @@
-// Command peers measures Kith beside other agents that enforce NetworkPolicies, and prints a table.
+// Command peers benchmarks Kith against other NetworkPolicy agents, and prints a Markdown table.
 package main
 
 import (
@@ -34,7 +34,8 @@ func run(ctx context.Context, runs int, limit time.Duration, without []string) (
 	if os.Geteuid() != 0 {
 		return errors.New("namespaces and mounts need root")
 	}
-	// A thread that waits in the kernel keeps its processor, as the Go runtime calls it, if there are enough of them.
+	// The load generators block in system calls. With enough Ps, the Go scheduler does not take a blocked thread's P
+	// away.
 	runtime.GOMAXPROCS(32)
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {
