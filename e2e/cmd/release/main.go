@@ -1,7 +1,7 @@
 // Command release builds the artifacts of a release into build/release, and pushes its image and chart to a registry.
 //
-// GoReleaser builds the CLI archives, their SBOMs, the krew manifest and the checksums; see .goreleaser.yaml. This program builds
-// the image first, because the CLI, the manifest and the chart name its digest.
+// GoReleaser builds the CLI archives, their SBOMs, the krew manifest and the checksums; see .goreleaser.yaml. This
+// program builds the image first, because the CLI, the manifest and the chart contain its digest.
 package main
 
 import (
@@ -28,10 +28,10 @@ func main() {
 	}
 }
 
-// release is one run of the program.
+// release holds the settings for building or publishing one release.
 type release struct {
 	*artifacts.Builder
-	// root is the checkout, and dir the directory of the artifacts.
+	// root is the repository checkout, and dir is the output directory for the artifacts.
 	root, dir         string
 	version, registry string
 }
@@ -80,7 +80,7 @@ func parse(args []string) (r release, command string, err error) {
 	return r, command, err
 }
 
-// tool runs a release tool in the checkout.
+// runTool runs a release tool such as helm or syft in the repository root.
 func (r release) tool(ctx context.Context, env []string, name string, args ...string) error {
 	program, err := r.Tool(ctx, name)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// imageFile contains the reference that the other artifacts name: REPOSITORY:VERSION@DIGEST.
+// imageFile is the artifact that holds the release's image reference: REPOSITORY:VERSION@DIGEST.
 const imageFile = "image.txt"
 
 func (r release) repository() string { return r.registry + "/kith" }
@@ -53,7 +53,8 @@ func (r release) build(ctx context.Context) error {
 	return nil
 }
 
-// unpack extracts the image archive to a temporary directory, and returns the digest of its index.
+// extractImage extracts the image archive to a temporary directory, and returns the directory and the digest of the
+// index.
 func (r release) unpack(ctx context.Context) (dir, digest string, err error) {
 	if dir, err = os.MkdirTemp("", "kith-image-"); err != nil {
 		return "", "", err
@@ -84,7 +85,7 @@ func (r release) writeManifests(image string) error {
 	return os.WriteFile(filepath.Join(r.dir, imageFile), []byte(image+"\n"), 0o644)
 }
 
-// packageChart packages a copy of the chart whose default values name the release's image.
+// packageChart packages a copy of the chart whose default values pin the release's image.
 func (r release) packageChart(ctx context.Context, dir, digest string) error {
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join(r.root, "deploy", "helm", "kith"))); err != nil {
 		return err
@@ -101,7 +102,8 @@ func (r release) packageChart(ctx context.Context, dir, digest string) error {
 	return r.tool(ctx, nil, "helm", "package", dir, "--version="+r.version[1:], "--app-version="+r.version, "--destination="+r.dir)
 }
 
-// describeImages writes an SBOM for each image of the index. syft reads only layouts of one image, so each gets its own.
+// writeImageSBOMs writes an SBOM for each image of the index. syft reads only single-image OCI layouts, so index.json
+// is rewritten for each image.
 func (r release) describeImages(ctx context.Context, dir, digest string) error {
 	var index struct{ Manifests []v1.Descriptor }
 	text, err := os.ReadFile(filepath.Join(dir, "blobs", strings.Replace(digest, ":", "/", 1)))
@@ -160,7 +162,7 @@ func (r release) publish(ctx context.Context) error {
 	}
 	push := []string{"push", filepath.Join(r.dir, "kith-"+r.version[1:]+".tgz"), "oci://" + r.registry + "/charts"}
 	if regexp.MustCompile(`^(localhost|127\.0\.0\.1)(:|/|$)`).MatchString(r.registry) {
-		push = append(push, "--plain-http") // as crane and containerd do
+		push = append(push, "--plain-http") // crane and containerd also use HTTP for loopback registries
 	}
 	if err := r.tool(ctx, nil, "helm", push...); err != nil {
 		return err
