@@ -37,7 +37,7 @@ type release struct {
 }
 
 func run(ctx context.Context, args []string) error {
-	r, command, err := parse(args)
+	r, command, err := parseArgs(args)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ var (
 	validRegistry = regexp.MustCompile(`^(localhost|[a-z0-9-]+(\.[a-z0-9-]+)+|[a-z0-9.-]+:\d+)(/[a-z0-9]+([._-]+[a-z0-9]+)*)*$`)
 )
 
-func parse(args []string) (r release, command string, err error) {
+func parseArgs(args []string) (r release, command string, err error) {
 	if len(args) == 0 || args[0] != "build" && args[0] != "publish" {
 		return r, "", errors.New("usage: release build -version VERSION [-registry REGISTRY], or release publish -registry REGISTRY")
 	}
@@ -81,7 +81,7 @@ func parse(args []string) (r release, command string, err error) {
 }
 
 // runTool runs a release tool such as helm or syft in the repository root.
-func (r release) tool(ctx context.Context, env []string, name string, args ...string) error {
+func (r release) runTool(ctx context.Context, env []string, name string, args ...string) error {
 	program, err := r.Tool(ctx, name)
 	if err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestParse(t *testing.T) {
+func TestParseArgsValidatesVersionAndRegistry(t *testing.T) {
 	for args, want := range map[string]string{
 		"build -version v1.2.3":                                 "<nil>",
 		"build -version v1.2.3-rc.1 -registry 127.0.0.1:5000":   "<nil>",
@@ -19,7 +19,7 @@ func TestParse(t *testing.T) {
 		"build -version v1.2.3 -registry registry.example.com/": "REGISTRY=registry",
 		"push": "usage",
 	} {
-		if _, _, err := parse(strings.Fields(args)); !strings.HasPrefix(fmt.Sprint(err), want) {
+		if _, _, err := parseArgs(strings.Fields(args)); !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", args, err, want)
 		}
 	}

@@ -22,16 +22,18 @@ const imageFile = "image.txt"
 
 func (r release) repository() string { return r.registry + "/kith" }
 
-func (r release) archive() string { return filepath.Join(r.dir, "kith-image-"+r.version+".tar") }
+func (r release) imageArchivePath() string {
+	return filepath.Join(r.dir, "kith-image-"+r.version+".tar")
+}
 
 func (r release) build(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(r.dir), os.MkdirAll(r.dir, 0o755)); err != nil {
 		return err
 	}
-	if err := r.VersionedIndex(ctx, r.archive(), r.repository(), r.version); err != nil {
+	if err := r.VersionedIndex(ctx, r.imageArchivePath(), r.repository(), r.version); err != nil {
 		return err
 	}
-	scratch, digest, err := r.unpack(ctx)
+	scratch, digest, err := r.extractImage(ctx)
 	defer os.RemoveAll(scratch)
 	if err != nil {
 		return err
@@ -43,7 +45,7 @@ func (r release) build(ctx context.Context) error {
 	if err := r.packageChart(ctx, filepath.Join(scratch, "chart"), digest); err != nil {
 		return err
 	}
-	if err := r.describeImages(ctx, scratch, digest); err != nil {
+	if err := r.writeImageSBOMs(ctx, scratch, digest); err != nil {
 		return err
 	}
 	if err := r.buildCLI(ctx, image); err != nil {
@@ -55,17 +57,17 @@ func (r release) build(ctx context.Context) error {
 
 // extractImage extracts the image archive to a temporary directory, and returns the directory and the digest of the
 // index.
-func (r release) unpack(ctx context.Context) (dir, digest string, err error) {
+func (r release) extractImage(ctx context.Context) (dir, digest string, err error) {
 	if dir, err = os.MkdirTemp("", "kith-image-"); err != nil {
 		return "", "", err
 	}
-	if out, err := exec.CommandContext(ctx, "tar", "-xf", r.archive(), "-C", dir).CombinedOutput(); err != nil {
-		return dir, "", fmt.Errorf("extract %s: %w: %s", r.archive(), err, out)
+	if out, err := exec.CommandContext(ctx, "tar", "-xf", r.imageArchivePath(), "-C", dir).CombinedOutput(); err != nil {
+		return dir, "", fmt.Errorf("extract %s: %w: %s", r.imageArchivePath(), err, out)
 	}
 	var layout struct{ Manifests []struct{ Digest string } }
 	text, err := os.ReadFile(filepath.Join(dir, "index.json"))
 	if err != nil || json.Unmarshal(text, &layout) != nil || len(layout.Manifests) != 1 {
-		return dir, "", fmt.Errorf("%s is not an OCI archive of one index: run make release", r.archive())
+		return dir, "", fmt.Errorf("%s is not an OCI archive of one index: run make release", r.imageArchivePath())
 	}
 	return dir, layout.Manifests[0].Digest, nil
 }
@@ -99,12 +101,12 @@ func (r release) packageChart(ctx context.Context, dir, digest string) error {
 	if err := os.WriteFile(values, []byte(pin.Replace(string(text))), 0o644); err != nil {
 		return err
 	}
-	return r.tool(ctx, nil, "helm", "package", dir, "--version="+r.version[1:], "--app-version="+r.version, "--destination="+r.dir)
+	return r.runTool(ctx, nil, "helm", "package", dir, "--version="+r.version[1:], "--app-version="+r.version, "--destination="+r.dir)
 }
 
 // writeImageSBOMs writes an SBOM for each image of the index. syft reads only single-image OCI layouts, so index.json
 // is rewritten for each image.
-func (r release) describeImages(ctx context.Context, dir, digest string) error {
+func (r release) writeImageSBOMs(ctx context.Context, dir, digest string) error {
 	var index struct{ Manifests []v1.Descriptor }
 	text, err := os.ReadFile(filepath.Join(dir, "blobs", strings.Replace(digest, ":", "/", 1)))
 	if err := errors.Join(err, json.Unmarshal(text, &index)); err != nil {
@@ -116,7 +118,7 @@ func (r release) describeImages(ctx context.Context, dir, digest string) error {
 			return err
 		}
 		sbom := filepath.Join(r.dir, fmt.Sprintf("kith-image-%s-%s.sbom.json", r.version, image.Platform.Architecture))
-		err = r.tool(ctx, nil, "syft", "scan", "oci-dir:"+dir, "--platform="+image.Platform.String(), "--output=spdx-json="+sbom,
+		err = r.runTool(ctx, nil, "syft", "scan", "oci-dir:"+dir, "--platform="+image.Platform.String(), "--output=spdx-json="+sbom,
 			"--source-name="+r.repository(), "--source-version="+r.version)
 		if err != nil {
 			return err
@@ -132,7 +134,7 @@ func (r release) buildCLI(ctx context.Context, image string) error {
 		return err
 	}
 	env := []string{"KITH_VERSION=" + r.version, "KITH_IMAGE=" + image, "PATH=" + os.Getenv("PATH") + ":" + filepath.Dir(syft)}
-	if err := r.tool(ctx, env, "goreleaser", "release", "--snapshot", "--clean", "--parallelism=1", "--timeout=2h"); err != nil {
+	if err := r.runTool(ctx, env, "goreleaser", "release", "--snapshot", "--clean", "--parallelism=1", "--timeout=2h"); err != nil {
 		return err
 	}
 	dist := filepath.Join(r.root, "build", "goreleaser")
@@ -152,19 +154,19 @@ func (r release) publish(ctx context.Context) error {
 		return fmt.Errorf("%s has no complete release: run make release first", r.dir)
 	}
 	r.version = built[2]
-	layout, digest, err := r.unpack(ctx)
+	layout, digest, err := r.extractImage(ctx)
 	defer os.RemoveAll(layout)
 	if err != nil {
 		return err
 	}
-	if err := r.tool(ctx, nil, "crane", "push", layout, r.repository()+":"+r.version); err != nil {
+	if err := r.runTool(ctx, nil, "crane", "push", layout, r.repository()+":"+r.version); err != nil {
 		return err
 	}
 	push := []string{"push", filepath.Join(r.dir, "kith-"+r.version[1:]+".tgz"), "oci://" + r.registry + "/charts"}
 	if regexp.MustCompile(`^(localhost|127\.0\.0\.1)(:|/|$)`).MatchString(r.registry) {
 		push = append(push, "--plain-http") // crane and containerd also use HTTP for loopback registries
 	}
-	if err := r.tool(ctx, nil, "helm", push...); err != nil {
+	if err := r.runTool(ctx, nil, "helm", push...); err != nil {
 		return err
 	}
 	image := r.repository() + ":" + r.version + "@" + digest
