@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limits is what this process can give.
+// ownLimits holds the privileges of this process, which are the most that it can grant to a container.
 type limits struct {
 	sysResource bool
 	oomScoreAdj int64

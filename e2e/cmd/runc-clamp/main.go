@@ -1,9 +1,9 @@
-// Command runc-clamp runs runc where CAP_SYS_RESOURCE is missing.
+// Command runc-clamp wraps runc on hosts that lack CAP_SYS_RESOURCE.
 //
-// It edits the OCI process description (create and run: config.json of the bundle; exec: the file
-// named by --process) so that it asks for nothing this process cannot give: that capability, limits
-// above its own hard limits, an oom_score_adj below its own. Then it becomes the runc beside it. A runc that
-// is built here has all but this file in itself, which saves a process each time.
+// It edits the OCI process spec (the bundle's config.json for create and run, the --process file for exec) to remove
+// what this process cannot grant: that capability, rlimits above its own hard limits, and an oom_score_adj below its
+// own. It then execs the runc in its own directory. When the harness builds runc from source, it compiles all files of
+// this package except main.go into runc, which saves one exec per call.
 package main
 
 import (
@@ -19,7 +19,7 @@ func main() {
 	os.Exit(1)
 }
 
-// run becomes runc. It returns only if it cannot.
+// run clamps the process spec and execs runc. It returns only on failure.
 func run(args []string) error {
 	if err := clampProcess(args); err != nil {
 		return err

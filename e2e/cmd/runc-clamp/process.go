@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// clampProcess edits the process description that a command of runc reads, if it reads one.
+// clampProcess rewrites the OCI process spec that a runc command line refers to, if any.
 func clampProcess(args []string) error {
 	file, member := processFile(args)
 	if file == "" {
@@ -24,8 +24,8 @@ func clampProcess(args []string) error {
 	return nil
 }
 
-// processFile finds the file that holds the process description, if the command has one, and the
-// member of its JSON object that is it; "" for the whole object.
+// findProcessSpec returns the file that holds the OCI process spec of a runc command line, and the JSON key of the spec
+// in that file. file is empty if the command has no spec, and member is empty if the spec is the whole document.
 func processFile(args []string) (file, member string) {
 	bundle, process, command := ".", "", ""
 	for i := 0; i < len(args); i++ {
