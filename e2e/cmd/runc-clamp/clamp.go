@@ -11,29 +11,29 @@ import (
 )
 
 // ownLimits holds the privileges of this process, which are the most that it can grant to a container.
-type limits struct {
-	sysResource bool
-	oomScoreAdj int64
+type ownLimits struct {
+	hasSysResource bool
+	oomScoreAdj    int64
 }
 
-func readLimits() (limits, error) {
+func readLimits() (ownLimits, error) {
 	var header = unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var data [2]unix.CapUserData
 	if err := unix.Capget(&header, &data[0]); err != nil {
-		return limits{}, fmt.Errorf("read capabilities: %w", err)
+		return ownLimits{}, fmt.Errorf("read capabilities: %w", err)
 	}
 	score, err := os.ReadFile("/proc/self/oom_score_adj")
 	if err != nil {
-		return limits{}, err
+		return ownLimits{}, err
 	}
 	adj, err := strconv.ParseInt(strings.TrimSpace(string(score)), 10, 32)
 	if err != nil {
-		return limits{}, fmt.Errorf("oom_score_adj: %w", err)
+		return ownLimits{}, fmt.Errorf("oom_score_adj: %w", err)
 	}
-	return limits{sysResource: data[0].Effective&(1<<unix.CAP_SYS_RESOURCE) != 0, oomScoreAdj: adj}, nil
+	return ownLimits{hasSysResource: data[0].Effective&(1<<unix.CAP_SYS_RESOURCE) != 0, oomScoreAdj: adj}, nil
 }
 
-func (l limits) clamp(process map[string]any) {
+func (l ownLimits) clamp(process map[string]any) {
 	capabilities, _ := process["capabilities"].(map[string]any)
 	for set, names := range capabilities {
 		list, _ := names.([]any)

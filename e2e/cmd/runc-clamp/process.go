@@ -10,15 +10,15 @@ import (
 
 // clampProcess rewrites the OCI process spec that a runc command line refers to, if any.
 func clampProcess(args []string) error {
-	file, member := processFile(args)
+	file, member := findProcessSpec(args)
 	if file == "" {
 		return nil
 	}
 	own, err := readLimits()
-	if err != nil || own.sysResource {
+	if err != nil || own.hasSysResource {
 		return err
 	}
-	if err := rewrite(file, member, own); err != nil {
+	if err := clampSpecFile(file, member, own); err != nil {
 		return fmt.Errorf("clamp %s: %w", file, err)
 	}
 	return nil
@@ -26,7 +26,7 @@ func clampProcess(args []string) error {
 
 // findProcessSpec returns the file that holds the OCI process spec of a runc command line, and the JSON key of the spec
 // in that file. file is empty if the command has no spec, and member is empty if the spec is the whole document.
-func processFile(args []string) (file, member string) {
+func findProcessSpec(args []string) (file, member string) {
 	bundle, process, command := ".", "", ""
 	for i := 0; i < len(args); i++ {
 		name, value, inline := strings.Cut(args[i], "=")
@@ -42,7 +42,7 @@ func processFile(args []string) (file, member string) {
 			command = name
 			continue
 		}
-		if takesValue(name) && !inline {
+		if flagTakesValue(name) && !inline {
 			i++
 		}
 	}
@@ -55,7 +55,7 @@ func processFile(args []string) (file, member string) {
 	return "", ""
 }
 
-func takesValue(flag string) bool {
+func flagTakesValue(flag string) bool {
 	switch flag {
 	case "--root", "--log", "--log-format", "--criu", "--rootless", "--bundle", "-b", "--process", "-p", "--pid-file", "--console-socket":
 		return true
@@ -63,7 +63,7 @@ func takesValue(flag string) bool {
 	return false
 }
 
-func rewrite(file, member string, own limits) error {
+func clampSpecFile(file, member string, own ownLimits) error {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return err
