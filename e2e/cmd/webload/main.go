@@ -46,7 +46,7 @@ func serve(ctx context.Context) error {
 	case err := <-failed:
 		return err
 	case <-ctx.Done():
-		time.Sleep(4 * time.Second) // until kube-proxy has removed the endpoint
+		time.Sleep(4 * time.Second) // keep serving until kube-proxy has removed the endpoint
 		return nil
 	}
 }
@@ -57,7 +57,7 @@ func get(ctx context.Context, url, file string) error {
 		return err
 	}
 	defer out.Close()
-	// Shorter than TCP's first retransmission, so that a lost packet is a failed request.
+	// The timeout is shorter than TCP's first SYN retransmission, so that a lost packet fails the request.
 	client := http.Client{Timeout: 900 * time.Millisecond, Transport: &http.Transport{DisableKeepAlives: true}}
 	for tick := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-tick {
 		go func(start time.Time) {
