@@ -23,7 +23,7 @@ func main() {
 	if len(os.Args) == 2 && os.Args[1] == "serve" {
 		err = serve(ctx)
 	} else if len(os.Args) == 4 && os.Args[1] == "get" {
-		err = get(ctx, os.Args[2], os.Args[3])
+		err = recordRequests(ctx, os.Args[2], os.Args[3])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "webload:", err)
@@ -51,7 +51,7 @@ func serve(ctx context.Context) error {
 	}
 }
 
-func get(ctx context.Context, url, file string) error {
+func recordRequests(ctx context.Context, url, file string) error {
 	out, err := os.OpenFile(file, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
