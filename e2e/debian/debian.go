@@ -1,8 +1,8 @@
-// Package debian unpacks Debian packages somewhere without installing them, with the machine's own apt.
+// Package debian downloads Debian packages with the host's apt, and extracts them into a directory without installing
+// them.
 //
-// Input: names of packages. Output: their content in a folder. Invariants: nothing is installed and no script
-// of a package runs, so no service starts; the network is used for a download or when apt's lists lack a
-// package, and not else. Out of scope: installing (package parts), other distributions.
+// No maintainer script runs, so no service starts. The network is used only to download packages and to update apt's
+// package lists. Installing packages is the job of package artifacts. Other distributions are not supported.
 package debian
 
 import (
@@ -17,10 +17,10 @@ import (
 	"strings"
 )
 
-// ErrUnknown says that apt's lists, freshly updated, hold none of the packages asked for.
+// ErrUnknown is returned when none of the requested packages is in apt's lists, even after an update.
 var ErrUnknown = errors.New("no such Debian package")
 
-// Newest names the package that the first known one of the meta packages stands for today.
+// Newest returns the package that a metapackage currently depends on. It uses the first of metas that apt knows.
 func Newest(ctx context.Context, metas ...string) (string, error) {
 	if name := newest(ctx, metas); name != "" {
 		return name, nil
@@ -49,12 +49,12 @@ func newest(ctx context.Context, metas []string) string {
 	return ""
 }
 
-// Unpack lays the content of one package out in dir.
+// Unpack extracts one package into dir.
 func Unpack(ctx context.Context, name, dir string) error {
 	return unpack(ctx, dir, "download", "-qq", name)
 }
 
-// UnpackAll lays packages out in dir together with those they depend on that this machine lacks.
+// UnpackAll extracts packages into dir, together with their dependencies that are not installed on this machine.
 func UnpackAll(ctx context.Context, dir string, names ...string) error {
 	if err := apt(ctx, "", "update", "-qq"); err != nil {
 		return err
@@ -63,8 +63,8 @@ func UnpackAll(ctx context.Context, dir string, names ...string) error {
 	return unpack(ctx, dir, append(args, names...)...)
 }
 
-// UnpackRelease lays packages of another release of Debian out in dir, with all that they depend on, the C library too. They come from
-// this machine's mirror of Debian; its own lists of packages stay as they are.
+// UnpackRelease extracts packages of another Debian release into dir, with all their dependencies including the C
+// library. It downloads them from this machine's Debian mirror, and leaves the machine's package lists unchanged.
 func UnpackRelease(ctx context.Context, dir, release string, names ...string) error {
 	out, err := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").Output()
 	mirrors := strings.Fields(string(out))
@@ -90,7 +90,7 @@ func UnpackRelease(ctx context.Context, dir, release string, names ...string) er
 	return unpack(ctx, dir, slices.Concat(apart, []string{"install", "-y", "--no-install-recommends", "--download-only"}, names)...)
 }
 
-// unpack runs an apt-get command that downloads packages, and unpacks what came.
+// downloadAndExtract runs an apt-get command that downloads packages, and extracts them into dir.
 func unpack(ctx context.Context, dir string, args ...string) error {
 	downloads, err := os.MkdirTemp("", "kith-deb-")
 	if err != nil {
@@ -115,9 +115,9 @@ func unpack(ctx context.Context, dir string, args ...string) error {
 	return nil
 }
 
-// apt runs apt-get; what it downloads goes to the given folder.
+// aptGet runs apt-get. Downloaded packages go to the directory downloads, unless it is empty.
 func apt(ctx context.Context, downloads string, args ...string) error {
-	// Another apt may be at work: wait for it rather than fail.
+	// If another apt process holds the lock, wait for it instead of failing.
 	options := []string{"-o", "DPkg::Lock::Timeout=600", "-o", "APT::Sandbox::User=root"}
 	if downloads != "" {
 		options = append(options, "-o", "Dir::Cache::archives="+downloads)
