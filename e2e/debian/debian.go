@@ -22,19 +22,19 @@ var ErrUnknown = errors.New("no such Debian package")
 
 // Newest returns the package that a metapackage currently depends on. It uses the first of metas that apt knows.
 func Newest(ctx context.Context, metas ...string) (string, error) {
-	if name := newest(ctx, metas); name != "" {
+	if name := resolveMetapackage(ctx, metas); name != "" {
 		return name, nil
 	}
-	if err := apt(ctx, "", "update", "-qq"); err != nil {
+	if err := aptGet(ctx, "", "update", "-qq"); err != nil {
 		return "", err
 	}
-	if name := newest(ctx, metas); name != "" {
+	if name := resolveMetapackage(ctx, metas); name != "" {
 		return name, nil
 	}
 	return "", fmt.Errorf("%w: %s", ErrUnknown, strings.Join(metas, ", "))
 }
 
-func newest(ctx context.Context, metas []string) string {
+func resolveMetapackage(ctx context.Context, metas []string) string {
 	for _, meta := range metas {
 		out, err := exec.CommandContext(ctx, "apt-cache", "depends", "--important", meta).Output()
 		if err != nil {
@@ -51,16 +51,16 @@ func newest(ctx context.Context, metas []string) string {
 
 // Unpack extracts one package into dir.
 func Unpack(ctx context.Context, name, dir string) error {
-	return unpack(ctx, dir, "download", "-qq", name)
+	return downloadAndExtract(ctx, dir, "download", "-qq", name)
 }
 
 // UnpackAll extracts packages into dir, together with their dependencies that are not installed on this machine.
 func UnpackAll(ctx context.Context, dir string, names ...string) error {
-	if err := apt(ctx, "", "update", "-qq"); err != nil {
+	if err := aptGet(ctx, "", "update", "-qq"); err != nil {
 		return err
 	}
 	args := []string{"install", "-y", "-qq", "--no-install-recommends", "--download-only"}
-	return unpack(ctx, dir, append(args, names...)...)
+	return downloadAndExtract(ctx, dir, append(args, names...)...)
 }
 
 // UnpackRelease extracts packages of another Debian release into dir, with all their dependencies including the C
@@ -82,16 +82,16 @@ func UnpackRelease(ctx context.Context, dir, release string, names ...string) er
 	if err != nil {
 		return fmt.Errorf("find packages of %s: %w", release, err)
 	}
-	apart := []string{"-qq", "-o", "Dir::Etc::SourceList=" + sources, "-o", "Dir::Etc::SourceParts=-", "-o", "Dir::State::Lists=" + lists,
+	isolatedOptions := []string{"-qq", "-o", "Dir::Etc::SourceList=" + sources, "-o", "Dir::Etc::SourceParts=-", "-o", "Dir::State::Lists=" + lists,
 		"-o", "Dir::State::status=" + installed, "-o", "Dir::Cache=" + state}
-	if err := apt(ctx, "", append(apart, "update")...); err != nil {
+	if err := aptGet(ctx, "", append(isolatedOptions, "update")...); err != nil {
 		return err
 	}
-	return unpack(ctx, dir, slices.Concat(apart, []string{"install", "-y", "--no-install-recommends", "--download-only"}, names)...)
+	return downloadAndExtract(ctx, dir, slices.Concat(isolatedOptions, []string{"install", "-y", "--no-install-recommends", "--download-only"}, names)...)
 }
 
 // downloadAndExtract runs an apt-get command that downloads packages, and extracts them into dir.
-func unpack(ctx context.Context, dir string, args ...string) error {
+func downloadAndExtract(ctx context.Context, dir string, args ...string) error {
 	downloads, err := os.MkdirTemp("", "kith-deb-")
 	if err != nil {
 		return fmt.Errorf("download packages: %w", err)
@@ -100,7 +100,7 @@ func unpack(ctx context.Context, dir string, args ...string) error {
 	if err := os.Mkdir(filepath.Join(downloads, "partial"), 0o700); err != nil {
 		return fmt.Errorf("download packages: %w", err)
 	}
-	if err := apt(ctx, downloads, args...); err != nil {
+	if err := aptGet(ctx, downloads, args...); err != nil {
 		return err
 	}
 	files, err := filepath.Glob(filepath.Join(downloads, "*.deb"))
@@ -116,7 +116,7 @@ func unpack(ctx context.Context, dir string, args ...string) error {
 }
 
 // aptGet runs apt-get. Downloaded packages go to the directory downloads, unless it is empty.
-func apt(ctx context.Context, downloads string, args ...string) error {
+func aptGet(ctx context.Context, downloads string, args ...string) error {
 	// If another apt process holds the lock, wait for it instead of failing.
 	options := []string{"-o", "DPkg::Lock::Timeout=600", "-o", "APT::Sandbox::User=root"}
 	if downloads != "" {
