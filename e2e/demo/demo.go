@@ -1,9 +1,9 @@
-// Package demo shows policies at work: steps that add and remove policies, and after each the matrix of
-// who reaches whom, compared with what the policies say.
+// Package demo demonstrates NetworkPolicies. Each step adds or removes policies, measures the connectivity matrix
+// between the demo's pods, and compares it with the expected matrix.
 //
-// Input: a cluster with Kith and without policies. Output: text for people, and whether every cell was as
-// expected. Invariant: what is expected is written down by hand in steps.go, not computed from policies.
-// Out of scope: bringing the cluster up, the proof of encryption (the command demo does both).
+// It needs a cluster that runs Kith and has no policies. It prints human-readable text and returns the number of
+// mismatches. The expected connectivity is listed explicitly in steps.go, not computed from the policies. Starting the
+// cluster and checking encryption are left to cmd/demo.
 package demo
 
 import (
@@ -18,16 +18,16 @@ import (
 //go:embed manifests
 var manifests embed.FS
 
-// Cluster is how the demo reaches a cluster.
+// Cluster runs kubectl against the demo's cluster.
 type Cluster interface {
 	Kubectl(ctx context.Context, args ...string) (string, error)
 	Apply(ctx context.Context, manifests string) error
 }
 
-// settle is how long a step may take to become true: an update has to reach the nodes.
+// settleTimeout is how long a step waits for its policy changes to take effect on the nodes.
 const settle = 20 * time.Second
 
-// Demo is a run of the steps.
+// Demo runs the demo's steps against a cluster, and prints the results to Out.
 type Demo struct {
 	Cluster Cluster
 	Out     io.Writer
@@ -35,7 +35,7 @@ type Demo struct {
 	targets []target
 }
 
-// Run runs all steps and returns how many cells were not as expected.
+// Run runs all steps and returns the number of matrix cells that differ from the expected result.
 func (d *Demo) Run(ctx context.Context) (wrong int, err error) {
 	d.say("\nTwo namespaces: in shop the pods api, coffee and stock; in default the pods hello and curl,\nand the Service hello, whose port 80 is the pod's port my-http (8080).")
 	if err := d.apply(ctx, "workloads"); err != nil {
@@ -76,7 +76,8 @@ func (d *Demo) remove(ctx context.Context, p policy) error {
 	return err
 }
 
-// step changes policies, waits until the matrix is as expected or the time to settle is over, and shows it.
+// runStep applies a step's policy changes, waits until the matrix is as expected or settleTimeout expires, and prints
+// the matrix. It returns the number of mismatches.
 func (d *Demo) step(ctx context.Context, number string, s step) (wrong int, err error) {
 	d.say("\n%s", d.Paint.Bold(fmt.Sprintf("Step %s: %s", number, s.title)))
 	for _, p := range s.remove {
@@ -126,7 +127,7 @@ func (d *Demo) show(s step, got matrix) {
 	}
 }
 
-// cell is the text of one cell and how wide it looks.
+// formatCell returns the text of one matrix cell, and its display width without color codes.
 func (d *Demo) cell(s step, got matrix, from, to target) (text string, width int) {
 	if from.name == to.name {
 		return "·", 1

@@ -8,15 +8,15 @@ import (
 	"sync"
 )
 
-// target is a pod or, without a pod's name, a Service.
+// target is a destination in the connectivity matrix: a pod, or a Service if the pod field is empty.
 type target struct {
-	name           string // namespace/name as the matrix shows it
+	name           string // namespace/name, as shown in the matrix
 	namespace, pod string
 	node           string
 	address        netip.AddrPort
 }
 
-// edge is a pair of names, matrix who reached whom.
+// A connectivityMatrix records for each targetPair whether the source reached the destination.
 type (
 	edge   struct{ from, to string }
 	matrix map[edge]bool
@@ -60,7 +60,7 @@ func (d *Demo) showPlaces() {
 	}
 }
 
-// measure lets every pod try every target at once.
+// measureConnectivity probes every target from every pod concurrently.
 func (d *Demo) measure(ctx context.Context) (matrix, error) {
 	got := matrix{}
 	var mu sync.Mutex

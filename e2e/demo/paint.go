@@ -1,9 +1,9 @@
 package demo
 
-// Paint colours text for a terminal, or leaves it as it is.
+// Paint colors text with ANSI escape codes. The zero value leaves text unchanged.
 type Paint struct{ codes map[string]string }
 
-// Terminal paints for a terminal; the zero Paint does not.
+// Terminal returns a Paint that emits ANSI colors.
 func Terminal() Paint {
 	return Paint{codes: map[string]string{"bold": "\x1b[1m", "open": "\x1b[32m", "closed": "\x1b[90m", "wrong": "\x1b[1;37;41m"}}
 }
@@ -16,10 +16,10 @@ func (p Paint) paint(kind, text string) string {
 	return code + text + "\x1b[0m"
 }
 
-// Bold is for titles.
+// Bold styles a title.
 func (p Paint) Bold(text string) string { return p.paint("bold", text) }
 
-// Open, Closed and Wrong are for cells.
+// Open, Closed and Wrong style a matrix cell that is allowed, denied or unexpected, respectively.
 func (p Paint) Open(text string) string   { return p.paint("open", text) }
 func (p Paint) Closed(text string) string { return p.paint("closed", text) }
 func (p Paint) Wrong(text string) string  { return p.paint("wrong", text) }

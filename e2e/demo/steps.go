@@ -2,18 +2,18 @@ package demo
 
 import "path"
 
-// policy is one of the manifests.
+// policyRef identifies a NetworkPolicy. Its manifest is manifests/NAME.yaml.
 type policy struct{ namespace, name string }
 
-// step changes policies and says who reaches whom then. Without a rule everybody reaches everybody; of
-// the rules that match a pair, the last decides.
+// step is a set of policy changes and the connectivity expected after them. All traffic is expected to be allowed
+// unless an expectation matches it; the last matching expectation wins.
 type step struct {
 	title       string
 	remove, add []policy
 	rules       []rule
 }
 
-// rule opens or closes the pairs that its patterns match.
+// expectation specifies the verdict for traffic whose source and destination match the from and to patterns.
 type rule struct {
 	effect   effect
 	from, to string
@@ -41,7 +41,7 @@ func matches(pattern, name string) bool {
 	return pattern == "*" || (err == nil && ok)
 }
 
-// steps: `default/hello*` is both the pod and its Service.
+// steps returns the demo's steps in order. The pattern "default/hello*" matches both the pod and its Service.
 func steps() []step {
 	var (
 		denyAll       = policy{"shop", "deny-all"}
@@ -52,7 +52,7 @@ func steps() []step {
 		helloFromShop = policy{"default", "hello-from-shop"}
 
 		nobodyToHello = rule{closes, "*", "default/hello*"}
-		helloToItself = rule{opens, "default/hello", "default/hello:80"} // a pod always reaches itself
+		helloToItself = rule{opens, "default/hello", "default/hello:80"} // a pod can always reach itself
 		curlToHello   = rule{opens, "default/curl", "default/hello*"}
 		shopToHello   = rule{opens, "shop/*", "default/hello*"}
 		nobodyToAPI   = rule{closes, "*", "shop/api"}
