@@ -18,8 +18,8 @@ type target struct {
 
 // A connectivityMatrix records for each targetPair whether the source reached the destination.
 type (
-	edge   struct{ from, to string }
-	matrix map[edge]bool
+	targetPair         struct{ from, to string }
+	connectivityMatrix map[targetPair]bool
 )
 
 func (d *Demo) findTargets(ctx context.Context) ([]target, error) {
@@ -50,19 +50,19 @@ func (d *Demo) findTargets(ctx context.Context) ([]target, error) {
 	return append(targets, target{name: "default/hello:80", namespace: "default", address: netip.AddrPortFrom(addr, 80)}), nil
 }
 
-func (d *Demo) showPlaces() {
+func (d *Demo) printTargets() {
 	for _, t := range d.targets {
 		if t.pod != "" {
-			d.say("  %-16s %-22s on %s", t.name, t.address, t.node)
+			d.printLine("  %-16s %-22s on %s", t.name, t.address, t.node)
 		} else {
-			d.say("  %-16s %-22s the Service", t.name, t.address)
+			d.printLine("  %-16s %-22s the Service", t.name, t.address)
 		}
 	}
 }
 
 // measureConnectivity probes every target from every pod concurrently.
-func (d *Demo) measure(ctx context.Context) (matrix, error) {
-	got := matrix{}
+func (d *Demo) measureConnectivity(ctx context.Context) (connectivityMatrix, error) {
+	got := connectivityMatrix{}
 	var mu sync.Mutex
 	var wait sync.WaitGroup
 	var failed error
@@ -78,7 +78,7 @@ func (d *Demo) measure(ctx context.Context) (matrix, error) {
 				failed = err
 			}
 			for _, to := range d.targets {
-				got[edge{from.name, to.name}] = reached[to.name]
+				got[targetPair{from.name, to.name}] = reached[to.name]
 			}
 		})
 	}
