@@ -8,7 +8,7 @@ import (
 	"regexp"
 )
 
-// Closure lists the programs given and the shared libraries they load, each at its own path.
+// Closure returns the given programs and the shared libraries that they load, each at the same path as on the host.
 func Closure(ctx context.Context, programs ...string) ([]File, error) {
 	libs := regexp.MustCompile(`/\S+`)
 	var files []File

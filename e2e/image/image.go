@@ -1,9 +1,8 @@
-// Package image writes container images without a container engine.
+// Package image writes single-layer container images as tar archives, without a container engine.
 //
-// Input: Image values (names, configuration, files). Output: one tar. Write makes a docker-archive of one image for
-// this machine's architecture, which `ctr images import`, `docker load` and `kind load image-archive` read; WriteIndex
-// an OCI archive of an image for several, for registries. An image has a single layer. The same input gives the same
-// bytes. Out of scope: pulling, and pushing.
+// [Write] produces a docker-archive for this machine's architecture, which `ctr images import`, `docker load` and `kind
+// load image-archive` can read. [WriteIndex] produces a multi-architecture OCI archive for registries. The output is
+// reproducible: the same input gives the same bytes. The package does not pull or push images.
 package image
 
 import (
@@ -26,16 +25,16 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// File is one entry of the image: exactly one of Source, Link, Text and Dir says what it is.
+// File is one file system entry of an image. Exactly one of Source, Link, Text and Dir is set.
 type File struct {
 	Path   string // absolute path inside the image
-	Source string // a file of this machine; its executable bit is kept
+	Source string // host file to copy; its executable bit is preserved
 	Link   string // target of a symbolic link
 	Text   string // literal content
 	Dir    bool
 }
 
-// Image is what the archive will hold.
+// Image describes a container image to write.
 type Image struct {
 	Names      []string // name:tag
 	Entrypoint []string
@@ -44,7 +43,7 @@ type Image struct {
 	Files      []File
 }
 
-// Write writes the image to the file out, whole or not at all.
+// Write atomically writes the image to the file out as a docker-archive.
 func Write(out string, img Image) error {
 	layer, err := os.CreateTemp(filepath.Dir(out), ".layer-*")
 	if err != nil {
@@ -66,7 +65,7 @@ func Write(out string, img Image) error {
 
 func epoch() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// configure makes the image's configuration, still without a layer.
+// imageConfig returns the image's configuration, without any layers.
 func configure(img Image, architecture string) v1.ConfigFile {
 	return v1.ConfigFile{
 		Architecture: architecture, OS: "linux", Created: v1.Time{Time: epoch()},

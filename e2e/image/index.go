@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// WriteIndex writes an OCI archive to the file out, whole or not at all: one index, called name, with an image for each
-// architecture, as Go names them. It refuses programs that are for another machine than their image.
+// WriteIndex atomically writes an OCI archive to the file out. The archive holds one index with the given name, and one
+// image for each GOARCH key of images. It fails if an image contains an executable for another architecture.
 func WriteIndex(out, name string, images map[string]Image) error {
 	dir, err := os.MkdirTemp(filepath.Dir(out), ".index-*")
 	if err != nil {
@@ -44,7 +44,7 @@ func WriteIndex(out, name string, images map[string]Image) error {
 	return os.Rename(tmp, out)
 }
 
-// compose makes the image for one architecture; its layer stays in the file given.
+// buildArchImage builds the image for one architecture. It writes the layer to file, which the result refers to.
 func compose(file, architecture string, img Image) (v1.Image, error) {
 	if err := checkMachines(img.Files, architecture); err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func compose(file, architecture string, img Image) (v1.Image, error) {
 	if err := errors.Join(writeLayer(f, img.Files), f.Close()); err != nil {
 		return nil, err
 	}
-	// Without the cache the layer would be compressed twice: for its digest, and to be written.
+	// Without caching, the layer would be compressed twice: once for its digest and once for writing.
 	layer, err := tarball.LayerFromFile(file, tarball.WithMediaType(types.OCILayer),
 		tarball.WithCompressionLevel(gzip.DefaultCompression), tarball.WithCompressedCaching)
 	if err != nil {
@@ -71,7 +71,7 @@ func compose(file, architecture string, img Image) (v1.Image, error) {
 	return mutate.Append(base, mutate.Addendum{Layer: layer, History: history()})
 }
 
-// checkMachines finds programs that cannot run on the architecture.
+// checkELFArchitecture returns an error if any of files is an ELF binary for another architecture.
 func checkMachines(files []File, architecture string) error {
 	want, ok := map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64}[architecture]
 	if !ok {
@@ -96,13 +96,13 @@ func checkMachines(files []File, architecture string) error {
 	return nil
 }
 
-// writeLayout writes the index as an OCI layout into the folder dir, and that as an archive to the file out.
+// writeLayout writes the index as an OCI layout in dir, and archives that directory to the file out.
 func writeLayout(out, dir, name string, index v1.ImageIndex) error {
 	path, err := layout.Write(dir, empty.Index)
 	if err != nil {
 		return err
 	}
-	// containerd takes an image's name from the first; the second is the specification's.
+	// containerd reads the image name from the first annotation. The second is the one that the OCI image spec defines.
 	names := map[string]string{"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name}
 	if err := path.AppendIndex(index, layout.WithAnnotations(names)); err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 )
 
-// program writes a file that has nothing but the header of a program for the machine.
+// writeELFStub writes a file that contains only an ELF header for machine, and returns its path.
 func program(t *testing.T, machine elf.Machine) string {
 	t.Helper()
 	var b bytes.Buffer
@@ -84,7 +84,7 @@ func TestWriteIndex(t *testing.T) {
 	}
 }
 
-// open returns the one index of an archive.
+// openIndex extracts an OCI archive and returns its only image index.
 func open(t *testing.T, archive string) v1.ImageIndex {
 	t.Helper()
 	dir := t.TempDir()
@@ -109,7 +109,7 @@ func open(t *testing.T, archive string) v1.ImageIndex {
 	return index
 }
 
-// content checks an image's configuration, and returns its program.
+// checkConfigAndReadProgram checks an image's configuration, and returns the contents of its /program file.
 func content(t *testing.T, img v1.Image, architecture string) string {
 	t.Helper()
 	configuration, err := img.ConfigFile()
