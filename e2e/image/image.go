@@ -63,12 +63,12 @@ func Write(out string, img Image) error {
 	return os.Rename(tmp, out)
 }
 
-func epoch() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
+func fixedTimestamp() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 
 // imageConfig returns the image's configuration, without any layers.
-func configure(img Image, architecture string) v1.ConfigFile {
+func imageConfig(img Image, architecture string) v1.ConfigFile {
 	return v1.ConfigFile{
-		Architecture: architecture, OS: "linux", Created: v1.Time{Time: epoch()},
+		Architecture: architecture, OS: "linux", Created: v1.Time{Time: fixedTimestamp()},
 		Config: v1.Config{
 			Env:        []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
 			WorkingDir: "/", User: img.User, Entrypoint: img.Entrypoint, Cmd: img.Cmd,
@@ -76,12 +76,14 @@ func configure(img Image, architecture string) v1.ConfigFile {
 	}
 }
 
-func history() v1.History { return v1.History{Created: v1.Time{Time: epoch()}, CreatedBy: "kith"} }
+func historyEntry() v1.History {
+	return v1.History{Created: v1.Time{Time: fixedTimestamp()}, CreatedBy: "kith"}
+}
 
 func writeArchive(out string, layer *os.File, layerID string, img Image) error {
-	configuration := configure(img, runtime.GOARCH)
+	configuration := imageConfig(img, runtime.GOARCH)
 	configuration.RootFS = v1.RootFS{Type: "layers", DiffIDs: []v1.Hash{{Algorithm: "sha256", Hex: layerID}}}
-	configuration.History = []v1.History{history()}
+	configuration.History = []v1.History{historyEntry()}
 	cfg, err := json.Marshal(configuration)
 	if err != nil {
 		return err
@@ -114,7 +116,7 @@ func writeArchive(out string, layer *os.File, layerID string, img Image) error {
 		{layerID + "/layer.tar", size, layer},
 		{"manifest.json", int64(len(man)), bytes.NewReader(man)},
 	} {
-		if err := t.WriteHeader(&tar.Header{Name: e.name, Size: e.size, Mode: 0o644, ModTime: epoch()}); err != nil {
+		if err := t.WriteHeader(&tar.Header{Name: e.name, Size: e.size, Mode: 0o644, ModTime: fixedTimestamp()}); err != nil {
 			return err
 		}
 		if _, err := io.Copy(t, e.r); err != nil {
@@ -128,7 +130,7 @@ func writeArchive(out string, layer *os.File, layerID string, img Image) error {
 }
 
 func writeLayer(w io.Writer, files []File) error {
-	l := layerWriter{t: tar.NewWriter(w), seen: map[string]bool{}}
+	l := layerWriter{tarWriter: tar.NewWriter(w), writtenPaths: map[string]bool{}}
 	for _, d := range []string{"/tmp", "/etc", "/proc", "/sys", "/dev"} {
 		files = append(files, File{Path: d, Dir: true})
 	}
@@ -139,12 +141,12 @@ func writeLayer(w io.Writer, files []File) error {
 			return fmt.Errorf("%s: %w", f.Path, err)
 		}
 	}
-	return l.t.Close()
+	return l.tarWriter.Close()
 }
 
 type layerWriter struct {
-	t    *tar.Writer
-	seen map[string]bool
+	tarWriter    *tar.Writer
+	writtenPaths map[string]bool
 }
 
 func (l layerWriter) add(f File) error {
@@ -155,23 +157,23 @@ func (l layerWriter) add(f File) error {
 	if err := l.mkdir(path.Dir(name)); err != nil {
 		return err
 	}
-	if l.seen[name] {
+	if l.writtenPaths[name] {
 		return nil
 	}
-	l.seen[name] = true
-	h := tar.Header{Name: name, Mode: 0o644, ModTime: epoch(), Format: tar.FormatGNU}
+	l.writtenPaths[name] = true
+	h := tar.Header{Name: name, Mode: 0o644, ModTime: fixedTimestamp(), Format: tar.FormatGNU}
 	switch {
 	case f.Link != "":
 		h.Typeflag, h.Linkname = tar.TypeSymlink, f.Link
-		return l.t.WriteHeader(&h)
+		return l.tarWriter.WriteHeader(&h)
 	case f.Source != "":
 		return l.copyFile(h, f.Source)
 	}
 	h.Size = int64(len(f.Text))
-	if err := l.t.WriteHeader(&h); err != nil {
+	if err := l.tarWriter.WriteHeader(&h); err != nil {
 		return err
 	}
-	_, err := io.WriteString(l.t, f.Text)
+	_, err := io.WriteString(l.tarWriter, f.Text)
 	return err
 }
 
@@ -189,24 +191,24 @@ func (l layerWriter) copyFile(h tar.Header, source string) error {
 	if st.Mode()&0o111 != 0 {
 		h.Mode = 0o755
 	}
-	if err := l.t.WriteHeader(&h); err != nil {
+	if err := l.tarWriter.WriteHeader(&h); err != nil {
 		return err
 	}
-	_, err = io.Copy(l.t, f)
+	_, err = io.Copy(l.tarWriter, f)
 	return err
 }
 
 func (l layerWriter) mkdir(name string) error {
-	if name == "." || name == "" || l.seen[name] {
+	if name == "." || name == "" || l.writtenPaths[name] {
 		return nil
 	}
 	if err := l.mkdir(path.Dir(name)); err != nil {
 		return err
 	}
-	l.seen[name] = true
-	h := tar.Header{Name: name + "/", Typeflag: tar.TypeDir, Mode: 0o755, ModTime: epoch(), Format: tar.FormatGNU}
+	l.writtenPaths[name] = true
+	h := tar.Header{Name: name + "/", Typeflag: tar.TypeDir, Mode: 0o755, ModTime: fixedTimestamp(), Format: tar.FormatGNU}
 	if name == "tmp" {
 		h.Mode = 0o1777
 	}
-	return l.t.WriteHeader(&h)
+	return l.tarWriter.WriteHeader(&h)
 }

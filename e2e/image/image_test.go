@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-func read(t *testing.T, r io.Reader) map[string]string {
+func readTarEntries(t *testing.T, r io.Reader) map[string]string {
 	t.Helper()
 	got := map[string]string{}
 	for tr := tar.NewReader(r); ; {
@@ -34,7 +34,7 @@ func read(t *testing.T, r io.Reader) map[string]string {
 	}
 }
 
-func TestWrite(t *testing.T) {
+func TestWriteProducesReproducibleArchive(t *testing.T) {
 	dir := t.TempDir()
 	program := filepath.Join(dir, "program")
 	if err := os.WriteFile(program, []byte("binary"), 0o755); err != nil {
@@ -58,12 +58,12 @@ func TestWrite(t *testing.T) {
 	if !bytes.Equal(archives[0], archives[1]) {
 		t.Error("the same image written twice differs")
 	}
-	outer := read(t, bytes.NewReader(archives[0]))
+	outer := readTarEntries(t, bytes.NewReader(archives[0]))
 	var man tarball.Manifest
 	if err := json.Unmarshal([]byte(outer["manifest.json"]), &man); err != nil || len(man) != 1 {
 		t.Fatalf("manifest %q: %v", outer["manifest.json"], err)
 	}
-	layer := read(t, bytes.NewReader([]byte(outer[man[0].Layers[0]])))
+	layer := readTarEntries(t, bytes.NewReader([]byte(outer[man[0].Layers[0]])))
 	want := map[string]string{"program": "binary", "bin/sh": "-> dash", "etc/motd": "hello"}
 	for name, content := range want {
 		if layer[name] != content {

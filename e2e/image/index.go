@@ -30,7 +30,7 @@ func WriteIndex(out, name string, images map[string]Image) error {
 	defer os.RemoveAll(dir)
 	index := v1.ImageIndex(empty.Index)
 	for _, architecture := range slices.Sorted(maps.Keys(images)) {
-		img, err := compose(filepath.Join(dir, architecture+".tar"), architecture, images[architecture])
+		img, err := buildArchImage(filepath.Join(dir, architecture+".tar"), architecture, images[architecture])
 		if err != nil {
 			return fmt.Errorf("image %s for %s: %w", out, architecture, err)
 		}
@@ -45,8 +45,8 @@ func WriteIndex(out, name string, images map[string]Image) error {
 }
 
 // buildArchImage builds the image for one architecture. It writes the layer to file, which the result refers to.
-func compose(file, architecture string, img Image) (v1.Image, error) {
-	if err := checkMachines(img.Files, architecture); err != nil {
+func buildArchImage(file, architecture string, img Image) (v1.Image, error) {
+	if err := checkELFArchitecture(img.Files, architecture); err != nil {
 		return nil, err
 	}
 	f, err := os.Create(file)
@@ -62,17 +62,17 @@ func compose(file, architecture string, img Image) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	configuration := configure(img, architecture)
+	configuration := imageConfig(img, architecture)
 	configuration.RootFS.Type = "layers"
 	base, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &configuration)
 	if err != nil {
 		return nil, err
 	}
-	return mutate.Append(base, mutate.Addendum{Layer: layer, History: history()})
+	return mutate.Append(base, mutate.Addendum{Layer: layer, History: historyEntry()})
 }
 
 // checkELFArchitecture returns an error if any of files is an ELF binary for another architecture.
-func checkMachines(files []File, architecture string) error {
+func checkELFArchitecture(files []File, architecture string) error {
 	want, ok := map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64}[architecture]
 	if !ok {
 		return fmt.Errorf("%q is neither amd64 nor arm64", architecture)
@@ -112,12 +112,12 @@ func writeLayout(out, dir, name string, index v1.ImageIndex) error {
 		return err
 	}
 	defer f.Close()
-	l := layerWriter{t: tar.NewWriter(f), seen: map[string]bool{}}
+	l := layerWriter{tarWriter: tar.NewWriter(f), writtenPaths: map[string]bool{}}
 	err = filepath.WalkDir(dir, func(source string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		return l.add(File{Path: source[len(dir):], Source: source})
 	})
-	return errors.Join(err, l.t.Close(), f.Close())
+	return errors.Join(err, l.tarWriter.Close(), f.Close())
 }

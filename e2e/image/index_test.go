@@ -17,7 +17,7 @@ import (
 )
 
 // writeELFStub writes a file that contains only an ELF header for machine, and returns its path.
-func program(t *testing.T, machine elf.Machine) string {
+func writeELFStub(t *testing.T, machine elf.Machine) string {
 	t.Helper()
 	var b bytes.Buffer
 	header := elf.Header64{Type: uint16(elf.ET_EXEC), Machine: uint16(machine), Version: uint32(elf.EV_CURRENT), Ehsize: 64}
@@ -33,13 +33,13 @@ func program(t *testing.T, machine elf.Machine) string {
 	return path
 }
 
-func imageOf(source string) Image {
+func imageWithProgram(source string) Image {
 	return Image{Entrypoint: []string{"/program"}, Files: []File{{Path: "/program", Source: source}, {Path: "/etc/motd", Text: "hello"}}}
 }
 
-func TestWriteIndex(t *testing.T) {
-	sources := map[string]string{"amd64": program(t, elf.EM_X86_64), "arm64": program(t, elf.EM_AARCH64)}
-	images := map[string]Image{"amd64": imageOf(sources["amd64"]), "arm64": imageOf(sources["arm64"])}
+func TestWriteIndexProducesReproducibleMultiArchArchive(t *testing.T) {
+	sources := map[string]string{"amd64": writeELFStub(t, elf.EM_X86_64), "arm64": writeELFStub(t, elf.EM_AARCH64)}
+	images := map[string]Image{"amd64": imageWithProgram(sources["amd64"]), "arm64": imageWithProgram(sources["arm64"])}
 	var archives [][]byte
 	out := filepath.Join(t.TempDir(), "index.tar")
 	for range 2 {
@@ -55,7 +55,7 @@ func TestWriteIndex(t *testing.T) {
 	if !bytes.Equal(archives[0], archives[1]) {
 		t.Error("the same images written twice differ")
 	}
-	index := open(t, out)
+	index := openIndex(t, out)
 	if err := validate.Index(index); err != nil {
 		t.Error(err)
 	}
@@ -69,7 +69,7 @@ func TestWriteIndex(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got[m.Platform.String()] = content(t, img, m.Platform.Architecture)
+		got[m.Platform.String()] = checkConfigAndReadProgram(t, img, m.Platform.Architecture)
 	}
 	want := map[string]string{}
 	for architecture, source := range sources {
@@ -85,7 +85,7 @@ func TestWriteIndex(t *testing.T) {
 }
 
 // openIndex extracts an OCI archive and returns its only image index.
-func open(t *testing.T, archive string) v1.ImageIndex {
+func openIndex(t *testing.T, archive string) v1.ImageIndex {
 	t.Helper()
 	dir := t.TempDir()
 	if out, err := exec.Command("tar", "-xf", archive, "-C", dir).CombinedOutput(); err != nil {
@@ -110,7 +110,7 @@ func open(t *testing.T, archive string) v1.ImageIndex {
 }
 
 // checkConfigAndReadProgram checks an image's configuration, and returns the contents of its /program file.
-func content(t *testing.T, img v1.Image, architecture string) string {
+func checkConfigAndReadProgram(t *testing.T, img v1.Image, architecture string) string {
 	t.Helper()
 	configuration, err := img.ConfigFile()
 	if err != nil {
@@ -128,12 +128,12 @@ func content(t *testing.T, img v1.Image, architecture string) string {
 		t.Fatal(err)
 	}
 	defer layer.Close()
-	return read(t, layer)["program"]
+	return readTarEntries(t, layer)["program"]
 }
 
-func TestProgramForAnotherMachine(t *testing.T) {
+func TestWriteIndexRejectsBinaryForOtherArchitecture(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "index.tar")
-	err := WriteIndex(out, "kith", map[string]Image{"arm64": imageOf(program(t, elf.EM_X86_64))})
+	err := WriteIndex(out, "kith", map[string]Image{"arm64": imageWithProgram(writeELFStub(t, elf.EM_X86_64))})
 	if err == nil || !strings.Contains(err.Error(), "/program is a program for EM_X86_64") {
 		t.Errorf("an image for arm64 with a program for amd64: %v", err)
 	}
