@@ -37,10 +37,11 @@ type agent struct {
 	index int
 	dir   string
 	netns netns.NsHandle
-	http  *http.Client // connects from inside the namespace
+	http  *http.Client // dials from inside the node's network namespace
 }
 
-// startNetwork creates the bridge between the API server and the agents. It drops packets to the simulated nodes.
+// startNetwork creates the bridge between the API server and the agents, and a blackhole route for packets to the
+// simulated nodes.
 func (b *bench) startNetwork(ctx context.Context) error {
 	return ip(ctx, "link set lo up", "link add lan type bridge", "address add "+apiHost+"/24 dev lan", "link set lan up",
 		"route add blackhole default")
@@ -66,7 +67,8 @@ func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// wireguard-go queues the first packets for each simulated peer. At its heap limit, it would take the CPU from what is measured.
+	// wireguard-go queues the first packets for each simulated peer. At its heap limit, garbage collection would take
+	// CPU time from the processes being measured.
 	wireguard := a.command(filepath.Join(b.Bin, "kith-wireguard"))
 	wireguard.Env = append(wireguard.Env, "GOMEMLIMIT=off")
 	_, err = b.start(nodeName(index)+"-wireguard", wireguard)
@@ -84,7 +86,7 @@ func (a *agent) writeFiles(ctx context.Context) error {
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
 	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
-	if a.bench.Agent == "" { // another build may not know the key
+	if a.bench.Agent == "" { // a build given with -agent may not support this key
 		config += "policy: {directDigests: true}\n"
 	}
 	ca, err := os.ReadFile(a.bench.config.CAFile)
@@ -94,7 +96,8 @@ func (a *agent) writeFiles(ctx context.Context) error {
 		os.WriteFile(filepath.Join(a.dir, "kith.yaml"), []byte(config), 0o600))
 }
 
-// command runs a program in the node's network namespace, with the node's own /run. Each wrapper execs the next, so the PID is kept.
+// command returns a command that runs in the node's network namespace, with the node's own /run. Each wrapper execs the
+// next, so the program keeps the command's PID.
 func (a *agent) command(args ...string) *exec.Cmd {
 	wrappers := []string{
 		"--net=" + netnsPath(a.netns), "unshare", "--mount", "--propagation=slave",
@@ -140,7 +143,7 @@ func get(ctx context.Context, client *http.Client, url string) ([]byte, error) {
 
 func (a *agent) socket() string { return filepath.Join(a.dir, "run/kith/agent.sock") }
 
-// verify fails unless the agent has configured a peer for every other node, and has every policy and local pod.
+// verifyStatus returns an error unless the agent reports a peer for every other node, all policies and all local pods.
 func (a *agent) verify(ctx context.Context) error {
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -165,7 +168,7 @@ func (a *agent) verify(ctx context.Context) error {
 	return nil
 }
 
-// usage is what an agent has consumed since it started.
+// resourceUsage is the CPU time and API traffic that an agent has consumed since it started.
 type usage struct {
 	cpu   time.Duration
 	bytes uint64 // TCP payload received from the API server

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// bench is one cluster and what has been measured in it.
+// bench holds one simulated cluster and the results measured in it.
 type bench struct {
 	job
 	began     time.Time
@@ -22,7 +22,7 @@ type bench struct {
 	client    kubernetes.Interface
 	agents    []*agent
 	results   results
-	sequence  int // makes each update differ from the previous ones
+	sequence  int // incremented for each event, so that every update differs from the previous ones
 }
 
 // phase is a measurement that runs once per round.
@@ -106,7 +106,8 @@ func (b *bench) startAgents(ctx context.Context) error {
 	return sleep(ctx, settleTime)
 }
 
-// profile runs a phase. With an output directory, it saves a CPU profile of the first seconds and a heap profile of the end.
+// measureWithProfile runs a phase. If there is an output directory, it also saves a CPU profile of the first ten
+// seconds and a heap profile at the end.
 func (b *bench) profile(ctx context.Context, p phase) error {
 	if b.Output == "" {
 		return p.measure(b, ctx)
@@ -117,7 +118,7 @@ func (b *bench) profile(ctx context.Context, p phase) error {
 	}
 	saved := make(chan error)
 	go func() {
-		// A restart interrupts the request. The next one profiles the new process.
+		// Restarting the agent interrupts the request. The retry then profiles the new process.
 		saved <- poll(ctx, 50*time.Millisecond, func() error { return save(".cpu", "profile?seconds=10") })
 	}()
 	return errors.Join(p.measure(b, ctx), <-saved, save(".heap", "heap?gc=1"))

@@ -20,7 +20,8 @@ const (
   spec: {tier: Baseline, priority: %d, subject: {namespaces: {matchLabels: {unused: unused}}}}}`
 )
 
-// clusterPolicyEdit counts the agents' updates of their Nodes for one edit. The API server sends each of them to every agent.
+// measureClusterPolicyEdit counts how many agents update their Node after one ClusterNetworkPolicy edit. The API server
+// sends each such update to every agent.
 func (b *bench) clusterPolicyEdit(ctx context.Context) error {
 	var versions [2][]string
 	var elapsed time.Duration
@@ -47,7 +48,8 @@ func (b *bench) clusterPolicyEdit(ctx context.Context) error {
 	return nil
 }
 
-// editClusterPolicy sets the policy's priority, and waits until a condition of that generation has a message.
+// editClusterPolicy sets the policy's priority, and waits until a status condition for the new generation has the given
+// message.
 func (b *bench) editClusterPolicy(ctx context.Context, priority int, message string) error {
 	api := b.client.Discovery().RESTClient()
 	apply := api.Patch(types.ApplyYAMLPatchType).AbsPath(clusterPolicy).Param("fieldManager", "scale").Body(fmt.Appendf(nil, clusterText, priority))

@@ -22,7 +22,8 @@ const (
 	etcdURL = "http://127.0.0.1:2379"
 )
 
-// startControlPlane starts etcd and the API server, and applies Kith's manifest. Without controllers, its DaemonSets create no pods.
+// startControlPlane starts etcd and the API server, and applies Kith's manifest. Without controllers, its DaemonSets
+// create no pods.
 func (b *bench) startControlPlane(ctx context.Context) error {
 	token, keyFile, tokenFile := rand.Text(), filepath.Join(b.Dir, "sa.key"), filepath.Join(b.Dir, "tokens.csv")
 	key, err := keyutil.MakeEllipticPrivateKeyPEM()
@@ -65,7 +66,7 @@ func (b *bench) startControlPlane(ctx context.Context) error {
 	return nil
 }
 
-// poll calls try until it succeeds or ctx ends.
+// poll calls try at the given interval until it succeeds or ctx is done.
 func poll(ctx context.Context, interval time.Duration, try func() error) error {
 	for {
 		err := try()

@@ -18,18 +18,18 @@ import (
 
 const (
 	editsPerRound = 150
-	// quietTime without a further commit ends an edit, which may take several transactions.
+	// An edit may take several transactions. It counts as complete after quietTime without another commit.
 	quietTime   = 20 * time.Millisecond
 	commitLimit = 30 * time.Second
 )
 
-// commit is an nftables transaction.
+// nftCommit is an nftables transaction observed through netlink notifications.
 type commit struct {
 	at       time.Time
-	elements []byte // the notifications of new set elements
+	elements []byte // concatenated payloads of its NFT_MSG_NEWSETELEM messages
 }
 
-// watchCommits sends the transactions in a network namespace until the socket is closed.
+// watchCommits reports the nftables commits in a network namespace on the returned channel, until the socket is closed.
 func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
 	socket, err := nl.SubscribeAt(ns, netns.None(), unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
@@ -62,7 +62,8 @@ func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
 	return socket, commits, nil
 }
 
-// policyEdits changes the peer and port of a policy that selects a pod on the first node, one edit at a time.
+// measurePolicyEdits repeatedly changes the peer and port of a policy that selects a pod on the first node, and records
+// each edit's latency and cost.
 func (b *bench) policyEdits(ctx context.Context) error {
 	socket, commits, err := watchCommits(b.agents[0].netns)
 	if err != nil {
@@ -101,7 +102,8 @@ func (b *bench) policyEdits(ctx context.Context) error {
 	return nil
 }
 
-// awaitPort waits for the commit that adds a port to a set, and returns the time of the last commit that closely follows it.
+// awaitPortCommit waits for the commit that adds port to a set, and returns the time of the last commit in the same
+// burst.
 func awaitPort(commits <-chan commit, port uint16) (last time.Time, err error) {
 	timeout := time.After(commitLimit)
 	for {

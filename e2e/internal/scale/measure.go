@@ -13,28 +13,28 @@ import (
 )
 
 const (
-	idleTime   = 10 * time.Second // a multiple of the agent's periodic tasks
-	settleTime = time.Second      // for work that the agent defers
+	idleTime   = 10 * time.Second // a multiple of the intervals of the agent's periodic tasks
+	settleTime = time.Second      // lets the agent finish deferred work
 
 	remotePodsPerRound  = 30
 	localPodsPerRound   = 20
 	nodeUpdatesPerRound = 100
-	// nodeUpdateInterval lets the agent receive updates one by one.
+	// nodeUpdateInterval spaces out Node updates, so that the agent does not batch them.
 	nodeUpdateInterval = 10 * time.Millisecond
-	// confirmTimePerNode is how an agent's pause between two lists of policies grows with the cluster.
+	// confirmTimePerNode is the agent's delay between two policy lists, per node in the cluster.
 	confirmTimePerNode = 2 * time.Millisecond
 
 	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
 )
 
-// cost is what one agent consumed during a load, including its periodic work.
+// agentCost is what one agent consumed under a load, including its periodic work.
 type cost struct {
-	seconds float64 // elapsed
-	cpu     float64 // seconds
+	seconds float64 // wall-clock time
+	cpu     float64 // CPU time in seconds
 	kB      float64
 }
 
-// costs runs a load and returns what it cost each agent.
+// measureCosts runs load and returns the resources that each agent consumed meanwhile.
 func (b *bench) costs(ctx context.Context, load func() error) ([]cost, error) {
 	before := make([]usage, len(b.agents))
 	for i, a := range b.agents {
@@ -62,7 +62,7 @@ func (b *bench) costs(ctx context.Context, load func() error) ([]cost, error) {
 	return all, nil
 }
 
-// perEvent causes a number of events, and records the CPU milliseconds and kilobytes that each cost an agent.
+// measurePerEvent calls event count times, and records each agent's CPU milliseconds and API kilobytes per event.
 func (b *bench) perEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
 	all, err := b.costs(ctx, func() error { return b.repeat(count, event) })
 	for _, c := range all {
@@ -90,7 +90,7 @@ func (b *bench) idle(ctx context.Context) error {
 	return err
 }
 
-// simulatedNode returns another node without an agent for each event.
+// simulatedNode returns the index of a node without an agent. Successive events get different nodes.
 func (b *bench) simulatedNode() int { return b.Agents + b.sequence%(b.Nodes-b.Agents) }
 
 func (b *bench) remotePod(ctx context.Context) error {
@@ -161,7 +161,8 @@ func (b *bench) nodeLabels(ctx context.Context) error {
 	return err
 }
 
-// namespaceLabel relabels a namespace that has pods, which makes every agent list policies to confirm that it has them all.
+// measureNamespaceLabel relabels a namespace that has pods. Every agent then lists the policies to confirm that its
+// watch is up to date.
 func (b *bench) namespaceLabel(ctx context.Context) error {
 	b.sequence++
 	patch := fmt.Appendf(nil, revisionPatch, b.sequence)
@@ -200,7 +201,7 @@ func (b *bench) startWithList(ctx context.Context) error {
 	return b.restart(ctx, "no WatchList", "KUBE_FEATURE_WatchListClient=false")
 }
 
-// restart restarts the first agent, which finds its pods, peers and rules in place.
+// measureRestart restarts the first agent and records its startup cost. The node's pods, peers and rules stay in place.
 func (b *bench) restart(ctx context.Context, mode, env string) error {
 	a := b.agents[0]
 	if err := a.stop(); err != nil {

@@ -27,7 +27,7 @@ func (b *bench) policyCount() int    { return int(b.Policies * float64(b.Nodes))
 func (b *bench) namespaceCount() int { return max(1, b.Nodes/nodesPerNamespace) }
 func (b *bench) workloadCount() int  { return max(1, b.podCount()/replicas) }
 
-// workload returns a workload by its number, which wraps around.
+// workload returns the nth workload, modulo the number of workloads.
 func (b *bench) workload(n int) workload {
 	n %= b.workloadCount()
 	return workload{namespaceName(n % b.namespaceCount()), fmt.Sprintf("app-%d", n)}
@@ -46,7 +46,7 @@ func appLabel(w workload) selection { return selection{"app.kubernetes.io/name":
 
 type selection = map[string]string
 
-// nodeIP is on the bridge for the first nodes, which run agents.
+// nodeIP returns the IP of the nth node. The first nodes run agents, and get an IP on the bridge's subnet.
 func (b *bench) nodeIP(n int) string {
 	if n < b.Agents {
 		return fmt.Sprintf("10.89.0.%d", 11+n)
@@ -139,7 +139,7 @@ const (
 	finished
 )
 
-// setStatus sets the status that the kubelet reports at a stage. The address is empty until the pod has one.
+// setStatus sets the pod status that the kubelet would report at a stage. address is empty until the pod has an IP.
 func setStatus(pod *corev1.Pod, stage podStage, hostIP, address string) {
 	now, s := metav1.Now(), &pod.Status
 	s.Phase = [...]corev1.PodPhase{corev1.PodPending, corev1.PodRunning, corev1.PodRunning, corev1.PodRunning, corev1.PodSucceeded}[stage]

@@ -22,11 +22,11 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 )
 
-// editedPolicy selects the first pod of the first node.
+// editedPolicy is the name of the policy that the benchmark edits. It selects the first pod of the first node.
 const editedPolicy = "edited"
 
-// populate creates the simulated objects. One of each kind goes through the API server, which adds defaults and managed fields.
-// The others are copies that are written to etcd, because creating them through the API takes minutes.
+// populate creates the simulated objects. One object of each kind goes through the API server, which adds defaults and
+// managed fields. The rest are copies written directly to etcd, because creating them through the API takes minutes.
 func (b *bench) populate(ctx context.Context) error {
 	for n := range b.namespaceCount() {
 		name := namespaceName(n)
@@ -116,7 +116,7 @@ func (b *bench) addPods(ctx context.Context, s *store) error {
 	return nil
 }
 
-// addPolicies spreads the policies evenly over the workloads, each with another peer.
+// addPolicies spreads the policies evenly over the workloads. Each policy of a workload has a different peer.
 func (b *bench) addPolicies(ctx context.Context, s *store) error {
 	template := newPolicy(editedPolicy, b.workload(0), b.workload(1), 80)
 	template, err := b.client.NetworkingV1().NetworkPolicies(template.Namespace).Create(ctx, template, metav1.CreateOptions{})
@@ -135,12 +135,12 @@ func (b *bench) addPolicies(ctx context.Context, s *store) error {
 	return nil
 }
 
-// inherit fills in the metadata that the API server sets.
+// copyServerMetadata sets a new UID, and copies the other metadata that the API server would set from template.
 func inherit(meta *metav1.ObjectMeta, template metav1.ObjectMeta) {
 	meta.UID, meta.CreationTimestamp, meta.Generation, meta.ManagedFields = uuid.NewUUID(), template.CreationTimestamp, template.Generation, template.ManagedFields
 }
 
-// store writes objects to etcd in the API server's storage format.
+// etcdWriter writes objects to etcd in batches, in the API server's storage format.
 type store struct {
 	etcd    *clientv3.Client
 	pending []clientv3.Op

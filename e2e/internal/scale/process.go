@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// process is a running child.
+// process is a running child process.
 type process struct{ cmd *exec.Cmd }
 
-// start starts a command and appends its output to a log file.
+// startProcess starts cmd and appends its output to the log file NAME.log.
 func (b *bench) start(name string, cmd *exec.Cmd) (process, error) {
 	log, err := os.OpenFile(filepath.Join(b.Logs, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -37,7 +37,8 @@ func (p process) stop() error {
 	return p.cmd.Wait()
 }
 
-// cpu returns the CPU time of all threads, from the clock that clock_getcpuclockid(3) would return.
+// cpuTime returns the CPU time of all of the process's threads, from the clock that clock_getcpuclockid(3) would
+// return.
 func (p process) cpu() (time.Duration, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^p.cmd.Process.Pid<<3|2), &t); err != nil {
@@ -46,7 +47,7 @@ func (p process) cpu() (time.Duration, error) {
 	return time.Duration(t.Nano()), nil
 }
 
-// memory returns a field of /proc/PID/status in MiB.
+// memoryMiB returns a field of /proc/PID/status, such as VmRSS, in MiB.
 func (p process) memory(field string) (float64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
 	if err != nil {
@@ -63,7 +64,7 @@ func (p process) memory(field string) (float64, error) {
 // netnsPath returns a path by which other processes can open the namespace.
 func netnsPath(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), ns) }
 
-// ip runs ip(8) commands in the calling thread's network namespace.
+// runIPBatch runs ip(8) commands in the calling thread's network namespace.
 func ip(ctx context.Context, commands ...string) error {
 	cmd := exec.CommandContext(ctx, "ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")

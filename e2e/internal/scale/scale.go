@@ -2,10 +2,11 @@
 //
 // Input: Options. Output: a Markdown table with one column per cluster size.
 //
-// Invariants: each size runs in a child process with new PID, mount and network namespaces. No link leads out of them, and the
-// kernel removes every process, mount and interface when the child exits.
+// Invariants: each size runs in a child process with new PID, mount and network namespaces. No link leads out of them,
+// and the kernel removes every process, mount and interface when the child exits.
 //
-// Out of scope: kubelets, controllers and pod traffic. Simulated nodes are WireGuard peers that never respond, and do not gossip.
+// Out of scope: kubelets, controllers and pod traffic. Simulated nodes are WireGuard peers that never respond, and do
+// not gossip.
 package scale
 
 import (
@@ -29,15 +30,15 @@ import (
 // InsideCommand is the first argument of the child process, which must pass its second argument to Inside.
 const InsideCommand = "inside"
 
-// Options describe a run.
+// Options configures a benchmark run.
 type Options struct {
 	Sizes          []int   // numbers of nodes
 	Pods, Policies float64 // per node
 	Agents, Rounds int
-	RepeatFor      time.Duration // after this time, a phase begins no further round
+	RepeatFor      time.Duration // a phase starts no new round after running this long
 	RepeatUntil    time.Time     // after this time, no phase is repeated
-	Limit          time.Duration // for each size
-	Phases         string        // regular expression
+	Limit          time.Duration // timeout for each cluster size
+	Phases         string        // regular expression that selects the phases to run
 	Agent          string        // path of kith-agent; empty: build it
 	CLI            string        // path of kith; empty: build it
 	Output         string        // directory for logs and profiles; empty: discard logs, and do not profile
@@ -49,7 +50,7 @@ type job struct {
 	Nodes    int
 	Dir      string // scratch directory
 	Logs     string
-	Bin      string // Kith's programs
+	Bin      string // directory of Kith's binaries
 	Set      artifacts.Set
 	Manifest string
 }
@@ -103,7 +104,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	return errors.Join(err, writeTable(out, o, columns))
 }
 
-// spawn runs the child process.
+// runChild measures one cluster size in a child process with new namespaces, and returns its results.
 func (j job) spawn(ctx context.Context) (r results, err error) {
 	if j.Dir, err = os.MkdirTemp("", "kith-scale-"); err != nil {
 		return nil, err
@@ -116,7 +117,7 @@ func (j job) spawn(ctx context.Context) (r results, err error) {
 	if err := errors.Join(err, os.MkdirAll(j.Logs, 0o755)); err != nil {
 		return nil, err
 	}
-	// The child stops at the limit by itself, so that it can return partial results.
+	// The child enforces j.Limit itself, so that it can return partial results. This later timeout is a backstop.
 	ctx, cancel := context.WithTimeout(ctx, j.Limit+time.Minute)
 	defer cancel()
 	child := exec.CommandContext(ctx, "/proc/self/exe", InsideCommand, string(encoded))

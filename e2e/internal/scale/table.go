@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// row is the title of a line of the table.
+// row is the title of a row of the results table.
 type row string
 
 const (
@@ -59,7 +59,7 @@ func rows() []row {
 		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize)
 }
 
-// results are the samples of one cluster size.
+// results holds the samples of each row for one cluster size.
 type results map[row][]float64
 
 func (r results) add(to row, sample float64) { r[to] = append(r[to], sample) }
@@ -73,7 +73,7 @@ func quantile(samples []float64, q float64) float64 {
 	return slices.Sorted(slices.Values(samples))[max(rank, 1)-1]
 }
 
-// cell formats the median and range.
+// formatCell formats the median and range of samples.
 func cell(samples []float64) string {
 	if len(samples) == 0 {
 		return "–"

@@ -20,8 +20,8 @@ const (
 	agentPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 )
 
-// watchers measures the API server's CPU time for sending one pod's events to one more agent. It compares the same churn with
-// and without extra watches, each on its own connection.
+// measureWatchCost measures the API server's CPU time for sending one pod's events to one more agent. It compares the
+// same pod churn with and without extra watches, each on its own connection.
 func (b *bench) watchers(ctx context.Context) error {
 	without, err := b.serverTime(ctx)
 	if err != nil {
@@ -45,7 +45,7 @@ func (b *bench) watchers(ctx context.Context) error {
 	return err
 }
 
-// serverTime returns the API server's CPU time for some pod lifetimes.
+// serverCPUForPodChurn returns the API server's CPU time for starting and stopping podsWatched pods.
 func (b *bench) serverTime(ctx context.Context) (time.Duration, error) {
 	before, errBefore := b.apiServer.cpu()
 	err := errors.Join(b.repeat(podsWatched, func() error { return b.remotePod(ctx) }), sleep(ctx, settleTime/4))
@@ -55,7 +55,7 @@ func (b *bench) serverTime(ctx context.Context) (time.Duration, error) {
 
 func (b *bench) discardPodEvents(ctx context.Context, version string) error {
 	config := rest.CopyConfig(b.config)
-	config.Dial = (&net.Dialer{}).DialContext // clients with their own dialer share no connection
+	config.Dial = (&net.Dialer{}).DialContext // a custom dialer keeps client-go from sharing the connection
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (b *bench) discardPodEvents(ctx context.Context, version string) error {
 	}
 	go func() {
 		defer events.Close()
-		_, _ = io.Copy(io.Discard, events) // ends with ctx
+		_, _ = io.Copy(io.Discard, events) // returns when ctx is done
 	}()
 	return nil
 }

@@ -26,7 +26,8 @@ func whyRows() (all []row) {
 	return all
 }
 
-// why runs kith why between two simulated nodes. They have no agents, so it measures reading and evaluating the API's objects.
+// measureWhy runs "kith why" between pods on two simulated nodes. Those nodes have no agents, so it measures only
+// reading and evaluating the API objects.
 func (b *bench) why(ctx context.Context) error {
 	kubeconfig := filepath.Join(b.Dir, "kubeconfig")
 	err := clientcmd.WriteToFile(clientcmdapi.Config{
@@ -63,7 +64,8 @@ func (b *bench) why(ctx context.Context) error {
 	return nil
 }
 
-// runCLI returns a command's output and peak RSS. It samples VmHWM, because ru_maxrss includes the parent's memory before exec.
+// runCLI returns a command's output and peak RSS. It samples VmHWM, because ru_maxrss includes the parent's memory
+// before exec.
 func runCLI(cmd *exec.Cmd) (output string, peak float64, err error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
