@@ -33,35 +33,35 @@ const (
 // agent is a node that runs kith-agent and kith-wireguard in its own network namespace.
 type agent struct {
 	process
-	bench *bench
-	index int
-	dir   string
-	netns netns.NsHandle
-	http  *http.Client // dials from inside the node's network namespace
+	bench      *bench
+	nodeIndex  int
+	dir        string
+	netns      netns.NsHandle
+	httpClient *http.Client // dials from inside the node's network namespace
 }
 
 // startNetwork creates the bridge between the API server and the agents, and a blackhole route for packets to the
 // simulated nodes.
 func (b *bench) startNetwork(ctx context.Context) error {
-	return ip(ctx, "link set lo up", "link add lan type bridge", "address add "+apiHost+"/24 dev lan", "link set lan up",
+	return runIPBatch(ctx, "link set lo up", "link add lan type bridge", "address add "+apiHost+"/24 dev lan", "link set lan up",
 		"route add blackhole default")
 }
 
 // newAgent prepares a node and starts its kith-wireguard.
 func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
-	a = &agent{bench: b, index: index, dir: filepath.Join(b.Dir, nodeName(index))}
+	a = &agent{bench: b, nodeIndex: index, dir: filepath.Join(b.Dir, nodeName(index))}
 	if a.netns, err = nsenter.New(); err != nil {
 		return nil, err
 	}
-	a.http = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, address string) (c net.Conn, err error) {
+	a.httpClient = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, address string) (c net.Conn, err error) {
 		err = nsenter.Do(a.netns, func() error { c, err = net.Dial(network, address); return err })
 		return c, err
 	}}}
 	port := fmt.Sprintf("port%d", index)
 	err = errors.Join(
-		ip(ctx, "link add "+port+" type veth peer name eth0 netns "+netnsPath(a.netns), "link set "+port+" master lan up"),
+		runIPBatch(ctx, "link add "+port+" type veth peer name eth0 netns "+netnsPath(a.netns), "link set "+port+" master lan up"),
 		nsenter.Do(a.netns, func() error {
-			return ip(ctx, "link set lo up", "address add "+b.nodeIP(index)+"/24 dev eth0", "link set eth0 up", "route add default via "+apiHost)
+			return runIPBatch(ctx, "link set lo up", "address add "+b.nodeIP(index)+"/24 dev eth0", "link set eth0 up", "route add default via "+apiHost)
 		}),
 		a.writeFiles(ctx))
 	if err != nil {
@@ -71,14 +71,14 @@ func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	// CPU time from the processes being measured.
 	wireguard := a.command(filepath.Join(b.Bin, "kith-wireguard"))
 	wireguard.Env = append(wireguard.Env, "GOMEMLIMIT=off")
-	_, err = b.start(nodeName(index)+"-wireguard", wireguard)
+	_, err = b.startProcess(nodeName(index)+"-wireguard", wireguard)
 	return a, err
 }
 
 // writeFiles writes the configuration, and the credentials of Kith's ServiceAccount on this node.
 func (a *agent) writeFiles(ctx context.Context) error {
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
-		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Node", Name: nodeName(a.index)},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Node", Name: nodeName(a.nodeIndex)},
 	}}
 	token, err := a.bench.client.CoreV1().ServiceAccounts("kith-system").CreateToken(ctx, "kith", request, metav1.CreateOptions{})
 	if err != nil {
@@ -111,9 +111,9 @@ func (a *agent) command(args ...string) *exec.Cmd {
 // run starts kith-agent with the chart's memory limit, and waits until it is ready.
 func (a *agent) run(ctx context.Context, env ...string) (err error) {
 	cmd := a.command(cmp.Or(a.bench.Agent, filepath.Join(a.bench.Bin, "kith-agent")), "-config", filepath.Join(a.dir, "kith.yaml"))
-	cmd.Env = append(append(cmd.Env, env...), "NODE_NAME="+nodeName(a.index), fmt.Sprint("KITH_MEMORY_LIMIT=", 2<<30),
+	cmd.Env = append(append(cmd.Env, env...), "NODE_NAME="+nodeName(a.nodeIndex), fmt.Sprint("KITH_MEMORY_LIMIT=", 2<<30),
 		"KUBERNETES_SERVICE_HOST="+apiHost, fmt.Sprint("KUBERNETES_SERVICE_PORT=", apiPort))
-	if a.process, err = a.bench.start(nodeName(a.index), cmd); err != nil {
+	if a.process, err = a.bench.startProcess(nodeName(a.nodeIndex), cmd); err != nil {
 		return err
 	}
 	return poll(ctx, 100*time.Millisecond, func() error { _, err := a.get(ctx, "/readyz"); return err })
@@ -121,10 +121,10 @@ func (a *agent) run(ctx context.Context, env ...string) (err error) {
 
 // get requests a path from the agent's health port.
 func (a *agent) get(ctx context.Context, path string) ([]byte, error) {
-	return get(ctx, a.http, healthURL+path)
+	return httpGet(ctx, a.httpClient, healthURL+path)
 }
 
-func get(ctx context.Context, client *http.Client, url string) ([]byte, error) {
+func httpGet(ctx context.Context, client *http.Client, url string) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
@@ -141,15 +141,15 @@ func get(ctx context.Context, client *http.Client, url string) ([]byte, error) {
 	return body, err
 }
 
-func (a *agent) socket() string { return filepath.Join(a.dir, "run/kith/agent.sock") }
+func (a *agent) socketPath() string { return filepath.Join(a.dir, "run/kith/agent.sock") }
 
 // verifyStatus returns an error unless the agent reports a peer for every other node, all policies and all local pods.
-func (a *agent) verify(ctx context.Context) error {
+func (a *agent) verifyStatus(ctx context.Context) error {
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", a.socket()) },
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", a.socketPath()) },
 	}}
-	body, err := get(ctx, client, "http://agent/v1/status")
+	body, err := httpGet(ctx, client, "http://agent/v1/status")
 	if err != nil {
 		return err
 	}
@@ -163,18 +163,18 @@ func (a *agent) verify(ctx context.Context) error {
 	b := a.bench
 	got := [...]int{len(status.Peers), status.Policies, status.Attachments}
 	if want := [...]int{b.Nodes - 1, b.policyCount() + 1, int(b.Pods)}; got != want {
-		return fmt.Errorf("%s has %v peers, policies and pods, want %v", nodeName(a.index), got, want)
+		return fmt.Errorf("%s has %v peers, policies and pods, want %v", nodeName(a.nodeIndex), got, want)
 	}
 	return nil
 }
 
 // resourceUsage is the CPU time and API traffic that an agent has consumed since it started.
-type usage struct {
-	cpu   time.Duration
-	bytes uint64 // TCP payload received from the API server
+type resourceUsage struct {
+	cpu      time.Duration
+	apiBytes uint64 // TCP payload received from the API server
 }
 
-func (a *agent) usage() (u usage, err error) {
+func (a *agent) readUsage() (u resourceUsage, err error) {
 	var sockets []*netlink.InetDiagTCPInfoResp
 	err = nsenter.Do(a.netns, func() error { sockets, err = netlink.SocketDiagTCPInfo(unix.AF_INET); return err })
 	if err != nil {
@@ -182,10 +182,10 @@ func (a *agent) usage() (u usage, err error) {
 	}
 	for _, s := range sockets {
 		if s.InetDiagMsg.ID.DestinationPort == apiPort && s.InetDiagMsg.State == netlink.TCP_ESTABLISHED && s.TCPInfo != nil {
-			u.bytes += s.TCPInfo.Bytes_received
+			u.apiBytes += s.TCPInfo.Bytes_received
 		}
 	}
-	u.cpu, err = a.cpu()
+	u.cpu, err = a.cpuTime()
 	return u, err
 }
 
@@ -195,21 +195,21 @@ func (b *bench) mountSandboxes() error {
 	return errors.Join(os.Mkdir(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, ""), unix.Mount("", dir, "", unix.MS_SHARED, ""))
 }
 
-func (b *bench) sandbox(pod *corev1.Pod) string {
+func (b *bench) sandboxPath(pod *corev1.Pod) string {
 	return filepath.Join(b.Dir, "netns", string(pod.UID))
 }
 
-// attach creates a pod's network namespace, runs CNI ADD, and returns the pod's IP.
-func (a *agent) attach(ctx context.Context, pod *corev1.Pod) (string, error) {
+// attachPod creates a pod's network namespace, runs CNI ADD, and returns the pod's IP.
+func (a *agent) attachPod(ctx context.Context, pod *corev1.Pod) (string, error) {
 	ns, err := nsenter.New()
 	if err != nil {
 		return "", err
 	}
-	path := a.bench.sandbox(pod)
+	path := a.bench.sandboxPath(pod)
 	if err := errors.Join(os.WriteFile(path, nil, 0o600), unix.Mount(netnsPath(ns), path, "", unix.MS_BIND, ""), ns.Close()); err != nil {
 		return "", fmt.Errorf("mount the network namespace of pod %s: %w", pod.Name, err)
 	}
-	out, err := a.cni(ctx, "ADD", pod)
+	out, err := a.runCNI(ctx, "ADD", pod)
 	if err != nil {
 		return "", err
 	}
@@ -221,16 +221,16 @@ func (a *agent) attach(ctx context.Context, pod *corev1.Pod) (string, error) {
 	return address, nil
 }
 
-func (a *agent) detach(ctx context.Context, pod *corev1.Pod) error {
-	_, err := a.cni(ctx, "DEL", pod)
-	return errors.Join(err, unix.Unmount(a.bench.sandbox(pod), unix.MNT_DETACH))
+func (a *agent) detachPod(ctx context.Context, pod *corev1.Pod) error {
+	_, err := a.runCNI(ctx, "DEL", pod)
+	return errors.Join(err, unix.Unmount(a.bench.sandboxPath(pod), unix.MNT_DETACH))
 }
 
-func (a *agent) cni(ctx context.Context, command string, pod *corev1.Pod) (out []byte, err error) {
+func (a *agent) runCNI(ctx context.Context, command string, pod *corev1.Pod) (out []byte, err error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(a.bench.Bin, "kith-cni"))
-	cmd.Stdin = strings.NewReader(fmt.Sprintf(cniConfig, a.socket()))
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(cniConfig, a.socketPath()))
 	cmd.Env = []string{
-		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.sandbox(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
+		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.sandboxPath(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
 		fmt.Sprintf("CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE=%s;K8S_POD_NAME=%s;K8S_POD_UID=%s", pod.Namespace, pod.Name, pod.UID),
 	}
 	if err := nsenter.Do(a.netns, func() error { out, err = cmd.Output(); return err }); err != nil {

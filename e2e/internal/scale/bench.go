@@ -16,13 +16,13 @@ import (
 // bench holds one simulated cluster and the results measured in it.
 type bench struct {
 	job
-	began     time.Time
+	startTime time.Time
 	apiServer process
 	config    *rest.Config
 	client    kubernetes.Interface
 	agents    []*agent
 	results   results
-	sequence  int // incremented for each event, so that every update differs from the previous ones
+	eventSeq  int // incremented for each event, so that every update differs from the previous ones
 }
 
 // phase is a measurement that runs once per round.
@@ -33,11 +33,11 @@ type phase struct {
 
 func phases() []phase {
 	return []phase{
-		{"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
-		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"idle", (*bench).idle}, {"memory", (*bench).steadyMemory},
-		{"namespace-label", (*bench).namespaceLabel},
-		{"watchers", (*bench).watchers}, {"start-list", (*bench).startWithList}, {"start-watchlist", (*bench).startWithWatchList},
-		{"why", (*bench).why}, {"cluster-policy", (*bench).clusterPolicyEdit},
+		{"policy-edit", (*bench).measurePolicyEdits}, {"remote-pods", (*bench).measureRemotePods}, {"local-pods", (*bench).measureLocalPods},
+		{"node-heartbeat", (*bench).measureNodeHeartbeats}, {"node-label", (*bench).measureNodeLabels}, {"idle", (*bench).measureIdle}, {"memory", (*bench).measureSteadyMemory},
+		{"namespace-label", (*bench).measureNamespaceLabel},
+		{"watchers", (*bench).measureWatchCost}, {"start-list", (*bench).measureStartWithList}, {"start-watchlist", (*bench).measureStartWithWatchList},
+		{"why", (*bench).measureWhy}, {"cluster-policy", (*bench).measureClusterPolicyEdit},
 	}
 }
 
@@ -56,25 +56,25 @@ func (b *bench) run(ctx context.Context) error {
 		if err := step.measure(b, ctx); err != nil {
 			return fmt.Errorf("set up %s: %w", step.name, err)
 		}
-		b.log(step.name)
+		b.logStep(step.name)
 	}
 	for _, p := range phases() {
 		if !regexp.MustCompile(b.Phases).MatchString(p.name) {
 			continue
 		}
-		began := time.Now()
-		for round := 0; round == 0 || round < b.Rounds && time.Since(began) < b.RepeatFor && time.Now().Before(b.RepeatUntil); round++ {
-			if err := b.profile(ctx, p); err != nil {
+		start := time.Now()
+		for round := 0; round == 0 || round < b.Rounds && time.Since(start) < b.RepeatFor && time.Now().Before(b.RepeatUntil); round++ {
+			if err := b.measureWithProfile(ctx, p); err != nil {
 				return fmt.Errorf("measure %s: %w", p.name, err)
 			}
 		}
-		b.log(p.name)
+		b.logStep(p.name)
 	}
 	return nil
 }
 
-func (b *bench) log(step string) {
-	fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(b.began).Seconds(), step)
+func (b *bench) logStep(step string) {
+	fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(b.startTime).Seconds(), step)
 }
 
 func (b *bench) startAgents(ctx context.Context) error {
@@ -99,7 +99,7 @@ func (b *bench) startAgents(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, a := range b.agents {
-		if err := poll(limited, time.Second, func() error { return a.verify(ctx) }); err != nil {
+		if err := poll(limited, time.Second, func() error { return a.verifyStatus(ctx) }); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (b *bench) startAgents(ctx context.Context) error {
 
 // measureWithProfile runs a phase. If there is an output directory, it also saves a CPU profile of the first ten
 // seconds and a heap profile at the end.
-func (b *bench) profile(ctx context.Context, p phase) error {
+func (b *bench) measureWithProfile(ctx context.Context, p phase) error {
 	if b.Output == "" {
 		return p.measure(b, ctx)
 	}

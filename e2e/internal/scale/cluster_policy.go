@@ -15,22 +15,22 @@ const (
 	rowNodeWrites    row = "ClusterNetworkPolicy edit: Node writes"
 	rowConditionTime row = "ClusterNetworkPolicy edit: s until the condition counts all real agents"
 
-	clusterPolicy = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
-	clusterText   = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},
+	clusterPolicyPath = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
+	clusterPolicyYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},
   spec: {tier: Baseline, priority: %d, subject: {namespaces: {matchLabels: {unused: unused}}}}}`
 )
 
 // measureClusterPolicyEdit counts how many agents update their Node after one ClusterNetworkPolicy edit. The API server
 // sends each such update to every agent.
-func (b *bench) clusterPolicyEdit(ctx context.Context) error {
+func (b *bench) measureClusterPolicyEdit(ctx context.Context) error {
 	var versions [2][]string
 	var elapsed time.Duration
 	for i := range versions { // the first edit creates the policy
-		began := time.Now()
+		start := time.Now()
 		if err := b.editClusterPolicy(ctx, i, fmt.Sprintf("enforced on %d of %[1]d nodes", b.Agents)); err != nil {
 			return err
 		}
-		elapsed = time.Since(began)
+		elapsed = time.Since(start)
 		if err := sleep(ctx, idleTime); err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func (b *bench) clusterPolicyEdit(ctx context.Context) error {
 // message.
 func (b *bench) editClusterPolicy(ctx context.Context, priority int, message string) error {
 	api := b.client.Discovery().RESTClient()
-	apply := api.Patch(types.ApplyYAMLPatchType).AbsPath(clusterPolicy).Param("fieldManager", "scale").Body(fmt.Appendf(nil, clusterText, priority))
+	apply := api.Patch(types.ApplyYAMLPatchType).AbsPath(clusterPolicyPath).Param("fieldManager", "scale").Body(fmt.Appendf(nil, clusterPolicyYAML, priority))
 	if _, err := apply.SetHeader("Accept", "application/json").DoRaw(ctx); err != nil {
 		return fmt.Errorf("apply the ClusterNetworkPolicy: %w", err)
 	}
@@ -63,7 +63,7 @@ func (b *bench) editClusterPolicy(ctx context.Context, priority int, message str
 			Metadata metav1.ObjectMeta
 			Status   struct{ Conditions []metav1.Condition }
 		}
-		text, err := api.Get().AbsPath(clusterPolicy).SetHeader("Accept", "application/json").DoRaw(ctx)
+		text, err := api.Get().AbsPath(clusterPolicyPath).SetHeader("Accept", "application/json").DoRaw(ctx)
 		if err == nil {
 			err = json.Unmarshal(text, &p)
 		}

@@ -32,7 +32,7 @@ func (b *bench) startControlPlane(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = b.start("etcd", exec.Command(b.Set.Bin("etcd"), "--data-dir="+filepath.Join(b.Dir, "etcd"), "--unsafe-no-fsync",
+	_, err = b.startProcess("etcd", exec.Command(b.Set.Bin("etcd"), "--data-dir="+filepath.Join(b.Dir, "etcd"), "--unsafe-no-fsync",
 		"--quota-backend-bytes=8000000000", "--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL))
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (b *bench) startControlPlane(ctx context.Context) error {
 		"--cert-dir="+b.Dir, "--token-auth-file="+tokenFile, "--authorization-mode=RBAC", "--allow-privileged",
 		"--service-cluster-ip-range=10.96.0.0/16", "--service-account-issuer=https://kubernetes.default.svc",
 		"--service-account-key-file="+keyFile, "--service-account-signing-key-file="+keyFile)
-	if b.apiServer, err = b.start("kube-apiserver", server); err != nil {
+	if b.apiServer, err = b.startProcess("kube-apiserver", server); err != nil {
 		return err
 	}
 	b.config = &rest.Config{

@@ -19,18 +19,18 @@ import (
 const (
 	editsPerRound = 150
 	// An edit may take several transactions. It counts as complete after quietTime without another commit.
-	quietTime   = 20 * time.Millisecond
-	commitLimit = 30 * time.Second
+	quietTime     = 20 * time.Millisecond
+	commitTimeout = 30 * time.Second
 )
 
 // nftCommit is an nftables transaction observed through netlink notifications.
-type commit struct {
-	at       time.Time
-	elements []byte // concatenated payloads of its NFT_MSG_NEWSETELEM messages
+type nftCommit struct {
+	at          time.Time
+	newElements []byte // concatenated payloads of its NFT_MSG_NEWSETELEM messages
 }
 
 // watchCommits reports the nftables commits in a network namespace on the returned channel, until the socket is closed.
-func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
+func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan nftCommit, error) {
 	socket, err := nl.SubscribeAt(ns, netns.None(), unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		return nil, nil, fmt.Errorf("subscribe to nftables events: %w", err)
@@ -39,7 +39,7 @@ func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
 		socket.Close()
 		return nil, nil, fmt.Errorf("enlarge the buffer for nftables events: %w", err)
 	}
-	commits := make(chan commit, editsPerRound)
+	commits := make(chan nftCommit, editsPerRound)
 	go func() {
 		defer close(commits)
 		var elements []byte
@@ -53,7 +53,7 @@ func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
 				case unix.NFT_MSG_NEWSETELEM:
 					elements = append(elements, m.Data...)
 				case unix.NFT_MSG_NEWGEN:
-					commits <- commit{time.Now(), elements}
+					commits <- nftCommit{time.Now(), elements}
 					elements = nil
 				}
 			}
@@ -64,17 +64,17 @@ func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
 
 // measurePolicyEdits repeatedly changes the peer and port of a policy that selects a pod on the first node, and records
 // each edit's latency and cost.
-func (b *bench) policyEdits(ctx context.Context) error {
+func (b *bench) measurePolicyEdits(ctx context.Context) error {
 	socket, commits, err := watchCommits(b.agents[0].netns)
 	if err != nil {
 		return err
 	}
 	defer socket.Close()
 	var fromRequest, fromResponse []float64
-	all, err := b.costs(ctx, func() error {
-		return b.repeat(editsPerRound, func() error {
-			port := 20000 + b.sequence
-			p := newPolicy(editedPolicy, b.workload(0), b.workload(b.sequence*13), port)
+	all, err := b.measureCosts(ctx, func() error {
+		return b.repeatEvent(editsPerRound, func() error {
+			port := 20000 + b.eventSeq
+			p := newPolicy(editedPolicy, b.workload(0), b.workload(b.eventSeq*13), port)
 			patch, err := json.Marshal(map[string]any{"spec": p.Spec})
 			if err != nil {
 				return err
@@ -84,7 +84,7 @@ func (b *bench) policyEdits(ctx context.Context) error {
 				return fmt.Errorf("patch policy: %w", err)
 			}
 			responded := time.Now()
-			committed, err := awaitPort(commits, uint16(port))
+			committed, err := awaitPortCommit(commits, uint16(port))
 			fromRequest = append(fromRequest, committed.Sub(sent).Seconds()*1000)
 			fromResponse = append(fromResponse, max(0, committed.Sub(responded).Seconds()*1000))
 			return err
@@ -93,31 +93,31 @@ func (b *bench) policyEdits(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.results.add(rowLatency.with("p50"), quantile(fromRequest, 0.5))
-	b.results.add(rowLatency.with("p99"), quantile(fromRequest, 0.99))
-	b.results.add(rowAgentLatency.with("p50"), quantile(fromResponse, 0.5))
-	b.results.add(rowAgentLatency.with("p99"), quantile(fromResponse, 0.99))
-	b.results.add(rowEditCPU, 1000*all[0].cpu/editsPerRound)
-	b.results.add(rowEditBytes, all[0].kB/editsPerRound)
+	b.results.add(rowLatency.withVariant("p50"), quantile(fromRequest, 0.5))
+	b.results.add(rowLatency.withVariant("p99"), quantile(fromRequest, 0.99))
+	b.results.add(rowAgentLatency.withVariant("p50"), quantile(fromResponse, 0.5))
+	b.results.add(rowAgentLatency.withVariant("p99"), quantile(fromResponse, 0.99))
+	b.results.add(rowEditCPU, 1000*all[0].cpuSeconds/editsPerRound)
+	b.results.add(rowEditBytes, all[0].apiKB/editsPerRound)
 	return nil
 }
 
 // awaitPortCommit waits for the commit that adds port to a set, and returns the time of the last commit in the same
 // burst.
-func awaitPort(commits <-chan commit, port uint16) (last time.Time, err error) {
-	timeout := time.After(commitLimit)
+func awaitPortCommit(commits <-chan nftCommit, port uint16) (last time.Time, err error) {
+	timeout := time.After(commitTimeout)
 	for {
 		select {
 		case c, ok := <-commits:
 			if !ok {
 				return last, errors.New("lost nftables events")
 			}
-			if !last.IsZero() || bytes.Contains(c.elements, binary.BigEndian.AppendUint16(nil, port)) {
+			if !last.IsZero() || bytes.Contains(c.newElements, binary.BigEndian.AppendUint16(nil, port)) {
 				last, timeout = c.at, time.After(quietTime)
 			}
 		case <-timeout:
 			if last.IsZero() {
-				err = fmt.Errorf("port %d did not reach nftables within %s", port, commitLimit)
+				err = fmt.Errorf("port %d did not reach nftables within %s", port, commitTimeout)
 			}
 			return last, err
 		}

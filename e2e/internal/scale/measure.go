@@ -28,53 +28,53 @@ const (
 )
 
 // agentCost is what one agent consumed under a load, including its periodic work.
-type cost struct {
-	seconds float64 // wall-clock time
-	cpu     float64 // CPU time in seconds
-	kB      float64
+type agentCost struct {
+	elapsedSeconds float64 // wall-clock time
+	cpuSeconds     float64 // CPU time in seconds
+	apiKB          float64
 }
 
 // measureCosts runs load and returns the resources that each agent consumed meanwhile.
-func (b *bench) costs(ctx context.Context, load func() error) ([]cost, error) {
-	before := make([]usage, len(b.agents))
+func (b *bench) measureCosts(ctx context.Context, load func() error) ([]agentCost, error) {
+	before := make([]resourceUsage, len(b.agents))
 	for i, a := range b.agents {
 		var err error
-		if before[i], err = a.usage(); err != nil {
+		if before[i], err = a.readUsage(); err != nil {
 			return nil, err
 		}
 	}
-	began := time.Now()
+	start := time.Now()
 	if err := errors.Join(load(), sleep(ctx, settleTime)); err != nil {
 		return nil, err
 	}
-	elapsed := time.Since(began).Seconds()
-	var all []cost
+	elapsed := time.Since(start).Seconds()
+	var all []agentCost
 	for i, a := range b.agents {
-		after, err := a.usage()
+		after, err := a.readUsage()
 		if err != nil {
 			return nil, err
 		}
-		if after.bytes < before[i].bytes {
+		if after.apiBytes < before[i].apiBytes {
 			return nil, fmt.Errorf("%s reconnected to the API server", nodeName(i))
 		}
-		all = append(all, cost{elapsed, (after.cpu - before[i].cpu).Seconds(), float64(after.bytes-before[i].bytes) / 1000})
+		all = append(all, agentCost{elapsed, (after.cpu - before[i].cpu).Seconds(), float64(after.apiBytes-before[i].apiBytes) / 1000})
 	}
 	return all, nil
 }
 
 // measurePerEvent calls event count times, and records each agent's CPU milliseconds and API kilobytes per event.
-func (b *bench) perEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
-	all, err := b.costs(ctx, func() error { return b.repeat(count, event) })
+func (b *bench) measurePerEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
+	all, err := b.measureCosts(ctx, func() error { return b.repeatEvent(count, event) })
 	for _, c := range all {
-		b.results.add(cpu, 1000*c.cpu/float64(count))
-		b.results.add(bytes, c.kB/float64(count))
+		b.results.add(cpu, 1000*c.cpuSeconds/float64(count))
+		b.results.add(bytes, c.apiKB/float64(count))
 	}
 	return err
 }
 
-func (b *bench) repeat(count int, event func() error) error {
+func (b *bench) repeatEvent(count int, event func() error) error {
 	for range count {
-		b.sequence++
+		b.eventSeq++
 		if err := event(); err != nil {
 			return err
 		}
@@ -82,34 +82,34 @@ func (b *bench) repeat(count int, event func() error) error {
 	return nil
 }
 
-func (b *bench) idle(ctx context.Context) error {
-	all, err := b.costs(ctx, func() error { return sleep(ctx, idleTime-settleTime) })
+func (b *bench) measureIdle(ctx context.Context) error {
+	all, err := b.measureCosts(ctx, func() error { return sleep(ctx, idleTime-settleTime) })
 	for _, c := range all {
-		b.results.add(rowIdleCPU, 100*c.cpu/c.seconds)
+		b.results.add(rowIdleCPU, 100*c.cpuSeconds/c.elapsedSeconds)
 	}
 	return err
 }
 
 // simulatedNode returns the index of a node without an agent. Successive events get different nodes.
-func (b *bench) simulatedNode() int { return b.Agents + b.sequence%(b.Nodes-b.Agents) }
+func (b *bench) simulatedNode() int { return b.Agents + b.eventSeq%(b.Nodes-b.Agents) }
 
-func (b *bench) remotePod(ctx context.Context) error {
-	p, err := b.startPod(ctx, b.workload(b.sequence*13), b.simulatedNode())
+func (b *bench) startAndStopRemotePod(ctx context.Context) error {
+	p, err := b.startPod(ctx, b.workload(b.eventSeq*13), b.simulatedNode())
 	if err != nil {
 		return err
 	}
 	return b.stopPod(ctx, p)
 }
 
-func (b *bench) remotePods(ctx context.Context) error {
-	return b.perEvent(ctx, rowPodCPU, rowPodBytes, remotePodsPerRound, func() error { return b.remotePod(ctx) })
+func (b *bench) measureRemotePods(ctx context.Context) error {
+	return b.measurePerEvent(ctx, rowPodCPU, rowPodBytes, remotePodsPerRound, func() error { return b.startAndStopRemotePod(ctx) })
 }
 
-func (b *bench) localPods(ctx context.Context) error {
-	all, err := b.costs(ctx, func() error {
+func (b *bench) measureLocalPods(ctx context.Context) error {
+	all, err := b.measureCosts(ctx, func() error {
 		var pods []*runningPod
-		err := b.repeat(localPodsPerRound, func() error {
-			p, err := b.startPod(ctx, b.workload(b.sequence*13), 0)
+		err := b.repeatEvent(localPodsPerRound, func() error {
+			p, err := b.startPod(ctx, b.workload(b.eventSeq*13), 0)
 			pods = append(pods, p)
 			return err
 		})
@@ -119,7 +119,7 @@ func (b *bench) localPods(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		b.results.add(rowLocalCPU, all[0].cpu)
+		b.results.add(rowLocalCPU, all[0].cpuSeconds)
 	}
 	return err
 }
@@ -132,22 +132,22 @@ func (b *bench) patchNode(ctx context.Context, patch string, subresource ...stri
 	return sleep(ctx, nodeUpdateInterval)
 }
 
-func (b *bench) nodeHeartbeats(ctx context.Context) error {
-	return b.perEvent(ctx, rowHeartbeatCPU, rowHeartbeatBytes, nodeUpdatesPerRound, func() error {
-		at := b.began.Add(time.Duration(b.sequence) * time.Hour).UTC().Format(time.RFC3339)
+func (b *bench) measureNodeHeartbeats(ctx context.Context) error {
+	return b.measurePerEvent(ctx, rowHeartbeatCPU, rowHeartbeatBytes, nodeUpdatesPerRound, func() error {
+		at := b.startTime.Add(time.Duration(b.eventSeq) * time.Hour).UTC().Format(time.RFC3339)
 		return b.patchNode(ctx, fmt.Sprintf(`{"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": %q}]}}`, at), "status")
 	})
 }
 
-func (b *bench) nodeLabels(ctx context.Context) error {
+func (b *bench) measureNodeLabels(ctx context.Context) error {
 	cache := filepath.Join(b.agents[0].dir, "state", "mesh")
 	last, err := os.Stat(cache)
 	if err != nil {
 		return err
 	}
 	writes := 0
-	err = b.perEvent(ctx, rowLabelCPU, rowLabelBytes, nodeUpdatesPerRound, func() error {
-		if err := b.patchNode(ctx, fmt.Sprintf(revisionPatch, b.sequence)); err != nil {
+	err = b.measurePerEvent(ctx, rowLabelCPU, rowLabelBytes, nodeUpdatesPerRound, func() error {
+		if err := b.patchNode(ctx, fmt.Sprintf(revisionPatch, b.eventSeq)); err != nil {
 			return err
 		}
 		now, err := os.Stat(cache)
@@ -163,28 +163,28 @@ func (b *bench) nodeLabels(ctx context.Context) error {
 
 // measureNamespaceLabel relabels a namespace that has pods. Every agent then lists the policies to confirm that its
 // watch is up to date.
-func (b *bench) namespaceLabel(ctx context.Context) error {
-	b.sequence++
-	patch := fmt.Appendf(nil, revisionPatch, b.sequence)
-	before, errBefore := b.apiServer.cpu()
-	all, err := b.costs(ctx, func() error {
+func (b *bench) measureNamespaceLabel(ctx context.Context) error {
+	b.eventSeq++
+	patch := fmt.Appendf(nil, revisionPatch, b.eventSeq)
+	before, errBefore := b.apiServer.cpuTime()
+	all, err := b.measureCosts(ctx, func() error {
 		_, err := b.client.CoreV1().Namespaces().Patch(ctx, namespaceName(0), types.MergePatchType, patch, metav1.PatchOptions{})
 		return errors.Join(err, sleep(ctx, time.Duration(b.Nodes)*confirmTimePerNode))
 	})
-	after, errAfter := b.apiServer.cpu()
+	after, errAfter := b.apiServer.cpuTime()
 	if err := errors.Join(errBefore, err, errAfter); err != nil {
 		return err
 	}
 	for _, c := range all {
-		b.results.add(rowNamespaceBytes, c.kB)
+		b.results.add(rowNamespaceBytes, c.apiKB)
 	}
 	b.results.add(rowNamespaceServerCPU, 1000*(after-before).Seconds()/float64(b.Agents))
 	return nil
 }
 
-func (b *bench) steadyMemory(ctx context.Context) error {
+func (b *bench) measureSteadyMemory(ctx context.Context) error {
 	for _, a := range b.agents {
-		rss, err := a.memory("VmRSS")
+		rss, err := a.memoryMiB("VmRSS")
 		if err != nil {
 			return err
 		}
@@ -193,39 +193,39 @@ func (b *bench) steadyMemory(ctx context.Context) error {
 	return sleep(ctx, settleTime)
 }
 
-func (b *bench) startWithWatchList(ctx context.Context) error {
-	return b.restart(ctx, "WatchList", "KUBE_FEATURE_WatchListClient=true")
+func (b *bench) measureStartWithWatchList(ctx context.Context) error {
+	return b.measureRestart(ctx, "WatchList", "KUBE_FEATURE_WatchListClient=true")
 }
 
-func (b *bench) startWithList(ctx context.Context) error {
-	return b.restart(ctx, "no WatchList", "KUBE_FEATURE_WatchListClient=false")
+func (b *bench) measureStartWithList(ctx context.Context) error {
+	return b.measureRestart(ctx, "no WatchList", "KUBE_FEATURE_WatchListClient=false")
 }
 
 // measureRestart restarts the first agent and records its startup cost. The node's pods, peers and rules stay in place.
-func (b *bench) restart(ctx context.Context, mode, env string) error {
+func (b *bench) measureRestart(ctx context.Context, mode, env string) error {
 	a := b.agents[0]
 	if err := a.stop(); err != nil {
 		return fmt.Errorf("stop the agent: %w", err)
 	}
-	serverBefore, err := b.apiServer.cpu()
-	began := time.Now()
+	serverBefore, err := b.apiServer.cpuTime()
+	start := time.Now()
 	if err := errors.Join(err, a.run(ctx, env)); err != nil {
 		return err
 	}
-	elapsed := time.Since(began)
-	serverAfter, err := b.apiServer.cpu()
+	elapsed := time.Since(start)
+	serverAfter, err := b.apiServer.cpuTime()
 	if err := errors.Join(err, sleep(ctx, settleTime)); err != nil {
 		return err
 	}
-	u, errUsage := a.usage()
-	peak, errPeak := a.memory("VmHWM")
-	if err := errors.Join(errUsage, errPeak, a.verify(ctx)); err != nil {
+	u, errUsage := a.readUsage()
+	peak, errPeak := a.memoryMiB("VmHWM")
+	if err := errors.Join(errUsage, errPeak, a.verifyStatus(ctx)); err != nil {
 		return err
 	}
-	b.results.add(rowStartTime.with(mode), elapsed.Seconds())
-	b.results.add(rowStartCPU.with(mode), u.cpu.Seconds())
-	b.results.add(rowStartServerCPU.with(mode), (serverAfter - serverBefore).Seconds())
-	b.results.add(rowStartRSS.with(mode), peak)
-	b.results.add(rowStartBytes.with(mode), float64(u.bytes)/1e6)
+	b.results.add(rowStartTime.withVariant(mode), elapsed.Seconds())
+	b.results.add(rowStartCPU.withVariant(mode), u.cpu.Seconds())
+	b.results.add(rowStartServerCPU.withVariant(mode), (serverAfter - serverBefore).Seconds())
+	b.results.add(rowStartRSS.withVariant(mode), peak)
+	b.results.add(rowStartBytes.withVariant(mode), float64(u.apiBytes)/1e6)
 	return nil
 }

@@ -36,15 +36,15 @@ func (b *bench) workload(n int) workload {
 // workloadAt returns the workload of a node's pod. A node's pods are spread over workloads and namespaces.
 func (b *bench) workloadAt(node, slot int) workload { return b.workload(node*int(b.Pods) + slot) }
 
-func namespaceName(n int) string    { return fmt.Sprintf("team-%d", n) }
-func nodeName(n int) string         { return fmt.Sprintf("node-%04d", n) }
-func podIP(node, slot int) string   { return fmt.Sprintf("10.%d.%d.%d", 128+node>>8, node&255, slot+10) }
-func digest(of ...any) string       { return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, of...))) }
-func podCIDR(node int) string       { return podIP(node, -10) + "/24" }
-func imageName(of ...any) string    { return "registry.example.com/team/" + fmt.Sprint(of...) }
-func appLabel(w workload) selection { return selection{"app.kubernetes.io/name": w.app} }
+func namespaceName(n int) string   { return fmt.Sprintf("team-%d", n) }
+func nodeName(n int) string        { return fmt.Sprintf("node-%04d", n) }
+func podIP(node, slot int) string  { return fmt.Sprintf("10.%d.%d.%d", 128+node>>8, node&255, slot+10) }
+func sha256Hex(of ...any) string   { return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, of...))) }
+func podCIDR(node int) string      { return podIP(node, -10) + "/24" }
+func imageName(of ...any) string   { return "registry.example.com/team/" + fmt.Sprint(of...) }
+func appLabel(w workload) labelSet { return labelSet{"app.kubernetes.io/name": w.app} }
 
-type selection = map[string]string
+type labelSet = map[string]string
 
 // nodeIP returns the IP of the nth node. The first nodes run agents, and get an IP on the bridge's subnet.
 func (b *bench) nodeIP(n int) string {
@@ -54,7 +54,7 @@ func (b *bench) nodeIP(n int) string {
 	return fmt.Sprintf("10.90.%d.%d", n/250, 1+n%250)
 }
 
-func resources(cpu, memory string) corev1.ResourceList {
+func resourceList(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
@@ -73,10 +73,10 @@ func (b *bench) newNode(n int) *corev1.Node {
 		},
 		Spec: corev1.NodeSpec{PodCIDR: podCIDR(n), PodCIDRs: []string{podCIDR(n)}, ProviderID: "example:///" + zone + "/" + name},
 		Status: corev1.NodeStatus{
-			Capacity: resources("8", "32Gi"), Allocatable: resources("7910m", "30Gi"),
+			Capacity: resourceList("8", "32Gi"), Allocatable: resourceList("7910m", "30Gi"),
 			Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: b.nodeIP(n)}, {Type: corev1.NodeHostName, Address: name}},
 			NodeInfo: corev1.NodeSystemInfo{
-				MachineID: digest(n)[:32], SystemUUID: string(uuid.NewUUID()), BootID: string(uuid.NewUUID()), KernelVersion: "6.12.0-1-cloud-amd64",
+				MachineID: sha256Hex(n)[:32], SystemUUID: string(uuid.NewUUID()), BootID: string(uuid.NewUUID()), KernelVersion: "6.12.0-1-cloud-amd64",
 				OSImage: "Debian GNU/Linux 13 (trixie)", ContainerRuntimeVersion: "containerd://2.1.0", OperatingSystem: "linux", Architecture: "amd64",
 			},
 		},
@@ -89,7 +89,7 @@ func (b *bench) newNode(n int) *corev1.Node {
 	}
 	for i := range imagesPerNode {
 		image := imageName("app-", n+i)
-		node.Status.Images = append(node.Status.Images, corev1.ContainerImage{Names: []string{image + "@sha256:" + digest(image), image + ":v1.2.3"}, SizeBytes: 1e8})
+		node.Status.Images = append(node.Status.Images, corev1.ContainerImage{Names: []string{image + "@sha256:" + sha256Hex(image), image + ":v1.2.3"}, SizeBytes: 1e8})
 	}
 	return node
 }
@@ -103,14 +103,14 @@ func conditionStatus[T comparable](isTrue map[T]bool, kind T) corev1.ConditionSt
 
 // podMeta returns the metadata that a ReplicaSet gives its pods.
 func podMeta(w workload, suffix string) metav1.ObjectMeta {
-	hash := digest(w)[:10]
+	hash := sha256Hex(w)[:10]
 	owner := w.app + "-" + hash
 	return metav1.ObjectMeta{
 		Namespace: w.namespace, Name: owner + "-" + suffix, GenerateName: owner + "-",
 		Labels: map[string]string{
 			"app.kubernetes.io/name": w.app, "app.kubernetes.io/part-of": w.namespace, "app.kubernetes.io/version": "v1.2.3", "pod-template-hash": hash,
 		},
-		Annotations:     map[string]string{"prometheus.io/scrape": "true", "prometheus.io/port": "9090", "checksum/config": digest(owner)},
+		Annotations:     map[string]string{"prometheus.io/scrape": "true", "prometheus.io/port": "9090", "checksum/config": sha256Hex(owner)},
 		OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: owner, UID: uuid.NewUUID(), Controller: new(true)}},
 	}
 }
@@ -124,7 +124,7 @@ func newPod(w workload, suffix string) *corev1.Pod {
 			{Name: "LOG_LEVEL", Value: "info"},
 			{Name: "POD_IP", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "status.podIP"}}},
 		},
-		Resources: corev1.ResourceRequirements{Requests: resources("100m", "128Mi"), Limits: resources("1", "256Mi")},
+		Resources: corev1.ResourceRequirements{Requests: resourceList("100m", "128Mi"), Limits: resourceList("1", "256Mi")},
 	}}}}
 }
 
@@ -132,11 +132,11 @@ func newPod(w workload, suffix string) *corev1.Pod {
 type podStage int
 
 const (
-	creating podStage = iota
-	started
-	ready
-	stopping
-	finished
+	stageCreating podStage = iota
+	stageStarted
+	stageReady
+	stageStopping
+	stageFinished
 )
 
 // setStatus sets the pod status that the kubelet would report at a stage. address is empty until the pod has an IP.
@@ -146,7 +146,7 @@ func setStatus(pod *corev1.Pod, stage podStage, hostIP, address string) {
 	s.HostIP, s.HostIPs, s.StartTime, s.Conditions = hostIP, []corev1.HostIP{{IP: hostIP}}, &pod.CreationTimestamp, nil
 	isTrue := map[corev1.PodConditionType]bool{
 		corev1.PodScheduled: true, corev1.PodInitialized: true, corev1.PodReadyToStartContainers: s.Phase == corev1.PodRunning,
-		corev1.ContainersReady: stage == ready, corev1.PodReady: stage == ready,
+		corev1.ContainersReady: stage == stageReady, corev1.PodReady: stage == stageReady,
 	}
 	for _, kind := range []corev1.PodConditionType{
 		corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.PodReady, corev1.ContainersReady, corev1.PodScheduled,
@@ -154,18 +154,18 @@ func setStatus(pod *corev1.Pod, stage podStage, hostIP, address string) {
 		s.Conditions = append(s.Conditions, corev1.PodCondition{Type: kind, Status: conditionStatus(isTrue, kind), LastTransitionTime: now})
 	}
 	spec := pod.Spec.Containers[0]
-	c := corev1.ContainerStatus{Name: spec.Name, Image: spec.Image, Ready: stage == ready, Started: new(s.Phase == corev1.PodRunning)}
+	c := corev1.ContainerStatus{Name: spec.Name, Image: spec.Image, Ready: stage == stageReady, Started: new(s.Phase == corev1.PodRunning)}
 	switch stage {
-	case creating:
+	case stageCreating:
 		c.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
-	case finished:
+	case stageFinished:
 		c.State.Terminated = &corev1.ContainerStateTerminated{Reason: "Completed", StartedAt: now, FinishedAt: now}
 	default:
 		c.State.Running = &corev1.ContainerStateRunning{StartedAt: now}
 	}
 	if address != "" {
 		s.PodIP, s.PodIPs = address, []corev1.PodIP{{IP: address}}
-		c.ImageID, c.ContainerID = spec.Image+"@sha256:"+digest(spec.Image), "containerd://"+digest(pod.UID)
+		c.ImageID, c.ContainerID = spec.Image+"@sha256:"+sha256Hex(spec.Image), "containerd://"+sha256Hex(pod.UID)
 		c.Resources, c.AllocatedResources = &spec.Resources, spec.Resources.Requests
 	}
 	s.ContainerStatuses = []corev1.ContainerStatus{c}
@@ -174,7 +174,7 @@ func setStatus(pod *corev1.Pod, stage podStage, hostIP, address string) {
 // newPolicy returns a policy that lets one workload exchange traffic with another on a port.
 func newPolicy(name string, subject, peer workload, port int) *networkingv1.NetworkPolicy {
 	peers := []networkingv1.NetworkPolicyPeer{{
-		NamespaceSelector: &metav1.LabelSelector{MatchLabels: selection{corev1.LabelMetadataName: peer.namespace}},
+		NamespaceSelector: &metav1.LabelSelector{MatchLabels: labelSet{corev1.LabelMetadataName: peer.namespace}},
 		PodSelector:       &metav1.LabelSelector{MatchLabels: appLabel(peer)},
 	}}
 	ports := []networkingv1.NetworkPolicyPort{{Protocol: new(corev1.ProtocolTCP), Port: new(intstr.Parse(strconv.Itoa(port)))}}

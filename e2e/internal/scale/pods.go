@@ -28,18 +28,18 @@ func (b *bench) startPod(ctx context.Context, w workload, node int) (*runningPod
 		return nil, fmt.Errorf("bind pod %s: %w", pod.Name, err)
 	}
 	p := &runningPod{pod: pod, node: node}
-	if err := b.report(ctx, p, creating); err != nil {
+	if err := b.updatePodStatus(ctx, p, stageCreating); err != nil {
 		return nil, err
 	}
 	if p.address = podIP(node, int(b.Pods)); node < b.Agents {
-		if p.address, err = b.agents[node].attach(ctx, pod); err != nil {
+		if p.address, err = b.agents[node].attachPod(ctx, pod); err != nil {
 			return nil, err
 		}
 	}
-	if err := b.report(ctx, p, started); err != nil {
+	if err := b.updatePodStatus(ctx, p, stageStarted); err != nil {
 		return nil, err
 	}
-	return p, b.report(ctx, p, ready)
+	return p, b.updatePodStatus(ctx, p, stageReady)
 }
 
 // stopPod deletes a pod gracefully, with two more status updates.
@@ -48,21 +48,21 @@ func (b *bench) stopPod(ctx context.Context, p *runningPod) error {
 	if err := pods.Delete(ctx, p.pod.Name, metav1.DeleteOptions{}); err != nil {
 		return fmt.Errorf("delete pod %s: %w", p.pod.Name, err)
 	}
-	if err := b.report(ctx, p, stopping); err != nil {
+	if err := b.updatePodStatus(ctx, p, stageStopping); err != nil {
 		return err
 	}
 	if p.node < b.Agents {
-		if err := b.agents[p.node].detach(ctx, p.pod); err != nil {
+		if err := b.agents[p.node].detachPod(ctx, p.pod); err != nil {
 			return err
 		}
 	}
-	if err := b.report(ctx, p, finished); err != nil {
+	if err := b.updatePodStatus(ctx, p, stageFinished); err != nil {
 		return err
 	}
 	return pods.Delete(ctx, p.pod.Name, *metav1.NewDeleteOptions(0))
 }
 
-func (b *bench) report(ctx context.Context, p *runningPod, stage podStage) error {
+func (b *bench) updatePodStatus(ctx context.Context, p *runningPod, stage podStage) error {
 	pods := b.client.CoreV1().Pods(p.pod.Namespace)
 	pod, err := pods.Get(ctx, p.pod.Name, metav1.GetOptions{})
 	if err == nil {

@@ -44,8 +44,8 @@ func (b *bench) populate(ctx context.Context) error {
 		return fmt.Errorf("connect to etcd: %w", err)
 	}
 	defer etcd.Close()
-	s := &store{etcd: etcd}
-	for _, add := range []func(context.Context, *store) error{b.addNodes, b.addPods, b.addPolicies} {
+	s := &etcdWriter{etcd: etcd}
+	for _, add := range []func(context.Context, *etcdWriter) error{b.addNodes, b.addPods, b.addPolicies} {
 		if err := errors.Join(add(ctx, s), s.flush(ctx)); err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (b *bench) populate(ctx context.Context) error {
 	})
 }
 
-func (b *bench) addNodes(ctx context.Context, s *store) (err error) {
+func (b *bench) addNodes(ctx context.Context, s *etcdWriter) (err error) {
 	var template *corev1.Node
 	for n := range b.Agents {
 		if template, err = b.client.CoreV1().Nodes().Create(ctx, b.newNode(n), metav1.CreateOptions{FieldManager: "kubelet"}); err != nil {
@@ -69,7 +69,7 @@ func (b *bench) addNodes(ctx context.Context, s *store) (err error) {
 	var requests bytes.Buffer
 	for n := b.Agents; n < b.Nodes; n++ {
 		node := b.newNode(n)
-		inherit(&node.ObjectMeta, template.ObjectMeta)
+		copyServerMetadata(&node.ObjectMeta, template.ObjectMeta)
 		nodes = append(nodes, node)
 		fmt.Fprintf(&requests, "%s %s %s:51820\n", node.Name, node.UID, b.nodeIP(n))
 	}
@@ -91,7 +91,7 @@ func (b *bench) addNodes(ctx context.Context, s *store) (err error) {
 }
 
 // addPods adds the pods of the simulated nodes.
-func (b *bench) addPods(ctx context.Context, s *store) error {
+func (b *bench) addPods(ctx context.Context, s *etcdWriter) error {
 	p, err := b.startPod(ctx, b.workload(0), b.Agents)
 	if err != nil {
 		return err
@@ -104,8 +104,8 @@ func (b *bench) addPods(ctx context.Context, s *store) error {
 		for slot := range int(b.Pods) {
 			pod := template.DeepCopy()
 			pod.ObjectMeta, pod.Spec.NodeName = podMeta(b.workloadAt(node, slot), fmt.Sprintf("%d-%d", node, slot)), nodeName(node)
-			inherit(&pod.ObjectMeta, template.ObjectMeta)
-			setStatus(pod, ready, b.nodeIP(node), podIP(node, slot))
+			copyServerMetadata(&pod.ObjectMeta, template.ObjectMeta)
+			setStatus(pod, stageReady, b.nodeIP(node), podIP(node, slot))
 			pod.SetGroupVersionKind(corev1.SchemeGroupVersion.WithKind("Pod"))
 			if err := s.put(ctx, "pods", pod); err != nil {
 				return err
@@ -117,7 +117,7 @@ func (b *bench) addPods(ctx context.Context, s *store) error {
 }
 
 // addPolicies spreads the policies evenly over the workloads. Each policy of a workload has a different peer.
-func (b *bench) addPolicies(ctx context.Context, s *store) error {
+func (b *bench) addPolicies(ctx context.Context, s *etcdWriter) error {
 	template := newPolicy(editedPolicy, b.workload(0), b.workload(1), 80)
 	template, err := b.client.NetworkingV1().NetworkPolicies(template.Namespace).Create(ctx, template, metav1.CreateOptions{})
 	if err != nil {
@@ -126,7 +126,7 @@ func (b *bench) addPolicies(ctx context.Context, s *store) error {
 	for n := range b.policyCount() {
 		layer := n / b.workloadCount()
 		p := newPolicy(fmt.Sprintf("policy-%d", n), b.workload(n), b.workload(n+(layer+1)*37), 8000+layer)
-		inherit(&p.ObjectMeta, template.ObjectMeta)
+		copyServerMetadata(&p.ObjectMeta, template.ObjectMeta)
 		p.SetGroupVersionKind(networkingv1.SchemeGroupVersion.WithKind("NetworkPolicy"))
 		if err := s.put(ctx, "networkpolicies", p); err != nil {
 			return err
@@ -136,24 +136,24 @@ func (b *bench) addPolicies(ctx context.Context, s *store) error {
 }
 
 // copyServerMetadata sets a new UID, and copies the other metadata that the API server would set from template.
-func inherit(meta *metav1.ObjectMeta, template metav1.ObjectMeta) {
+func copyServerMetadata(meta *metav1.ObjectMeta, template metav1.ObjectMeta) {
 	meta.UID, meta.CreationTimestamp, meta.Generation, meta.ManagedFields = uuid.NewUUID(), template.CreationTimestamp, template.Generation, template.ManagedFields
 }
 
 // etcdWriter writes objects to etcd in batches, in the API server's storage format.
-type store struct {
+type etcdWriter struct {
 	etcd    *clientv3.Client
 	pending []clientv3.Op
 }
 
-type object interface {
+type apiObject interface {
 	runtime.Object
 	metav1.Object
 }
 
 const objectsPerTransaction = 100
 
-func (s *store) put(ctx context.Context, resource string, o object) error {
+func (s *etcdWriter) put(ctx context.Context, resource string, o apiObject) error {
 	value, err := runtime.Encode(protobuf.NewSerializer(scheme.Scheme, scheme.Scheme), o)
 	if err != nil {
 		return fmt.Errorf("encode %s %s: %w", resource, o.GetName(), err)
@@ -165,7 +165,7 @@ func (s *store) put(ctx context.Context, resource string, o object) error {
 	return s.flush(ctx)
 }
 
-func (s *store) flush(ctx context.Context) error {
+func (s *etcdWriter) flush(ctx context.Context) error {
 	_, err := s.etcd.Txn(ctx).Then(s.pending...).Commit()
 	if s.pending = nil; err != nil {
 		return fmt.Errorf("write to etcd: %w", err)

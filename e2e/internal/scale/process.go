@@ -17,7 +17,7 @@ import (
 type process struct{ cmd *exec.Cmd }
 
 // startProcess starts cmd and appends its output to the log file NAME.log.
-func (b *bench) start(name string, cmd *exec.Cmd) (process, error) {
+func (b *bench) startProcess(name string, cmd *exec.Cmd) (process, error) {
 	log, err := os.OpenFile(filepath.Join(b.Logs, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return process{}, err
@@ -39,7 +39,7 @@ func (p process) stop() error {
 
 // cpuTime returns the CPU time of all of the process's threads, from the clock that clock_getcpuclockid(3) would
 // return.
-func (p process) cpu() (time.Duration, error) {
+func (p process) cpuTime() (time.Duration, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^p.cmd.Process.Pid<<3|2), &t); err != nil {
 		return 0, fmt.Errorf("read the CPU time of %s: %w", p.cmd, err)
@@ -48,7 +48,7 @@ func (p process) cpu() (time.Duration, error) {
 }
 
 // memoryMiB returns a field of /proc/PID/status, such as VmRSS, in MiB.
-func (p process) memory(field string) (float64, error) {
+func (p process) memoryMiB(field string) (float64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
 	if err != nil {
 		return 0, err
@@ -65,7 +65,7 @@ func (p process) memory(field string) (float64, error) {
 func netnsPath(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), ns) }
 
 // runIPBatch runs ip(8) commands in the calling thread's network namespace.
-func ip(ctx context.Context, commands ...string) error {
+func runIPBatch(ctx context.Context, commands ...string) error {
 	cmd := exec.CommandContext(ctx, "ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
 	if out, err := cmd.CombinedOutput(); err != nil {

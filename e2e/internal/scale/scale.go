@@ -95,7 +95,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 	var columns []results
 	for _, j.Nodes = range o.Sizes {
 		builder.Say("measuring %d nodes", j.Nodes)
-		column, failed := j.spawn(ctx)
+		column, failed := j.runChild(ctx)
 		if columns = append(columns, column); failed != nil {
 			err = errors.Join(err, fmt.Errorf("measure %d nodes: %w", j.Nodes, failed))
 		}
@@ -105,7 +105,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 }
 
 // runChild measures one cluster size in a child process with new namespaces, and returns its results.
-func (j job) spawn(ctx context.Context) (r results, err error) {
+func (j job) runChild(ctx context.Context) (r results, err error) {
 	if j.Dir, err = os.MkdirTemp("", "kith-scale-"); err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func Inside(ctx context.Context, encoded string, out io.Writer) error {
 	if os.Getpid() != 1 {
 		return errors.New("this command is internal: it must be the first process of a new PID namespace")
 	}
-	b := &bench{began: time.Now(), results: results{}}
+	b := &bench{startTime: time.Now(), results: results{}}
 	if err := json.Unmarshal([]byte(encoded), &b.job); err != nil {
 		return fmt.Errorf("decode job: %w", err)
 	}

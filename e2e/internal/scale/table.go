@@ -45,14 +45,14 @@ const (
 	rowNodeSize           row = "Size of a Node: kB"
 )
 
-func (r row) with(variant string) row { return row(fmt.Sprintf(string(r), variant)) }
+func (r row) withVariant(variant string) row { return row(fmt.Sprintf(string(r), variant)) }
 
-func rows() []row {
+func allRows() []row {
 	all := []row{
-		rowLatency.with("p50"), rowLatency.with("p99"), rowAgentLatency.with("p50"), rowAgentLatency.with("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
+		rowLatency.withVariant("p50"), rowLatency.withVariant("p99"), rowAgentLatency.withVariant("p50"), rowAgentLatency.withVariant("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
 	}
 	for _, mode := range []string{"WatchList", "no WatchList"} {
-		all = append(all, rowStartRSS.with(mode), rowStartTime.with(mode), rowStartCPU.with(mode), rowStartBytes.with(mode), rowStartServerCPU.with(mode))
+		all = append(all, rowStartRSS.withVariant(mode), rowStartTime.withVariant(mode), rowStartCPU.withVariant(mode), rowStartBytes.withVariant(mode), rowStartServerCPU.withVariant(mode))
 	}
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
@@ -74,18 +74,18 @@ func quantile(samples []float64, q float64) float64 {
 }
 
 // formatCell formats the median and range of samples.
-func cell(samples []float64) string {
+func formatCell(samples []float64) string {
 	if len(samples) == 0 {
 		return "–"
 	}
-	median, low, high := number(quantile(samples, 0.5)), number(slices.Min(samples)), number(slices.Max(samples))
+	median, low, high := formatNumber(quantile(samples, 0.5)), formatNumber(slices.Min(samples)), formatNumber(slices.Max(samples))
 	if low == high {
 		return median
 	}
 	return fmt.Sprintf("%s (%s–%s)", median, low, high)
 }
 
-func number(f float64) string {
+func formatNumber(f float64) string {
 	switch {
 	case f >= 100 || f == math.Trunc(f):
 		return fmt.Sprintf("%.0f", f)
@@ -109,13 +109,13 @@ func writeTable(w io.Writer, o Options, columns []results) error {
 		fmt.Fprintf(&text, " | %d nodes", nodes)
 	}
 	fmt.Fprintf(&text, " |\n| --- |%s\n", strings.Repeat(" ---: |", len(columns)))
-	for _, r := range rows() {
+	for _, r := range allRows() {
 		if !slices.ContainsFunc(columns, func(c results) bool { return len(c[r]) > 0 }) {
 			continue
 		}
 		fmt.Fprintf(&text, "| %s |", r)
 		for _, c := range columns {
-			fmt.Fprintf(&text, " %s |", cell(c[r]))
+			fmt.Fprintf(&text, " %s |", formatCell(c[r]))
 		}
 		text.WriteString("\n")
 	}

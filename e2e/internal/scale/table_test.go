@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestTable(t *testing.T) {
+func TestWriteTableShowsMedianAndRange(t *testing.T) {
 	var out strings.Builder
 	columns := []results{{rowRSS: {90, 70.25, 120}, rowIdleCPU: {0.5}}, {rowRSS: {200}}}
 	if err := writeTable(&out, Options{Sizes: []int{100, 1000}}, columns); err != nil {
@@ -22,7 +22,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestQuantile(t *testing.T) {
+func TestQuantileUsesNearestRank(t *testing.T) {
 	var samples []float64
 	for n := 200; n > 0; n-- {
 		samples = append(samples, float64(n))
@@ -32,17 +32,17 @@ func TestQuantile(t *testing.T) {
 	}
 }
 
-func TestLatencyEndsAtTheEditsLastCommit(t *testing.T) {
-	commits := make(chan commit, 3)
-	commits <- commit{at: time.Unix(1, 0), elements: []byte{0, 80}}
-	commits <- commit{at: time.Unix(2, 0), elements: []byte{1, 187}}
-	commits <- commit{at: time.Unix(3, 0)}
-	if at, err := awaitPort(commits, 443); err != nil || at.Unix() != 3 {
+func TestAwaitPortCommitReturnsLastCommitOfEdit(t *testing.T) {
+	commits := make(chan nftCommit, 3)
+	commits <- nftCommit{at: time.Unix(1, 0), newElements: []byte{0, 80}}
+	commits <- nftCommit{at: time.Unix(2, 0), newElements: []byte{1, 187}}
+	commits <- nftCommit{at: time.Unix(3, 0)}
+	if at, err := awaitPortCommit(commits, 443); err != nil || at.Unix() != 3 {
 		t.Errorf("the edit ends at %d (%v), want 3", at.Unix(), err)
 	}
-	commits <- commit{at: time.Unix(4, 0), elements: []byte{0, 80}}
+	commits <- nftCommit{at: time.Unix(4, 0), newElements: []byte{0, 80}}
 	close(commits)
-	if _, err := awaitPort(commits, 443); err == nil {
+	if _, err := awaitPortCommit(commits, 443); err == nil {
 		t.Error("another change's commit was taken for the edit")
 	}
 }

@@ -22,8 +22,8 @@ const (
 
 // measureWatchCost measures the API server's CPU time for sending one pod's events to one more agent. It compares the
 // same pod churn with and without extra watches, each on its own connection.
-func (b *bench) watchers(ctx context.Context) error {
-	without, err := b.serverTime(ctx)
+func (b *bench) measureWatchCost(ctx context.Context) error {
+	without, err := b.serverCPUForPodChurn(ctx)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (b *bench) watchers(ctx context.Context) error {
 			return err
 		}
 	}
-	with, err := b.serverTime(ctx)
+	with, err := b.serverCPUForPodChurn(ctx)
 	if err == nil {
 		b.results.add(rowServerCPU, 1000*(with-without).Seconds()/extraWatchers/podsWatched)
 	}
@@ -46,10 +46,10 @@ func (b *bench) watchers(ctx context.Context) error {
 }
 
 // serverCPUForPodChurn returns the API server's CPU time for starting and stopping podsWatched pods.
-func (b *bench) serverTime(ctx context.Context) (time.Duration, error) {
-	before, errBefore := b.apiServer.cpu()
-	err := errors.Join(b.repeat(podsWatched, func() error { return b.remotePod(ctx) }), sleep(ctx, settleTime/4))
-	after, errAfter := b.apiServer.cpu()
+func (b *bench) serverCPUForPodChurn(ctx context.Context) (time.Duration, error) {
+	before, errBefore := b.apiServer.cpuTime()
+	err := errors.Join(b.repeatEvent(podsWatched, func() error { return b.startAndStopRemotePod(ctx) }), sleep(ctx, settleTime/4))
+	after, errAfter := b.apiServer.cpuTime()
 	return after - before, errors.Join(errBefore, err, errAfter)
 }
 

@@ -21,14 +21,14 @@ const (
 
 func whyRows() (all []row) {
 	for _, name := range []string{"pods", "IPs", "workloads", "unknown pod"} {
-		all = append(all, rowWhyCPU.with(name), rowWhyRSS.with(name))
+		all = append(all, rowWhyCPU.withVariant(name), rowWhyRSS.withVariant(name))
 	}
 	return all
 }
 
 // measureWhy runs "kith why" between pods on two simulated nodes. Those nodes have no agents, so it measures only
 // reading and evaluating the API objects.
-func (b *bench) why(ctx context.Context) error {
+func (b *bench) measureWhy(ctx context.Context) error {
 	kubeconfig := filepath.Join(b.Dir, "kubeconfig")
 	err := clientcmd.WriteToFile(clientcmdapi.Config{
 		Clusters:  map[string]*clientcmdapi.Cluster{"c": {Server: b.config.Host, CertificateAuthority: b.config.CAFile}},
@@ -58,8 +58,8 @@ func (b *bench) why(ctx context.Context) error {
 		if !strings.Contains(out, c.want) {
 			return fmt.Errorf("%s did not print %q: %s", cmd, c.want, out)
 		}
-		b.results.add(rowWhyCPU.with(c.name), (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds())
-		b.results.add(rowWhyRSS.with(c.name), peak)
+		b.results.add(rowWhyCPU.withVariant(c.name), (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds())
+		b.results.add(rowWhyRSS.withVariant(c.name), peak)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func runCLI(cmd *exec.Cmd) (output string, peak float64, err error) {
 	}
 	for ; err == nil; time.Sleep(time.Millisecond) {
 		var now float64
-		now, err = process{cmd}.memory("VmHWM") // fails once the process has exited
+		now, err = process{cmd}.memoryMiB("VmHWM") // fails once the process has exited
 		peak = max(peak, now)
 	}
 	_ = cmd.Wait() // the exit code is the verdict; the caller checks the output
