@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boot waits for containerd, imports the image archives that it does not know yet, and becomes the
-// program given (kubelet): a pod whose image is missing would wait out a back-off.
+// Boot waits for containerd, imports any new image archives, and then execs args, the kubelet's command line. Importing
+// first keeps pods out of image pull backoff.
 func Boot(ctx context.Context, args []string) error {
 	if err := waitContainerd(ctx); err != nil {
 		return err
@@ -46,7 +46,8 @@ func waitContainerd(ctx context.Context) error {
 	return nil
 }
 
-// importOnce remembers an archive by size and time: names alone would hide a newer image.
+// importOnce imports an image archive unless it was already imported with the same size and modification time.
+// Comparing only names would miss a rebuilt image.
 func importOnce(ctx context.Context, archive string) error {
 	st, err := os.Stat(archive)
 	if err != nil {

@@ -17,10 +17,10 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// hierarchy is one mounted cgroup tree of this machine.
+// hierarchy is a cgroup hierarchy that is mounted on the host.
 type hierarchy struct {
-	dir     string // name below /sys/fs/cgroup; "" for a machine with cgroup v2 alone
-	options string // what mounts the same hierarchy again
+	dir     string // mount point relative to /sys/fs/cgroup; empty on a host with only cgroup v2
+	options string // mount options that select the same hierarchy
 	v2      bool
 }
 
@@ -86,7 +86,8 @@ func (h hierarchy) join(name string) error {
 	return os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0o644)
 }
 
-// inheritCPUSet fills a new cpuset (v1), which may hold no process while it is empty.
+// inheritCPUSet copies the parent's CPUs and memory nodes to a new cgroup v1 cpuset. No process can join an empty
+// cpuset.
 func inheritCPUSet(parent, dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.clone_children")); err != nil {
 		return nil
@@ -106,7 +107,7 @@ func inheritCPUSet(parent, dir string) error {
 	return os.WriteFile(filepath.Join(dir, "cgroup.clone_children"), []byte("1"), 0o644)
 }
 
-// delegate lets the children of a v2 cgroup use all controllers it has itself.
+// delegateControllers enables all controllers of a v2 cgroup for its children.
 func delegate(dir string) error {
 	controllers, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	if err != nil {
@@ -120,7 +121,8 @@ func delegate(dir string) error {
 	return nil
 }
 
-// enable waits a moment for the last process to leave the cgroup: until then it is busy.
+// enableController adds a controller to cgroup.subtree_control. It retries on EBUSY, which the kernel returns until the
+// last process has left the cgroup.
 func enable(dir, controller string) error {
 	var err error
 	for range 100 {
@@ -133,8 +135,8 @@ func enable(dir, controller string) error {
 	return err
 }
 
-// leaveUnified takes this process out of the node's v2 cgroup: one with processes cannot hand
-// controllers on.
+// leaveV2Cgroup moves this process from the node's cgroup to the root on a host with only cgroup v2. A v2 cgroup that
+// contains processes cannot enable controllers for its children.
 func leaveUnified() error {
 	all, err := hierarchies()
 	if err != nil || len(all) != 1 || !all[0].v2 {
@@ -143,9 +145,9 @@ func leaveUnified() error {
 	return os.WriteFile(filepath.Join(cgroupRoot, all[0].dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0o644)
 }
 
-// mountCgroups gives the node its own view of the hierarchies, below root, and moves pid 1 into the slice that its
-// services share, as systemd has them: each with a weight of its own would take the pods' processor time, and with v2
-// alone a cgroup with processes of its own cannot hand controllers on.
+// mountCgroups mounts the node's own view of the cgroup hierarchies below root, and moves PID 1 into system.slice,
+// which all services then share as they do under systemd. With a CPU weight each, the services would starve the pods.
+// Also, a v2 cgroup that contains processes cannot enable controllers for its children.
 func mountCgroups(root string, all []hierarchy) error {
 	base := filepath.Join(root, cgroupRoot)
 	if len(all) == 1 && all[0].v2 && all[0].dir == "" {
@@ -189,8 +191,8 @@ func moveToSlice(root string) error {
 	return moveAll(root, slice)
 }
 
-// moveAll moves the processes of one cgroup to another. The node's parent process may be among them:
-// it shows as 0, cannot be named from in here, and leaves by itself.
+// moveProcesses moves all processes from one cgroup to another. It skips the node's parent process, which appears as
+// PID 0 because it is outside the PID namespace, and which leaves the cgroup by itself.
 func moveAll(from, to string) error {
 	procs, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))
 	if err != nil {
@@ -207,10 +209,11 @@ func moveAll(from, to string) error {
 	return nil
 }
 
-// patience is how long a cgroup may stay busy after its last process is gone: a loaded machine takes seconds to free it.
+// cgroupBusyTimeout is how long a cgroup may stay busy after its last process exits. A loaded machine takes seconds to
+// release it.
 const patience = time.Minute
 
-// RemoveCgroups removes the cgroups of a node whose processes have ended.
+// RemoveCgroups removes the cgroups of a node whose processes have exited.
 func RemoveCgroups(name string) error {
 	all, err := hierarchies()
 	if err != nil {
@@ -223,7 +226,8 @@ func RemoveCgroups(name string) error {
 	return errors.Join(failed...)
 }
 
-// removeTree tries again from the top while anything is busy: what ends last may have made cgroups since.
+// removeCgroupTree removes a cgroup and its descendants. While any of them is busy it retries from the top, because an
+// exiting process may have created more cgroups in the meantime.
 func removeTree(dir string) error {
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		err := removeOnce(dir)

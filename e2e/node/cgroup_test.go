@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestBusyCgroupIsWaitedFor: a file keeps a folder from being removed, as a dying process does a cgroup.
+// TestRemoveCgroupTreeRetriesWhileBusy simulates a busy cgroup with a regular file, which blocks the removal of a
+// directory as an exiting process blocks that of a cgroup.
 func TestBusyCgroupIsWaitedFor(t *testing.T) {
 	node := filepath.Join(t.TempDir(), "node")
 	slice := filepath.Join(node, "system.slice")

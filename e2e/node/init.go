@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Init builds the node's root and runs its services; it returns only on failure.
+// Init runs as the node's PID 1: it builds the root file system and supervises the services. It returns only on
+// failure.
 func Init(c Config) error {
 	if os.Getpid() != 1 {
 		return errors.New("init must be pid 1 of its namespace")
@@ -34,7 +35,7 @@ func Init(c Config) error {
 	}
 	for name, value := range map[string]string{
 		"PATH": BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-		// Services collect garbage more than they have to: less of it saves the API server a twentieth of the processor's time.
+		// Less frequent garbage collection saves the API server about 5% of its CPU time.
 		"GOGC": "400",
 	} {
 		if err := os.Setenv(name, value); err != nil {
@@ -60,7 +61,7 @@ func setSysctls() error {
 	return nil
 }
 
-// mount is one step of building the root.
+// mountSpec holds the arguments of one mount(2) call.
 type mount struct {
 	source, target, kind string
 	flags                uintptr
@@ -82,7 +83,7 @@ func enterRoot(c Config) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
-	// The upper layer is memory: a layer may not lie inside the one below it.
+	// Use a tmpfs for the overlay's upper layer, which must not be inside the lower layer, the host's root.
 	if err := mountAll([]mount{{"tmpfs", upper, "tmpfs", 0, ""}}); err != nil {
 		return err
 	}
@@ -161,8 +162,8 @@ func pivot(root string) error {
 	return os.Remove("/old-root")
 }
 
-// supervise starts the services and starts each again a second after it ends. It also collects the
-// orphans that fall to pid 1, so it waits for any child rather than for its own.
+// supervise starts the services, and restarts each one a second after it exits. As PID 1 it must also reap orphans, so
+// it waits for any child instead of specific ones.
 func supervise(services []Service) error {
 	running := map[int]Service{}
 	restart := make(chan Service, len(services))

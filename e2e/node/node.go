@@ -1,10 +1,11 @@
-// Package node turns a process into one node of the quick cluster.
+// Package node runs one Kubernetes node of the local test cluster in Linux namespaces.
 //
-// Input: a Config. `Start` joins the node's cgroup and network namespace and clones a child into
-// fresh pid, mount, uts, ipc and cgroup namespaces; `Init` is that child: over a throw-away overlay
-// of this machine's root it becomes pid 1 and keeps the node's services running. Invariants: killing
-// pid 1 ends every process of the node and every mount with it; what must outlive a power cycle lies
-// in Config.Dir. Out of scope: the network (package cluster makes it), what the services are.
+// [Start] joins the node's cgroup and network namespace, and clones a child into new PID, mount, UTS, IPC and cgroup
+// namespaces. The child calls [Init], which mounts a temporary overlay of the host's root file system and, as PID 1,
+// keeps the node's services running.
+//
+// Killing PID 1 terminates all of the node's processes and removes its mounts. State that must survive a reboot is in
+// Config.Dir. Package cluster creates the network and chooses the services.
 package node
 
 import (
@@ -20,25 +21,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Mounted is where the parts appear inside a node.
+// Paths at which the harness's programs, configuration and image archives are mounted inside a node.
 const (
 	BinDir    = "/opt/kith-e2e/bin"
 	ConfigDir = "/opt/kith-e2e/etc"
 	ImageDir  = "/opt/kith-e2e/images"
 )
 
-// Config says what one node is.
+// Config describes one node.
 type Config struct {
-	Name     string    // hostname and cgroup
-	Netns    string    // path of its network namespace
-	Dir      string    // its folder on disk: etc, log, var, cni-bin, cni-conf
-	Bin      string    // folder of programs
-	Images   []string  // folders of image archives
+	Name     string    // hostname and cgroup name
+	Netns    string    // path of the node's network namespace
+	Dir      string    // host directory for persistent state: etc, log, var, cni-bin, cni-conf
+	Bin      string    // host directory of programs
+	Images   []string  // host directories of image archives
 	Hosts    []string  // lines of /etc/hosts
 	Services []Service // started in this order
 }
 
-// Service is a program that runs again whenever it ends.
+// Service is a program that the node restarts whenever it exits.
 type Service struct {
 	Name string
 	Args []string
@@ -66,10 +67,10 @@ func (c Config) Save(path string) error {
 	return os.WriteFile(path, content, 0o600)
 }
 
-// PIDFile is where Start records the process that is the node's pid 1.
+// PIDFile returns the file in which Start records the host PID of the node's init process.
 func (c Config) PIDFile() string { return filepath.Join(c.Dir, "pid") }
 
-// Start runs the node until its pid 1 ends.
+// Start runs the node, and returns when its init process exits.
 func Start(c Config, configPath string) error {
 	if err := joinCgroups(c.Name); err != nil {
 		return fmt.Errorf("join cgroup %s: %w", c.Name, err)

@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// Outside serves on a host that is no node: it tells each client the address that it came from.
+// Outside runs an HTTP server for a host outside the cluster. It responds with the client's address.
 func Outside(address string) error {
 	return http.ListenAndServe(address, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.RemoteAddr)

@@ -19,7 +19,7 @@ func KubeletSysctls() []string {
 	}
 }
 
-// ReadKubeletSysctls returns the values of those KubeletSysctls that this kernel has, by file.
+// ReadKubeletSysctls returns the value of each of KubeletSysctls by path. It omits those that this kernel lacks.
 func ReadKubeletSysctls() (map[string]string, error) {
 	values := map[string]string{}
 	for _, path := range KubeletSysctls() {
