@@ -19,12 +19,12 @@ const cgroupRoot = "/sys/fs/cgroup"
 
 // hierarchy is a cgroup hierarchy that is mounted on the host.
 type hierarchy struct {
-	dir     string // mount point relative to /sys/fs/cgroup; empty on a host with only cgroup v2
-	options string // mount options that select the same hierarchy
-	v2      bool
+	dir          string // mount point relative to /sys/fs/cgroup; empty on a host with only cgroup v2
+	mountOptions string // mount options that select the same hierarchy
+	v2           bool
 }
 
-func hierarchies() ([]hierarchy, error) {
+func mountedHierarchies() ([]hierarchy, error) {
 	f, err := os.Open("/proc/self/mounts")
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func hierarchies() ([]hierarchy, error) {
 				options = append(options, o)
 			}
 		}
-		h.options = strings.Join(options, ",")
+		h.mountOptions = strings.Join(options, ",")
 		found = append(found, h)
 	}
 	if len(found) == 0 {
@@ -57,7 +57,7 @@ func hierarchies() ([]hierarchy, error) {
 }
 
 func joinCgroups(name string) error {
-	all, err := hierarchies()
+	all, err := mountedHierarchies()
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (h hierarchy) join(name string) error {
 		return err
 	}
 	if h.v2 && h.dir == "" {
-		if err := delegate(parent); err != nil {
+		if err := delegateControllers(parent); err != nil {
 			return err
 		}
 	}
@@ -108,13 +108,13 @@ func inheritCPUSet(parent, dir string) error {
 }
 
 // delegateControllers enables all controllers of a v2 cgroup for its children.
-func delegate(dir string) error {
+func delegateControllers(dir string) error {
 	controllers, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	if err != nil {
 		return err
 	}
 	for _, c := range strings.Fields(string(controllers)) {
-		if err := enable(dir, c); err != nil {
+		if err := enableController(dir, c); err != nil {
 			return fmt.Errorf("delegate %s: %w", c, err)
 		}
 	}
@@ -123,7 +123,7 @@ func delegate(dir string) error {
 
 // enableController adds a controller to cgroup.subtree_control. It retries on EBUSY, which the kernel returns until the
 // last process has left the cgroup.
-func enable(dir, controller string) error {
+func enableController(dir, controller string) error {
 	var err error
 	for range 100 {
 		err = os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+controller), 0o644)
@@ -137,8 +137,8 @@ func enable(dir, controller string) error {
 
 // leaveV2Cgroup moves this process from the node's cgroup to the root on a host with only cgroup v2. A v2 cgroup that
 // contains processes cannot enable controllers for its children.
-func leaveUnified() error {
-	all, err := hierarchies()
+func leaveV2Cgroup() error {
+	all, err := mountedHierarchies()
 	if err != nil || len(all) != 1 || !all[0].v2 {
 		return err
 	}
@@ -154,10 +154,10 @@ func mountCgroups(root string, all []hierarchy) error {
 		if err := unix.Mount("cgroup2", base, "cgroup2", 0, ""); err != nil {
 			return fmt.Errorf("mount cgroup2: %w", err)
 		}
-		if err := moveToSlice(base); err != nil {
+		if err := moveToSystemSlice(base); err != nil {
 			return err
 		}
-		return delegate(base)
+		return delegateControllers(base)
 	}
 	if err := unix.Mount("tmpfs", base, "tmpfs", 0, ""); err != nil {
 		return fmt.Errorf("mount cgroup root: %w", err)
@@ -170,17 +170,17 @@ func mountCgroups(root string, all []hierarchy) error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		if err := unix.Mount("cgroup", dir, "cgroup", 0, h.options); err != nil {
-			return fmt.Errorf("mount cgroup %s: %w", h.options, err)
+		if err := unix.Mount("cgroup", dir, "cgroup", 0, h.mountOptions); err != nil {
+			return fmt.Errorf("mount cgroup %s: %w", h.mountOptions, err)
 		}
-		if err := moveToSlice(dir); err != nil {
-			return fmt.Errorf("cgroup %s: %w", h.options, err)
+		if err := moveToSystemSlice(dir); err != nil {
+			return fmt.Errorf("cgroup %s: %w", h.mountOptions, err)
 		}
 	}
 	return nil
 }
 
-func moveToSlice(root string) error {
+func moveToSystemSlice(root string) error {
 	slice := filepath.Join(root, "system.slice")
 	if err := os.MkdirAll(slice, 0o755); err != nil {
 		return err
@@ -188,12 +188,12 @@ func moveToSlice(root string) error {
 	if err := inheritCPUSet(root, slice); err != nil {
 		return err
 	}
-	return moveAll(root, slice)
+	return moveProcesses(root, slice)
 }
 
 // moveProcesses moves all processes from one cgroup to another. It skips the node's parent process, which appears as
 // PID 0 because it is outside the PID namespace, and which leaves the cgroup by itself.
-func moveAll(from, to string) error {
+func moveProcesses(from, to string) error {
 	procs, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))
 	if err != nil {
 		return err
@@ -211,34 +211,34 @@ func moveAll(from, to string) error {
 
 // cgroupBusyTimeout is how long a cgroup may stay busy after its last process exits. A loaded machine takes seconds to
 // release it.
-const patience = time.Minute
+const cgroupBusyTimeout = time.Minute
 
 // RemoveCgroups removes the cgroups of a node whose processes have exited.
 func RemoveCgroups(name string) error {
-	all, err := hierarchies()
+	all, err := mountedHierarchies()
 	if err != nil {
 		return err
 	}
 	var failed []error
 	for _, h := range all {
-		failed = append(failed, removeTree(filepath.Join(cgroupRoot, h.dir, name)))
+		failed = append(failed, removeCgroupTree(filepath.Join(cgroupRoot, h.dir, name)))
 	}
 	return errors.Join(failed...)
 }
 
 // removeCgroupTree removes a cgroup and its descendants. While any of them is busy it retries from the top, because an
 // exiting process may have created more cgroups in the meantime.
-func removeTree(dir string) error {
-	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		err := removeOnce(dir)
+func removeCgroupTree(dir string) error {
+	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		err := tryRemoveCgroupTree(dir)
 		busy := errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENOTEMPTY)
-		if !busy || time.Since(began) > patience {
+		if !busy || time.Since(start) > cgroupBusyTimeout {
 			return err
 		}
 	}
 }
 
-func removeOnce(dir string) error {
+func tryRemoveCgroupTree(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -248,7 +248,7 @@ func removeOnce(dir string) error {
 	}
 	for _, e := range entries {
 		if e.IsDir() {
-			if err := removeOnce(filepath.Join(dir, e.Name())); err != nil {
+			if err := tryRemoveCgroupTree(filepath.Join(dir, e.Name())); err != nil {
 				return err
 			}
 		}

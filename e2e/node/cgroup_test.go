@@ -11,7 +11,7 @@ import (
 
 // TestRemoveCgroupTreeRetriesWhileBusy simulates a busy cgroup with a regular file, which blocks the removal of a
 // directory as an exiting process blocks that of a cgroup.
-func TestBusyCgroupIsWaitedFor(t *testing.T) {
+func TestRemoveCgroupTreeRetriesWhileBusy(t *testing.T) {
 	node := filepath.Join(t.TempDir(), "node")
 	slice := filepath.Join(node, "system.slice")
 	busy := filepath.Join(slice, "cgroup.procs")
@@ -26,13 +26,13 @@ func TestBusyCgroupIsWaitedFor(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if err := removeTree(node); err != nil {
+	if err := removeCgroupTree(node); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(node); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("%s is still there: %v", node, err)
 	}
-	if err := removeTree(node); err != nil {
+	if err := removeCgroupTree(node); err != nil {
 		t.Errorf("what is gone already: %v", err)
 	}
 }

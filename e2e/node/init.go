@@ -62,14 +62,14 @@ func setSysctls() error {
 }
 
 // mountSpec holds the arguments of one mount(2) call.
-type mount struct {
-	source, target, kind string
-	flags                uintptr
-	data                 string
+type mountSpec struct {
+	source, target, fsType string
+	flags                  uintptr
+	data                   string
 }
 
 func enterRoot(c Config) error {
-	all, err := hierarchies()
+	all, err := mountedHierarchies()
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func enterRoot(c Config) error {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
 	// Use a tmpfs for the overlay's upper layer, which must not be inside the lower layer, the host's root.
-	if err := mountAll([]mount{{"tmpfs", upper, "tmpfs", 0, ""}}); err != nil {
+	if err := mountAll([]mountSpec{{"tmpfs", upper, "tmpfs", 0, ""}}); err != nil {
 		return err
 	}
 	for _, d := range []string{"files", "work"} {
@@ -98,12 +98,12 @@ func enterRoot(c Config) error {
 	if err := mountCgroups(root, all); err != nil {
 		return err
 	}
-	return pivot(root)
+	return pivotRoot(root)
 }
 
-func rootMounts(c Config, root, upper string) []mount {
+func rootMounts(c Config, root, upper string) []mountSpec {
 	in := func(path string) string { return filepath.Join(root, path) }
-	mounts := []mount{
+	mounts := []mountSpec{
 		{"overlay", root, "overlay", 0, "lowerdir=/,upperdir=" + upper + "/files,workdir=" + upper + "/work"},
 		{"proc", in("/proc"), "proc", 0, ""},
 		{"sysfs", in("/sys"), "sysfs", 0, ""},
@@ -117,15 +117,15 @@ func rootMounts(c Config, root, upper string) []mount {
 		{filepath.Join(c.Dir, "cni-conf"), in("/etc/cni/net.d"), "", unix.MS_BIND, ""},
 	}
 	for i, dir := range c.Images {
-		mounts = append(mounts, mount{dir, in(fmt.Sprintf("%s/%d", ImageDir, i)), "", unix.MS_BIND, ""})
+		mounts = append(mounts, mountSpec{dir, in(fmt.Sprintf("%s/%d", ImageDir, i)), "", unix.MS_BIND, ""})
 	}
 	for _, state := range []string{"containerd", "etcd", "kith", "kubelet"} {
-		mounts = append(mounts, mount{filepath.Join(c.Dir, "var", state), in("/var/lib/" + state), "", unix.MS_BIND, ""})
+		mounts = append(mounts, mountSpec{filepath.Join(c.Dir, "var", state), in("/var/lib/" + state), "", unix.MS_BIND, ""})
 	}
 	return mounts
 }
 
-func mountAll(mounts []mount) error {
+func mountAll(mounts []mountSpec) error {
 	for _, m := range mounts {
 		if m.flags&unix.MS_BIND != 0 {
 			if err := os.MkdirAll(m.source, 0o755); err != nil {
@@ -135,14 +135,14 @@ func mountAll(mounts []mount) error {
 		if err := os.MkdirAll(m.target, 0o755); err != nil {
 			return err
 		}
-		if err := unix.Mount(m.source, m.target, m.kind, m.flags, m.data); err != nil {
+		if err := unix.Mount(m.source, m.target, m.fsType, m.flags, m.data); err != nil {
 			return fmt.Errorf("mount %s on %s: %w", m.source, m.target, err)
 		}
 	}
 	return nil
 }
 
-func pivot(root string) error {
+func pivotRoot(root string) error {
 	old := filepath.Join(root, "old-root")
 	if err := os.Mkdir(old, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -180,7 +180,7 @@ func supervise(services []Service) error {
 			return fmt.Errorf("start %s: %w", s.Name, err)
 		}
 	}
-	go reap(children)
+	go reapChildren(children)
 	for {
 		select {
 		case pid := <-children:
@@ -196,7 +196,7 @@ func supervise(services []Service) error {
 	}
 }
 
-func reap(children chan<- int) {
+func reapChildren(children chan<- int) {
 	for {
 		pid, err := syscall.Wait4(-1, nil, 0, nil)
 		switch {

@@ -98,7 +98,7 @@ func Start(c Config, configPath string) error {
 		cmd.Process.Kill()
 		return err
 	}
-	if err := leaveUnified(); err != nil {
+	if err := leaveV2Cgroup(); err != nil {
 		cmd.Process.Kill()
 		return fmt.Errorf("leave cgroup %s: %w", c.Name, err)
 	}
