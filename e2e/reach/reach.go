@@ -1,9 +1,7 @@
-// Package reach finds out who reaches whom: pods ask others, all at the same time.
+// Package reach tests connectivity between pods by probing many connections concurrently.
 //
-// Input: pods as package window finds them; the sockets are this process's own, so that no program has to run in a pod. Output: the
-// connections that nobody answered.
-//
-// Out of scope: which connections should be answered.
+// This process opens the sockets itself inside the pods' network namespaces (see package window), so no program has to
+// run in a pod. The package reports which connections got no response. The caller decides which ones should have.
 package reach
 
 import (
@@ -23,10 +21,10 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// firstTry is how long the first try may take. Each further one may take twice as long.
+// firstAttemptTimeout is the timeout of the first connection attempt. It doubles with each retry.
 const firstTry = 250 * time.Millisecond
 
-// Port is where pods serve. Its protocol is TCP, UDP or SCTP.
+// Port is a port on which pods listen. Protocol is "TCP", "UDP" or "SCTP".
 type Port struct {
 	Number   uint16
 	Protocol string
@@ -34,16 +32,16 @@ type Port struct {
 
 func (p Port) String() string { return fmt.Sprintf("%d/%s", p.Number, p.Protocol) }
 
-// Pod is a pod by its name.
+// Pod is a pod's network namespace and name.
 type Pod struct {
 	*window.End
 	Name string
 }
 
-// Connection names a connection as the functions of this package do.
+// Connection formats a connection in the same way as the results of [Stopped].
 func Connection(from, to string, at Port) string { return fmt.Sprintf("%s → %s %s", from, to, at) }
 
-// Way is from one pod to another.
+// Way is a connection to test, from one pod to a port of another.
 type Way struct {
 	From, To Pod
 	At       Port
@@ -51,7 +49,7 @@ type Way struct {
 
 func (w Way) String() string { return Connection(w.From.Name, w.To.Name, w.At) }
 
-// Ways returns all ways between pods.
+// Ways returns a Way for each port and each ordered pair of different pods.
 func Ways(pods []Pod, ports []Port) (all []Way) {
 	for _, from := range pods {
 		for _, to := range pods {
@@ -65,7 +63,7 @@ func Ways(pods []Pod, ports []Port) (all []Way) {
 	return all
 }
 
-// Serve answers at all ports of a pod until ctx ends.
+// Serve starts servers on the given ports in a pod. They run until ctx is done.
 func Serve(ctx context.Context, pod *window.End, ports []Port) error {
 	return pod.Inside(func() error {
 		var associations []uint16
@@ -130,7 +128,8 @@ func reply(c net.PacketConn) {
 	}
 }
 
-// Stopped tries all ways at once, again and again for so long, and returns, sorted, those on which nobody ever answered.
+// Stopped probes all ways concurrently, retrying for the duration within. It returns the sorted names of those that
+// never got a response.
 func Stopped(ways []Way, within time.Duration) (all []string) {
 	var mu sync.Mutex
 	var asked sync.WaitGroup
@@ -149,7 +148,7 @@ func Stopped(ways []Way, within time.Duration) (all []string) {
 	return all
 }
 
-// Once tries a way once, with one connection.
+// Once makes a single connection attempt, and reports whether it got a response in time.
 func Once(w Way, within time.Duration) bool {
 	return once(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, time.Now().Add(within))
 }
@@ -170,10 +169,11 @@ func answered(from *window.End, to netip.AddrPort, protocol string, end time.Tim
 	}
 }
 
-// question is what is sent by UDP: a name server answers it, too.
+// dnsQuery is the payload of UDP probes. It is a valid DNS query, so that a DNS server responds as well as an echo
+// server.
 const question = "\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00" + "\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01"
 
-// once asks from a port of its own.
+// probeOnce makes one connection attempt from a new source port, and reports whether it got a response by the deadline.
 func once(from *window.End, to netip.AddrPort, protocol string, until time.Time) bool {
 	var conn net.Conn
 	err := from.Inside(func() (err error) {
@@ -194,7 +194,7 @@ func once(from *window.End, to netip.AddrPort, protocol string, until time.Time)
 	defer func() { _ = conn.Close() }()
 	switch c := conn.(type) {
 	case *net.TCPConn:
-		_ = c.SetLinger(0) // no end waits for the other
+		_ = c.SetLinger(0) // close with a reset, so that neither side lingers
 		return true
 	case *net.IPConn:
 		return sctp.Ask(c, uint16(20000+rand.IntN(40000)), to.Port(), until)
@@ -207,7 +207,7 @@ func once(from *window.End, to netip.AddrPort, protocol string, until time.Time)
 	return err == nil
 }
 
-// overIP is the network of SCTP's packets, in Go's words.
+// rawSCTPNetwork returns package net's network name for a raw SCTP socket in the family of a.
 func overIP(a netip.Addr) string {
 	if a.Is4() {
 		return "ip4:132"
