@@ -22,7 +22,7 @@ import (
 )
 
 // firstAttemptTimeout is the timeout of the first connection attempt. It doubles with each retry.
-const firstTry = 250 * time.Millisecond
+const firstAttemptTimeout = 250 * time.Millisecond
 
 // Port is a port on which pods listen. Protocol is "TCP", "UDP" or "SCTP".
 type Port struct {
@@ -66,7 +66,7 @@ func Ways(pods []Pod, ports []Port) (all []Way) {
 // Serve starts servers on the given ports in a pod. They run until ctx is done.
 func Serve(ctx context.Context, pod *window.End, ports []Port) error {
 	return pod.Inside(func() error {
-		var associations []uint16
+		var sctpPorts []uint16
 		for _, p := range ports {
 			address := ":" + strconv.Itoa(int(p.Number))
 			switch p.Protocol {
@@ -76,31 +76,31 @@ func Serve(ctx context.Context, pod *window.End, ports []Port) error {
 					return err
 				}
 				context.AfterFunc(ctx, func() { _ = l.Close() })
-				go accept(l)
+				go acceptAndDiscard(l)
 			case "UDP":
 				c, err := net.ListenPacket("udp", address)
 				if err != nil {
 					return err
 				}
 				context.AfterFunc(ctx, func() { _ = c.Close() })
-				go reply(c)
+				go echoDatagrams(c)
 			default:
-				associations = append(associations, p.Number)
+				sctpPorts = append(sctpPorts, p.Number)
 			}
 		}
-		if len(associations) == 0 {
+		if len(sctpPorts) == 0 {
 			return nil
 		}
-		c, err := net.ListenPacket(overIP(pod.Address), "")
+		c, err := net.ListenPacket(rawSCTPNetwork(pod.Address), "")
 		if err == nil {
 			context.AfterFunc(ctx, func() { _ = c.Close() })
-			go func() { _ = sctp.Answer(c, associations...) }()
+			go func() { _ = sctp.Answer(c, sctpPorts...) }()
 		}
 		return err
 	})
 }
 
-func accept(l net.Listener) {
+func acceptAndDiscard(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -115,7 +115,7 @@ func accept(l net.Listener) {
 	}
 }
 
-func reply(c net.PacketConn) {
+func echoDatagrams(c net.PacketConn) {
 	buf := make([]byte, 512)
 	for {
 		n, from, err := c.ReadFrom(buf)
@@ -132,29 +132,29 @@ func reply(c net.PacketConn) {
 // never got a response.
 func Stopped(ways []Way, within time.Duration) (all []string) {
 	var mu sync.Mutex
-	var asked sync.WaitGroup
+	var probes sync.WaitGroup
 	end := time.Now().Add(within)
 	for _, w := range ways {
-		asked.Go(func() {
-			if !answered(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, end) {
+		probes.Go(func() {
+			if !probeWithRetries(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, end) {
 				mu.Lock()
 				defer mu.Unlock()
 				all = append(all, w.String())
 			}
 		})
 	}
-	asked.Wait()
+	probes.Wait()
 	slices.Sort(all)
 	return all
 }
 
 // Once makes a single connection attempt, and reports whether it got a response in time.
 func Once(w Way, within time.Duration) bool {
-	return once(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, time.Now().Add(within))
+	return probeOnce(w.From.End, netip.AddrPortFrom(w.To.Address, w.At.Number), w.At.Protocol, time.Now().Add(within))
 }
 
-func answered(from *window.End, to netip.AddrPort, protocol string, end time.Time) bool {
-	for limit := firstTry; ; limit *= 2 {
+func probeWithRetries(from *window.End, to netip.AddrPort, protocol string, end time.Time) bool {
+	for limit := firstAttemptTimeout; ; limit *= 2 {
 		now := time.Now()
 		if !now.Before(end) {
 			return false
@@ -163,7 +163,7 @@ func answered(from *window.End, to netip.AddrPort, protocol string, end time.Tim
 		if end.Before(until) {
 			until = end
 		}
-		if once(from, to, protocol, until) {
+		if probeOnce(from, to, protocol, until) {
 			return true
 		}
 	}
@@ -171,20 +171,20 @@ func answered(from *window.End, to netip.AddrPort, protocol string, end time.Tim
 
 // dnsQuery is the payload of UDP probes. It is a valid DNS query, so that a DNS server responds as well as an echo
 // server.
-const question = "\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00" + "\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01"
+const dnsQuery = "\x12\x34\x01\x00\x00\x01\x00\x00\x00\x00\x00\x00" + "\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01"
 
 // probeOnce makes one connection attempt from a new source port, and reports whether it got a response by the deadline.
-func once(from *window.End, to netip.AddrPort, protocol string, until time.Time) bool {
+func probeOnce(from *window.End, to netip.AddrPort, protocol string, deadline time.Time) bool {
 	var conn net.Conn
 	err := from.Inside(func() (err error) {
-		dialer := net.Dialer{Deadline: until}
+		dialer := net.Dialer{Deadline: deadline}
 		switch protocol {
 		case "TCP":
 			conn, err = dialer.Dial("tcp", to.String())
 		case "UDP":
 			conn, err = dialer.Dial("udp", to.String())
 		default:
-			conn, err = net.DialIP(overIP(to.Addr()), nil, &net.IPAddr{IP: to.Addr().AsSlice()})
+			conn, err = net.DialIP(rawSCTPNetwork(to.Addr()), nil, &net.IPAddr{IP: to.Addr().AsSlice()})
 		}
 		return err
 	})
@@ -197,10 +197,10 @@ func once(from *window.End, to netip.AddrPort, protocol string, until time.Time)
 		_ = c.SetLinger(0) // close with a reset, so that neither side lingers
 		return true
 	case *net.IPConn:
-		return sctp.Ask(c, uint16(20000+rand.IntN(40000)), to.Port(), until)
+		return sctp.Ask(c, uint16(20000+rand.IntN(40000)), to.Port(), deadline)
 	}
-	_ = conn.SetDeadline(until)
-	if _, err := conn.Write([]byte(question)); err != nil {
+	_ = conn.SetDeadline(deadline)
+	if _, err := conn.Write([]byte(dnsQuery)); err != nil {
 		return false
 	}
 	_, err = conn.Read(make([]byte, 512))
@@ -208,7 +208,7 @@ func once(from *window.End, to netip.AddrPort, protocol string, until time.Time)
 }
 
 // rawSCTPNetwork returns package net's network name for a raw SCTP socket in the family of a.
-func overIP(a netip.Addr) string {
+func rawSCTPNetwork(a netip.Addr) string {
 	if a.Is4() {
 		return "ip4:132"
 	}
