@@ -19,10 +19,11 @@ import (
 	"time"
 )
 
-// Kubernetes' server, the largest file, has about 400 MB, and its largest program a quarter of that.
+// maxFileSize limits downloads and extracted programs. The largest download, the Kubernetes server archive, is about
+// 400 MB, and its largest program about 100 MB.
 const maxSize = 1 << 30
 
-// download writes what the address holds to a file.
+// download saves the content at url to the file to. It fails if no data arrives for stallTimeout.
 func (s *Source) download(ctx context.Context, url, to string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -50,7 +51,7 @@ func (s *Source) download(ctx context.Context, url, to string) error {
 	return nil
 }
 
-// heard tells of every read that gave something.
+// progressReader calls onProgress after every read that returns data.
 type heard struct {
 	io.Reader
 	tell func()
@@ -64,7 +65,7 @@ func (h heard) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// write makes a program of what it reads, of bounded size.
+// writeExecutable copies a reader to a new executable file, and fails if it exceeds maxFileSize.
 func write(to string, from io.Reader) error {
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o755)
 	if err != nil {
@@ -96,7 +97,8 @@ func verify(file, sum string) error {
 	return nil
 }
 
-// unpack puts the programs of a file into a new folder.
+// extractPrograms creates dir and fills it with f.Programs from a downloaded file, which is an archive or a single
+// program.
 func unpack(file string, f File, dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err

@@ -1,9 +1,8 @@
-// Package released gets programs that their projects have published, so that they need not be built.
+// Package released downloads upstream release binaries, so that the harness need not build them.
 //
-// Input: files with their addresses and checksums. Output: programs in a cache folder, each downloaded once.
-// Invariants: what does not bear its checksum is never unpacked; a network that is missing costs seconds, once, however
-// many files are asked for; every failure is said, and the caller builds the program instead. Out of scope: building it
-// (package parts).
+// Each file is downloaded once into a cache directory, and is extracted only if its checksum matches. A missing network
+// delays the caller by a few seconds in total, however many files it requests. Every failure is logged, and the caller
+// (package artifacts) then builds the program from source.
 package released
 
 import (
@@ -20,32 +19,32 @@ import (
 	"time"
 )
 
-// File is what a project has published: a program, or an archive (.tgz, .tar.gz) of several.
+// File is a published release file: one program, or a .tgz or .tar.gz archive of several.
 type File struct {
-	URL      string            // {arch} stands for the architecture
-	Sums     map[string]string // SHA-256 or SHA-512 by architecture
-	Programs []string          // what is taken from it
+	URL      string            // {arch} is replaced with GOARCH
+	Sums     map[string]string // hex SHA-256 or SHA-512 checksum by GOARCH
+	Programs []string          // names of the programs to extract
 }
 
-// Source gives programs out of files.
+// Source downloads and caches the programs in a list of release files.
 type Source struct {
 	files   []File
 	dir     string
 	say     func(format string, args ...any)
 	client  *http.Client
-	failed  map[string]bool // by URL; not tried again
+	failed  map[string]bool // URLs whose download failed; they are not retried
 	offline bool
 }
 
-// A download that takes longer than building is of no use, and one that stands still is none.
+// The timeouts abandon a download that has stalled, or that would take longer than building from source.
 const (
-	maxReach    = 2 * time.Second // to resolve a name and to connect
+	maxReach    = 2 * time.Second // includes DNS resolution
 	maxAnswer   = 10 * time.Second
 	maxSilence  = 20 * time.Second
 	maxDownload = 10 * time.Minute
 )
 
-// New makes a Source that keeps programs in dir and says what it does.
+// New returns a Source that caches programs in dir and reports its progress through logf.
 func New(dir string, files []File, say func(format string, args ...any)) *Source {
 	return &Source{dir: dir, files: files, say: say, failed: map[string]bool{}, client: &http.Client{
 		Timeout: maxDownload,
@@ -58,7 +57,8 @@ func New(dir string, files []File, say func(format string, args ...any)) *Source
 	}}
 }
 
-// Program returns the path of a program, or says why there is none and returns "".
+// Program returns the path of the named program, downloading it if necessary. It returns "" if there is no release for
+// this architecture, or if the download fails, which it logs.
 func (s *Source) Program(ctx context.Context, name string) string {
 	i := slices.IndexFunc(s.files, func(f File) bool { return slices.Contains(f.Programs, name) })
 	if i < 0 || s.files[i].Sums[runtime.GOARCH] == "" {
@@ -81,7 +81,8 @@ func (s *Source) Program(ctx context.Context, name string) string {
 	return path
 }
 
-// giveUp asks no further server after one that cannot be reached: it is the network that is missing.
+// recordFailure logs a failed download and prevents retries. After a dial error it assumes that there is no network,
+// and disables all further downloads.
 func (s *Source) giveUp(f File, err error) {
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" {
@@ -115,7 +116,7 @@ func (s *Source) get(ctx context.Context, f File, dir string) error {
 	if err := unpack(file, f, programs); err != nil {
 		return fmt.Errorf("%s: %w", f.URL, err)
 	}
-	// All programs of a file appear at once.
+	// The rename makes all of the file's programs appear atomically.
 	if err := os.Rename(programs, dir); err != nil {
 		return err
 	}

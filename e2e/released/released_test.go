@@ -45,7 +45,8 @@ func sum(content []byte) map[string]string {
 	return map[string]string{runtime.GOARCH: hex.EncodeToString(h[:])}
 }
 
-// source serves files and makes a Source of them; said collects what it says.
+// newTestSource returns a Source that downloads from a test HTTP server, the server's request counter, and the Source's
+// log.
 func source(t *testing.T, served map[string][]byte, files ...File) (s *Source, requests *int, said *strings.Builder) {
 	t.Helper()
 	requests, said = new(int), new(strings.Builder)
@@ -96,7 +97,7 @@ func TestProgramsAreDownloadedOnce(t *testing.T) {
 	}
 }
 
-// TestWhatIsWrongIsRefused: each is said once, and asked for once.
+// TestBadDownloadIsRejected checks that a bad download yields no program, and is requested and logged only once.
 func TestWhatIsWrongIsRefused(t *testing.T) {
 	good := tgz(t, map[string]string{"p": "P"})
 	for name, c := range map[string]struct {
@@ -128,7 +129,6 @@ func TestWhatIsWrongIsRefused(t *testing.T) {
 	}
 }
 
-// TestNoNetwork: only the first file is tried.
 func TestNoNetwork(t *testing.T) {
 	refused := "http://" + testport.Reserve(t).String()
 	var said strings.Builder
