@@ -21,7 +21,7 @@ import (
 
 // maxFileSize limits downloads and extracted programs. The largest download, the Kubernetes server archive, is about
 // 400 MB, and its largest program about 100 MB.
-const maxSize = 1 << 30
+const maxFileSize = 1 << 30
 
 // download saves the content at url to the file to. It fails if no data arrives for stallTimeout.
 func (s *Source) download(ctx context.Context, url, to string) error {
@@ -39,9 +39,9 @@ func (s *Source) download(ctx context.Context, url, to string) error {
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("GET %s: %s", url, response.Status)
 	}
-	silence := time.AfterFunc(maxSilence, func() { cancel(fmt.Errorf("nothing came for %s", maxSilence)) })
-	defer silence.Stop()
-	err = write(to, heard{response.Body, func() { silence.Reset(maxSilence) }})
+	stallTimer := time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("nothing came for %s", stallTimeout)) })
+	defer stallTimer.Stop()
+	err = writeExecutable(to, progressReader{response.Body, func() { stallTimer.Reset(stallTimeout) }})
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
@@ -52,33 +52,33 @@ func (s *Source) download(ctx context.Context, url, to string) error {
 }
 
 // progressReader calls onProgress after every read that returns data.
-type heard struct {
+type progressReader struct {
 	io.Reader
-	tell func()
+	onProgress func()
 }
 
-func (h heard) Read(p []byte) (int, error) {
+func (h progressReader) Read(p []byte) (int, error) {
 	n, err := h.Reader.Read(p)
 	if n > 0 {
-		h.tell()
+		h.onProgress()
 	}
 	return n, err
 }
 
 // writeExecutable copies a reader to a new executable file, and fails if it exceeds maxFileSize.
-func write(to string, from io.Reader) error {
+func writeExecutable(to string, from io.Reader) error {
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o755)
 	if err != nil {
 		return err
 	}
-	n, err := io.Copy(out, io.LimitReader(from, maxSize+1))
-	if n > maxSize {
-		err = fmt.Errorf("more than %d bytes", maxSize)
+	n, err := io.Copy(out, io.LimitReader(from, maxFileSize+1))
+	if n > maxFileSize {
+		err = fmt.Errorf("more than %d bytes", maxFileSize)
 	}
 	return errors.Join(err, out.Close())
 }
 
-func verify(file, sum string) error {
+func verifyChecksum(file, sum string) error {
 	in, err := os.Open(file)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func verify(file, sum string) error {
 
 // extractPrograms creates dir and fills it with f.Programs from a downloaded file, which is an archive or a single
 // program.
-func unpack(file string, f File, dir string) error {
+func extractPrograms(file string, f File, dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func unpack(file string, f File, dir string) error {
 		if i < 0 || header.Typeflag != tar.TypeReg {
 			continue
 		}
-		if err := write(filepath.Join(dir, name), archive); err != nil {
+		if err := writeExecutable(filepath.Join(dir, name), archive); err != nil {
 			return err
 		}
 		missing = slices.Delete(missing, i, i+1)

@@ -28,31 +28,31 @@ type File struct {
 
 // Source downloads and caches the programs in a list of release files.
 type Source struct {
-	files   []File
-	dir     string
-	say     func(format string, args ...any)
-	client  *http.Client
-	failed  map[string]bool // URLs whose download failed; they are not retried
-	offline bool
+	files      []File
+	dir        string
+	logf       func(format string, args ...any)
+	client     *http.Client
+	failedURLs map[string]bool // URLs whose download failed; they are not retried
+	offline    bool
 }
 
 // The timeouts abandon a download that has stalled, or that would take longer than building from source.
 const (
-	maxReach    = 2 * time.Second // includes DNS resolution
-	maxAnswer   = 10 * time.Second
-	maxSilence  = 20 * time.Second
-	maxDownload = 10 * time.Minute
+	dialTimeout     = 2 * time.Second // includes DNS resolution
+	responseTimeout = 10 * time.Second
+	stallTimeout    = 20 * time.Second
+	downloadTimeout = 10 * time.Minute
 )
 
 // New returns a Source that caches programs in dir and reports its progress through logf.
-func New(dir string, files []File, say func(format string, args ...any)) *Source {
-	return &Source{dir: dir, files: files, say: say, failed: map[string]bool{}, client: &http.Client{
-		Timeout: maxDownload,
+func New(dir string, files []File, logf func(format string, args ...any)) *Source {
+	return &Source{dir: dir, files: files, logf: logf, failedURLs: map[string]bool{}, client: &http.Client{
+		Timeout: downloadTimeout,
 		Transport: &http.Transport{
 			Proxy:                 http.ProxyFromEnvironment,
-			DialContext:           (&net.Dialer{Timeout: maxReach}).DialContext,
-			TLSHandshakeTimeout:   maxAnswer,
-			ResponseHeaderTimeout: maxAnswer,
+			DialContext:           (&net.Dialer{Timeout: dialTimeout}).DialContext,
+			TLSHandshakeTimeout:   responseTimeout,
+			ResponseHeaderTimeout: responseTimeout,
 		},
 	}}
 }
@@ -71,11 +71,11 @@ func (s *Source) Program(ctx context.Context, name string) string {
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
-	if s.offline || s.failed[f.URL] {
+	if s.offline || s.failedURLs[f.URL] {
 		return ""
 	}
-	if err := s.get(ctx, f, dir); err != nil {
-		s.giveUp(f, err)
+	if err := s.fetchIntoCache(ctx, f, dir); err != nil {
+		s.recordFailure(f, err)
 		return ""
 	}
 	return path
@@ -83,20 +83,20 @@ func (s *Source) Program(ctx context.Context, name string) string {
 
 // recordFailure logs a failed download and prevents retries. After a dial error it assumes that there is no network,
 // and disables all further downloads.
-func (s *Source) giveUp(f File, err error) {
+func (s *Source) recordFailure(f File, err error) {
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" {
 		s.offline = true
-		s.say("nothing can be downloaded (%v): all is built from source", err)
+		s.logf("nothing can be downloaded (%v): all is built from source", err)
 		return
 	}
-	s.failed[f.URL] = true
-	s.say("%s: built from source, for the download failed: %v", strings.Join(f.Programs, ", "), err)
+	s.failedURLs[f.URL] = true
+	s.logf("%s: built from source, for the download failed: %v", strings.Join(f.Programs, ", "), err)
 }
 
-func (s *Source) get(ctx context.Context, f File, dir string) error {
-	s.say("downloading %s", f.URL)
-	began := time.Now()
+func (s *Source) fetchIntoCache(ctx context.Context, f File, dir string) error {
+	s.logf("downloading %s", f.URL)
+	start := time.Now()
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
 		return err
 	}
@@ -109,17 +109,17 @@ func (s *Source) get(ctx context.Context, f File, dir string) error {
 	if err := s.download(ctx, f.URL, file); err != nil {
 		return err
 	}
-	if err := verify(file, f.Sums[runtime.GOARCH]); err != nil {
+	if err := verifyChecksum(file, f.Sums[runtime.GOARCH]); err != nil {
 		return fmt.Errorf("%s: %w", f.URL, err)
 	}
 	programs := filepath.Join(work, "programs")
-	if err := unpack(file, f, programs); err != nil {
+	if err := extractPrograms(file, f, programs); err != nil {
 		return fmt.Errorf("%s: %w", f.URL, err)
 	}
 	// The rename makes all of the file's programs appear atomically.
 	if err := os.Rename(programs, dir); err != nil {
 		return err
 	}
-	s.say("downloaded %s in %.0fs", strings.Join(f.Programs, ", "), time.Since(began).Seconds())
+	s.logf("downloaded %s in %.0fs", strings.Join(f.Programs, ", "), time.Since(start).Seconds())
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
-func tgz(t *testing.T, files map[string]string) []byte {
+func makeTarball(t *testing.T, files map[string]string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	zipped := gzip.NewWriter(&b)
@@ -40,16 +40,16 @@ func tgz(t *testing.T, files map[string]string) []byte {
 	return b.Bytes()
 }
 
-func sum(content []byte) map[string]string {
+func checksums(content []byte) map[string]string {
 	h := sha256.Sum256(content)
 	return map[string]string{runtime.GOARCH: hex.EncodeToString(h[:])}
 }
 
 // newTestSource returns a Source that downloads from a test HTTP server, the server's request counter, and the Source's
 // log.
-func source(t *testing.T, served map[string][]byte, files ...File) (s *Source, requests *int, said *strings.Builder) {
+func newTestSource(t *testing.T, served map[string][]byte, files ...File) (s *Source, requests *int, logged *strings.Builder) {
 	t.Helper()
-	requests, said = new(int), new(strings.Builder)
+	requests, logged = new(int), new(strings.Builder)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		*requests++
 		content, ok := served[r.URL.Path]
@@ -66,20 +66,20 @@ func source(t *testing.T, served map[string][]byte, files ...File) (s *Source, r
 	for i := range files {
 		files[i].URL = server.URL + files[i].URL
 	}
-	return New(t.TempDir(), files, func(format string, args ...any) { fmt.Fprintf(said, format+"\n", args...) }), requests, said
+	return New(t.TempDir(), files, func(format string, args ...any) { fmt.Fprintf(logged, format+"\n", args...) }), requests, logged
 }
 
 func TestProgramsAreDownloadedOnce(t *testing.T) {
-	archive, program := tgz(t, map[string]string{"v1/bin/server": "SERVER", "v1/server.txt": "no", "v1/bin/client": "CLIENT"}), []byte("TOOL")
+	archive, program := makeTarball(t, map[string]string{"v1/bin/server": "SERVER", "v1/server.txt": "no", "v1/bin/client": "CLIENT"}), []byte("TOOL")
 	served := map[string][]byte{"/" + runtime.GOARCH + ".tar.gz": archive, "/tool": program}
-	s, requests, said := source(t, served,
-		File{URL: "/{arch}.tar.gz", Sums: sum(archive), Programs: []string{"server", "client"}},
-		File{URL: "/tool", Sums: sum(program), Programs: []string{"tool"}})
+	s, requests, logged := newTestSource(t, served,
+		File{URL: "/{arch}.tar.gz", Sums: checksums(archive), Programs: []string{"server", "client"}},
+		File{URL: "/tool", Sums: checksums(program), Programs: []string{"tool"}})
 	for range 2 {
 		for name, want := range map[string]string{"server": "SERVER", "client": "CLIENT", "tool": "TOOL"} {
 			path := s.Program(t.Context(), name)
 			if content, err := os.ReadFile(path); err != nil || string(content) != want {
-				t.Fatalf("%s is %q, %v; said: %s", name, content, err, said)
+				t.Fatalf("%s is %q, %v; said: %s", name, content, err, logged)
 			}
 			if st, err := os.Stat(path); err != nil || st.Mode()&0o111 == 0 {
 				t.Errorf("%s cannot be run: %v", path, err)
@@ -98,29 +98,29 @@ func TestProgramsAreDownloadedOnce(t *testing.T) {
 }
 
 // TestBadDownloadIsRejected checks that a bad download yields no program, and is requested and logged only once.
-func TestWhatIsWrongIsRefused(t *testing.T) {
-	good := tgz(t, map[string]string{"p": "P"})
+func TestBadDownloadIsRejected(t *testing.T) {
+	good := makeTarball(t, map[string]string{"p": "P"})
 	for name, c := range map[string]struct {
 		file  File
 		wants string
 	}{
-		"checksum":     {File{URL: "/good.tgz", Sums: sum([]byte("other"))}, "checksum is"},
-		"cut download": {File{URL: "/cut.tgz", Sums: sum(good)}, "unexpected EOF"},
-		"no such file": {File{URL: "/none.tgz", Sums: sum(good)}, "404"},
-		"not in there": {File{URL: "/lacks.tgz", Sums: sum(tgz(t, map[string]string{"q": "Q"}))}, "lacks p"},
-		"no archive":   {File{URL: "/text.tgz", Sums: sum([]byte("text"))}, "EOF"},
+		"checksum":     {File{URL: "/good.tgz", Sums: checksums([]byte("other"))}, "checksum is"},
+		"cut download": {File{URL: "/cut.tgz", Sums: checksums(good)}, "unexpected EOF"},
+		"no such file": {File{URL: "/none.tgz", Sums: checksums(good)}, "404"},
+		"not in there": {File{URL: "/lacks.tgz", Sums: checksums(makeTarball(t, map[string]string{"q": "Q"}))}, "lacks p"},
+		"no archive":   {File{URL: "/text.tgz", Sums: checksums([]byte("text"))}, "EOF"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.file.Programs = []string{"p"}
-			served := map[string][]byte{"/good.tgz": good, "/cut.tgz": good, "/lacks.tgz": tgz(t, map[string]string{"q": "Q"}), "/text.tgz": []byte("text")}
-			s, requests, said := source(t, served, c.file)
+			served := map[string][]byte{"/good.tgz": good, "/cut.tgz": good, "/lacks.tgz": makeTarball(t, map[string]string{"q": "Q"}), "/text.tgz": []byte("text")}
+			s, requests, logged := newTestSource(t, served, c.file)
 			for range 2 {
 				if path := s.Program(t.Context(), "p"); path != "" {
 					t.Errorf("got %s", path)
 				}
 			}
-			if *requests != 1 || strings.Count(said.String(), "p: built from source") != 1 || !strings.Contains(said.String(), c.wants) {
-				t.Errorf("%d requests, said:\n%s\nwant one, with %q", *requests, said, c.wants)
+			if *requests != 1 || strings.Count(logged.String(), "p: built from source") != 1 || !strings.Contains(logged.String(), c.wants) {
+				t.Errorf("%d requests, said:\n%s\nwant one, with %q", *requests, logged, c.wants)
 			}
 			if left, _ := os.ReadDir(s.dir); len(left) > 0 {
 				t.Errorf("left behind: %v", left)
@@ -129,16 +129,16 @@ func TestWhatIsWrongIsRefused(t *testing.T) {
 	}
 }
 
-func TestNoNetwork(t *testing.T) {
+func TestDialErrorDisablesFurtherDownloads(t *testing.T) {
 	refused := "http://" + testport.Reserve(t).String()
-	var said strings.Builder
+	var logged strings.Builder
 	s := New(t.TempDir(), []File{
-		{URL: refused + "/a", Sums: sum(nil), Programs: []string{"a"}}, {URL: refused + "/b", Sums: sum(nil), Programs: []string{"b"}},
-	}, func(format string, args ...any) { fmt.Fprintf(&said, format+"\n", args...) })
+		{URL: refused + "/a", Sums: checksums(nil), Programs: []string{"a"}}, {URL: refused + "/b", Sums: checksums(nil), Programs: []string{"b"}},
+	}, func(format string, args ...any) { fmt.Fprintf(&logged, format+"\n", args...) })
 	if a, b := s.Program(t.Context(), "a"), s.Program(t.Context(), "b"); a != "" || b != "" {
 		t.Errorf("got %q and %q", a, b)
 	}
-	if n := strings.Count(said.String(), "\n"); n != 2 || !strings.Contains(said.String(), "all is built from source") {
-		t.Errorf("said:\n%s\nwant one attempt and its end", &said)
+	if n := strings.Count(logged.String(), "\n"); n != 2 || !strings.Contains(logged.String(), "all is built from source") {
+		t.Errorf("said:\n%s\nwant one attempt and its end", &logged)
 	}
 }
