@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// retry is how long an answer is waited for before the question is asked again.
+// retransmitInterval is how long Ask waits for an INIT ACK before it resends the INIT.
 const retry = 300 * time.Millisecond
 
-// Answer answers every INIT to one of the ports, until the socket is closed. The socket takes the packets of one protocol, 132.
+// Answer replies with an INIT ACK to every INIT for one of ports, until conn is closed. conn must be a raw IP socket
+// for protocol 132 (SCTP).
 func Answer(conn net.PacketConn, ports ...uint16) error {
 	buf := make([]byte, 2048)
 	for {
@@ -18,17 +19,18 @@ func Answer(conn net.PacketConn, ports ...uint16) error {
 			return err
 		}
 		if p, ok := parse(buf[:n]); ok && p.chunk == chunkInit && slices.Contains(ports, p.to) {
-			// An error is an ICMP answer to an earlier one.
+			// Ignore write errors, which report an ICMP error for an earlier packet.
 			_, _ = conn.WriteTo(packet{from: p.to, to: p.from, verification: p.tag, chunk: chunkInitAck, tag: 2}.bytes(), from)
 		}
 	}
 }
 
-// Ask reports whether a port answers an INIT, which it sends again until then.
+// Ask sends an INIT from port from to port to, and reports whether an INIT ACK arrives before end. It retransmits until
+// then.
 func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
 	buf := make([]byte, 2048)
 	for time.Now().Before(end) {
-		// An error is an ICMP answer to an earlier one, and no answer.
+		// Ignore write errors, which report an ICMP error for an earlier packet.
 		_, _ = conn.Write(packet{from: from, to: to, chunk: chunkInit, tag: uint32(from)}.bytes())
 		next := time.Now().Add(retry)
 		if end.Before(next) {
@@ -36,7 +38,7 @@ func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
 		}
 		_ = conn.SetReadDeadline(next)
 		for {
-			// Read would give the IPv4 header, too.
+			// Unlike Read, ReadFromIP strips the IPv4 header.
 			n, _, err := conn.ReadFromIP(buf)
 			if err != nil {
 				break

@@ -1,4 +1,5 @@
-// Package sctp begins associations by packets, where the kernel has no SCTP sockets: up to the first answer.
+// Package sctp performs the first exchange of an SCTP handshake, INIT and INIT ACK, over raw IP sockets. Tests use it
+// on kernels without SCTP sockets.
 package sctp
 
 import (
@@ -15,7 +16,7 @@ const (
 	cookieLen = 8
 )
 
-// packet is an SCTP packet with one chunk, an INIT or the answer to one (RFC 9260, 3.3.2 and 3.3.3).
+// packet is an SCTP packet with a single INIT or INIT ACK chunk (RFC 9260, sections 3.3.2 and 3.3.3).
 type packet struct {
 	from, to     uint16
 	verification uint32
@@ -36,14 +37,14 @@ func (p packet) bytes() []byte {
 	c[0] = p.chunk
 	binary.BigEndian.PutUint16(c[2:], uint16(length))
 	binary.BigEndian.PutUint32(c[4:], p.tag)
-	binary.BigEndian.PutUint32(c[8:], 1<<16) // window
-	binary.BigEndian.PutUint16(c[12:], 1)    // streams out
-	binary.BigEndian.PutUint16(c[14:], 1)    // streams in
+	binary.BigEndian.PutUint32(c[8:], 1<<16) // advertised receiver window
+	binary.BigEndian.PutUint16(c[12:], 1)    // outbound streams
+	binary.BigEndian.PutUint16(c[14:], 1)    // inbound streams
 	if p.chunk == chunkInitAck {
-		binary.BigEndian.PutUint16(c[20:], 7) // state cookie
+		binary.BigEndian.PutUint16(c[20:], 7) // parameter type: State Cookie
 		binary.BigEndian.PutUint16(c[22:], cookieLen)
 	}
-	// Connection tracking drops what has a wrong sum. CRC-32C is the one field in the other byte order.
+	// Conntrack treats a packet with a bad checksum as invalid. The CRC-32C is the only little-endian field.
 	binary.LittleEndian.PutUint32(b[8:], crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
