@@ -18,29 +18,29 @@ const (
 
 // packet is an SCTP packet with a single INIT or INIT ACK chunk (RFC 9260, sections 3.3.2 and 3.3.3).
 type packet struct {
-	from, to     uint16
-	verification uint32
-	chunk        byte
-	tag          uint32
+	srcPort, dstPort uint16
+	verificationTag  uint32
+	chunkType        byte
+	initiateTag      uint32
 }
 
-func (p packet) bytes() []byte {
+func (p packet) marshal() []byte {
 	length := chunkLen
-	if p.chunk == chunkInitAck {
+	if p.chunkType == chunkInitAck {
 		length += cookieLen
 	}
 	b := make([]byte, headerLen+length)
-	binary.BigEndian.PutUint16(b, p.from)
-	binary.BigEndian.PutUint16(b[2:], p.to)
-	binary.BigEndian.PutUint32(b[4:], p.verification)
+	binary.BigEndian.PutUint16(b, p.srcPort)
+	binary.BigEndian.PutUint16(b[2:], p.dstPort)
+	binary.BigEndian.PutUint32(b[4:], p.verificationTag)
 	c := b[headerLen:]
-	c[0] = p.chunk
+	c[0] = p.chunkType
 	binary.BigEndian.PutUint16(c[2:], uint16(length))
-	binary.BigEndian.PutUint32(c[4:], p.tag)
+	binary.BigEndian.PutUint32(c[4:], p.initiateTag)
 	binary.BigEndian.PutUint32(c[8:], 1<<16) // advertised receiver window
 	binary.BigEndian.PutUint16(c[12:], 1)    // outbound streams
 	binary.BigEndian.PutUint16(c[14:], 1)    // inbound streams
-	if p.chunk == chunkInitAck {
+	if p.chunkType == chunkInitAck {
 		binary.BigEndian.PutUint16(c[20:], 7) // parameter type: State Cookie
 		binary.BigEndian.PutUint16(c[22:], cookieLen)
 	}
@@ -49,12 +49,12 @@ func (p packet) bytes() []byte {
 	return b
 }
 
-func parse(b []byte) (packet, bool) {
+func parsePacket(b []byte) (packet, bool) {
 	if len(b) < headerLen+chunkLen {
 		return packet{}, false
 	}
 	return packet{
-		from: binary.BigEndian.Uint16(b), to: binary.BigEndian.Uint16(b[2:]), verification: binary.BigEndian.Uint32(b[4:]),
-		chunk: b[headerLen], tag: binary.BigEndian.Uint32(b[headerLen+4:]),
+		srcPort: binary.BigEndian.Uint16(b), dstPort: binary.BigEndian.Uint16(b[2:]), verificationTag: binary.BigEndian.Uint32(b[4:]),
+		chunkType: b[headerLen], initiateTag: binary.BigEndian.Uint32(b[headerLen+4:]),
 	}, true
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // retransmitInterval is how long Ask waits for an INIT ACK before it resends the INIT.
-const retry = 300 * time.Millisecond
+const retransmitInterval = 300 * time.Millisecond
 
 // Answer replies with an INIT ACK to every INIT for one of ports, until conn is closed. conn must be a raw IP socket
 // for protocol 132 (SCTP).
@@ -18,9 +18,9 @@ func Answer(conn net.PacketConn, ports ...uint16) error {
 		if err != nil {
 			return err
 		}
-		if p, ok := parse(buf[:n]); ok && p.chunk == chunkInit && slices.Contains(ports, p.to) {
+		if p, ok := parsePacket(buf[:n]); ok && p.chunkType == chunkInit && slices.Contains(ports, p.dstPort) {
 			// Ignore write errors, which report an ICMP error for an earlier packet.
-			_, _ = conn.WriteTo(packet{from: p.to, to: p.from, verification: p.tag, chunk: chunkInitAck, tag: 2}.bytes(), from)
+			_, _ = conn.WriteTo(packet{srcPort: p.dstPort, dstPort: p.srcPort, verificationTag: p.initiateTag, chunkType: chunkInitAck, initiateTag: 2}.marshal(), from)
 		}
 	}
 }
@@ -31,8 +31,8 @@ func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
 	buf := make([]byte, 2048)
 	for time.Now().Before(end) {
 		// Ignore write errors, which report an ICMP error for an earlier packet.
-		_, _ = conn.Write(packet{from: from, to: to, chunk: chunkInit, tag: uint32(from)}.bytes())
-		next := time.Now().Add(retry)
+		_, _ = conn.Write(packet{srcPort: from, dstPort: to, chunkType: chunkInit, initiateTag: uint32(from)}.marshal())
+		next := time.Now().Add(retransmitInterval)
 		if end.Before(next) {
 			next = end
 		}
@@ -43,7 +43,7 @@ func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
 			if err != nil {
 				break
 			}
-			if p, ok := parse(buf[:n]); ok && p.chunk == chunkInitAck && p.to == from && p.from == to {
+			if p, ok := parsePacket(buf[:n]); ok && p.chunkType == chunkInitAck && p.dstPort == from && p.srcPort == to {
 				return true
 			}
 		}
