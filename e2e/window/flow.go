@@ -9,32 +9,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// epoch is where datagrams count their time from: the monotonic clock of this process.
+// clockBase is the zero point of the timestamps in records, on this process's monotonic clock.
 var epoch = time.Now()
 
-// Flow is a datagram a period from one pod to another, or a record a period on a TCP connection.
+// Flow sends one record per period from one pod to another, as UDP datagrams or on a TCP connection.
 type Flow struct {
 	From, To *End
 
 	lab      *Lab
 	id       uint32
 	socket   int
-	accepted int           // the receiver's end of a connection, 0 for datagrams
-	target   unix.Sockaddr // nil on a connection
+	accepted int           // receiver's socket of a TCP flow; 0 for UDP
+	target   unix.Sockaddr // destination of a UDP flow; nil for TCP
 
 	mu    sync.Mutex
 	seen  Count
 	mark  time.Time
-	prior time.Duration // when the last datagram was sent
+	prior time.Duration // send time of the previous record, since clockBase
 }
 
-// Count is what became of a flow's datagrams that were sent after its mark.
+// Count holds the delivery statistics of the records that a flow sent since the last call to [Flow.Mark].
 type Count struct {
 	Sent, Delivered int
-	First           time.Time     // when the first of them arrived
-	Lost            time.Time     // when the one before it was sent, which did not arrive
-	LastSent        time.Time     // when the last that arrived was sent
-	Gap             time.Duration // the longest time between two arrivals
+	First           time.Time     // arrival time of the first delivered record
+	Lost            time.Time     // send time of the record just before the first delivered one
+	LastSent        time.Time     // send time of the last delivered record
+	Gap             time.Duration // longest interval between two arrivals
 	last            time.Time
 }
 
@@ -42,10 +42,10 @@ func (f *Flow) String() string {
 	return fmt.Sprintf("%s (%s) → %s (%s)", f.From.Address, f.From.Node, f.To.Address, f.To.Node)
 }
 
-// record is what a datagram bears, or a piece of a connection.
+// record is the payload of one datagram, or one fixed-size message on a TCP connection.
 type record struct {
 	flow        uint32
-	sent, prior time.Duration // since epoch: when it was sent, and the one before it
+	sent, prior time.Duration // send times of this record and the previous one, since clockBase
 }
 
 const recordSize = 4 + 8 + 8
@@ -64,7 +64,7 @@ func decode(b [recordSize]byte) record {
 	}
 }
 
-// send does not care for errors: before its routes are there, a pod can send nothing, and that is as denied.
+// send sends one record and ignores errors. A pod cannot send before it has routes, which counts as denied.
 func (f *Flow) send() {
 	f.mu.Lock()
 	r := record{flow: f.id, sent: time.Since(epoch), prior: f.prior}
@@ -79,7 +79,7 @@ func (f *Flow) send() {
 	_ = unix.Sendto(f.socket, datagram[:], unix.MSG_DONTWAIT, f.target)
 }
 
-// connect opens the flow's connection. A record that TCP sends again counts as sent when it was written first.
+// connect opens the flow's TCP connection. A retransmitted record keeps the send time of its first write.
 func (f *Flow) connect() error {
 	listener, err := f.To.socket(unix.SOCK_STREAM, f.port())
 	if err != nil {
@@ -107,7 +107,7 @@ func (f *Flow) connect() error {
 	return nil
 }
 
-// read takes the connection's records until it ends.
+// readRecords receives records from the TCP connection until it closes.
 func (f *Flow) read() {
 	defer unix.Close(f.accepted)
 	var buf [recordSize]byte
@@ -126,7 +126,7 @@ func (f *Flow) read() {
 	}
 }
 
-// port is the flow's own.
+// port returns the port that is reserved for this flow.
 func (f *Flow) port() uint16 { return uint16(firstPort + f.id%flowPorts) }
 
 func (f *Flow) deliver(r record, now time.Time) {
@@ -145,21 +145,21 @@ func (f *Flow) deliver(r record, now time.Time) {
 	f.seen.LastSent, f.seen.last = at, now
 }
 
-// Mark sets the count to zero: from then on only what is sent later counts.
+// Mark resets the flow's Count. From then on, records sent before at are not counted.
 func (f *Flow) Mark(at time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.mark, f.seen = at, Count{}
 }
 
-// Count returns what was seen since the mark.
+// Count returns the flow's statistics since the last Mark.
 func (f *Flow) Count() Count {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.seen
 }
 
-// Stop ends the flow. What is under way still counts.
+// Stop stops sending. Datagrams that are still in flight are counted when they arrive.
 func (f *Flow) Stop() {
 	f.lab.mu.Lock()
 	defer f.lab.mu.Unlock()

@@ -16,21 +16,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Site is where pods are looked for: a node, its root folder as this process sees it, and the family of addresses that
-// their flows use (unix.AF_INET or unix.AF_INET6).
+// Site identifies a node to watch for pods: its name, its root directory as seen by this process, and the address
+// family of the flows (unix.AF_INET or unix.AF_INET6).
 type Site struct {
 	Node, Root string
 	Family     int
 }
 
-// Spy tells of every pod that starts on a node, when it has its address, which is before its interface opens.
+// Spy watches a node's network namespaces, and calls found for each existing or new pod as soon as it has an IP
+// address. For a new pod, that is before Kith lets its traffic pass.
 func Spy(ctx context.Context, s Site, found func(*End)) error {
 	dir := filepath.Join(s.Root, "run", "netns")
-	// On a node that has just started it is the first pod that makes it.
+	// On a new node, the directory does not exist until the first pod starts.
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("watch for pods: %w", err)
 	}
-	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK) // so that Close ends a Read
+	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK) // nonblocking, so that Close interrupts a Read
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", dir, err)
 	}
@@ -68,7 +69,8 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 	return nil
 }
 
-// meet listens in a namespace and returns when it has an address; nil when it goes before.
+// awaitPod starts listening in the network namespace at path, and returns its End once it has an IP address. It returns
+// nil if the namespace is deleted first, or on a timeout or error.
 func meet(ctx context.Context, s Site, path string) *End {
 	e := &End{Node: s.Node, root: s.Root, path: path, Found: time.Now(), done: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -77,7 +79,7 @@ func meet(ctx context.Context, s Site, path string) *End {
 		return nil
 	}
 	if !e.arrives(ctx, s.Family) {
-		// The next spy needs the port.
+		// Release the listening port for the next call to Spy.
 		_ = e.Close()
 		return nil
 	}
@@ -95,7 +97,8 @@ func (e *End) arrives(ctx context.Context, family int) bool {
 	return e.listen() == nil && until(ctx, addressed) && !e.gone()
 }
 
-// open takes the namespace once it is mounted over the file that bears its name.
+// openNetns opens the network namespace, and reports whether it succeeded. It fails until the runtime has bind-mounted
+// the namespace on e.path.
 func (e *End) open() bool {
 	var fs unix.Statfs_t
 	if unix.Statfs(e.path, &fs) != nil || fs.Type != unix.NSFS_MAGIC {
@@ -145,12 +148,12 @@ func until(ctx context.Context, ok func() bool) bool {
 	return false
 }
 
-// returns bounds how long the plugins after Kith may take on a machine that is busy.
+// addTimeout limits how long the CNI plugins chained after Kith may take on a busy machine.
 const returns = time.Minute
 
-// Returned waits until ADD has returned to the End's container runtime, and says when it did: libcni then writes down the
-// result, after the last plugin of the chain has ended, and keeps it as long as the pod. The file's time may be a tick of
-// the kernel's clock early, never late.
+// Returned waits until CNI ADD for the pod has returned to the container runtime, and returns when it did. It uses the
+// modification time of libcni's cached result, which is written after the last plugin of the chain exits and is kept
+// for the pod's lifetime. That time may be up to one kernel tick early, but is never late.
 func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, returns)
 	defer cancel()
@@ -160,7 +163,7 @@ func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
 	return at, err
 }
 
-// returned is zero as long as there is no result.
+// cniResultTime returns the modification time of the pod's cached CNI result, or the zero time if there is none yet.
 func (e *End) returned() (time.Time, error) {
 	files, err := filepath.Glob(filepath.Join(e.root, "var/lib/cni/results/*-eth0"))
 	if err != nil {
@@ -169,11 +172,11 @@ func (e *End) returned() (time.Time, error) {
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {
-			continue // of another pod, which is gone
+			continue // the result of another pod, which was just deleted
 		}
 		var result struct{ NetNS string }
 		if json.Unmarshal(text, &result) != nil || filepath.Base(result.NetNS) != filepath.Base(e.path) {
-			continue // half written, or of another pod
+			continue // partially written, or the result of another pod
 		}
 		info, err := os.Stat(name)
 		if err != nil {
@@ -184,8 +187,9 @@ func (e *End) returned() (time.Time, error) {
 	return time.Time{}, nil
 }
 
-// Answered is when the agent had done its part of ADD, the first time, for each pod of a namespace, as the agents' logs
-// say: the last thing an agent does before it answers its plugin is to write that line.
+// Answered returns, for each pod of a Kubernetes namespace, when the agent first completed its part of CNI ADD. It
+// reads the "pod attached" lines in the agent's log under root. Writing that line is the agent's last step before it
+// responds to the plugin.
 func Answered(root, namespace string) (map[string]time.Time, error) {
 	files, err := filepath.Glob(filepath.Join(root, "var/log/pods/kith-system_kith-*/agent/*.log"))
 	if err != nil {
@@ -195,7 +199,7 @@ func Answered(root, namespace string) (map[string]time.Time, error) {
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if errors.Is(err, os.ErrNotExist) {
-			continue // the kubelet has just tidied up after an agent that ended long ago
+			continue // the kubelet just deleted the log of an old agent container
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read agent's log: %w", err)

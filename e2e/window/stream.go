@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stream is numbered datagrams from one pod to another at a steady rate. A sender that was held up makes good for it. As
-// long as what it sends within an eighth of a second is all under way, it waits: no queue between pods is full then for
-// want of processor time, so that what is lost was not the machine's to lose.
+// Stream sends numbered UDP datagrams from one pod to another at a steady rate, and catches up after a delay. It pauses
+// while an eighth of a second's worth of datagrams is in flight. A lack of CPU time therefore cannot overflow a queue
+// between the pods, and any loss is caused by the network under test.
 type Stream struct {
 	From, To *End
 
-	rate    int // datagrams a second
+	rate    int // datagrams per second
 	in, out int
 	target  unix.Sockaddr
 	began   time.Time
@@ -26,20 +26,22 @@ type Stream struct {
 	reader  sync.WaitGroup
 
 	mu     sync.Mutex
-	sent   []time.Duration // when, since it began
+	sent   []time.Duration // send time of each datagram, since startTime
 	heard  []bool
-	count  int // of those heard
-	latest int // the highest number heard; -1: none
+	count  int // number of datagrams received
+	latest int // highest sequence number received, or -1
 }
 
-// What a held up sender makes good for at once, and what a reader that gets no processor time may find waiting.
+// maxBurst limits the datagrams per sendInterval while the sender catches up. receiveBufferSize holds the backlog of a
+// reader that gets no CPU time.
 const (
 	atOnce       = 32
 	streamBuffer = 32 << 20
 	streamStep   = 2 * time.Millisecond
 )
 
-// NewStream starts a stream between two pods, on a port of its own.
+// NewStream starts a stream of rate datagrams per second between two pods. number is the UDP port in both pods, which
+// nothing else may use.
 func NewStream(from, to *End, number uint16, rate int) (*Stream, error) {
 	s := &Stream{From: from, To: to, rate: rate, began: time.Now(), quit: make(chan struct{}), latest: -1}
 	s.target = &unix.SockaddrInet6{Port: int(number), Addr: to.Address.As16()}
@@ -91,7 +93,8 @@ func (s *Stream) next() int {
 	return len(s.sent)
 }
 
-// underWay is how many datagrams may still arrive, and have not been overtaken.
+// inFlight returns the number of datagrams that may still arrive: those younger than maxFlightTime that no later
+// datagram has overtaken.
 func (s *Stream) underWay() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -99,7 +102,7 @@ func (s *Stream) underWay() int {
 	return len(s.sent) - max(recent, s.latest+1)
 }
 
-// sendOne says whether the kernel took the datagram.
+// sendOne sends the next datagram, and reports whether the kernel accepted it.
 func (s *Stream) sendOne() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +116,7 @@ func (s *Stream) sendOne() bool {
 	return true
 }
 
-// read ends when nothing comes any more after the last datagram was sent.
+// read receives datagrams. After Stop, it returns once all have arrived, or maxFlightTime after the last was sent.
 func (s *Stream) read() {
 	buf := make([]byte, 16)
 	for {
@@ -132,7 +135,7 @@ func (s *Stream) read() {
 	}
 }
 
-// patience is how long a datagram may be under way.
+// maxFlightTime is how long a datagram may be in flight before it counts as lost.
 const patience = 5 * time.Second
 
 func (s *Stream) hear(number uint64) {
@@ -160,7 +163,7 @@ func (s *Stream) lastSent() time.Time {
 	return s.began.Add(s.sent[len(s.sent)-1])
 }
 
-// Stop ends the stream, after what is under way has arrived or cannot any more.
+// Stop stops sending, and waits until the datagrams in flight have arrived or timed out.
 func (s *Stream) Stop() {
 	close(s.quit)
 	s.sender.Wait()
@@ -169,19 +172,19 @@ func (s *Stream) Stop() {
 	unix.Close(s.out)
 }
 
-// Loss is what became of the datagrams that were sent in some time.
+// Loss summarizes the packet loss of a Stream during a time interval.
 type Loss struct {
 	Sent, Lost int
 	Runs       []Run
 }
 
-// Run is datagrams lost one after the other.
+// Run is a sequence of consecutive lost datagrams.
 type Run struct {
-	First, Last time.Time // when they were sent
+	First, Last time.Time // send times of the first and last lost datagram
 	Count       int
 }
 
-// Loss tells of a time. The stream must have been stopped.
+// Loss returns the loss among the datagrams sent between from and to. The stream must have been stopped.
 func (s *Stream) Loss(from, to time.Time) Loss {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,14 +1,12 @@
-// Package window watches from outside what pods can say to each other, datagram by datagram, from a pod's first instant.
+// Package window measures, packet by packet, when traffic between pods is allowed, starting at a pod's creation.
 //
-// Input: the nodes of a quick cluster. An End is a pod's network namespace, found the moment the container runtime makes
-// it, before ADD; its sockets are this process's own, so that no container has to run. A Flow is a datagram a
-// period from one End to another, or a record on a TCP connection. Output: for each flow what was sent and delivered, on
-// one monotonic clock: all nodes of a quick cluster share this machine's kernel.
+// An [End] is a pod's network namespace in the local test cluster, found as soon as the container runtime creates it,
+// before CNI ADD. This process opens sockets in it, so no container has to run. A [Flow] periodically sends a datagram
+// or a TCP message from one End to another, and counts what was sent and delivered. All nodes share the host's kernel,
+// so all times are on one monotonic clock.
 //
-// Invariants: a flow is one connection with ports of its own, so no flow rides on another's; what is counted as
-// delivered has reached a socket in the receiving pod.
-//
-// Out of scope: which flows should pass. That is the tests' knowledge.
+// Each flow has its own source port, so it never matches another flow's conntrack entry. A record counts as delivered
+// only when it reaches a socket in the receiving pod. The tests decide which flows should pass.
 package window
 
 import (
@@ -27,20 +25,20 @@ import (
 )
 
 const (
-	port      = 7777  // on which every End listens
-	firstPort = 10000 // of the flows' own ports
+	port      = 7777  // UDP port on which every End listens
+	firstPort = 10000 // start of the port range for flows
 	flowPorts = 50000
 )
 
-// Lab sends all flows' datagrams from one goroutine and collects what arrives.
+// Lab sends the records of all flows from one goroutine.
 type Lab struct {
 	mu    sync.Mutex
 	flows map[uint32]*Flow
 	last  uint32
-	paces []time.Duration // between two rounds of sending
+	paces []time.Duration // measured intervals between rounds of sending
 }
 
-// Start begins to send: on each flow, a datagram each period.
+// Start returns a Lab that sends one record on each of its flows every period, until ctx is done.
 func Start(ctx context.Context, period time.Duration) *Lab {
 	l := &Lab{flows: map[uint32]*Flow{}}
 	go l.send(ctx, period)
@@ -69,14 +67,14 @@ func (l *Lab) send(ctx context.Context, period time.Duration) {
 	}
 }
 
-// Pace says how far apart the datagrams of a flow really were.
+// Pace returns the distribution of the actual intervals between a flow's records.
 func (l *Lab) Pace() Spread {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return SpreadOf(l.paces)
 }
 
-// Flow starts a flow of datagrams between two Ends and, at their addresses of now, sends until it is stopped.
+// Flow starts a UDP flow between the current addresses of two Ends. It sends until it is stopped.
 func (l *Lab) Flow(from, to *End) (*Flow, error) {
 	f := l.between(from, to)
 	var err error
@@ -89,7 +87,7 @@ func (l *Lab) Flow(from, to *End) (*Flow, error) {
 	return f, nil
 }
 
-// Stream opens a TCP connection between two Ends that may speak now, and sends until it is stopped.
+// Stream starts a flow on a new TCP connection, which policy must currently allow. It sends until it is stopped.
 func (l *Lab) Stream(from, to *End) (*Flow, error) {
 	f := l.between(from, to)
 	if err := f.connect(); err != nil {
@@ -112,19 +110,19 @@ func (l *Lab) run(f *Flow) {
 	l.flows[f.id] = f
 }
 
-// sockaddr: every socket is an IPv6 one, which speaks IPv4 too.
+// sockaddr returns an IPv6 socket address. All sockets are dual-stack, so an IPv4 address is mapped to IPv6.
 func sockaddr(a netip.Addr, number uint16) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(number), Addr: a.As16()}
 }
 
-// End is one pod's end of flows.
+// End is a traffic endpoint: a pod's network namespace and IP address.
 type End struct {
 	Node    string
 	Address netip.Addr
-	Found   time.Time // when its namespace was made
-	Born    time.Time // when its address was there
+	Found   time.Time // when the network namespace appeared
+	Born    time.Time // when the IP address appeared
 
-	root string // of its node
+	root string // root directory of the pod's node
 	path string
 	ns   netns.NsHandle
 	fd   int
@@ -133,13 +131,13 @@ type End struct {
 	done chan struct{}
 }
 
-// listen takes what comes to the End, from now on.
+// listen opens the End's UDP socket and starts receiving on it.
 func (e *End) listen() error {
 	var err error
 	if e.fd, err = e.socket(unix.SOCK_DGRAM, port); err != nil {
 		return err
 	}
-	// A reader looks up now and then to see whether it should end.
+	// The receive timeout lets the reader check periodically whether the End was closed.
 	if err := unix.SetsockoptTimeval(e.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000}); err != nil {
 		return err
 	}
@@ -154,7 +152,8 @@ func (e *End) listen() error {
 	return nil
 }
 
-// socket makes a socket in the pod. A socket stays in the network namespace that it was made in.
+// socket creates a socket in the pod's network namespace and binds it to a port. The socket stays in that namespace,
+// whichever thread uses it.
 func (e *End) socket(kind int, number uint16) (int, error) {
 	fd := -1
 	err := e.Inside(func() error {
@@ -180,7 +179,8 @@ func (e *End) add(f *Flow) {
 	e.to[f.id] = f
 }
 
-// read notes when the kernel got a datagram, which may be a while before this process runs.
+// readDatagrams delivers incoming records to their flows. It uses the kernel's receive timestamp, because this process
+// may be scheduled much later.
 func (e *End) read() {
 	var buf [64]byte
 	var control [64]byte
@@ -205,7 +205,8 @@ func (e *End) read() {
 	}
 }
 
-// received is the kernel's time stamp on the monotonic clock; now if it made none.
+// receiveTime converts the SCM_TIMESTAMPNS control message to the monotonic clock. It returns the current time if there
+// is none.
 func received(control []byte) time.Time {
 	now := time.Now()
 	messages, err := unix.ParseSocketControlMessage(control)
@@ -223,19 +224,19 @@ func received(control []byte) time.Time {
 	return now
 }
 
-// Close lets the pod's namespace go. Its flows must have been stopped.
+// Close releases the pod's network namespace. The End's flows must have been stopped.
 func (e *End) Close() error {
 	close(e.done)
 	return e.ns.Close()
 }
 
-// Spread is how some times are distributed.
+// Spread summarizes a distribution of durations.
 type Spread struct {
 	Count              int
 	P50, P90, P99, Max time.Duration
 }
 
-// SpreadOf sorts times.
+// SpreadOf returns the percentiles of times.
 func SpreadOf(times []time.Duration) Spread {
 	s := slices.Clone(times)
 	slices.Sort(s)
