@@ -10,22 +10,22 @@ import (
 )
 
 // clockBase is the zero point of the timestamps in records, on this process's monotonic clock.
-var epoch = time.Now()
+var clockBase = time.Now()
 
 // Flow sends one record per period from one pod to another, as UDP datagrams or on a TCP connection.
 type Flow struct {
 	From, To *End
 
-	lab      *Lab
-	id       uint32
-	socket   int
-	accepted int           // receiver's socket of a TCP flow; 0 for UDP
-	target   unix.Sockaddr // destination of a UDP flow; nil for TCP
+	lab        *Lab
+	id         uint32
+	sendFD     int
+	acceptedFD int           // receiver's socket of a TCP flow; 0 for UDP
+	target     unix.Sockaddr // destination of a UDP flow; nil for TCP
 
-	mu    sync.Mutex
-	seen  Count
-	mark  time.Time
-	prior time.Duration // send time of the previous record, since clockBase
+	mu         sync.Mutex
+	count      Count
+	countSince time.Time
+	prevSent   time.Duration // send time of the previous record, since clockBase
 }
 
 // Count holds the delivery statistics of the records that a flow sent since the last call to [Flow.Mark].
@@ -35,7 +35,7 @@ type Count struct {
 	Lost            time.Time     // send time of the record just before the first delivered one
 	LastSent        time.Time     // send time of the last delivered record
 	Gap             time.Duration // longest interval between two arrivals
-	last            time.Time
+	lastArrival     time.Time
 }
 
 func (f *Flow) String() string {
@@ -44,39 +44,39 @@ func (f *Flow) String() string {
 
 // record is the payload of one datagram, or one fixed-size message on a TCP connection.
 type record struct {
-	flow        uint32
-	sent, prior time.Duration // send times of this record and the previous one, since clockBase
+	flowID         uint32
+	sent, prevSent time.Duration // send times of this record and the previous one, since clockBase
 }
 
 const recordSize = 4 + 8 + 8
 
 func (r record) encode() (b [recordSize]byte) {
-	binary.BigEndian.PutUint32(b[:], r.flow)
+	binary.BigEndian.PutUint32(b[:], r.flowID)
 	binary.BigEndian.PutUint64(b[4:], uint64(r.sent))
-	binary.BigEndian.PutUint64(b[12:], uint64(r.prior))
+	binary.BigEndian.PutUint64(b[12:], uint64(r.prevSent))
 	return b
 }
 
-func decode(b [recordSize]byte) record {
+func decodeRecord(b [recordSize]byte) record {
 	return record{
-		flow: binary.BigEndian.Uint32(b[:]),
-		sent: time.Duration(binary.BigEndian.Uint64(b[4:])), prior: time.Duration(binary.BigEndian.Uint64(b[12:])),
+		flowID: binary.BigEndian.Uint32(b[:]),
+		sent:   time.Duration(binary.BigEndian.Uint64(b[4:])), prevSent: time.Duration(binary.BigEndian.Uint64(b[12:])),
 	}
 }
 
 // send sends one record and ignores errors. A pod cannot send before it has routes, which counts as denied.
 func (f *Flow) send() {
 	f.mu.Lock()
-	r := record{flow: f.id, sent: time.Since(epoch), prior: f.prior}
-	f.prior = r.sent
-	f.seen.Sent++
+	r := record{flowID: f.id, sent: time.Since(clockBase), prevSent: f.prevSent}
+	f.prevSent = r.sent
+	f.count.Sent++
 	f.mu.Unlock()
 	datagram := r.encode()
 	if f.target == nil {
-		_ = unix.Send(f.socket, datagram[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		_ = unix.Send(f.sendFD, datagram[:], unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 		return
 	}
-	_ = unix.Sendto(f.socket, datagram[:], unix.MSG_DONTWAIT, f.target)
+	_ = unix.Sendto(f.sendFD, datagram[:], unix.MSG_DONTWAIT, f.target)
 }
 
 // connect opens the flow's TCP connection. A retransmitted record keeps the send time of its first write.
@@ -89,30 +89,30 @@ func (f *Flow) connect() error {
 	if err := unix.Listen(listener, 1); err != nil {
 		return err
 	}
-	if f.socket, err = f.From.socket(unix.SOCK_STREAM, f.port()); err != nil {
+	if f.sendFD, err = f.From.socket(unix.SOCK_STREAM, f.port()); err != nil {
 		return err
 	}
 	for _, option := range []struct{ level, name int }{{unix.IPPROTO_TCP, unix.TCP_NODELAY}, {unix.IPPROTO_TCP, unix.TCP_SYNCNT}} {
-		if err := unix.SetsockoptInt(f.socket, option.level, option.name, 1); err != nil {
+		if err := unix.SetsockoptInt(f.sendFD, option.level, option.name, 1); err != nil {
 			return err
 		}
 	}
-	if err := unix.Connect(f.socket, sockaddr(f.To.Address, f.port())); err != nil {
+	if err := unix.Connect(f.sendFD, sockaddr(f.To.Address, f.port())); err != nil {
 		return err
 	}
-	if f.accepted, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC); err != nil {
+	if f.acceptedFD, _, err = unix.Accept4(listener, unix.SOCK_CLOEXEC); err != nil {
 		return err
 	}
-	go f.read()
+	go f.readRecords()
 	return nil
 }
 
 // readRecords receives records from the TCP connection until it closes.
-func (f *Flow) read() {
-	defer unix.Close(f.accepted)
+func (f *Flow) readRecords() {
+	defer unix.Close(f.acceptedFD)
 	var buf [recordSize]byte
 	for filled := 0; ; {
-		n, err := unix.Read(f.accepted, buf[filled:])
+		n, err := unix.Read(f.acceptedFD, buf[filled:])
 		if err == unix.EINTR {
 			continue
 		}
@@ -121,42 +121,42 @@ func (f *Flow) read() {
 		}
 		if filled += n; filled == recordSize {
 			filled = 0
-			f.deliver(decode(buf), time.Now())
+			f.countDelivery(decodeRecord(buf), time.Now())
 		}
 	}
 }
 
 // port returns the port that is reserved for this flow.
-func (f *Flow) port() uint16 { return uint16(firstPort + f.id%flowPorts) }
+func (f *Flow) port() uint16 { return uint16(firstFlowPort + f.id%flowPortCount) }
 
-func (f *Flow) deliver(r record, now time.Time) {
-	at := epoch.Add(r.sent)
+func (f *Flow) countDelivery(r record, now time.Time) {
+	at := clockBase.Add(r.sent)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if at.Before(f.mark) {
+	if at.Before(f.countSince) {
 		return
 	}
-	if f.seen.Delivered == 0 {
-		f.seen.First, f.seen.Lost = now, epoch.Add(r.prior)
+	if f.count.Delivered == 0 {
+		f.count.First, f.count.Lost = now, clockBase.Add(r.prevSent)
 	} else {
-		f.seen.Gap = max(f.seen.Gap, now.Sub(f.seen.last))
+		f.count.Gap = max(f.count.Gap, now.Sub(f.count.lastArrival))
 	}
-	f.seen.Delivered++
-	f.seen.LastSent, f.seen.last = at, now
+	f.count.Delivered++
+	f.count.LastSent, f.count.lastArrival = at, now
 }
 
 // Mark resets the flow's Count. From then on, records sent before at are not counted.
 func (f *Flow) Mark(at time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mark, f.seen = at, Count{}
+	f.countSince, f.count = at, Count{}
 }
 
 // Count returns the flow's statistics since the last Mark.
 func (f *Flow) Count() Count {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.seen
+	return f.count
 }
 
 // Stop stops sending. Datagrams that are still in flight are counted when they arrive.
@@ -167,8 +167,8 @@ func (f *Flow) Stop() {
 		return
 	}
 	delete(f.lab.flows, f.id)
-	if f.accepted > 0 {
-		_ = unix.Shutdown(f.accepted, unix.SHUT_RDWR)
+	if f.acceptedFD > 0 {
+		_ = unix.Shutdown(f.acceptedFD, unix.SHUT_RDWR)
 	}
-	unix.Close(f.socket)
+	unix.Close(f.sendFD)
 }

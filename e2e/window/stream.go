@@ -17,49 +17,49 @@ import (
 type Stream struct {
 	From, To *End
 
-	rate    int // datagrams per second
-	in, out int
-	target  unix.Sockaddr
-	began   time.Time
-	quit    chan struct{}
-	sender  sync.WaitGroup
-	reader  sync.WaitGroup
+	rate           int // datagrams per second
+	recvFD, sendFD int
+	target         unix.Sockaddr
+	startTime      time.Time
+	quit           chan struct{}
+	sender         sync.WaitGroup
+	reader         sync.WaitGroup
 
-	mu     sync.Mutex
-	sent   []time.Duration // send time of each datagram, since startTime
-	heard  []bool
-	count  int // number of datagrams received
-	latest int // highest sequence number received, or -1
+	mu              sync.Mutex
+	sendTimes       []time.Duration // send time of each datagram, since startTime
+	received        []bool
+	receivedCount   int // number of datagrams received
+	highestReceived int // highest sequence number received, or -1
 }
 
 // maxBurst limits the datagrams per sendInterval while the sender catches up. receiveBufferSize holds the backlog of a
 // reader that gets no CPU time.
 const (
-	atOnce       = 32
-	streamBuffer = 32 << 20
-	streamStep   = 2 * time.Millisecond
+	maxBurst          = 32
+	receiveBufferSize = 32 << 20
+	sendInterval      = 2 * time.Millisecond
 )
 
 // NewStream starts a stream of rate datagrams per second between two pods. number is the UDP port in both pods, which
 // nothing else may use.
 func NewStream(from, to *End, number uint16, rate int) (*Stream, error) {
-	s := &Stream{From: from, To: to, rate: rate, began: time.Now(), quit: make(chan struct{}), latest: -1}
+	s := &Stream{From: from, To: to, rate: rate, startTime: time.Now(), quit: make(chan struct{}), highestReceived: -1}
 	s.target = &unix.SockaddrInet6{Port: int(number), Addr: to.Address.As16()}
 	var err error
-	if s.in, err = to.socket(unix.SOCK_DGRAM, number); err != nil {
+	if s.recvFD, err = to.socket(unix.SOCK_DGRAM, number); err != nil {
 		return nil, fmt.Errorf("stream %s: %w", s, err)
 	}
-	if s.out, err = from.socket(unix.SOCK_DGRAM, number); err != nil {
-		unix.Close(s.in)
+	if s.sendFD, err = from.socket(unix.SOCK_DGRAM, number); err != nil {
+		unix.Close(s.recvFD)
 		return nil, fmt.Errorf("stream %s: %w", s, err)
 	}
-	err = unix.SetsockoptInt(s.in, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, streamBuffer)
+	err = unix.SetsockoptInt(s.recvFD, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBufferSize)
 	if err == nil {
-		err = unix.SetsockoptTimeval(s.in, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
+		err = unix.SetsockoptTimeval(s.recvFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
 	}
 	if err != nil {
-		unix.Close(s.in)
-		unix.Close(s.out)
+		unix.Close(s.recvFD)
+		unix.Close(s.sendFD)
 		return nil, fmt.Errorf("stream %s: %w", s, err)
 	}
 	s.sender.Go(s.send)
@@ -70,7 +70,7 @@ func NewStream(from, to *End, number uint16, rate int) (*Stream, error) {
 func (s *Stream) String() string { return fmt.Sprintf("%s → %s", s.From.Node, s.To.Node) }
 
 func (s *Stream) send() {
-	tick := time.NewTicker(streamStep)
+	tick := time.NewTicker(sendInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -78,8 +78,8 @@ func (s *Stream) send() {
 			return
 		case <-tick.C:
 		}
-		due := int(time.Since(s.began).Seconds() * float64(s.rate))
-		for range min(due-s.next(), atOnce, max(s.rate/8, 1)-s.underWay()) {
+		due := int(time.Since(s.startTime).Seconds() * float64(s.rate))
+		for range min(due-s.nextSeq(), maxBurst, max(s.rate/8, 1)-s.inFlight()) {
 			if !s.sendOne() {
 				break
 			}
@@ -87,19 +87,19 @@ func (s *Stream) send() {
 	}
 }
 
-func (s *Stream) next() int {
+func (s *Stream) nextSeq() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.sent)
+	return len(s.sendTimes)
 }
 
 // inFlight returns the number of datagrams that may still arrive: those younger than maxFlightTime that no later
 // datagram has overtaken.
-func (s *Stream) underWay() int {
+func (s *Stream) inFlight() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	recent, _ := slices.BinarySearch(s.sent, time.Since(s.began)-patience)
-	return len(s.sent) - max(recent, s.latest+1)
+	recent, _ := slices.BinarySearch(s.sendTimes, time.Since(s.startTime)-maxFlightTime)
+	return len(s.sendTimes) - max(recent, s.highestReceived+1)
 }
 
 // sendOne sends the next datagram, and reports whether the kernel accepted it.
@@ -107,10 +107,10 @@ func (s *Stream) sendOne() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var datagram [8]byte
-	binary.BigEndian.PutUint64(datagram[:], uint64(len(s.sent)))
-	s.sent, s.heard = append(s.sent, time.Since(s.began)), append(s.heard, false)
-	if err := unix.Sendto(s.out, datagram[:], unix.MSG_DONTWAIT, s.target); err != nil {
-		s.sent, s.heard = s.sent[:len(s.sent)-1], s.heard[:len(s.heard)-1]
+	binary.BigEndian.PutUint64(datagram[:], uint64(len(s.sendTimes)))
+	s.sendTimes, s.received = append(s.sendTimes, time.Since(s.startTime)), append(s.received, false)
+	if err := unix.Sendto(s.sendFD, datagram[:], unix.MSG_DONTWAIT, s.target); err != nil {
+		s.sendTimes, s.received = s.sendTimes[:len(s.sendTimes)-1], s.received[:len(s.received)-1]
 		return false
 	}
 	return true
@@ -120,14 +120,14 @@ func (s *Stream) sendOne() bool {
 func (s *Stream) read() {
 	buf := make([]byte, 16)
 	for {
-		n, _, err := unix.Recvfrom(s.in, buf, 0)
+		n, _, err := unix.Recvfrom(s.recvFD, buf, 0)
 		if err == nil && n == 8 {
-			s.hear(binary.BigEndian.Uint64(buf))
+			s.markReceived(binary.BigEndian.Uint64(buf))
 			continue
 		}
 		select {
 		case <-s.quit:
-			if s.complete() || time.Since(s.lastSent()) > patience {
+			if s.allReceived() || time.Since(s.lastSent()) > maxFlightTime {
 				return
 			}
 		default:
@@ -136,31 +136,31 @@ func (s *Stream) read() {
 }
 
 // maxFlightTime is how long a datagram may be in flight before it counts as lost.
-const patience = 5 * time.Second
+const maxFlightTime = 5 * time.Second
 
-func (s *Stream) hear(number uint64) {
+func (s *Stream) markReceived(number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if number < uint64(len(s.heard)) && !s.heard[number] {
-		s.heard[number] = true
-		s.count++
-		s.latest = max(s.latest, int(number))
+	if number < uint64(len(s.received)) && !s.received[number] {
+		s.received[number] = true
+		s.receivedCount++
+		s.highestReceived = max(s.highestReceived, int(number))
 	}
 }
 
-func (s *Stream) complete() bool {
+func (s *Stream) allReceived() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.count == len(s.sent)
+	return s.receivedCount == len(s.sendTimes)
 }
 
 func (s *Stream) lastSent() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.sent) == 0 {
-		return s.began
+	if len(s.sendTimes) == 0 {
+		return s.startTime
 	}
-	return s.began.Add(s.sent[len(s.sent)-1])
+	return s.startTime.Add(s.sendTimes[len(s.sendTimes)-1])
 }
 
 // Stop stops sending, and waits until the datagrams in flight have arrived or timed out.
@@ -168,8 +168,8 @@ func (s *Stream) Stop() {
 	close(s.quit)
 	s.sender.Wait()
 	s.reader.Wait()
-	unix.Close(s.in)
-	unix.Close(s.out)
+	unix.Close(s.recvFD)
+	unix.Close(s.sendFD)
 }
 
 // Loss summarizes the packet loss of a Stream during a time interval.
@@ -190,13 +190,13 @@ func (s *Stream) Loss(from, to time.Time) Loss {
 	defer s.mu.Unlock()
 	var l Loss
 	before := -2
-	for i, offset := range s.sent {
-		at := s.began.Add(offset)
+	for i, offset := range s.sendTimes {
+		at := s.startTime.Add(offset)
 		if at.Before(from) || !at.Before(to) {
 			continue
 		}
 		l.Sent++
-		if s.heard[i] {
+		if s.received[i] {
 			continue
 		}
 		l.Lost++

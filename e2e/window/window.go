@@ -25,27 +25,27 @@ import (
 )
 
 const (
-	port      = 7777  // UDP port on which every End listens
-	firstPort = 10000 // start of the port range for flows
-	flowPorts = 50000
+	listenPort    = 7777  // UDP port on which every End listens
+	firstFlowPort = 10000 // start of the port range for flows
+	flowPortCount = 50000
 )
 
 // Lab sends the records of all flows from one goroutine.
 type Lab struct {
-	mu    sync.Mutex
-	flows map[uint32]*Flow
-	last  uint32
-	paces []time.Duration // measured intervals between rounds of sending
+	mu            sync.Mutex
+	flows         map[uint32]*Flow
+	lastFlowID    uint32
+	sendIntervals []time.Duration // measured intervals between rounds of sending
 }
 
 // Start returns a Lab that sends one record on each of its flows every period, until ctx is done.
 func Start(ctx context.Context, period time.Duration) *Lab {
 	l := &Lab{flows: map[uint32]*Flow{}}
-	go l.send(ctx, period)
+	go l.sendLoop(ctx, period)
 	return l
 }
 
-func (l *Lab) send(ctx context.Context, period time.Duration) {
+func (l *Lab) sendLoop(ctx context.Context, period time.Duration) {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	before := time.Now()
@@ -56,7 +56,7 @@ func (l *Lab) send(ctx context.Context, period time.Duration) {
 		case now := <-tick.C:
 			l.mu.Lock()
 			if len(l.flows) > 0 {
-				l.paces = append(l.paces, now.Sub(before))
+				l.sendIntervals = append(l.sendIntervals, now.Sub(before))
 			}
 			for _, f := range l.flows {
 				f.send()
@@ -71,40 +71,40 @@ func (l *Lab) send(ctx context.Context, period time.Duration) {
 func (l *Lab) Pace() Spread {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return SpreadOf(l.paces)
+	return SpreadOf(l.sendIntervals)
 }
 
 // Flow starts a UDP flow between the current addresses of two Ends. It sends until it is stopped.
 func (l *Lab) Flow(from, to *End) (*Flow, error) {
-	f := l.between(from, to)
+	f := l.newFlow(from, to)
 	var err error
-	if f.socket, err = from.socket(unix.SOCK_DGRAM, f.port()); err != nil {
+	if f.sendFD, err = from.socket(unix.SOCK_DGRAM, f.port()); err != nil {
 		return nil, fmt.Errorf("flow %s: %w", f, err)
 	}
-	f.target = sockaddr(to.Address, port)
-	to.add(f)
-	l.run(f)
+	f.target = sockaddr(to.Address, listenPort)
+	to.addInboundFlow(f)
+	l.register(f)
 	return f, nil
 }
 
 // Stream starts a flow on a new TCP connection, which policy must currently allow. It sends until it is stopped.
 func (l *Lab) Stream(from, to *End) (*Flow, error) {
-	f := l.between(from, to)
+	f := l.newFlow(from, to)
 	if err := f.connect(); err != nil {
 		return nil, fmt.Errorf("connection %s: %w", f, err)
 	}
-	l.run(f)
+	l.register(f)
 	return f, nil
 }
 
-func (l *Lab) between(from, to *End) *Flow {
+func (l *Lab) newFlow(from, to *End) *Flow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.last++
-	return &Flow{lab: l, id: l.last, From: from, To: to}
+	l.lastFlowID++
+	return &Flow{lab: l, id: l.lastFlowID, From: from, To: to}
 }
 
-func (l *Lab) run(f *Flow) {
+func (l *Lab) register(f *Flow) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.flows[f.id] = f
@@ -122,33 +122,33 @@ type End struct {
 	Found   time.Time // when the network namespace appeared
 	Born    time.Time // when the IP address appeared
 
-	root string // root directory of the pod's node
-	path string
-	ns   netns.NsHandle
-	fd   int
-	mu   sync.Mutex
-	to   map[uint32]*Flow
-	done chan struct{}
+	nodeRoot     string // root directory of the pod's node
+	netnsPath    string
+	ns           netns.NsHandle
+	listenFD     int
+	mu           sync.Mutex
+	inboundFlows map[uint32]*Flow
+	done         chan struct{}
 }
 
 // listen opens the End's UDP socket and starts receiving on it.
 func (e *End) listen() error {
 	var err error
-	if e.fd, err = e.socket(unix.SOCK_DGRAM, port); err != nil {
+	if e.listenFD, err = e.socket(unix.SOCK_DGRAM, listenPort); err != nil {
 		return err
 	}
 	// The receive timeout lets the reader check periodically whether the End was closed.
-	if err := unix.SetsockoptTimeval(e.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000}); err != nil {
+	if err := unix.SetsockoptTimeval(e.listenFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 200_000}); err != nil {
 		return err
 	}
-	if err := unix.SetsockoptInt(e.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20); err != nil {
+	if err := unix.SetsockoptInt(e.listenFD, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20); err != nil {
 		return err
 	}
-	if err := unix.SetsockoptInt(e.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
+	if err := unix.SetsockoptInt(e.listenFD, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1); err != nil {
 		return err
 	}
-	e.to = map[uint32]*Flow{}
-	go e.read()
+	e.inboundFlows = map[uint32]*Flow{}
+	go e.readDatagrams()
 	return nil
 }
 
@@ -173,41 +173,41 @@ func (e *End) socket(kind int, number uint16) (int, error) {
 // Inside runs f in the pod's network namespace.
 func (e *End) Inside(f func() error) error { return nsenter.Do(e.ns, f) }
 
-func (e *End) add(f *Flow) {
+func (e *End) addInboundFlow(f *Flow) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.to[f.id] = f
+	e.inboundFlows[f.id] = f
 }
 
 // readDatagrams delivers incoming records to their flows. It uses the kernel's receive timestamp, because this process
 // may be scheduled much later.
-func (e *End) read() {
+func (e *End) readDatagrams() {
 	var buf [64]byte
 	var control [64]byte
 	for {
 		select {
 		case <-e.done:
-			unix.Close(e.fd)
+			unix.Close(e.listenFD)
 			return
 		default:
 		}
-		n, with, _, _, err := unix.Recvmsg(e.fd, buf[:], control[:], 0)
+		n, controlLen, _, _, err := unix.Recvmsg(e.listenFD, buf[:], control[:], 0)
 		if err != nil || n != recordSize {
 			continue
 		}
-		r := decode([recordSize]byte(buf[:]))
+		r := decodeRecord([recordSize]byte(buf[:]))
 		e.mu.Lock()
-		f := e.to[r.flow]
+		f := e.inboundFlows[r.flowID]
 		e.mu.Unlock()
 		if f != nil {
-			f.deliver(r, received(control[:with]))
+			f.countDelivery(r, receiveTime(control[:controlLen]))
 		}
 	}
 }
 
 // receiveTime converts the SCM_TIMESTAMPNS control message to the monotonic clock. It returns the current time if there
 // is none.
-func received(control []byte) time.Time {
+func receiveTime(control []byte) time.Time {
 	now := time.Now()
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil {

@@ -42,7 +42,7 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 	file := os.NewFile(uintptr(watch), "inotify")
 	context.AfterFunc(ctx, func() { file.Close() })
 	known := map[string]bool{}
-	look := func() {
+	scanDir := func() {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
 			if known[e.Name()] {
@@ -50,20 +50,20 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 			}
 			known[e.Name()] = true
 			go func() {
-				if e := meet(ctx, s, filepath.Join(dir, e.Name())); e != nil {
+				if e := awaitPod(ctx, s, filepath.Join(dir, e.Name())); e != nil {
 					found(e)
 				}
 			}()
 		}
 	}
-	look()
+	scanDir()
 	go func() {
 		buf := make([]byte, 4096)
 		for {
 			if _, err := file.Read(buf); err != nil {
 				return
 			}
-			look()
+			scanDir()
 		}
 	}()
 	return nil
@@ -71,14 +71,14 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 
 // awaitPod starts listening in the network namespace at path, and returns its End once it has an IP address. It returns
 // nil if the namespace is deleted first, or on a timeout or error.
-func meet(ctx context.Context, s Site, path string) *End {
-	e := &End{Node: s.Node, root: s.Root, path: path, Found: time.Now(), done: make(chan struct{})}
+func awaitPod(ctx context.Context, s Site, path string) *End {
+	e := &End{Node: s.Node, nodeRoot: s.Root, netnsPath: path, Found: time.Now(), done: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	if !until(ctx, func() bool { return e.open() }) {
+	if !pollUntil(ctx, func() bool { return e.openNetns() }) {
 		return nil
 	}
-	if !e.arrives(ctx, s.Family) {
+	if !e.listenAndAwaitAddress(ctx, s.Family) {
 		// Release the listening port for the next call to Spy.
 		_ = e.Close()
 		return nil
@@ -87,34 +87,34 @@ func meet(ctx context.Context, s Site, path string) *End {
 	return e
 }
 
-func (e *End) arrives(ctx context.Context, family int) bool {
+func (e *End) listenAndAwaitAddress(ctx context.Context, family int) bool {
 	handle, err := netlink.NewHandleAt(e.ns)
 	if err != nil {
 		return false
 	}
 	defer handle.Close()
-	addressed := func() bool { e.Address = address(handle, family); return e.Address.IsValid() || e.gone() }
-	return e.listen() == nil && until(ctx, addressed) && !e.gone()
+	addressed := func() bool { e.Address = eth0Address(handle, family); return e.Address.IsValid() || e.netnsDeleted() }
+	return e.listen() == nil && pollUntil(ctx, addressed) && !e.netnsDeleted()
 }
 
 // openNetns opens the network namespace, and reports whether it succeeded. It fails until the runtime has bind-mounted
 // the namespace on e.path.
-func (e *End) open() bool {
+func (e *End) openNetns() bool {
 	var fs unix.Statfs_t
-	if unix.Statfs(e.path, &fs) != nil || fs.Type != unix.NSFS_MAGIC {
+	if unix.Statfs(e.netnsPath, &fs) != nil || fs.Type != unix.NSFS_MAGIC {
 		return false
 	}
-	ns, err := netns.GetFromPath(e.path)
+	ns, err := netns.GetFromPath(e.netnsPath)
 	e.ns = ns
 	return err == nil
 }
 
-func (e *End) gone() bool {
-	_, err := os.Stat(e.path)
+func (e *End) netnsDeleted() bool {
+	_, err := os.Stat(e.netnsPath)
 	return err != nil
 }
 
-func address(h *netlink.Handle, family int) netip.Addr {
+func eth0Address(h *netlink.Handle, family int) netip.Addr {
 	links, err := h.LinkList()
 	if err != nil {
 		return netip.Addr{}
@@ -133,7 +133,7 @@ func address(h *netlink.Handle, family int) netip.Addr {
 	return netip.Addr{}
 }
 
-func until(ctx context.Context, ok func() bool) bool {
+func pollUntil(ctx context.Context, ok func() bool) bool {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -149,23 +149,23 @@ func until(ctx context.Context, ok func() bool) bool {
 }
 
 // addTimeout limits how long the CNI plugins chained after Kith may take on a busy machine.
-const returns = time.Minute
+const addTimeout = time.Minute
 
 // Returned waits until CNI ADD for the pod has returned to the container runtime, and returns when it did. It uses the
 // modification time of libcni's cached result, which is written after the last plugin of the chain exits and is kept
 // for the pod's lifetime. That time may be up to one kernel tick early, but is never late.
 func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, returns)
+	ctx, cancel := context.WithTimeout(ctx, addTimeout)
 	defer cancel()
-	if !until(ctx, func() bool { at, err = e.returned(); return err != nil || !at.IsZero() }) {
-		return time.Time{}, fmt.Errorf("ADD for %s has not returned after %s", e.path, returns)
+	if !pollUntil(ctx, func() bool { at, err = e.cniResultTime(); return err != nil || !at.IsZero() }) {
+		return time.Time{}, fmt.Errorf("ADD for %s has not returned after %s", e.netnsPath, addTimeout)
 	}
 	return at, err
 }
 
 // cniResultTime returns the modification time of the pod's cached CNI result, or the zero time if there is none yet.
-func (e *End) returned() (time.Time, error) {
-	files, err := filepath.Glob(filepath.Join(e.root, "var/lib/cni/results/*-eth0"))
+func (e *End) cniResultTime() (time.Time, error) {
+	files, err := filepath.Glob(filepath.Join(e.nodeRoot, "var/lib/cni/results/*-eth0"))
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -175,7 +175,7 @@ func (e *End) returned() (time.Time, error) {
 			continue // the result of another pod, which was just deleted
 		}
 		var result struct{ NetNS string }
-		if json.Unmarshal(text, &result) != nil || filepath.Base(result.NetNS) != filepath.Base(e.path) {
+		if json.Unmarshal(text, &result) != nil || filepath.Base(result.NetNS) != filepath.Base(e.netnsPath) {
 			continue // partially written, or the result of another pod
 		}
 		info, err := os.Stat(name)
