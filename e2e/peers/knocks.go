@@ -13,21 +13,22 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// knocks are numbered datagrams from one pod to another at a steady rate, each a new connection: from a port of its own. As a held
-// connection, all are from one port, and answered: before that, no packet filter calls a connection established.
+// prober sends numbered UDP datagrams from one pod to another at a steady rate, and records which arrive. With many
+// source ports, each datagram is a new connection. With one source port, they form one long-lived connection, and the
+// receiver replies, because conntrack considers a connection established only after a reply.
 type knocks struct {
 	out, in  int
-	answers  int // the socket that takes them; 0: there are none
+	answers  int // sender's socket for replies; 0 if no replies are sent
 	target   unix.Sockaddr
-	port     int // of the target
+	port     int // destination port
 	ports    int
 	period   time.Duration
 	began    time.Time
 	quit     chan struct{}
 	running  sync.WaitGroup
 	mu       sync.Mutex
-	sent     []time.Duration // when, since it began
-	received []time.Duration // likewise; 0: it did not arrive
+	sent     []time.Duration // send time of each datagram, since startTime
+	received []time.Duration // arrival time of each datagram, since startTime; 0 if it has not arrived
 }
 
 const (
@@ -36,7 +37,7 @@ const (
 	oneHeld   = 1
 )
 
-// knock begins to send, to a port of the pod to.
+// startProber starts sending a datagram every period to a port of the pod to, cycling through ports source ports.
 func knock(from, to *window.End, port, ports int, period time.Duration) (*knocks, error) {
 	k := &knocks{target: at(to, 0), port: port, ports: ports, period: period, began: time.Now(), quit: make(chan struct{})}
 	var err error
@@ -50,7 +51,7 @@ func knock(from, to *window.End, port, ports int, period time.Duration) (*knocks
 	if err == nil && ports == oneHeld {
 		k.answers, err = socket(from, unix.SOCK_DGRAM, firstPort)
 	}
-	short := unix.NsecToTimeval(int64(50 * time.Millisecond)) // so that the reader looks up
+	short := unix.NsecToTimeval(int64(50 * time.Millisecond)) // lets the receiver check for stop
 	if err = errors.Join(err, unix.SetsockoptTimeval(k.in, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &short)); err != nil {
 		unix.Close(k.in)
 		return nil, err
@@ -65,7 +66,8 @@ const (
 	knockLen            = ipHeader + udpHeader + 8
 )
 
-// packet is a datagram with its number. The kernel fills in the length, the source and the sum of the IP header.
+// buildPacket returns an IPv4 UDP packet whose payload is its sequence number. The kernel fills in the IP header's
+// length, source address and checksum.
 func (k *knocks) packet(number int) [knockLen]byte {
 	var p [knockLen]byte
 	p[0], p[8], p[9] = 0x45, 64, unix.IPPROTO_UDP
@@ -79,7 +81,8 @@ func (k *knocks) packet(number int) [knockLen]byte {
 	return p
 }
 
-// send has a thread of its own: the runtime's timers are not finer than a millisecond.
+// send sends datagrams until stop is called. It sleeps with nanosleep on its own thread, because Go's timers have only
+// millisecond resolution.
 func (k *knocks) send() {
 	runtime.LockOSThread()
 	defer unix.Close(k.out)
@@ -94,7 +97,7 @@ func (k *knocks) send() {
 		k.sent, k.received = append(k.sent, time.Since(k.began)), append(k.received, 0)
 		k.mu.Unlock()
 		p := k.packet(number)
-		_ = unix.Sendto(k.out, p[:], 0, k.target) // a pod without routes can send nothing, and that is as if it were denied
+		_ = unix.Sendto(k.out, p[:], 0, k.target) // a pod without routes cannot send, which counts as denied
 		pause := unix.NsecToTimespec(int64(k.period))
 		_ = unix.Nanosleep(&pause, nil)
 	}
@@ -144,7 +147,8 @@ func (k *knocks) count() (delivered int) {
 	return delivered
 }
 
-// first is when the first arrived of those that were sent after a time; zero: none did.
+// firstArrival returns the arrival time of the first delivered datagram that was sent after the given time, or the zero
+// time if there is none.
 func (k *knocks) first(after time.Time) time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -157,7 +161,8 @@ func (k *knocks) first(after time.Time) time.Time {
 	return time.Time{}
 }
 
-// opens waits until one arrives that was sent after a change, and returns how long after the change that was.
+// awaitAllowed waits until a datagram sent after change arrives, and returns the time from change to its arrival. It
+// returns false if limit expires first.
 func (k *knocks) opens(change time.Time, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
 		if first := k.first(change); !first.IsZero() {
@@ -168,11 +173,11 @@ func (k *knocks) opens(change time.Time, limit time.Duration) (time.Duration, bo
 	return 0, false
 }
 
-// inRow is how many that did not arrive, one after the other, mean that none does.
+// lossesUntilDenied is the number of consecutive lost datagrams after which the traffic counts as denied.
 const inRow = 20
 
-// closes waits until none arrives any more, and returns how long after a change the last was sent that did. flight is how long
-// one may take.
+// awaitDenied waits until datagrams stop arriving, and returns the time from change until the last delivered one was
+// sent. flight is the maximum transit time of a datagram. It returns false if limit expires first.
 func (k *knocks) closes(change time.Time, flight, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
 		if last, over := k.last(change, flight); over {
@@ -183,7 +188,8 @@ func (k *knocks) closes(change time.Time, flight, limit time.Duration) (time.Dur
 	return 0, false
 }
 
-// last is when the last of those that arrived was sent, or the change, if that is later; and whether enough were lost since.
+// lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
+// whether lossesUntilDenied datagrams have been lost since.
 func (k *knocks) last(change time.Time, flight time.Duration) (time.Time, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -199,7 +205,7 @@ func (k *knocks) last(change time.Time, flight time.Duration) (time.Time, bool) 
 	return k.began.Add(k.sent[i]), over
 }
 
-// delay is how long one takes that arrives, the median.
+// medianLatency returns the median transit time of the delivered datagrams, and false if none was delivered.
 func (k *knocks) delay() (time.Duration, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// Ports of this program's sockets in the pods.
+// Ports of the sockets that the benchmark opens in the pods.
 const (
 	streamPort  = 7801
 	echoPort    = 7802
@@ -26,10 +26,10 @@ const (
 	dialers   = 4
 	bufferLen = 256 << 10
 	echoLen   = 64
-	giveUp    = 5 * time.Second // how long a socket waits
+	giveUp    = 5 * time.Second // for sending and receiving
 )
 
-// socket makes one in a pod, on a port unless that is 0.
+// podSocket creates an IPv4 socket in a pod's network namespace, and binds it to port unless that is 0.
 func socket(e *window.End, kind int, port int) (int, error) {
 	fd := -1
 	err := e.Inside(func() error {
@@ -68,7 +68,7 @@ func listen(e *window.End, port int) (int, error) {
 	return fd, unix.Listen(fd, 4096)
 }
 
-// stream sends through one TCP connection for a time, and returns how many bytes arrived.
+// streamTCP sends data on one TCP connection for the duration d, and returns the number of bytes received.
 func stream(from, to *window.End, d time.Duration) (int, error) {
 	listener, err := listen(to, streamPort)
 	if err != nil {
@@ -113,7 +113,7 @@ func stream(from, to *window.End, d time.Duration) (int, error) {
 	return <-arrived, err
 }
 
-// echo sends datagrams that come back, one after the other, for a time, and returns how many did.
+// echoUDP performs sequential UDP round trips for the duration d, and returns their number.
 func echo(from, to *window.End, d time.Duration) (int, error) {
 	near, err := socket(from, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
@@ -148,7 +148,7 @@ func echo(from, to *window.End, d time.Duration) (int, error) {
 		}
 	}
 	over.Store(true)
-	_, _ = unix.Write(near, buffer) // so that the far end looks up
+	_, _ = unix.Write(near, buffer) // wake up the echo server, so that it exits
 	answering.Wait()
 	if err != nil {
 		return 0, fmt.Errorf("echo %s → %s: %w", from.Address, to.Address, err)
@@ -156,8 +156,8 @@ func echo(from, to *window.End, d time.Duration) (int, error) {
 	return count, nil
 }
 
-// connect has some threads open connections and reset each at once, so that none waits for its port to be free again. It returns
-// how long each connection took to open.
+// measureConnects opens TCP connections from several threads for the duration d, and returns the latency of each. It
+// closes them with a reset, so that no source port stays in TIME_WAIT.
 func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duration, error) {
 	listener, err := listen(to, connectPort)
 	if err != nil {
@@ -170,7 +170,7 @@ func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duratio
 			switch {
 			case err == nil:
 				unix.Close(fd)
-			case errors.Is(err, unix.EINVAL): // the listener is shut down
+			case errors.Is(err, unix.EINVAL): // the listener was shut down
 				return
 			}
 		}
@@ -198,7 +198,8 @@ func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duratio
 	return slices.Concat(took...), errors.Join(append(errs, err)...)
 }
 
-// connectOnce runs in the namespace that it connects from.
+// connectOnce opens one TCP connection and returns its latency. The calling thread must be in the client's network
+// namespace.
 func connectOnce(to unix.Sockaddr) (time.Duration, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -216,7 +217,8 @@ func connectOnce(to unix.Sockaddr) (time.Duration, error) {
 	return time.Since(began), err
 }
 
-// dial connects. A signal of the Go runtime interrupts the wait, but not the connection.
+// connectRetryingEINTR connects a blocking socket. A signal from the Go runtime interrupts connect(2) but not the
+// handshake, so it waits again.
 func dial(fd int, to unix.Sockaddr) error {
 	err := unix.Connect(fd, to)
 	for errors.Is(err, unix.EINTR) || errors.Is(err, unix.EALREADY) {

@@ -18,7 +18,7 @@ import (
 //go:embed files/kube-router.yaml
 var kubeRouter string
 
-// manifest is what installs a contender's agent on its nodes.
+// agentManifest returns the manifest that installs a contender's agent on its node.
 func (l *Lab) manifest(ctx context.Context, c *contender) (string, error) {
 	switch c.key {
 	case "kith":
@@ -41,8 +41,9 @@ func (l *Lab) manifest(ctx context.Context, c *contender) (string, error) {
 	return place(kubeRouter, c.key, artifacts.KubeRouterImage)
 }
 
-// place has a manifest's DaemonSets run on the nodes with a label alone, of an image that is there, unless none is given. They
-// have no probe of their life, which an agent would fail while it is stopped, and write no log of each packet.
+// patchDaemonSets restricts a manifest's DaemonSets to the nodes whose nodeLabel is label, and sets their image unless
+// image is empty. It also removes liveness probes, which a suspended agent would fail, and the flag that logs every
+// packet.
 func place(manifest, label, image string) (string, error) {
 	documents := strings.Split("\n"+manifest, "\n---\n")
 	for i, text := range documents {

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cost returns the processor time of each unit of a load, in ns: that of this process, whose threads send and receive, of the kernel's
-// threads for what interrupts leave over, and of a contender's agent. Most of what the kernel does with a packet between two pods of a
-// node it does in the sender's thread.
+// cpuPerUnit runs load and returns the CPU nanoseconds per unit of work. It adds up this process, whose threads send
+// and receive, the ksoftirqd threads, and the contender's agent. The kernel processes a packet between two pods on one
+// node mostly in the sender's thread.
 func (l *Lab) cost(c *contender, load func() (units int, err error)) (float64, error) {
 	others := func() (time.Duration, error) {
 		kernel, errKernel := kernelThreads()
@@ -22,7 +22,7 @@ func (l *Lab) cost(c *contender, load func() (units int, err error)) (float64, e
 		return kernel + agent, errors.Join(errKernel, err)
 	}
 	before, errBefore := others()
-	began := ownTime() // to find the others takes milliseconds
+	began := ownTime() // read after others(), which itself takes milliseconds
 	units, err := load()
 	own := ownTime() - began
 	after, errAfter := others()
@@ -31,7 +31,7 @@ func (l *Lab) cost(c *contender, load func() (units int, err error)) (float64, e
 
 func ownTime() time.Duration {
 	var own unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &own) // every Linux has this clock
+	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &own) // cannot fail: every Linux kernel has this clock
 	return time.Duration(own.Nano())
 }
 
@@ -59,7 +59,7 @@ func kernelThreads() (time.Duration, error) {
 	return sum, nil
 }
 
-// agent is the processor time of the container that a contender's agent runs in, and of the programs that it started there.
+// agentCPUTime returns the CPU time of the container that runs a contender's agent, including its child processes.
 func (l *Lab) agent(c *contender) (time.Duration, error) {
 	if c.program == "" {
 		return 0, nil
@@ -99,7 +99,7 @@ func nanoseconds(file string) (time.Duration, error) {
 	return time.Duration(ns), err
 }
 
-// microseconds reads cpu.stat of cgroup v2.
+// readCPUStatUsage returns the CPU time in a cgroup v2 cpu.stat file.
 func microseconds(file string) (time.Duration, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

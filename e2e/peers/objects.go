@@ -21,12 +21,13 @@ import (
 const (
 	space    = "peers"
 	policies = 1000
-	// Each hundredth of the policies selects the server, too.
+	// One in every serverPolicyStride of the policies selects the server pod.
 	onServer = 100
 	patience = 2 * time.Minute
 )
 
-// Roles: a client may speak to servers and targets, which take from clients alone; no policy isolates free and open.
+// Values of the pods' role label. A client may connect to servers and targets, which accept only clients. The standing
+// policies isolate neither the plain client nor the plain server.
 const (
 	client = "client"
 	server = "server"
@@ -75,7 +76,7 @@ func roles(names ...string) (peers []networkingv1.NetworkPolicyPeer) {
 	return peers
 }
 
-// create makes a pod that does nothing: all it has is its network, and the sockets that this program makes there.
+// createPod creates a pod that only runs pause. The benchmark opens the sockets in the pod's network namespace itself.
 func (l *Lab) create(ctx context.Context, name, role, node string) error {
 	now := int64(0)
 	_, err := l.client.CoreV1().Pods(space).Create(ctx, &corev1.Pod{
@@ -92,10 +93,10 @@ func (l *Lab) create(ctx context.Context, name, role, node string) error {
 	return err
 }
 
-// makePods makes those that stay, and finds their namespaces.
+// createPermanentPods creates the pods that exist during the whole benchmark, and finds their network namespaces.
 func (l *Lab) makePods(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel() // of the watches, too
+	defer cancel() // also stops the namespace watches
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		if _, err := l.client.CoreV1().ServiceAccounts(space).Get(ctx, "default", metav1.GetOptions{}); err == nil {
 			break
@@ -144,13 +145,14 @@ func (l *Lab) makePods(ctx context.Context) error {
 	return nil
 }
 
-// end is a pod of a role on a contender's node.
+// podEndpoint returns the endpoint of the pod with the given role on a contender's node.
 func (l *Lab) end(role string, c *contender) *window.End { return l.ends[role+"-"+c.key] }
 
-// staying are the roles of which each node has a pod all the time.
+// permanentRoles returns the roles for which every node has a pod during the whole benchmark.
 func staying() []string { return []string{client, server, free, open} }
 
-// remove deletes the targets, and returns when their node has taken their networks down: the API forgets them seconds before.
+// deleteTargetPods deletes the target pods, and waits until the node has removed their network namespaces. That happens
+// seconds after they disappear from the API.
 func (l *Lab) remove(ctx context.Context, c *contender) error {
 	root, err := l.Root(c.node)
 	if err != nil {
@@ -168,7 +170,7 @@ func (l *Lab) remove(ctx context.Context, c *contender) error {
 	})
 }
 
-// until asks for pods until they are as they should be.
+// awaitPods polls the pods that match options until done returns true, or podTimeout expires.
 func (l *Lab) until(ctx context.Context, which metav1.ListOptions, right func([]corev1.Pod) bool) error {
 	var now []string
 	for began := time.Now(); time.Since(began) < patience; time.Sleep(100 * time.Millisecond) {

@@ -1,14 +1,12 @@
-// Package peers measures Kith beside other agents that enforce NetworkPolicies, and beside no agent at all.
+// Package peers benchmarks Kith against other NetworkPolicy agents, and against a node without any agent.
 //
-// Input: a Builder for what clusters are made of, who is compared, and how often. Output: a Table in which each number was
-// measured, with its range.
+// [Up] prepares the cluster, and [Lab.Run] returns a [Table] with the median and range of each measurement. The package
+// does not judge the results.
 //
-// All of them are in one quick cluster, each on a node of its own, so that a run measures one after the other within a few
-// minutes, on the same kernel. While policies and pods change under one agent, the others are stopped. Where Kith does not
-// bring the pods' interfaces, the reference plugin ptp does: a veth for each pod and no bridge, as with Kith. "No agent" is that
-// plugin alone.
-//
-// Out of scope: what a number should be.
+// Each contender has its own node in one local test cluster, so a run measures all of them within a few minutes on the
+// same kernel. While one agent is measured under policy and pod changes, the others are suspended. Nodes without Kith
+// use the reference CNI plugin ptp, which like Kith creates one veth per pod and no bridge. The "no agent" baseline is
+// that plugin alone.
 package peers
 
 import (
@@ -32,19 +30,20 @@ import (
 const (
 	clusterName = "compare"
 	nodeLabel   = "kith.network/peer"
-	// podMTU is what Kith gives its pods on an underlay of 1,500 bytes: segments of another size would cost another time.
+	// podMTU is Kith's pod MTU on a 1500-byte underlay. All nodes use it, because the segment size affects the CPU
+	// cost.
 	podMTU = 1440
 )
 
-// contender is one who is measured.
+// contender is a policy agent under test, or the baseline without an agent.
 type contender struct {
-	key     string // its node's label, and a part of its pods' names
-	name    string // in the table
-	program string // the agent's; empty: there is none
-	set     string // the agent's DaemonSet: namespace/name
+	key     string // value of its node's label, and part of its pods' names
+	name    string // column title in the table
+	program string // name of the agent's executable; empty for the baseline
+	set     string // the agent's DaemonSet, as namespace/name
 	node    string
-	remark  string // what is not as its makers have it
-	failed  error  // why it is not measured
+	remark  string // how its setup differs from upstream's
+	failed  error  // why it is not measured, or nil
 }
 
 func contenders() []*contender {
@@ -56,19 +55,20 @@ func contenders() []*contender {
 	}
 }
 
-// Lab is a cluster with all contenders.
+// Lab is a cluster with one node for each contender.
 type Lab struct {
 	*cluster.Cluster
 	client     kubernetes.Interface
 	builder    *artifacts.Builder
 	contenders []*contender
-	ends       map[string]*window.End // of the pods that stay, by name
-	tunnelTest string                 // the binary with the tunnel's benchmark
-	without    []string               // programs that are not measured
-	used       bool                   // somebody else brought the cluster up, and takes it down
+	ends       map[string]*window.End // permanent pods by name
+	tunnelTest string                 // path of the test binary with the tunnel benchmark
+	without    []string               // agent executables to leave out
+	used       bool                   // the cluster was already running, so Down leaves it up
 }
 
-// Up brings a cluster up, or uses the one called compare that stayed up. Agents can be left out, by their programs' names.
+// Up starts a cluster, or reuses a running one named "compare", and installs the contenders. without lists the
+// executable names of agents to leave out.
 func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, error) {
 	l := &Lab{builder: b, without: without, contenders: contenders(), ends: map[string]*window.End{}}
 	dir := filepath.Join(b.Cache, "run")
@@ -97,7 +97,7 @@ func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, erro
 	return l, l.furnish(ctx)
 }
 
-// Down takes the cluster down, if this program brought it up.
+// Down removes the cluster, unless Up reused a running one.
 func (l *Lab) Down() error {
 	if l.Cluster == nil || l.used {
 		return nil
@@ -105,7 +105,8 @@ func (l *Lab) Down() error {
 	return l.Cluster.Down()
 }
 
-// archives builds the images of all agents. Without that of another than Kith, the comparison is made without it.
+// buildAgentImages builds the agents' image archives and returns their paths. If the image of an agent other than Kith
+// fails to build, that agent is left out.
 func (l *Lab) archives(ctx context.Context) ([]string, error) {
 	var all []string
 	for _, c := range l.contenders {
@@ -135,7 +136,7 @@ func (l *Lab) archives(ctx context.Context) ([]string, error) {
 	return all, nil
 }
 
-// furnish gives each contender its node, agent, policies and pods.
+// setUpContenders assigns each contender a node, and creates the agents, policies and pods.
 func (l *Lab) furnish(ctx context.Context) error {
 	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
 	if err != nil {
@@ -163,7 +164,7 @@ func (l *Lab) furnish(ctx context.Context) error {
 }
 
 func (l *Lab) install(ctx context.Context) error {
-	// Names are not needed, and an idle cluster is a quiet one.
+	// The benchmark needs no DNS, and CoreDNS would add background load.
 	if _, err := l.Kubectl(ctx, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0"); err != nil {
 		return err
 	}
@@ -208,7 +209,7 @@ const plainNetwork = `{"cniVersion": "1.0.0", "name": "plain", "plugins": [{"typ
   "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]], "routes": [{"dst": "0.0.0.0/0"}]}}]}
 `
 
-// plain has a node use the reference plugins.
+// installPTPConfig configures a node to use the reference CNI plugins ptp and host-local.
 func (l *Lab) plain(ctx context.Context, node string) error {
 	root, err := l.Root(node)
 	if err != nil {

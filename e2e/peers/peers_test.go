@@ -24,7 +24,8 @@ func TestCell(t *testing.T) {
 	}
 }
 
-// TestRatio: what Kith needs is divided by what no agent needs in the same run, not by a median over runs.
+// TestRatioComparesWithinEachRun checks that Kith's result is divided by the baseline of the same run, not by a median
+// over all runs.
 func TestRatio(t *testing.T) {
 	all := contenders()
 	all[3].failed = errors.New("it does not build")
@@ -67,7 +68,7 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-// TestAgentsAreOfTheVersions that the table names.
+// TestAgentVersionsMatchGoMod checks that agents/go.mod requires the agent versions that the table shows.
 func TestAgentsAreOfTheVersions(t *testing.T) {
 	text, err := os.ReadFile("agents/go.mod")
 	if err != nil {
@@ -82,7 +83,8 @@ func TestAgentsAreOfTheVersions(t *testing.T) {
 	}
 }
 
-// TestKnocks reads when a policy holds out of datagrams sent each 10 ms, of which the first 30 and the last 10 arrived.
+// TestProberDetectsDenyAndAllowTimes uses 60 datagrams sent 10 ms apart, of which the first 30 arrive, and later also
+// number 50.
 func TestKnocks(t *testing.T) {
 	k := &knocks{began: time.Now().Add(-time.Second), target: &unix.SockaddrInet4{Addr: [4]byte{10, 0, 0, 7}}, port: 7, ports: manyPorts}
 	for i := range 60 {
@@ -120,7 +122,8 @@ func TestMetric(t *testing.T) {
 	}
 }
 
-// TestByTurns: contenders alternate, each gets its median, and one that fails keeps no other from its number.
+// TestMeasureInTurnsAlternatesAndIsolatesFailures checks that contenders alternate, that each gets the median of its
+// turns, and that one contender's failure does not affect the others.
 func TestByTurns(t *testing.T) {
 	well, broken := &measured{contender: &contender{key: "a"}, values: values{}}, &measured{contender: &contender{key: "b"}, values: values{}}
 	order := ""

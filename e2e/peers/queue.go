@@ -2,10 +2,10 @@ package peers
 
 import "slices"
 
-// queue gives kube-network-policies its packets where the kernel has no queue for nf_tables, with which that agent asks for
-// them: by a rule of iptables, for each new connection between pods.
+// ensureNFQueue works around kernels without the nftables queue expression, which kube-network-policies uses to receive
+// packets. On those, it adds an iptables NFQUEUE rule for every new connection between pods.
 func (l *Lab) queue(c *contender) error {
-	const number = "98" // as in upstream's manifest
+	const number = "98" // queue number in upstream's manifest
 	probe := "add table inet probe; add chain inet probe c { type filter hook postrouting priority 0; }; add rule inet probe c queue num " + number
 	if _, err := l.ExecRun(c.node, "nft", "-c", probe); err == nil {
 		return nil

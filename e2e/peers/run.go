@@ -16,18 +16,18 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// How long a run measures each thing, and how often at most.
+// Durations and repetition limits of the measurements in one run.
 const (
 	changesFor = 6 * time.Second
 	changes    = 50
 	starts     = 4
 	churned    = 20
-	seen       = time.Minute      // how long a change may take to be seen at all
-	never      = 10 * time.Second // what passes for that long is not cut
+	seen       = time.Minute      // how long a change may take to have any effect
+	never      = 10 * time.Second // sentinel latency for a connection that a policy does not terminate
 )
 
-// Run measures all contenders, as often as asked for, each time beginning with another. It ends earlier when the next run would
-// end after the limit.
+// Run measures all contenders runs times, starting each run with a different contender. It stops early if the next run
+// would exceed limit.
 func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, error) {
 	t := newTable(l.contenders, runs)
 	defer func() { _ = l.signal(unix.SIGCONT, l.contenders...) }()
@@ -62,7 +62,7 @@ func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, e
 	return t, nil
 }
 
-// signal stops and continues contenders' agents.
+// signalAgents sends a signal, SIGSTOP or SIGCONT, to the contenders' agents.
 func (l *Lab) signal(s unix.Signal, to ...*contender) (err error) {
 	for _, c := range to {
 		if c.program != "" && c.failed == nil {
@@ -72,8 +72,8 @@ func (l *Lab) signal(s unix.Signal, to ...*contender) (err error) {
 	return err
 }
 
-// alone measures how a contender follows changes, while the other agents are stopped: they would follow them, too. What was measured
-// before something failed counts.
+// measureAlone measures how a contender reacts to policy and pod changes. The other agents must be suspended, because
+// they would react too. If a step fails, the results of the other steps are kept.
 func (l *Lab) alone(ctx context.Context, c *contender, v values) error {
 	if c.program == "" {
 		return l.starts(ctx, c, v)
@@ -89,11 +89,11 @@ func (l *Lab) alone(ctx context.Context, c *contender, v values) error {
 	return errors.Join(failed...)
 }
 
-// forget deletes the connections that were measured on a contender's node. All nodes share one table in this kernel, and what is
-// measured next would pay for theirs.
+// flushConntrack deletes the benchmark's conntrack entries on a contender's node. All nodes share one kernel hash
+// table, so stale entries would slow down the next measurement.
 func (l *Lab) forget(c *contender) error {
 	for _, role := range []string{client, free} {
-		// It prints each, and ends with 1 if there was none.
+		// conntrack prints each deleted entry, and exits with 1 if there was none.
 		script := fmt.Sprintf("conntrack -D -s %s >/dev/null || test $? = 1", l.end(role, c).Address)
 		if _, err := l.ExecRun(c.node, "sh", "-c", script); err != nil {
 			return err
@@ -102,7 +102,7 @@ func (l *Lab) forget(c *contender) error {
 	return nil
 }
 
-// calm waits until an agent has nothing to do.
+// awaitAgentIdle waits until a contender's agent uses almost no CPU time.
 func (l *Lab) calm(c *contender) error {
 	const look, little = 300 * time.Millisecond, 10 * time.Millisecond
 	for began := time.Now(); time.Since(began) < seen; {
@@ -122,7 +122,7 @@ func (l *Lab) calm(c *contender) error {
 	return fmt.Errorf("%s does not come to rest", c.program)
 }
 
-// awake returns when an agent that was stopped follows what changes.
+// awaitAgentResponsive waits until a resumed agent enforces the creation and deletion of a policy.
 func (l *Lab) awake(ctx context.Context, c *contender) error {
 	if c.program == "" {
 		return nil
@@ -151,7 +151,8 @@ func milli(d time.Duration) float64 { return float64(d) / float64(time.Milliseco
 
 const denying = "deny"
 
-// deny isolates the pods that no other policy does, and returns when the API server had answered.
+// createDenyPolicy isolates the plain server pods, which no other policy selects. It returns the time of the API
+// server's response.
 func (l *Lab) deny(ctx context.Context) (time.Time, error) {
 	_, err := l.client.NetworkingV1().NetworkPolicies(space).Create(ctx, policy(denying, open, networkingv1.NetworkPolicySpec{}), metav1.CreateOptions{})
 	return time.Now(), err
@@ -162,8 +163,8 @@ func (l *Lab) allow(ctx context.Context) (time.Time, error) {
 	return time.Now(), err
 }
 
-// changes measures how soon policies hold, on new connections and on one that is open. Who decides new connections one after
-// the other gets no more than it can decide.
+// measurePolicyChanges measures how quickly a policy takes effect on new connections and on an established one. It
+// paces the probes, so that an agent that evaluates new connections serially can keep up.
 func (l *Lab) changes(ctx context.Context, c *contender, v values) error {
 	pace, err := l.pace(c)
 	if err != nil {
@@ -214,7 +215,7 @@ func (l *Lab) changes(ctx context.Context, c *contender, v values) error {
 
 func second(_ time.Time, err error) error { return err }
 
-// pace is three times as long as an agent takes for a new connection to an isolated pod, and half a millisecond at least.
+// probeInterval returns three times the agent's latency for a new connection to an isolated pod, and at least 500 µs.
 func (l *Lab) pace(c *contender) (time.Duration, error) {
 	k, err := knock(l.end(client, c), l.end(server, c), knockPort, manyPorts, 50*time.Millisecond)
 	if err != nil {
@@ -229,7 +230,7 @@ func (l *Lab) pace(c *contender) (time.Duration, error) {
 	return max(500*time.Microsecond, 3*delay), nil
 }
 
-// churn has pods come and go.
+// measurePodChurn measures the agent's CPU time for starting and deleting churnPodCount pods.
 func (l *Lab) churn(ctx context.Context, c *contender, v values) error {
 	before, err := l.agent(c)
 	if err != nil {

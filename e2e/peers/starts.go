@@ -13,8 +13,8 @@ import (
 
 const startPeriod = time.Millisecond
 
-// starts starts pods, one after the other, and sends to each as soon as it has its address: new connections that its policy
-// allows, and others that it denies.
+// measurePodStarts starts pods one at a time, and probes each as soon as it has an IP address, with new connections
+// that its policy allows and with others that it denies.
 func (l *Lab) starts(ctx context.Context, c *contender, v values) error {
 	watched, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -50,7 +50,8 @@ func (l *Lab) starts(ctx context.Context, c *contender, v values) error {
 	return l.remove(ctx, c)
 }
 
-// start returns how long a new pod's first allowed datagram took, and how many denied ones it received.
+// probeNewPod returns the time until a new pod received its first allowed datagram, and the number of denied datagrams
+// that it received.
 func (l *Lab) start(c *contender, e *window.End) (first time.Duration, wrong int, err error) {
 	allowed, err := knock(l.end(client, c), e, knockPort, manyPorts, startPeriod)
 	if err != nil {

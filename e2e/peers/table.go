@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// row is what a line of the table measures.
+// row is the title of a table row, which names a measurement.
 type row string
 
 const (
@@ -40,16 +40,16 @@ func rows() []row {
 		rowFirst, rowWrong, rowChurn, rowIdle, rowTunnel, rowTunnelCost}
 }
 
-// values are what one run measured of one contender.
+// rowValues holds one contender's results from one run.
 type values map[row]float64
 
-// Table is what all runs measured.
+// Table holds the results of all runs.
 type Table struct {
 	contenders []*contender
 	runs       []map[*contender]values
 	notes      []string
 	began      time.Time
-	load       string // of the machine, before
+	load       string // host load average before the first run
 }
 
 func newTable(contenders []*contender, runs int) *Table {
@@ -68,12 +68,12 @@ func (t *Table) add(run int, c *contender, v values) {
 	t.runs[run][c] = v
 }
 
-// note says under the table what could not be measured.
+// addFailureNote adds a footnote about a measurement that failed.
 func (t *Table) note(run int, c *contender, err error) {
 	t.notes = append(t.notes, fmt.Sprintf("%s, run %d: %s", c.name, run+1, strings.ReplaceAll(err.Error(), "\n", "; ")))
 }
 
-// cell is the median of the numbers, and their range.
+// formatCell formats the median and range of numbers. It sorts numbers in place.
 func cell(numbers []float64) string {
 	if len(numbers) == 0 {
 		return "–"
@@ -86,7 +86,8 @@ func cell(numbers []float64) string {
 	return fmt.Sprintf("%s (%s–%s)", middle, least, most)
 }
 
-// short has three digits, or as many as there are before the point.
+// formatNumber formats f with about three significant digits, without rounding its integer part. Infinity represents a
+// connection that was never terminated.
 func short(f float64) string {
 	switch a := math.Abs(f); {
 	case math.IsInf(f, 0):
@@ -108,7 +109,8 @@ func (t *Table) numbers(of func(map[*contender]values) (float64, bool)) (all []f
 	return all
 }
 
-// Write prints the table as Markdown. Its last column is the median of what Kith needs of what no agent needs in the same run.
+// Write prints the table as Markdown. The last column shows Kith's result divided by the no-agent baseline of the same
+// run.
 func (t *Table) Write(w io.Writer) error {
 	lines := [][]string{{""}}
 	for _, c := range t.contenders {
@@ -148,7 +150,7 @@ func (t *Table) Write(w io.Writer) error {
 	return err
 }
 
-// align writes lines as a table of Markdown whose columns also line up on a terminal.
+// writeAligned writes lines as a Markdown table, padded so that the columns also line up in a terminal.
 func align(b *strings.Builder, lines [][]string) {
 	widths := make([]int, len(lines[0]))
 	for _, line := range lines {

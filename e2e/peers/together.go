@@ -12,21 +12,23 @@ import (
 )
 
 const (
-	// idleFor is long enough for what agents do every few seconds.
+	// idleDuration is long enough to include the agents' periodic tasks.
 	idleFor = 20 * time.Second
-	// A machine's speed drifts by a fifth within seconds, which is more than contenders differ by. So they take many short turns.
+	// The host's speed drifts by 20% within seconds, which is more than the contenders differ. They are therefore
+	// measured in many short, alternating turns.
 	turns   = 9
 	turnFor = 200 * time.Millisecond
 )
 
-// measured is what a run has of a contender so far.
+// contenderResult holds a contender's results so far in one run.
 type measured struct {
 	*contender
 	values values
-	err    error // why some are missing
+	err    error // why some values are missing
 }
 
-// together measures what needs no change in the cluster, while all agents run. It leaves them stopped.
+// measureSteadyState measures idle CPU use and traffic, which need no cluster changes, while all agents run. It leaves
+// the agents suspended.
 func (l *Lab) together(ctx context.Context, order []*contender) ([]*measured, error) {
 	if err := l.signal(unix.SIGCONT, order...); err != nil {
 		return nil, err
@@ -45,7 +47,7 @@ func (l *Lab) together(ctx context.Context, order []*contender) ([]*measured, er
 	return all, l.signal(unix.SIGSTOP, order...)
 }
 
-// idle measures agents at rest.
+// measureIdleCPU measures the CPU use of the idle agents.
 func (l *Lab) idle(all []*measured) {
 	for _, m := range all {
 		m.err = errors.Join(m.err, l.calm(m.contender))
@@ -64,7 +66,7 @@ func (l *Lab) idle(all []*measured) {
 	}
 }
 
-// traffic is one kind of it between pods of a node.
+// trafficBenchmark measures one kind of traffic between two pods on the same node.
 type traffic struct {
 	row  row
 	turn func(*contender) (float64, error)
@@ -78,7 +80,7 @@ func (l *Lab) traffic() []traffic {
 		}
 	}
 	return []traffic{
-		{rowStream, func(c *contender) (float64, error) { // ns/B is s/GB
+		{rowStream, func(c *contender) (float64, error) { // ns per byte equals s per GB
 			return l.cost(c, func() (int, error) { return stream(l.end(client, c), l.end(server, c), turnFor) })
 		}},
 		{rowEcho, func(c *contender) (float64, error) {
@@ -95,7 +97,8 @@ func (l *Lab) traffic() []traffic {
 	}
 }
 
-// byTurns enters the median of each contender's turns. A contender for whom one fails takes no more, and has no number.
+// measureInTurns alternates between the contenders, and records the median of each one's turns. A contender whose turn
+// fails gets no further turns and no result.
 func (t traffic) byTurns(all []*measured) {
 	numbers := make([][]float64, len(all))
 	for turn := range turns {

@@ -11,10 +11,11 @@ import (
 	"strings"
 )
 
-// tunnelBenchmark compares wireguard-go under 1,000 policies with the same one without rules, in network namespaces of its own.
+// tunnelBenchmark selects the benchmark that compares wireguard-go with 1,000 policies and with none. It runs in its
+// own network namespaces.
 const tunnelBenchmark = "^BenchmarkTunnelPolicy$"
 
-// buildTunnel compiles the test binary that has the benchmark.
+// buildTunnelBenchmark compiles the test binary that contains the tunnel benchmark.
 func (l *Lab) buildTunnel(ctx context.Context) error {
 	root := filepath.Dir(l.builder.Module)
 	l.tunnelTest = filepath.Join(root, "build", "tunnel.test")
@@ -26,7 +27,7 @@ func (l *Lab) buildTunnel(ctx context.Context) error {
 	return nil
 }
 
-// tunnel measures what policies cost a TCP stream between two nodes.
+// measureTunnel measures the effect of policies on the throughput and CPU cost of a TCP stream between two nodes.
 func (l *Lab) tunnel(ctx context.Context, v values) error {
 	cmd := exec.CommandContext(ctx, l.tunnelTest, "-test.run=^$", "-test.bench="+tunnelBenchmark, "-test.benchtime=1x")
 	cmd.Dir = filepath.Join(filepath.Dir(l.builder.Module), "cmd", "kith-agent")
@@ -43,7 +44,7 @@ func (l *Lab) tunnel(ctx context.Context, v values) error {
 	return nil
 }
 
-// metric finds a number in what a benchmark prints: it stands before its unit. 0: there is none.
+// benchmarkMetric returns the number that precedes unit in Go benchmark output, or 0 if there is none.
 func metric(text, unit string) float64 {
 	before, _, ok := strings.Cut(text, " "+unit)
 	fields := strings.Fields(before)
