@@ -15,22 +15,22 @@ import (
 
 // Ports of the sockets that the benchmark opens in the pods.
 const (
-	streamPort  = 7801
-	echoPort    = 7802
-	connectPort = 7803
-	knockPort   = 7804
-	heldPort    = 7805
+	streamPort      = 7801
+	echoPort        = 7802
+	connectPort     = 7803
+	probePort       = 7804
+	secondProbePort = 7805
 )
 
 const (
-	dialers   = 4
-	bufferLen = 256 << 10
-	echoLen   = 64
-	giveUp    = 5 * time.Second // for sending and receiving
+	concurrentDialers = 4
+	bufferLen         = 256 << 10
+	echoLen           = 64
+	socketTimeout     = 5 * time.Second // for sending and receiving
 )
 
 // podSocket creates an IPv4 socket in a pod's network namespace, and binds it to port unless that is 0.
-func socket(e *window.End, kind int, port int) (int, error) {
+func podSocket(e *window.End, kind int, port int) (int, error) {
 	fd := -1
 	err := e.Inside(func() error {
 		var err error
@@ -40,7 +40,7 @@ func socket(e *window.End, kind int, port int) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	limit := unix.NsecToTimeval(int64(giveUp))
+	limit := unix.NsecToTimeval(int64(socketTimeout))
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &limit),
@@ -56,12 +56,12 @@ func socket(e *window.End, kind int, port int) (int, error) {
 	return fd, nil
 }
 
-func at(e *window.End, port int) unix.Sockaddr {
+func podSockaddr(e *window.End, port int) unix.Sockaddr {
 	return &unix.SockaddrInet4{Port: port, Addr: e.Address.As4()}
 }
 
-func listen(e *window.End, port int) (int, error) {
-	fd, err := socket(e, unix.SOCK_STREAM, port)
+func listenTCP(e *window.End, port int) (int, error) {
+	fd, err := podSocket(e, unix.SOCK_STREAM, port)
 	if err != nil {
 		return -1, err
 	}
@@ -69,18 +69,18 @@ func listen(e *window.End, port int) (int, error) {
 }
 
 // streamTCP sends data on one TCP connection for the duration d, and returns the number of bytes received.
-func stream(from, to *window.End, d time.Duration) (int, error) {
-	listener, err := listen(to, streamPort)
+func streamTCP(from, to *window.End, d time.Duration) (int, error) {
+	listener, err := listenTCP(to, streamPort)
 	if err != nil {
 		return 0, err
 	}
 	defer unix.Close(listener)
-	sender, err := socket(from, unix.SOCK_STREAM, 0)
+	sender, err := podSocket(from, unix.SOCK_STREAM, 0)
 	if err != nil {
 		return 0, err
 	}
 	defer unix.Close(sender)
-	if err := dial(sender, at(to, streamPort)); err != nil {
+	if err := connectRetryingEINTR(sender, podSockaddr(to, streamPort)); err != nil {
 		return 0, fmt.Errorf("connect %s → %s: %w", from.Address, to.Address, err)
 	}
 	receiver, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
@@ -104,7 +104,7 @@ func stream(from, to *window.End, d time.Duration) (int, error) {
 		}
 	}()
 	buffer := make([]byte, bufferLen)
-	for began := time.Now(); time.Since(began) < d && err == nil; {
+	for start := time.Now(); time.Since(start) < d && err == nil; {
 		if _, err = unix.Write(sender, buffer); errors.Is(err, unix.EINTR) {
 			err = nil
 		}
@@ -114,17 +114,17 @@ func stream(from, to *window.End, d time.Duration) (int, error) {
 }
 
 // echoUDP performs sequential UDP round trips for the duration d, and returns their number.
-func echo(from, to *window.End, d time.Duration) (int, error) {
-	near, err := socket(from, unix.SOCK_DGRAM, echoPort)
+func echoUDP(from, to *window.End, d time.Duration) (int, error) {
+	near, err := podSocket(from, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
 		return 0, err
 	}
 	defer unix.Close(near)
-	far, err := socket(to, unix.SOCK_DGRAM, echoPort)
+	far, err := podSocket(to, unix.SOCK_DGRAM, echoPort)
 	if err != nil {
 		return 0, err
 	}
-	if err := errors.Join(unix.Connect(near, at(to, echoPort)), unix.Connect(far, at(from, echoPort))); err != nil {
+	if err := errors.Join(unix.Connect(near, podSockaddr(to, echoPort)), unix.Connect(far, podSockaddr(from, echoPort))); err != nil {
 		return 0, err
 	}
 	var over atomic.Bool
@@ -139,7 +139,7 @@ func echo(from, to *window.End, d time.Duration) (int, error) {
 		}
 	})
 	count, buffer := 0, make([]byte, echoLen)
-	for began := time.Now(); time.Since(began) < d && err == nil; count++ {
+	for start := time.Now(); time.Since(start) < d && err == nil; count++ {
 		if _, err = unix.Write(near, buffer); err == nil {
 			_, err = unix.Read(near, buffer)
 		}
@@ -158,8 +158,8 @@ func echo(from, to *window.End, d time.Duration) (int, error) {
 
 // measureConnects opens TCP connections from several threads for the duration d, and returns the latency of each. It
 // closes them with a reset, so that no source port stays in TIME_WAIT.
-func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duration, error) {
-	listener, err := listen(to, connectPort)
+func measureConnects(from, to *window.End, threads int, d time.Duration) ([]time.Duration, error) {
+	listener, err := listenTCP(to, connectPort)
 	if err != nil {
 		return nil, err
 	}
@@ -175,17 +175,17 @@ func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duratio
 			}
 		}
 	})
-	took, errs := make([][]time.Duration, threads), make([]error, threads)
+	elapsed, errs := make([][]time.Duration, threads), make([]error, threads)
 	var all sync.WaitGroup
 	for i := range threads {
 		all.Go(func() {
 			errs[i] = from.Inside(func() error {
-				for began := time.Now(); time.Since(began) < d; {
-					once, err := connectOnce(at(to, connectPort))
+				for start := time.Now(); time.Since(start) < d; {
+					once, err := connectOnce(podSockaddr(to, connectPort))
 					if err != nil {
 						return fmt.Errorf("connect %s → %s: %w", from.Address, to.Address, err)
 					}
-					took[i] = append(took[i], once)
+					elapsed[i] = append(elapsed[i], once)
 				}
 				return nil
 			})
@@ -195,7 +195,7 @@ func connect(from, to *window.End, threads int, d time.Duration) ([]time.Duratio
 	err = unix.Shutdown(listener, unix.SHUT_RDWR)
 	accepting.Wait()
 	unix.Close(listener)
-	return slices.Concat(took...), errors.Join(append(errs, err)...)
+	return slices.Concat(elapsed...), errors.Join(append(errs, err)...)
 }
 
 // connectOnce opens one TCP connection and returns its latency. The calling thread must be in the client's network
@@ -206,20 +206,20 @@ func connectOnce(to unix.Sockaddr) (time.Duration, error) {
 		return 0, err
 	}
 	defer unix.Close(fd)
-	limit := unix.NsecToTimeval(int64(giveUp))
+	limit := unix.NsecToTimeval(int64(socketTimeout))
 	err = errors.Join(unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}),
 		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &limit))
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now()
-	err = dial(fd, to)
-	return time.Since(began), err
+	start := time.Now()
+	err = connectRetryingEINTR(fd, to)
+	return time.Since(start), err
 }
 
 // connectRetryingEINTR connects a blocking socket. A signal from the Go runtime interrupts connect(2) but not the
 // handshake, so it waits again.
-func dial(fd int, to unix.Sockaddr) error {
+func connectRetryingEINTR(fd int, to unix.Sockaddr) error {
 	err := unix.Connect(fd, to)
 	for errors.Is(err, unix.EINTR) || errors.Is(err, unix.EALREADY) {
 		err = unix.Connect(fd, to)

@@ -16,17 +16,17 @@ import (
 )
 
 //go:embed files/kube-router.yaml
-var kubeRouter string
+var kubeRouterManifest string
 
 // agentManifest returns the manifest that installs a contender's agent on its node.
-func (l *Lab) manifest(ctx context.Context, c *contender) (string, error) {
+func (l *Lab) agentManifest(ctx context.Context, c *contender) (string, error) {
 	switch c.key {
 	case "kith":
 		text, err := os.ReadFile(filepath.Join(filepath.Dir(l.builder.Module), "deploy", "kith.yaml"))
 		if err != nil {
 			return "", err
 		}
-		return place(string(text), c.key, "")
+		return patchDaemonSets(string(text), c.key, "")
 	case "knp":
 		dir, err := artifacts.ModuleDir(ctx, "sigs.k8s.io/kube-network-policies@"+artifacts.KubeNetworkPoliciesVersion)
 		if err != nil {
@@ -36,15 +36,15 @@ func (l *Lab) manifest(ctx context.Context, c *contender) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return place(string(text), c.key, artifacts.KubeNetworkPoliciesImage)
+		return patchDaemonSets(string(text), c.key, artifacts.KubeNetworkPoliciesImage)
 	}
-	return place(kubeRouter, c.key, artifacts.KubeRouterImage)
+	return patchDaemonSets(kubeRouterManifest, c.key, artifacts.KubeRouterImage)
 }
 
 // patchDaemonSets restricts a manifest's DaemonSets to the nodes whose nodeLabel is label, and sets their image unless
 // image is empty. It also removes liveness probes, which a suspended agent would fail, and the flag that logs every
 // packet.
-func place(manifest, label, image string) (string, error) {
+func patchDaemonSets(manifest, label, image string) (string, error) {
 	documents := strings.Split("\n"+manifest, "\n---\n")
 	for i, text := range documents {
 		if !strings.Contains(text, "\nkind: DaemonSet\n") {

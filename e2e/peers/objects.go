@@ -19,57 +19,57 @@ import (
 )
 
 const (
-	space    = "peers"
-	policies = 1000
+	benchNamespace = "peers"
+	policyCount    = 1000
 	// One in every serverPolicyStride of the policies selects the server pod.
-	onServer = 100
-	patience = 2 * time.Minute
+	serverPolicyStride = 100
+	podTimeout         = 2 * time.Minute
 )
 
 // Values of the pods' role label. A client may connect to servers and targets, which accept only clients. The standing
 // policies isolate neither the plain client nor the plain server.
 const (
-	client = "client"
-	server = "server"
-	target = "target"
-	free   = "free"
-	open   = "open"
+	roleClient      = "client"
+	roleServer      = "server"
+	roleTarget      = "target"
+	rolePlainClient = "free"
+	rolePlainServer = "open"
 )
 
-func (l *Lab) makePolicies(ctx context.Context) error {
-	if err := l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+space+"}\n"); err != nil {
+func (l *Lab) createPolicies(ctx context.Context) error {
+	if err := l.Apply(ctx, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+benchNamespace+"}\n"); err != nil {
 		return err
 	}
 	all := []*networkingv1.NetworkPolicy{
-		policy("target", target, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: roles(client)}}}),
-		policy("client", client, networkingv1.NetworkPolicySpec{
+		newPolicy("target", roleTarget, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: peersWithRoles(roleClient)}}}),
+		newPolicy("client", roleClient, networkingv1.NetworkPolicySpec{
 			PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress, networkingv1.PolicyTypeEgress},
-			Egress:      []networkingv1.NetworkPolicyEgressRule{{To: roles(server, target)}}}),
+			Egress:      []networkingv1.NetworkPolicyEgressRule{{To: peersWithRoles(roleServer, roleTarget)}}}),
 	}
-	for i := len(all); i < policies; i++ {
+	for i := len(all); i < policyCount; i++ {
 		subject, peer := fmt.Sprintf("app%d", i), fmt.Sprintf("client%d", i)
-		if i%onServer == 0 {
-			subject = server
+		if i%serverPolicyStride == 0 {
+			subject = roleServer
 		}
-		if i == onServer {
-			peer = client
+		if i == serverPolicyStride {
+			peer = roleClient
 		}
-		all = append(all, policy(fmt.Sprintf("p%d", i), subject, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: roles(peer)}}}))
+		all = append(all, newPolicy(fmt.Sprintf("p%d", i), subject, networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{From: peersWithRoles(peer)}}}))
 	}
 	for _, p := range all {
-		if _, err := l.client.NetworkingV1().NetworkPolicies(space).Create(ctx, p, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
+		if _, err := l.client.NetworkingV1().NetworkPolicies(benchNamespace).Create(ctx, p, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-func policy(name, role string, spec networkingv1.NetworkPolicySpec) *networkingv1.NetworkPolicy {
+func newPolicy(name, role string, spec networkingv1.NetworkPolicySpec) *networkingv1.NetworkPolicy {
 	spec.PodSelector.MatchLabels = map[string]string{"role": role}
 	return &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
 }
 
-func roles(names ...string) (peers []networkingv1.NetworkPolicyPeer) {
+func peersWithRoles(names ...string) (peers []networkingv1.NetworkPolicyPeer) {
 	for _, name := range names {
 		peers = append(peers, networkingv1.NetworkPolicyPeer{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"role": name}}})
 	}
@@ -77,12 +77,12 @@ func roles(names ...string) (peers []networkingv1.NetworkPolicyPeer) {
 }
 
 // createPod creates a pod that only runs pause. The benchmark opens the sockets in the pod's network namespace itself.
-func (l *Lab) create(ctx context.Context, name, role, node string) error {
-	now := int64(0)
-	_, err := l.client.CoreV1().Pods(space).Create(ctx, &corev1.Pod{
+func (l *Lab) createPod(ctx context.Context, name, role, node string) error {
+	noGracePeriod := int64(0)
+	_, err := l.client.CoreV1().Pods(benchNamespace).Create(ctx, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"role": role}},
 		Spec: corev1.PodSpec{
-			NodeName: node, TerminationGracePeriodSeconds: &now,
+			NodeName: node, TerminationGracePeriodSeconds: &noGracePeriod,
 			Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 			Containers:  []corev1.Container{{Name: "pause", Image: artifacts.PauseImage}},
 		},
@@ -94,11 +94,11 @@ func (l *Lab) create(ctx context.Context, name, role, node string) error {
 }
 
 // createPermanentPods creates the pods that exist during the whole benchmark, and finds their network namespaces.
-func (l *Lab) makePods(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (l *Lab) createPermanentPods(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, podTimeout)
 	defer cancel() // also stops the namespace watches
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		if _, err := l.client.CoreV1().ServiceAccounts(space).Get(ctx, "default", metav1.GetOptions{}); err == nil {
+		if _, err := l.client.CoreV1().ServiceAccounts(benchNamespace).Get(ctx, "default", metav1.GetOptions{}); err == nil {
 			break
 		}
 	}
@@ -110,7 +110,7 @@ func (l *Lab) makePods(ctx context.Context) error {
 		at[e.Address] = e
 	}
 	for _, c := range l.contenders {
-		if c.failed != nil {
+		if c.skipReason != nil {
 			continue
 		}
 		root, err := l.Root(c.node)
@@ -120,24 +120,24 @@ func (l *Lab) makePods(ctx context.Context) error {
 		if err := window.Spy(ctx, window.Site{Node: c.node, Root: root, Family: unix.AF_INET}, found); err != nil {
 			return err
 		}
-		for _, role := range staying() {
-			if err := l.create(ctx, role+"-"+c.key, role, c.node); err != nil {
+		for _, role := range permanentRoles() {
+			if err := l.createPod(ctx, role+"-"+c.key, role, c.node); err != nil {
 				return err
 			}
-			l.ends[role+"-"+c.key] = nil
+			l.endpoints[role+"-"+c.key] = nil
 		}
 	}
-	for name := range l.ends {
-		for l.ends[name] == nil {
-			p, err := l.client.CoreV1().Pods(space).Get(ctx, name, metav1.GetOptions{})
+	for name := range l.endpoints {
+		for l.endpoints[name] == nil {
+			p, err := l.client.CoreV1().Pods(benchNamespace).Get(ctx, name, metav1.GetOptions{})
 			if err != nil {
 				return err
 			}
 			address, _ := netip.ParseAddr(p.Status.PodIP)
 			mu.Lock()
-			l.ends[name] = at[address]
+			l.endpoints[name] = at[address]
 			mu.Unlock()
-			if l.ends[name] == nil {
+			if l.endpoints[name] == nil {
 				time.Sleep(100 * time.Millisecond)
 			}
 		}
@@ -146,45 +146,47 @@ func (l *Lab) makePods(ctx context.Context) error {
 }
 
 // podEndpoint returns the endpoint of the pod with the given role on a contender's node.
-func (l *Lab) end(role string, c *contender) *window.End { return l.ends[role+"-"+c.key] }
+func (l *Lab) podEndpoint(role string, c *contender) *window.End { return l.endpoints[role+"-"+c.key] }
 
 // permanentRoles returns the roles for which every node has a pod during the whole benchmark.
-func staying() []string { return []string{client, server, free, open} }
+func permanentRoles() []string {
+	return []string{roleClient, roleServer, rolePlainClient, rolePlainServer}
+}
 
 // deleteTargetPods deletes the target pods, and waits until the node has removed their network namespaces. That happens
 // seconds after they disappear from the API.
-func (l *Lab) remove(ctx context.Context, c *contender) error {
+func (l *Lab) deleteTargetPods(ctx context.Context, c *contender) error {
 	root, err := l.Root(c.node)
 	if err != nil {
 		return err
 	}
-	now := int64(0)
-	selector := metav1.ListOptions{LabelSelector: "role=" + target}
-	pods := l.client.CoreV1().Pods(space)
-	if err := pods.DeleteCollection(ctx, metav1.DeleteOptions{GracePeriodSeconds: &now}, selector); err != nil {
+	noGracePeriod := int64(0)
+	selector := metav1.ListOptions{LabelSelector: "role=" + roleTarget}
+	pods := l.client.CoreV1().Pods(benchNamespace)
+	if err := pods.DeleteCollection(ctx, metav1.DeleteOptions{GracePeriodSeconds: &noGracePeriod}, selector); err != nil {
 		return err
 	}
-	return l.until(ctx, selector, func(all []corev1.Pod) bool {
+	return l.awaitPods(ctx, selector, func(all []corev1.Pod) bool {
 		networks, err := filepath.Glob(filepath.Join(root, "run/netns/cni-*"))
-		return err == nil && len(all) == 0 && len(networks) <= len(staying())
+		return err == nil && len(all) == 0 && len(networks) <= len(permanentRoles())
 	})
 }
 
 // awaitPods polls the pods that match options until done returns true, or podTimeout expires.
-func (l *Lab) until(ctx context.Context, which metav1.ListOptions, right func([]corev1.Pod) bool) error {
-	var now []string
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(100 * time.Millisecond) {
-		all, err := l.client.CoreV1().Pods(space).List(ctx, which)
+func (l *Lab) awaitPods(ctx context.Context, options metav1.ListOptions, done func([]corev1.Pod) bool) error {
+	var phases []string
+	for start := time.Now(); time.Since(start) < podTimeout; time.Sleep(100 * time.Millisecond) {
+		all, err := l.client.CoreV1().Pods(benchNamespace).List(ctx, options)
 		if err != nil {
 			return err
 		}
-		if right(all.Items) {
+		if done(all.Items) {
 			return nil
 		}
-		now = nil
+		phases = nil
 		for _, p := range all.Items {
-			now = append(now, p.Name+" "+string(p.Status.Phase))
+			phases = append(phases, p.Name+" "+string(p.Status.Phase))
 		}
 	}
-	return fmt.Errorf("pods with %s are not as they should be after %s: %v", which.LabelSelector, patience, now)
+	return fmt.Errorf("pods with %s are not as they should be after %s: %v", options.LabelSelector, podTimeout, phases)
 }

@@ -37,49 +37,49 @@ const (
 
 // contender is a policy agent under test, or the baseline without an agent.
 type contender struct {
-	key     string // value of its node's label, and part of its pods' names
-	name    string // column title in the table
-	program string // name of the agent's executable; empty for the baseline
-	set     string // the agent's DaemonSet, as namespace/name
-	node    string
-	remark  string // how its setup differs from upstream's
-	failed  error  // why it is not measured, or nil
+	key        string // value of its node's label, and part of its pods' names
+	name       string // column title in the table
+	program    string // name of the agent's executable; empty for the baseline
+	daemonSet  string // the agent's DaemonSet, as namespace/name
+	node       string
+	setupNote  string // how its setup differs from upstream's
+	skipReason error  // why it is not measured, or nil
 }
 
-func contenders() []*contender {
+func allContenders() []*contender {
 	return []*contender{
 		{key: "none", name: "no agent"},
-		{key: "kith", name: "Kith", program: "kith-agent", set: "kith-system/kith"},
-		{key: "knp", name: "kube-network-policies " + artifacts.KubeNetworkPoliciesVersion[1:], program: "netpol", set: "kube-system/kube-network-policies"},
-		{key: "kr", name: "kube-router " + artifacts.KubeRouterVersion[1:], program: "kube-router", set: "kube-system/kube-router"},
+		{key: "kith", name: "Kith", program: "kith-agent", daemonSet: "kith-system/kith"},
+		{key: "knp", name: "kube-network-policies " + artifacts.KubeNetworkPoliciesVersion[1:], program: "netpol", daemonSet: "kube-system/kube-network-policies"},
+		{key: "kr", name: "kube-router " + artifacts.KubeRouterVersion[1:], program: "kube-router", daemonSet: "kube-system/kube-router"},
 	}
 }
 
 // Lab is a cluster with one node for each contender.
 type Lab struct {
 	*cluster.Cluster
-	client     kubernetes.Interface
-	builder    *artifacts.Builder
-	contenders []*contender
-	ends       map[string]*window.End // permanent pods by name
-	tunnelTest string                 // path of the test binary with the tunnel benchmark
-	without    []string               // agent executables to leave out
-	used       bool                   // the cluster was already running, so Down leaves it up
+	client           kubernetes.Interface
+	builder          *artifacts.Builder
+	contenders       []*contender
+	endpoints        map[string]*window.End // permanent pods by name
+	tunnelTestBinary string                 // path of the test binary with the tunnel benchmark
+	excludedAgents   []string               // agent executables to leave out
+	reusedCluster    bool                   // the cluster was already running, so Down leaves it up
 }
 
 // Up starts a cluster, or reuses a running one named "compare", and installs the contenders. without lists the
 // executable names of agents to leave out.
 func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, error) {
-	l := &Lab{builder: b, without: without, contenders: contenders(), ends: map[string]*window.End{}}
+	l := &Lab{builder: b, excludedAgents: without, contenders: allContenders(), endpoints: map[string]*window.End{}}
 	dir := filepath.Join(b.Cache, "run")
 	if c, err := cluster.Open(dir, clusterName, b.Progress); err == nil && c.Owner == (cluster.Process{}) {
-		l.Cluster, l.used = c, true
+		l.Cluster, l.reusedCluster = c, true
 	}
-	archives, err := l.archives(ctx)
+	archives, err := l.buildAgentImages(ctx)
 	if err != nil {
 		return l, err
 	}
-	if !l.used {
+	if !l.reusedCluster {
 		set, err := b.Cluster(ctx, artifacts.Tests)
 		if err != nil {
 			return l, err
@@ -94,12 +94,12 @@ func Up(ctx context.Context, b *artifacts.Builder, without []string) (*Lab, erro
 			return l, err
 		}
 	}
-	return l, l.furnish(ctx)
+	return l, l.setUpContenders(ctx)
 }
 
 // Down removes the cluster, unless Up reused a running one.
 func (l *Lab) Down() error {
-	if l.Cluster == nil || l.used {
+	if l.Cluster == nil || l.reusedCluster {
 		return nil
 	}
 	return l.Cluster.Down()
@@ -107,14 +107,14 @@ func (l *Lab) Down() error {
 
 // buildAgentImages builds the agents' image archives and returns their paths. If the image of an agent other than Kith
 // fails to build, that agent is left out.
-func (l *Lab) archives(ctx context.Context) ([]string, error) {
+func (l *Lab) buildAgentImages(ctx context.Context) ([]string, error) {
 	var all []string
 	for _, c := range l.contenders {
 		if c.program == "" {
 			continue
 		}
-		if slices.Contains(l.without, c.program) {
-			c.failed = errors.New("it was left out")
+		if slices.Contains(l.excludedAgents, c.program) {
+			c.skipReason = errors.New("it was left out")
 			continue
 		}
 		if c.key == "kith" {
@@ -128,7 +128,7 @@ func (l *Lab) archives(ctx context.Context) ([]string, error) {
 		archive, err := l.builder.Image(ctx, c.program)
 		if err != nil {
 			l.builder.Say("%s is not measured: %v", c.name, err)
-			c.failed = err
+			c.skipReason = err
 			continue
 		}
 		all = append(all, archive)
@@ -137,7 +137,7 @@ func (l *Lab) archives(ctx context.Context) ([]string, error) {
 }
 
 // setUpContenders assigns each contender a node, and creates the agents, policies and pods.
-func (l *Lab) furnish(ctx context.Context) error {
+func (l *Lab) setUpContenders(ctx context.Context) error {
 	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func (l *Lab) furnish(ctx context.Context) error {
 		what string
 		do   func(context.Context) error
 	}{
-		{"agents", l.install}, {"policies", l.makePolicies}, {"pods", l.makePods}, {"the tunnel's benchmark", l.buildTunnel},
+		{"agents", l.installAgents}, {"policies", l.createPolicies}, {"pods", l.createPermanentPods}, {"the tunnel's benchmark", l.buildTunnelBenchmark},
 	} {
 		if err := step.do(ctx); err != nil {
 			return fmt.Errorf("%s: %w", step.what, err)
@@ -163,7 +163,7 @@ func (l *Lab) furnish(ctx context.Context) error {
 	return nil
 }
 
-func (l *Lab) install(ctx context.Context) error {
+func (l *Lab) installAgents(ctx context.Context) error {
 	// The benchmark needs no DNS, and CoreDNS would add background load.
 	if _, err := l.Kubectl(ctx, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0"); err != nil {
 		return err
@@ -172,15 +172,15 @@ func (l *Lab) install(ctx context.Context) error {
 		if _, err := l.Kubectl(ctx, "label", "--overwrite", "node", c.node, nodeLabel+"="+c.key); err != nil {
 			return err
 		}
-		if c.key != "kith" || c.failed != nil {
-			if err := l.plain(ctx, c.node); err != nil {
+		if c.key != "kith" || c.skipReason != nil {
+			if err := l.installPTPConfig(ctx, c.node); err != nil {
 				return fmt.Errorf("interfaces of %s: %w", c.node, err)
 			}
 		}
-		if c.program == "" || c.failed != nil {
+		if c.program == "" || c.skipReason != nil {
 			continue
 		}
-		manifest, err := l.manifest(ctx, c)
+		manifest, err := l.agentManifest(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -189,33 +189,33 @@ func (l *Lab) install(ctx context.Context) error {
 		}
 	}
 	for _, c := range l.contenders {
-		if c.set == "" || c.failed != nil {
+		if c.daemonSet == "" || c.skipReason != nil {
 			continue
 		}
-		namespace, name := filepath.Split(c.set)
+		namespace, name := filepath.Split(c.daemonSet)
 		_, err := l.Kubectl(ctx, "-n", filepath.Clean(namespace), "rollout", "status", "daemonset/"+name, "--timeout=180s")
 		if err != nil && c.key == "kith" {
 			return err
 		}
-		if c.failed = err; err == nil && c.key == "knp" {
-			c.failed = l.queue(c)
+		if c.skipReason = err; err == nil && c.key == "knp" {
+			c.skipReason = l.ensureNFQueue(c)
 		}
 	}
 	_, err := l.Kubectl(ctx, "wait", "--for=condition=Ready", "node", "--all", "--timeout=180s")
 	return err
 }
 
-const plainNetwork = `{"cniVersion": "1.0.0", "name": "plain", "plugins": [{"type": "ptp", "mtu": %d,
+const ptpConflist = `{"cniVersion": "1.0.0", "name": "plain", "plugins": [{"type": "ptp", "mtu": %d,
   "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]], "routes": [{"dst": "0.0.0.0/0"}]}}]}
 `
 
 // installPTPConfig configures a node to use the reference CNI plugins ptp and host-local.
-func (l *Lab) plain(ctx context.Context, node string) error {
+func (l *Lab) installPTPConfig(ctx context.Context, node string) error {
 	root, err := l.Root(node)
 	if err != nil {
 		return err
 	}
-	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		n, err := l.client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -223,9 +223,9 @@ func (l *Lab) plain(ctx context.Context, node string) error {
 		if n.Spec.PodCIDR != "" {
 			dir := filepath.Join(root, "etc/cni/net.d")
 			return errors.Join(os.MkdirAll(dir, 0o755),
-				os.WriteFile(filepath.Join(dir, "10-plain.conflist"), fmt.Appendf(nil, plainNetwork, podMTU, n.Spec.PodCIDR), 0o644))
+				os.WriteFile(filepath.Join(dir, "10-plain.conflist"), fmt.Appendf(nil, ptpConflist, podMTU, n.Spec.PodCIDR), 0o644))
 		}
-		if time.Since(began) > time.Minute {
+		if time.Since(start) > time.Minute {
 			return errors.New("the node gets no pod CIDR")
 		}
 	}

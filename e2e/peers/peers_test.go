@@ -13,12 +13,12 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-func TestCell(t *testing.T) {
+func TestFormatCellShowsMedianAndRange(t *testing.T) {
 	for want, numbers := range map[string][]float64{
 		"–": nil, "0.47": {0.47}, "0.47 (0.46–0.52)": {0.52, 0.46, 0.47}, "0": {0, 0}, "7100 (146–7100)": {7100, 146, 7100},
 		"stays open": {math.Inf(1)}, "12.3 (1.50–stays open)": {math.Inf(1), 1.5, 12.34},
 	} {
-		if got := cell(numbers); got != want {
+		if got := formatCell(numbers); got != want {
 			t.Errorf("cell(%v) = %q, want %q", numbers, got, want)
 		}
 	}
@@ -26,15 +26,15 @@ func TestCell(t *testing.T) {
 
 // TestRatioComparesWithinEachRun checks that Kith's result is divided by the baseline of the same run, not by a median
 // over all runs.
-func TestRatio(t *testing.T) {
-	all := contenders()
-	all[3].failed = errors.New("it does not build")
+func TestRatioComparesWithinEachRun(t *testing.T) {
+	all := allContenders()
+	all[3].skipReason = errors.New("it does not build")
 	table := newTable(all, 3)
 	for run, factor := range []float64{1, 2, 10} {
-		table.add(run, all[0], values{rowStream: factor})
-		table.add(run, all[1], values{rowStream: 1.5 * factor})
+		table.add(run, all[0], rowValues{rowStream: factor})
+		table.add(run, all[1], rowValues{rowStream: 1.5 * factor})
 	}
-	table.note(1, all[2], errors.New("it fails"))
+	table.addFailureNote(1, all[2], errors.New("it fails"))
 	var b strings.Builder
 	if err := table.Write(&b); err != nil {
 		t.Fatal(err)
@@ -46,8 +46,8 @@ func TestRatio(t *testing.T) {
 	}
 }
 
-func TestPlace(t *testing.T) {
-	text, err := place(kubeRouter, "kr", "image:v1")
+func TestPatchDaemonSetsSetsNodeAndImage(t *testing.T) {
+	text, err := patchDaemonSets(kubeRouterManifest, "kr", "image:v1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func TestPlace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text, err = place(string(kith), "kith", ""); err != nil {
+	if text, err = patchDaemonSets(string(kith), "kith", ""); err != nil {
 		t.Fatal(err)
 	}
 	if strings.Contains(text, "livenessProbe") || !strings.Contains(text, nodeLabel+": kith") || !strings.Contains(text, artifacts.KithImage) {
@@ -69,7 +69,7 @@ func TestPlace(t *testing.T) {
 }
 
 // TestAgentVersionsMatchGoMod checks that agents/go.mod requires the agent versions that the table shows.
-func TestAgentsAreOfTheVersions(t *testing.T) {
+func TestAgentVersionsMatchGoMod(t *testing.T) {
 	text, err := os.ReadFile("agents/go.mod")
 	if err != nil {
 		t.Fatal(err)
@@ -85,58 +85,58 @@ func TestAgentsAreOfTheVersions(t *testing.T) {
 
 // TestProberDetectsDenyAndAllowTimes uses 60 datagrams sent 10 ms apart, of which the first 30 arrive, and later also
 // number 50.
-func TestKnocks(t *testing.T) {
-	k := &knocks{began: time.Now().Add(-time.Second), target: &unix.SockaddrInet4{Addr: [4]byte{10, 0, 0, 7}}, port: 7, ports: manyPorts}
+func TestProberDetectsDenyAndAllowTimes(t *testing.T) {
+	k := &prober{startTime: time.Now().Add(-time.Second), target: &unix.SockaddrInet4{Addr: [4]byte{10, 0, 0, 7}}, dstPort: 7, srcPortCount: manySrcPorts}
 	for i := range 60 {
-		k.sent, k.received = append(k.sent, time.Duration(i)*10*time.Millisecond), append(k.received, 0)
+		k.sendTimes, k.arrivalTimes = append(k.sendTimes, time.Duration(i)*10*time.Millisecond), append(k.arrivalTimes, 0)
 		if i < 30 {
-			k.received[i] = k.sent[i] + time.Millisecond
+			k.arrivalTimes[i] = k.sendTimes[i] + time.Millisecond
 		}
 	}
-	change := k.began.Add(200 * time.Millisecond)
-	if took, ok := k.closes(change, time.Millisecond, time.Minute); !ok || took != 90*time.Millisecond {
-		t.Errorf("closed after %s (%v), want 90ms", took, ok)
+	change := k.startTime.Add(200 * time.Millisecond)
+	if elapsed, ok := k.awaitDenied(change, time.Millisecond, time.Minute); !ok || elapsed != 90*time.Millisecond {
+		t.Errorf("closed after %s (%v), want 90ms", elapsed, ok)
 	}
-	if last, over := k.last(change, time.Hour); over || !last.After(change) {
+	if last, over := k.lastDelivered(change, time.Hour); over || !last.After(change) {
 		t.Error("datagrams that may still be under way count as lost")
 	}
-	if first := k.first(k.began.Add(350 * time.Millisecond)); !first.IsZero() {
+	if first := k.firstArrival(k.startTime.Add(350 * time.Millisecond)); !first.IsZero() {
 		t.Errorf("one arrived at %s that was sent after the policy", first)
 	}
-	k.received[50] = k.sent[50] + 3*time.Millisecond
-	if took, ok := k.opens(k.began.Add(400*time.Millisecond), time.Minute); !ok || took != 103*time.Millisecond {
-		t.Errorf("opened after %s (%v), want 103ms", took, ok)
+	k.arrivalTimes[50] = k.sendTimes[50] + 3*time.Millisecond
+	if elapsed, ok := k.awaitAllowed(k.startTime.Add(400*time.Millisecond), time.Minute); !ok || elapsed != 103*time.Millisecond {
+		t.Errorf("opened after %s (%v), want 103ms", elapsed, ok)
 	}
-	if p := k.packet(3); p[9] != unix.IPPROTO_UDP || p[19] != 7 || p[23] != 7 || k.packet(4)[21] == p[21] {
+	if p := k.buildPacket(3); p[9] != unix.IPPROTO_UDP || p[19] != 7 || p[23] != 7 || k.buildPacket(4)[21] == p[21] {
 		t.Errorf("packet %x: want UDP to 10.0.0.7 port 7, from another port each", p)
 	}
 }
 
-func TestMetric(t *testing.T) {
+func TestBenchmarkMetricParsesValueByUnit(t *testing.T) {
 	const line = "BenchmarkTunnelPolicy/userspace-2 \t 1\t 101.5 CPU-of-plain-%\t 98.20 kept-%\t 3.1 plain-Gbit/s\n"
-	if kept, cost := metric(line, "kept-%"), metric(line, "CPU-of-plain-%"); kept != 98.2 || cost != 101.5 {
+	if kept, cost := benchmarkMetric(line, "kept-%"), benchmarkMetric(line, "CPU-of-plain-%"); kept != 98.2 || cost != 101.5 {
 		t.Errorf("read %v and %v", kept, cost)
 	}
-	if f := metric(line, "ns/op"); f != 0 {
+	if f := benchmarkMetric(line, "ns/op"); f != 0 {
 		t.Errorf("read %v where there is none", f)
 	}
 }
 
 // TestMeasureInTurnsAlternatesAndIsolatesFailures checks that contenders alternate, that each gets the median of its
 // turns, and that one contender's failure does not affect the others.
-func TestByTurns(t *testing.T) {
-	well, broken := &measured{contender: &contender{key: "a"}, values: values{}}, &measured{contender: &contender{key: "b"}, values: values{}}
+func TestMeasureInTurnsAlternatesAndIsolatesFailures(t *testing.T) {
+	healthy, broken := &contenderResult{contender: &contender{key: "a"}, values: rowValues{}}, &contenderResult{contender: &contender{key: "b"}, values: rowValues{}}
 	order := ""
-	traffic{rowEcho, func(c *contender) (float64, error) {
+	trafficBenchmark{rowEcho, func(c *contender) (float64, error) {
 		if order += c.key; order == "abab" {
 			return 0, errors.New("no answer")
 		}
-		return float64(turns - strings.Count(order, c.key)), nil
-	}}.byTurns([]*measured{well, broken})
-	if want := "abab" + strings.Repeat("a", turns-2); order != want {
+		return float64(turnCount - strings.Count(order, c.key)), nil
+	}}.measureInTurns([]*contenderResult{healthy, broken})
+	if want := "abab" + strings.Repeat("a", turnCount-2); order != want {
 		t.Errorf("turns are %s, want %s", order, want)
 	}
-	if well.err != nil || well.values[rowEcho] != turns/2 || broken.err == nil || len(broken.values) > 0 {
-		t.Errorf("got %v, %v and %v, %v", well.values, well.err, broken.values, broken.err)
+	if healthy.err != nil || healthy.values[rowEcho] != turnCount/2 || broken.err == nil || len(broken.values) > 0 {
+		t.Errorf("got %v, %v and %v, %v", healthy.values, healthy.err, broken.values, broken.err)
 	}
 }

@@ -18,43 +18,43 @@ import (
 
 // Durations and repetition limits of the measurements in one run.
 const (
-	changesFor = 6 * time.Second
-	changes    = 50
-	starts     = 4
-	churned    = 20
-	seen       = time.Minute      // how long a change may take to have any effect
-	never      = 10 * time.Second // sentinel latency for a connection that a policy does not terminate
+	policyChangeDuration = 6 * time.Second
+	maxPolicyChanges     = 50
+	podStartCount        = 4
+	churnPodCount        = 20
+	changeTimeout        = time.Minute      // how long a change may take to have any effect
+	neverTerminated      = 10 * time.Second // sentinel latency for a connection that a policy does not terminate
 )
 
 // Run measures all contenders runs times, starting each run with a different contender. It stops early if the next run
 // would exceed limit.
 func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, error) {
 	t := newTable(l.contenders, runs)
-	defer func() { _ = l.signal(unix.SIGCONT, l.contenders...) }()
-	began := time.Now()
+	defer func() { _ = l.signalAgents(unix.SIGCONT, l.contenders...) }()
+	start := time.Now()
 	for run := range runs {
-		if done := time.Since(began); run > 0 && done+done/time.Duration(run) > limit {
+		if done := time.Since(start); run > 0 && done+done/time.Duration(run) > limit {
 			break
 		}
 		first := run % len(l.contenders)
-		order := slices.DeleteFunc(slices.Concat(l.contenders[first:], l.contenders[:first]), func(c *contender) bool { return c.failed != nil })
+		order := slices.DeleteFunc(slices.Concat(l.contenders[first:], l.contenders[:first]), func(c *contender) bool { return c.skipReason != nil })
 		l.builder.Say("run %d of %d: all at rest, then their traffic by turns", run+1, runs)
-		all, err := l.together(ctx, order)
+		all, err := l.measureSteadyState(ctx, order)
 		if err != nil {
 			return nil, err
 		}
 		for _, m := range all {
 			l.builder.Say("run %d of %d: policies and pods change under %s", run+1, runs, m.name)
-			err := errors.Join(m.err, l.alone(ctx, m.contender, m.values))
+			err := errors.Join(m.err, l.measureAlone(ctx, m.contender, m.values))
 			if m.key == "kith" {
-				err = errors.Join(err, l.tunnel(ctx, m.values))
+				err = errors.Join(err, l.measureTunnel(ctx, m.values))
 			}
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 			if err != nil {
 				l.builder.Say("%s: %v", m.name, err)
-				t.note(run, m.contender, err)
+				t.addFailureNote(run, m.contender, err)
 			}
 			t.add(run, m.contender, m.values)
 		}
@@ -63,9 +63,9 @@ func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, e
 }
 
 // signalAgents sends a signal, SIGSTOP or SIGCONT, to the contenders' agents.
-func (l *Lab) signal(s unix.Signal, to ...*contender) (err error) {
+func (l *Lab) signalAgents(s unix.Signal, to ...*contender) (err error) {
 	for _, c := range to {
-		if c.program != "" && c.failed == nil {
+		if c.program != "" && c.skipReason == nil {
 			err = errors.Join(err, l.Signal(c.node, c.program, s))
 		}
 	}
@@ -74,27 +74,27 @@ func (l *Lab) signal(s unix.Signal, to ...*contender) (err error) {
 
 // measureAlone measures how a contender reacts to policy and pod changes. The other agents must be suspended, because
 // they would react too. If a step fails, the results of the other steps are kept.
-func (l *Lab) alone(ctx context.Context, c *contender, v values) error {
+func (l *Lab) measureAlone(ctx context.Context, c *contender, v rowValues) error {
 	if c.program == "" {
-		return l.starts(ctx, c, v)
+		return l.measurePodStarts(ctx, c, v)
 	}
-	if err := l.signal(unix.SIGCONT, c); err != nil {
+	if err := l.signalAgents(unix.SIGCONT, c); err != nil {
 		return err
 	}
-	defer func() { _ = l.signal(unix.SIGSTOP, c) }()
-	failed := []error{l.awake(ctx, c), l.calm(c)}
-	for _, step := range []func(context.Context, *contender, values) error{l.changes, l.starts, l.churn} {
-		failed = append(failed, step(ctx, c, v), l.forget(c), l.calm(c))
+	defer func() { _ = l.signalAgents(unix.SIGSTOP, c) }()
+	failed := []error{l.awaitAgentResponsive(ctx, c), l.awaitAgentIdle(c)}
+	for _, step := range []func(context.Context, *contender, rowValues) error{l.measurePolicyChanges, l.measurePodStarts, l.measurePodChurn} {
+		failed = append(failed, step(ctx, c, v), l.flushConntrack(c), l.awaitAgentIdle(c))
 	}
 	return errors.Join(failed...)
 }
 
 // flushConntrack deletes the benchmark's conntrack entries on a contender's node. All nodes share one kernel hash
 // table, so stale entries would slow down the next measurement.
-func (l *Lab) forget(c *contender) error {
-	for _, role := range []string{client, free} {
+func (l *Lab) flushConntrack(c *contender) error {
+	for _, role := range []string{roleClient, rolePlainClient} {
 		// conntrack prints each deleted entry, and exits with 1 if there was none.
-		script := fmt.Sprintf("conntrack -D -s %s >/dev/null || test $? = 1", l.end(role, c).Address)
+		script := fmt.Sprintf("conntrack -D -s %s >/dev/null || test $? = 1", l.podEndpoint(role, c).Address)
 		if _, err := l.ExecRun(c.node, "sh", "-c", script); err != nil {
 			return err
 		}
@@ -103,19 +103,19 @@ func (l *Lab) forget(c *contender) error {
 }
 
 // awaitAgentIdle waits until a contender's agent uses almost no CPU time.
-func (l *Lab) calm(c *contender) error {
-	const look, little = 300 * time.Millisecond, 10 * time.Millisecond
-	for began := time.Now(); time.Since(began) < seen; {
-		before, err := l.agent(c)
+func (l *Lab) awaitAgentIdle(c *contender) error {
+	const sampleInterval, idleThreshold = 300 * time.Millisecond, 10 * time.Millisecond
+	for start := time.Now(); time.Since(start) < changeTimeout; {
+		before, err := l.agentCPUTime(c)
 		if err != nil {
 			return err
 		}
-		time.Sleep(look)
-		after, err := l.agent(c)
+		time.Sleep(sampleInterval)
+		after, err := l.agentCPUTime(c)
 		if err != nil {
 			return err
 		}
-		if after-before < little {
+		if after-before < idleThreshold {
 			return nil
 		}
 	}
@@ -123,107 +123,107 @@ func (l *Lab) calm(c *contender) error {
 }
 
 // awaitAgentResponsive waits until a resumed agent enforces the creation and deletion of a policy.
-func (l *Lab) awake(ctx context.Context, c *contender) error {
+func (l *Lab) awaitAgentResponsive(ctx context.Context, c *contender) error {
 	if c.program == "" {
 		return nil
 	}
-	k, err := knock(l.end(free, c), l.end(open, c), knockPort, manyPorts, 5*time.Millisecond)
+	k, err := startProber(l.podEndpoint(rolePlainClient, c), l.podEndpoint(rolePlainServer, c), probePort, manySrcPorts, 5*time.Millisecond)
 	if err != nil {
 		return err
 	}
 	defer k.stop()
-	at, err := l.deny(ctx)
+	at, err := l.createDenyPolicy(ctx)
 	if err != nil {
 		return err
 	}
-	_, closed := k.closes(at, 50*time.Millisecond, seen)
-	if at, err = l.allow(ctx); err != nil {
+	_, closed := k.awaitDenied(at, 50*time.Millisecond, changeTimeout)
+	if at, err = l.deleteDenyPolicy(ctx); err != nil {
 		return err
 	}
-	if _, opened := k.opens(at, seen); !closed || !opened {
-		return fmt.Errorf("a policy is not followed after %s", seen)
+	if _, opened := k.awaitAllowed(at, changeTimeout); !closed || !opened {
+		return fmt.Errorf("a policy is not followed after %s", changeTimeout)
 	}
 	return nil
 }
 
-func micro(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
-func milli(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+func toMicroseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
+func toMilliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-const denying = "deny"
+const denyPolicyName = "deny"
 
 // createDenyPolicy isolates the plain server pods, which no other policy selects. It returns the time of the API
 // server's response.
-func (l *Lab) deny(ctx context.Context) (time.Time, error) {
-	_, err := l.client.NetworkingV1().NetworkPolicies(space).Create(ctx, policy(denying, open, networkingv1.NetworkPolicySpec{}), metav1.CreateOptions{})
+func (l *Lab) createDenyPolicy(ctx context.Context) (time.Time, error) {
+	_, err := l.client.NetworkingV1().NetworkPolicies(benchNamespace).Create(ctx, newPolicy(denyPolicyName, rolePlainServer, networkingv1.NetworkPolicySpec{}), metav1.CreateOptions{})
 	return time.Now(), err
 }
 
-func (l *Lab) allow(ctx context.Context) (time.Time, error) {
-	err := l.client.NetworkingV1().NetworkPolicies(space).Delete(ctx, denying, metav1.DeleteOptions{})
+func (l *Lab) deleteDenyPolicy(ctx context.Context) (time.Time, error) {
+	err := l.client.NetworkingV1().NetworkPolicies(benchNamespace).Delete(ctx, denyPolicyName, metav1.DeleteOptions{})
 	return time.Now(), err
 }
 
 // measurePolicyChanges measures how quickly a policy takes effect on new connections and on an established one. It
 // paces the probes, so that an agent that evaluates new connections serially can keep up.
-func (l *Lab) changes(ctx context.Context, c *contender, v values) error {
-	pace, err := l.pace(c)
+func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValues) error {
+	pace, err := l.probeInterval(c)
 	if err != nil {
 		return err
 	}
-	fresh, err := knock(l.end(free, c), l.end(open, c), knockPort, manyPorts, pace)
+	fresh, err := startProber(l.podEndpoint(rolePlainClient, c), l.podEndpoint(rolePlainServer, c), probePort, manySrcPorts, pace)
 	if err != nil {
 		return err
 	}
 	defer fresh.stop()
-	held, err := knock(l.end(free, c), l.end(open, c), heldPort, oneHeld, pace)
+	held, err := startProber(l.podEndpoint(rolePlainClient, c), l.podEndpoint(rolePlainServer, c), secondProbePort, singleSrcPort, pace)
 	if err != nil {
 		return err
 	}
 	defer held.stop()
 	flight := max(10*time.Millisecond, 10*pace)
 	var denied, cut, opened []time.Duration
-	for began := time.Now(); time.Since(began) < changesFor && len(opened) < changes; {
-		at, err := l.deny(ctx)
+	for start := time.Now(); time.Since(start) < policyChangeDuration && len(opened) < maxPolicyChanges; {
+		at, err := l.createDenyPolicy(ctx)
 		if err != nil {
 			return err
 		}
-		took, ok := fresh.closes(at, flight, seen)
+		elapsed, ok := fresh.awaitDenied(at, flight, changeTimeout)
 		if !ok {
-			return errors.Join(fmt.Errorf("new connections pass a policy for %s", seen), second(l.allow(ctx)))
+			return errors.Join(fmt.Errorf("new connections pass a policy for %s", changeTimeout), errorOnly(l.deleteDenyPolicy(ctx)))
 		}
-		denied = append(denied, took)
-		if took, ok = held.closes(at, flight, time.Since(at)+flight); !ok {
-			took = never
+		denied = append(denied, elapsed)
+		if elapsed, ok = held.awaitDenied(at, flight, time.Since(at)+flight); !ok {
+			elapsed = neverTerminated
 		}
-		cut = append(cut, took)
-		if at, err = l.allow(ctx); err != nil {
+		cut = append(cut, elapsed)
+		if at, err = l.deleteDenyPolicy(ctx); err != nil {
 			return err
 		}
-		if took, ok = fresh.opens(at, seen); !ok {
-			return fmt.Errorf("a deleted policy denies for %s", seen)
+		if elapsed, ok = fresh.awaitAllowed(at, changeTimeout); !ok {
+			return fmt.Errorf("a deleted policy denies for %s", changeTimeout)
 		}
-		opened = append(opened, took)
-		held.opens(at, seen)
+		opened = append(opened, elapsed)
+		held.awaitAllowed(at, changeTimeout)
 	}
-	v[rowDenied], v[rowOpens] = milli(window.SpreadOf(denied).P50), milli(window.SpreadOf(opened).P50)
-	v[rowOpensLate] = milli(window.SpreadOf(opened).P99)
-	if v[rowCut] = milli(window.SpreadOf(cut).P50); v[rowCut] == milli(never) {
-		v[rowCut] = math.Inf(1)
+	v[rowDenyLatency], v[rowAllowLatencyP50] = toMilliseconds(window.SpreadOf(denied).P50), toMilliseconds(window.SpreadOf(opened).P50)
+	v[rowAllowLatencyP99] = toMilliseconds(window.SpreadOf(opened).P99)
+	if v[rowTerminateLatency] = toMilliseconds(window.SpreadOf(cut).P50); v[rowTerminateLatency] == toMilliseconds(neverTerminated) {
+		v[rowTerminateLatency] = math.Inf(1)
 	}
 	return nil
 }
 
-func second(_ time.Time, err error) error { return err }
+func errorOnly(_ time.Time, err error) error { return err }
 
 // probeInterval returns three times the agent's latency for a new connection to an isolated pod, and at least 500 µs.
-func (l *Lab) pace(c *contender) (time.Duration, error) {
-	k, err := knock(l.end(client, c), l.end(server, c), knockPort, manyPorts, 50*time.Millisecond)
+func (l *Lab) probeInterval(c *contender) (time.Duration, error) {
+	k, err := startProber(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), probePort, manySrcPorts, 50*time.Millisecond)
 	if err != nil {
 		return 0, err
 	}
 	time.Sleep(500 * time.Millisecond)
 	k.stop()
-	delay, ok := k.delay()
+	delay, ok := k.medianLatency()
 	if !ok {
 		return 0, errors.New("a client does not reach its server")
 	}
@@ -231,13 +231,13 @@ func (l *Lab) pace(c *contender) (time.Duration, error) {
 }
 
 // measurePodChurn measures the agent's CPU time for starting and deleting churnPodCount pods.
-func (l *Lab) churn(ctx context.Context, c *contender, v values) error {
-	before, err := l.agent(c)
+func (l *Lab) measurePodChurn(ctx context.Context, c *contender, v rowValues) error {
+	before, err := l.agentCPUTime(c)
 	if err != nil {
 		return err
 	}
-	for i := range churned {
-		if err := l.create(ctx, fmt.Sprintf("%s-%s%d", target, c.key, i), target, c.node); err != nil {
+	for i := range churnPodCount {
+		if err := l.createPod(ctx, fmt.Sprintf("%s-%s%d", roleTarget, c.key, i), roleTarget, c.node); err != nil {
 			return err
 		}
 	}
@@ -247,13 +247,13 @@ func (l *Lab) churn(ctx context.Context, c *contender, v values) error {
 				return false
 			}
 		}
-		return len(all) == churned
+		return len(all) == churnPodCount
 	}
-	err = errors.Join(l.until(ctx, metav1.ListOptions{LabelSelector: "role=" + target}, running), l.remove(ctx, c), l.calm(c))
+	err = errors.Join(l.awaitPods(ctx, metav1.ListOptions{LabelSelector: "role=" + roleTarget}, running), l.deleteTargetPods(ctx, c), l.awaitAgentIdle(c))
 	if err != nil {
 		return err
 	}
-	after, err := l.agent(c)
+	after, err := l.agentCPUTime(c)
 	v[rowChurn] = (after - before).Seconds()
 	return err
 }

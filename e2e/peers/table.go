@@ -18,77 +18,77 @@ import (
 type row string
 
 const (
-	rowStream      row = "TCP stream, isolated pods: CPU s/GB"
-	rowEcho        row = "UDP echo, isolated pods: CPU µs"
-	rowConnect     row = "connect, isolated pods: p50 µs"
-	rowConnectFree row = "connect, pods without policies: p50 µs"
-	rowConnections row = "new connections/s, isolated pods"
-	rowDenied      row = "policy applied → new connections denied: p50 ms"
-	rowCut         row = "policy applied → open connection cut: p50 ms"
-	rowOpens       row = "policy deleted → opens: p50 ms"
-	rowOpensLate   row = "policy deleted → opens: p99 ms"
-	rowFirst       row = "new pod has its address → first allowed packet: p50 ms"
-	rowWrong       row = "denied packets that a new pod receives, one sent each ms: most"
-	rowChurn       row = "agent, 20 pods up and down: CPU s"
-	rowIdle        row = "agent, idle: % of a core"
-	rowTunnel      row = "tunnel, of the same without policies: % throughput"
-	rowTunnelCost  row = "tunnel, of the same without policies: CPU ×"
+	rowStream             row = "TCP stream, isolated pods: CPU s/GB"
+	rowEcho               row = "UDP echo, isolated pods: CPU µs"
+	rowConnect            row = "connect, isolated pods: p50 µs"
+	rowConnectUnisolated  row = "connect, pods without policies: p50 µs"
+	rowConnectionRate     row = "new connections/s, isolated pods"
+	rowDenyLatency        row = "policy applied → new connections denied: p50 ms"
+	rowTerminateLatency   row = "policy applied → open connection cut: p50 ms"
+	rowAllowLatencyP50    row = "policy deleted → opens: p50 ms"
+	rowAllowLatencyP99    row = "policy deleted → opens: p99 ms"
+	rowFirstPacketLatency row = "new pod has its address → first allowed packet: p50 ms"
+	rowLeakedPackets      row = "denied packets that a new pod receives, one sent each ms: most"
+	rowChurn              row = "agent, 20 pods up and down: CPU s"
+	rowIdle               row = "agent, idle: % of a core"
+	rowTunnelThroughput   row = "tunnel, of the same without policies: % throughput"
+	rowTunnelCost         row = "tunnel, of the same without policies: CPU ×"
 )
 
-func rows() []row {
-	return []row{rowStream, rowEcho, rowConnect, rowConnectFree, rowConnections, rowDenied, rowCut, rowOpens, rowOpensLate,
-		rowFirst, rowWrong, rowChurn, rowIdle, rowTunnel, rowTunnelCost}
+func allRows() []row {
+	return []row{rowStream, rowEcho, rowConnect, rowConnectUnisolated, rowConnectionRate, rowDenyLatency, rowTerminateLatency, rowAllowLatencyP50, rowAllowLatencyP99,
+		rowFirstPacketLatency, rowLeakedPackets, rowChurn, rowIdle, rowTunnelThroughput, rowTunnelCost}
 }
 
 // rowValues holds one contender's results from one run.
-type values map[row]float64
+type rowValues map[row]float64
 
 // Table holds the results of all runs.
 type Table struct {
-	contenders []*contender
-	runs       []map[*contender]values
-	notes      []string
-	began      time.Time
-	load       string // host load average before the first run
+	contenders     []*contender
+	runs           []map[*contender]rowValues
+	notes          []string
+	startTime      time.Time
+	initialLoadAvg string // host load average before the first run
 }
 
 func newTable(contenders []*contender, runs int) *Table {
-	return &Table{contenders: contenders, began: time.Now(), load: load(), runs: make([]map[*contender]values, 0, runs)}
+	return &Table{contenders: contenders, startTime: time.Now(), initialLoadAvg: loadAverage(), runs: make([]map[*contender]rowValues, 0, runs)}
 }
 
-func load() string {
+func loadAverage() string {
 	text, _ := os.ReadFile("/proc/loadavg")
 	return strings.Fields(string(text) + " ?")[0]
 }
 
-func (t *Table) add(run int, c *contender, v values) {
+func (t *Table) add(run int, c *contender, v rowValues) {
 	if run == len(t.runs) {
-		t.runs = append(t.runs, map[*contender]values{})
+		t.runs = append(t.runs, map[*contender]rowValues{})
 	}
 	t.runs[run][c] = v
 }
 
 // addFailureNote adds a footnote about a measurement that failed.
-func (t *Table) note(run int, c *contender, err error) {
+func (t *Table) addFailureNote(run int, c *contender, err error) {
 	t.notes = append(t.notes, fmt.Sprintf("%s, run %d: %s", c.name, run+1, strings.ReplaceAll(err.Error(), "\n", "; ")))
 }
 
 // formatCell formats the median and range of numbers. It sorts numbers in place.
-func cell(numbers []float64) string {
+func formatCell(numbers []float64) string {
 	if len(numbers) == 0 {
 		return "–"
 	}
 	slices.Sort(numbers)
-	middle, least, most := short(numbers[len(numbers)/2]), short(numbers[0]), short(numbers[len(numbers)-1])
-	if least == most {
-		return middle
+	median, low, high := formatNumber(numbers[len(numbers)/2]), formatNumber(numbers[0]), formatNumber(numbers[len(numbers)-1])
+	if low == high {
+		return median
 	}
-	return fmt.Sprintf("%s (%s–%s)", middle, least, most)
+	return fmt.Sprintf("%s (%s–%s)", median, low, high)
 }
 
 // formatNumber formats f with about three significant digits, without rounding its integer part. Infinity represents a
 // connection that was never terminated.
-func short(f float64) string {
+func formatNumber(f float64) string {
 	switch a := math.Abs(f); {
 	case math.IsInf(f, 0):
 		return "stays open"
@@ -100,7 +100,7 @@ func short(f float64) string {
 	return fmt.Sprintf("%.2f", f)
 }
 
-func (t *Table) numbers(of func(map[*contender]values) (float64, bool)) (all []float64) {
+func (t *Table) collectAcrossRuns(of func(map[*contender]rowValues) (float64, bool)) (all []float64) {
 	for _, run := range t.runs {
 		if f, ok := of(run); ok {
 			all = append(all, f)
@@ -117,12 +117,12 @@ func (t *Table) Write(w io.Writer) error {
 		lines[0] = append(lines[0], c.name)
 	}
 	lines[0] = append(lines[0], "Kith ÷ no agent")
-	for _, r := range rows() {
+	for _, r := range allRows() {
 		line := []string{string(r)}
 		for _, c := range t.contenders {
-			line = append(line, cell(t.numbers(func(run map[*contender]values) (float64, bool) { f, ok := run[c][r]; return f, ok })))
+			line = append(line, formatCell(t.collectAcrossRuns(func(run map[*contender]rowValues) (float64, bool) { f, ok := run[c][r]; return f, ok })))
 		}
-		lines = append(lines, append(line, cell(t.numbers(func(run map[*contender]values) (float64, bool) {
+		lines = append(lines, append(line, formatCell(t.collectAcrossRuns(func(run map[*contender]rowValues) (float64, bool) {
 			kith, measured := run[t.contenders[1]][r]
 			none, also := run[t.contenders[0]][r]
 			return kith / none, measured && also
@@ -134,13 +134,13 @@ func (t *Table) Write(w io.Writer) error {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s, Linux %s, %d cores, load %s before and %s after. Median (range) of %d runs that took turns, %d policies.\n\n",
-		t.began.Format("2006-01-02 15:04"), unix.ByteSliceToString(name.Release[:]), runtime.NumCPU(), t.load, load(), len(t.runs), policies)
-	align(&b, lines)
+		t.startTime.Format("2006-01-02 15:04"), unix.ByteSliceToString(name.Release[:]), runtime.NumCPU(), t.initialLoadAvg, loadAverage(), len(t.runs), policyCount)
+	writeAligned(&b, lines)
 	for _, c := range t.contenders {
-		if c.failed != nil {
-			fmt.Fprintf(&b, "\n%s does not run: %v\n", c.name, c.failed)
-		} else if c.remark != "" {
-			fmt.Fprintf(&b, "\n%s: %s.\n", c.name, c.remark)
+		if c.skipReason != nil {
+			fmt.Fprintf(&b, "\n%s does not run: %v\n", c.name, c.skipReason)
+		} else if c.setupNote != "" {
+			fmt.Fprintf(&b, "\n%s: %s.\n", c.name, c.setupNote)
 		}
 	}
 	for _, n := range t.notes {
@@ -151,7 +151,7 @@ func (t *Table) Write(w io.Writer) error {
 }
 
 // writeAligned writes lines as a Markdown table, padded so that the columns also line up in a terminal.
-func align(b *strings.Builder, lines [][]string) {
+func writeAligned(b *strings.Builder, lines [][]string) {
 	widths := make([]int, len(lines[0]))
 	for _, line := range lines {
 		for i, text := range line {

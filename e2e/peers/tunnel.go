@@ -16,10 +16,10 @@ import (
 const tunnelBenchmark = "^BenchmarkTunnelPolicy$"
 
 // buildTunnelBenchmark compiles the test binary that contains the tunnel benchmark.
-func (l *Lab) buildTunnel(ctx context.Context) error {
+func (l *Lab) buildTunnelBenchmark(ctx context.Context) error {
 	root := filepath.Dir(l.builder.Module)
-	l.tunnelTest = filepath.Join(root, "build", "tunnel.test")
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "kernel", "-o", l.tunnelTest, "./cmd/kith-agent")
+	l.tunnelTestBinary = filepath.Join(root, "build", "tunnel.test")
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "kernel", "-o", l.tunnelTestBinary, "./cmd/kith-agent")
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the tunnel's benchmark: %w: %s", err, out)
@@ -28,24 +28,24 @@ func (l *Lab) buildTunnel(ctx context.Context) error {
 }
 
 // measureTunnel measures the effect of policies on the throughput and CPU cost of a TCP stream between two nodes.
-func (l *Lab) tunnel(ctx context.Context, v values) error {
-	cmd := exec.CommandContext(ctx, l.tunnelTest, "-test.run=^$", "-test.bench="+tunnelBenchmark, "-test.benchtime=1x")
+func (l *Lab) measureTunnel(ctx context.Context, v rowValues) error {
+	cmd := exec.CommandContext(ctx, l.tunnelTestBinary, "-test.run=^$", "-test.bench="+tunnelBenchmark, "-test.benchtime=1x")
 	cmd.Dir = filepath.Join(filepath.Dir(l.builder.Module), "cmd", "kith-agent")
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("measure the tunnel: %w: %s", err, out)
 	}
-	kept, cost := metric(string(out), "kept-%"), metric(string(out), "CPU-of-plain-%")
+	kept, cost := benchmarkMetric(string(out), "kept-%"), benchmarkMetric(string(out), "CPU-of-plain-%")
 	if kept == 0 || cost == 0 {
 		return errors.New("measure the tunnel: no numbers in " + string(out))
 	}
-	v[rowTunnel], v[rowTunnelCost] = kept, cost/100
+	v[rowTunnelThroughput], v[rowTunnelCost] = kept, cost/100
 	return nil
 }
 
 // benchmarkMetric returns the number that precedes unit in Go benchmark output, or 0 if there is none.
-func metric(text, unit string) float64 {
+func benchmarkMetric(text, unit string) float64 {
 	before, _, ok := strings.Cut(text, " "+unit)
 	fields := strings.Fields(before)
 	if !ok || len(fields) == 0 {

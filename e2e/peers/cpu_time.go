@@ -15,27 +15,27 @@ import (
 // cpuPerUnit runs load and returns the CPU nanoseconds per unit of work. It adds up this process, whose threads send
 // and receive, the ksoftirqd threads, and the contender's agent. The kernel processes a packet between two pods on one
 // node mostly in the sender's thread.
-func (l *Lab) cost(c *contender, load func() (units int, err error)) (float64, error) {
+func (l *Lab) cpuPerUnit(c *contender, load func() (units int, err error)) (float64, error) {
 	others := func() (time.Duration, error) {
-		kernel, errKernel := kernelThreads()
-		agent, err := l.agent(c)
+		kernel, errKernel := ksoftirqdCPUTime()
+		agent, err := l.agentCPUTime(c)
 		return kernel + agent, errors.Join(errKernel, err)
 	}
 	before, errBefore := others()
-	began := ownTime() // read after others(), which itself takes milliseconds
+	start := processCPUTime() // read after others(), which itself takes milliseconds
 	units, err := load()
-	own := ownTime() - began
+	own := processCPUTime() - start
 	after, errAfter := others()
 	return float64(own+after-before) / float64(units), errors.Join(errBefore, err, errAfter)
 }
 
-func ownTime() time.Duration {
+func processCPUTime() time.Duration {
 	var own unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &own) // cannot fail: every Linux kernel has this clock
 	return time.Duration(own.Nano())
 }
 
-func kernelThreads() (time.Duration, error) {
+func ksoftirqdCPUTime() (time.Duration, error) {
 	names, err := filepath.Glob("/proc/[0-9]*/comm")
 	if err != nil {
 		return 0, err
@@ -60,7 +60,7 @@ func kernelThreads() (time.Duration, error) {
 }
 
 // agentCPUTime returns the CPU time of the container that runs a contender's agent, including its child processes.
-func (l *Lab) agent(c *contender) (time.Duration, error) {
+func (l *Lab) agentCPUTime(c *contender) (time.Duration, error) {
 	if c.program == "" {
 		return 0, nil
 	}
@@ -80,9 +80,9 @@ func (l *Lab) agent(c *contender) (time.Duration, error) {
 		switch {
 		case len(fields) < 3:
 		case strings.Contains(","+fields[1]+",", ",cpuacct,"):
-			return nanoseconds(filepath.Join("/sys/fs/cgroup", fields[1], fields[2], "cpuacct.usage"))
+			return readCPUAcctUsage(filepath.Join("/sys/fs/cgroup", fields[1], fields[2], "cpuacct.usage"))
 		case fields[0] == "0":
-			if t, err := microseconds(filepath.Join("/sys/fs/cgroup", fields[2], "cpu.stat")); !errors.Is(err, os.ErrNotExist) {
+			if t, err := readCPUStatUsage(filepath.Join("/sys/fs/cgroup", fields[2], "cpu.stat")); !errors.Is(err, os.ErrNotExist) {
 				return t, err
 			}
 		}
@@ -90,7 +90,7 @@ func (l *Lab) agent(c *contender) (time.Duration, error) {
 	return 0, fmt.Errorf("no cgroup counts the processor time of %s on %s", c.program, c.node)
 }
 
-func nanoseconds(file string) (time.Duration, error) {
+func readCPUAcctUsage(file string) (time.Duration, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return 0, err
@@ -100,7 +100,7 @@ func nanoseconds(file string) (time.Duration, error) {
 }
 
 // readCPUStatUsage returns the CPU time in a cgroup v2 cpu.stat file.
-func microseconds(file string) (time.Duration, error) {
+func readCPUStatUsage(file string) (time.Duration, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return 0, err

@@ -1,0 +1,219 @@
+package peers
+
+import (
+	"encoding/binary"
+	"errors"
+	"runtime"
+	"sort"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/window"
+)
+
+// prober sends numbered UDP datagrams from one pod to another at a steady rate, and records which arrive. With many
+// source ports, each datagram is a new connection. With one source port, they form one long-lived connection, and the
+// receiver replies, because conntrack considers a connection established only after a reply.
+type prober struct {
+	sendFD, recvFD int
+	replyFD        int // sender's socket for replies; 0 if no replies are sent
+	target         unix.Sockaddr
+	dstPort        int // destination port
+	srcPortCount   int
+	period         time.Duration
+	startTime      time.Time
+	quit           chan struct{}
+	goroutines     sync.WaitGroup
+	mu             sync.Mutex
+	sendTimes      []time.Duration // send time of each datagram, since startTime
+	arrivalTimes   []time.Duration // arrival time of each datagram, since startTime; 0 if it has not arrived
+}
+
+const (
+	firstSrcPort  = 10000
+	manySrcPorts  = 50000
+	singleSrcPort = 1
+)
+
+// startProber starts sending a datagram every period to a port of the pod to, cycling through ports source ports.
+func startProber(from, to *window.End, port, ports int, period time.Duration) (*prober, error) {
+	k := &prober{target: podSockaddr(to, 0), dstPort: port, srcPortCount: ports, period: period, startTime: time.Now(), quit: make(chan struct{})}
+	var err error
+	if k.recvFD, err = podSocket(to, unix.SOCK_DGRAM, port); err != nil {
+		return nil, err
+	}
+	err = from.Inside(func() error {
+		k.sendFD, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+		return err
+	})
+	if err == nil && ports == singleSrcPort {
+		k.replyFD, err = podSocket(from, unix.SOCK_DGRAM, firstSrcPort)
+	}
+	short := unix.NsecToTimeval(int64(50 * time.Millisecond)) // lets the receiver check for stop
+	if err = errors.Join(err, unix.SetsockoptTimeval(k.recvFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &short)); err != nil {
+		unix.Close(k.recvFD)
+		return nil, err
+	}
+	k.goroutines.Go(k.send)
+	k.goroutines.Go(k.receive)
+	return k, nil
+}
+
+const (
+	ipHeaderLen, udpHeaderLen = 20, 8
+	probePacketLen            = ipHeaderLen + udpHeaderLen + 8
+)
+
+// buildPacket returns an IPv4 UDP packet whose payload is its sequence number. The kernel fills in the IP header's
+// length, source address and checksum.
+func (k *prober) buildPacket(number int) [probePacketLen]byte {
+	var p [probePacketLen]byte
+	p[0], p[8], p[9] = 0x45, 64, unix.IPPROTO_UDP
+	address := k.target.(*unix.SockaddrInet4).Addr
+	copy(p[16:], address[:])
+	udp := p[ipHeaderLen:]
+	binary.BigEndian.PutUint16(udp, uint16(firstSrcPort+number%k.srcPortCount))
+	binary.BigEndian.PutUint16(udp[2:], uint16(k.dstPort))
+	binary.BigEndian.PutUint16(udp[4:], udpHeaderLen+8)
+	binary.BigEndian.PutUint64(udp[udpHeaderLen:], uint64(number))
+	return p
+}
+
+// send sends datagrams until stop is called. It sleeps with nanosleep on its own thread, because Go's timers have only
+// millisecond resolution.
+func (k *prober) send() {
+	runtime.LockOSThread()
+	defer unix.Close(k.sendFD)
+	for {
+		select {
+		case <-k.quit:
+			return
+		default:
+		}
+		k.mu.Lock()
+		number := len(k.sendTimes)
+		k.sendTimes, k.arrivalTimes = append(k.sendTimes, time.Since(k.startTime)), append(k.arrivalTimes, 0)
+		k.mu.Unlock()
+		p := k.buildPacket(number)
+		_ = unix.Sendto(k.sendFD, p[:], 0, k.target) // a pod without routes cannot send, which counts as denied
+		pause := unix.NsecToTimespec(int64(k.period))
+		_ = unix.Nanosleep(&pause, nil)
+	}
+}
+
+func (k *prober) receive() {
+	defer unix.Close(k.recvFD)
+	var buffer [64]byte
+	for {
+		n, sender, err := unix.Recvfrom(k.recvFD, buffer[:], 0)
+		if err != nil || n != 8 {
+			select {
+			case <-k.quit:
+				return
+			default:
+				continue
+			}
+		}
+		now := time.Since(k.startTime)
+		if k.replyFD > 0 {
+			_ = unix.Sendto(k.recvFD, buffer[:n], unix.MSG_DONTWAIT, sender)
+		}
+		k.mu.Lock()
+		if number := binary.BigEndian.Uint64(buffer[:]); number < uint64(len(k.arrivalTimes)) && k.arrivalTimes[number] == 0 {
+			k.arrivalTimes[number] = now
+		}
+		k.mu.Unlock()
+	}
+}
+
+func (k *prober) stop() {
+	close(k.quit)
+	k.goroutines.Wait()
+	if k.replyFD > 0 {
+		unix.Close(k.replyFD)
+	}
+}
+
+func (k *prober) deliveredCount() (delivered int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, r := range k.arrivalTimes {
+		if r > 0 {
+			delivered++
+		}
+	}
+	return delivered
+}
+
+// firstArrival returns the arrival time of the first delivered datagram that was sent after the given time, or the zero
+// time if there is none.
+func (k *prober) firstArrival(after time.Time) time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	since := after.Sub(k.startTime)
+	for i := sort.Search(len(k.sendTimes), func(i int) bool { return k.sendTimes[i] >= since }); i < len(k.sendTimes); i++ {
+		if k.arrivalTimes[i] > 0 {
+			return k.startTime.Add(k.arrivalTimes[i])
+		}
+	}
+	return time.Time{}
+}
+
+// awaitAllowed waits until a datagram sent after change arrives, and returns the time from change to its arrival. It
+// returns false if limit expires first.
+func (k *prober) awaitAllowed(change time.Time, limit time.Duration) (time.Duration, bool) {
+	for time.Since(change) < limit {
+		if first := k.firstArrival(change); !first.IsZero() {
+			return first.Sub(change), true
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return 0, false
+}
+
+// lossesUntilDenied is the number of consecutive lost datagrams after which the traffic counts as denied.
+const lossesUntilDenied = 20
+
+// awaitDenied waits until datagrams stop arriving, and returns the time from change until the last delivered one was
+// sent. flight is the maximum transit time of a datagram. It returns false if limit expires first.
+func (k *prober) awaitDenied(change time.Time, flight, limit time.Duration) (time.Duration, bool) {
+	for time.Since(change) < limit {
+		if last, over := k.lastDelivered(change, flight); over {
+			return last.Sub(change), true
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return 0, false
+}
+
+// lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
+// whether lossesUntilDenied datagrams have been lost since.
+func (k *prober) lastDelivered(change time.Time, flight time.Duration) (time.Time, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	since := change.Sub(k.startTime)
+	i := len(k.sendTimes) - 1
+	for i >= 0 && k.sendTimes[i] > since && k.arrivalTimes[i] == 0 {
+		i--
+	}
+	over := len(k.sendTimes) > i+lossesUntilDenied && time.Since(k.startTime)-k.sendTimes[i+lossesUntilDenied] > flight
+	if i < 0 || k.sendTimes[i] <= since {
+		return change, over
+	}
+	return k.startTime.Add(k.sendTimes[i]), over
+}
+
+// medianLatency returns the median transit time of the delivered datagrams, and false if none was delivered.
+func (k *prober) medianLatency() (time.Duration, bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	var elapsed []time.Duration
+	for i, r := range k.arrivalTimes {
+		if r > 0 {
+			elapsed = append(elapsed, r-k.sendTimes[i])
+		}
+	}
+	return window.SpreadOf(elapsed).P50, len(elapsed) > 0
+}
