@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestAbsentDeviceSaysWhy: what wireguard-go's process wrote of a device it cannot serve is in the agent's error, bounded and
-// on one line; without it the error is what it was.
+// TestAbsentErrorQuotesProblemFile checks that the error includes wireguard-go's problem file for that device,
+// truncated and on one line, and is plain ErrAbsent if there is no such file.
 func TestAbsentDeviceSaysWhy(t *testing.T) {
 	dir := t.TempDir()
 	if err := absent(dir, "kith0"); err != ErrAbsent {

@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// TestInterfaces: a node's addresses are listed with their interfaces, but for those that are Services'; and the one that leads to
-// another is that of the interface which packets leave by.
+// TestInterfacesListsAddressesAndSourceIPs checks that Addresses returns each IP with its interface, except IPVS
+// Service IPs, and that SourceTo returns the IP of the outgoing interface.
 func TestInterfaces(t *testing.T) {
 	newThread(t).do(func() {
 		err := errors.Join(giveAddress("eth0", "192.0.2.1/24"), giveAddress("eth1", "10.50.0.2/24"), giveAddress("eth1", "2001:db8::2/64"),
@@ -49,7 +49,8 @@ func TestInterfaces(t *testing.T) {
 	})
 }
 
-// TestInterfacesFollowTheKernel: the list that a device keeps gets an address that comes, and loses it with its interface.
+// TestInterfacesCacheTracksKernelChanges checks that the cached address list gains a new IP, and loses it when its
+// interface is deleted.
 func TestInterfacesFollowTheKernel(t *testing.T) {
 	l := newLab(t, 1500)
 	n := l.addNode(overlay.IPv4)
@@ -74,7 +75,7 @@ func TestInterfacesFollowTheKernel(t *testing.T) {
 	}
 }
 
-// giveAddress gives an interface an address, and makes it first if it is not there.
+// addBridgeAddress assigns an address to the named interface, creating it as a bridge if needed.
 func giveAddress(name, address string) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {

@@ -16,22 +16,23 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Interfaces says what addresses this node has.
+// Interfaces provides the addresses of this node's network interfaces.
 type Interfaces struct {
-	watch *linkwatch.Watcher // nil: the kernel is asked each time
+	watch *linkwatch.Watcher // nil disables caching
 
 	mu    sync.Mutex
 	last  []overlay.Placed
-	heard uint64 // of the watch, before last was read
+	heard uint64 // the watcher's revision from just before cached was read
 }
 
-// Interfaces returns some that list all of the node's, one for each pod, only after the kernel has reported a change. They need Run.
+// Interfaces returns an Interfaces that caches the address list until the kernel reports a change, because listing is
+// costly with one interface per pod. d.Run must be running.
 func (d *Device) Interfaces() *Interfaces { return &Interfaces{watch: d.watch} }
 
-// ipvsInterface is where kube-proxy puts the addresses of all Services in its IPVS mode: they are no node's.
+// ipvsInterface is the dummy interface to which kube-proxy assigns all Service IPs in IPVS mode. They are not node IPs.
 const ipvsInterface = "kube-ipvs0"
 
-// Addresses returns those of this node's interfaces, with the interfaces' names. IPv6's temporary addresses come last.
+// Addresses returns the IPs of all local interfaces with their interface names. Temporary IPv6 addresses come last.
 func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 	if i.watch == nil {
 		return listAddresses()
@@ -73,10 +74,11 @@ func listAddresses() ([]overlay.Placed, error) {
 	return append(out, temporary...), nil
 }
 
-// SourceTo returns the address that packets to another bear outside the tunnel. It sends nothing.
+// SourceTo returns the source IP that the kernel selects for packets to ip outside the tunnel. It sends no packet.
 func (*Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
 	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
-		// A process that may not set a mark cannot have added the rules that it bypasses.
+		// Ignore the error: a process that may not set a mark cannot have added the routing rules that the mark
+		// bypasses.
 		return raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, overlay.UnderlayMark) })
 	}}
 	conn, err := dialer.Dial("udp", netip.AddrPortFrom(ip, 9).String())

@@ -16,9 +16,9 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Apply takes the steps of a plan in order. Without its device a lane's other steps
-// are left out, and so are the rules after one that failed; any other step that fails holds up none. The error names every step
-// that failed, but a missing kernel feature or wireguard-go process only once.
+// Apply executes the plan's steps in order, and continues after a failure with two exceptions. If a device cannot be
+// created, that lane's other steps are skipped. If a routing rule step fails, the later rule steps are skipped. The
+// error lists every failed step, but reports a missing kernel feature or wireguard-go process only once.
 func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	var failed error
 	absent := make(map[*lane]bool)
@@ -53,7 +53,7 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	return errors.Join(failed, batch.flush(ctx))
 }
 
-// batch is changes of one lane's peers that go to the kernel together.
+// peerBatch collects consecutive peer changes on one lane, so that they can be applied together.
 type batch struct {
 	on    *lane
 	peers []wgtypes.PeerConfig
@@ -77,7 +77,7 @@ func (b *batch) flush(ctx context.Context) error {
 	return b.on.setPeers(ctx, peers)
 }
 
-// lane is the one that a step is about, or nil.
+// laneOf returns the lane that a step applies to, or nil.
 func (d *Device) lane(step overlay.Step) *lane {
 	switch s := step.(type) {
 	case overlay.SetRoute:
@@ -88,7 +88,7 @@ func (d *Device) lane(step overlay.Step) *lane {
 	return nil
 }
 
-// take makes one step that is not about peers.
+// applyStep executes any step other than a peer change.
 func (d *Device) take(ctx context.Context, step overlay.Step) error {
 	switch s := step.(type) {
 	case overlay.AddUnreachable:
@@ -126,7 +126,7 @@ func (d *Device) take(ctx context.Context, step overlay.Step) error {
 	return l.takeOn(link, step)
 }
 
-// takeOn makes one step on the link.
+// applyLinkStep executes a step that changes the link, its addresses or its routes.
 func (l *lane) takeOn(link netlink.Link, step overlay.Step) error {
 	switch s := step.(type) {
 	case overlay.SetMTU:
@@ -146,8 +146,8 @@ func (l *lane) takeOn(link netlink.Link, step overlay.Step) error {
 	return fmt.Errorf("unknown step %T", step)
 }
 
-// create makes the kernel's device, or waits for wireguard-go's to be made by its
-// own process. A leftover of the other mode is in the way and goes.
+// createDevice creates the kernel device or, in userspace mode, checks that wireguard-go is serving it. It first
+// deletes a leftover device of the other mode.
 func (l *lane) create(ctx context.Context) error {
 	link, present, err := l.link()
 	if err != nil {
@@ -187,8 +187,8 @@ func (l *lane) setKey(ctx context.Context, public claim.Key) error {
 	return l.configure(ctx, wgtypes.Config{PrivateKey: &key})
 }
 
-// setPort asks first whether the port is free: wireguard-go would close its
-// sockets over one in use and answer nobody until it gets another port.
+// setPort sets the listen port. In userspace mode it first checks that the port is free, because wireguard-go would
+// close its sockets, fail to bind, and stay unreachable until it is given another port.
 func (l *lane) setPort(ctx context.Context, port uint16) error {
 	if l.mode == Userspace {
 		conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
@@ -225,7 +225,7 @@ func intoDevice(link netlink.Link, r overlay.Route) *netlink.Route {
 	return route
 }
 
-// gone takes the absence of what should be removed for success.
+// ignoreNotFound returns nil if err means that the object to remove is already gone.
 func gone(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
 		return nil

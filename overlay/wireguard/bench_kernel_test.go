@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// strangers are nodes that exist in the API alone.
+// phantomNodes returns nodes that have a Node object and a claim, but do not exist on the network.
 func strangers(b *testing.B, count int) []*node {
 	b.Helper()
 	var out []*node
@@ -33,8 +33,8 @@ func strangers(b *testing.B, count int) []*node {
 	return out
 }
 
-// reachStrangers gives handshakes somewhere to go where nobody answers: an address
-// of the underlay whose neighbour is made up.
+// routePhantomNodes routes the phantom nodes' IPs through a gateway with a fake neighbor entry, so that handshakes are
+// sent but never answered.
 func (n *node) reachStrangers() {
 	nobody := net.IPv4(172, 31, 0, 200)
 	n.do(func() {
@@ -54,7 +54,7 @@ func (n *node) reachStrangers() {
 	})
 }
 
-// apply makes one plan so.
+// apply applies a plan, and fails the test on error.
 func (n *node) apply(plan overlay.Plan) {
 	n.lab.tb.Helper()
 	var err error
@@ -64,7 +64,7 @@ func (n *node) apply(plan overlay.Plan) {
 	}
 }
 
-// BenchmarkConfigure brings 1,000 peers with their routes in, from nothing.
+// BenchmarkConfigure measures adding 1,000 peers and their routes to empty devices.
 func BenchmarkConfigure(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
@@ -83,7 +83,8 @@ func BenchmarkConfigure(b *testing.B) {
 	}
 }
 
-// BenchmarkAddPeer adds one peer to so many and takes it away again: reading the kernel, the difference, applying it.
+// BenchmarkAddPeer measures adding or removing one peer among many, including reading the kernel state and computing
+// the plan.
 func BenchmarkAddPeer(b *testing.B) {
 	for _, n := range []int{10, 100, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkAddPeer(b, n) })
@@ -109,7 +110,7 @@ func benchmarkAddPeer(b *testing.B, peers int) {
 	b.ReportMetric(float64(apply.Microseconds())/float64(b.N), "apply-µs/op")
 }
 
-// BenchmarkThroughput is the tunnel without policy, one TCP stream.
+// BenchmarkThroughput measures one TCP stream through the tunnel, without network policies.
 func BenchmarkThroughput(b *testing.B) {
 	const size = 256 << 20
 	l := newLab(b, 1500)

@@ -1,19 +1,19 @@
-// Package wireguard is the edge between a Mesh value and the kernel.
+// Package wireguard reads and configures the mesh in the kernel: the WireGuard devices and their peers, addresses,
+// routes and routing rules.
 //
-// Input: a Plan. Output: the Mesh as the kernel holds it, the state of its peers,
-// and a signal when somebody else changed it.
+// Input: an overlay.Plan. Output: the current overlay.Mesh, the status of its peers, and a notification when it
+// changes.
 //
-// The devices are the kernel's own where the kernel has WireGuard, else wireguard-go
-// in a process of its own behind TUN devices of the same names; this package
-// configures both in the same way.
+// The devices use kernel WireGuard if it is available. Otherwise they are TUN devices with the same names, served by
+// wireguard-go in a separate process. This package configures both in the same way.
 //
 // Invariants:
-//   - Read after Apply gives the planned Mesh; what Read gives depends on nothing
-//     but the kernel and the endpoints this process has set.
-//   - Only routes and rules that bear this package's routing protocol number are touched.
-//   - Private keys never appear in errors, logs or formatted text.
+//   - After a successful Apply, Read returns the planned Mesh. Read depends only on the kernel state and on the
+//     endpoints that this process has set.
+//   - Only routes and rules with Kith's routing protocol number are modified.
+//   - Private keys never appear in errors, logs or formatted output.
 //
-// Out of scope: what the mesh should be, when to apply it, and packet filters.
+// Out of scope: computing the desired mesh, deciding when to apply it, and packet filtering.
 package wireguard
 
 import (
@@ -38,16 +38,17 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// ErrAbsent says that wireguard-go's process does not serve the device yet.
+// ErrAbsent means that the wireguard-go process is not serving the device yet.
 var ErrAbsent = errors.New("no device: is kith-wireguard running?")
 
-// Beside the control sockets wireguard-go's process writes why it does not serve a device.
+// The wireguard-go process writes the reason why it cannot serve a device to NAME.problem in controlDir, next to the
+// control sockets.
 const (
 	controlDir = "/var/run/wireguard"
 	maxProblem = 1024
 )
 
-// absent is ErrAbsent with what wireguard-go's process says of the device, if it says anything.
+// absentError returns ErrAbsent, wrapped with the contents of the device's problem file if there is one.
 func absent(dir, name string) error {
 	file, err := os.Open(filepath.Join(dir, name+".problem"))
 	if err != nil {
@@ -61,17 +62,18 @@ func absent(dir, name string) error {
 	return fmt.Errorf("%w It reports: %q", ErrAbsent, text)
 }
 
-// Mode says who carries WireGuard.
+// Mode selects the WireGuard implementation.
 type Mode string
 
-// Auto takes the kernel if it has WireGuard. A Device is never in mode Auto.
+// The WireGuard implementations. Auto selects Kernel if the kernel supports it, and otherwise Userspace. Open resolves
+// Auto.
 const (
 	Auto      Mode = "auto"
 	Kernel    Mode = "kernel"
 	Userspace Mode = "userspace"
 )
 
-// ParseMode reads the configuration's word for a mode.
+// ParseMode parses the configuration value "auto", "kernel" or "userspace". An empty string means "auto".
 func ParseMode(s string) (Mode, error) {
 	switch mode := Mode(s); mode {
 	case Auto, Kernel, Userspace:
@@ -82,8 +84,7 @@ func ParseMode(s string) (Mode, error) {
 	return "", fmt.Errorf("parse WireGuard mode %q: want auto, kernel or userspace", s)
 }
 
-// Options are what Open needs. ProcSys is where the node's settings can be
-// written; empty means /proc/sys.
+// Options configures [Open]. ProcSys is a writable mount of the node's /proc/sys, and defaults to /proc/sys.
 type Options struct {
 	Names   [claim.Lanes]string
 	Keys    *Keyring
@@ -91,15 +92,14 @@ type Options struct {
 	ProcSys string
 }
 
-// Device is the mesh's devices, one for each lane, of the network namespace it was
-// opened in.
+// Device manages both WireGuard devices (lanes) in the network namespace in which it was opened.
 type Device struct {
 	kernel
 	lanes [claim.Lanes]*lane
 	watch *linkwatch.Watcher
 }
 
-// kernel is what all lanes share.
+// sharedState holds the netlink clients and settings that both lanes use.
 type kernel struct {
 	keys    *Keyring
 	mode    Mode
@@ -109,7 +109,7 @@ type kernel struct {
 	timeout time.Duration
 }
 
-// lane is one device.
+// lane is one of the two WireGuard devices.
 type lane struct {
 	*kernel
 	name  string
@@ -119,10 +119,10 @@ type lane struct {
 	endpoints map[claim.Key]netip.AddrPort
 }
 
-// A process behind a socket can hang; the kernel cannot.
+// callTimeout limits each WireGuard control call, because the wireguard-go process can hang.
 const callTimeout = 15 * time.Second
 
-// Open prepares to configure the devices. It creates nothing.
+// Open opens the netlink and WireGuard control clients. It does not create the devices.
 func Open(o Options) (*Device, error) {
 	mode, err := resolve(o.Mode)
 	if err != nil {
@@ -152,17 +152,17 @@ func resolve(mode Mode) (Mode, error) {
 	return Probe()
 }
 
-// Kind says who carries WireGuard here: Kernel or Userspace.
+// Kind returns the WireGuard implementation in use: Kernel or Userspace.
 func (d *Device) Kind() Mode { return d.mode }
 
-// Changed receives after somebody, this process included, changed a device, its
-// addresses or routes. It is for one consumer.
+// Changed returns a channel that fires when any process, including this one, changes a device, its addresses or its
+// routes. It supports only one receiver.
 func (d *Device) Changed() <-chan struct{} { return d.watch.Changed() }
 
-// Run watches the kernel until ctx ends.
+// Run watches for rtnetlink events until ctx is canceled.
 func (d *Device) Run(ctx context.Context) error { return d.watch.Run(ctx, d.affectedBy) }
 
-// Close gives back sockets. The devices stay as they are.
+// Close closes the sockets. It leaves the devices unchanged.
 func (d *Device) Close() error {
 	d.links.Close()
 	err := d.client.Close()
@@ -172,7 +172,7 @@ func (d *Device) Close() error {
 	return err
 }
 
-// control reads the WireGuard side of the device.
+// readConfig returns the device's WireGuard configuration and peers.
 func (l *lane) control(ctx context.Context) (*wgtypes.Device, error) {
 	var dev *wgtypes.Device
 	err := l.within(ctx, func() (err error) {
@@ -186,7 +186,7 @@ func (l *lane) configure(ctx context.Context, config wgtypes.Config) error {
 	return l.within(ctx, func() error { return l.client.ConfigureDevice(l.name, config) })
 }
 
-// within gives up waiting when ctx ends or the other side hangs.
+// callWithTimeout runs call, but stops waiting for it when ctx is canceled or the timeout expires.
 func (l *lane) within(ctx context.Context, call func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()

@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// threeNodes is a mesh that carries.
+// newThreeNodeMesh returns a configured mesh of three nodes that run echo servers.
 func threeNodes(tb testing.TB, family overlay.Family, underlayMTU int) *lab {
 	tb.Helper()
 	l := newLab(tb, underlayMTU)
@@ -95,7 +95,7 @@ func TestEndpointMoves(t *testing.T) {
 	mustReach(t, a, pod)
 }
 
-// renumber replaces the node's underlay address.
+// changeUnderlayIP replaces the node's underlay IP.
 func (n *node) renumber(to netip.Addr) {
 	n.do(func() {
 		addAddr(n.lab.tb, "eth0", netip.PrefixFrom(to, 24))
@@ -107,7 +107,7 @@ func (n *node) renumber(to netip.Addr) {
 		if err != nil {
 			n.lab.tb.Errorf("renumber: %v", err)
 		}
-		// The kernel removes the second address of a subnet with the first.
+		// Add the new IP again: the kernel deletes a subnet's secondary addresses along with the primary one.
 		netlink.AddrReplace(link, &netlink.Addr{IPNet: &net.IPNet{IP: to.AsSlice(), Mask: net.CIDRMask(24, 32)}})
 	})
 }
@@ -133,8 +133,8 @@ func TestRoamingIsNoDifference(t *testing.T) {
 	}
 }
 
-// TestNodeGoesBack: where nodes have two networks, the mesh moves to the second and back. A node that still sends by the old one must not
-// lead those back there who have moved.
+// TestEndpointMovesBetweenNetworksAndBack moves a node's endpoint to a second network and back. Packets from a node
+// that still uses the old network must not make its peers roam back to it.
 func TestNodeGoesBack(t *testing.T) {
 	l := threeNodes(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
@@ -166,7 +166,7 @@ func TestNodeGoesBack(t *testing.T) {
 	}
 }
 
-// steady sends to one address all the time and counts what does not come back.
+// startEchoLoop sends echo requests to an address continuously. The returned function stops it and reports the counts.
 func steady(n *node, to netip.Addr) (stop func() (sent, lost int)) {
 	conn, err := n.dial(to)
 	if err != nil {
@@ -244,7 +244,7 @@ func (n *node) received(from *node) int64 {
 	return 0
 }
 
-// awaitChange waits for the signal that an agent waits for, then does its work.
+// awaitChangeAndReconcile waits for a Changed notification that leads to a non-empty plan, and then reconciles.
 func (n *node) awaitChange(what string) {
 	n.lab.tb.Helper()
 	for end := time.After(patience); ; {
@@ -261,8 +261,8 @@ func (n *node) awaitChange(what string) {
 	}
 }
 
-// settle takes the signals of the agent's own work, and does what an agent does at each: the kernel may have been
-// half way through a change when the one before was answered.
+// drainChanges consumes the notifications caused by the node's own changes. Like an agent, it reconciles after each,
+// because the kernel may have been partway through a change at the previous one.
 func (n *node) settle() {
 	for {
 		select {
@@ -318,7 +318,7 @@ func TestWhatIsDeletedByHandComesBack(t *testing.T) {
 	}
 }
 
-// setting writes one of the kernel's network settings of the namespace.
+// writeNetSysctl writes a sysctl below /proc/sys/net in the current network namespace.
 func setting(path, value string) error {
 	return os.WriteFile("/proc/sys/net/"+path, []byte(value), 0o600)
 }
@@ -343,7 +343,7 @@ func TestProcessRestartKeepsTheTunnel(t *testing.T) {
 		mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
 		t.Logf("other node gets an answer %s after the start", time.Since(start).Round(time.Millisecond))
 		mustReach(t, a, pod)
-		// After 15 seconds without an answer the other node would start another handshake by itself.
+		// The recovery must beat the 15 seconds after which the other node would start a new handshake anyway.
 		if d := time.Since(start); d > 12*time.Second {
 			t.Errorf("restart took %s", d)
 		}

@@ -19,7 +19,7 @@ var (
 		"it needs CONFIG_IPV6, no ipv6.disable=1 boot parameter, and the sysctl net.ipv6.conf.all.disable_ipv6=0")
 )
 
-// addFailure adds the error of a step to those of earlier steps. A cause that fails many steps is added once.
+// addFailure joins a step's error to failed. A cause that makes many steps fail is added only once.
 func (d *Device) addFailure(failed error, step overlay.Step, err error) error {
 	feature := d.missingFeature(step, err)
 	switch {
@@ -31,7 +31,8 @@ func (d *Device) addFailure(failed error, step overlay.Step, err error) error {
 	return errors.Join(failed, fmt.Errorf("%s: %w", step, err))
 }
 
-// missingFeature returns the error for the kernel feature whose absence made a step fail, or nil.
+// missingFeature returns an error that names the missing kernel feature that made a step fail, or nil if that was not
+// the cause.
 func (d *Device) missingFeature(step overlay.Step, err error) error {
 	var addr netip.Addr
 	device := "all"

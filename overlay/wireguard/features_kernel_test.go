@@ -44,7 +44,8 @@ func TestDisabledIPv6NamesTheOption(t *testing.T) {
 	n.mustFailOnce("CONFIG_IPV6")
 }
 
-// TestKernelModeHasNoPeersAtStart guards against a warning about wireguard-go on nodes that do not use it.
+// TestKernelModeHasNoPeersAtStart checks that Peers returns no error before the kernel devices exist, so that nodes
+// without wireguard-go log no warning about it.
 func TestKernelModeHasNoPeersAtStart(t *testing.T) {
 	l := newLab(t, 1500)
 	l.mode = wireguard.Kernel
@@ -53,7 +54,8 @@ func TestKernelModeHasNoPeersAtStart(t *testing.T) {
 	}
 }
 
-// TestMeshInAUserNamespace runs itself without capabilities in the initial user namespace, as on rootless kind or LXC.
+// TestMeshWorksInUserNamespace re-executes the test binary in a new user namespace, without capabilities in the initial
+// one, as on rootless kind or LXC.
 func TestMeshInAUserNamespace(t *testing.T) {
 	const inside = "KITH_TEST_USERNS"
 	if os.Getenv(inside) != "" {

@@ -12,17 +12,19 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// fib is a snapshot of one IP family's routing rules, and of its routes that overlap pod CIDRs. It selects the addresses to look
-// up, and supplies what the kernel's response omits: the rule, and the route behind an error.
+// fib is a snapshot of one IP family's routing rules, and of its routes that overlap pod CIDRs. It selects the
+// addresses to look up, and supplies what the kernel's route lookup omits: the matching rule, and the route that caused
+// an error.
 type fib struct {
 	src      netip.Addr
 	podLink  int            // the interface on which packets from src arrive, or 0 if src is the node itself
-	rules    []netlink.Rule // by priority
+	rules    []netlink.Rule // sorted by priority
 	routes   []netlink.Route
-	prefixes []netip.Prefix // destinations of the rules, and of routes that are not the mesh's
+	prefixes []netip.Prefix // destinations of the rules, and of routes that are not Kith's
 }
 
-// match is a route and the priority of the rule that selected its table. The route is zero if the rule itself rejects the packet.
+// routeMatch is a route and the priority of the rule that selected its table. The route is zero if the rule itself
+// rejects the packet.
 type match struct {
 	rule  int
 	route netlink.Route
@@ -65,7 +67,7 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 	return f, nil
 }
 
-// podSelectors returns the source prefixes of the rules that select some of the local pods, but not the node's mesh address.
+// podSourcePrefixes returns the source prefixes of the rules that match some local pods, but not the node's mesh IP.
 func (f fib) podSelectors(local []netip.Prefix) []netip.Prefix {
 	var selectors []netip.Prefix
 	for _, r := range f.rules {
@@ -76,7 +78,7 @@ func (f fib) podSelectors(local []netip.Prefix) []netip.Prefix {
 	return selectors
 }
 
-// fromPodIn returns f for packets from a local pod whose IP is in the prefix, or false if there is no such pod.
+// fromPodIn returns a copy of f whose source is a local pod with an IP in selector, or false if there is no such pod.
 func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
 	for _, r := range f.routes {
 		if dst := prefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
@@ -87,7 +89,8 @@ func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
 	return f, false
 }
 
-// samples returns a possible pod IP in cidr, and one in each narrower prefix that has a route or a rule.
+// sampleIPs returns the IPs to look up for cidr: its first pod IP, and one IP in each narrower prefix that has a route
+// or a rule.
 func (f fib) samples(cidr netip.Prefix) []netip.Addr {
 	first := overlay.MeshAddress(cidr).Next()
 	if !cidr.Contains(first) {
@@ -102,17 +105,17 @@ func (f fib) samples(cidr netip.Prefix) []netip.Addr {
 	return out
 }
 
-// overrides reports whether the match keeps packets from the pods in cidr.
+// overrides reports whether the match diverts packets away from the pods in cidr. local are this node's pod CIDRs.
 func (m match) overrides(cidr netip.Prefix, local []netip.Prefix) bool {
 	r := m.route
 	switch {
 	case r.Protocol == protocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
 		return false
 	case slices.Contains(local, cidr):
-		// In the main table a local pod's host route is always the longest match.
+		// In the main table, a local pod's host route is always the longest match.
 		return r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_LOCAL
 	}
-	// A wider route of the main table matches only until the mesh's own is restored.
+	// A wider route in the main table is no conflict: it matches only until Kith's own route is restored.
 	return r.Table != unix.RT_TABLE_MAIN || prefix(*r.Dst).Bits() >= cidr.Bits()
 }
 
@@ -135,7 +138,7 @@ func (f fib) rulesFor(dst netip.Addr) []netlink.Rule {
 	return out
 }
 
-// ruleFor returns the priority of the rule that looks dst up in a table, or -1.
+// ruleFor returns the priority of the first rule that looks up dst in table, or -1.
 func (f fib) ruleFor(table int, dst netip.Addr) int {
 	for _, r := range f.rulesFor(dst) {
 		if r.Table == table {
@@ -145,11 +148,12 @@ func (f fib) ruleFor(table int, dst netip.Addr) int {
 	return -1
 }
 
-// rejection returns the route or rule that made the kernel's lookup of dst fail with errno.
+// findRejection returns the route or rule that made the kernel's lookup of dst fail with errno.
 func (f fib) rejection(dst netip.Addr, errno unix.Errno) (match, bool) {
 	var tableless *match
 	for _, rule := range f.rulesFor(dst) {
-		// The netlink package does not report a rule's action. One without a table may reject, but never with EHOSTUNREACH.
+		// The netlink package does not report a rule's action. A rule without a table may reject, but never with
+		// EHOSTUNREACH.
 		if rule.Table == unix.RT_TABLE_UNSPEC && errno != unix.EHOSTUNREACH {
 			tableless = &match{rule: rule.Priority}
 		}
@@ -167,7 +171,7 @@ func (f fib) rejection(dst netip.Addr, errno unix.Errno) (match, bool) {
 	return *tableless, true
 }
 
-// longest returns the most specific route to dst in a table and its prefix length, which is -1 if there is none.
+// longestMatch returns the most specific route to dst in a table and its prefix length, which is -1 if there is none.
 func (f fib) longest(table int, dst netip.Addr) (best netlink.Route, bits int) {
 	bits = -1
 	for _, r := range f.routes {

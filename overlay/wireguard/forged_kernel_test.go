@@ -20,14 +20,14 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// TestForgedICMPIsNoLimit has somebody on the underlay tell a node that hardly anything arrives at another: of the tunnel,
-// and of another connection between the two, as a pod of the other could. The kernel believes it, and for ten minutes. The
-// route stays, the segments stay, and WireGuard's packets leave whole.
+// TestForgedICMPDoesNotLowerMTU injects ICMP errors with a tiny MTU, about the tunnel and about another connection
+// between the nodes, as a pod could. The kernel caches that MTU for ten minutes, but the route MTU and the TCP segment
+// size must not change, and wireguard-go must not fragment.
 func TestForgedICMPIsNoLimit(t *testing.T) {
 	for _, test := range []struct {
 		family overlay.Family
 		least  int
-		ports  [2]uint16 // of the packet that is quoted
+		ports  [2]uint16 // source and destination ports of the quoted packet
 		source string
 	}{
 		{overlay.IPv4, 576, [2]uint16{51820, 51820}, "192.0.2.99"}, {overlay.IPv4, 576, [2]uint16{51821, 9}, "172.31.0.2"},
@@ -43,9 +43,9 @@ func TestForgedICMPIsNoLimit(t *testing.T) {
 			l.until("the whole way is known", l.known(limit))
 			l.forge(a, b, tooBig{netip.MustParseAddr(test.source), test.ports, test.least})
 			if l.mode == wireguard.Kernel && test.least >= 1280 {
-				return // which cuts by what is said: not less than this
+				return // kernel WireGuard fragments to the cached MTU, so Kith accepts one of at least 1280
 			}
-			for range 2 { // with and without what has been known before
+			for range 2 { // repeat, to cover both a new and an already seen hint
 				a.follow()
 				if got := a.prober.Paths()[0].MTU; got != limit {
 					t.Fatalf("the way is taken for %d, not %d", got, limit)
@@ -57,9 +57,9 @@ func TestForgedICMPIsNoLimit(t *testing.T) {
 				t.Errorf("a segment has %d bytes, where %d fit", got, want)
 			}
 			if l.mode == wireguard.Kernel {
-				return // cut, and delivered
+				return // kernel WireGuard fragments the packets, but they arrive
 			}
-			// wireguard-go has new sockets, and the first moment is not theirs.
+			// Retry, because wireguard-go's new sockets are configured only after a short delay.
 			l.until("packets leave whole", func() bool {
 				cut := a.cut()
 				transfer(t, a, b, pod, 2<<20)
@@ -69,7 +69,8 @@ func TestForgedICMPIsNoLimit(t *testing.T) {
 	}
 }
 
-// TestHonestICMPIsLookedAt: a hop that is smaller and says so is worked round, though what it says is believed by nobody.
+// TestGenuineICMPTriggersProbing checks that the MTU is lowered when a hop really is smaller and reports it by ICMP,
+// although the error itself is not trusted.
 func TestHonestICMPIsLookedAt(t *testing.T) {
 	l := newLab(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
@@ -92,8 +93,8 @@ func TestHonestICMPIsLookedAt(t *testing.T) {
 	transfer(t, a, b, podAddr(b.api.PodCIDRs[0]), 256<<10)
 }
 
-// TestOwnRoutesAreLimits holds that what a node's administrator, or a router's advertisement on its link, says of sizes is
-// a limit, and stays one below which no ICMP gets.
+// TestLocalRouteMTUIsALimit checks that Carrier treats the MTU of a local route, or the IPv6 link MTU that router
+// advertisements set, as a limit.
 func TestOwnRoutesAreLimits(t *testing.T) {
 	l := newLab(t, 1500)
 	n := l.addNode(overlay.IPv4)
@@ -132,14 +133,14 @@ func TestOwnRoutesAreLimits(t *testing.T) {
 	}
 }
 
-// tooBig is what a router says of a packet that it cannot pass on.
+// tooBigError describes an ICMP "fragmentation needed" or "packet too big" error.
 type tooBig struct {
 	router netip.Addr
 	ports  [2]uint16
 	mtu    int
 }
 
-// forge tells a node so about what it sends to another, and waits until its kernel believes it.
+// forgeTooBig sends n an ICMP error about its packets to another node, until its kernel has cached the MTU.
 func (l *lab) forge(n, to *node, m tooBig) {
 	l.tb.Helper()
 	own, other := n.api.InternalIPs[0], to.api.InternalIPs[0]
@@ -167,7 +168,7 @@ func (l *lab) forge(n, to *node, m tooBig) {
 	}
 }
 
-// inject puts a frame on the wire behind a port of the bridge.
+// injectFrame sends an Ethernet frame out of a bridge port.
 func (l *lab) inject(port string, frame []byte) {
 	link, err := netlink.LinkByName(port)
 	if err != nil {
@@ -227,7 +228,7 @@ func checksum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// segment is how many bytes of data a node puts into a packet of a new connection.
+// tcpSegmentSize returns the maximum segment size of a new TCP connection from n to addr.
 func (n *node) segment(to *node, addr netip.Addr) int {
 	tb := n.lab.tb
 	tb.Helper()
@@ -254,7 +255,7 @@ func (n *node) segment(to *node, addr netip.Addr) int {
 	return size
 }
 
-// cut counts the packets that a node has sent in pieces, and those that it refused to.
+// fragmentationCount returns how many packets the node has fragmented, or dropped because it could not fragment them.
 func (n *node) cut() int {
 	n.lab.tb.Helper()
 	count := 0

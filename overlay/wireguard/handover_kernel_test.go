@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// handOver starts a standby on the node, sends the active process a signal, and returns when that has exited.
+// handOver starts a standby wireguard-go process, signals the active one, and waits for it to exit.
 func (n *node) handOver(signal syscall.Signal) (signaled time.Time) {
 	tb, active := n.lab.tb, n.process
 	tb.Helper()
@@ -57,8 +57,8 @@ func handoverLab(tb testing.TB) (a, b *node) {
 	return a, b
 }
 
-// TestStandbyTakesOver checks that the tunnel survives the termination of its process while no agent runs, and that the agent can
-// configure the standby after a crash.
+// TestStandbyTakesOver checks that the tunnel survives the termination of its process while no agent runs, and that the
+// agent can configure the standby after a crash.
 func TestStandbyTakesOver(t *testing.T) {
 	a, b := handoverLab(t)
 	for range 2 {

@@ -16,11 +16,12 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// BenchmarkUnresponsivePeers runs two wireguard-go processes side by side, each with 200 peers that never respond. One gets all
-// probes, and the other those that the agent sends. The first two minutes fill and flush WireGuard's queues, and are not counted.
+// BenchmarkUnresponsivePeers compares two wireguard-go processes, each with 200 peers that never respond. One is sent
+// every probe, and the other only those that the agent would send. The first two minutes fill and flush WireGuard's
+// queues, and are not measured.
 func BenchmarkUnresponsivePeers(b *testing.B) {
 	const warmUp, measured = 2 * time.Minute, 90 * time.Second
-	b.Setenv("GOMEMLIMIT", "256MiB") // as kith-wireguard sets it
+	b.Setenv("GOMEMLIMIT", "256MiB") // the same limit that kith-wireguard sets
 	nodes := map[string]*node{}
 	for name, noSession := range map[string]bool{"all-probes": false, "agent": true} {
 		l := newLab(b, 1500)

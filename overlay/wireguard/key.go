@@ -17,11 +17,11 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// PrivateKey is a WireGuard key of this node, kept as the seed of an Ed25519 key, so
-// that the node can prove that it holds it. It does not show itself.
+// PrivateKey is one of this node's WireGuard private keys. It is stored as an Ed25519 seed, so that the node can sign
+// with it to prove possession. It is redacted in logs and formatted output.
 type PrivateKey struct{ seed wgtypes.Key }
 
-// NewPrivateKey makes a key.
+// NewPrivateKey generates a random key.
 func NewPrivateKey() (PrivateKey, error) {
 	seed, err := wgtypes.GenerateKey()
 	if err != nil {
@@ -30,20 +30,20 @@ func NewPrivateKey() (PrivateKey, error) {
 	return PrivateKey{seed: seed}, nil
 }
 
-// Public returns the public half.
+// Public returns the WireGuard public key.
 func (k PrivateKey) Public() claim.Key {
 	_, public := claim.WireGuardKeys(k.ed25519())
 	return public
 }
 
-// Prove signs a message with the key.
+// Prove signs message with the key, as proof of possession.
 func (k PrivateKey) Prove(message []byte) claim.Signature {
 	return claim.ProveKey(k.ed25519(), message)
 }
 
 func (k PrivateKey) ed25519() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(k.seed[:]) }
 
-// private is the key as WireGuard takes it.
+// x25519Key returns the private key in the form that WireGuard uses.
 func (k PrivateKey) private() wgtypes.Key {
 	private, _ := claim.WireGuardKeys(k.ed25519())
 	return private
@@ -51,17 +51,16 @@ func (k PrivateKey) private() wgtypes.Key {
 
 const hidden = "(private key)"
 
-// Format answers every verb, %d and %x among them.
+// Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
 func (PrivateKey) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
 
 // LogValue keeps the key out of structured logs.
 func (PrivateKey) LogValue() slog.Value { return slog.StringValue(hidden) }
 
-// KeyFile is the name of the file that the keys are kept in.
+// KeyFile is the name of the file that stores the WireGuard keys.
 const KeyFile = "wireguard.keys"
 
-// Store is where the keys are kept: closed to others, and written whole or not at
-// all, also over a crash.
+// Store persists the keys. It must be inaccessible to other users, and writes must be atomic even across a crash.
 type Store interface {
 	fmt.Stringer
 	// Read returns fs.ErrNotExist before the first Write.
@@ -70,9 +69,9 @@ type Store interface {
 	Written() (time.Time, error)
 }
 
-// Keyring is this node's keys, one for each lane, and their generation: lane
-// generation % 2 has keys of that generation, the other those of the one before.
-// They are kept on disk; a key that was renewed is gone from there.
+// Keyring holds this node's WireGuard keys, one per lane, and their generation. Lane generation%2 has the key of that
+// generation, and the other lane has the previous one. Every change is saved to the Store, which discards the replaced
+// key.
 type Keyring struct {
 	store Store
 
@@ -81,13 +80,13 @@ type Keyring struct {
 	keys       [claim.Lanes]PrivateKey
 }
 
-// Format keeps the keys out of every verb.
+// Format implements [fmt.Formatter]. It prints a placeholder instead of the keys for every verb.
 func (*Keyring) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
 
 // LogValue keeps the keys out of structured logs.
 func (*Keyring) LogValue() slog.Value { return slog.StringValue(hidden) }
 
-// Rotated is when the keys last changed.
+// Rotated returns when the keys were last saved.
 func (k *Keyring) Rotated() (time.Time, error) {
 	at, err := k.store.Written()
 	if err != nil {
@@ -96,7 +95,7 @@ func (k *Keyring) Rotated() (time.Time, error) {
 	return at, nil
 }
 
-// Public returns the public halves and their generation.
+// Public returns each lane's public key and the current generation.
 func (k *Keyring) Public() ([claim.Lanes]claim.Key, uint32) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -107,7 +106,7 @@ func (k *Keyring) Public() ([claim.Lanes]claim.Key, uint32) {
 	return out, k.generation
 }
 
-// Prover returns what signs with the private half of a key; nil if it is not there.
+// Prover returns a signer that uses the private key for public, or nil if the Keyring does not have it.
 func (k *Keyring) Prover(public claim.Key) claim.Signer {
 	if private, ok := k.find(public); ok {
 		return private.Prove
@@ -115,7 +114,7 @@ func (k *Keyring) Prover(public claim.Key) claim.Signer {
 	return nil
 }
 
-// find returns the private half of a key.
+// findPrivateKey returns the private key for a public key.
 func (k *Keyring) find(public claim.Key) (PrivateKey, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -127,7 +126,7 @@ func (k *Keyring) find(public claim.Key) (PrivateKey, bool) {
 	return PrivateKey{}, false
 }
 
-// Label gives the keys that are there another generation of the same lanes.
+// Label renumbers the current keys as generation, which must map to the same lane as the current one.
 func (k *Keyring) Label(generation uint32) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -137,7 +136,7 @@ func (k *Keyring) Label(generation uint32) error {
 	return k.replace(generation, k.keys)
 }
 
-// Renew goes to the next generation: a new key for its lane.
+// Renew starts the next generation by generating a new key for its lane.
 func (k *Keyring) Renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -150,7 +149,7 @@ func (k *Keyring) Renew() error {
 	return k.replace(next, keys)
 }
 
-// replace keeps the keys, and takes them.
+// saveAndSet writes the keys to the store, and adopts them only if that succeeds.
 func (k *Keyring) replace(generation uint32, keys [claim.Lanes]PrivateKey) error {
 	text := fmt.Sprintf("%d\n%s\n%s\n", generation, keys[0].seed, keys[1].seed)
 	if err := k.store.Write([]byte(text)); err != nil {
@@ -160,8 +159,8 @@ func (k *Keyring) replace(generation uint32, keys [claim.Lanes]PrivateKey) error
 	return nil
 }
 
-// LoadKeys returns the keys that are kept, and makes them at first start. A file that cannot be read is an error: new keys in its place would cut this
-// node off until every other node knows them.
+// LoadKeys returns the stored keys, and generates them if there are none. An unreadable file is an error and is not
+// replaced, because new keys would disconnect this node until every peer has learned them.
 func LoadKeys(store Store) (*Keyring, error) {
 	k := &Keyring{store: store}
 	text, err := store.Read()
@@ -172,7 +171,7 @@ func LoadKeys(store Store) (*Keyring, error) {
 		return nil, fmt.Errorf("read WireGuard keys: %w", err)
 	}
 	if !k.parse(string(text)) {
-		// The cause would quote the file.
+		// Give no details, so that nothing about the file's contents leaks.
 		return nil, fmt.Errorf("read WireGuard keys: %s must contain a generation and two base64-encoded 32-byte keys", store)
 	}
 	return k, nil

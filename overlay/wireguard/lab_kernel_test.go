@@ -26,11 +26,11 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// patience suits an emulated machine, where a handshake takes seconds.
+// testTimeout is long enough for an emulated machine, where a handshake takes seconds.
 const patience = 60 * time.Second
 
-// lab is a bridge that stands for the underlay, and nodes on it. All of it lives
-// in network namespaces that no name holds: they go with the test.
+// testNetwork is a set of nodes connected by a bridge that serves as the underlay. It uses anonymous network
+// namespaces, which disappear when the test ends.
 type lab struct {
 	tb     testing.TB
 	mode   wireguard.Mode
@@ -39,7 +39,7 @@ type lab struct {
 	mtu    int
 }
 
-// thread runs functions in one network namespace.
+// netnsThread runs functions on an OS thread in its own network namespace.
 type thread struct {
 	work chan func()
 	ns   int
@@ -50,7 +50,7 @@ func newThread(tb testing.TB) *thread {
 	t := &thread{work: make(chan func())}
 	ready := make(chan error)
 	go func() {
-		// Never unlocked: the thread ends with its namespace.
+		// Never unlock, so that the thread exits instead of being reused in this namespace.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
@@ -107,8 +107,8 @@ func newLab(tb testing.TB, underlayMTU int) *lab {
 	return l
 }
 
-// only goes on where WireGuard is of this mode: what is peculiar to it. Each mode has a stage of the checks in which
-// it is the one.
+// requireMode skips the test unless it runs with the given WireGuard implementation. The test plan has a stage for each
+// implementation.
 func (l *lab) only(mode wireguard.Mode) {
 	l.tb.Helper()
 	if l.mode != mode {
@@ -116,7 +116,7 @@ func (l *lab) only(mode wireguard.Mode) {
 	}
 }
 
-// wantMode is the mode that the environment demands; the probe must agree on auto.
+// modeFromEnv returns the mode set in KITH_WIREGUARD, and probes the kernel if that is auto or unset.
 func wantMode(tb testing.TB) wireguard.Mode {
 	tb.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
@@ -129,7 +129,7 @@ func wantMode(tb testing.TB) wireguard.Mode {
 	return mode
 }
 
-// node is one machine of the lab with an agent's hands on its device.
+// testNode is one machine of a testNetwork, with the Device that its agent would use.
 type node struct {
 	*thread
 	lab     *lab
@@ -140,10 +140,10 @@ type node struct {
 	paths   map[string]overlay.Path
 	dev     *wireguard.Device
 	process *exec.Cmd
-	prober  *probe.Prober // nil: ways are not probed
+	prober  *probe.Prober // nil if paths are not probed
 }
 
-// addNode plugs a node with the underlay address 172.31.0.N or fd00:31::N in.
+// addNode adds a node with the underlay address 172.31.0.N or fd00:31::N.
 func (l *lab) addNode(family overlay.Family) *node {
 	l.tb.Helper()
 	keys, err := wireguard.LoadKeys(disk.Folder(l.tb.TempDir()).File(wireguard.KeyFile))
@@ -152,7 +152,7 @@ func (l *lab) addNode(family overlay.Family) *node {
 	}
 	number := len(l.nodes) + 1
 	n := &node{thread: newThread(l.tb), lab: l, keys: keys, paths: map[string]overlay.Path{}}
-	// Control sockets of all namespaces share one folder.
+	// Use random device names, because the control sockets of all namespaces share one directory.
 	n.rename(fmt.Sprintf("kt%08x", rand.Uint32()))
 	n.api = overlay.Node{
 		Name: fmt.Sprintf("node%d", number),
@@ -181,7 +181,7 @@ func (n *node) rename(prefix string) {
 	}
 }
 
-// publish makes the node's claim bear its keys.
+// updateClaim sets the node's current public keys in its claim.
 func (n *node) publish() { n.claim.Node, n.claim.Keys = n.api.Name, n.public() }
 
 func (n *node) public() [claim.Lanes]claim.Key {
@@ -196,7 +196,7 @@ func underlayAddr(family overlay.Family, number int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("172.31.0.%d", number))
 }
 
-// podAddr is the address at which a node's stand-in for a pod answers.
+// podAddr returns the IP of the simulated pod in cidr.
 func podAddr(cidr netip.Prefix) netip.Addr { return overlay.MeshAddress(cidr).Next() }
 
 func (l *lab) plug(n *node, number int) {
@@ -247,7 +247,7 @@ func removeAddr(tb testing.TB, device string, a netip.Addr) {
 	}
 }
 
-// startProcess runs wireguard-go in the node's namespace, where the mode asks it.
+// startWireGuardGo starts wireguard-go in the node's namespace, if the mode is Userspace.
 func (n *node) startProcess() {
 	if n.lab.mode != wireguard.Userspace {
 		return
@@ -283,7 +283,7 @@ func stop(c *exec.Cmd) {
 	}
 }
 
-// open does what a starting agent does.
+// openDevice opens and watches the node's Device, as a starting agent does.
 func (n *node) open() {
 	tb := n.lab.tb
 	n.do(func() {
@@ -310,7 +310,7 @@ func (n *node) open() {
 	})
 }
 
-// want is the mesh this node should have.
+// desiredMesh returns the mesh that the node should have, with the probed path MTUs applied.
 func (n *node) want() overlay.Mesh {
 	if n.prober == nil {
 		return n.computed()
@@ -318,7 +318,7 @@ func (n *node) want() overlay.Mesh {
 	return n.computed().Within(n.prober.MTUs(), nil)
 }
 
-// computed is the same, but for the ways.
+// computeMesh returns the result of overlay.Compute for the node, without probed path MTUs.
 func (n *node) computed() overlay.Mesh {
 	var nodes []overlay.Node
 	var claims []claim.Claim
@@ -340,7 +340,7 @@ func (n *node) computed() overlay.Mesh {
 	return mesh
 }
 
-// plan is what an agent would do now.
+// plan returns the steps from the node's kernel state to its desired mesh.
 func (n *node) plan() overlay.Plan {
 	n.lab.tb.Helper()
 	var have overlay.Mesh
@@ -352,7 +352,7 @@ func (n *node) plan() overlay.Plan {
 	return overlay.Diff(have, n.want())
 }
 
-// await makes the devices, or waits until the process of wireguard-go has made them.
+// awaitDevices creates the devices, or waits until wireguard-go has created them.
 func (n *node) await() {
 	n.lab.tb.Helper()
 	create := overlay.Plan{Steps: []overlay.Step{overlay.CreateDevice{}, overlay.CreateDevice{On: overlay.On{Lane: 1}}}}
@@ -366,7 +366,7 @@ func (n *node) await() {
 	n.lab.tb.Fatalf("%s: no device: %v", n.api.Name, err)
 }
 
-// reconcile applies plans until nothing is left to do.
+// reconcile applies plans until the plan is empty.
 func (n *node) reconcile() {
 	n.lab.tb.Helper()
 	var err error

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// TestNodeSendsAsItsOwnPodsOnly has a node send into the tunnel under the address of another node's pod: what its peer's
-// allowed IPs do not name is dropped at the other end, on each lane.
+// TestSpoofedPodSourceIsDropped checks on each lane that the receiver drops a tunneled packet whose source IP belongs
+// to another node's pod, because it is not among the sender's allowed IPs.
 func TestNodeSendsAsItsOwnPodsOnly(t *testing.T) {
 	l := threeNodes(t, overlay.IPv4, 1500)
 	a, b, c := l.nodes[0], l.nodes[1], l.nodes[2]
@@ -35,7 +35,7 @@ func TestNodeSendsAsItsOwnPodsOnly(t *testing.T) {
 	}
 }
 
-// isHeard sends from an address until somebody hears it.
+// canDeliver reports whether a UDP packet that n sends with source IP from arrives at IP at on node by within limit.
 func (n *node) isHeard(by *node, at, from netip.Addr, limit time.Duration) bool {
 	n.lab.tb.Helper()
 	var heard, sent *net.UDPConn
@@ -64,8 +64,8 @@ func (n *node) isHeard(by *node, at, from netip.Addr, limit time.Duration) bool 
 	return false
 }
 
-// TestPresharedKeyIsOfBoth: where one end has a preshared key and the other has another or none, nothing passes, and no
-// handshake lowers it.
+// TestMismatchedPresharedKeysBlockTraffic checks that no packet passes if one node has a preshared key and its peer has
+// a different one or none.
 func TestPresharedKeyIsOfBoth(t *testing.T) {
 	l := newLab(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard/userspace"
 )
 
-// serveEnv makes the test program serve TUN devices, as kith-wireguard does.
+// serveEnv is the environment variable that makes the test binary serve the named TUN devices, as kith-wireguard does.
 const serveEnv = "KITH_TEST_SERVE"
 
 func TestMain(m *testing.M) {

@@ -29,12 +29,12 @@ import (
 const (
 	crowd     = 100
 	crowdLoad = 10 * time.Second
-	// What wireguard-go's heap may have, and the rest of a process.
+	// maxResidentBytes allows for wireguard-go's heap limit plus the rest of the process.
 	mostMemory = 256<<20 + 64<<20
 )
 
-// TestMemoryOfWireGuardGo holds that the process has bounded memory while a hundred peers send at once as much as they
-// can, large packets that are all answered; and prints how much.
+// TestWireGuardGoMemoryIsBoundedUnderLoad checks and logs wireguard-go's peak memory while 100 peers flood it with
+// large echo requests.
 func TestMemoryOfWireGuardGo(t *testing.T) {
 	l := newLab(t, 1500)
 	l.only(wireguard.Userspace)
@@ -74,7 +74,7 @@ func TestMemoryOfWireGuardGo(t *testing.T) {
 	}
 }
 
-// answers are how many peers had any, and how many all of them had.
+// countReplies returns how many peers have received an echo reply, and the total number of replies.
 func answers(peers []*crowdPeer) (answered int, echoes int64) {
 	for _, p := range peers {
 		n := p.echoes.Load()
@@ -109,7 +109,7 @@ func memory(t testing.TB, n *node) (r residence) {
 	return r
 }
 
-// crowdPeer is a wireguard-go of the test's own process on the underlay.
+// loadPeer is an in-process wireguard-go device that sends load over the underlay.
 type crowdPeer struct {
 	key    wgtypes.Key
 	addr   netip.Addr
@@ -140,7 +140,7 @@ func (l *lab) newCrowdPeer(number int, server wgtypes.Key, at netip.Addr) *crowd
 	return p
 }
 
-// acceptCrowd makes the peers those of the node's first device.
+// configureLoadPeers replaces the key and peers of the node's first device with those for the load test.
 func (n *node) acceptCrowd(key wgtypes.Key, crowd []*crowdPeer) {
 	tb := n.lab.tb
 	n.lab.bridge.do(func() { addAddr(tb, "underlay", netip.MustParsePrefix("172.31.0.254/24")) })
@@ -189,7 +189,7 @@ func (p *crowdPeer) receive(ctx context.Context) {
 	}
 }
 
-// echoRequest is an ICMP echo request as large as fits.
+// echoRequest returns an ICMP echo request that fills the tunnel's MTU.
 func echoRequest(from, to netip.Addr) []byte {
 	const head, whole = 20, 1420
 	b := make([]byte, whole)

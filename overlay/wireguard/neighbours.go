@@ -11,22 +11,22 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Neighbours keeps the kernel's entries for the neighbours by which a node reaches others. The kernel has one table of
-// neighbours for a node and all its pods, and throws out what was silent when the table fills: an entry that somebody outside
-// of the kernel is said to have learned has no place in that count, and stays. The kernel resolves it, and follows a neighbour
-// that changes its hardware address, as any other.
+// Neighbours pins the neighbor (ARP and NDP) entries of a node's next hops. The kernel has one neighbor table for the
+// node and all its pods, and evicts idle entries when it is full. Entries flagged as externally learned
+// (NTF_EXT_LEARNED) neither count toward that limit nor get evicted. The kernel still resolves them, and follows
+// changes of their MAC address.
 type Neighbours struct {
 	kept map[neighbour]struct{}
 }
 
-// neighbour is who is asked for by ARP or neighbour discovery on a link.
+// neighborKey identifies a neighbor entry by link index and IP.
 type neighbour struct {
 	link int
 	addr netip.Addr
 }
 
-// Keep keeps the next hops to the addresses, and those of all routes. Those of the last time that are none any more are again
-// as others.
+// Keep pins the next hops to the given IPs and the gateways of all routes. It unpins the entries from the previous call
+// that are no longer needed.
 func (n *Neighbours) Keep(reached []netip.Addr) error {
 	links, err := resolving()
 	if err != nil {
@@ -57,7 +57,7 @@ func (n *Neighbours) Keep(reached []netip.Addr) error {
 	return failed
 }
 
-// resolving are the links on which the kernel asks for neighbours.
+// linksUsingARP reports, by link index, whether the kernel resolves neighbors on that link.
 func resolving() (map[int]bool, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -90,7 +90,7 @@ func nextHops(reached []netip.Addr) (map[neighbour]struct{}, error) {
 	for _, addr := range reached {
 		routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{Mark: overlay.UnderlayMark})
 		if err != nil {
-			continue // there is no way to it, and so no neighbour
+			continue // no route, so no next hop
 		}
 		for _, r := range routes {
 			if r.Type == unix.RTN_UNICAST && r.Gw == nil {
@@ -115,8 +115,8 @@ func neighbours() (map[neighbour]netlink.Neigh, error) {
 	return out, nil
 }
 
-// keep leaves alone who is kept already, by whomever. Of one that is known it says what is known, to be confirmed when it is
-// next used.
+// pinNeighbor pins an entry, unless it is already pinned or permanent. A resolved entry keeps its MAC address but
+// becomes stale, so the kernel confirms it on next use.
 func keep(hop neighbour, have map[neighbour]netlink.Neigh) error {
 	now, known := have[hop]
 	if known && (now.Flags&netlink.NTF_EXT_LEARNED != 0 || now.State&netlink.NUD_PERMANENT != 0) {

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// street is a link with a node, and a neighbour whom the node reaches, as a gateway and by itself.
+// neighborLink is a veth pair between a node and a neighbor, which the node reaches both directly and as a gateway.
 type street struct {
 	testing.TB
 	node, other *thread
@@ -65,7 +65,7 @@ func (s *street) until(what string, holds func() bool) {
 	}
 }
 
-// entry is what the node's kernel knows of a neighbour.
+// neighborEntry returns the node's neighbor entry for addr, or the zero value.
 func (s *street) entry(addr netip.Addr) (out netlink.Neigh) {
 	s.Helper()
 	s.node.do(func() {
@@ -82,7 +82,7 @@ func (s *street) entry(addr netip.Addr) (out netlink.Neigh) {
 	return out
 }
 
-// send has the node send to an address. What becomes of it is the kernel's business.
+// send sends a UDP packet from the node, to trigger neighbor resolution. It ignores errors.
 func (s *street) send(to netip.Addr) {
 	s.node.do(func() { sendTo(to) })
 }
@@ -103,7 +103,7 @@ func (s *street) mac() (out net.HardwareAddr) {
 	return out
 }
 
-// move gives the neighbour another hardware address.
+// setNeighborMAC changes the neighbor's MAC address.
 func (s *street) move(mac net.HardwareAddr) {
 	s.Helper()
 	s.other.do(func() {
@@ -126,8 +126,8 @@ func (s *street) keep(n *wireguard.Neighbours, reached ...netip.Addr) {
 	})
 }
 
-// TestNeighboursAreKept: who is the next hop of a route, or reached without one, has no place in the count of neighbours,
-// whether the kernel knew of it before or not; it is resolved, and followed to another hardware address, as any other.
+// TestKeepPinsNextHopsAndTracksMACChanges checks that gateways and on-link IPs are pinned whether or not they had an
+// entry, and that the kernel still resolves them and follows a change of MAC address.
 func TestNeighboursAreKept(t *testing.T) {
 	for _, known := range []string{"known before", "not known before"} {
 		t.Run(known, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestNeighboursAreKept(t *testing.T) {
 			}
 			mac := net.HardwareAddr{2, 0, 0, 0, 9, 9}
 			s.move(mac)
-			// The kernel believes no news of a neighbour within a second after other news.
+			// Retry, because the kernel ignores an update within a second of the previous one (locktime).
 			s.until("the neighbour is followed", func() bool {
 				s.other.do(func() { announceMAC(t, mac) })
 				return s.entry(gateways[0]).HardwareAddr.String() == mac.String()
@@ -170,7 +170,7 @@ func TestNeighboursAreKept(t *testing.T) {
 	}
 }
 
-// announceMAC says without being asked where the neighbour is now.
+// announceMAC sends a gratuitous ARP reply with the neighbor's new MAC address.
 func announceMAC(t *testing.T, mac net.HardwareAddr) {
 	link, err := netlink.LinkByName("eth0")
 	if err != nil {
@@ -192,8 +192,9 @@ func announceMAC(t *testing.T, mac net.HardwareAddr) {
 	}
 }
 
-// TestKeptNeighboursSurviveAFlood keeps the table full, by packets to addresses that nobody has, in another namespace. Who is kept is
-// found all the same, and of those who are not, some are not. The table is the machine's: this is for one of the test's own.
+// TestPinnedNeighborsSurviveFullTable fills the neighbor table from another namespace by sending to unused IPs. Pinned
+// neighbors must still resolve, while some unpinned ones must fail. The table is shared by the whole machine, so the
+// test runs only in a dedicated VM.
 func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 	if os.Getenv("KITH_WIREGUARD") != string(wireguard.Kernel) {
 		t.Skip("NOT CHECKED here: it would fill the machine's table of neighbours; the stage of the guest does, with KITH_WIREGUARD=kernel")
@@ -209,7 +210,7 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 	}
 	var n, back wireguard.Neighbours
 	s.keep(&n, kept...)
-	// The other end answers only if its own table has room for who asks. Here both tables are the same machine's.
+	// The other side can reply only if it has an entry for the node, and it shares the same full table.
 	s.other.do(func() {
 		if err := back.Keep([]netip.Addr{netip.MustParseAddr("172.31.0.1")}); err != nil {
 			t.Error(err)
@@ -224,7 +225,7 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 		})
 	}
 	s.until("the table is full", func() bool { flood(); return elsewhere.count() >= 1000 })
-	flood() // once more, for the places that the kernel has cleared meanwhile
+	flood() // refill the entries that the kernel has evicted in the meantime
 	for i := range kept {
 		s.send(others[i])
 		s.send(kept[i])
@@ -240,14 +241,14 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 	}
 }
 
-// askSlowly has neighbours that do not answer hold their places until the test ends, instead of for three seconds.
+// slowDownARPRetries keeps unresolved entries in the table until the test ends, instead of for three seconds.
 func (s *street) askSlowly() {
 	s.node.do(func() {
 		if err := setting("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {
 			s.Error(err)
 		}
 	})
-	s.Cleanup(func() { // a namespace ends later than its test, and the next test needs the places
+	s.Cleanup(func() { // free the entries now, because the kernel destroys the namespace only later
 		s.node.do(func() {
 			if err := netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}); err != nil {
 				s.Error(err)
@@ -256,7 +257,7 @@ func (s *street) askSlowly() {
 	})
 }
 
-// count is how many neighbours the node's kernel knows.
+// neighborCount returns the number of IPv4 neighbor entries on the node.
 func (s *street) count() (n int) {
 	s.node.do(func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_V4)

@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// NodeRouteConflicts returns the routing rules of other software that precede Kith's and capture traffic to node addresses, from
-// this node or from its pods. Rules that select by mark, interface or port are not detected. The CIDRs of a conflict are node
-// addresses.
+// NodeRouteConflicts returns the routing rules of other software that precede Kith's and capture traffic to node IPs,
+// from this node or from its pods. It does not detect rules that select by mark, interface or port. The CIDRs of each
+// conflict are node IPs.
 func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
 	check := RouteCheck{links: d.links}
@@ -26,7 +26,7 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 			return out, err
 		}
 		if len(addresses) == 0 || !preceded(rules) {
-			continue // the usual case needs no list of all routes
+			continue // avoid listing all routes in the common case
 		}
 		f, err := readFIB(d.links, sources[0], addresses)
 		if err != nil {
@@ -43,7 +43,8 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 	return out, nil
 }
 
-// nodeTrafficOf returns the node addresses of a family that a mesh routes, and a source address of the node and of a pod.
+// routedNodeIPs returns the node IPs of one family that mesh routes, and two source IPs to test them from: the node's
+// and a pod's.
 func nodeTrafficOf(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
 	for _, r := range mesh.Routes {
 		if (r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable) && overlay.FamilyOf(r.CIDR.Addr()) == family {
@@ -58,13 +59,14 @@ func nodeTrafficOf(mesh overlay.Mesh, family overlay.Family) (sources []netip.Ad
 	return sources, addresses
 }
 
-// preceded reports whether a foreign rule other than the lookup of local addresses comes before Kith's lookups of node addresses.
+// hasEarlierForeignRule reports whether a rule of other software, apart from the lookup of the local table, precedes
+// Kith's lookups of node IPs.
 func preceded(rules []netlink.Rule) bool {
 	before := rules[:max(0, slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == overlay.LocalSiteTable }))]
 	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(protocol) && r.Table != unix.RT_TABLE_LOCAL })
 }
 
-// capture returns the foreign rule that routes or rejects dst before Kith's rules do.
+// findCapturingRule returns the rule of other software that routes or rejects dst before Kith's rules do.
 func (d *Device) capture(f fib, dst netip.Addr) (match, bool) {
 	for _, rule := range f.rulesFor(dst) {
 		route, bits := f.longest(rule.Table, dst)
@@ -76,7 +78,7 @@ func (d *Device) capture(f fib, dst netip.Addr) (match, bool) {
 		case selected:
 			return match{rule.Priority, route}, true
 		case rule.Table == unix.RT_TABLE_UNSPEC:
-			// The netlink package does not report a rule's action, so a lookup tells whether it rejects.
+			// The netlink package does not report a rule's action, so do a route lookup to see whether it rejects.
 			if _, err := d.links.RouteGet(dst.AsSlice()); err != nil {
 				return match{rule: rule.Priority}, true
 			}
@@ -85,9 +87,9 @@ func (d *Device) capture(f fib, dst netip.Addr) (match, bool) {
 	return match{}, false
 }
 
-// ValidateSourcesByMark makes strict reverse path filtering consider the packet mark, on the interfaces that have one of the
-// addresses. Otherwise it drops every unencrypted packet of a node whose address is routed into the tunnel. Interfaces with loose
-// filtering or none stay unchanged, because the setting can break transparent proxies.
+// ValidateSourcesByMark sets src_valid_mark on the interfaces that have one of the addresses and use strict reverse
+// path filtering. Without it, the filter drops every unencrypted packet from a node whose IP is routed into the tunnel.
+// Other interfaces stay unchanged, because the setting can break transparent proxies.
 func (d *Device) ValidateSourcesByMark(interfaces *Interfaces, addresses []netip.Addr) error {
 	placed, err := interfaces.Addresses()
 	for _, p := range placed {
@@ -101,6 +103,6 @@ func (d *Device) ValidateSourcesByMark(interfaces *Interfaces, addresses []netip
 // reversePathMode returns an interface's rp_filter: 0 for none, 1 for strict and 2 for loose.
 func (s sysctls) reversePathMode(device string) int {
 	text, _ := s.get(filepath.Join("ipv4/conf", device, "rp_filter"))
-	mode, _ := strconv.Atoi(text) // an interface that is gone filters nothing
+	mode, _ := strconv.Atoi(text) // a deleted interface counts as 0
 	return mode
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// peerConfigs translates a step on peers; it reports whether the step is one.
+// peerConfigs converts a step to wgctrl peer configurations, and reports whether it is a peer step.
 func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 	switch s := step.(type) {
 	case overlay.SetPeer:
@@ -45,8 +45,9 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 	return nil, false, nil
 }
 
-// greet has a packet sent at once to where a peer is now: to begin keepalives sends one. Each end answers from the address, and to the
-// one, that it was last heard by, so if the other spoke first, both would stay with the old ones for ever.
+// withImmediateKeepalive returns configurations that update peer and toggle its keepalive, which makes WireGuard send a
+// packet to the new endpoint at once. WireGuard replies on the path of the last received packet, so if the peer sent
+// first, both nodes would keep using the old addresses.
 func greet(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfig {
 	off, on := time.Duration(0), max(keepalive, time.Second)
 	peer.PersistentKeepaliveInterval = &off
@@ -57,8 +58,8 @@ func greet(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfi
 	return all
 }
 
-// drop takes allowed IPs from their peer without replacing the peer's whole list,
-// which would open a window: a peer of no one claims them, and goes with them.
+// dropAllowedIPs returns configurations that move cidrs to a temporary peer and then remove it. Replacing the real
+// peer's whole list instead would briefly drop the traffic for its other allowed IPs.
 func drop(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
 	nobody, err := NewPrivateKey()
 	if err != nil {
@@ -71,8 +72,8 @@ func drop(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
 	}, nil
 }
 
-// setPeers configures all peers at once, or one by one if something in them is
-// refused, so that one bad peer does not keep the others out.
+// setPeers configures all peers in bulk. If that is rejected, it retries them one by one, so that one bad peer does not
+// block the others.
 func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	err := l.configurePeers(ctx, peers)
 	if err == nil {
@@ -93,8 +94,8 @@ func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	return failed
 }
 
-// configurePeers applies the entries in order, and never names a peer twice in one call. When wgctrl splits a large call into
-// netlink messages, it drops the endpoint, keepalive and preshared key from all but a peer's first entry.
+// configurePeers applies the entries in order, and never names a peer twice in one call. When wgctrl splits a large
+// call into netlink messages, it drops the endpoint, keepalive and preshared key from all but a peer's first entry.
 func (l *lane) configurePeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	for len(peers) > 0 {
 		n := 0
@@ -123,7 +124,7 @@ func (l *lane) remember(peers []wgtypes.PeerConfig) {
 	}
 }
 
-// Peers returns the state of all peers of all lanes, by key.
+// Peers returns the status of all peers on both devices, sorted by public key.
 func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
 	var out []overlay.PeerStatus
 	for i, l := range d.lanes {
@@ -150,7 +151,7 @@ func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
 	return out, nil
 }
 
-// Print writes a line for each peer of each lane, with public keys alone.
+// Print writes one line per peer and lane to w. It includes no private or preshared keys.
 func (d *Device) Print(ctx context.Context, w io.Writer) error {
 	peers, err := d.Peers(ctx)
 	for _, p := range peers {
@@ -163,7 +164,7 @@ func (d *Device) Print(ctx context.Context, w io.Writer) error {
 func (l *lane) peers(ctx context.Context) ([]wgtypes.Peer, error) {
 	dev, err := l.control(ctx)
 	if unserved(err) && l.mode == Kernel {
-		return nil, nil // the agent has yet to create the device
+		return nil, nil // the agent has not created the device yet
 	}
 	if unserved(err) {
 		return nil, ErrAbsent
@@ -174,7 +175,7 @@ func (l *lane) peers(ctx context.Context) ([]wgtypes.Peer, error) {
 	return dev.Peers, nil
 }
 
-// handshake maps wireguard-go's "never", the epoch, to the zero time.
+// normalizeHandshakeTime maps the Unix epoch, which wireguard-go reports for "never", to the zero time.
 func handshake(t time.Time) time.Time {
 	if t.Unix() <= 0 {
 		return time.Time{}

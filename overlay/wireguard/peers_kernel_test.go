@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// TestLargePeerChangesApplyAtOnce changes more peers than wgctrl sends to the kernel in one message. One Apply must be enough.
+// TestLargePeerChangesApplyAtOnce checks that one Apply is enough for more peer changes than wgctrl fits in one netlink
+// message.
 func TestLargePeerChangesApplyAtOnce(t *testing.T) {
 	n := newLab(t, 1500).addNode(overlay.IPv4)
 	n.reconcile()

@@ -9,9 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Probe returns Kernel if this kernel can make a WireGuard device, else Userspace.
-// It makes one under a random name and removes it: loading the module on demand is
-// part of the question.
+// Probe returns Kernel if the kernel supports WireGuard, and otherwise Userspace. It creates and deletes a device with
+// a random name, which also loads the module if that is possible.
 func Probe() (Mode, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {

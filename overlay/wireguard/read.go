@@ -17,11 +17,11 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// protocol marks our routes in the kernel, as other routing daemons mark theirs.
+// routeProtocol is the routing protocol number that marks Kith's routes and rules, as routing daemons mark theirs.
 const protocol = netlink.RouteProtocol(0x4b)
 
-// Read returns the mesh as the kernel has it. A lane without a device that can be
-// configured has no Device, only the addresses and routes that are there.
+// Read returns the mesh that is currently in the kernel. If a lane's device cannot be configured, as when wireguard-go
+// is not running, its Device is empty, but its addresses and routes are still returned.
 func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	var mesh overlay.Mesh
 	var err error
@@ -78,7 +78,7 @@ func (l *lane) link() (netlink.Link, bool, error) {
 	return link, true, nil
 }
 
-// ours tells the kind of link that this mode works on from a leftover of the other.
+// matchesMode reports whether link has the type that the current mode uses, and so is not a leftover of the other mode.
 func (l *lane) ours(link netlink.Link) bool {
 	if l.mode == Kernel {
 		return isKernel(link)
@@ -90,7 +90,7 @@ func isKernel(link netlink.Link) bool { return link.Type() == "wireguard" }
 
 func isTUN(link netlink.Link) bool { return link.Type() == "tuntap" || link.Type() == "tun" }
 
-// unserved recognises a TUN without its process: no socket, or one left behind.
+// isNotServed reports whether err means that no process serves the device: its control socket is missing or stale.
 func unserved(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 }
@@ -113,8 +113,8 @@ func (l *lane) readDevice(into *overlay.Lane, dev *wgtypes.Device) {
 	}
 }
 
-// endpoint returns what this process last set. A peer that roams changes the
-// kernel's; that is WireGuard's business and no difference to the plan.
+// reportedEndpoint returns the endpoint that this process last set for a peer, or else the current one. This hides
+// roaming, which must not cause a new plan.
 func (l *lane) endpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
 	if current == nil {
 		return netip.AddrPort{}
@@ -129,7 +129,7 @@ func (l *lane) endpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
 
 func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route, error) {
 	into.MTU = link.Attrs().MTU
-	// A device whose settings somebody changed is set up again, by which they are written.
+	// Report a device with modified sysctls as down, so that the SetUp step restores them.
 	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.tuned(l.name)
 	addrs, err := l.links.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
@@ -172,7 +172,8 @@ func (k *kernel) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fall
 	return own, fallbacks, nil
 }
 
-// uninterrupted lists again while what is listed changes meanwhile, as it does where pods come and go.
+// retryInterruptedDump repeats a netlink dump that was interrupted by a concurrent change, which is common when pods
+// start and stop.
 func uninterrupted[T any](list func() (T, error)) (T, error) {
 	for {
 		all, err := list()
@@ -182,7 +183,7 @@ func uninterrupted[T any](list func() (T, error)) (T, error) {
 	}
 }
 
-// routes lists our own routes of one type, in all tables.
+// listOwnRoutes returns Kith's routes of one type, from all tables.
 func (k *kernel) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
 	filter.Protocol = protocol
 	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE

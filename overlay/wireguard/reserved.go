@@ -15,11 +15,11 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// resolvConf is where this node's name servers stand: the agent has its node's network, and so its node's file.
+// resolvConf lists the node's DNS servers. The agent uses the host network, so it gets the node's version of this file.
 const resolvConf = "/etc/resolv.conf"
 
-// Reserved returns what this node must reach outside of the tunnel: its gateways, its name servers, and the API server by the
-// address that the kubelet gave this process. With an error it returns the rest.
+// Reserved returns the IPs that this node must reach outside the tunnel: its gateways, its DNS servers, and the API
+// server's IP from KUBERNETES_SERVICE_HOST. On error it also returns the IPs that it did find.
 func Reserved() ([]overlay.Reserved, error) {
 	var out []overlay.Reserved
 	add := func(what string, all ...netip.Addr) {
@@ -37,7 +37,8 @@ func Reserved() ([]overlay.Reserved, error) {
 	return out, errors.Join(err, unread)
 }
 
-// Gateways returns the next hops of this node's routes, except pods: a pod is inside a pod CIDR by definition.
+// Gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
+// a pod CIDR.
 func Gateways() ([]netip.Addr, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 	for errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -53,7 +54,7 @@ func Gateways() ([]netip.Addr, error) {
 		}
 	}
 	for _, r := range routes {
-		// flannel's VXLAN backend routes a pod CIDR through that CIDR's network address, which is no router of the node network.
+		// flannel's VXLAN backend routes a pod CIDR via that CIDR's network address, which is not a real router.
 		if r.Dst != nil && r.Dst.IP.Equal(r.Gw) {
 			continue
 		}
@@ -73,13 +74,13 @@ func isInLocalPodNetwork(addr netip.Addr) bool {
 	})
 }
 
-// Every release uses these interface names.
+// isPodVeth reports whether the interface is the host end of a pod's veth pair. All releases use this name prefix.
 func isPodVeth(index int) bool { return strings.HasPrefix(interfaceName(index), "kith-") }
 func isMeshDevice(index int) bool {
 	return slices.Contains([]string{"kith0", "kith1"}, interfaceName(index))
 }
 
-// interfaceName returns "" for an interface that does not exist.
+// interfaceName returns the name of an interface, or "" if it does not exist.
 func interfaceName(index int) string {
 	link, err := netlink.LinkByIndex(index)
 	if err != nil {
@@ -88,7 +89,7 @@ func interfaceName(index int) string {
 	return link.Attrs().Name
 }
 
-// NameServers returns those that this node asks.
+// NameServers returns the DNS servers in this node's resolv.conf.
 func NameServers() ([]netip.Addr, error) {
 	text, err := os.ReadFile(resolvConf)
 	if err != nil {
@@ -97,7 +98,7 @@ func NameServers() ([]netip.Addr, error) {
 	return nameServers(string(text)), nil
 }
 
-// nameServers reads the nameserver lines of resolv.conf(5).
+// parseResolvConf returns the IPs in the nameserver lines of a resolv.conf(5) file.
 func nameServers(text string) []netip.Addr {
 	var out []netip.Addr
 	for line := range strings.Lines(text) {

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// inNodeWithRoutedPods runs a test on a node with routes through a router, a local pod and a remote pod.
+// inNodeWithRoutedPods runs test in a network namespace that has routes via a router, a local pod and a remote pod.
 func inNodeWithRoutedPods(t *testing.T, test func()) {
 	t.Helper()
 	const script = `for name in lo eth0 kith0 kith-0123456789; do

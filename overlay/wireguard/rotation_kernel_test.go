@@ -25,13 +25,13 @@ import (
 const (
 	rotations        = 20
 	rotationPatience = 4 * time.Minute
-	// hold is far shorter than an agent's, and pause is the least time between two turns.
+	// rekeyHoldTime is much shorter than an agent's. stepInterval is the minimum time between two steps.
 	hold  = 4 * pause
 	pause = 50 * time.Millisecond
 )
 
-// packetsASecond of each stream. The kernel's WireGuard runs in an emulated machine, which carries 2,000 on a good day
-// only: there the test is of behaviour, not of speed.
+// packetRate returns the packets per second for each stream. Kernel WireGuard is tested in an emulated machine that
+// cannot reliably carry 2,000, so there the test checks only behavior, not speed.
 func packetsASecond(mode wireguard.Mode) float64 {
 	if mode == wireguard.Kernel {
 		return 500
@@ -39,8 +39,8 @@ func packetsASecond(mode wireguard.Mode) float64 {
 	return 2000
 }
 
-// window is how many packets of a stream may be under way. A device's queue and a socket hold as many when nobody gets
-// processor time; a stream that was held up itself and then caught up would overrun them.
+// maxInFlight returns how many packets of a stream may be in flight: what the device queue and the socket can hold
+// while their reader is stalled. Without this limit, a delayed sender would overflow them as it catches up.
 func window(mode wireguard.Mode) uint64 {
 	if mode == wireguard.Kernel {
 		return 256
@@ -48,7 +48,8 @@ func window(mode wireguard.Mode) uint64 {
 	return 1500
 }
 
-// turner is what an agent does with the lanes of a node. It hears the claims and messages of the others at once.
+// rotatingAgent performs an agent's key rotation and preshared key negotiation for one node. It sees other nodes'
+// claims and messages without delay.
 type turner struct {
 	*node
 	rotation   *rotation.Rotation
@@ -56,8 +57,8 @@ type turner struct {
 	signing    ed25519.PrivateKey
 	inbox      [][]byte
 	due        bool
-	// now moves by a pause in each turn. A rotation begins its hold again after a turn that took longer than that, and by the real
-	// clock every turn does on a starved machine.
+	// now advances by stepInterval in each step. The rotation restarts its hold time after a longer gap, which on a
+	// CPU-starved machine would happen at every step with the real clock.
 	now time.Time
 }
 
@@ -73,7 +74,7 @@ func newTurner(n *node) *turner {
 	}
 }
 
-// turn takes one step, and applies what it leads to.
+// step makes one rotation decision, and applies the resulting plan.
 func (t *turner) turn(all []*turner) {
 	tb := t.lab.tb
 	tb.Helper()
@@ -120,7 +121,7 @@ func (t *turner) turn(all []*turner) {
 	}
 }
 
-// look says how another node stands, and agrees with it on what lacks.
+// observePeer negotiates missing preshared keys with o, and returns its rotation state and the keys.
 func (t *turner) look(o *turner, keys [claim.Lanes]claim.Key, have overlay.Mesh, shook map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
 	p := rotation.Peer{Name: o.api.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
 	for _, r := range have.Routes {
@@ -171,7 +172,7 @@ func (t *turner) agree(o *turner, party preshared.Other) {
 	}
 }
 
-// settle lets all turn until each sends on the lane of a generation, with a preshared key.
+// awaitGeneration steps all agents until each has settled in generation and has a preshared key for its lane.
 func settleIn(tb testing.TB, all []*turner, generation uint32) {
 	tb.Helper()
 	for end := time.Now().Add(rotationPatience); time.Now().Before(end); time.Sleep(pause) {
@@ -193,7 +194,7 @@ func settleIn(tb testing.TB, all []*turner, generation uint32) {
 	tb.Fatalf("generation %d does not end", generation)
 }
 
-// stream sends numbered packets to an address and counts what arrives.
+// udpStream sends numbered UDP packets to a pod, and counts those that arrive.
 type stream struct {
 	sent, received atomic.Uint64
 	quit, done     chan struct{}
@@ -209,7 +210,7 @@ func newStream(from, to *node) *stream {
 		in, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(podAddr(to.api.PodCIDRs[0]), 0)))
 	})
 	if err == nil {
-		// A machine that is busy elsewhere loses nothing here.
+		// Use a large buffer, so that the receiver loses nothing on a busy machine.
 		err = in.SetReadBuffer(16 << 20)
 		raw, _ := in.SyscallConn()
 		raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 16<<20) })
@@ -234,13 +235,14 @@ func newStream(from, to *node) *stream {
 	return s
 }
 
-// underWay is how many packets have been sent and have not arrived.
+// inFlight returns the number of packets that have been sent but not received.
 func (s *stream) underWay() uint64 {
-	received := s.received.Load() // first: what is sent meanwhile may arrive, too
+	received := s.received.Load() // load this first, so that it cannot exceed sent
 	return s.sent.Load() - received
 }
 
-// send keeps the pace, and catches up with it in small steps, as far as the window lets it.
+// send sends at packetRate until the stream is stopped. After a delay it catches up in small bursts, within
+// maxInFlight.
 func (s *stream) send(out *net.UDPConn, mode wireguard.Mode) {
 	defer close(s.done)
 	packet := make([]byte, 128)
@@ -263,7 +265,7 @@ func (s *stream) send(out *net.UDPConn, mode wireguard.Mode) {
 	}
 }
 
-// stop waits for what is under way.
+// stop stops sending, waits for the packets in flight, and returns the totals.
 func (s *stream) stop() (sent, lost uint64) {
 	close(s.quit)
 	<-s.done
@@ -273,8 +275,8 @@ func (s *stream) stop() (sent, lost uint64) {
 	return s.sent.Load(), s.sent.Load() - s.received.Load()
 }
 
-// TestRotationLosesNothing: a steady stream each way between each two nodes, over 20 changes of all keys with preshared
-// keys agreed on each time.
+// TestKeyRotationLosesNoPackets runs a steady stream in each direction during 20 rotations, each with new preshared
+// keys, and checks that no packet is lost or sent unencrypted.
 func TestRotationLosesNothing(t *testing.T) {
 	l := newLab(t, 1500)
 	var all []*turner
@@ -319,10 +321,10 @@ func TestRotationLosesNothing(t *testing.T) {
 	}
 }
 
-// countClear counts packets on the underlay that name a pod's address.
+// countCleartextPackets returns a live counter of the underlay packets whose source or destination is a pod IP.
 func (l *lab) countClear() *atomic.Uint64 {
 	l.tb.Helper()
-	const ethernet, network = 14, 0x0af4 // 10.244/16
+	const ethernet, network = 14, 0x0af4 // the first two bytes of 10.244.0.0/16
 	filter, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: ethernet - 2, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IP, SkipTrue: 5},
@@ -342,7 +344,7 @@ func (l *lab) countClear() *atomic.Uint64 {
 	}
 	var fd int
 	l.bridge.do(func() {
-		// It hears nothing until it is bound, when the filter holds.
+		// With protocol 0, the socket receives nothing until it is bound, by which time the filter is attached.
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	})
 	if err == nil {

@@ -16,21 +16,24 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// maxConflicts limits the conflicts that are reported per IP family. Another CNI plugin may have left a route for every node.
+// maxConflicts limits the conflicts that are reported per IP family. Another CNI plugin may have left a route for every
+// node.
 const maxConflicts = 10
 
-// RouteCheck has the kernel look up pod IPs, to find routes and rules that take precedence over Kith's. The lookups are those of
-// an unmarked packet from the node's mesh address, or from a pod that a rule selects by its IP. Rules that select by mark, input
-// interface or port are not detected.
+// RouteCheck finds routes and rules that take precedence over Kith's, by asking the kernel to look up pod IPs. The
+// lookups simulate an unmarked packet from the node's mesh IP, or from a pod that a rule selects by its IP. It does not
+// detect rules that select by mark, input interface or port.
 type RouteCheck struct {
 	links         *netlink.Handle
 	watch         *linkwatch.Watcher
 	ownInterfaces string
-	cidrs         atomic.Pointer[[]netip.Prefix] // of the last check
-	podSelectors  atomic.Pointer[[]netip.Prefix] // of the last check: a pod that starts in one of these needs another
+	cidrs         atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
+	// the rules' source prefixes at the last check; a new pod in one of them needs a new check
+	podSelectors atomic.Pointer[[]netip.Prefix]
 }
 
-// OpenRouteCheck binds to the current network namespace. ownInterfaces is the name prefix of Kith's interfaces.
+// OpenRouteCheck returns a RouteCheck for the current network namespace. ownInterfaces is the name prefix of Kith's
+// interfaces.
 func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -44,10 +47,11 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	return &RouteCheck{links: links, watch: watch, ownInterfaces: ownInterfaces}, nil
 }
 
-// Run watches routes and rules until ctx ends.
+// Run watches routes and rules until ctx is canceled.
 func (c *RouteCheck) Run(ctx context.Context) error { return c.watch.Run(ctx, c.mayConflict) }
 
-// Changed receives when there may be a new conflict with the mesh that was last checked. It is for one consumer.
+// Changed returns a channel that fires when there may be a new conflict with the last checked mesh. It supports only
+// one receiver.
 func (c *RouteCheck) Changed() <-chan struct{} { return c.watch.Changed() }
 
 // Close closes the sockets.
@@ -56,7 +60,8 @@ func (c *RouteCheck) Close() error {
 	return c.watch.Close()
 }
 
-// mayConflict filters out unrelated routes and those of starting and stopping pods, because a check lists all routes.
+// mayConflict reports whether a netlink event calls for a new check. It ignores unrelated routes and those of starting
+// and stopping pods, because a check lists all routes.
 func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	cidrs := c.cidrs.Load()
 	if m.Header.Type == unix.RTM_NEWRULE || m.Header.Type == unix.RTM_DELRULE || cidrs == nil || len(m.Data) < unix.SizeofRtMsg {
@@ -71,7 +76,7 @@ func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	case ownRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
 		return false
 	case table != unix.RT_TABLE_MAIN:
-		return true // including deletions: a throw route may have exempted the pods
+		return true // including deletions, because a throw route may have exempted the pods
 	}
 	return m.Header.Type == unix.RTM_NEWROUTE && !strings.HasPrefix(c.linkName(m.Index()), c.ownInterfaces)
 }
@@ -84,7 +89,8 @@ func (c *RouteCheck) linkName(index int) string {
 	return link.Attrs().Name
 }
 
-// Conflicts checks the remote and local pod CIDRs of a mesh that has been applied.
+// Conflicts returns the routes and rules that override the remote and local pod CIDRs of mesh, which must already be
+// applied.
 func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
 	cidrs := slices.Clone(mesh.Unreachable)
 	for _, r := range mesh.Routes {
@@ -145,7 +151,7 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 	return all
 }
 
-// lookup returns the route that the kernel selects for dst, and the rule that leads to it.
+// lookup returns the route that the kernel selects for dst, and the rule that selected its table.
 func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
 	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLink, FIBMatch: true})
 	var errno unix.Errno
@@ -153,7 +159,8 @@ func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
 	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
 		hit, found := f.rejection(dst, errno)
 		return hit, found, nil
-	case f.podLink != 0 && (errno == unix.EXDEV || errno == unix.ENODEV): // rp_filter rejects the packet, or the pod has just stopped
+	// rp_filter rejects the packet, or the pod has just stopped
+	case f.podLink != 0 && (errno == unix.EXDEV || errno == unix.ENODEV):
 		return match{}, false, nil
 	case err != nil:
 		return match{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
@@ -163,7 +170,7 @@ func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
 	return match{f.ruleFor(routes[0].Table, dst), routes[0]}, true, nil
 }
 
-// describe formats a route like `ip route`.
+// formatRoute formats a route like `ip route`.
 func (c *RouteCheck) describe(r netlink.Route) string {
 	if r.Dst == nil {
 		return ""

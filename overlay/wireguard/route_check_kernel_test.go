@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// routingChange is something that other software does on a node.
+// routingChange adds a route or rule, as other software on the node might.
 type routingChange func(vpn netlink.Link) error
 
 func foreignRoute(kind int, cidr string, table int) routingChange {
@@ -43,7 +43,8 @@ func foreignRule(priority, table int, edit func(*netlink.Rule)) routingChange {
 	}
 }
 
-// TestRouteConflicts checks that a conflict is signaled and named exactly when it cuts pods off.
+// TestRouteConflictIsReportedOnlyIfPodsAreCutOff checks that each routing change triggers Changed, and that it is
+// reported as a conflict exactly if it makes pods unreachable.
 func TestRouteConflicts(t *testing.T) {
 	const main, unicast, both = unix.RT_TABLE_MAIN, unix.RTN_UNICAST, " [10.244.1.0/24 10.244.2.0/24]"
 	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
@@ -51,7 +52,7 @@ func TestRouteConflicts(t *testing.T) {
 	fullTunnel := []routingChange{foreignRoute(unicast, "0.0.0.0/0", 51820), foreignRule(32765, 51820, func(r *netlink.Rule) { r.Mark, r.Invert = 1, true })}
 	for name, c := range map[string]struct {
 		changes []routingChange
-		pod     string // that is cut off
+		pod     string // the pod IP that becomes unreachable
 		want    string
 	}{
 		"VPN table":   {[]routingChange{vpnRule, vpnRoute}, "10.244.2.2", `route "10.0.0.0/8 dev vpn0" in table 52 (ip rule 5270)` + both},
@@ -102,7 +103,7 @@ func TestRouteConflicts(t *testing.T) {
 	}
 }
 
-// TestRuleForOnePodIsAConflict adds a rule that selects one pod's IP, and then starts that pod.
+// TestRuleForOnePodIsAConflict checks that a rule that selects one pod's IP becomes a conflict when that pod starts.
 func TestRuleForOnePodIsAConflict(t *testing.T) {
 	n, check := routeLab(t, "10.244.2.2")
 	_, pod, _ := net.ParseCIDR("10.244.1.7/32")
@@ -136,7 +137,8 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 	}
 }
 
-// routeLab returns a node that has a device vpn0, no pods and no conflicts, and that reaches a pod on another node.
+// newRouteCheckNode returns a node that has a device vpn0, no pods and no conflicts, and that can reach the given pod
+// on another node.
 func routeLab(t *testing.T, pod string) (*node, *wireguard.RouteCheck) {
 	l := newLab(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)

@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// fallbackMetric is higher than the default metric of both IP families.
+// fallbackMetric is the metric of the unreachable routes that back up the tunnel routes. It is higher than the default
+// metric of both IP families.
 const fallbackMetric = 4096
 
 var errNoPolicyRouting = errors.New("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES), " +
@@ -94,7 +95,7 @@ func (k *kernel) listRules(family overlay.Family) ([]netlink.Rule, error) {
 	return rules, nil
 }
 
-// FirstForeignRules returns the value of [overlay.Routing.FirstForeignRule]. Changed receives when it may have changed.
+// FirstForeignRules returns the value for [overlay.Routing.FirstForeignRule]. Changed fires when it may have changed.
 func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 	first := map[overlay.Family]int{}
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
@@ -109,7 +110,7 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 	return first, nil
 }
 
-// overtaken reports whether Kith's rules move ahead of a foreign rule with this priority.
+// isOvertakenPriority reports whether Kith's rules must move ahead of another program's rule with this priority.
 func overtaken(priority int) bool {
 	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
 }

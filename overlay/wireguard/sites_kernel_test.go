@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// siteLab has a hub and two nodes in other sites, which have no route to each other outside the tunnel.
+// siteNetwork is a test network with a hub and two nodes, each in its own site.
 type siteLab struct {
 	*lab
 	hub, a, b *node
@@ -47,7 +47,8 @@ func (l siteLab) relay(lane int) {
 	l.reconcile()
 }
 
-// TestHubRelays sends the inner tunnel on the outer tunnel's device, and on the other one.
+// TestHubRelaysTrafficOnBothLanes checks relayed traffic with the inner tunnel on the same device as the outer one, and
+// on the other device.
 func TestHubRelays(t *testing.T) {
 	l := newSiteLab(t)
 	for lane := range claim.Lanes {
@@ -64,7 +65,8 @@ func TestHubRelays(t *testing.T) {
 	}
 }
 
-// TestNodeRoutesFailClosed deletes what other software may delete.
+// TestNodeRoutesFailClosed checks that a deleted routing rule is restored, and that traffic to a node IP is rejected
+// instead of sent unencrypted while the device is down.
 func TestNodeRoutesFailClosed(t *testing.T) {
 	l := newSiteLab(t)
 	l.reconcile()
@@ -102,7 +104,8 @@ func TestNodeRoutesFailClosed(t *testing.T) {
 	conn.Close()
 }
 
-// plainSpokes configures WireGuard as one would by hand: without Kith's rules, and with the hub forwarding decrypted packets.
+// configurePlainHubAndSpoke sets up WireGuard as one would by hand: without Kith's rules, and with the hub forwarding
+// decrypted packets.
 func (l siteLab) plainSpokes() {
 	for _, n := range l.nodes {
 		n.api.Labels, n.api.NodeTraffic = nil, ""
@@ -113,8 +116,8 @@ func (l siteLab) plainSpokes() {
 	}
 }
 
-// BenchmarkSites alternates TCP transfers over four topologies, and reports the median, lowest and highest ratio of Kith's
-// throughput to that of plain WireGuard.
+// BenchmarkSites alternates TCP transfers over four topologies, and reports the median, lowest and highest ratio of
+// Kith's throughput to that of plain WireGuard.
 func BenchmarkSites(b *testing.B) {
 	const size = 64 << 20
 	direct, plainDirect, relayed, plainRelayed := newSiteLab(b), newSiteLab(b), newSiteLab(b), newSiteLab(b)
@@ -129,7 +132,7 @@ func BenchmarkSites(b *testing.B) {
 		return transfer(b, l.a, l.b, podAddr(l.b.api.PodCIDRs[0]), size).Seconds()
 	}
 	for _, l := range []siteLab{direct, plainDirect, relayed, plainRelayed} {
-		seconds(l, 1<<20) // handshakes
+		seconds(l, 1<<20) // complete the handshakes before measuring
 	}
 	ratios := map[string][]float64{}
 	for b.Loop() {

@@ -9,12 +9,13 @@ import (
 	"strings"
 )
 
-// sysctls is the folder of the node's settings, /proc/sys or where a container can write it.
+// sysctls is the path of the node's /proc/sys, or of a writable mount of it in the container.
 type sysctls string
 
-// settings are what a device needs, by file below net: it receives what it sent nothing to first, forwards, also after
-// somebody turned that off for all devices and on again, and keeps IPv6's own chatter out of the tunnel. Where a family is
-// absent, so is its setting.
+// deviceSettings returns the sysctls that a WireGuard device needs, by path below net. They relax reverse path
+// filtering, because packets can arrive on the device that is not used for sending. They enable forwarding, also after
+// it was toggled for all devices, and keep IPv6 autoconfiguration traffic out of the tunnel. The files of a disabled IP
+// family do not exist.
 func (s sysctls) settings(device string) map[string]string {
 	all := map[string]string{
 		filepath.Join("ipv4/conf", device, "rp_filter"):     s.reversePath(),
@@ -28,7 +29,7 @@ func (s sysctls) settings(device string) map[string]string {
 	return all
 }
 
-// tune makes the device's settings what they must be.
+// applyDeviceSettings writes the sysctls that the device needs.
 func (s sysctls) tune(device string) error {
 	var failed error
 	for name, value := range s.settings(device) {
@@ -37,8 +38,8 @@ func (s sysctls) tune(device string) error {
 	return failed
 }
 
-// tuned reports whether the device's settings do as well as what they must be: systemd sets every new device's reverse
-// path filter to loose, which keeps nothing out.
+// hasDeviceSettings reports whether the device has the sysctls that it needs. It also accepts a loose reverse path
+// filter, which systemd sets on every new device and which drops none of the mesh's packets.
 func (s sysctls) tuned(device string) bool {
 	for name, value := range s.settings(device) {
 		now, err := s.get(name)
@@ -49,8 +50,8 @@ func (s sysctls) tuned(device string) bool {
 	return true
 }
 
-// reversePath turns the filter off, or down to loose where the setting for all
-// devices is stricter: the kernel takes the larger of the two numbers.
+// desiredRPFilter returns 0 (off), or 2 (loose) if the setting for all devices is 1 (strict), because the kernel uses
+// the higher of the two values.
 func (s sysctls) reversePath() string {
 	if all, err := s.get("ipv4/conf/all/rp_filter"); err == nil && all == "1" {
 		return "2"

@@ -19,7 +19,7 @@ import (
 
 const echoPort = 7
 
-// echo answers UDP on the node's mesh and pod address of each of its CIDRs.
+// startEchoServers starts a UDP echo server on the mesh IP and the pod IP of each of the node's CIDRs.
 func (n *node) echo() {
 	n.lab.tb.Helper()
 	for _, cidr := range n.api.PodCIDRs {
@@ -28,8 +28,8 @@ func (n *node) echo() {
 	}
 }
 
-// answer has a socket of its own for each address, so that answers come from where
-// they were asked. The address need not be there yet.
+// startEchoServer starts a UDP echo server on addr, which need not be assigned yet. Each address has its own socket, so
+// that replies have the right source IP.
 func (n *node) answer(addr netip.Addr) {
 	n.lab.tb.Helper()
 	listen := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
@@ -56,7 +56,7 @@ func (n *node) answer(addr netip.Addr) {
 	}()
 }
 
-// dial opens a socket from the node to an address's echo.
+// dialEcho opens a UDP socket from the node to the echo server at an IP.
 func (n *node) dial(to netip.Addr) (conn *net.UDPConn, err error) {
 	n.do(func() {
 		conn, err = net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, echoPort)))
@@ -64,7 +64,7 @@ func (n *node) dial(to netip.Addr) (conn *net.UDPConn, err error) {
 	return conn, err
 }
 
-// reaches tells whether an answer from the address comes in time.
+// reaches reports whether the echo server at an IP replies within limit.
 func (n *node) reaches(to netip.Addr, limit time.Duration) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if n.asks(to) {
@@ -100,7 +100,7 @@ func mustReach(tb testing.TB, from *node, to netip.Addr) {
 	}
 }
 
-// mustReachAll checks every pair, mesh and pod address, both families.
+// mustReachAll checks that every node reaches the mesh and pod IPs of every other node, in both IP families.
 func (l *lab) mustReachAll() {
 	l.tb.Helper()
 	for _, from := range l.nodes {
@@ -164,7 +164,8 @@ func send(tb testing.TB, from *node, to *net.TCPAddr, size int, received chan in
 	return time.Since(start)
 }
 
-// TestStalledProcessLosesNothing: what is sent while wireguard-go gets no processor time, on either end, waits.
+// TestStalledProcessLosesNoPackets checks that packets are queued, not dropped, while wireguard-go is stopped on either
+// node.
 func TestStalledProcessLosesNothing(t *testing.T) {
 	l := newLab(t, 1500)
 	l.only(wireguard.Userspace)

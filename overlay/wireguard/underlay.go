@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// UnderlayMTU returns the MTU of the link that bears addr.
+// UnderlayMTU returns the MTU of the interface that has addr.
 func UnderlayMTU(addr netip.Addr) (int, error) {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -35,15 +35,15 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 	return 0, fmt.Errorf("find the interface of %s: the address is not assigned", addr)
 }
 
-// leastMTU is what every link of IPv6 carries. What is said to be less is not believed.
+// minTrustedPathMTU is the IPv6 minimum link MTU. A cached path MTU below it is never used as a limit.
 const leastMTU = 1280
 
-// Carrier returns what says of an endpoint the largest packet that this node lets out to it, and the largest that is said
-// to arrive there, by whomever. It looks at each link once: it is for one look at all endpoints. Where as much as is enough
-// is said to arrive, that much is let out.
+// Carrier returns a function that looks up two underlay MTUs for an endpoint: the limit of this node's routes and
+// links, and the kernel's cached path MTU, which any host can lower by ICMP. If the cached MTU is at least sufficient,
+// it is returned for both. The function caches link MTUs, so use it for only one pass over the endpoints.
 //
-// The kernel's WireGuard cuts its packets by what is said, and cannot be kept from it. Whole packets of that size cost less
-// than pieces: there it is a limit, too, down to the least.
+// Kernel WireGuard always fragments according to the cached path MTU. Unfragmented packets of that size cost less than
+// fragments, so in kernel mode the cached MTU also lowers the limit, unless it is below 1280.
 func (d *Device) Carrier(enough int) func(endpoint netip.AddrPort) (limit, said int, err error) {
 	known := map[int]*net.Interface{}
 	return func(endpoint netip.AddrPort) (limit, said int, err error) {
@@ -60,8 +60,7 @@ func (d *Device) Carrier(enough int) func(endpoint netip.AddrPort) (limit, said 
 	}
 }
 
-// routeMTU returns the largest packet that this node's own links and routes let out to the endpoint. Nobody else has
-// a say in it.
+// routeMTU returns the lowest MTU of the local route and links toward endpoint. ICMP errors do not affect it.
 func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error) {
 	addr := endpoint.Addr().Unmap()
 	routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, Mark: overlay.UnderlayMark})
@@ -86,7 +85,7 @@ func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error
 	return mtu, nil
 }
 
-// linkMTU is what a link carries, for IPv6 by what routers on it have advertised. Zero: there is no such link.
+// linkMTU returns a link's MTU, or 0 if it does not exist. For IPv6, router advertisements may have lowered it.
 func linkMTU(index int, addr netip.Addr, known map[int]*net.Interface) int {
 	link := known[index]
 	if link == nil {
@@ -110,8 +109,8 @@ func linkMTU(index int, addr netip.Addr, known map[int]*net.Interface) int {
 	return min(link.MTU, advertised)
 }
 
-// pathMTU returns the largest packet that the kernel believes to reach the endpoint: that of its route, or what anybody
-// has said by ICMP in the last ten minutes, router on the way or not.
+// pathMTU returns the kernel's path MTU for endpoint: the route's MTU, or a lower one that any host has reported by
+// ICMP in the last ten minutes.
 func pathMTU(endpoint netip.AddrPort) (int, error) {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(endpoint))
 	if err != nil {

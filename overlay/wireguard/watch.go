@@ -16,7 +16,7 @@ func openWatch() (*linkwatch.Watcher, error) {
 		unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE)
 }
 
-// affectedBy reports whether a notification may be about the devices, their addresses, routes, rules or sysctls.
+// affectedBy reports whether a netlink event may concern the devices or their addresses, routes, rules or sysctls.
 func (d *Device) affectedBy(m linkwatch.Message) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:

@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// probe starts what an agent has for finding its ways, in a hurry.
+// startProber starts the node's prober with intervals much shorter than an agent's.
 func (n *node) probe() {
 	n.lab.tb.Helper()
 	n.prober = probe.New(7947, path.Config{
@@ -39,7 +39,7 @@ func (n *node) probe() {
 	})
 }
 
-// follow tells the prober about the peers, as an agent does all the time.
+// updateProbeTargets gives the prober the current state of the peers, as an agent does periodically.
 func (n *node) follow() {
 	n.lab.tb.Helper()
 	mesh := n.computed()
@@ -69,7 +69,7 @@ func (n *node) follow() {
 	})
 }
 
-// until lets all agents work until a condition holds.
+// reconcileUntil runs every node's agent work until condition is true, and returns how long that took.
 func (l *lab) until(what string, holds func() bool) time.Duration {
 	l.tb.Helper()
 	start := time.Now()
@@ -90,7 +90,7 @@ func (l *lab) until(what string, holds func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// remake does what an agent does about peers from which nothing comes back.
+// recreateStalledPeers recreates the peers that the prober reports as unresponsive, as an agent does.
 func (n *node) remake() {
 	for _, name := range n.prober.Remake() {
 		plan := n.computed().Remake(name)
@@ -100,7 +100,8 @@ func (n *node) remake() {
 	}
 }
 
-// TestSilentPeerIsRemade sends both ends' packets to where nobody is, behind the agents' backs. No plan mends that.
+// TestUnresponsivePeerIsRecreated points both nodes' endpoints at an unused IP. That looks like roaming and causes no
+// plan, so only recreating the peer can restore the tunnel.
 func TestSilentPeerIsRemade(t *testing.T) {
 	l := newLab(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
@@ -110,7 +111,7 @@ func TestSilentPeerIsRemade(t *testing.T) {
 	limit := a.computed().Routes[0].MTU
 	l.until("the way is known", l.known(limit))
 	l.until("silence is seen", func() bool {
-		// Again and again: a packet that was under way makes its receiver answer to where it came from.
+		// Repeat this, because a packet still in flight makes its receiver roam back to the real endpoint.
 		for _, n := range l.nodes {
 			n.mislead(netip.MustParseAddrPort("172.31.0.99:51820"))
 		}
@@ -128,7 +129,7 @@ func TestSilentPeerIsRemade(t *testing.T) {
 	}
 }
 
-// mislead changes the endpoint of all peers.
+// overrideEndpoints sets the endpoint of all peers directly, bypassing the Device.
 func (n *node) mislead(endpoint netip.AddrPort) {
 	n.lab.tb.Helper()
 	n.do(func() {
@@ -151,7 +152,8 @@ func (n *node) mislead(endpoint netip.AddrPort) {
 	})
 }
 
-// known says whether every node takes its ways for that wide, and its routes too.
+// allPathsHaveMTU returns a condition that is true once every node has probed the given path MTU and applied it to its
+// routes.
 func (l *lab) known(mtu int) func() bool {
 	return func() bool {
 		for _, n := range l.nodes {
@@ -168,8 +170,8 @@ func (l *lab) known(mtu int) func() bool {
 	}
 }
 
-// hop sets what the bridge passes on to node 2, give or take the four bytes of a VLAN tag. It drops larger frames, and
-// says nothing.
+// setHopMTU sets the MTU of the bridge port to node 2, which silently drops larger frames. The kernel allows four more
+// bytes for a VLAN tag.
 func (l *lab) hop(mtu int) {
 	l.tb.Helper()
 	l.bridge.do(func() {
@@ -183,7 +185,8 @@ func (l *lab) hop(mtu int) {
 	})
 }
 
-// realPackets has packets cut before they leave a node: a bundle of them would pass a hop that its parts do not.
+// disableGSO makes the nodes segment packets before sending, because a GSO packet would pass a hop that its segments
+// would not.
 func (l *lab) realPackets() {
 	for _, n := range l.nodes {
 		n.do(func() {
@@ -198,7 +201,8 @@ func (l *lab) realPackets() {
 	}
 }
 
-// TestWayRoundABlackHole has a hop between the nodes that is smaller than their links, and becomes so under way.
+// TestMTUBlackHoleIsDetectedAndAvoided lowers the MTU of a hop while a connection is open, and checks that the path MTU
+// follows, that transfers succeed, and that the MTU recovers afterwards.
 func TestWayRoundABlackHole(t *testing.T) {
 	for _, test := range []struct {
 		family        overlay.Family
@@ -237,7 +241,7 @@ func TestWayRoundABlackHole(t *testing.T) {
 	}
 }
 
-// connect opens a TCP connection to use later.
+// openTCPConnection opens a TCP connection, and returns a function that later sends size bytes over it.
 func (n *node) connect(to *node, addr netip.Addr) func(size int) {
 	tb := n.lab.tb
 	var listener *net.TCPListener
