@@ -10,23 +10,23 @@ import (
 
 // TestAbsentErrorQuotesProblemFile checks that the error includes wireguard-go's problem file for that device,
 // truncated and on one line, and is plain ErrAbsent if there is no such file.
-func TestAbsentDeviceSaysWhy(t *testing.T) {
+func TestAbsentErrorQuotesProblemFile(t *testing.T) {
 	dir := t.TempDir()
-	if err := absent(dir, "kith0"); err != ErrAbsent {
+	if err := absentError(dir, "kith0"); err != ErrAbsent {
 		t.Errorf("nothing is written: %v", err)
 	}
 	for text, want := range map[string]string{
 		"open /dev/net/tun: operation not permitted\nuse another runc": `It reports: "open /dev/net/tun: operation not permitted\nuse another runc"`,
-		strings.Repeat("x", 2*maxProblem):                              strings.Repeat("x", maxProblem) + `"`,
+		strings.Repeat("x", 2*maxProblemBytes):                         strings.Repeat("x", maxProblemBytes) + `"`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "kith0.problem"), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		err := absent(dir, "kith0")
+		err := absentError(dir, "kith0")
 		if !errors.Is(err, ErrAbsent) || !strings.HasSuffix(err.Error(), want) {
 			t.Errorf("%v, want …%s", err, want)
 		}
-		if err := absent(dir, "kith1"); err != ErrAbsent {
+		if err := absentError(dir, "kith1"); err != ErrAbsent {
 			t.Errorf("of the other device: %v", err)
 		}
 	}

@@ -17,10 +17,10 @@ import (
 
 // TestInterfacesListsAddressesAndSourceIPs checks that Addresses returns each IP with its interface, except IPVS
 // Service IPs, and that SourceTo returns the IP of the outgoing interface.
-func TestInterfaces(t *testing.T) {
-	newThread(t).do(func() {
-		err := errors.Join(giveAddress("eth0", "192.0.2.1/24"), giveAddress("eth1", "10.50.0.2/24"), giveAddress("eth1", "2001:db8::2/64"),
-			giveAddress("kube-ipvs0", "10.96.0.1/32"), routeBy("eth1", "198.51.100.1/32"))
+func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
+	newNetnsThread(t).do(func() {
+		err := errors.Join(addBridgeAddress("eth0", "192.0.2.1/24"), addBridgeAddress("eth1", "10.50.0.2/24"), addBridgeAddress("eth1", "2001:db8::2/64"),
+			addBridgeAddress("kube-ipvs0", "10.96.0.1/32"), addDeviceRoute("eth1", "198.51.100.1/32"))
 		if err != nil {
 			t.Error(err)
 			return
@@ -51,8 +51,8 @@ func TestInterfaces(t *testing.T) {
 
 // TestInterfacesCacheTracksKernelChanges checks that the cached address list gains a new IP, and loses it when its
 // interface is deleted.
-func TestInterfacesFollowTheKernel(t *testing.T) {
-	l := newLab(t, 1500)
+func TestInterfacesCacheTracksKernelChanges(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	here := n.dev.Interfaces()
 	for _, step := range []struct {
@@ -60,7 +60,7 @@ func TestInterfacesFollowTheKernel(t *testing.T) {
 		listed bool
 	}{
 		{func() error { return nil }, false},
-		{func() error { return giveAddress("eth9", "10.50.0.2/24") }, true},
+		{func() error { return addBridgeAddress("eth9", "10.50.0.2/24") }, true},
 		{func() error { return netlink.LinkDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "eth9"}}) }, false},
 	} {
 		var err error
@@ -76,7 +76,7 @@ func TestInterfacesFollowTheKernel(t *testing.T) {
 }
 
 // addBridgeAddress assigns an address to the named interface, creating it as a bridge if needed.
-func giveAddress(name, address string) error {
+func addBridgeAddress(name, address string) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
 		link = &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}
@@ -91,7 +91,7 @@ func giveAddress(name, address string) error {
 	return errors.Join(netlink.AddrAdd(link, addr), netlink.LinkSetUp(link))
 }
 
-func routeBy(name, cidr string) error {
+func addDeviceRoute(name, cidr string) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
 		return err

@@ -20,9 +20,9 @@ import (
 type Interfaces struct {
 	watch *linkwatch.Watcher // nil disables caching
 
-	mu    sync.Mutex
-	last  []overlay.Placed
-	heard uint64 // the watcher's revision from just before cached was read
+	mu             sync.Mutex
+	cached         []overlay.Placed
+	cachedRevision uint64 // the watcher's revision from just before cached was read
 }
 
 // Interfaces returns an Interfaces that caches the address list until the kernel reports a change, because listing is
@@ -39,19 +39,19 @@ func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if heard := i.watch.Revision(); i.last == nil || heard != i.heard {
-		i.heard = heard
-		i.last, err = listAddresses()
+	if revision := i.watch.Revision(); i.cached == nil || revision != i.cachedRevision {
+		i.cachedRevision = revision
+		i.cached, err = listAddresses()
 	}
-	return slices.Clone(i.last), err
+	return slices.Clone(i.cached), err
 }
 
 func listAddresses() ([]overlay.Placed, error) {
-	all, err := uninterrupted(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	all, err := retryInterruptedDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list local addresses: %w", err)
 	}
-	links, err := uninterrupted(netlink.LinkList)
+	links, err := retryInterruptedDump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list local interfaces: %w", err)
 	}

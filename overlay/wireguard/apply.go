@@ -22,12 +22,12 @@ import (
 func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	var failed error
 	absent := make(map[*lane]bool)
-	batch, ruleFailed := batch{}, false
+	batch, ruleFailed := peerBatch{}, false
 	for _, step := range plan.Steps {
 		if err := ctx.Err(); err != nil {
 			return errors.Join(failed, err)
 		}
-		l := d.lane(step)
+		l := d.laneOf(step)
 		_, addsRule := step.(overlay.AddRule)
 		_, removesRule := step.(overlay.RemoveRule)
 		if absent[l] || ruleFailed && (addsRule || removesRule) {
@@ -40,7 +40,7 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 		}
 		failed = errors.Join(failed, batch.flush(ctx))
 		if err == nil {
-			err = d.take(ctx, step)
+			err = d.applyStep(ctx, step)
 		}
 		if err == nil {
 			continue
@@ -54,31 +54,31 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 }
 
 // peerBatch collects consecutive peer changes on one lane, so that they can be applied together.
-type batch struct {
-	on    *lane
+type peerBatch struct {
+	lane  *lane
 	peers []wgtypes.PeerConfig
 }
 
-func (b *batch) add(ctx context.Context, on *lane, peers []wgtypes.PeerConfig) error {
+func (b *peerBatch) add(ctx context.Context, on *lane, peers []wgtypes.PeerConfig) error {
 	var err error
-	if on != b.on {
+	if on != b.lane {
 		err = b.flush(ctx)
 	}
-	b.on, b.peers = on, append(b.peers, peers...)
+	b.lane, b.peers = on, append(b.peers, peers...)
 	return err
 }
 
-func (b *batch) flush(ctx context.Context) error {
+func (b *peerBatch) flush(ctx context.Context) error {
 	if len(b.peers) == 0 {
 		return nil
 	}
 	peers := b.peers
 	b.peers = nil
-	return b.on.setPeers(ctx, peers)
+	return b.lane.setPeers(ctx, peers)
 }
 
 // laneOf returns the lane that a step applies to, or nil.
-func (d *Device) lane(step overlay.Step) *lane {
+func (d *Device) laneOf(step overlay.Step) *lane {
 	switch s := step.(type) {
 	case overlay.SetRoute:
 		return d.lanes[s.Route.Lane]
@@ -89,31 +89,31 @@ func (d *Device) lane(step overlay.Step) *lane {
 }
 
 // applyStep executes any step other than a peer change.
-func (d *Device) take(ctx context.Context, step overlay.Step) error {
+func (d *Device) applyStep(ctx context.Context, step overlay.Step) error {
 	switch s := step.(type) {
 	case overlay.AddUnreachable:
-		return d.links.RouteReplace(unreachable(s.CIDR))
+		return d.rtnetlink.RouteReplace(unreachableRoute(s.CIDR))
 	case overlay.RemoveUnreachable:
-		return gone(d.links.RouteDel(unreachable(s.CIDR)))
+		return ignoreNotFound(d.rtnetlink.RouteDel(unreachableRoute(s.CIDR)))
 	case overlay.AddFallback:
-		return d.links.RouteReplace(fallback(s.Fallback))
+		return d.rtnetlink.RouteReplace(fallbackRoute(s.Fallback))
 	case overlay.RemoveFallback:
-		return gone(d.links.RouteDel(fallback(s.Fallback)))
+		return ignoreNotFound(d.rtnetlink.RouteDel(fallbackRoute(s.Fallback)))
 	case overlay.AddRule:
 		return d.addRule(s.Rule)
 	case overlay.RemoveRule:
-		return gone(d.links.RuleDel(kernelRule(s.Rule)))
+		return ignoreNotFound(d.rtnetlink.RuleDel(toNetlinkRule(s.Rule)))
 	}
-	l := d.lane(step)
+	l := d.laneOf(step)
 	switch s := step.(type) {
 	case overlay.CreateDevice:
-		return l.create(ctx)
+		return l.createDevice(ctx)
 	case overlay.SetKey:
 		return l.setKey(ctx, s.Key)
 	case overlay.SetPort:
 		return l.setPort(ctx, s.Port)
 	}
-	link, present, err := l.link()
+	link, present, err := l.findLink()
 	if err != nil {
 		return err
 	}
@@ -121,43 +121,43 @@ func (d *Device) take(ctx context.Context, step overlay.Step) error {
 		return fmt.Errorf("device %s does not exist", l.name)
 	}
 	if !present {
-		return fmt.Errorf("device %s: %w", l.name, absent(controlDir, l.name))
+		return fmt.Errorf("device %s: %w", l.name, absentError(controlDir, l.name))
 	}
-	return l.takeOn(link, step)
+	return l.applyLinkStep(link, step)
 }
 
 // applyLinkStep executes a step that changes the link, its addresses or its routes.
-func (l *lane) takeOn(link netlink.Link, step overlay.Step) error {
+func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 	switch s := step.(type) {
 	case overlay.SetMTU:
-		return l.links.LinkSetMTU(link, s.MTU)
+		return l.rtnetlink.LinkSetMTU(link, s.MTU)
 	case overlay.SetUp:
-		return errors.Join(l.sysctls.tune(l.name), l.links.LinkSetUp(link))
+		return errors.Join(l.sysctls.applyDeviceSettings(l.name), l.rtnetlink.LinkSetUp(link))
 	case overlay.AddAddress:
-		addr := &netlink.Addr{IPNet: hostNet(s.Addr), Flags: unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE}
-		return l.links.AddrReplace(link, addr)
+		addr := &netlink.Addr{IPNet: hostIPNet(s.Addr), Flags: unix.IFA_F_NODAD | unix.IFA_F_NOPREFIXROUTE}
+		return l.rtnetlink.AddrReplace(link, addr)
 	case overlay.RemoveAddress:
-		return gone(l.links.AddrDel(link, &netlink.Addr{IPNet: hostNet(s.Addr)}))
+		return ignoreNotFound(l.rtnetlink.AddrDel(link, &netlink.Addr{IPNet: hostIPNet(s.Addr)}))
 	case overlay.SetRoute:
-		return l.links.RouteReplace(intoDevice(link, s.Route))
+		return l.rtnetlink.RouteReplace(deviceRoute(link, s.Route))
 	case overlay.RemoveRoute:
-		return gone(l.links.RouteDel(intoDevice(link, overlay.Route{CIDR: s.CIDR, Table: s.Table})))
+		return ignoreNotFound(l.rtnetlink.RouteDel(deviceRoute(link, overlay.Route{CIDR: s.CIDR, Table: s.Table})))
 	}
 	return fmt.Errorf("unknown step %T", step)
 }
 
 // createDevice creates the kernel device or, in userspace mode, checks that wireguard-go is serving it. It first
 // deletes a leftover device of the other mode.
-func (l *lane) create(ctx context.Context) error {
-	link, present, err := l.link()
+func (l *lane) createDevice(ctx context.Context) error {
+	link, present, err := l.findLink()
 	if err != nil {
 		return err
 	}
-	if present && !l.ours(link) {
-		if !isKernel(link) && !isTUN(link) {
+	if present && !l.matchesMode(link) {
+		if !isKernelWireGuard(link) && !isTUN(link) {
 			return fmt.Errorf("device %s has type %s and does not belong to Kith: rename or delete it", l.name, link.Type())
 		}
-		if err := l.links.LinkDel(link); err != nil {
+		if err := l.rtnetlink.LinkDel(link); err != nil {
 			return fmt.Errorf("remove leftover %s device: %w", link.Type(), err)
 		}
 		present = false
@@ -168,10 +168,10 @@ func (l *lane) create(ctx context.Context) error {
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = l.name
-		return l.links.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
+		return l.rtnetlink.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	}
-	if _, err := l.control(ctx); !present || unserved(err) {
-		return absent(controlDir, l.name)
+	if _, err := l.readConfig(ctx); !present || isNotServed(err) {
+		return absentError(controlDir, l.name)
 	} else if err != nil {
 		return err
 	}
@@ -179,11 +179,11 @@ func (l *lane) create(ctx context.Context) error {
 }
 
 func (l *lane) setKey(ctx context.Context, public claim.Key) error {
-	private, ok := l.keys.find(public)
+	private, ok := l.keys.findPrivateKey(public)
 	if !ok {
 		return errors.New("this node has no private key for it")
 	}
-	key := private.private()
+	key := private.x25519Key()
 	return l.configure(ctx, wgtypes.Config{PrivateKey: &key})
 }
 
@@ -203,16 +203,16 @@ func (l *lane) setPort(ctx context.Context, port uint16) error {
 	return l.configure(ctx, wgtypes.Config{ListenPort: &n})
 }
 
-func unreachable(cidr netip.Prefix) *netlink.Route {
-	return &netlink.Route{Dst: ipNet(cidr), Type: unix.RTN_UNREACHABLE, Protocol: protocol, Table: unix.RT_TABLE_MAIN}
+func unreachableRoute(cidr netip.Prefix) *netlink.Route {
+	return &netlink.Route{Dst: toIPNet(cidr), Type: unix.RTN_UNREACHABLE, Protocol: routeProtocol, Table: unix.RT_TABLE_MAIN}
 }
 
-func intoDevice(link netlink.Link, r overlay.Route) *netlink.Route {
+func deviceRoute(link netlink.Link, r overlay.Route) *netlink.Route {
 	route := &netlink.Route{
 		LinkIndex: link.Attrs().Index,
-		Dst:       ipNet(r.CIDR),
+		Dst:       toIPNet(r.CIDR),
 		Type:      unix.RTN_UNICAST,
-		Protocol:  protocol,
+		Protocol:  routeProtocol,
 		Table:     cmp.Or(r.Table, unix.RT_TABLE_MAIN),
 		MTU:       r.MTU,
 	}
@@ -226,7 +226,7 @@ func intoDevice(link netlink.Link, r overlay.Route) *netlink.Route {
 }
 
 // ignoreNotFound returns nil if err means that the object to remove is already gone.
-func gone(err error) error {
+func ignoreNotFound(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
 		return nil
 	}

@@ -17,14 +17,14 @@ import (
 )
 
 // phantomNodes returns nodes that have a Node object and a claim, but do not exist on the network.
-func strangers(b *testing.B, count int) []*node {
+func phantomNodes(b *testing.B, count int) []*testNode {
 	b.Helper()
-	var out []*node
+	var out []*testNode
 	for i := range count {
 		var key claim.Key
 		key[0], key[1], key[2] = byte(i), byte(i>>8), 1
 		name := fmt.Sprintf("stranger%d", i)
-		out = append(out, &node{claim: claim.Claim{Node: name, Keys: [claim.Lanes]claim.Key{key, {31: 1, 0: key[0], 1: key[1]}}}, api: overlay.Node{
+		out = append(out, &testNode{claim: claim.Claim{Node: name, Keys: [claim.Lanes]claim.Key{key, {31: 1, 0: key[0], 1: key[1]}}}, object: overlay.Node{
 			Name:        name,
 			PodCIDRs:    []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255))},
 			InternalIPs: []netip.Addr{netip.MustParseAddr(fmt.Sprintf("172.30.%d.%d", i>>8, i&255))},
@@ -35,7 +35,7 @@ func strangers(b *testing.B, count int) []*node {
 
 // routePhantomNodes routes the phantom nodes' IPs through a gateway with a fake neighbor entry, so that handshakes are
 // sent but never answered.
-func (n *node) reachStrangers() {
+func (n *testNode) routePhantomNodes() {
 	nobody := net.IPv4(172, 31, 0, 200)
 	n.do(func() {
 		link, err := netlink.LinkByName("eth0")
@@ -49,18 +49,18 @@ func (n *node) reachStrangers() {
 			err = netlink.RouteAdd(&netlink.Route{Dst: &net.IPNet{IP: net.IPv4(172, 30, 0, 0), Mask: net.CIDRMask(16, 32)}, Gw: nobody})
 		}
 		if err != nil {
-			n.lab.tb.Errorf("route to strangers: %v", err)
+			n.network.tb.Errorf("route to strangers: %v", err)
 		}
 	})
 }
 
 // apply applies a plan, and fails the test on error.
-func (n *node) apply(plan overlay.Plan) {
-	n.lab.tb.Helper()
+func (n *testNode) apply(plan overlay.Plan) {
+	n.network.tb.Helper()
 	var err error
 	n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 	if err != nil {
-		n.lab.tb.Fatalf("apply: %v", err)
+		n.network.tb.Fatalf("apply: %v", err)
 	}
 }
 
@@ -68,11 +68,11 @@ func (n *node) apply(plan overlay.Plan) {
 func BenchmarkConfigure(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
-		l := newLab(b, 1500)
+		l := newTestNetwork(b, 1500)
 		n := l.addNode(overlay.IPv4)
-		n.reachStrangers()
+		n.routePhantomNodes()
 		n.reconcile()
-		l.nodes = append(l.nodes, strangers(b, 1000)...)
+		l.nodes = append(l.nodes, phantomNodes(b, 1000)...)
 		b.StartTimer()
 		n.apply(n.plan())
 		b.StopTimer()
@@ -92,11 +92,11 @@ func BenchmarkAddPeer(b *testing.B) {
 }
 
 func benchmarkAddPeer(b *testing.B, peers int) {
-	l := newLab(b, 1500)
+	l := newTestNetwork(b, 1500)
 	n := l.addNode(overlay.IPv4)
-	n.reachStrangers()
-	n.await()
-	all := append(l.nodes, strangers(b, peers+1)...)
+	n.routePhantomNodes()
+	n.awaitDevices()
+	all := append(l.nodes, phantomNodes(b, peers+1)...)
 	l.nodes = all[:len(all)-1]
 	n.reconcile()
 	var apply time.Duration
@@ -113,12 +113,12 @@ func benchmarkAddPeer(b *testing.B, peers int) {
 // BenchmarkThroughput measures one TCP stream through the tunnel, without network policies.
 func BenchmarkThroughput(b *testing.B) {
 	const size = 256 << 20
-	l := newLab(b, 1500)
+	l := newTestNetwork(b, 1500)
 	from, to := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	l.reconcile()
-	transfer(b, from, to, podAddr(to.api.PodCIDRs[0]), 1<<20)
+	transferTCP(b, from, to, podAddr(to.object.PodCIDRs[0]), 1<<20)
 	b.SetBytes(size)
 	for b.Loop() {
-		transfer(b, from, to, podAddr(to.api.PodCIDRs[0]), size)
+		transferTCP(b, from, to, podAddr(to.object.PodCIDRs[0]), size)
 	}
 }

@@ -44,18 +44,18 @@ var ErrAbsent = errors.New("no device: is kith-wireguard running?")
 // The wireguard-go process writes the reason why it cannot serve a device to NAME.problem in controlDir, next to the
 // control sockets.
 const (
-	controlDir = "/var/run/wireguard"
-	maxProblem = 1024
+	controlDir      = "/var/run/wireguard"
+	maxProblemBytes = 1024
 )
 
 // absentError returns ErrAbsent, wrapped with the contents of the device's problem file if there is one.
-func absent(dir, name string) error {
+func absentError(dir, name string) error {
 	file, err := os.Open(filepath.Join(dir, name+".problem"))
 	if err != nil {
 		return ErrAbsent
 	}
 	defer func() { _ = file.Close() }()
-	text, err := io.ReadAll(io.LimitReader(file, maxProblem))
+	text, err := io.ReadAll(io.LimitReader(file, maxProblemBytes))
 	if err != nil || len(text) == 0 {
 		return ErrAbsent
 	}
@@ -94,29 +94,29 @@ type Options struct {
 
 // Device manages both WireGuard devices (lanes) in the network namespace in which it was opened.
 type Device struct {
-	kernel
+	sharedState
 	lanes [claim.Lanes]*lane
 	watch *linkwatch.Watcher
 }
 
 // sharedState holds the netlink clients and settings that both lanes use.
-type kernel struct {
-	keys    *Keyring
-	mode    Mode
-	sysctls sysctls
-	links   *netlink.Handle
-	client  *wgctrl.Client
-	timeout time.Duration
+type sharedState struct {
+	keys      *Keyring
+	mode      Mode
+	sysctls   sysctls
+	rtnetlink *netlink.Handle
+	wgClient  *wgctrl.Client
+	timeout   time.Duration
 }
 
 // lane is one of the two WireGuard devices.
 type lane struct {
-	*kernel
-	name  string
-	index atomic.Int32
+	*sharedState
+	name      string
+	linkIndex atomic.Int32
 
-	mu        sync.Mutex
-	endpoints map[claim.Key]netip.AddrPort
+	mu                  sync.Mutex
+	configuredEndpoints map[claim.Key]netip.AddrPort
 }
 
 // callTimeout limits each WireGuard control call, because the wireguard-go process can hang.
@@ -124,19 +124,19 @@ const callTimeout = 15 * time.Second
 
 // Open opens the netlink and WireGuard control clients. It does not create the devices.
 func Open(o Options) (*Device, error) {
-	mode, err := resolve(o.Mode)
+	mode, err := resolveMode(o.Mode)
 	if err != nil {
 		return nil, err
 	}
-	d := &Device{kernel: kernel{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout}}
+	d := &Device{sharedState: sharedState{keys: o.Keys, mode: mode, sysctls: sysctls(cmp.Or(o.ProcSys, "/proc/sys")), timeout: callTimeout}}
 	for i, name := range o.Names {
-		d.lanes[i] = &lane{kernel: &d.kernel, name: name, endpoints: make(map[claim.Key]netip.AddrPort)}
+		d.lanes[i] = &lane{sharedState: &d.sharedState, name: name, configuredEndpoints: make(map[claim.Key]netip.AddrPort)}
 	}
-	if d.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+	if d.rtnetlink, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("open rtnetlink: %w", err)
 	}
-	if d.client, err = wgctrl.New(); err != nil {
-		d.links.Close()
+	if d.wgClient, err = wgctrl.New(); err != nil {
+		d.rtnetlink.Close()
 		return nil, fmt.Errorf("open WireGuard control: %w", err)
 	}
 	if d.watch, err = openWatch(); err != nil {
@@ -145,7 +145,7 @@ func Open(o Options) (*Device, error) {
 	return d, nil
 }
 
-func resolve(mode Mode) (Mode, error) {
+func resolveMode(mode Mode) (Mode, error) {
 	if mode != Auto && mode != "" {
 		return mode, nil
 	}
@@ -164,8 +164,8 @@ func (d *Device) Run(ctx context.Context) error { return d.watch.Run(ctx, d.affe
 
 // Close closes the sockets. It leaves the devices unchanged.
 func (d *Device) Close() error {
-	d.links.Close()
-	err := d.client.Close()
+	d.rtnetlink.Close()
+	err := d.wgClient.Close()
 	if d.watch != nil {
 		err = errors.Join(err, d.watch.Close())
 	}
@@ -173,21 +173,21 @@ func (d *Device) Close() error {
 }
 
 // readConfig returns the device's WireGuard configuration and peers.
-func (l *lane) control(ctx context.Context) (*wgtypes.Device, error) {
+func (l *lane) readConfig(ctx context.Context) (*wgtypes.Device, error) {
 	var dev *wgtypes.Device
-	err := l.within(ctx, func() (err error) {
-		dev, err = l.client.Device(l.name)
+	err := l.callWithTimeout(ctx, func() (err error) {
+		dev, err = l.wgClient.Device(l.name)
 		return err
 	})
 	return dev, err
 }
 
 func (l *lane) configure(ctx context.Context, config wgtypes.Config) error {
-	return l.within(ctx, func() error { return l.client.ConfigureDevice(l.name, config) })
+	return l.callWithTimeout(ctx, func() error { return l.wgClient.ConfigureDevice(l.name, config) })
 }
 
 // callWithTimeout runs call, but stops waiting for it when ctx is canceled or the timeout expires.
-func (l *lane) within(ctx context.Context, call func() error) error {
+func (l *lane) callWithTimeout(ctx context.Context, call func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
 	done := make(chan error, 1)

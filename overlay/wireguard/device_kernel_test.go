@@ -21,18 +21,18 @@ import (
 )
 
 // newThreeNodeMesh returns a configured mesh of three nodes that run echo servers.
-func threeNodes(tb testing.TB, family overlay.Family, underlayMTU int) *lab {
+func newThreeNodeMesh(tb testing.TB, family overlay.Family, underlayMTU int) *testNetwork {
 	tb.Helper()
-	l := newLab(tb, underlayMTU)
+	l := newTestNetwork(tb, underlayMTU)
 	for range 3 {
-		l.addNode(family).echo()
+		l.addNode(family).startEchoServers()
 	}
 	l.reconcile()
 	return l
 }
 
-func TestModeIsTheOneDemanded(t *testing.T) {
-	l := newLab(t, 1500)
+func TestDeviceUsesRequestedMode(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	if n.dev.Kind() != l.mode {
 		t.Errorf("device is carried by %s, want %s", n.dev.Kind(), l.mode)
@@ -47,46 +47,46 @@ func TestModeIsTheOneDemanded(t *testing.T) {
 func TestMeshCarriesBothFamilies(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		t.Run(family.String(), func(t *testing.T) {
-			l := threeNodes(t, family, 1500)
+			l := newThreeNodeMesh(t, family, 1500)
 			l.mustReachAll()
 			for _, n := range l.nodes {
 				if plan := n.plan(); !plan.Empty() {
-					t.Errorf("%s has a plan without a change:\n%s", n.api.Name, plan)
+					t.Errorf("%s has a plan without a change:\n%s", n.object.Name, plan)
 				}
 			}
 		})
 	}
 }
 
-func TestNewAgentFindsNothingToDo(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestReopenedDeviceHasEmptyPlan(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	l.mustReachAll()
 	n := l.nodes[0]
-	n.open()
+	n.openDevice()
 	if plan := n.plan(); !plan.Empty() {
 		t.Errorf("new agent would change:\n%s", plan)
 	}
 }
 
 func TestPeerRemovedWithItsNode(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b, c := l.nodes[0], l.nodes[1], l.nodes[2]
-	mustReach(t, a, podAddr(c.api.PodCIDRs[0]))
+	mustReach(t, a, podAddr(c.object.PodCIDRs[0]))
 	l.nodes = l.nodes[:2]
 	a.reconcile()
-	if a.reaches(podAddr(c.api.PodCIDRs[0]), 2*time.Second) {
+	if a.reaches(podAddr(c.object.PodCIDRs[0]), 2*time.Second) {
 		t.Error("a removed node is still reached")
 	}
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
 }
 
-func TestEndpointMoves(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestEndpointChangeUpdatesBothLanes(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
-	pod := podAddr(b.api.PodCIDRs[0])
+	pod := podAddr(b.object.PodCIDRs[0])
 	mustReach(t, a, pod)
 	moved := netip.MustParseAddr("172.31.0.102")
-	b.renumber(moved)
+	b.changeUnderlayIP(moved)
 	b.claim.Endpoints = []netip.AddrPort{netip.AddrPortFrom(moved, 51820)}
 	if plan := a.plan(); len(plan.Steps) != claim.Lanes || !strings.Contains(plan.String(), "endpoint 172.31.0.102:51820") {
 		t.Errorf("plan is not one endpoint for each lane:\n%s", plan)
@@ -96,35 +96,35 @@ func TestEndpointMoves(t *testing.T) {
 }
 
 // changeUnderlayIP replaces the node's underlay IP.
-func (n *node) renumber(to netip.Addr) {
+func (n *testNode) changeUnderlayIP(to netip.Addr) {
 	n.do(func() {
-		addAddr(n.lab.tb, "eth0", netip.PrefixFrom(to, 24))
+		addAddr(n.network.tb, "eth0", netip.PrefixFrom(to, 24))
 		link, err := netlink.LinkByName("eth0")
 		if err == nil {
-			old := &net.IPNet{IP: n.api.InternalIPs[0].AsSlice(), Mask: net.CIDRMask(24, 32)}
+			old := &net.IPNet{IP: n.object.InternalIPs[0].AsSlice(), Mask: net.CIDRMask(24, 32)}
 			err = netlink.AddrDel(link, &netlink.Addr{IPNet: old})
 		}
 		if err != nil {
-			n.lab.tb.Errorf("renumber: %v", err)
+			n.network.tb.Errorf("renumber: %v", err)
 		}
 		// Add the new IP again: the kernel deletes a subnet's secondary addresses along with the primary one.
 		netlink.AddrReplace(link, &netlink.Addr{IPNet: &net.IPNet{IP: to.AsSlice(), Mask: net.CIDRMask(24, 32)}})
 	})
 }
 
-func TestRoamingIsNoDifference(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestRoamedEndpointCausesNoPlan(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
-	mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
+	mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 	roamed := netip.MustParseAddr("172.31.0.102")
-	b.renumber(roamed)
-	mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
+	b.changeUnderlayIP(roamed)
+	mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 	peers, err := a.dev.Peers(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range peers {
-		if p.Key == b.public()[0] && (p.Endpoint.Addr() != roamed || p.LastHandshake.IsZero() || p.ReceivedBytes == 0) {
+		if p.Key == b.publicKeys()[0] && (p.Endpoint.Addr() != roamed || p.LastHandshake.IsZero() || p.ReceivedBytes == 0) {
 			t.Errorf("status of the peer that roamed: %+v", p)
 		}
 	}
@@ -135,20 +135,20 @@ func TestRoamingIsNoDifference(t *testing.T) {
 
 // TestEndpointMovesBetweenNetworksAndBack moves a node's endpoint to a second network and back. Packets from a node
 // that still uses the old network must not make its peers roam back to it.
-func TestNodeGoesBack(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestEndpointMovesBetweenNetworksAndBack(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
-	first, second := b.api.InternalIPs[0], netip.MustParseAddr("172.30.0.2")
+	first, second := b.object.InternalIPs[0], netip.MustParseAddr("172.30.0.2")
 	a.do(func() { addAddr(t, "eth0", netip.MustParsePrefix("172.30.0.1/24")) })
 	b.do(func() { addAddr(t, "eth0", netip.PrefixFrom(second, 24)) })
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
-	peer := func(at, of *node) overlay.PeerStatus {
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
+	peer := func(at, of *testNode) overlay.PeerStatus {
 		t.Helper()
 		peers, err := at.dev.Peers(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		return peers[slices.IndexFunc(peers, func(p overlay.PeerStatus) bool { return p.Key == of.public()[0] })]
+		return peers[slices.IndexFunc(peers, func(p overlay.PeerStatus) bool { return p.Key == of.publicKeys()[0] })]
 	}
 	for _, to := range []netip.Addr{second, first} {
 		before := peer(b, a).ReceivedBytes
@@ -159,7 +159,7 @@ func TestNodeGoesBack(t *testing.T) {
 				t.Fatalf("a node that moved to %s hears nothing from the others", to)
 			}
 		}
-		mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
+		mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 		if got := peer(a, b).Endpoint.Addr(); got != to {
 			t.Errorf("the others send to %s, want %s", got, to)
 		}
@@ -167,10 +167,10 @@ func TestNodeGoesBack(t *testing.T) {
 }
 
 // startEchoLoop sends echo requests to an address continuously. The returned function stops it and reports the counts.
-func steady(n *node, to netip.Addr) (stop func() (sent, lost int)) {
-	conn, err := n.dial(to)
+func startEchoLoop(n *testNode, to netip.Addr) (stop func() (sent, lost int)) {
+	conn, err := n.dialEcho(to)
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
 	quit, done := make(chan struct{}), make(chan struct{})
 	var sent, lost int
@@ -183,7 +183,7 @@ func steady(n *node, to netip.Addr) (stop func() (sent, lost int)) {
 			default:
 			}
 			sent++
-			if !once(conn, 5*time.Second) {
+			if !echoRoundTrip(conn, 5*time.Second) {
 				lost++
 			}
 		}
@@ -196,28 +196,28 @@ func steady(n *node, to netip.Addr) (stop func() (sent, lost int)) {
 	}
 }
 
-func TestCIDRMovesWithoutAWindow(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestMovingCIDRDoesNotInterruptOtherTraffic(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b, c := l.nodes[0], l.nodes[1], l.nodes[2]
 	extra := netip.MustParsePrefix("10.244.99.0/24")
-	for _, n := range []*node{b, c} {
+	for _, n := range []*testNode{b, c} {
 		n.do(func() { addAddr(t, "lo", netip.PrefixFrom(podAddr(extra), 32)) })
-		n.answer(podAddr(extra))
+		n.startEchoServer(podAddr(extra))
 	}
-	b.api.PodCIDRs = append(b.api.PodCIDRs, extra)
+	b.object.PodCIDRs = append(b.object.PodCIDRs, extra)
 	l.reconcile()
 	mustReach(t, a, podAddr(extra))
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
-	stop := steady(a, podAddr(b.api.PodCIDRs[0]))
-	received := a.received(b)
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
+	stop := startEchoLoop(a, podAddr(b.object.PodCIDRs[0]))
+	received := a.receivedBytesFrom(b)
 	for range 10 {
-		b.api.PodCIDRs = b.api.PodCIDRs[:2]
-		c.api.PodCIDRs = append(c.api.PodCIDRs, extra)
+		b.object.PodCIDRs = b.object.PodCIDRs[:2]
+		c.object.PodCIDRs = append(c.object.PodCIDRs, extra)
 		l.reconcile()
 		mustReach(t, a, podAddr(extra))
-		c.api.PodCIDRs = c.api.PodCIDRs[:2]
+		c.object.PodCIDRs = c.object.PodCIDRs[:2]
 		a.reconcile()
-		b.api.PodCIDRs = append(b.api.PodCIDRs, extra)
+		b.object.PodCIDRs = append(b.object.PodCIDRs, extra)
 		l.reconcile()
 		mustReach(t, a, podAddr(extra))
 	}
@@ -226,18 +226,18 @@ func TestCIDRMovesWithoutAWindow(t *testing.T) {
 	if lost > 0 || sent < 20 {
 		t.Errorf("%d of %d packets to the peer that keeps its CIDR were lost", lost, sent)
 	}
-	if a.received(b) <= received {
+	if a.receivedBytesFrom(b) <= received {
 		t.Error("the answers did not come through the tunnel")
 	}
 }
 
-func (n *node) received(from *node) int64 {
+func (n *testNode) receivedBytesFrom(from *testNode) int64 {
 	peers, err := n.dev.Peers(context.Background())
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
 	for _, p := range peers {
-		if p.Key == from.public()[0] {
+		if p.Key == from.publicKeys()[0] {
 			return p.ReceivedBytes
 		}
 	}
@@ -245,16 +245,16 @@ func (n *node) received(from *node) int64 {
 }
 
 // awaitChangeAndReconcile waits for a Changed notification that leads to a non-empty plan, and then reconciles.
-func (n *node) awaitChange(what string) {
-	n.lab.tb.Helper()
-	for end := time.After(patience); ; {
+func (n *testNode) awaitChangeAndReconcile(what string) {
+	n.network.tb.Helper()
+	for end := time.After(testTimeout); ; {
 		select {
 		case <-n.dev.Changed():
 		case <-end:
-			n.lab.tb.Fatalf("%s: no signal", what)
+			n.network.tb.Fatalf("%s: no signal", what)
 		}
 		if plan := n.plan(); !plan.Empty() {
-			n.lab.tb.Logf("%s:\n%s", what, plan)
+			n.network.tb.Logf("%s:\n%s", what, plan)
 			n.reconcile()
 			return
 		}
@@ -263,7 +263,7 @@ func (n *node) awaitChange(what string) {
 
 // drainChanges consumes the notifications caused by the node's own changes. Like an agent, it reconciles after each,
 // because the kernel may have been partway through a change at the previous one.
-func (n *node) settle() {
+func (n *testNode) drainChanges() {
 	for {
 		select {
 		case <-n.dev.Changed():
@@ -276,32 +276,32 @@ func (n *node) settle() {
 	}
 }
 
-func TestWhatIsDeletedByHandComesBack(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestExternalChangesAreReverted(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
-	pod := podAddr(b.api.PodCIDRs[0])
+	pod := podAddr(b.object.PodCIDRs[0])
 	mustReach(t, a, pod)
 	for what, remove := range map[string]func(link netlink.Link) error{
 		"device deleted":  netlink.LinkDel,
 		"device set down": netlink.LinkSetDown,
 		"MTU changed":     func(link netlink.Link) error { return netlink.LinkSetMTU(link, 1300) },
 		"address deleted": func(link netlink.Link) error {
-			own := overlay.MeshAddress(a.api.PodCIDRs[0])
+			own := overlay.MeshAddress(a.object.PodCIDRs[0])
 			return netlink.AddrDel(link, &netlink.Addr{IPNet: &net.IPNet{IP: own.AsSlice(), Mask: net.CIDRMask(32, 32)}})
 		},
 		"route deleted": func(link netlink.Link) error {
-			dst := &net.IPNet{IP: b.api.PodCIDRs[0].Addr().AsSlice(), Mask: net.CIDRMask(24, 32)}
+			dst := &net.IPNet{IP: b.object.PodCIDRs[0].Addr().AsSlice(), Mask: net.CIDRMask(24, 32)}
 			return netlink.RouteDel(&netlink.Route{Dst: dst, LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK})
 		},
 		"unreachable route deleted": func(netlink.Link) error {
-			dst := &net.IPNet{IP: a.api.PodCIDRs[0].Addr().AsSlice(), Mask: net.CIDRMask(24, 32)}
+			dst := &net.IPNet{IP: a.object.PodCIDRs[0].Addr().AsSlice(), Mask: net.CIDRMask(24, 32)}
 			return netlink.RouteDel(&netlink.Route{Dst: dst, Type: unix.RTN_UNREACHABLE})
 		},
-		"strict reverse path filter": func(netlink.Link) error { return setting("ipv4/conf/"+a.devices[0]+"/rp_filter", "1") },
-		"strict filter for all":      func(netlink.Link) error { return setting("ipv4/conf/all/rp_filter", "1") },
-		"device does not forward":    func(netlink.Link) error { return setting("ipv4/conf/"+a.devices[1]+"/forwarding", "0") },
+		"strict reverse path filter": func(netlink.Link) error { return writeNetSysctl("ipv4/conf/"+a.devices[0]+"/rp_filter", "1") },
+		"strict filter for all":      func(netlink.Link) error { return writeNetSysctl("ipv4/conf/all/rp_filter", "1") },
+		"device does not forward":    func(netlink.Link) error { return writeNetSysctl("ipv4/conf/"+a.devices[1]+"/forwarding", "0") },
 	} {
-		a.settle()
+		a.drainChanges()
 		a.do(func() {
 			link, err := netlink.LinkByName(a.devices[0])
 			if err == nil {
@@ -312,35 +312,35 @@ func TestWhatIsDeletedByHandComesBack(t *testing.T) {
 			}
 		})
 		start := time.Now()
-		a.awaitChange(what)
+		a.awaitChangeAndReconcile(what)
 		t.Logf("%s: restored in %s", what, time.Since(start).Round(time.Millisecond))
 		mustReach(t, a, pod)
 	}
 }
 
 // writeNetSysctl writes a sysctl below /proc/sys/net in the current network namespace.
-func setting(path, value string) error {
+func writeNetSysctl(path, value string) error {
 	return os.WriteFile("/proc/sys/net/"+path, []byte(value), 0o600)
 }
 
 func TestProcessRestartKeepsTheTunnel(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
-	l.only(wireguard.Userspace)
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
+	l.requireMode(wireguard.Userspace)
 	a, b := l.nodes[0], l.nodes[1]
-	pod := podAddr(b.api.PodCIDRs[0])
+	pod := podAddr(b.object.PodCIDRs[0])
 	mustReach(t, a, pod)
-	mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
-	index := a.index()
+	mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
+	index := a.linkIndex()
 	for range 3 {
-		a.settle()
-		stop(a.process)
-		if left := a.index(); left != index {
+		a.drainChanges()
+		killProcess(a.process)
+		if left := a.linkIndex(); left != index {
 			t.Fatalf("the interface changed from %d to %d", index, left)
 		}
 		start := time.Now()
-		a.startProcess()
-		a.awaitChange("process restarted")
-		mustReach(t, b, podAddr(a.api.PodCIDRs[0]))
+		a.startWireGuardGo()
+		a.awaitChangeAndReconcile("process restarted")
+		mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 		t.Logf("other node gets an answer %s after the start", time.Since(start).Round(time.Millisecond))
 		mustReach(t, a, pod)
 		// The recovery must beat the 15 seconds after which the other node would start a new handshake anyway.
@@ -348,16 +348,16 @@ func TestProcessRestartKeepsTheTunnel(t *testing.T) {
 			t.Errorf("restart took %s", d)
 		}
 	}
-	if left := a.index(); left != index {
+	if left := a.linkIndex(); left != index {
 		t.Errorf("the interface changed from %d to %d", index, left)
 	}
 }
 
-func (n *node) index() (index int) {
+func (n *testNode) linkIndex() (index int) {
 	n.do(func() {
 		link, err := netlink.LinkByName(n.devices[0])
 		if err != nil {
-			n.lab.tb.Errorf("find device: %v", err)
+			n.network.tb.Errorf("find device: %v", err)
 			return
 		}
 		index = link.Attrs().Index
@@ -365,12 +365,12 @@ func (n *node) index() (index int) {
 	return index
 }
 
-func TestWithoutProcessThereIsAClearWord(t *testing.T) {
-	l := newLab(t, 1500)
-	l.only(wireguard.Userspace)
+func TestMissingUserspaceProcessIsNamedInError(t *testing.T) {
+	l := newTestNetwork(t, 1500)
+	l.requireMode(wireguard.Userspace)
 	n := l.addNode(overlay.IPv4)
 	n.reconcile()
-	stop(n.process)
+	killProcess(n.process)
 	var err error
 	plan := n.plan()
 	n.do(func() { err = n.dev.Apply(context.Background(), plan) })

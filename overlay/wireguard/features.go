@@ -42,9 +42,9 @@ func (d *Device) missingFeature(step overlay.Step, err error) error {
 			return errNoWireGuard
 		}
 	case overlay.AddAddress:
-		addr, device = s.Addr, d.lane(step).name
+		addr, device = s.Addr, d.laneOf(step).name
 	case overlay.SetRoute:
-		addr, device = s.Route.CIDR.Addr(), d.lane(step).name
+		addr, device = s.Route.CIDR.Addr(), d.laneOf(step).name
 	case overlay.AddUnreachable:
 		addr = s.CIDR.Addr()
 	}

@@ -13,41 +13,41 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-func (n *node) mustFailOnce(option string) {
+func (n *testNode) checkApplyErrorNames(option string) {
 	plan := n.plan()
 	n.do(func() {
-		if err := n.dev.Apply(n.lab.tb.Context(), plan); err == nil || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
-			n.lab.tb.Errorf("want one error that names %s, got: %v", option, err)
+		if err := n.dev.Apply(n.network.tb.Context(), plan); err == nil || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
+			n.network.tb.Errorf("want one error that names %s, got: %v", option, err)
 		}
 	})
 }
 
 func TestMissingWireGuardNamesTheOption(t *testing.T) {
-	l := newLab(t, 1500)
+	l := newTestNetwork(t, 1500)
 	l.bridge.do(func() { l.mode, _ = wireguard.Probe() })
 	if l.mode == wireguard.Kernel {
 		t.Skip("NOT CHECKED here: this kernel has WireGuard")
 	}
 	l.mode = wireguard.Kernel
-	l.addNode(overlay.IPv4).mustFailOnce("CONFIG_WIREGUARD")
+	l.addNode(overlay.IPv4).checkApplyErrorNames("CONFIG_WIREGUARD")
 }
 
 func TestDisabledIPv6NamesTheOption(t *testing.T) {
-	l := newLab(t, 1500)
+	l := newTestNetwork(t, 1500)
 	n, _ := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	n.await()
+	n.awaitDevices()
 	n.do(func() {
-		if err := setting("ipv6/conf/all/disable_ipv6", "1"); err != nil {
+		if err := writeNetSysctl("ipv6/conf/all/disable_ipv6", "1"); err != nil {
 			t.Error(err)
 		}
 	})
-	n.mustFailOnce("CONFIG_IPV6")
+	n.checkApplyErrorNames("CONFIG_IPV6")
 }
 
 // TestKernelModeHasNoPeersAtStart checks that Peers returns no error before the kernel devices exist, so that nodes
 // without wireguard-go log no warning about it.
 func TestKernelModeHasNoPeersAtStart(t *testing.T) {
-	l := newLab(t, 1500)
+	l := newTestNetwork(t, 1500)
 	l.mode = wireguard.Kernel
 	if peers, err := l.addNode(overlay.IPv4).dev.Peers(t.Context()); len(peers) > 0 || err != nil {
 		t.Errorf("before the devices exist: %v, %v", peers, err)
@@ -56,12 +56,12 @@ func TestKernelModeHasNoPeersAtStart(t *testing.T) {
 
 // TestMeshWorksInUserNamespace re-executes the test binary in a new user namespace, without capabilities in the initial
 // one, as on rootless kind or LXC.
-func TestMeshInAUserNamespace(t *testing.T) {
+func TestMeshWorksInUserNamespace(t *testing.T) {
 	const inside = "KITH_TEST_USERNS"
 	if os.Getenv(inside) != "" {
-		l := newLab(t, 1500)
-		l.addNode(overlay.IPv4).echo()
-		l.addNode(overlay.IPv4).echo()
+		l := newTestNetwork(t, 1500)
+		l.addNode(overlay.IPv4).startEchoServers()
+		l.addNode(overlay.IPv4).startEchoServers()
 		l.reconcile()
 		l.mustReachAll()
 		return

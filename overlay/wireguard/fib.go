@@ -25,7 +25,7 @@ type fib struct {
 
 // routeMatch is a route and the priority of the rule that selected its table. The route is zero if the rule itself
 // rejects the packet.
-type match struct {
+type routeMatch struct {
 	rule  int
 	route netlink.Route
 }
@@ -36,15 +36,15 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 		family = netlink.FAMILY_V6
 	}
 	var err error
-	f.rules, err = uninterrupted(func() ([]netlink.Rule, error) { return links.RuleList(family) })
+	f.rules, err = retryInterruptedDump(func() ([]netlink.Rule, error) { return links.RuleList(family) })
 	if lacksPolicyRouting(err) {
 		f.rules = []netlink.Rule{{Table: unix.RT_TABLE_MAIN, Goto: -1, SuppressPrefixlen: -1}}
 	} else if err != nil {
 		return f, fmt.Errorf("list routing rules: %w", err)
 	}
-	f.routes, err = uninterrupted(func() (routes []netlink.Route, err error) {
+	f.routes, err = retryInterruptedDump(func() (routes []netlink.Route, err error) {
 		err = links.RouteListFilteredIter(family, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
-			if r.Dst != nil && (r.Protocol == protocol || slices.ContainsFunc(cidrs, prefix(*r.Dst).Overlaps)) {
+			if r.Dst != nil && (r.Protocol == routeProtocol || slices.ContainsFunc(cidrs, toPrefix(*r.Dst).Overlaps)) {
 				routes = append(routes, r)
 			}
 			return true
@@ -55,24 +55,24 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 		return f, fmt.Errorf("list routes: %w", err)
 	}
 	for _, r := range f.routes {
-		if r.Protocol != protocol {
-			f.prefixes = append(f.prefixes, prefix(*r.Dst))
+		if r.Protocol != routeProtocol {
+			f.prefixes = append(f.prefixes, toPrefix(*r.Dst))
 		}
 	}
 	for _, r := range f.rules {
 		if r.Dst != nil {
-			f.prefixes = append(f.prefixes, prefix(*r.Dst).Masked())
+			f.prefixes = append(f.prefixes, toPrefix(*r.Dst).Masked())
 		}
 	}
 	return f, nil
 }
 
 // podSourcePrefixes returns the source prefixes of the rules that match some local pods, but not the node's mesh IP.
-func (f fib) podSelectors(local []netip.Prefix) []netip.Prefix {
+func (f fib) podSourcePrefixes(local []netip.Prefix) []netip.Prefix {
 	var selectors []netip.Prefix
 	for _, r := range f.rules {
-		if r.Src != nil && !prefix(*r.Src).Contains(f.src) && slices.ContainsFunc(local, prefix(*r.Src).Overlaps) {
-			selectors = append(selectors, prefix(*r.Src))
+		if r.Src != nil && !toPrefix(*r.Src).Contains(f.src) && slices.ContainsFunc(local, toPrefix(*r.Src).Overlaps) {
+			selectors = append(selectors, toPrefix(*r.Src))
 		}
 	}
 	return selectors
@@ -81,7 +81,7 @@ func (f fib) podSelectors(local []netip.Prefix) []netip.Prefix {
 // fromPodIn returns a copy of f whose source is a local pod with an IP in selector, or false if there is no such pod.
 func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
 	for _, r := range f.routes {
-		if dst := prefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
+		if dst := toPrefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
 			f.src, f.podLink = dst.Addr(), r.LinkIndex
 			return f, true
 		}
@@ -91,7 +91,7 @@ func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
 
 // sampleIPs returns the IPs to look up for cidr: its first pod IP, and one IP in each narrower prefix that has a route
 // or a rule.
-func (f fib) samples(cidr netip.Prefix) []netip.Addr {
+func (f fib) sampleIPs(cidr netip.Prefix) []netip.Addr {
 	first := overlay.MeshAddress(cidr).Next()
 	if !cidr.Contains(first) {
 		return nil
@@ -106,22 +106,22 @@ func (f fib) samples(cidr netip.Prefix) []netip.Addr {
 }
 
 // overrides reports whether the match diverts packets away from the pods in cidr. local are this node's pod CIDRs.
-func (m match) overrides(cidr netip.Prefix, local []netip.Prefix) bool {
+func (m routeMatch) overrides(cidr netip.Prefix, local []netip.Prefix) bool {
 	r := m.route
 	switch {
-	case r.Protocol == protocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
+	case r.Protocol == routeProtocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
 		return false
 	case slices.Contains(local, cidr):
 		// In the main table, a local pod's host route is always the longest match.
 		return r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_LOCAL
 	}
 	// A wider route in the main table is no conflict: it matches only until Kith's own route is restored.
-	return r.Table != unix.RT_TABLE_MAIN || prefix(*r.Dst).Bits() >= cidr.Bits()
+	return r.Table != unix.RT_TABLE_MAIN || toPrefix(*r.Dst).Bits() >= cidr.Bits()
 }
 
 // rulesFor returns the rules that the kernel evaluates for dst, in order.
 func (f fib) rulesFor(dst netip.Addr) []netlink.Rule {
-	contains := func(n *net.IPNet, addr netip.Addr) bool { return n == nil || prefix(*n).Contains(addr) }
+	contains := func(n *net.IPNet, addr netip.Addr) bool { return n == nil || toPrefix(*n).Contains(addr) }
 	var out []netlink.Rule
 	next := 0
 	for _, r := range f.rules {
@@ -149,33 +149,33 @@ func (f fib) ruleFor(table int, dst netip.Addr) int {
 }
 
 // findRejection returns the route or rule that made the kernel's lookup of dst fail with errno.
-func (f fib) rejection(dst netip.Addr, errno unix.Errno) (match, bool) {
-	var tableless *match
+func (f fib) findRejection(dst netip.Addr, errno unix.Errno) (routeMatch, bool) {
+	var tableless *routeMatch
 	for _, rule := range f.rulesFor(dst) {
 		// The netlink package does not report a rule's action. A rule without a table may reject, but never with
 		// EHOSTUNREACH.
 		if rule.Table == unix.RT_TABLE_UNSPEC && errno != unix.EHOSTUNREACH {
-			tableless = &match{rule: rule.Priority}
+			tableless = &routeMatch{rule: rule.Priority}
 		}
-		route, bits := f.longest(rule.Table, dst)
+		route, bits := f.longestMatch(rule.Table, dst)
 		if rejectKind(route) != "" && (route.Type == unix.RTN_UNREACHABLE) == (errno == unix.EHOSTUNREACH) {
-			return match{rule.Priority, route}, true
+			return routeMatch{rule.Priority, route}, true
 		}
 		if bits > rule.SuppressPrefixlen && route.Type != unix.RTN_THROW {
 			break
 		}
 	}
 	if tableless == nil {
-		return match{}, false
+		return routeMatch{}, false
 	}
 	return *tableless, true
 }
 
 // longestMatch returns the most specific route to dst in a table and its prefix length, which is -1 if there is none.
-func (f fib) longest(table int, dst netip.Addr) (best netlink.Route, bits int) {
+func (f fib) longestMatch(table int, dst netip.Addr) (best netlink.Route, bits int) {
 	bits = -1
 	for _, r := range f.routes {
-		if p := prefix(*r.Dst); r.Table == table && p.Contains(dst) && (p.Bits() > bits || p.Bits() == bits && r.Priority < best.Priority) {
+		if p := toPrefix(*r.Dst); r.Table == table && p.Contains(dst) && (p.Bits() > bits || p.Bits() == bits && r.Priority < best.Priority) {
 			best, bits = r, p.Bits()
 		}
 	}

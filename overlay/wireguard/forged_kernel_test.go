@@ -23,47 +23,47 @@ import (
 // TestForgedICMPDoesNotLowerMTU injects ICMP errors with a tiny MTU, about the tunnel and about another connection
 // between the nodes, as a pod could. The kernel caches that MTU for ten minutes, but the route MTU and the TCP segment
 // size must not change, and wireguard-go must not fragment.
-func TestForgedICMPIsNoLimit(t *testing.T) {
+func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 	for _, test := range []struct {
-		family overlay.Family
-		least  int
-		ports  [2]uint16 // source and destination ports of the quoted packet
-		source string
+		family    overlay.Family
+		forgedMTU int
+		ports     [2]uint16 // source and destination ports of the quoted packet
+		source    string
 	}{
 		{overlay.IPv4, 576, [2]uint16{51820, 51820}, "192.0.2.99"}, {overlay.IPv4, 576, [2]uint16{51821, 9}, "172.31.0.2"},
 		{overlay.IPv6, 1280, [2]uint16{51820, 51820}, "2001:db8::99"},
 	} {
 		t.Run(test.family.String()+" from "+test.source, func(t *testing.T) {
-			l := newLab(t, 1500)
+			l := newTestNetwork(t, 1500)
 			a, b := l.addNode(test.family), l.addNode(test.family)
 			l.reconcile()
-			a.probe()
-			b.probe()
-			limit := a.computed().Routes[0].MTU
-			l.until("the whole way is known", l.known(limit))
-			l.forge(a, b, tooBig{netip.MustParseAddr(test.source), test.ports, test.least})
-			if l.mode == wireguard.Kernel && test.least >= 1280 {
+			a.startProber()
+			b.startProber()
+			limit := a.computeMesh().Routes[0].MTU
+			l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(limit))
+			l.forgeTooBig(a, b, tooBigError{netip.MustParseAddr(test.source), test.ports, test.forgedMTU})
+			if l.mode == wireguard.Kernel && test.forgedMTU >= 1280 {
 				return // kernel WireGuard fragments to the cached MTU, so Kith accepts one of at least 1280
 			}
 			for range 2 { // repeat, to cover both a new and an already seen hint
-				a.follow()
+				a.updateProbeTargets()
 				if got := a.prober.Paths()[0].MTU; got != limit {
 					t.Fatalf("the way is taken for %d, not %d", got, limit)
 				}
 			}
-			l.until("the whole way is known still", l.known(limit))
-			pod := podAddr(b.api.PodCIDRs[0])
-			if got, want := a.segment(b, pod), limit-40; got > want || got < want-40 {
+			l.reconcileUntil("the whole way is known still", l.allPathsHaveMTU(limit))
+			pod := podAddr(b.object.PodCIDRs[0])
+			if got, want := a.tcpSegmentSize(b, pod), limit-40; got > want || got < want-40 {
 				t.Errorf("a segment has %d bytes, where %d fit", got, want)
 			}
 			if l.mode == wireguard.Kernel {
 				return // kernel WireGuard fragments the packets, but they arrive
 			}
 			// Retry, because wireguard-go's new sockets are configured only after a short delay.
-			l.until("packets leave whole", func() bool {
-				cut := a.cut()
-				transfer(t, a, b, pod, 2<<20)
-				return a.cut() == cut
+			l.reconcileUntil("packets leave whole", func() bool {
+				before := a.fragmentationCount()
+				transferTCP(t, a, b, pod, 2<<20)
+				return a.fragmentationCount() == before
 			})
 		})
 	}
@@ -71,32 +71,32 @@ func TestForgedICMPIsNoLimit(t *testing.T) {
 
 // TestGenuineICMPTriggersProbing checks that the MTU is lowered when a hop really is smaller and reports it by ICMP,
 // although the error itself is not trusted.
-func TestHonestICMPIsLookedAt(t *testing.T) {
-	l := newLab(t, 1500)
+func TestGenuineICMPTriggersProbing(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	l.realPackets()
+	l.disableGSO()
 	l.reconcile()
-	a.probe()
-	b.probe()
-	l.until("the whole way is known", l.known(a.computed().Routes[0].MTU))
-	l.hop(1390)
-	message := tooBig{netip.MustParseAddr("192.0.2.99"), [2]uint16{51820, 51820}, 1390}
-	l.forge(a, b, message)
-	l.forge(b, a, message)
-	took := l.until("the way round is known", func() bool {
-		return !slices.ContainsFunc(l.nodes, func(n *node) bool {
+	a.startProber()
+	b.startProber()
+	l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(a.computeMesh().Routes[0].MTU))
+	l.setHopMTU(1390)
+	message := tooBigError{netip.MustParseAddr("192.0.2.99"), [2]uint16{51820, 51820}, 1390}
+	l.forgeTooBig(a, b, message)
+	l.forgeTooBig(b, a, message)
+	elapsed := l.reconcileUntil("the way round is known", func() bool {
+		return !slices.ContainsFunc(l.nodes, func(n *testNode) bool {
 			got := n.prober.Paths()[0].MTU
 			return got > 1390-60 || got < 1280
 		})
 	})
-	t.Logf("known after %s", took.Round(time.Millisecond))
-	transfer(t, a, b, podAddr(b.api.PodCIDRs[0]), 256<<10)
+	t.Logf("known after %s", elapsed.Round(time.Millisecond))
+	transferTCP(t, a, b, podAddr(b.object.PodCIDRs[0]), 256<<10)
 }
 
 // TestLocalRouteMTUIsALimit checks that Carrier treats the MTU of a local route, or the IPv6 link MTU that router
 // advertisements set, as a limit.
-func TestOwnRoutesAreLimits(t *testing.T) {
-	l := newLab(t, 1500)
+func TestLocalRouteMTUIsALimit(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	n.do(func() {
 		addAddr(t, "eth0", netip.MustParsePrefix("fd00:31::1/64"))
@@ -117,33 +117,33 @@ func TestOwnRoutesAreLimits(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	carries := func(addr string) (limit, said int) {
+	underlayMTUs := func(addr string) (limit, cachedMTU int) {
 		n.do(func() {
 			var err error
-			if limit, said, err = n.dev.Carrier(9000)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
+			if limit, cachedMTU, err = n.dev.Carrier(9000)(netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)); err != nil {
 				t.Error(err)
 			}
 		})
-		return limit, said
+		return limit, cachedMTU
 	}
 	for addr, want := range map[string]int{"172.31.0.2": 1500, "172.31.0.9": 1400, "fd00:31::2": 1350, "fd00:31::9": 1300} {
-		if limit, said := carries(addr); limit != want || said != want {
-			t.Errorf("%s: %d bytes are let out, %d are said to arrive, want %d", addr, limit, said, want)
+		if limit, cachedMTU := underlayMTUs(addr); limit != want || cachedMTU != want {
+			t.Errorf("%s: %d bytes are let out, %d are said to arrive, want %d", addr, limit, cachedMTU, want)
 		}
 	}
 }
 
 // tooBigError describes an ICMP "fragmentation needed" or "packet too big" error.
-type tooBig struct {
+type tooBigError struct {
 	router netip.Addr
 	ports  [2]uint16
 	mtu    int
 }
 
 // forgeTooBig sends n an ICMP error about its packets to another node, until its kernel has cached the MTU.
-func (l *lab) forge(n, to *node, m tooBig) {
+func (l *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
 	l.tb.Helper()
-	own, other := n.api.InternalIPs[0], to.api.InternalIPs[0]
+	own, other := n.object.InternalIPs[0], to.object.InternalIPs[0]
 	var mac net.HardwareAddr
 	n.do(func() {
 		link, err := net.InterfaceByName("eth0")
@@ -152,24 +152,24 @@ func (l *lab) forge(n, to *node, m tooBig) {
 		}
 		mac = link.HardwareAddr
 	})
-	frame := m.frame(mac, own, other)
-	port := "port" + n.api.Name[len("node"):]
+	frame := m.ethernetFrame(mac, own, other)
+	port := "port" + n.object.Name[len("node"):]
 	endpoint := netip.AddrPortFrom(other, 51820)
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		l.bridge.do(func() { l.inject(port, frame) })
-		said := 0
-		n.do(func() { _, said, _ = n.dev.Carrier(l.mtu)(endpoint) })
-		if said == m.mtu {
+	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
+		l.bridge.do(func() { l.injectFrame(port, frame) })
+		cachedMTU := 0
+		n.do(func() { _, cachedMTU, _ = n.dev.Carrier(l.mtu)(endpoint) })
+		if cachedMTU == m.mtu {
 			return
 		}
 		if time.Now().After(end) {
-			l.tb.Fatalf("%s: the kernel takes the way to %s for %d, not %d: there is nothing to test", n.api.Name, other, said, m.mtu)
+			l.tb.Fatalf("%s: the kernel takes the way to %s for %d, not %d: there is nothing to test", n.object.Name, other, cachedMTU, m.mtu)
 		}
 	}
 }
 
 // injectFrame sends an Ethernet frame out of a bridge port.
-func (l *lab) inject(port string, frame []byte) {
+func (l *testNetwork) injectFrame(port string, frame []byte) {
 	link, err := netlink.LinkByName(port)
 	if err != nil {
 		l.tb.Errorf("find %s: %v", port, err)
@@ -186,32 +186,32 @@ func (l *lab) inject(port string, frame []byte) {
 	}
 }
 
-func (m tooBig) frame(mac net.HardwareAddr, own, other netip.Addr) []byte {
+func (m tooBigError) ethernetFrame(mac net.HardwareAddr, own, other netip.Addr) []byte {
 	udp := binary.BigEndian.AppendUint16(nil, m.ports[0])
 	udp = binary.BigEndian.AppendUint16(udp, m.ports[1])
 	udp = append(udp, 5, 180, 0, 0)
 	ether := slices.Concat(mac, []byte{2, 0, 0, 0, 0, 0x99})
 	if own.Is4() {
 		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(m.mtu))
-		icmp = slices.Concat(icmp, header4(own, other, 17, 1460), udp)
+		icmp = slices.Concat(icmp, ipv4Header(own, other, 17, 1460), udp)
 		binary.BigEndian.PutUint16(icmp[2:], checksum(icmp))
-		return slices.Concat(ether, []byte{8, 0}, header4(m.router, own, 1, len(icmp)), icmp)
+		return slices.Concat(ether, []byte{8, 0}, ipv4Header(m.router, own, 1, len(icmp)), icmp)
 	}
 	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(m.mtu))
-	icmp = slices.Concat(icmp, header6(own, other, 17, 1460), udp)
+	icmp = slices.Concat(icmp, ipv6Header(own, other, 17, 1460), udp)
 	pseudo := slices.Concat(m.router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
 	binary.BigEndian.PutUint16(icmp[2:], checksum(pseudo))
-	return slices.Concat(ether, []byte{0x86, 0xdd}, header6(m.router, own, 58, len(icmp)), icmp)
+	return slices.Concat(ether, []byte{0x86, 0xdd}, ipv6Header(m.router, own, 58, len(icmp)), icmp)
 }
 
-func header4(from, to netip.Addr, protocol byte, size int) []byte {
+func ipv4Header(from, to netip.Addr, protocol byte, size int) []byte {
 	h := slices.Concat([]byte{0x45, 0, 0, 0, 0, 1, 0x40, 0, 64, protocol, 0, 0}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[2:], uint16(20+size))
 	binary.BigEndian.PutUint16(h[10:], checksum(h))
 	return h
 }
 
-func header6(from, to netip.Addr, protocol byte, size int) []byte {
+func ipv6Header(from, to netip.Addr, protocol byte, size int) []byte {
 	h := slices.Concat([]byte{0x60, 0, 0, 0, 0, 0, protocol, 64}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[4:], uint16(size))
 	return h
@@ -229,8 +229,8 @@ func checksum(b []byte) uint16 {
 }
 
 // tcpSegmentSize returns the maximum segment size of a new TCP connection from n to addr.
-func (n *node) segment(to *node, addr netip.Addr) int {
-	tb := n.lab.tb
+func (n *testNode) tcpSegmentSize(to *testNode, addr netip.Addr) int {
+	tb := n.network.tb
 	tb.Helper()
 	var listener, conn = net.Listener(nil), net.Conn(nil)
 	var err error
@@ -256,17 +256,17 @@ func (n *node) segment(to *node, addr netip.Addr) int {
 }
 
 // fragmentationCount returns how many packets the node has fragmented, or dropped because it could not fragment them.
-func (n *node) cut() int {
-	n.lab.tb.Helper()
+func (n *testNode) fragmentationCount() int {
+	n.network.tb.Helper()
 	count := 0
 	n.do(func() {
 		four, err := os.ReadFile("/proc/thread-self/net/snmp")
 		if err != nil {
-			n.lab.tb.Fatal(err)
+			n.network.tb.Fatal(err)
 		}
 		six, err := os.ReadFile("/proc/thread-self/net/snmp6")
 		if err != nil {
-			n.lab.tb.Fatal(err)
+			n.network.tb.Fatal(err)
 		}
 		var names []string
 		for line := range strings.Lines(string(four)) {

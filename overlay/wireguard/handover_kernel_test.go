@@ -15,11 +15,11 @@ import (
 )
 
 // handOver starts a standby wireguard-go process, signals the active one, and waits for it to exit.
-func (n *node) handOver(signal syscall.Signal) (signaled time.Time) {
-	tb, active := n.lab.tb, n.process
+func (n *testNode) handOver(signal syscall.Signal) (signaled time.Time) {
+	tb, active := n.network.tb, n.process
 	tb.Helper()
-	n.startProcess()
-	for end := time.Now().Add(patience); !n.hasStandby(); time.Sleep(10 * time.Millisecond) {
+	n.startWireGuardGo()
+	for end := time.Now().Add(testTimeout); !n.hasStandby(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			tb.Fatal("the standby did not connect")
 		}
@@ -33,7 +33,7 @@ func (n *node) handOver(signal syscall.Signal) (signaled time.Time) {
 }
 
 // hasStandby reports whether the handover socket of each device has an accepted connection.
-func (n *node) hasStandby() bool {
+func (n *testNode) hasStandby() bool {
 	var table []byte
 	n.do(func() { table, _ = os.ReadFile("/proc/thread-self/net/unix") })
 	accepted := 0
@@ -45,49 +45,49 @@ func (n *node) hasStandby() bool {
 	return accepted == len(n.devices)
 }
 
-func handoverLab(tb testing.TB) (a, b *node) {
-	l := newLab(tb, 1500)
-	l.only(wireguard.Userspace)
+func newHandoverPair(tb testing.TB) (a, b *testNode) {
+	l := newTestNetwork(tb, 1500)
+	l.requireMode(wireguard.Userspace)
 	a, b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	path := overlay.Path{Preshared: [2]overlay.Preshared{{1}, {2}}}
-	a.paths[b.api.Name], b.paths[a.api.Name] = path, path
-	b.echo()
+	a.paths[b.object.Name], b.paths[a.object.Name] = path, path
+	b.startEchoServers()
 	l.reconcile()
-	mustReach(tb, a, podAddr(b.api.PodCIDRs[0]))
+	mustReach(tb, a, podAddr(b.object.PodCIDRs[0]))
 	return a, b
 }
 
 // TestStandbyTakesOver checks that the tunnel survives the termination of its process while no agent runs, and that the
 // agent can configure the standby after a crash.
 func TestStandbyTakesOver(t *testing.T) {
-	a, b := handoverLab(t)
+	a, b := newHandoverPair(t)
 	for range 2 {
 		time.Sleep(100 * time.Millisecond) // WireGuard ignores a handshake that follows another within 20 ms.
 		b.handOver(syscall.SIGTERM)
-		mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
-		b.await()
+		mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
+		b.awaitDevices()
 		if plan := b.plan(); !plan.Empty() {
 			t.Fatalf("the handover lost configuration:\n%s", plan)
 		}
 	}
 	b.handOver(syscall.SIGKILL)
 	b.reconcile()
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
 }
 
 // BenchmarkHandover measures the time from SIGTERM to the first round trip through the standby.
 func BenchmarkHandover(b *testing.B) {
-	client, server := handoverLab(b)
+	client, server := newHandoverPair(b)
 	var gaps []time.Duration
 	for b.Loop() {
 		time.Sleep(100 * time.Millisecond)
-		conn, err := client.dial(podAddr(server.api.PodCIDRs[0]))
+		conn, err := client.dialEcho(podAddr(server.object.PodCIDRs[0]))
 		if err != nil {
 			b.Fatal(err)
 		}
 		signaled := server.handOver(syscall.SIGTERM)
-		for !once(conn, 5*time.Millisecond) {
-			if time.Since(signaled) > patience {
+		for !echoRoundTrip(conn, 5*time.Millisecond) {
+			if time.Since(signaled) > testTimeout {
 				b.Fatal("the standby does not carry traffic")
 			}
 		}

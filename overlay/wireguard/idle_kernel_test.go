@@ -22,24 +22,24 @@ import (
 func BenchmarkUnresponsivePeers(b *testing.B) {
 	const warmUp, measured = 2 * time.Minute, 90 * time.Second
 	b.Setenv("GOMEMLIMIT", "256MiB") // the same limit that kith-wireguard sets
-	nodes := map[string]*node{}
+	nodes := map[string]*testNode{}
 	for name, noSession := range map[string]bool{"all-probes": false, "agent": true} {
-		l := newLab(b, 1500)
-		l.only(wireguard.Userspace)
+		l := newTestNetwork(b, 1500)
+		l.requireMode(wireguard.Userspace)
 		n := l.addNode(overlay.IPv4)
-		n.reachStrangers()
-		n.await()
+		n.routePhantomNodes()
+		n.awaitDevices()
 		var targets []path.Destination
-		for _, other := range strangers(b, 200) {
+		for _, other := range phantomNodes(b, 200) {
 			l.nodes = append(l.nodes, other)
 			targets = append(targets, path.Destination{
-				Address: overlay.MeshAddress(other.api.PodCIDRs[0]), Target: path.Target{Name: other.api.Name, Limit: 1440, NoSession: noSession},
+				Address: overlay.MeshAddress(other.object.PodCIDRs[0]), Target: path.Target{Name: other.object.Name, Limit: 1440, NoSession: noSession},
 			})
 		}
 		n.reconcile()
 		prober := probe.New(7947, path.Defaults())
 		n.do(func() {
-			if err := prober.Follow(overlay.MeshAddresses(n.api.PodCIDRs), targets); err != nil {
+			if err := prober.Follow(overlay.MeshAddresses(n.object.PodCIDRs), targets); err != nil {
 				b.Error(err)
 			}
 		})
@@ -56,7 +56,7 @@ func BenchmarkUnresponsivePeers(b *testing.B) {
 	}
 	for name, n := range nodes {
 		b.ReportMetric(100*float64(cpuTime(b, n.process.Process.Pid)-before[name])/float64(b.Elapsed()), name+"-%cpu")
-		b.ReportMetric(float64(memory(b, n).now>>20), name+"-MiB")
+		b.ReportMetric(float64(readMemoryUsage(b, n).current>>20), name+"-MiB")
 	}
 }
 

@@ -32,30 +32,30 @@ func NewPrivateKey() (PrivateKey, error) {
 
 // Public returns the WireGuard public key.
 func (k PrivateKey) Public() claim.Key {
-	_, public := claim.WireGuardKeys(k.ed25519())
+	_, public := claim.WireGuardKeys(k.ed25519Key())
 	return public
 }
 
 // Prove signs message with the key, as proof of possession.
 func (k PrivateKey) Prove(message []byte) claim.Signature {
-	return claim.ProveKey(k.ed25519(), message)
+	return claim.ProveKey(k.ed25519Key(), message)
 }
 
-func (k PrivateKey) ed25519() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(k.seed[:]) }
+func (k PrivateKey) ed25519Key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(k.seed[:]) }
 
 // x25519Key returns the private key in the form that WireGuard uses.
-func (k PrivateKey) private() wgtypes.Key {
-	private, _ := claim.WireGuardKeys(k.ed25519())
+func (k PrivateKey) x25519Key() wgtypes.Key {
+	private, _ := claim.WireGuardKeys(k.ed25519Key())
 	return private
 }
 
-const hidden = "(private key)"
+const redactedKey = "(private key)"
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
-func (PrivateKey) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
+func (PrivateKey) Format(s fmt.State, _ rune) { io.WriteString(s, redactedKey) }
 
 // LogValue keeps the key out of structured logs.
-func (PrivateKey) LogValue() slog.Value { return slog.StringValue(hidden) }
+func (PrivateKey) LogValue() slog.Value { return slog.StringValue(redactedKey) }
 
 // KeyFile is the name of the file that stores the WireGuard keys.
 const KeyFile = "wireguard.keys"
@@ -81,10 +81,10 @@ type Keyring struct {
 }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the keys for every verb.
-func (*Keyring) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
+func (*Keyring) Format(s fmt.State, _ rune) { io.WriteString(s, redactedKey) }
 
 // LogValue keeps the keys out of structured logs.
-func (*Keyring) LogValue() slog.Value { return slog.StringValue(hidden) }
+func (*Keyring) LogValue() slog.Value { return slog.StringValue(redactedKey) }
 
 // Rotated returns when the keys were last saved.
 func (k *Keyring) Rotated() (time.Time, error) {
@@ -108,14 +108,14 @@ func (k *Keyring) Public() ([claim.Lanes]claim.Key, uint32) {
 
 // Prover returns a signer that uses the private key for public, or nil if the Keyring does not have it.
 func (k *Keyring) Prover(public claim.Key) claim.Signer {
-	if private, ok := k.find(public); ok {
+	if private, ok := k.findPrivateKey(public); ok {
 		return private.Prove
 	}
 	return nil
 }
 
 // findPrivateKey returns the private key for a public key.
-func (k *Keyring) find(public claim.Key) (PrivateKey, bool) {
+func (k *Keyring) findPrivateKey(public claim.Key) (PrivateKey, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, key := range k.keys {
@@ -133,7 +133,7 @@ func (k *Keyring) Label(generation uint32) error {
 	if generation%claim.Lanes != k.generation%claim.Lanes {
 		return fmt.Errorf("label keys of generation %d as %d: the generations use different lanes", k.generation, generation)
 	}
-	return k.replace(generation, k.keys)
+	return k.saveAndSet(generation, k.keys)
 }
 
 // Renew starts the next generation by generating a new key for its lane.
@@ -146,11 +146,11 @@ func (k *Keyring) Renew() error {
 	}
 	keys, next := k.keys, k.generation+1
 	keys[next%claim.Lanes] = key
-	return k.replace(next, keys)
+	return k.saveAndSet(next, keys)
 }
 
 // saveAndSet writes the keys to the store, and adopts them only if that succeeds.
-func (k *Keyring) replace(generation uint32, keys [claim.Lanes]PrivateKey) error {
+func (k *Keyring) saveAndSet(generation uint32, keys [claim.Lanes]PrivateKey) error {
 	text := fmt.Sprintf("%d\n%s\n%s\n", generation, keys[0].seed, keys[1].seed)
 	if err := k.store.Write([]byte(text)); err != nil {
 		return fmt.Errorf("write WireGuard keys: %w", err)
@@ -165,7 +165,7 @@ func LoadKeys(store Store) (*Keyring, error) {
 	k := &Keyring{store: store}
 	text, err := store.Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return k, k.first()
+		return k, k.generateInitialKeys()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read WireGuard keys: %w", err)
@@ -177,7 +177,7 @@ func LoadKeys(store Store) (*Keyring, error) {
 	return k, nil
 }
 
-func (k *Keyring) first() error {
+func (k *Keyring) generateInitialKeys() error {
 	var keys [claim.Lanes]PrivateKey
 	for i := range keys {
 		var err error
@@ -185,7 +185,7 @@ func (k *Keyring) first() error {
 			return err
 		}
 	}
-	return k.replace(claim.FirstGeneration, keys)
+	return k.saveAndSet(claim.FirstGeneration, keys)
 }
 
 func (k *Keyring) parse(text string) bool {

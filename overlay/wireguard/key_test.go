@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/overlay/disk"
 )
 
-func TestKeyIsMadeOnceAndKept(t *testing.T) {
+func TestLoadKeysGeneratesKeysOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	first, err := LoadKeys(disk.Folder(dir).File(KeyFile))
 	if err != nil {
@@ -49,7 +49,7 @@ func sameKeys(a, b *Keyring) bool {
 	return keysA == keysB && generationA == generationB && keysA[0] != keysA[1]
 }
 
-func TestRenewedKeysOutliveTheProcess(t *testing.T) {
+func TestRenewedKeysArePersisted(t *testing.T) {
 	dir := t.TempDir()
 	ring, err := LoadKeys(disk.Folder(dir).File(KeyFile))
 	if err != nil {
@@ -76,7 +76,7 @@ func TestRenewedKeysOutliveTheProcess(t *testing.T) {
 		if again, err := LoadKeys(disk.Folder(dir).File(KeyFile)); err != nil || !sameKeys(ring, again) {
 			t.Errorf("generation %d is not kept: %v", generation, err)
 		}
-		if _, ok := ring.find(before[generation%claim.Lanes]); ok == step.changed[generation%claim.Lanes] {
+		if _, ok := ring.findPrivateKey(before[generation%claim.Lanes]); ok == step.changed[generation%claim.Lanes] {
 			t.Errorf("generation %d: the key before is there: %t", generation, ok)
 		}
 		before = after
@@ -86,7 +86,7 @@ func TestRenewedKeysOutliveTheProcess(t *testing.T) {
 	}
 }
 
-func TestBrokenKeyIsNotReplaced(t *testing.T) {
+func TestCorruptKeyFileIsNotReplaced(t *testing.T) {
 	for name, content := range map[string]string{
 		"empty": "", "short": "0\nc2VjcmV0\nc2VjcmV0\n", "no base64": "0\nsecret!\nsecret!\n",
 		"zero":  "0\n" + strings.Repeat("A", 43) + "=\n" + strings.Repeat("B", 42) + "E=\n",
@@ -111,7 +111,7 @@ func TestBrokenKeyIsNotReplaced(t *testing.T) {
 	}
 }
 
-func TestKeyDoesNotShowItself(t *testing.T) {
+func TestPrivateKeyIsRedactedInLogs(t *testing.T) {
 	k, err := NewPrivateKey()
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestKeyDoesNotShowItself(t *testing.T) {
 	slog.New(slog.NewJSONHandler(&log, nil)).Info("key", "key", k, "options", Options{Keys: ring})
 	slog.New(slog.NewTextHandler(&log, nil)).Info("key", "key", k, "options", Options{Keys: ring})
 	shown := log.String() + fmt.Sprintf("%s %v %+v %#v %d", k, k, Options{Keys: ring}, ring, k)
-	private := k.private()
+	private := k.x25519Key()
 	if claim.Key(private.PublicKey()) != k.Public() {
 		t.Errorf("public key %s is not that of the private one", k.Public())
 	}
@@ -136,7 +136,7 @@ func TestKeyDoesNotShowItself(t *testing.T) {
 	}
 }
 
-func TestParseMode(t *testing.T) {
+func TestParseModeAcceptsOnlyKnownNames(t *testing.T) {
 	for word, want := range map[string]Mode{"": Auto, "auto": Auto, "kernel": Kernel, "userspace": Userspace} {
 		if got, err := ParseMode(word); got != want || err != nil {
 			t.Errorf("mode %q: %s, %v", word, got, err)

@@ -14,21 +14,21 @@ import (
 
 // TestSpoofedPodSourceIsDropped checks on each lane that the receiver drops a tunneled packet whose source IP belongs
 // to another node's pod, because it is not among the sender's allowed IPs.
-func TestNodeSendsAsItsOwnPodsOnly(t *testing.T) {
-	l := threeNodes(t, overlay.IPv4, 1500)
+func TestSpoofedPodSourceIsDropped(t *testing.T) {
+	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b, c := l.nodes[0], l.nodes[1], l.nodes[2]
 	for lane := range claim.Lanes {
-		a.paths[c.api.Name], c.paths[a.api.Name] = overlay.Path{Lane: lane}, overlay.Path{Lane: lane}
+		a.paths[c.object.Name], c.paths[a.object.Name] = overlay.Path{Lane: lane}, overlay.Path{Lane: lane}
 		l.reconcile()
-		for i, cidr := range a.api.PodCIDRs {
-			own, another := podAddr(c.api.PodCIDRs[i]), podAddr(b.api.PodCIDRs[i])
+		for i, cidr := range a.object.PodCIDRs {
+			own, another := podAddr(c.object.PodCIDRs[i]), podAddr(b.object.PodCIDRs[i])
 			mustReach(t, c, podAddr(cidr))
 			c.do(func() { addAddr(t, "lo", netip.PrefixFrom(another, another.BitLen())) })
-			if !c.isHeard(a, podAddr(cidr), own, patience) {
-				t.Errorf("lane %d: %s is not heard under its own pod's address %s", lane, c.api.Name, own)
+			if !c.canDeliver(a, podAddr(cidr), own, testTimeout) {
+				t.Errorf("lane %d: %s is not heard under its own pod's address %s", lane, c.object.Name, own)
 			}
-			if c.isHeard(a, podAddr(cidr), another, time.Second) {
-				t.Errorf("lane %d: %s is heard under another node's pod's address %s", lane, c.api.Name, another)
+			if c.canDeliver(a, podAddr(cidr), another, time.Second) {
+				t.Errorf("lane %d: %s is heard under another node's pod's address %s", lane, c.object.Name, another)
 			}
 			c.do(func() { removeAddr(t, "lo", another) })
 		}
@@ -36,28 +36,28 @@ func TestNodeSendsAsItsOwnPodsOnly(t *testing.T) {
 }
 
 // canDeliver reports whether a UDP packet that n sends with source IP from arrives at IP at on node by within limit.
-func (n *node) isHeard(by *node, at, from netip.Addr, limit time.Duration) bool {
-	n.lab.tb.Helper()
-	var heard, sent *net.UDPConn
+func (n *testNode) canDeliver(by *testNode, at, from netip.Addr, limit time.Duration) bool {
+	n.network.tb.Helper()
+	var listener, sender *net.UDPConn
 	var err error
-	by.do(func() { heard, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(at, 0))) })
+	by.do(func() { listener, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(at, 0))) })
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
-	defer heard.Close()
+	defer listener.Close()
 	n.do(func() {
-		sent, err = net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, 0)), heard.LocalAddr().(*net.UDPAddr))
+		sender, err = net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, 0)), listener.LocalAddr().(*net.UDPAddr))
 	})
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
-	defer sent.Close()
+	defer sender.Close()
 	for end := time.Now().Add(limit); time.Now().Before(end); {
-		if _, err := sent.Write([]byte("kith")); err != nil {
-			n.lab.tb.Fatal(err)
+		if _, err := sender.Write([]byte("kith")); err != nil {
+			n.network.tb.Fatal(err)
 		}
-		_ = heard.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
-		if _, err := heard.Read(make([]byte, 16)); err == nil {
+		_ = listener.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+		if _, err := listener.Read(make([]byte, 16)); err == nil {
 			return true
 		}
 	}
@@ -66,16 +66,16 @@ func (n *node) isHeard(by *node, at, from netip.Addr, limit time.Duration) bool 
 
 // TestMismatchedPresharedKeysBlockTraffic checks that no packet passes if one node has a preshared key and its peer has
 // a different one or none.
-func TestPresharedKeyIsOfBoth(t *testing.T) {
-	l := newLab(t, 1500)
+func TestMismatchedPresharedKeysBlockTraffic(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	b.echo()
+	b.startEchoServers()
 	for _, n := range l.nodes {
-		n.await()
+		n.awaitDevices()
 	}
-	pod := podAddr(b.api.PodCIDRs[0])
-	agree := func(n, with *node, secret byte) {
-		n.paths[with.api.Name] = overlay.Path{Preshared: [claim.Lanes]overlay.Preshared{{secret}, {secret}}}
+	pod := podAddr(b.object.PodCIDRs[0])
+	agree := func(n, with *testNode, secret byte) {
+		n.paths[with.object.Name] = overlay.Path{Preshared: [claim.Lanes]overlay.Preshared{{secret}, {secret}}}
 		n.apply(n.plan())
 	}
 	for _, secrets := range [][2]byte{{1, 0}, {1, 2}, {0, 2}} {

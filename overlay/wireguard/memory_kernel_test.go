@@ -27,31 +27,31 @@ import (
 )
 
 const (
-	crowd     = 100
-	crowdLoad = 10 * time.Second
+	loadPeerCount = 100
+	loadDuration  = 10 * time.Second
 	// maxResidentBytes allows for wireguard-go's heap limit plus the rest of the process.
-	mostMemory = 256<<20 + 64<<20
+	maxResidentBytes = 256<<20 + 64<<20
 )
 
 // TestWireGuardGoMemoryIsBoundedUnderLoad checks and logs wireguard-go's peak memory while 100 peers flood it with
 // large echo requests.
-func TestMemoryOfWireGuardGo(t *testing.T) {
-	l := newLab(t, 1500)
-	l.only(wireguard.Userspace)
+func TestWireGuardGoMemoryIsBoundedUnderLoad(t *testing.T) {
+	l := newTestNetwork(t, 1500)
+	l.requireMode(wireguard.Userspace)
 	n := l.addNode(overlay.IPv4)
 	n.reconcile()
-	t.Logf("no peer: %s", memory(t, n))
+	t.Logf("no peer: %s", readMemoryUsage(t, n))
 	server, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	peers := make([]*crowdPeer, crowd)
+	peers := make([]*loadPeer, loadPeerCount)
 	for i := range peers {
-		peers[i] = l.newCrowdPeer(i+1, server.PublicKey(), n.api.InternalIPs[0])
+		peers[i] = l.newLoadPeer(i+1, server.PublicKey(), n.object.InternalIPs[0])
 	}
-	n.acceptCrowd(server, peers)
-	t.Logf("%d peers, idle: %s", crowd, memory(t, n))
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	n.configureLoadPeers(server, peers)
+	t.Logf("%d peers, idle: %s", loadPeerCount, readMemoryUsage(t, n))
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	for _, p := range peers {
@@ -59,25 +59,25 @@ func TestMemoryOfWireGuardGo(t *testing.T) {
 		all.Go(func() { p.receive(ctx) })
 	}
 	answered, echoes := 0, int64(0)
-	for end := time.Now().Add(crowdLoad); ctx.Err() == nil && (time.Now().Before(end) || answered < crowd/2); time.Sleep(50 * time.Millisecond) {
-		answered, echoes = answers(peers)
+	for end := time.Now().Add(loadDuration); ctx.Err() == nil && (time.Now().Before(end) || answered < loadPeerCount/2); time.Sleep(50 * time.Millisecond) {
+		answered, echoes = countReplies(peers)
 	}
 	cancel()
 	all.Wait()
-	after := memory(t, n)
-	t.Logf("%d peers under load, %d of them answered %d times: %s", crowd, answered, echoes, after)
-	if answered < crowd/2 {
-		t.Errorf("only %d of %d peers had an answer", answered, crowd)
+	after := readMemoryUsage(t, n)
+	t.Logf("%d peers under load, %d of them answered %d times: %s", loadPeerCount, answered, echoes, after)
+	if answered < loadPeerCount/2 {
+		t.Errorf("only %d of %d peers had an answer", answered, loadPeerCount)
 	}
-	if after.most > mostMemory {
-		t.Errorf("%d MiB, may be %d", after.most>>20, mostMemory>>20)
+	if after.peak > maxResidentBytes {
+		t.Errorf("%d MiB, may be %d", after.peak>>20, maxResidentBytes>>20)
 	}
 }
 
 // countReplies returns how many peers have received an echo reply, and the total number of replies.
-func answers(peers []*crowdPeer) (answered int, echoes int64) {
+func countReplies(peers []*loadPeer) (answered int, echoes int64) {
 	for _, p := range peers {
-		n := p.echoes.Load()
+		n := p.echoReplies.Load()
 		if echoes += n; n > 0 {
 			answered++
 		}
@@ -85,13 +85,13 @@ func answers(peers []*crowdPeer) (answered int, echoes int64) {
 	return answered, echoes
 }
 
-type residence struct{ now, most int }
+type memoryUsage struct{ current, peak int }
 
-func (r residence) String() string {
-	return fmt.Sprintf("%d MiB, at most %d MiB", r.now>>20, r.most>>20)
+func (r memoryUsage) String() string {
+	return fmt.Sprintf("%d MiB, at most %d MiB", r.current>>20, r.peak>>20)
 }
 
-func memory(t testing.TB, n *node) (r residence) {
+func readMemoryUsage(t testing.TB, n *testNode) (r memoryUsage) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Process.Pid))
 	if err != nil {
@@ -99,7 +99,7 @@ func memory(t testing.TB, n *node) (r residence) {
 	}
 	for line := range strings.Lines(string(text)) {
 		field := strings.Fields(line)
-		for name, into := range map[string]*int{"VmRSS:": &r.now, "VmHWM:": &r.most} {
+		for name, into := range map[string]*int{"VmRSS:": &r.current, "VmHWM:": &r.peak} {
 			if field[0] == name {
 				kib, _ := strconv.Atoi(field[1])
 				*into = kib << 10
@@ -110,22 +110,22 @@ func memory(t testing.TB, n *node) (r residence) {
 }
 
 // loadPeer is an in-process wireguard-go device that sends load over the underlay.
-type crowdPeer struct {
-	key    wgtypes.Key
-	addr   netip.Addr
-	tun    *tuntest.ChannelTUN
-	echoes atomic.Int64
+type loadPeer struct {
+	key         wgtypes.Key
+	addr        netip.Addr
+	tun         *tuntest.ChannelTUN
+	echoReplies atomic.Int64
 }
 
-func crowdAddr(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 1, byte(number)}) }
+func loadPeerAddr(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 1, byte(number)}) }
 
-func (l *lab) newCrowdPeer(number int, server wgtypes.Key, at netip.Addr) *crowdPeer {
+func (l *testNetwork) newLoadPeer(number int, server wgtypes.Key, at netip.Addr) *loadPeer {
 	l.tb.Helper()
 	key, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
 		l.tb.Fatal(err)
 	}
-	p := &crowdPeer{key: key, addr: crowdAddr(number), tun: tuntest.NewChannelTUN()}
+	p := &loadPeer{key: key, addr: loadPeerAddr(number), tun: tuntest.NewChannelTUN()}
 	dev := device.NewDevice(p.tun.TUN(), conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
 	l.tb.Cleanup(dev.Close)
 	l.bridge.do(func() {
@@ -141,9 +141,9 @@ func (l *lab) newCrowdPeer(number int, server wgtypes.Key, at netip.Addr) *crowd
 }
 
 // configureLoadPeers replaces the key and peers of the node's first device with those for the load test.
-func (n *node) acceptCrowd(key wgtypes.Key, crowd []*crowdPeer) {
-	tb := n.lab.tb
-	n.lab.bridge.do(func() { addAddr(tb, "underlay", netip.MustParsePrefix("172.31.0.254/24")) })
+func (n *testNode) configureLoadPeers(key wgtypes.Key, crowd []*loadPeer) {
+	tb := n.network.tb
+	n.network.bridge.do(func() { addAddr(tb, "underlay", netip.MustParsePrefix("172.31.0.254/24")) })
 	port := 51820
 	config := wgtypes.Config{PrivateKey: &key, ListenPort: &port, ReplacePeers: true}
 	for _, p := range crowd {
@@ -167,7 +167,7 @@ func (n *node) acceptCrowd(key wgtypes.Key, crowd []*crowdPeer) {
 	})
 }
 
-func (p *crowdPeer) send(ctx context.Context) {
+func (p *loadPeer) send(ctx context.Context) {
 	packet := echoRequest(p.addr, netip.MustParseAddr("10.9.0.1"))
 	for {
 		select {
@@ -178,11 +178,11 @@ func (p *crowdPeer) send(ctx context.Context) {
 	}
 }
 
-func (p *crowdPeer) receive(ctx context.Context) {
+func (p *loadPeer) receive(ctx context.Context) {
 	for {
 		select {
 		case <-p.tun.Inbound:
-			p.echoes.Add(1)
+			p.echoReplies.Add(1)
 		case <-ctx.Done():
 			return
 		}
@@ -197,13 +197,13 @@ func echoRequest(from, to netip.Addr) []byte {
 	binary.BigEndian.PutUint16(b[2:], whole)
 	copy(b[12:], from.AsSlice())
 	copy(b[16:], to.AsSlice())
-	binary.BigEndian.PutUint16(b[10:], onesComplement(b[:head]))
+	binary.BigEndian.PutUint16(b[10:], internetChecksum(b[:head]))
 	b[head] = 8
-	binary.BigEndian.PutUint16(b[head+2:], onesComplement(b[head:]))
+	binary.BigEndian.PutUint16(b[head+2:], internetChecksum(b[head:]))
 	return b
 }
 
-func onesComplement(b []byte) uint16 {
+func internetChecksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i < len(b); i += 2 {
 		sum += uint32(binary.BigEndian.Uint16(b[i:]))

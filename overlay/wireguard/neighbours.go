@@ -16,19 +16,19 @@ import (
 // (NTF_EXT_LEARNED) neither count toward that limit nor get evicted. The kernel still resolves them, and follows
 // changes of their MAC address.
 type Neighbours struct {
-	kept map[neighbour]struct{}
+	pinned map[neighborKey]struct{}
 }
 
 // neighborKey identifies a neighbor entry by link index and IP.
-type neighbour struct {
-	link int
-	addr netip.Addr
+type neighborKey struct {
+	linkIndex int
+	addr      netip.Addr
 }
 
 // Keep pins the next hops to the given IPs and the gateways of all routes. It unpins the entries from the previous call
 // that are no longer needed.
 func (n *Neighbours) Keep(reached []netip.Addr) error {
-	links, err := resolving()
+	links, err := linksUsingARP()
 	if err != nil {
 		return err
 	}
@@ -36,29 +36,29 @@ func (n *Neighbours) Keep(reached []netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	have, err := neighbours()
+	have, err := listNeighbors()
 	if err != nil {
 		return err
 	}
-	kept := map[neighbour]struct{}{}
+	pinned := map[neighborKey]struct{}{}
 	var failed error
 	for hop := range want {
-		if links[hop.link] {
-			failed = errors.Join(failed, keep(hop, have))
-			kept[hop] = struct{}{}
+		if links[hop.linkIndex] {
+			failed = errors.Join(failed, pinNeighbor(hop, have))
+			pinned[hop] = struct{}{}
 		}
 	}
-	for hop := range n.kept {
-		if _, still := kept[hop]; !still && links[hop.link] {
-			failed = errors.Join(failed, release(hop, have))
+	for hop := range n.pinned {
+		if _, still := pinned[hop]; !still && links[hop.linkIndex] {
+			failed = errors.Join(failed, unpinNeighbor(hop, have))
 		}
 	}
-	n.kept = kept
+	n.pinned = pinned
 	return failed
 }
 
 // linksUsingARP reports, by link index, whether the kernel resolves neighbors on that link.
-func resolving() (map[int]bool, error) {
+func linksUsingARP() (map[int]bool, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
@@ -70,11 +70,11 @@ func resolving() (map[int]bool, error) {
 	return out, nil
 }
 
-func nextHops(reached []netip.Addr) (map[neighbour]struct{}, error) {
-	out := map[neighbour]struct{}{}
+func nextHops(reached []netip.Addr) (map[neighborKey]struct{}, error) {
+	out := map[neighborKey]struct{}{}
 	add := func(link int, ip []byte) {
 		if addr, ok := netip.AddrFromSlice(ip); ok && !addr.IsUnspecified() {
-			out[neighbour{link, addr.Unmap()}] = struct{}{}
+			out[neighborKey{link, addr.Unmap()}] = struct{}{}
 		}
 	}
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
@@ -101,15 +101,15 @@ func nextHops(reached []netip.Addr) (map[neighbour]struct{}, error) {
 	return out, nil
 }
 
-func neighbours() (map[neighbour]netlink.Neigh, error) {
+func listNeighbors() (map[neighborKey]netlink.Neigh, error) {
 	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list neighbor entries: %w", err)
 	}
-	out := make(map[neighbour]netlink.Neigh, len(all))
+	out := make(map[neighborKey]netlink.Neigh, len(all))
 	for _, n := range all {
 		if addr, ok := netip.AddrFromSlice(n.IP); ok {
-			out[neighbour{n.LinkIndex, addr.Unmap()}] = n
+			out[neighborKey{n.LinkIndex, addr.Unmap()}] = n
 		}
 	}
 	return out, nil
@@ -117,24 +117,24 @@ func neighbours() (map[neighbour]netlink.Neigh, error) {
 
 // pinNeighbor pins an entry, unless it is already pinned or permanent. A resolved entry keeps its MAC address but
 // becomes stale, so the kernel confirms it on next use.
-func keep(hop neighbour, have map[neighbour]netlink.Neigh) error {
-	now, known := have[hop]
-	if known && (now.Flags&netlink.NTF_EXT_LEARNED != 0 || now.State&netlink.NUD_PERMANENT != 0) {
+func pinNeighbor(hop neighborKey, have map[neighborKey]netlink.Neigh) error {
+	now, linkCache := have[hop]
+	if linkCache && (now.Flags&netlink.NTF_EXT_LEARNED != 0 || now.State&netlink.NUD_PERMANENT != 0) {
 		return nil
 	}
-	return set(hop, now, netlink.NTF_EXT_LEARNED)
+	return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)
 }
 
-func release(hop neighbour, have map[neighbour]netlink.Neigh) error {
-	now, known := have[hop]
-	if !known || now.Flags&netlink.NTF_EXT_LEARNED == 0 || now.State&netlink.NUD_PERMANENT != 0 {
+func unpinNeighbor(hop neighborKey, have map[neighborKey]netlink.Neigh) error {
+	now, linkCache := have[hop]
+	if !linkCache || now.Flags&netlink.NTF_EXT_LEARNED == 0 || now.State&netlink.NUD_PERMANENT != 0 {
 		return nil
 	}
-	return set(hop, now, 0)
+	return setNeighborFlags(hop, now, 0)
 }
 
-func set(hop neighbour, now netlink.Neigh, flags int) error {
-	n := &netlink.Neigh{LinkIndex: hop.link, Family: unix.AF_INET, State: netlink.NUD_NONE, Flags: flags, IP: hop.addr.AsSlice()}
+func setNeighborFlags(hop neighborKey, now netlink.Neigh, flags int) error {
+	n := &netlink.Neigh{LinkIndex: hop.linkIndex, Family: unix.AF_INET, State: netlink.NUD_NONE, Flags: flags, IP: hop.addr.AsSlice()}
 	if hop.addr.Is6() {
 		n.Family = unix.AF_INET6
 	}

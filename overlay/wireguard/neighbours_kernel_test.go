@@ -18,27 +18,27 @@ import (
 )
 
 // neighborLink is a veth pair between a node and a neighbor, which the node reaches both directly and as a gateway.
-type street struct {
+type neighborLink struct {
 	testing.TB
-	node, other *thread
+	node, neighbor *netnsThread
 }
 
 var (
-	gateways = []netip.Addr{netip.MustParseAddr("172.31.0.2"), netip.MustParseAddr("fd00:31::2")}
-	distant  = []netip.Addr{netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:9::1")}
+	gateways          = []netip.Addr{netip.MustParseAddr("172.31.0.2"), netip.MustParseAddr("fd00:31::2")}
+	ipsBehindGateways = []netip.Addr{netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8:9::1")}
 )
 
-func newStreet(tb testing.TB) *street {
+func newNeighborLink(tb testing.TB) *neighborLink {
 	tb.Helper()
-	s := &street{tb, newThread(tb), newThread(tb)}
+	s := &neighborLink{tb, newNetnsThread(tb), newNetnsThread(tb)}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "eth0"
 	s.node.do(func() {
-		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerNamespace: netlink.NsFd(s.other.ns)}); err != nil {
+		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerNamespace: netlink.NsFd(s.neighbor.netnsFD)}); err != nil {
 			tb.Errorf("make link: %v", err)
 		}
 	})
-	for i, t := range []*thread{s.node, s.other} {
+	for i, t := range []*netnsThread{s.node, s.neighbor} {
 		t.do(func() {
 			linkUp(tb, "eth0")
 			addAddr(tb, "eth0", netip.MustParsePrefix(fmt.Sprintf("172.31.0.%d/16", i+1)))
@@ -56,17 +56,17 @@ func newStreet(tb testing.TB) *street {
 	return s
 }
 
-func (s *street) until(what string, holds func() bool) {
+func (s *neighborLink) waitFor(what string, condition func() bool) {
 	s.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.Fatalf("after %s not: %s", patience, what)
+			s.Fatalf("after %s not: %s", testTimeout, what)
 		}
 	}
 }
 
 // neighborEntry returns the node's neighbor entry for addr, or the zero value.
-func (s *street) entry(addr netip.Addr) (out netlink.Neigh) {
+func (s *neighborLink) neighborEntry(addr netip.Addr) (out netlink.Neigh) {
 	s.Helper()
 	s.node.do(func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
@@ -83,7 +83,7 @@ func (s *street) entry(addr netip.Addr) (out netlink.Neigh) {
 }
 
 // send sends a UDP packet from the node, to trigger neighbor resolution. It ignores errors.
-func (s *street) send(to netip.Addr) {
+func (s *neighborLink) send(to netip.Addr) {
 	s.node.do(func() { sendTo(to) })
 }
 
@@ -94,8 +94,8 @@ func sendTo(to netip.Addr) {
 	}
 }
 
-func (s *street) mac() (out net.HardwareAddr) {
-	s.other.do(func() {
+func (s *neighborLink) neighborMAC() (out net.HardwareAddr) {
+	s.neighbor.do(func() {
 		if link, err := netlink.LinkByName("eth0"); err == nil {
 			out = link.Attrs().HardwareAddr
 		}
@@ -104,9 +104,9 @@ func (s *street) mac() (out net.HardwareAddr) {
 }
 
 // setNeighborMAC changes the neighbor's MAC address.
-func (s *street) move(mac net.HardwareAddr) {
+func (s *neighborLink) setNeighborMAC(mac net.HardwareAddr) {
 	s.Helper()
-	s.other.do(func() {
+	s.neighbor.do(func() {
 		link, err := netlink.LinkByName("eth0")
 		if err == nil {
 			err = netlink.LinkSetHardwareAddr(link, mac)
@@ -117,7 +117,7 @@ func (s *street) move(mac net.HardwareAddr) {
 	})
 }
 
-func (s *street) keep(n *wireguard.Neighbours, reached ...netip.Addr) {
+func (s *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Addr) {
 	s.Helper()
 	s.node.do(func() {
 		if err := n.Keep(reached); err != nil {
@@ -128,42 +128,42 @@ func (s *street) keep(n *wireguard.Neighbours, reached ...netip.Addr) {
 
 // TestKeepPinsNextHopsAndTracksMACChanges checks that gateways and on-link IPs are pinned whether or not they had an
 // entry, and that the kernel still resolves them and follows a change of MAC address.
-func TestNeighboursAreKept(t *testing.T) {
-	for _, known := range []string{"known before", "not known before"} {
-		t.Run(known, func(t *testing.T) {
-			s := newStreet(t)
-			if known == "known before" {
+func TestKeepPinsNextHopsAndTracksMACChanges(t *testing.T) {
+	for _, linkCache := range []string{"known before", "not known before"} {
+		t.Run(linkCache, func(t *testing.T) {
+			s := newNeighborLink(t)
+			if linkCache == "known before" {
 				for i, addr := range gateways {
-					s.until("the neighbour is known", func() bool { s.send(distant[i]); return len(s.entry(addr).HardwareAddr) > 0 })
+					s.waitFor("the neighbour is known", func() bool { s.send(ipsBehindGateways[i]); return len(s.neighborEntry(addr).HardwareAddr) > 0 })
 				}
 			}
 			var n wireguard.Neighbours
-			stranger := netip.MustParseAddr("172.31.7.7")
-			s.keep(&n, stranger, distant[0], netip.MustParseAddr("127.0.0.1"))
-			for _, addr := range append(gateways, stranger) {
-				if got := s.entry(addr); got.Flags&netlink.NTF_EXT_LEARNED == 0 {
+			onLink := netip.MustParseAddr("172.31.7.7")
+			s.pinNextHops(&n, onLink, ipsBehindGateways[0], netip.MustParseAddr("127.0.0.1"))
+			for _, addr := range append(gateways, onLink) {
+				if got := s.neighborEntry(addr); got.Flags&netlink.NTF_EXT_LEARNED == 0 {
 					t.Errorf("%s counts: %+v", addr, got)
 				}
 			}
 			for i, addr := range gateways {
-				s.until("the neighbour is resolved", func() bool {
-					s.send(distant[i])
-					return s.entry(addr).HardwareAddr.String() == s.mac().String()
+				s.waitFor("the neighbour is resolved", func() bool {
+					s.send(ipsBehindGateways[i])
+					return s.neighborEntry(addr).HardwareAddr.String() == s.neighborMAC().String()
 				})
 			}
 			mac := net.HardwareAddr{2, 0, 0, 0, 9, 9}
-			s.move(mac)
+			s.setNeighborMAC(mac)
 			// Retry, because the kernel ignores an update within a second of the previous one (locktime).
-			s.until("the neighbour is followed", func() bool {
-				s.other.do(func() { announceMAC(t, mac) })
-				return s.entry(gateways[0]).HardwareAddr.String() == mac.String()
+			s.waitFor("the neighbour is followed", func() bool {
+				s.neighbor.do(func() { announceMAC(t, mac) })
+				return s.neighborEntry(gateways[0]).HardwareAddr.String() == mac.String()
 			})
-			before := s.entry(gateways[0])
-			s.keep(&n)
-			if got := s.entry(gateways[0]); got.Flags&netlink.NTF_EXT_LEARNED == 0 || got.HardwareAddr.String() != before.HardwareAddr.String() {
+			before := s.neighborEntry(gateways[0])
+			s.pinNextHops(&n)
+			if got := s.neighborEntry(gateways[0]); got.Flags&netlink.NTF_EXT_LEARNED == 0 || got.HardwareAddr.String() != before.HardwareAddr.String() {
 				t.Errorf("kept twice, the gateway is %+v", got)
 			}
-			if got := s.entry(stranger); got.Flags&netlink.NTF_EXT_LEARNED != 0 {
+			if got := s.neighborEntry(onLink); got.Flags&netlink.NTF_EXT_LEARNED != 0 {
 				t.Errorf("who is reached no more still has a place of its own: %+v", got)
 			}
 		})
@@ -195,28 +195,28 @@ func announceMAC(t *testing.T, mac net.HardwareAddr) {
 // TestPinnedNeighborsSurviveFullTable fills the neighbor table from another namespace by sending to unused IPs. Pinned
 // neighbors must still resolve, while some unpinned ones must fail. The table is shared by the whole machine, so the
 // test runs only in a dedicated VM.
-func TestKeptNeighboursSurviveAFlood(t *testing.T) {
+func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	if os.Getenv("KITH_WIREGUARD") != string(wireguard.Kernel) {
 		t.Skip("NOT CHECKED here: it would fill the machine's table of neighbours; the stage of the guest does, with KITH_WIREGUARD=kernel")
 	}
 	const some = 20
-	s, elsewhere := newStreet(t), newStreet(t)
+	s, elsewhere := newNeighborLink(t), newNeighborLink(t)
 	var kept, others []netip.Addr
 	for i := range byte(some) {
 		kept, others = append(kept, netip.AddrFrom4([4]byte{172, 31, 0, 10 + i})), append(others, netip.AddrFrom4([4]byte{172, 31, 0, 110 + i}))
 	}
 	for _, addr := range slices.Concat(kept, others) {
-		s.other.do(func() { addAddr(t, "eth0", netip.PrefixFrom(addr, 16)) })
+		s.neighbor.do(func() { addAddr(t, "eth0", netip.PrefixFrom(addr, 16)) })
 	}
 	var n, back wireguard.Neighbours
-	s.keep(&n, kept...)
+	s.pinNextHops(&n, kept...)
 	// The other side can reply only if it has an entry for the node, and it shares the same full table.
-	s.other.do(func() {
+	s.neighbor.do(func() {
 		if err := back.Keep([]netip.Addr{netip.MustParseAddr("172.31.0.1")}); err != nil {
 			t.Error(err)
 		}
 	})
-	elsewhere.askSlowly()
+	elsewhere.slowDownARPRetries()
 	flood := func() {
 		elsewhere.node.do(func() {
 			for i := range 2048 {
@@ -224,15 +224,17 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 			}
 		})
 	}
-	s.until("the table is full", func() bool { flood(); return elsewhere.count() >= 1000 })
+	s.waitFor("the table is full", func() bool { flood(); return elsewhere.neighborCount() >= 1000 })
 	flood() // refill the entries that the kernel has evicted in the meantime
 	for i := range kept {
 		s.send(others[i])
 		s.send(kept[i])
 	}
-	found := func(addr netip.Addr) bool { return s.entry(addr).HardwareAddr.String() == s.mac().String() }
+	found := func(addr netip.Addr) bool {
+		return s.neighborEntry(addr).HardwareAddr.String() == s.neighborMAC().String()
+	}
 	for _, addr := range kept {
-		s.until(addr.String()+" is found", func() bool { s.send(addr); return found(addr) })
+		s.waitFor(addr.String()+" is found", func() bool { s.send(addr); return found(addr) })
 	}
 	if missing := slices.DeleteFunc(others, found); len(missing) == 0 {
 		t.Error("all that are not kept are found, too: nothing was tested")
@@ -242,9 +244,9 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 }
 
 // slowDownARPRetries keeps unresolved entries in the table until the test ends, instead of for three seconds.
-func (s *street) askSlowly() {
+func (s *neighborLink) slowDownARPRetries() {
 	s.node.do(func() {
-		if err := setting("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {
+		if err := writeNetSysctl("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {
 			s.Error(err)
 		}
 	})
@@ -258,7 +260,7 @@ func (s *street) askSlowly() {
 }
 
 // neighborCount returns the number of IPv4 neighbor entries on the node.
-func (s *street) count() (n int) {
+func (s *neighborLink) neighborCount() (n int) {
 	s.node.do(func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_V4)
 		if err != nil {

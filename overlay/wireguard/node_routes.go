@@ -18,24 +18,24 @@ import (
 // conflict are node IPs.
 func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
-	check := RouteCheck{links: d.links}
+	check := RouteCheck{links: d.rtnetlink}
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
-		sources, addresses := nodeTrafficOf(mesh, family)
+		sources, addresses := routedNodeIPs(mesh, family)
 		rules, err := d.listRules(family)
 		if err != nil {
 			return out, err
 		}
-		if len(addresses) == 0 || !preceded(rules) {
+		if len(addresses) == 0 || !hasEarlierForeignRule(rules) {
 			continue // avoid listing all routes in the common case
 		}
-		f, err := readFIB(d.links, sources[0], addresses)
+		f, err := readFIB(d.rtnetlink, sources[0], addresses)
 		if err != nil {
 			return out, err
 		}
 		for _, cidr := range addresses {
 			for _, f.src = range sources {
-				if hit, found := d.capture(f, cidr.Addr()); found {
-					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: check.describe(hit.route)}, cidr)
+				if hit, found := d.findCapturingRule(f, cidr.Addr()); found {
+					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: check.formatRoute(hit.route)}, cidr)
 				}
 			}
 		}
@@ -45,7 +45,7 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 
 // routedNodeIPs returns the node IPs of one family that mesh routes, and two source IPs to test them from: the node's
 // and a pod's.
-func nodeTrafficOf(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
+func routedNodeIPs(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
 	for _, r := range mesh.Routes {
 		if (r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable) && overlay.FamilyOf(r.CIDR.Addr()) == family {
 			sources, addresses = []netip.Addr{r.Src}, append(addresses, r.CIDR)
@@ -61,30 +61,30 @@ func nodeTrafficOf(mesh overlay.Mesh, family overlay.Family) (sources []netip.Ad
 
 // hasEarlierForeignRule reports whether a rule of other software, apart from the lookup of the local table, precedes
 // Kith's lookups of node IPs.
-func preceded(rules []netlink.Rule) bool {
+func hasEarlierForeignRule(rules []netlink.Rule) bool {
 	before := rules[:max(0, slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == overlay.LocalSiteTable }))]
-	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(protocol) && r.Table != unix.RT_TABLE_LOCAL })
+	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(routeProtocol) && r.Table != unix.RT_TABLE_LOCAL })
 }
 
 // findCapturingRule returns the rule of other software that routes or rejects dst before Kith's rules do.
-func (d *Device) capture(f fib, dst netip.Addr) (match, bool) {
+func (d *Device) findCapturingRule(f fib, dst netip.Addr) (routeMatch, bool) {
 	for _, rule := range f.rulesFor(dst) {
-		route, bits := f.longest(rule.Table, dst)
+		route, bits := f.longestMatch(rule.Table, dst)
 		selected := bits > rule.SuppressPrefixlen && route.Type != unix.RTN_THROW
-		switch own := rule.Protocol == uint8(protocol); {
+		switch own := rule.Protocol == uint8(routeProtocol); {
 		case own && (selected || rule.Table != overlay.RemoteSiteTable):
-			return match{}, false
+			return routeMatch{}, false
 		case own, rule.Table == unix.RT_TABLE_LOCAL, !slices.Contains([]int{0, unix.IPPROTO_TCP, unix.IPPROTO_UDP}, rule.IPProto):
 		case selected:
-			return match{rule.Priority, route}, true
+			return routeMatch{rule.Priority, route}, true
 		case rule.Table == unix.RT_TABLE_UNSPEC:
 			// The netlink package does not report a rule's action, so do a route lookup to see whether it rejects.
-			if _, err := d.links.RouteGet(dst.AsSlice()); err != nil {
-				return match{rule: rule.Priority}, true
+			if _, err := d.rtnetlink.RouteGet(dst.AsSlice()); err != nil {
+				return routeMatch{rule: rule.Priority}, true
 			}
 		}
 	}
-	return match{}, false
+	return routeMatch{}, false
 }
 
 // ValidateSourcesByMark sets src_valid_mark on the interfaces that have one of the addresses and use strict reverse

@@ -23,7 +23,7 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 		config := wgtypes.PeerConfig{
 			PublicKey:                   wgtypes.Key(s.Key),
 			PersistentKeepaliveInterval: s.Keepalive,
-			AllowedIPs:                  ipNets(s.Allow),
+			AllowedIPs:                  toIPNets(s.Allow),
 		}
 		if s.New {
 			preshared := wgtypes.Key(s.Preshared)
@@ -33,13 +33,13 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 			config.Endpoint = net.UDPAddrFromAddrPort(s.Endpoint)
 		}
 		if s.Endpoint.IsValid() && s.Keepalive != nil && !s.New {
-			return greet(config, *s.Keepalive), true, nil
+			return withImmediateKeepalive(config, *s.Keepalive), true, nil
 		}
 		return []wgtypes.PeerConfig{config}, true, nil
 	case overlay.RemovePeer:
 		return []wgtypes.PeerConfig{{PublicKey: wgtypes.Key(s.Key), Remove: true}}, true, nil
 	case overlay.DropAllowed:
-		configs, err := drop(s.CIDRs)
+		configs, err := dropAllowedIPs(s.CIDRs)
 		return configs, true, err
 	}
 	return nil, false, nil
@@ -48,7 +48,7 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 // withImmediateKeepalive returns configurations that update peer and toggle its keepalive, which makes WireGuard send a
 // packet to the new endpoint at once. WireGuard replies on the path of the last received packet, so if the peer sent
 // first, both nodes would keep using the old addresses.
-func greet(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfig {
+func withImmediateKeepalive(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfig {
 	off, on := time.Duration(0), max(keepalive, time.Second)
 	peer.PersistentKeepaliveInterval = &off
 	all := []wgtypes.PeerConfig{peer, {PublicKey: peer.PublicKey, PersistentKeepaliveInterval: &on}}
@@ -60,14 +60,14 @@ func greet(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfi
 
 // dropAllowedIPs returns configurations that move cidrs to a temporary peer and then remove it. Replacing the real
 // peer's whole list instead would briefly drop the traffic for its other allowed IPs.
-func drop(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
-	nobody, err := NewPrivateKey()
+func dropAllowedIPs(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
+	temporary, err := NewPrivateKey()
 	if err != nil {
 		return nil, err
 	}
-	key := wgtypes.Key(nobody.Public())
+	key := wgtypes.Key(temporary.Public())
 	return []wgtypes.PeerConfig{
-		{PublicKey: key, AllowedIPs: ipNets(cidrs)},
+		{PublicKey: key, AllowedIPs: toIPNets(cidrs)},
 		{PublicKey: key, Remove: true},
 	}, nil
 }
@@ -77,10 +77,10 @@ func drop(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
 func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	err := l.configurePeers(ctx, peers)
 	if err == nil {
-		l.remember(peers)
+		l.recordEndpoints(peers)
 		return nil
 	}
-	if unserved(err) || ctx.Err() != nil {
+	if isNotServed(err) || ctx.Err() != nil {
 		return fmt.Errorf("set %d peers: %w", len(peers), err)
 	}
 	var failed error
@@ -89,7 +89,7 @@ func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 			failed = errors.Join(failed, fmt.Errorf("set peer %s: %w", p.PublicKey, err))
 			continue
 		}
-		l.remember(peers[i : i+1])
+		l.recordEndpoints(peers[i : i+1])
 	}
 	return failed
 }
@@ -110,16 +110,16 @@ func (l *lane) configurePeers(ctx context.Context, peers []wgtypes.PeerConfig) e
 	return nil
 }
 
-func (l *lane) remember(peers []wgtypes.PeerConfig) {
+func (l *lane) recordEndpoints(peers []wgtypes.PeerConfig) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, p := range peers {
 		key := claim.Key(p.PublicKey)
 		switch {
 		case p.Remove:
-			delete(l.endpoints, key)
+			delete(l.configuredEndpoints, key)
 		case p.Endpoint != nil:
-			l.endpoints[key] = addrPort(p.Endpoint)
+			l.configuredEndpoints[key] = toAddrPort(p.Endpoint)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (l *lane) remember(peers []wgtypes.PeerConfig) {
 func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
 	var out []overlay.PeerStatus
 	for i, l := range d.lanes {
-		peers, err := l.peers(ctx)
+		peers, err := l.readPeers(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -136,13 +136,13 @@ func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
 			status := overlay.PeerStatus{
 				Lane:          i,
 				Key:           claim.Key(p.PublicKey),
-				AllowedIPs:    prefixes(p.AllowedIPs),
-				LastHandshake: handshake(p.LastHandshakeTime),
+				AllowedIPs:    toPrefixes(p.AllowedIPs),
+				LastHandshake: normalizeHandshakeTime(p.LastHandshakeTime),
 				ReceivedBytes: p.ReceiveBytes,
 				SentBytes:     p.TransmitBytes,
 			}
 			if p.Endpoint != nil {
-				status.Endpoint = addrPort(p.Endpoint)
+				status.Endpoint = toAddrPort(p.Endpoint)
 			}
 			out = append(out, status)
 		}
@@ -161,12 +161,12 @@ func (d *Device) Print(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-func (l *lane) peers(ctx context.Context) ([]wgtypes.Peer, error) {
-	dev, err := l.control(ctx)
-	if unserved(err) && l.mode == Kernel {
+func (l *lane) readPeers(ctx context.Context) ([]wgtypes.Peer, error) {
+	dev, err := l.readConfig(ctx)
+	if isNotServed(err) && l.mode == Kernel {
 		return nil, nil // the agent has not created the device yet
 	}
-	if unserved(err) {
+	if isNotServed(err) {
 		return nil, ErrAbsent
 	}
 	if err != nil {
@@ -176,7 +176,7 @@ func (l *lane) peers(ctx context.Context) ([]wgtypes.Peer, error) {
 }
 
 // normalizeHandshakeTime maps the Unix epoch, which wireguard-go reports for "never", to the zero time.
-func handshake(t time.Time) time.Time {
+func normalizeHandshakeTime(t time.Time) time.Time {
 	if t.Unix() <= 0 {
 		return time.Time{}
 	}

@@ -15,14 +15,14 @@ import (
 // TestLargePeerChangesApplyAtOnce checks that one Apply is enough for more peer changes than wgctrl fits in one netlink
 // message.
 func TestLargePeerChangesApplyAtOnce(t *testing.T) {
-	n := newLab(t, 1500).addNode(overlay.IPv4)
+	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	n.reconcile()
 	for _, c := range []struct {
 		name      string
 		port      uint16
 		preshared byte
 	}{{"new peers", 1000, 1}, {"new endpoints", 2000, 1}, {"new preshared keys", 2000, 2}} {
-		want := n.want()
+		want := n.desiredMesh()
 		for i := range byte(40) {
 			want.Lanes[0].Peers = append(want.Lanes[0].Peers, overlay.Peer{
 				Name: fmt.Sprint("peer", i), Key: claim.Key{9, i}, Keepalive: 25 * time.Second, Preshared: overlay.Preshared{c.preshared},

@@ -18,7 +18,7 @@ import (
 )
 
 // routeProtocol is the routing protocol number that marks Kith's routes and rules, as routing daemons mark theirs.
-const protocol = netlink.RouteProtocol(0x4b)
+const routeProtocol = netlink.RouteProtocol(0x4b)
 
 // Read returns the mesh that is currently in the kernel. If a lane's device cannot be configured, as when wireguard-go
 // is not running, its Device is empty, but its addresses and routes are still returned.
@@ -46,17 +46,17 @@ func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 }
 
 func (l *lane) read(ctx context.Context, into *overlay.Lane) ([]overlay.Route, error) {
-	link, present, err := l.link()
-	if err != nil || !present || !l.ours(link) {
+	link, present, err := l.findLink()
+	if err != nil || !present || !l.matchesMode(link) {
 		return nil, err
 	}
-	l.index.Store(int32(link.Attrs().Index))
+	l.linkIndex.Store(int32(link.Attrs().Index))
 	routes, err := l.readLink(into, link)
 	if err != nil {
 		return nil, err
 	}
-	dev, err := l.control(ctx)
-	if unserved(err) {
+	dev, err := l.readConfig(ctx)
+	if isNotServed(err) {
 		return routes, nil
 	}
 	if err != nil {
@@ -66,8 +66,8 @@ func (l *lane) read(ctx context.Context, into *overlay.Lane) ([]overlay.Route, e
 	return routes, nil
 }
 
-func (l *lane) link() (netlink.Link, bool, error) {
-	link, err := l.links.LinkByName(l.name)
+func (l *lane) findLink() (netlink.Link, bool, error) {
+	link, err := l.rtnetlink.LinkByName(l.name)
 	var absent netlink.LinkNotFoundError
 	if errors.As(err, &absent) {
 		return nil, false, nil
@@ -79,19 +79,19 @@ func (l *lane) link() (netlink.Link, bool, error) {
 }
 
 // matchesMode reports whether link has the type that the current mode uses, and so is not a leftover of the other mode.
-func (l *lane) ours(link netlink.Link) bool {
+func (l *lane) matchesMode(link netlink.Link) bool {
 	if l.mode == Kernel {
-		return isKernel(link)
+		return isKernelWireGuard(link)
 	}
 	return isTUN(link)
 }
 
-func isKernel(link netlink.Link) bool { return link.Type() == "wireguard" }
+func isKernelWireGuard(link netlink.Link) bool { return link.Type() == "wireguard" }
 
 func isTUN(link netlink.Link) bool { return link.Type() == "tuntap" || link.Type() == "tun" }
 
 // isNotServed reports whether err means that no process serves the device: its control socket is missing or stale.
-func unserved(err error) bool {
+func isNotServed(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
@@ -105,8 +105,8 @@ func (l *lane) readDevice(into *overlay.Lane, dev *wgtypes.Device) {
 		key := claim.Key(p.PublicKey)
 		into.Peers = append(into.Peers, overlay.Peer{
 			Key:        key,
-			Endpoint:   l.endpoint(key, p.Endpoint),
-			AllowedIPs: prefixes(p.AllowedIPs),
+			Endpoint:   l.reportedEndpoint(key, p.Endpoint),
+			AllowedIPs: toPrefixes(p.AllowedIPs),
 			Keepalive:  p.PersistentKeepaliveInterval,
 			Preshared:  overlay.Preshared(p.PresharedKey),
 		})
@@ -115,40 +115,40 @@ func (l *lane) readDevice(into *overlay.Lane, dev *wgtypes.Device) {
 
 // reportedEndpoint returns the endpoint that this process last set for a peer, or else the current one. This hides
 // roaming, which must not cause a new plan.
-func (l *lane) endpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
+func (l *lane) reportedEndpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
 	if current == nil {
 		return netip.AddrPort{}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if set, ok := l.endpoints[key]; ok {
+	if set, ok := l.configuredEndpoints[key]; ok {
 		return set
 	}
-	return addrPort(current)
+	return toAddrPort(current)
 }
 
 func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route, error) {
 	into.MTU = link.Attrs().MTU
 	// Report a device with modified sysctls as down, so that the SetUp step restores them.
-	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.tuned(l.name)
-	addrs, err := l.links.AddrList(link, netlink.FAMILY_ALL)
+	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.hasDeviceSettings(l.name)
+	addrs, err := l.rtnetlink.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses of %s: %w", l.name, err)
 	}
 	for _, a := range addrs {
-		p := prefix(*a.IPNet)
+		p := toPrefix(*a.IPNet)
 		if p.IsSingleIP() && !p.Addr().IsLinkLocalUnicast() {
 			into.Addresses = append(into.Addresses, p.Addr())
 		}
 	}
-	routes, err := l.routes(&netlink.Route{Type: unix.RTN_UNICAST, LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)
+	routes, err := l.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNICAST, LinkIndex: link.Attrs().Index}, netlink.RT_FILTER_OIF)
 	if err != nil {
 		return nil, fmt.Errorf("list routes of %s: %w", l.name, err)
 	}
 	out := make([]overlay.Route, 0, len(routes))
 	for _, r := range routes {
 		src, _ := netip.AddrFromSlice(r.Src)
-		route := overlay.Route{CIDR: prefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU}
+		route := overlay.Route{CIDR: toPrefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU}
 		if r.Table != unix.RT_TABLE_MAIN {
 			route.Table = r.Table
 		}
@@ -157,16 +157,16 @@ func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route,
 	return out, nil
 }
 
-func (k *kernel) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
-	routes, err := k.routes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
+func (k *sharedState) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
+	routes, err := k.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list unreachable routes: %w", err)
 	}
 	for _, r := range routes {
 		if r.Table == unix.RT_TABLE_MAIN {
-			own = append(own, prefix(*r.Dst))
+			own = append(own, toPrefix(*r.Dst))
 		} else {
-			fallbacks = append(fallbacks, overlay.Fallback{CIDR: prefix(*r.Dst), Table: r.Table})
+			fallbacks = append(fallbacks, overlay.Fallback{CIDR: toPrefix(*r.Dst), Table: r.Table})
 		}
 	}
 	return own, fallbacks, nil
@@ -174,7 +174,7 @@ func (k *kernel) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fall
 
 // retryInterruptedDump repeats a netlink dump that was interrupted by a concurrent change, which is common when pods
 // start and stop.
-func uninterrupted[T any](list func() (T, error)) (T, error) {
+func retryInterruptedDump[T any](list func() (T, error)) (T, error) {
 	for {
 		all, err := list()
 		if !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -184,8 +184,10 @@ func uninterrupted[T any](list func() (T, error)) (T, error) {
 }
 
 // listOwnRoutes returns Kith's routes of one type, from all tables.
-func (k *kernel) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
-	filter.Protocol = protocol
+func (k *sharedState) listOwnRoutes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
+	filter.Protocol = routeProtocol
 	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE
-	return uninterrupted(func() ([]netlink.Route, error) { return k.links.RouteListFiltered(netlink.FAMILY_ALL, filter, mask) })
+	return retryInterruptedDump(func() ([]netlink.Route, error) {
+		return k.rtnetlink.RouteListFiltered(netlink.FAMILY_ALL, filter, mask)
+	})
 }

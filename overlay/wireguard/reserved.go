@@ -29,12 +29,12 @@ func Reserved() ([]overlay.Reserved, error) {
 	}
 	gateways, err := Gateways()
 	add("this node's gateway", gateways...)
-	servers, unread := NameServers()
+	servers, dnsErr := NameServers()
 	add("this node's DNS server", slices.DeleteFunc(servers, isInLocalPodNetwork)...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {
 		add(overlay.APIServer, addr.Unmap())
 	}
-	return out, errors.Join(err, unread)
+	return out, errors.Join(err, dnsErr)
 }
 
 // Gateways returns the next hops of this node's routes. It omits next hops that are pods, which are legitimately inside
@@ -95,11 +95,11 @@ func NameServers() ([]netip.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read DNS servers: %w", err)
 	}
-	return nameServers(string(text)), nil
+	return parseResolvConf(string(text)), nil
 }
 
 // parseResolvConf returns the IPs in the nameserver lines of a resolv.conf(5) file.
-func nameServers(text string) []netip.Addr {
+func parseResolvConf(text string) []netip.Addr {
 	var out []netip.Addr
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)

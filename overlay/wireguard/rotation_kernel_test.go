@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	rotations        = 20
-	rotationPatience = 4 * time.Minute
+	rotationCount   = 20
+	rotationTimeout = 4 * time.Minute
 	// rekeyHoldTime is much shorter than an agent's. stepInterval is the minimum time between two steps.
-	hold  = 4 * pause
-	pause = 50 * time.Millisecond
+	rekeyHoldTime = 4 * stepInterval
+	stepInterval  = 50 * time.Millisecond
 )
 
 // packetRate returns the packets per second for each stream. Kernel WireGuard is tested in an emulated machine that
 // cannot reliably carry 2,000, so there the test checks only behavior, not speed.
-func packetsASecond(mode wireguard.Mode) float64 {
+func packetRate(mode wireguard.Mode) float64 {
 	if mode == wireguard.Kernel {
 		return 500
 	}
@@ -41,7 +41,7 @@ func packetsASecond(mode wireguard.Mode) float64 {
 
 // maxInFlight returns how many packets of a stream may be in flight: what the device queue and the socket can hold
 // while their reader is stalled. Without this limit, a delayed sender would overflow them as it catches up.
-func window(mode wireguard.Mode) uint64 {
+func maxInFlight(mode wireguard.Mode) uint64 {
 	if mode == wireguard.Kernel {
 		return 256
 	}
@@ -50,92 +50,92 @@ func window(mode wireguard.Mode) uint64 {
 
 // rotatingAgent performs an agent's key rotation and preshared key negotiation for one node. It sees other nodes'
 // claims and messages without delay.
-type turner struct {
-	*node
-	rotation   *rotation.Rotation
-	agreements *preshared.Agreements
-	signing    ed25519.PrivateKey
-	inbox      [][]byte
-	due        bool
+type rotatingAgent struct {
+	*testNode
+	rotation    *rotation.Rotation
+	agreements  *preshared.Agreements
+	signingKey  ed25519.PrivateKey
+	inbox       [][]byte
+	rotationDue bool
 	// now advances by stepInterval in each step. The rotation restarts its hold time after a longer gap, which on a
 	// CPU-starved machine would happen at every step with the real clock.
 	now time.Time
 }
 
-func newTurner(n *node) *turner {
+func newRotatingAgent(n *testNode) *rotatingAgent {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
 	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, message)) }
-	return &turner{
-		node: n, rotation: rotation.New(hold), signing: private, now: time.Now(),
-		agreements: preshared.New(preshared.Self{Name: n.api.Name, UID: n.api.Name, Sign: sign, Willing: true}, nil),
+	return &rotatingAgent{
+		testNode: n, rotation: rotation.New(rekeyHoldTime), signingKey: private, now: time.Now(),
+		agreements: preshared.New(preshared.Self{Name: n.object.Name, UID: n.object.Name, Sign: sign, Willing: true}, nil),
 	}
 }
 
 // step makes one rotation decision, and applies the resulting plan.
-func (t *turner) turn(all []*turner) {
-	tb := t.lab.tb
+func (t *rotatingAgent) step(all []*rotatingAgent) {
+	tb := t.network.tb
 	tb.Helper()
 	have, err := t.dev.Read(context.Background())
 	if err != nil {
-		tb.Fatalf("%s: read: %v", t.api.Name, err)
+		tb.Fatalf("%s: read: %v", t.object.Name, err)
 	}
-	shook := map[claim.Key]time.Time{}
+	handshakes := map[claim.Key]time.Time{}
 	peers, err := t.dev.Peers(context.Background())
 	if err != nil {
-		tb.Fatalf("%s: read peers: %v", t.api.Name, err)
+		tb.Fatalf("%s: read peers: %v", t.object.Name, err)
 	}
 	for _, p := range peers {
-		shook[p.Key] = p.LastHandshake
+		handshakes[p.Key] = p.LastHandshake
 	}
 	keys, generation := t.keys.Public()
-	t.now = t.now.Add(pause)
-	in := rotation.Input{Now: t.now, Generation: generation, Due: t.due}
+	t.now = t.now.Add(stepInterval)
+	in := rotation.Input{Now: t.now, Generation: generation, Due: t.rotationDue}
 	secrets := map[string][claim.Lanes]overlay.Preshared{}
 	for _, other := range all {
 		if other == t {
 			continue
 		}
-		p, secret := t.look(other, keys, have, shook)
+		p, secret := t.observePeer(other, keys, have, handshakes)
 		in.Peers = append(in.Peers, p)
-		secrets[other.api.Name] = secret
+		secrets[other.object.Name] = secret
 	}
 	d := t.rotation.Decide(in)
 	if d.Action == rotation.Renew {
-		t.due = false
+		t.rotationDue = false
 		if err := t.keys.Renew(); err != nil {
 			tb.Fatal(err)
 		}
 	}
-	t.publish()
+	t.updateClaim()
 	_, t.claim.Generation = t.keys.Public()
 	t.claim.Settled = d.Settled
 	for name, lane := range d.Lanes {
 		t.paths[name] = overlay.Path{Lane: lane, Preshared: secrets[name]}
 	}
-	plan := overlay.Diff(have, t.computed())
+	plan := overlay.Diff(have, t.computeMesh())
 	if err := t.dev.Apply(context.Background(), plan); err != nil {
-		tb.Errorf("%s: apply: %v", t.api.Name, err)
+		tb.Errorf("%s: apply: %v", t.object.Name, err)
 	}
 }
 
 // observePeer negotiates missing preshared keys with o, and returns its rotation state and the keys.
-func (t *turner) look(o *turner, keys [claim.Lanes]claim.Key, have overlay.Mesh, shook map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
-	p := rotation.Peer{Name: o.api.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
+func (t *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
+	p := rotation.Peer{Name: o.object.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
 	for _, r := range have.Routes {
-		if r.CIDR == o.api.PodCIDRs[0] {
+		if r.CIDR == o.object.PodCIDRs[0] {
 			p.Lane = r.Lane
 		}
 	}
 	party := preshared.Other{
-		Name: o.api.Name, UID: o.api.Name, Signing: claim.SigningKey(o.signing.Public().(ed25519.PublicKey)), Own: keys, Keys: o.claim.Keys,
+		Name: o.object.Name, UID: o.object.Name, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)), Own: keys, Keys: o.claim.Keys,
 	}
 	if p.Lane >= 0 {
-		party.InUse[p.Lane] = !shook[o.claim.Keys[p.Lane]].IsZero()
+		party.InUse[p.Lane] = !handshakes[o.claim.Keys[p.Lane]].IsZero()
 	}
-	t.agree(o, party)
+	t.negotiateKeys(o, party)
 	var secrets [claim.Lanes]overlay.Preshared
 	for lane := range keys {
 		secrets[lane] = t.agreements.Key(party, lane)
@@ -143,18 +143,18 @@ func (t *turner) look(o *turner, keys [claim.Lanes]claim.Key, have overlay.Mesh,
 		for _, peer := range have.Lanes[lane].Peers {
 			same := peer.Key == o.claim.Keys[lane] && peer.Preshared == secrets[lane] && have.Lanes[lane].Key == keys[lane]
 			if same && !t.agreements.Asked(party, lane, time.Now()) {
-				p.Handshake[lane] = shook[peer.Key]
+				p.Handshake[lane] = handshakes[peer.Key]
 			}
 		}
 	}
 	return p, secrets
 }
 
-func (t *turner) agree(o *turner, party preshared.Other) {
+func (t *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
 	t.agreements.Retain([]preshared.Other{party})
 	var left [][]byte
 	for _, message := range t.inbox {
-		if from, _ := preshared.Sender(message); from != o.api.Name {
+		if from, _ := preshared.Sender(message); from != o.object.Name {
 			left = append(left, message)
 		} else if reply, _ := t.agreements.Hear(message, party, time.Now()); reply != nil {
 			o.inbox = append(o.inbox, reply)
@@ -163,8 +163,8 @@ func (t *turner) agree(o *turner, party preshared.Other) {
 	t.inbox = left
 	_, own := t.keys.Public()
 	for lane := range party.Keys {
-		ends := own != o.claim.Generation && lane != int(min(own, o.claim.Generation)%claim.Lanes)
-		if t.api.Name < o.api.Name && !ends && !party.InUse[lane] && !t.agreements.Settled(party, lane) {
+		aboutToRekey := own != o.claim.Generation && lane != int(min(own, o.claim.Generation)%claim.Lanes)
+		if t.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !t.agreements.Settled(party, lane) {
 			if message, err := t.agreements.Ask(party, lane, time.Now()); err == nil && message != nil {
 				o.inbox = append(o.inbox, message)
 			}
@@ -173,12 +173,12 @@ func (t *turner) agree(o *turner, party preshared.Other) {
 }
 
 // awaitGeneration steps all agents until each has settled in generation and has a preshared key for its lane.
-func settleIn(tb testing.TB, all []*turner, generation uint32) {
+func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 	tb.Helper()
-	for end := time.Now().Add(rotationPatience); time.Now().Before(end); time.Sleep(pause) {
+	for end := time.Now().Add(rotationTimeout); time.Now().Before(end); time.Sleep(stepInterval) {
 		done := true
 		for _, t := range all {
-			t.turn(all)
+			t.step(all)
 			done = done && t.claim.Settled >= generation
 			for _, path := range t.paths {
 				done = done && !path.Preshared[generation%claim.Lanes].IsZero()
@@ -189,25 +189,25 @@ func settleIn(tb testing.TB, all []*turner, generation uint32) {
 		}
 	}
 	for _, t := range all {
-		tb.Logf("%s: generation %d, settled %d, %v", t.api.Name, t.claim.Generation, t.claim.Settled, t.paths)
+		tb.Logf("%s: generation %d, settled %d, %v", t.object.Name, t.claim.Generation, t.claim.Settled, t.paths)
 	}
 	tb.Fatalf("generation %d does not end", generation)
 }
 
 // udpStream sends numbered UDP packets to a pod, and counts those that arrive.
-type stream struct {
+type udpStream struct {
 	sent, received atomic.Uint64
 	quit, done     chan struct{}
 }
 
-func newStream(from, to *node) *stream {
-	tb := from.lab.tb
+func newUDPStream(from, to *testNode) *udpStream {
+	tb := from.network.tb
 	tb.Helper()
-	s := &stream{quit: make(chan struct{}), done: make(chan struct{})}
+	s := &udpStream{quit: make(chan struct{}), done: make(chan struct{})}
 	var in, out *net.UDPConn
 	var err error
 	to.do(func() {
-		in, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(podAddr(to.api.PodCIDRs[0]), 0)))
+		in, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(podAddr(to.object.PodCIDRs[0]), 0)))
 	})
 	if err == nil {
 		// Use a large buffer, so that the receiver loses nothing on a busy machine.
@@ -230,20 +230,20 @@ func newStream(from, to *node) *stream {
 			s.received.Add(1)
 		}
 	}()
-	go s.send(out, from.lab.mode)
+	go s.send(out, from.network.mode)
 	tb.Cleanup(func() { in.Close(); out.Close() })
 	return s
 }
 
 // inFlight returns the number of packets that have been sent but not received.
-func (s *stream) underWay() uint64 {
+func (s *udpStream) inFlight() uint64 {
 	received := s.received.Load() // load this first, so that it cannot exceed sent
 	return s.sent.Load() - received
 }
 
 // send sends at packetRate until the stream is stopped. After a delay it catches up in small bursts, within
 // maxInFlight.
-func (s *stream) send(out *net.UDPConn, mode wireguard.Mode) {
+func (s *udpStream) send(out *net.UDPConn, mode wireguard.Mode) {
 	defer close(s.done)
 	packet := make([]byte, 128)
 	start := time.Now()
@@ -255,8 +255,8 @@ func (s *stream) send(out *net.UDPConn, mode wireguard.Mode) {
 			return
 		case <-tick.C:
 		}
-		behind := uint64(time.Since(start).Seconds()*packetsASecond(mode)) - s.sent.Load()
-		for range min(behind, 32, window(mode)-s.underWay()) {
+		behind := uint64(time.Since(start).Seconds()*packetRate(mode)) - s.sent.Load()
+		for range min(behind, 32, maxInFlight(mode)-s.inFlight()) {
 			binary.BigEndian.PutUint64(packet, s.sent.Add(1))
 			if _, err := out.Write(packet); err != nil {
 				return
@@ -266,7 +266,7 @@ func (s *stream) send(out *net.UDPConn, mode wireguard.Mode) {
 }
 
 // stop stops sending, waits for the packets in flight, and returns the totals.
-func (s *stream) stop() (sent, lost uint64) {
+func (s *udpStream) stop() (sent, lost uint64) {
 	close(s.quit)
 	<-s.done
 	for end := time.Now().Add(10 * time.Second); s.received.Load() < s.sent.Load() && time.Now().Before(end); {
@@ -277,30 +277,30 @@ func (s *stream) stop() (sent, lost uint64) {
 
 // TestKeyRotationLosesNoPackets runs a steady stream in each direction during 20 rotations, each with new preshared
 // keys, and checks that no packet is lost or sent unencrypted.
-func TestRotationLosesNothing(t *testing.T) {
-	l := newLab(t, 1500)
-	var all []*turner
+func TestKeyRotationLosesNoPackets(t *testing.T) {
+	l := newTestNetwork(t, 1500)
+	var all []*rotatingAgent
 	for range 2 {
 		n := l.addNode(overlay.IPv4)
-		n.await()
-		all = append(all, newTurner(n))
+		n.awaitDevices()
+		all = append(all, newRotatingAgent(n))
 	}
-	clear := l.countClear()
-	settleIn(t, all, claim.FirstGeneration)
-	var streams []*stream
+	cleartext := l.countCleartextPackets()
+	awaitGeneration(t, all, claim.FirstGeneration)
+	var streams []*udpStream
 	for i, a := range all {
 		for j, b := range all {
 			if i != j {
-				streams = append(streams, newStream(a.node, b.node))
+				streams = append(streams, newUDPStream(a.testNode, b.testNode))
 			}
 		}
 	}
 	start := time.Now()
-	for g := uint32(claim.FirstGeneration + 1); g <= claim.FirstGeneration+rotations; g++ {
-		before := all[0].public()
-		all[int(g)%len(all)].due = true
-		settleIn(t, all, g)
-		if after := all[0].public(); after[g%claim.Lanes] == before[g%claim.Lanes] {
+	for g := uint32(claim.FirstGeneration + 1); g <= claim.FirstGeneration+rotationCount; g++ {
+		before := all[0].publicKeys()
+		all[int(g)%len(all)].rotationDue = true
+		awaitGeneration(t, all, g)
+		if after := all[0].publicKeys(); after[g%claim.Lanes] == before[g%claim.Lanes] {
 			t.Fatalf("generation %d has the old key", g)
 		}
 	}
@@ -309,20 +309,20 @@ func TestRotationLosesNothing(t *testing.T) {
 		n, gone := s.stop()
 		sent, lost = sent+n, lost+gone
 	}
-	t.Logf("%s: %d rotations in %s: %d packets, %d lost, %d in clear", l.mode, rotations, time.Since(start).Round(time.Millisecond), sent, lost, clear.Load())
-	if lost > 0 || clear.Load() > 0 || sent == 0 {
-		t.Errorf("%d packets: %d lost, %d in clear", sent, lost, clear.Load())
+	t.Logf("%s: %d rotations in %s: %d packets, %d lost, %d in clear", l.mode, rotationCount, time.Since(start).Round(time.Millisecond), sent, lost, cleartext.Load())
+	if lost > 0 || cleartext.Load() > 0 || sent == 0 {
+		t.Errorf("%d packets: %d lost, %d in clear", sent, lost, cleartext.Load())
 	}
-	for end := time.Now().Add(patience); clear.Load() == 0; {
+	for end := time.Now().Add(testTimeout); cleartext.Load() == 0; {
 		if time.Now().After(end) {
 			t.Fatal("this test does not see a packet in clear")
 		}
-		all[0].isHeard(all[1].node, all[1].api.InternalIPs[0], podAddr(all[0].api.PodCIDRs[0]), time.Second)
+		all[0].canDeliver(all[1].testNode, all[1].object.InternalIPs[0], podAddr(all[0].object.PodCIDRs[0]), time.Second)
 	}
 }
 
 // countCleartextPackets returns a live counter of the underlay packets whose source or destination is a pod IP.
-func (l *lab) countClear() *atomic.Uint64 {
+func (l *testNetwork) countCleartextPackets() *atomic.Uint64 {
 	l.tb.Helper()
 	const ethernet, network = 14, 0x0af4 // the first two bytes of 10.244.0.0/16
 	filter, err := bpf.Assemble([]bpf.Instruction{

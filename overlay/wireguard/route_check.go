@@ -24,16 +24,16 @@ const maxConflicts = 10
 // lookups simulate an unmarked packet from the node's mesh IP, or from a pod that a rule selects by its IP. It does not
 // detect rules that select by mark, input interface or port.
 type RouteCheck struct {
-	links         *netlink.Handle
-	watch         *linkwatch.Watcher
-	ownInterfaces string
-	cidrs         atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
+	links              *netlink.Handle
+	watch              *linkwatch.Watcher
+	ownInterfacePrefix string
+	checkedCIDRs       atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
 	// the rules' source prefixes at the last check; a new pod in one of them needs a new check
-	podSelectors atomic.Pointer[[]netip.Prefix]
+	podSourcePrefixes atomic.Pointer[[]netip.Prefix]
 }
 
-// OpenRouteCheck returns a RouteCheck for the current network namespace. ownInterfaces is the name prefix of Kith's
-// interfaces.
+// OpenRouteCheck returns a RouteCheck for the current network namespace. ownInterfacePrefix is the name prefix of
+// Kith's interfaces.
 func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -44,7 +44,7 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 		links.Close()
 		return nil, err
 	}
-	return &RouteCheck{links: links, watch: watch, ownInterfaces: ownInterfaces}, nil
+	return &RouteCheck{links: links, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
 }
 
 // Run watches routes and rules until ctx is canceled.
@@ -63,22 +63,22 @@ func (c *RouteCheck) Close() error {
 // mayConflict reports whether a netlink event calls for a new check. It ignores unrelated routes and those of starting
 // and stopping pods, because a check lists all routes.
 func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
-	cidrs := c.cidrs.Load()
+	cidrs := c.checkedCIDRs.Load()
 	if m.Header.Type == unix.RTM_NEWRULE || m.Header.Type == unix.RTM_DELRULE || cidrs == nil || len(m.Data) < unix.SizeofRtMsg {
 		return true
 	}
 	bits, table := int(m.Data[1]), m.Data[4]
 	dst, _ := netip.AddrFromSlice(m.Attribute(unix.RTA_DST))
-	selectors := c.podSelectors.Load()
+	selectors := c.podSourcePrefixes.Load()
 	switch {
 	case selectors != nil && slices.ContainsFunc(*selectors, func(p netip.Prefix) bool { return p.Contains(dst) }):
 		return true
-	case ownRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
+	case isOwnRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
 		return false
 	case table != unix.RT_TABLE_MAIN:
 		return true // including deletions, because a throw route may have exempted the pods
 	}
-	return m.Header.Type == unix.RTM_NEWROUTE && !strings.HasPrefix(c.linkName(m.Index()), c.ownInterfaces)
+	return m.Header.Type == unix.RTM_NEWROUTE && !strings.HasPrefix(c.linkName(m.Index()), c.ownInterfacePrefix)
 }
 
 func (c *RouteCheck) linkName(index int) string {
@@ -96,7 +96,7 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	for _, r := range mesh.Routes {
 		cidrs = append(cidrs, r.CIDR)
 	}
-	c.cidrs.Store(&cidrs)
+	c.checkedCIDRs.Store(&cidrs)
 	var out []overlay.RouteConflict
 	var selectors []netip.Prefix
 	for _, src := range overlay.MeshAddresses(mesh.Unreachable) {
@@ -106,13 +106,13 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 			return out, err
 		}
 		sources := []fib{f}
-		for _, selector := range f.podSelectors(mesh.Unreachable) {
+		for _, selector := range f.podSourcePrefixes(mesh.Unreachable) {
 			selectors = append(selectors, selector)
 			if fromPod, ok := f.fromPodIn(selector); ok && len(sources) <= maxConflicts {
 				sources = append(sources, fromPod)
 			}
 		}
-		c.podSelectors.Store(new(slices.Clone(selectors)))
+		c.podSourcePrefixes.Store(new(slices.Clone(selectors)))
 		conflicts, err := c.conflictsIn(sources, ofFamily, mesh.Unreachable)
 		if out = append(out, conflicts...); err != nil {
 			return out, err
@@ -124,14 +124,14 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 func (c *RouteCheck) conflictsIn(sources []fib, cidrs, local []netip.Prefix) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
 	for _, cidr := range cidrs {
-		for _, dst := range sources[0].samples(cidr) {
+		for _, dst := range sources[0].sampleIPs(cidr) {
 			for _, f := range sources {
 				hit, found, err := c.lookup(f, dst)
 				if err != nil {
 					return out, err
 				}
 				if found && hit.overrides(cidr, local) {
-					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.describe(hit.route)}, cidr)
+					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.formatRoute(hit.route)}, cidr)
 				}
 			}
 		}
@@ -152,26 +152,26 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 }
 
 // lookup returns the route that the kernel selects for dst, and the rule that selected its table.
-func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
+func (c *RouteCheck) lookup(f fib, dst netip.Addr) (routeMatch, bool, error) {
 	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLink, FIBMatch: true})
 	var errno unix.Errno
 	switch {
 	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
-		hit, found := f.rejection(dst, errno)
+		hit, found := f.findRejection(dst, errno)
 		return hit, found, nil
 	// rp_filter rejects the packet, or the pod has just stopped
 	case f.podLink != 0 && (errno == unix.EXDEV || errno == unix.ENODEV):
-		return match{}, false, nil
+		return routeMatch{}, false, nil
 	case err != nil:
-		return match{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
+		return routeMatch{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
 	case len(routes) == 0:
-		return match{}, false, nil
+		return routeMatch{}, false, nil
 	}
-	return match{f.ruleFor(routes[0].Table, dst), routes[0]}, true, nil
+	return routeMatch{f.ruleFor(routes[0].Table, dst), routes[0]}, true, nil
 }
 
 // formatRoute formats a route like `ip route`.
-func (c *RouteCheck) describe(r netlink.Route) string {
+func (c *RouteCheck) formatRoute(r netlink.Route) string {
 	if r.Dst == nil {
 		return ""
 	}

@@ -45,7 +45,7 @@ func foreignRule(priority, table int, edit func(*netlink.Rule)) routingChange {
 
 // TestRouteConflictIsReportedOnlyIfPodsAreCutOff checks that each routing change triggers Changed, and that it is
 // reported as a conflict exactly if it makes pods unreachable.
-func TestRouteConflicts(t *testing.T) {
+func TestRouteConflictIsReportedOnlyIfPodsAreCutOff(t *testing.T) {
 	const main, unicast, both = unix.RT_TABLE_MAIN, unix.RTN_UNICAST, " [10.244.1.0/24 10.244.2.0/24]"
 	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
 	vpnRule, vpnRoute := foreignRule(5270, 52, func(*netlink.Rule) {}), foreignRoute(unicast, "10.0.0.0/8", 52)
@@ -77,7 +77,7 @@ func TestRouteConflicts(t *testing.T) {
 			foreignRoute(unicast, "10.0.0.0/8", main), foreignRoute(unicast, "10.244.2.0/24", main), foreignRoute(unix.RTN_BLACKHOLE, "10.244.1.64/26", main)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, check := routeLab(t, cmp.Or(c.pod, "10.244.2.2"))
+			n, check := newRouteCheckNode(t, cmp.Or(c.pod, "10.244.2.2"))
 			n.do(func() {
 				vpn, _ := netlink.LinkByName("vpn0")
 				for _, change := range c.changes {
@@ -88,15 +88,15 @@ func TestRouteConflicts(t *testing.T) {
 			})
 			select {
 			case <-check.Changed():
-			case <-time.After(patience):
+			case <-time.After(testTimeout):
 				t.Error("no signal")
 			}
-			if got := conflictsOf(n, check); got != c.want {
+			if got := describeConflicts(n, check); got != c.want {
 				t.Errorf("got  %s\nwant %s", got, c.want)
 			}
 			if c.want == "" {
 				mustReach(t, n, netip.MustParseAddr("10.244.2.2"))
-			} else if n.asks(netip.MustParseAddr(c.pod)) {
+			} else if n.pingOnce(netip.MustParseAddr(c.pod)) {
 				t.Errorf("%s is still reachable", c.pod)
 			}
 		})
@@ -105,7 +105,7 @@ func TestRouteConflicts(t *testing.T) {
 
 // TestRuleForOnePodIsAConflict checks that a rule that selects one pod's IP becomes a conflict when that pod starts.
 func TestRuleForOnePodIsAConflict(t *testing.T) {
-	n, check := routeLab(t, "10.244.2.2")
+	n, check := newRouteCheckNode(t, "10.244.2.2")
 	_, pod, _ := net.ParseCIDR("10.244.1.7/32")
 	apply := func(changes ...routingChange) {
 		n.do(func() {
@@ -118,12 +118,12 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 		})
 		select {
 		case <-check.Changed():
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Error("no signal")
 		}
 	}
 	apply(foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 100), foreignRule(1000, 100, func(r *netlink.Rule) { r.Src = pod }))
-	if got := conflictsOf(n, check); got != "" {
+	if got := describeConflicts(n, check); got != "" {
 		t.Errorf("without the pod: got %s, want no conflict", got)
 	}
 	apply(func(netlink.Link) error {
@@ -132,23 +132,23 @@ func TestRuleForOnePodIsAConflict(t *testing.T) {
 			netlink.RouteAdd(&netlink.Route{Dst: pod, LinkIndex: veth.Index}))
 	})
 	want := `route "0.0.0.0/0 dev vpn0" in table 100 (ip rule 1000) [10.244.1.0/24 10.244.2.0/24]`
-	if got := conflictsOf(n, check); got != want {
+	if got := describeConflicts(n, check); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
 // newRouteCheckNode returns a node that has a device vpn0, no pods and no conflicts, and that can reach the given pod
 // on another node.
-func routeLab(t *testing.T, pod string) (*node, *wireguard.RouteCheck) {
-	l := newLab(t, 1500)
+func newRouteCheckNode(t *testing.T, pod string) (*testNode, *wireguard.RouteCheck) {
+	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	b.do(func() { addAddr(t, "lo", netip.MustParsePrefix("10.244.2.130/32")) })
-	b.answer(netip.MustParseAddr(pod))
+	b.startEchoServer(netip.MustParseAddr(pod))
 	l.reconcile()
 	var check *wireguard.RouteCheck
 	var err error
 	a.do(func() {
-		for _, cidr := range a.api.PodCIDRs {
+		for _, cidr := range a.object.PodCIDRs {
 			removeAddr(t, "lo", podAddr(cidr))
 		}
 		if err = netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "vpn0", Flags: net.FlagUp}}); err == nil {
@@ -159,7 +159,7 @@ func routeLab(t *testing.T, pod string) (*node, *wireguard.RouteCheck) {
 		t.Fatal(err)
 	}
 	mustReach(t, a, netip.MustParseAddr(pod))
-	if got := conflictsOf(a, check); got != "" {
+	if got := describeConflicts(a, check); got != "" {
 		t.Errorf("on a healthy node: %s", got)
 	}
 	done := make(chan error)
@@ -172,10 +172,10 @@ func routeLab(t *testing.T, pod string) (*node, *wireguard.RouteCheck) {
 	return a, check
 }
 
-func conflictsOf(n *node, check *wireguard.RouteCheck) string {
-	conflicts, err := check.Conflicts(n.want())
+func describeConflicts(n *testNode, check *wireguard.RouteCheck) string {
+	conflicts, err := check.Conflicts(n.desiredMesh())
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
 	var lines []string
 	for _, c := range conflicts {

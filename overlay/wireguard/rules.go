@@ -19,28 +19,28 @@ const fallbackMetric = 4096
 var errNoPolicyRouting = errors.New("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES), " +
 	"which encryptNodes, sites and migration need")
 
-func fallback(f overlay.Fallback) *netlink.Route {
-	route := unreachable(f.CIDR)
+func fallbackRoute(f overlay.Fallback) *netlink.Route {
+	route := unreachableRoute(f.CIDR)
 	route.Table, route.Priority = f.Table, fallbackMetric
 	return route
 }
 
-func kernelFamily(f overlay.Family) int {
+func netlinkFamily(f overlay.Family) int {
 	if f == overlay.IPv6 {
 		return netlink.FAMILY_V6
 	}
 	return netlink.FAMILY_V4
 }
 
-func kernelRule(r overlay.Rule) *netlink.Rule {
+func toNetlinkRule(r overlay.Rule) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Family, rule.Priority, rule.Protocol = kernelFamily(r.Family), r.Priority, uint8(protocol)
+	rule.Family, rule.Priority, rule.Protocol = netlinkFamily(r.Family), r.Priority, uint8(routeProtocol)
 	rule.IPProto, rule.Table = int(r.Protocol), r.Table
 	if r.Table == 0 {
 		rule.Goto = r.Target()
 	}
 	if r.From.IsValid() {
-		rule.Src = ipNet(r.From)
+		rule.Src = toIPNet(r.From)
 	}
 	if r.Mark != 0 {
 		rule.Mark, rule.Mask = r.Mark, new(uint32(math.MaxUint32))
@@ -57,8 +57,8 @@ func kernelRule(r overlay.Rule) *netlink.Rule {
 	return rule
 }
 
-func (k *kernel) addRule(r overlay.Rule) error {
-	err := k.links.RuleAdd(kernelRule(r))
+func (k *sharedState) addRule(r overlay.Rule) error {
+	err := k.rtnetlink.RuleAdd(toNetlinkRule(r))
 	if lacksPolicyRouting(err) {
 		return errNoPolicyRouting
 	}
@@ -70,7 +70,7 @@ func lacksPolicyRouting(err error) bool {
 }
 
 // readRules lists the routing rules that have Kith's protocol number.
-func (k *kernel) readRules() ([]overlay.Rule, error) {
+func (k *sharedState) readRules() ([]overlay.Rule, error) {
 	var out []overlay.Rule
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		rules, err := k.listRules(family)
@@ -78,8 +78,8 @@ func (k *kernel) readRules() ([]overlay.Rule, error) {
 			return nil, err
 		}
 		for _, r := range rules {
-			if r.Protocol == uint8(protocol) {
-				out = append(out, meshRule(family, r))
+			if r.Protocol == uint8(routeProtocol) {
+				out = append(out, fromNetlinkRule(family, r))
 			}
 		}
 	}
@@ -87,8 +87,8 @@ func (k *kernel) readRules() ([]overlay.Rule, error) {
 }
 
 // listRules lists all routing rules of a family by priority. A kernel without policy routing has none.
-func (k *kernel) listRules(family overlay.Family) ([]netlink.Rule, error) {
-	rules, err := uninterrupted(func() ([]netlink.Rule, error) { return k.links.RuleList(kernelFamily(family)) })
+func (k *sharedState) listRules(family overlay.Family) ([]netlink.Rule, error) {
+	rules, err := retryInterruptedDump(func() ([]netlink.Rule, error) { return k.rtnetlink.RuleList(netlinkFamily(family)) })
 	if err != nil && !lacksPolicyRouting(err) {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}
@@ -103,7 +103,9 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Protocol != uint8(protocol) && overtaken(r.Priority) }); i >= 0 {
+		if i := slices.IndexFunc(rules, func(r netlink.Rule) bool {
+			return r.Protocol != uint8(routeProtocol) && isOvertakenPriority(r.Priority)
+		}); i >= 0 {
 			first[family] = rules[i].Priority
 		}
 	}
@@ -111,17 +113,17 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 }
 
 // isOvertakenPriority reports whether Kith's rules must move ahead of another program's rule with this priority.
-func overtaken(priority int) bool {
+func isOvertakenPriority(priority int) bool {
 	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
 }
 
-func meshRule(family overlay.Family, r netlink.Rule) overlay.Rule {
+func fromNetlinkRule(family overlay.Family, r netlink.Rule) overlay.Rule {
 	rule := overlay.Rule{Family: family, Priority: r.Priority, Protocol: uint8(r.IPProto), Mark: r.Mark, Table: r.Table}
 	if r.Mask != nil && *r.Mask == r.Mark {
 		rule.Mark, rule.MarkBits = 0, r.Mark
 	}
 	if r.Src != nil {
-		rule.From = prefix(*r.Src)
+		rule.From = toPrefix(*r.Src)
 	}
 	if r.Sport != nil {
 		rule.SourcePort = r.Sport.Start

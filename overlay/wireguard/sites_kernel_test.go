@@ -15,31 +15,31 @@ import (
 )
 
 // siteNetwork is a test network with a hub and two nodes, each in its own site.
-type siteLab struct {
-	*lab
-	hub, a, b *node
+type siteNetwork struct {
+	*testNetwork
+	hub, a, b *testNode
 	sites     overlay.Sites
 }
 
-func newSiteLab(tb testing.TB) siteLab {
-	l := siteLab{lab: newLab(tb, 1500)}
+func newSiteNetwork(tb testing.TB) siteNetwork {
+	l := siteNetwork{testNetwork: newTestNetwork(tb, 1500)}
 	l.hub, l.a, l.b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	l.hub.api.Hub = netip.AddrPortFrom(l.hub.api.InternalIPs[0], 51820).String()
+	l.hub.object.Hub = netip.AddrPortFrom(l.hub.object.InternalIPs[0], 51820).String()
 	var all []overlay.Node
 	for _, n := range l.nodes {
-		n.api.Labels, n.api.NodeTraffic, n.api.Own = map[string]string{overlay.SiteLabel: n.api.Name}, overlay.FromOtherSites, n.api.InternalIPs
-		all = append(all, n.api)
+		n.object.Labels, n.object.NodeTraffic, n.object.Own = map[string]string{overlay.SiteLabel: n.object.Name}, overlay.FromOtherSites, n.object.InternalIPs
+		all = append(all, n.object)
 	}
-	l.sites = overlay.NewSites(l.hub.api.Name, all)
+	l.sites = overlay.NewSites(l.hub.object.Name, all)
 	return l
 }
 
-func (l siteLab) relay(lane int) {
-	for from, to := range map[*node]*node{l.a: l.b, l.b: l.a} {
-		address := l.sites.RelayAddress(l.sites.Hubs[0], to.api.Name)
-		from.paths[to.api.Name] = overlay.Path{Lane: lane, Endpoints: [claim.Lanes]netip.AddrPort{netip.AddrPortFrom(address, 51820), netip.AddrPortFrom(address, 51821)}}
+func (l siteNetwork) relayThroughHub(lane int) {
+	for from, to := range map[*testNode]*testNode{l.a: l.b, l.b: l.a} {
+		address := l.sites.RelayAddress(l.sites.Hubs[0], to.object.Name)
+		from.paths[to.object.Name] = overlay.Path{Lane: lane, Endpoints: [claim.Lanes]netip.AddrPort{netip.AddrPortFrom(address, 51820), netip.AddrPortFrom(address, 51821)}}
 		from.do(func() {
-			if err := netlink.RouteReplace(&netlink.Route{Dst: netlink.NewIPNet(to.api.InternalIPs[0].AsSlice()), Type: unix.RTN_BLACKHOLE}); err != nil {
+			if err := netlink.RouteReplace(&netlink.Route{Dst: netlink.NewIPNet(to.object.InternalIPs[0].AsSlice()), Type: unix.RTN_BLACKHOLE}); err != nil {
 				l.tb.Error(err)
 			}
 		})
@@ -49,18 +49,18 @@ func (l siteLab) relay(lane int) {
 
 // TestHubRelaysTrafficOnBothLanes checks relayed traffic with the inner tunnel on the same device as the outer one, and
 // on the other device.
-func TestHubRelays(t *testing.T) {
-	l := newSiteLab(t)
+func TestHubRelaysTrafficOnBothLanes(t *testing.T) {
+	l := newSiteNetwork(t)
 	for lane := range claim.Lanes {
-		l.relay(lane)
+		l.relayThroughHub(lane)
 		if lane == 0 {
 			for _, n := range l.nodes {
-				n.echo()
+				n.startEchoServers()
 			}
 		}
 		l.mustReachAll()
-		for _, address := range []netip.Addr{podAddr(l.b.api.PodCIDRs[0]), podAddr(l.b.api.PodCIDRs[1]), l.b.api.InternalIPs[0]} {
-			transfer(t, l.a, l.b, address, 1<<20)
+		for _, address := range []netip.Addr{podAddr(l.b.object.PodCIDRs[0]), podAddr(l.b.object.PodCIDRs[1]), l.b.object.InternalIPs[0]} {
+			transferTCP(t, l.a, l.b, address, 1<<20)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestHubRelays(t *testing.T) {
 // TestNodeRoutesFailClosed checks that a deleted routing rule is restored, and that traffic to a node IP is rejected
 // instead of sent unencrypted while the device is down.
 func TestNodeRoutesFailClosed(t *testing.T) {
-	l := newSiteLab(t)
+	l := newSiteNetwork(t)
 	l.reconcile()
 	l.a.do(func() {
 		rule := netlink.NewRule()
@@ -90,14 +90,14 @@ func TestNodeRoutesFailClosed(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if _, err := l.a.dial(l.b.api.InternalIPs[0]); err == nil {
+	if _, err := l.a.dialEcho(l.b.object.InternalIPs[0]); err == nil {
 		t.Error("without the tunnel, traffic to a node's address has a route")
 	}
 	for _, n := range l.nodes {
-		n.api.Labels, n.api.NodeTraffic = nil, ""
+		n.object.Labels, n.object.NodeTraffic = nil, ""
 	}
 	l.reconcile()
-	conn, err := l.a.dial(l.b.api.InternalIPs[0])
+	conn, err := l.a.dialEcho(l.b.object.InternalIPs[0])
 	if err != nil {
 		t.Fatalf("with a single site, traffic to a node's address has no route: %v", err)
 	}
@@ -106,13 +106,13 @@ func TestNodeRoutesFailClosed(t *testing.T) {
 
 // configurePlainHubAndSpoke sets up WireGuard as one would by hand: without Kith's rules, and with the hub forwarding
 // decrypted packets.
-func (l siteLab) plainSpokes() {
+func (l siteNetwork) configurePlainHubAndSpoke() {
 	for _, n := range l.nodes {
-		n.api.Labels, n.api.NodeTraffic = nil, ""
+		n.object.Labels, n.object.NodeTraffic = nil, ""
 	}
 	l.reconcile()
-	for from, to := range map[*node]*node{l.a: l.b, l.b: l.a} {
-		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: l.hub.public()[0], Allow: to.api.PodCIDRs}}})
+	for from, to := range map[*testNode]*testNode{l.a: l.b, l.b: l.a} {
+		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: l.hub.publicKeys()[0], Allow: to.object.PodCIDRs}}})
 	}
 }
 
@@ -120,23 +120,23 @@ func (l siteLab) plainSpokes() {
 // Kith's throughput to that of plain WireGuard.
 func BenchmarkSites(b *testing.B) {
 	const size = 64 << 20
-	direct, plainDirect, relayed, plainRelayed := newSiteLab(b), newSiteLab(b), newSiteLab(b), newSiteLab(b)
+	direct, plainDirect, relayed, plainRelayed := newSiteNetwork(b), newSiteNetwork(b), newSiteNetwork(b), newSiteNetwork(b)
 	for _, n := range plainDirect.nodes {
-		n.api.Labels, n.api.NodeTraffic = nil, ""
+		n.object.Labels, n.object.NodeTraffic = nil, ""
 	}
 	direct.reconcile()
 	plainDirect.reconcile()
-	relayed.relay(0)
-	plainRelayed.plainSpokes()
-	seconds := func(l siteLab, size int) float64 {
-		return transfer(b, l.a, l.b, podAddr(l.b.api.PodCIDRs[0]), size).Seconds()
+	relayed.relayThroughHub(0)
+	plainRelayed.configurePlainHubAndSpoke()
+	seconds := func(l siteNetwork, size int) float64 {
+		return transferTCP(b, l.a, l.b, podAddr(l.b.object.PodCIDRs[0]), size).Seconds()
 	}
-	for _, l := range []siteLab{direct, plainDirect, relayed, plainRelayed} {
+	for _, l := range []siteNetwork{direct, plainDirect, relayed, plainRelayed} {
 		seconds(l, 1<<20) // complete the handshakes before measuring
 	}
 	ratios := map[string][]float64{}
 	for b.Loop() {
-		for name, pair := range map[string][2]siteLab{"direct": {plainDirect, direct}, "relayed": {plainRelayed, relayed}} {
+		for name, pair := range map[string][2]siteNetwork{"direct": {plainDirect, direct}, "relayed": {plainRelayed, relayed}} {
 			plain, kith := seconds(pair[0], size), seconds(pair[1], size)
 			ratios[name] = append(ratios[name], plain/kith)
 			b.ReportMetric(size*8/kith/1e6, name+"-last-Mbit/s")

@@ -16,9 +16,9 @@ type sysctls string
 // filtering, because packets can arrive on the device that is not used for sending. They enable forwarding, also after
 // it was toggled for all devices, and keep IPv6 autoconfiguration traffic out of the tunnel. The files of a disabled IP
 // family do not exist.
-func (s sysctls) settings(device string) map[string]string {
+func (s sysctls) deviceSettings(device string) map[string]string {
 	all := map[string]string{
-		filepath.Join("ipv4/conf", device, "rp_filter"):     s.reversePath(),
+		filepath.Join("ipv4/conf", device, "rp_filter"):     s.desiredRPFilter(),
 		filepath.Join("ipv4/conf", device, "forwarding"):    "1",
 		filepath.Join("ipv6/conf", device, "addr_gen_mode"): "1",
 		filepath.Join("ipv6/conf", device, "accept_ra"):     "0",
@@ -30,9 +30,9 @@ func (s sysctls) settings(device string) map[string]string {
 }
 
 // applyDeviceSettings writes the sysctls that the device needs.
-func (s sysctls) tune(device string) error {
+func (s sysctls) applyDeviceSettings(device string) error {
 	var failed error
-	for name, value := range s.settings(device) {
+	for name, value := range s.deviceSettings(device) {
 		failed = errors.Join(failed, s.set(name, value))
 	}
 	return failed
@@ -40,8 +40,8 @@ func (s sysctls) tune(device string) error {
 
 // hasDeviceSettings reports whether the device has the sysctls that it needs. It also accepts a loose reverse path
 // filter, which systemd sets on every new device and which drops none of the mesh's packets.
-func (s sysctls) tuned(device string) bool {
-	for name, value := range s.settings(device) {
+func (s sysctls) hasDeviceSettings(device string) bool {
+	for name, value := range s.deviceSettings(device) {
 		now, err := s.get(name)
 		if loose := filepath.Base(name) == "rp_filter" && now == "2"; err == nil && now != value && !loose {
 			return false
@@ -52,7 +52,7 @@ func (s sysctls) tuned(device string) bool {
 
 // desiredRPFilter returns 0 (off), or 2 (loose) if the setting for all devices is 1 (strict), because the kernel uses
 // the higher of the two values.
-func (s sysctls) reversePath() string {
+func (s sysctls) desiredRPFilter() string {
 	if all, err := s.get("ipv4/conf/all/rp_filter"); err == nil && all == "1" {
 		return "2"
 	}

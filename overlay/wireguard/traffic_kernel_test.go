@@ -20,18 +20,18 @@ import (
 const echoPort = 7
 
 // startEchoServers starts a UDP echo server on the mesh IP and the pod IP of each of the node's CIDRs.
-func (n *node) echo() {
-	n.lab.tb.Helper()
-	for _, cidr := range n.api.PodCIDRs {
-		n.answer(overlay.MeshAddress(cidr))
-		n.answer(podAddr(cidr))
+func (n *testNode) startEchoServers() {
+	n.network.tb.Helper()
+	for _, cidr := range n.object.PodCIDRs {
+		n.startEchoServer(overlay.MeshAddress(cidr))
+		n.startEchoServer(podAddr(cidr))
 	}
 }
 
 // startEchoServer starts a UDP echo server on addr, which need not be assigned yet. Each address has its own socket, so
 // that replies have the right source IP.
-func (n *node) answer(addr netip.Addr) {
-	n.lab.tb.Helper()
+func (n *testNode) startEchoServer(addr netip.Addr) {
+	n.network.tb.Helper()
 	listen := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
 	}}
@@ -41,9 +41,9 @@ func (n *node) answer(addr netip.Addr) {
 		conn, err = listen.ListenPacket(context.Background(), "udp", netip.AddrPortFrom(addr, echoPort).String())
 	})
 	if err != nil {
-		n.lab.tb.Fatalf("%s: listen on %s: %v", n.api.Name, addr, err)
+		n.network.tb.Fatalf("%s: listen on %s: %v", n.object.Name, addr, err)
 	}
-	n.lab.tb.Cleanup(func() { conn.Close() })
+	n.network.tb.Cleanup(func() { conn.Close() })
 	go func() {
 		buf := make([]byte, 65536)
 		for {
@@ -57,7 +57,7 @@ func (n *node) answer(addr netip.Addr) {
 }
 
 // dialEcho opens a UDP socket from the node to the echo server at an IP.
-func (n *node) dial(to netip.Addr) (conn *net.UDPConn, err error) {
+func (n *testNode) dialEcho(to netip.Addr) (conn *net.UDPConn, err error) {
 	n.do(func() {
 		conn, err = net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, echoPort)))
 	})
@@ -65,25 +65,25 @@ func (n *node) dial(to netip.Addr) (conn *net.UDPConn, err error) {
 }
 
 // reaches reports whether the echo server at an IP replies within limit.
-func (n *node) reaches(to netip.Addr, limit time.Duration) bool {
+func (n *testNode) reaches(to netip.Addr, limit time.Duration) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if n.asks(to) {
+		if n.pingOnce(to) {
 			return true
 		}
 	}
 	return false
 }
 
-func (n *node) asks(to netip.Addr) bool {
-	conn, err := n.dial(to)
+func (n *testNode) pingOnce(to netip.Addr) bool {
+	conn, err := n.dialEcho(to)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	return once(conn, 300*time.Millisecond)
+	return echoRoundTrip(conn, 300*time.Millisecond)
 }
 
-func once(conn *net.UDPConn, wait time.Duration) bool {
+func echoRoundTrip(conn *net.UDPConn, wait time.Duration) bool {
 	if _, err := conn.Write([]byte("kith")); err != nil {
 		return false
 	}
@@ -93,22 +93,22 @@ func once(conn *net.UDPConn, wait time.Duration) bool {
 	return err == nil && string(buf[:size]) == "kith"
 }
 
-func mustReach(tb testing.TB, from *node, to netip.Addr) {
+func mustReach(tb testing.TB, from *testNode, to netip.Addr) {
 	tb.Helper()
-	if !from.reaches(to, patience) {
-		tb.Errorf("%s does not reach %s", from.api.Name, to)
+	if !from.reaches(to, testTimeout) {
+		tb.Errorf("%s does not reach %s", from.object.Name, to)
 	}
 }
 
 // mustReachAll checks that every node reaches the mesh and pod IPs of every other node, in both IP families.
-func (l *lab) mustReachAll() {
+func (l *testNetwork) mustReachAll() {
 	l.tb.Helper()
 	for _, from := range l.nodes {
 		for _, to := range l.nodes {
 			if from == to {
 				continue
 			}
-			for _, cidr := range to.api.PodCIDRs {
+			for _, cidr := range to.object.PodCIDRs {
 				mustReach(l.tb, from, overlay.MeshAddress(cidr))
 				mustReach(l.tb, from, podAddr(cidr))
 			}
@@ -116,8 +116,8 @@ func (l *lab) mustReachAll() {
 	}
 }
 
-// transfer sends size bytes over TCP and returns how long it took.
-func transfer(tb testing.TB, from, to *node, addr netip.Addr, size int) time.Duration {
+// transferTCP sends size bytes over TCP and returns how long it took.
+func transferTCP(tb testing.TB, from, to *testNode, addr netip.Addr, size int) time.Duration {
 	tb.Helper()
 	var listener *net.TCPListener
 	var err error
@@ -137,10 +137,10 @@ func transfer(tb testing.TB, from, to *node, addr netip.Addr, size int) time.Dur
 		n, _ := io.Copy(io.Discard, conn)
 		received <- n
 	}()
-	return send(tb, from, listener.Addr().(*net.TCPAddr), size, received)
+	return sendTCP(tb, from, listener.Addr().(*net.TCPAddr), size, received)
 }
 
-func send(tb testing.TB, from *node, to *net.TCPAddr, size int, received chan int64) time.Duration {
+func sendTCP(tb testing.TB, from *testNode, to *net.TCPAddr, size int, received chan int64) time.Duration {
 	tb.Helper()
 	var conn *net.TCPConn
 	var err error
@@ -149,7 +149,7 @@ func send(tb testing.TB, from *node, to *net.TCPAddr, size int, received chan in
 		tb.Fatalf("dial %s: %v", to, err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(testTimeout))
 	start := time.Now()
 	chunk := make([]byte, 128<<10)
 	for left := size; left > 0; left -= len(chunk) {
@@ -166,27 +166,27 @@ func send(tb testing.TB, from *node, to *net.TCPAddr, size int, received chan in
 
 // TestStalledProcessLosesNoPackets checks that packets are queued, not dropped, while wireguard-go is stopped on either
 // node.
-func TestStalledProcessLosesNothing(t *testing.T) {
-	l := newLab(t, 1500)
-	l.only(wireguard.Userspace)
-	packets := window(l.mode)
+func TestStalledProcessLosesNoPackets(t *testing.T) {
+	l := newTestNetwork(t, 1500)
+	l.requireMode(wireguard.Userspace)
+	packets := maxInFlight(l.mode)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	b.echo()
+	b.startEchoServers()
 	l.reconcile()
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
-	for _, stalled := range []*node{a, b} {
-		s := newStream(a, b)
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
+	for _, stalled := range []*testNode{a, b} {
+		s := newUDPStream(a, b)
 		if err := stalled.process.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		for s.underWay() < packets {
+		for s.inFlight() < packets {
 			time.Sleep(time.Millisecond)
 		}
 		if err := stalled.process.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
 		if sent, lost := s.stop(); lost > 0 {
-			t.Errorf("%s stalled for %d packets: %d of %d lost", stalled.api.Name, packets, lost, sent)
+			t.Errorf("%s stalled for %d packets: %d of %d lost", stalled.object.Name, packets, lost, sent)
 		}
 	}
 }

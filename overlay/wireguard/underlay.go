@@ -27,7 +27,7 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 			return 0, fmt.Errorf("find the interface of %s: %w", addr, err)
 		}
 		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && prefix(*n).Addr() == addr.Unmap() {
+			if n, ok := a.(*net.IPNet); ok && toPrefix(*n).Addr() == addr.Unmap() {
 				return link.MTU, nil
 			}
 		}
@@ -36,7 +36,7 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 }
 
 // minTrustedPathMTU is the IPv6 minimum link MTU. A cached path MTU below it is never used as a limit.
-const leastMTU = 1280
+const minTrustedPathMTU = 1280
 
 // Carrier returns a function that looks up two underlay MTUs for an endpoint: the limit of this node's routes and
 // links, and the kernel's cached path MTU, which any host can lower by ICMP. If the cached MTU is at least sufficient,
@@ -44,24 +44,24 @@ const leastMTU = 1280
 //
 // Kernel WireGuard always fragments according to the cached path MTU. Unfragmented packets of that size cost less than
 // fragments, so in kernel mode the cached MTU also lowers the limit, unless it is below 1280.
-func (d *Device) Carrier(enough int) func(endpoint netip.AddrPort) (limit, said int, err error) {
-	known := map[int]*net.Interface{}
-	return func(endpoint netip.AddrPort) (limit, said int, err error) {
-		if said, err = pathMTU(endpoint); err != nil || said >= enough {
-			return said, said, err
+func (d *Device) Carrier(sufficient int) func(endpoint netip.AddrPort) (limit, cachedMTU int, err error) {
+	linkCache := map[int]*net.Interface{}
+	return func(endpoint netip.AddrPort) (limit, cachedMTU int, err error) {
+		if cachedMTU, err = pathMTU(endpoint); err != nil || cachedMTU >= sufficient {
+			return cachedMTU, cachedMTU, err
 		}
-		if limit, err = routeMTU(endpoint, known); err != nil {
+		if limit, err = routeMTU(endpoint, linkCache); err != nil {
 			return 0, 0, err
 		}
-		if d.mode == Kernel && said >= leastMTU {
-			limit = min(limit, said)
+		if d.mode == Kernel && cachedMTU >= minTrustedPathMTU {
+			limit = min(limit, cachedMTU)
 		}
-		return limit, said, nil
+		return limit, cachedMTU, nil
 	}
 }
 
 // routeMTU returns the lowest MTU of the local route and links toward endpoint. ICMP errors do not affect it.
-func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error) {
+func routeMTU(endpoint netip.AddrPort, linkCache map[int]*net.Interface) (int, error) {
 	addr := endpoint.Addr().Unmap()
 	routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, Mark: overlay.UnderlayMark})
 	if err != nil {
@@ -69,9 +69,9 @@ func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error
 	}
 	mtu := 0
 	for _, r := range routes {
-		sizes := []int{r.MTU, linkMTU(r.LinkIndex, addr, known)}
+		sizes := []int{r.MTU, linkMTU(r.LinkIndex, addr, linkCache)}
 		for _, hop := range r.MultiPath {
-			sizes = append(sizes, linkMTU(hop.LinkIndex, addr, known))
+			sizes = append(sizes, linkMTU(hop.LinkIndex, addr, linkCache))
 		}
 		for _, n := range sizes {
 			if n > 0 && (mtu == 0 || n < mtu) {
@@ -86,14 +86,14 @@ func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error
 }
 
 // linkMTU returns a link's MTU, or 0 if it does not exist. For IPv6, router advertisements may have lowered it.
-func linkMTU(index int, addr netip.Addr, known map[int]*net.Interface) int {
-	link := known[index]
+func linkMTU(index int, addr netip.Addr, linkCache map[int]*net.Interface) int {
+	link := linkCache[index]
 	if link == nil {
 		var err error
 		if link, err = net.InterfaceByIndex(index); err != nil {
 			return 0
 		}
-		known[index] = link
+		linkCache[index] = link
 	}
 	if !addr.Is6() {
 		return link.MTU

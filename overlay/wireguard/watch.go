@@ -23,28 +23,28 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 		name := m.LinkName()
 		return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return l.name == name })
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
-		return d.hasIndex(m.Index())
+		return d.ownsLinkIndex(m.Index())
 	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
-		if bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(protocol)}) {
+		if bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(routeProtocol)}) {
 			return m.Header.Type == unix.RTM_DELRULE
 		}
 		priority := m.Attribute(unix.FRA_PRIORITY)
-		return len(priority) == 4 && overtaken(int(binary.NativeEndian.Uint32(priority)))
+		return len(priority) == 4 && isOvertakenPriority(int(binary.NativeEndian.Uint32(priority)))
 	case unix.RTM_DELROUTE:
-		return ownRoute(m)
+		return isOwnRoute(m)
 	case unix.RTM_NEWROUTE:
 		// Another process may have replaced one of our routes.
-		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && !ownRoute(m)
+		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && !isOwnRoute(m)
 	case unix.RTM_NEWNETCONF:
-		return m.Index() == linkwatch.AllLinks || d.hasIndex(m.Index())
+		return m.Index() == linkwatch.AllLinks || d.ownsLinkIndex(m.Index())
 	}
 	return false
 }
 
-func (d *Device) hasIndex(index int) bool {
-	return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return int(l.index.Load()) == index })
+func (d *Device) ownsLinkIndex(index int) bool {
+	return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return int(l.linkIndex.Load()) == index })
 }
 
-func ownRoute(m linkwatch.Message) bool {
-	return len(m.Data) >= unix.SizeofRtMsg && m.Data[5] == byte(protocol)
+func isOwnRoute(m linkwatch.Message) bool {
+	return len(m.Data) >= unix.SizeofRtMsg && m.Data[5] == byte(routeProtocol)
 }

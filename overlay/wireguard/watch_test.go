@@ -21,8 +21,8 @@ func TestRuleNotificationsWakeTheEngine(t *testing.T) {
 		{"a foreign rule before Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 69, true},
 		{"its deletion", unix.RTM_DELRULE, unix.RTPROT_BOOT, 69, true},
 		{"a foreign rule after Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 5210, false},
-		{"an own rule", unix.RTM_NEWRULE, byte(protocol), 70, false},
-		{"the deletion of an own rule", unix.RTM_DELRULE, byte(protocol), 5, true},
+		{"an own rule", unix.RTM_NEWRULE, byte(routeProtocol), 70, false},
+		{"the deletion of an own rule", unix.RTM_DELRULE, byte(routeProtocol), 5, true},
 	} {
 		var m linkwatch.Message
 		m.Header.Type = tt.kind

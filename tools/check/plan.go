@@ -27,10 +27,10 @@ type round []stageQueue
 // commits).
 const guestTests = "^(" +
 	"TestMeshCarriesBothFamilies|" +
-	"TestNewAgentFindsNothingToDo|" +
+	"TestReopenedDeviceHasEmptyPlan|" +
 	"TestKernelModeHasNoPeersAtStart|" +
 	"TestLargePeerChangesApplyAtOnce|" +
-	"TestHubRelays|" +
+	"TestHubRelaysTrafficOnBothLanes|" +
 	"TestForgedICMPDoesNotFragmentTunnel|" +
 	"TestOnlyMarkedProbesGetDontFragment|" +
 	"TestIPVS.*|" +

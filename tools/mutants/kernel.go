@@ -216,7 +216,7 @@ func inLives() []mutant {
 		{
 			name: "a preshared key that the device does not get", file: "overlay/wireguard/peers.go", tags: inKernel,
 			right: "config.PresharedKey = &preshared", wrong: "_ = preshared",
-			pkg: "./overlay/wireguard", test: "TestPresharedKeyIsOfBoth",
+			pkg: "./overlay/wireguard", test: "TestMismatchedPresharedKeysBlockTraffic",
 		},
 		{
 			name: "a mesh device that ends with wireguard-go", file: "overlay/wireguard/userspace/tun.go", tags: inKernel,

@@ -151,8 +151,8 @@ func inSizes() []mutant {
 	return []mutant{
 		{
 			name: "what ICMP says is a limit", file: "overlay/wireguard/underlay.go", tags: inKernel,
-			right: "d.mode == Kernel && said >= leastMTU", wrong: "said >= leastMTU || d.mode != Kernel",
-			pkg: "./overlay/wireguard", test: "TestForgedICMPIsNoLimit/ipv4_from_192.0.2.99", says: "the way is taken for 576",
+			right: "d.mode == Kernel && cachedMTU >= minTrustedPathMTU", wrong: "cachedMTU >= minTrustedPathMTU || d.mode != Kernel",
+			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "the way is taken for 576",
 		},
 		{
 			name: "wireguard-go believes what ICMP says", file: "overlay/wireguard/userspace/serve.go",

@@ -78,8 +78,8 @@ func inEvidence() []mutant {
 		},
 		{
 			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: inKernel,
-			right: "return set(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return set(hop, now, 0)",
-			pkg: "./overlay/wireguard", test: "TestNeighboursAreKept", says: "counts:",
+			right: "return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, now, 0)",
+			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "counts:",
 		},
 	}
 }

@@ -23,67 +23,67 @@ import (
 )
 
 // startProber starts the node's prober with intervals much shorter than an agent's.
-func (n *node) probe() {
-	n.lab.tb.Helper()
+func (n *testNode) startProber() {
+	n.network.tb.Helper()
 	n.prober = probe.New(7947, path.Config{
 		Interval: 200 * time.Millisecond, Timeout: 500 * time.Millisecond, Check: 300 * time.Millisecond,
 		Raise: 2 * time.Second, Patience: 2 * time.Second,
 	})
-	n.follow()
+	n.updateProbeTargets()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.prober.Run(ctx) }()
-	n.lab.tb.Cleanup(func() {
+	n.network.tb.Cleanup(func() {
 		cancel()
 		<-done
 	})
 }
 
 // updateProbeTargets gives the prober the current state of the peers, as an agent does periodically.
-func (n *node) follow() {
-	n.lab.tb.Helper()
-	mesh := n.computed()
+func (n *testNode) updateProbeTargets() {
+	n.network.tb.Helper()
+	mesh := n.computeMesh()
 	received := map[claim.Key]int64{}
 	var targets []path.Destination
 	n.do(func() {
 		peers, err := n.dev.Peers(context.Background())
 		if err != nil {
-			n.lab.tb.Errorf("%s: read peers: %v", n.api.Name, err)
+			n.network.tb.Errorf("%s: read peers: %v", n.object.Name, err)
 		}
 		for _, p := range peers {
 			received[p.Key] = p.ReceivedBytes
 		}
 		for i, p := range mesh.Lanes[0].Peers {
-			limit, said, err := n.dev.Carrier(n.lab.mtu)(p.Endpoint)
+			limit, cachedMTU, err := n.dev.Carrier(n.network.mtu)(p.Endpoint)
 			if err != nil {
-				n.lab.tb.Errorf("%s: %v", n.api.Name, err)
+				n.network.tb.Errorf("%s: %v", n.object.Name, err)
 			}
 			targets = append(targets, path.Destination{Address: overlay.MeshAddress(p.AllowedIPs[0]), Target: path.Target{
-				Name: p.Name, Limit: min(mesh.Routes[0].MTU, overlay.Fits(limit, p.Endpoint)), Hint: overlay.Fits(said, p.Endpoint),
+				Name: p.Name, Limit: min(mesh.Routes[0].MTU, overlay.Fits(limit, p.Endpoint)), Hint: overlay.Fits(cachedMTU, p.Endpoint),
 				Received: received[p.Key] + received[mesh.Lanes[1].Peers[i].Key], Alive: true,
 			}})
 		}
 		if err := n.prober.Follow(mesh.Lanes[0].Addresses, targets); err != nil {
-			n.lab.tb.Errorf("%s: %v", n.api.Name, err)
+			n.network.tb.Errorf("%s: %v", n.object.Name, err)
 		}
 	})
 }
 
 // reconcileUntil runs every node's agent work until condition is true, and returns how long that took.
-func (l *lab) until(what string, holds func() bool) time.Duration {
+func (l *testNetwork) reconcileUntil(what string, condition func() bool) time.Duration {
 	l.tb.Helper()
 	start := time.Now()
-	for !holds() {
-		if time.Since(start) > patience {
+	for !condition() {
+		if time.Since(start) > testTimeout {
 			for _, n := range l.nodes {
-				l.tb.Logf("%s: %+v", n.api.Name, n.prober.Paths())
+				l.tb.Logf("%s: %+v", n.object.Name, n.prober.Paths())
 			}
-			l.tb.Fatalf("after %s not: %s", patience, what)
+			l.tb.Fatalf("after %s not: %s", testTimeout, what)
 		}
 		for _, n := range l.nodes {
-			n.follow()
+			n.updateProbeTargets()
 			n.reconcile()
-			n.remake()
+			n.recreateStalledPeers()
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
@@ -91,54 +91,54 @@ func (l *lab) until(what string, holds func() bool) time.Duration {
 }
 
 // recreateStalledPeers recreates the peers that the prober reports as unresponsive, as an agent does.
-func (n *node) remake() {
+func (n *testNode) recreateStalledPeers() {
 	for _, name := range n.prober.Remake() {
-		plan := n.computed().Remake(name)
+		plan := n.computeMesh().Remake(name)
 		var err error
 		n.do(func() { err = n.dev.Apply(context.Background(), plan) })
-		n.lab.tb.Logf("%s: remade peer %s: %v", n.api.Name, name, err)
+		n.network.tb.Logf("%s: remade peer %s: %v", n.object.Name, name, err)
 	}
 }
 
 // TestUnresponsivePeerIsRecreated points both nodes' endpoints at an unused IP. That looks like roaming and causes no
 // plan, so only recreating the peer can restore the tunnel.
-func TestSilentPeerIsRemade(t *testing.T) {
-	l := newLab(t, 1500)
+func TestUnresponsivePeerIsRecreated(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	l.reconcile()
-	a.probe()
-	b.probe()
-	limit := a.computed().Routes[0].MTU
-	l.until("the way is known", l.known(limit))
-	l.until("silence is seen", func() bool {
+	a.startProber()
+	b.startProber()
+	limit := a.computeMesh().Routes[0].MTU
+	l.reconcileUntil("the way is known", l.allPathsHaveMTU(limit))
+	l.reconcileUntil("silence is seen", func() bool {
 		// Repeat this, because a packet still in flight makes its receiver roam back to the real endpoint.
 		for _, n := range l.nodes {
-			n.mislead(netip.MustParseAddrPort("172.31.0.99:51820"))
+			n.overrideEndpoints(netip.MustParseAddrPort("172.31.0.99:51820"))
 		}
 		return !a.prober.Paths()[0].Silent.IsZero()
 	})
 	if plan := a.plan(); !plan.Empty() {
 		t.Errorf("the plan is not empty:\n%s", plan)
 	}
-	l.until("the silence is over", func() bool {
+	l.reconcileUntil("the silence is over", func() bool {
 		return a.prober.Paths()[0].Silent.IsZero() && b.prober.Paths()[0].Silent.IsZero()
 	})
-	l.until("the way is known again", l.known(limit))
+	l.reconcileUntil("the way is known again", l.allPathsHaveMTU(limit))
 	if a.prober.Paths()[0].Remade.IsZero() && b.prober.Paths()[0].Remade.IsZero() {
 		t.Error("nobody remade a peer")
 	}
 }
 
 // overrideEndpoints sets the endpoint of all peers directly, bypassing the Device.
-func (n *node) mislead(endpoint netip.AddrPort) {
-	n.lab.tb.Helper()
+func (n *testNode) overrideEndpoints(endpoint netip.AddrPort) {
+	n.network.tb.Helper()
 	n.do(func() {
 		client, err := wgctrl.New()
 		if err != nil {
-			n.lab.tb.Fatal(err)
+			n.network.tb.Fatal(err)
 		}
 		defer client.Close()
-		for i, lane := range n.computed().Lanes {
+		for i, lane := range n.computeMesh().Lanes {
 			var config wgtypes.Config
 			for _, p := range lane.Peers {
 				config.Peers = append(config.Peers, wgtypes.PeerConfig{
@@ -146,7 +146,7 @@ func (n *node) mislead(endpoint netip.AddrPort) {
 				})
 			}
 			if err := client.ConfigureDevice(n.devices[i], config); err != nil {
-				n.lab.tb.Errorf("%s: %v", n.api.Name, err)
+				n.network.tb.Errorf("%s: %v", n.object.Name, err)
 			}
 		}
 	})
@@ -154,11 +154,11 @@ func (n *node) mislead(endpoint netip.AddrPort) {
 
 // allPathsHaveMTU returns a condition that is true once every node has probed the given path MTU and applied it to its
 // routes.
-func (l *lab) known(mtu int) func() bool {
+func (l *testNetwork) allPathsHaveMTU(mtu int) func() bool {
 	return func() bool {
 		for _, n := range l.nodes {
-			for _, way := range n.prober.Paths() {
-				if way.MTU != mtu {
+			for _, probed := range n.prober.Paths() {
+				if probed.MTU != mtu {
 					return false
 				}
 			}
@@ -172,7 +172,7 @@ func (l *lab) known(mtu int) func() bool {
 
 // setHopMTU sets the MTU of the bridge port to node 2, which silently drops larger frames. The kernel allows four more
 // bytes for a VLAN tag.
-func (l *lab) hop(mtu int) {
+func (l *testNetwork) setHopMTU(mtu int) {
 	l.tb.Helper()
 	l.bridge.do(func() {
 		link, err := netlink.LinkByName("port2")
@@ -187,7 +187,7 @@ func (l *lab) hop(mtu int) {
 
 // disableGSO makes the nodes segment packets before sending, because a GSO packet would pass a hop that its segments
 // would not.
-func (l *lab) realPackets() {
+func (l *testNetwork) disableGSO() {
 	for _, n := range l.nodes {
 		n.do(func() {
 			link, err := netlink.LinkByName("eth0")
@@ -195,7 +195,7 @@ func (l *lab) realPackets() {
 				err = netlink.LinkSetGSOMaxSegs(link, 1)
 			}
 			if err != nil {
-				l.tb.Errorf("%s: %v", n.api.Name, err)
+				l.tb.Errorf("%s: %v", n.object.Name, err)
 			}
 		})
 	}
@@ -203,7 +203,7 @@ func (l *lab) realPackets() {
 
 // TestMTUBlackHoleIsDetectedAndAvoided lowers the MTU of a hop while a connection is open, and checks that the path MTU
 // follows, that transfers succeed, and that the MTU recovers afterwards.
-func TestWayRoundABlackHole(t *testing.T) {
+func TestMTUBlackHoleIsDetectedAndAvoided(t *testing.T) {
 	for _, test := range []struct {
 		family        overlay.Family
 		underlay, hop int
@@ -212,38 +212,38 @@ func TestWayRoundABlackHole(t *testing.T) {
 		{overlay.IPv6, 1280, 1200}, {overlay.IPv6, 1500, 1280}, {overlay.IPv6, 9000, 8000},
 	} {
 		t.Run(fmt.Sprintf("%s %d over %d", test.family, test.underlay, test.hop), func(t *testing.T) {
-			l := newLab(t, test.underlay)
+			l := newTestNetwork(t, test.underlay)
 			a, b := l.addNode(test.family), l.addNode(test.family)
-			l.realPackets()
+			l.disableGSO()
 			l.reconcile()
-			a.probe()
-			b.probe()
-			limit := a.computed().Routes[0].MTU
-			l.until("the whole way is known", l.known(limit))
-			open := a.connect(b, podAddr(b.api.PodCIDRs[0]))
-			l.hop(test.hop)
+			a.startProber()
+			b.startProber()
+			limit := a.computeMesh().Routes[0].MTU
+			l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(limit))
+			open := a.openTCPConnection(b, podAddr(b.object.PodCIDRs[0]))
+			l.setHopMTU(test.hop)
 			overhead := map[overlay.Family]int{overlay.IPv4: 60, overlay.IPv6: 80}[test.family]
 			fits := (test.hop - overhead) / 16 * 16
-			took := l.until("the way round is known", l.known(fits))
-			t.Logf("known to carry %d after %s", fits, took.Round(time.Millisecond))
+			elapsed := l.reconcileUntil("the way round is known", l.allPathsHaveMTU(fits))
+			t.Logf("known to carry %d after %s", fits, elapsed.Round(time.Millisecond))
 			size := 2 << 20
 			if l.mode == wireguard.Kernel {
 				size = 256 << 10
 			}
-			for i := range b.api.PodCIDRs {
-				transfer(t, a, b, podAddr(b.api.PodCIDRs[i]), size)
-				transfer(t, b, a, podAddr(a.api.PodCIDRs[i]), size)
+			for i := range b.object.PodCIDRs {
+				transferTCP(t, a, b, podAddr(b.object.PodCIDRs[i]), size)
+				transferTCP(t, b, a, podAddr(a.object.PodCIDRs[i]), size)
 			}
 			open(size)
-			l.hop(test.underlay)
-			l.until("the whole way is known again", l.known(limit))
+			l.setHopMTU(test.underlay)
+			l.reconcileUntil("the whole way is known again", l.allPathsHaveMTU(limit))
 		})
 	}
 }
 
 // openTCPConnection opens a TCP connection, and returns a function that later sends size bytes over it.
-func (n *node) connect(to *node, addr netip.Addr) func(size int) {
-	tb := n.lab.tb
+func (n *testNode) openTCPConnection(to *testNode, addr netip.Addr) func(size int) {
+	tb := n.network.tb
 	var listener *net.TCPListener
 	var err error
 	to.do(func() { listener, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, 0))) })
@@ -270,7 +270,7 @@ func (n *node) connect(to *node, addr netip.Addr) func(size int) {
 			n, _ := io.Copy(io.Discard, other)
 			received <- n
 		}()
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(testTimeout))
 		if _, err := conn.Write(make([]byte, size)); err != nil {
 			tb.Errorf("send on the open connection: %v", err)
 		}

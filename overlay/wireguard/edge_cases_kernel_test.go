@@ -17,30 +17,30 @@ import (
 func TestLargeTransfersFitTheUnderlay(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		for _, mtu := range []int{1280, 1500, 9000} {
-			t.Run(family.String()+" "+netMTU(mtu), func(t *testing.T) {
-				l := newLab(t, mtu)
+			t.Run(family.String()+" "+mtuLabel(mtu), func(t *testing.T) {
+				l := newTestNetwork(t, mtu)
 				a, b := l.addNode(family), l.addNode(family)
 				l.reconcile()
 				size := 2 << 20
 				if l.mode == wireguard.Kernel {
 					size = 256 << 10
 				}
-				for _, cidr := range b.api.PodCIDRs {
-					transfer(t, a, b, podAddr(cidr), size)
+				for _, cidr := range b.object.PodCIDRs {
+					transferTCP(t, a, b, podAddr(cidr), size)
 				}
 			})
 		}
 	}
 }
 
-func netMTU(mtu int) string {
+func mtuLabel(mtu int) string {
 	return map[int]string{1280: "small", 1500: "usual", 9000: "jumbo"}[mtu]
 }
 
-func TestPortInUseIsToldAndTriedAgain(t *testing.T) {
-	l := newLab(t, 1500)
+func TestPortInUseFailsAndRecovers(t *testing.T) {
+	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
-	b.echo()
+	b.startEchoServers()
 	b.reconcile()
 	var squatter *net.UDPConn
 	a.do(func() {
@@ -49,7 +49,7 @@ func TestPortInUseIsToldAndTriedAgain(t *testing.T) {
 			t.Errorf("take the port: %v", err)
 		}
 	})
-	a.await()
+	a.awaitDevices()
 	var err error
 	plan := a.plan()
 	a.do(func() { err = a.dev.Apply(context.Background(), plan) })
@@ -58,12 +58,12 @@ func TestPortInUseIsToldAndTriedAgain(t *testing.T) {
 	}
 	squatter.Close()
 	a.reconcile()
-	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
+	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
 }
 
-func TestLeftoverOfTheOtherModeGoes(t *testing.T) {
-	l := newLab(t, 1500)
-	l.only(wireguard.Kernel)
+func TestLeftoverTUNDeviceIsReplaced(t *testing.T) {
+	l := newTestNetwork(t, 1500)
+	l.requireMode(wireguard.Kernel)
 	n := l.addNode(overlay.IPv4)
 	n.do(func() {
 		attrs := netlink.NewLinkAttrs()
@@ -76,11 +76,11 @@ func TestLeftoverOfTheOtherModeGoes(t *testing.T) {
 }
 
 func TestForeignDeviceIsLeftAlone(t *testing.T) {
-	l := newLab(t, 1500)
+	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
-	n.rename("kx")
+	n.setDeviceNames("kx")
 	n.process = nil
-	n.open()
+	n.openDevice()
 	n.do(func() {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = n.devices[0]
@@ -101,11 +101,11 @@ func TestForeignDeviceIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestUnderlayMTUIsTheLinksOwn(t *testing.T) {
-	l := newLab(t, 1450)
+func TestUnderlayMTUReturnsLinkMTU(t *testing.T) {
+	l := newTestNetwork(t, 1450)
 	n := l.addNode(overlay.IPv4)
 	n.do(func() {
-		mtu, err := wireguard.UnderlayMTU(n.api.InternalIPs[0])
+		mtu, err := wireguard.UnderlayMTU(n.object.InternalIPs[0])
 		if err != nil || mtu != 1450 {
 			t.Errorf("underlay MTU: %d, %v", mtu, err)
 		}
@@ -113,7 +113,7 @@ func TestUnderlayMTUIsTheLinksOwn(t *testing.T) {
 }
 
 func TestReversePathFilterIsOff(t *testing.T) {
-	l := newLab(t, 1500)
+	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	n.reconcile()
 	n.do(func() {
@@ -121,7 +121,7 @@ func TestReversePathFilterIsOff(t *testing.T) {
 		if err != nil || string(value) == "1\n" {
 			t.Errorf("rp_filter of the device: %q, %v", value, err)
 		}
-		if err := setting("ipv4/conf/"+n.devices[1]+"/rp_filter", "2"); err != nil {
+		if err := writeNetSysctl("ipv4/conf/"+n.devices[1]+"/rp_filter", "2"); err != nil {
 			t.Error(err)
 		}
 	})

@@ -27,34 +27,34 @@ import (
 )
 
 // testTimeout is long enough for an emulated machine, where a handshake takes seconds.
-const patience = 60 * time.Second
+const testTimeout = 60 * time.Second
 
 // testNetwork is a set of nodes connected by a bridge that serves as the underlay. It uses anonymous network
 // namespaces, which disappear when the test ends.
-type lab struct {
+type testNetwork struct {
 	tb     testing.TB
 	mode   wireguard.Mode
-	bridge *thread
-	nodes  []*node
+	bridge *netnsThread
+	nodes  []*testNode
 	mtu    int
 }
 
 // netnsThread runs functions on an OS thread in its own network namespace.
-type thread struct {
-	work chan func()
-	ns   int
+type netnsThread struct {
+	work    chan func()
+	netnsFD int
 }
 
-func newThread(tb testing.TB) *thread {
+func newNetnsThread(tb testing.TB) *netnsThread {
 	tb.Helper()
-	t := &thread{work: make(chan func())}
+	t := &netnsThread{work: make(chan func())}
 	ready := make(chan error)
 	go func() {
 		// Never unlock, so that the thread exits instead of being reused in this namespace.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
-			t.ns, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+			t.netnsFD, err = unix.Open("/proc/thread-self/ns/net", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		}
 		ready <- err
 		for f := range t.work {
@@ -66,14 +66,14 @@ func newThread(tb testing.TB) *thread {
 	}
 	tb.Cleanup(func() {
 		close(t.work)
-		unix.Close(t.ns)
+		unix.Close(t.netnsFD)
 	})
 	t.do(func() { linkUp(tb, "lo") })
 	return t
 }
 
 // do runs f in the namespace and waits for it.
-func (t *thread) do(f func()) {
+func (t *netnsThread) do(f func()) {
 	done := make(chan struct{})
 	t.work <- func() {
 		defer close(done)
@@ -93,9 +93,9 @@ func linkUp(tb testing.TB, name string) {
 	}
 }
 
-func newLab(tb testing.TB, underlayMTU int) *lab {
+func newTestNetwork(tb testing.TB, underlayMTU int) *testNetwork {
 	tb.Helper()
-	l := &lab{tb: tb, mode: wantMode(tb), bridge: newThread(tb), mtu: underlayMTU}
+	l := &testNetwork{tb: tb, mode: modeFromEnv(tb), bridge: newNetnsThread(tb), mtu: underlayMTU}
 	l.bridge.do(func() {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = "underlay", underlayMTU
@@ -109,7 +109,7 @@ func newLab(tb testing.TB, underlayMTU int) *lab {
 
 // requireMode skips the test unless it runs with the given WireGuard implementation. The test plan has a stage for each
 // implementation.
-func (l *lab) only(mode wireguard.Mode) {
+func (l *testNetwork) requireMode(mode wireguard.Mode) {
 	l.tb.Helper()
 	if l.mode != mode {
 		l.tb.Skipf("NOT CHECKED here: what only %s WireGuard has; set KITH_WIREGUARD=%s", mode, mode)
@@ -117,7 +117,7 @@ func (l *lab) only(mode wireguard.Mode) {
 }
 
 // modeFromEnv returns the mode set in KITH_WIREGUARD, and probes the kernel if that is auto or unset.
-func wantMode(tb testing.TB) wireguard.Mode {
+func modeFromEnv(tb testing.TB) wireguard.Mode {
 	tb.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
 	if err == nil && mode == wireguard.Auto {
@@ -130,10 +130,10 @@ func wantMode(tb testing.TB) wireguard.Mode {
 }
 
 // testNode is one machine of a testNetwork, with the Device that its agent would use.
-type node struct {
-	*thread
-	lab     *lab
-	api     overlay.Node
+type testNode struct {
+	*netnsThread
+	network *testNetwork
+	object  overlay.Node
 	claim   claim.Claim
 	keys    *wireguard.Keyring
 	devices [claim.Lanes]string
@@ -144,17 +144,17 @@ type node struct {
 }
 
 // addNode adds a node with the underlay address 172.31.0.N or fd00:31::N.
-func (l *lab) addNode(family overlay.Family) *node {
+func (l *testNetwork) addNode(family overlay.Family) *testNode {
 	l.tb.Helper()
 	keys, err := wireguard.LoadKeys(disk.Folder(l.tb.TempDir()).File(wireguard.KeyFile))
 	if err != nil {
 		l.tb.Fatal(err)
 	}
 	number := len(l.nodes) + 1
-	n := &node{thread: newThread(l.tb), lab: l, keys: keys, paths: map[string]overlay.Path{}}
+	n := &testNode{netnsThread: newNetnsThread(l.tb), network: l, keys: keys, paths: map[string]overlay.Path{}}
 	// Use random device names, because the control sockets of all namespaces share one directory.
-	n.rename(fmt.Sprintf("kt%08x", rand.Uint32()))
-	n.api = overlay.Node{
+	n.setDeviceNames(fmt.Sprintf("kt%08x", rand.Uint32()))
+	n.object = overlay.Node{
 		Name: fmt.Sprintf("node%d", number),
 		PodCIDRs: []netip.Prefix{
 			netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/24", number)),
@@ -162,29 +162,29 @@ func (l *lab) addNode(family overlay.Family) *node {
 		},
 		InternalIPs: []netip.Addr{underlayAddr(family, number)},
 	}
-	n.publish()
+	n.updateClaim()
 	l.nodes = append(l.nodes, n)
-	l.plug(n, number)
+	l.connectToBridge(n, number)
 	n.do(func() {
-		for _, cidr := range n.api.PodCIDRs {
+		for _, cidr := range n.object.PodCIDRs {
 			addAddr(l.tb, "lo", netip.PrefixFrom(podAddr(cidr), podAddr(cidr).BitLen()))
 		}
 	})
-	n.startProcess()
-	n.open()
+	n.startWireGuardGo()
+	n.openDevice()
 	return n
 }
 
-func (n *node) rename(prefix string) {
+func (n *testNode) setDeviceNames(prefix string) {
 	for i := range n.devices {
 		n.devices[i] = fmt.Sprintf("%s-%d", prefix, i)
 	}
 }
 
 // updateClaim sets the node's current public keys in its claim.
-func (n *node) publish() { n.claim.Node, n.claim.Keys = n.api.Name, n.public() }
+func (n *testNode) updateClaim() { n.claim.Node, n.claim.Keys = n.object.Name, n.publicKeys() }
 
-func (n *node) public() [claim.Lanes]claim.Key {
+func (n *testNode) publicKeys() [claim.Lanes]claim.Key {
 	keys, _ := n.keys.Public()
 	return keys
 }
@@ -199,11 +199,11 @@ func underlayAddr(family overlay.Family, number int) netip.Addr {
 // podAddr returns the IP of the simulated pod in cidr.
 func podAddr(cidr netip.Prefix) netip.Addr { return overlay.MeshAddress(cidr).Next() }
 
-func (l *lab) plug(n *node, number int) {
+func (l *testNetwork) connectToBridge(n *testNode, number int) {
 	l.bridge.do(func() {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = fmt.Sprintf("port%d", number), l.mtu
-		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerMTU: uint32(l.mtu), PeerNamespace: netlink.NsFd(n.ns)}
+		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerMTU: uint32(l.mtu), PeerNamespace: netlink.NsFd(n.netnsFD)}
 		if err := netlink.LinkAdd(veth); err != nil {
 			l.tb.Errorf("make veth: %v", err)
 			return
@@ -219,7 +219,7 @@ func (l *lab) plug(n *node, number int) {
 	})
 	n.do(func() {
 		linkUp(l.tb, "eth0")
-		addr := n.api.InternalIPs[0]
+		addr := n.object.InternalIPs[0]
 		addAddr(l.tb, "eth0", netip.PrefixFrom(addr, addr.BitLen()-8))
 	})
 }
@@ -248,13 +248,13 @@ func removeAddr(tb testing.TB, device string, a netip.Addr) {
 }
 
 // startWireGuardGo starts wireguard-go in the node's namespace, if the mode is Userspace.
-func (n *node) startProcess() {
-	if n.lab.mode != wireguard.Userspace {
+func (n *testNode) startWireGuardGo() {
+	if n.network.mode != wireguard.Userspace {
 		return
 	}
 	self, err := os.Executable()
 	if err != nil {
-		n.lab.tb.Fatal(err)
+		n.network.tb.Fatal(err)
 	}
 	n.process = exec.Command(self)
 	n.process.Env = append(os.Environ(), serveEnv+"="+n.devices[0]+","+n.devices[1])
@@ -262,12 +262,12 @@ func (n *node) startProcess() {
 	n.process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	n.do(func() {
 		if err := n.process.Start(); err != nil {
-			n.lab.tb.Errorf("start wireguard-go: %v", err)
+			n.network.tb.Errorf("start wireguard-go: %v", err)
 		}
 	})
 	process := n.process
-	n.lab.tb.Cleanup(func() {
-		stop(process)
+	n.network.tb.Cleanup(func() {
+		killProcess(process)
 		for _, name := range n.devices {
 			os.Remove(filepath.Join("/var/run/wireguard", name+".sock"))
 			os.Remove(filepath.Join("/var/run/wireguard/handover", name+".sock"))
@@ -276,7 +276,7 @@ func (n *node) startProcess() {
 	})
 }
 
-func stop(c *exec.Cmd) {
+func killProcess(c *exec.Cmd) {
 	if c.Process != nil && c.ProcessState == nil {
 		c.Process.Kill()
 		c.Wait()
@@ -284,11 +284,11 @@ func stop(c *exec.Cmd) {
 }
 
 // openDevice opens and watches the node's Device, as a starting agent does.
-func (n *node) open() {
-	tb := n.lab.tb
+func (n *testNode) openDevice() {
+	tb := n.network.tb
 	n.do(func() {
 		var err error
-		n.dev, err = wireguard.Open(wireguard.Options{Names: n.devices, Keys: n.keys, Mode: n.lab.mode})
+		n.dev, err = wireguard.Open(wireguard.Options{Names: n.devices, Keys: n.keys, Mode: n.network.mode})
 		if err != nil {
 			tb.Errorf("open device: %v", err)
 		}
@@ -311,76 +311,76 @@ func (n *node) open() {
 }
 
 // desiredMesh returns the mesh that the node should have, with the probed path MTUs applied.
-func (n *node) want() overlay.Mesh {
+func (n *testNode) desiredMesh() overlay.Mesh {
 	if n.prober == nil {
-		return n.computed()
+		return n.computeMesh()
 	}
-	return n.computed().Within(n.prober.MTUs(), nil)
+	return n.computeMesh().Within(n.prober.MTUs(), nil)
 }
 
 // computeMesh returns the result of overlay.Compute for the node, without probed path MTUs.
-func (n *node) computed() overlay.Mesh {
+func (n *testNode) computeMesh() overlay.Mesh {
 	var nodes []overlay.Node
 	var claims []claim.Claim
-	for _, other := range n.lab.nodes {
-		nodes = append(nodes, other.api)
+	for _, other := range n.network.nodes {
+		nodes = append(nodes, other.object)
 		claims = append(claims, other.claim)
 	}
 	mesh, problems := overlay.Compute(overlay.Local{
-		Name:        n.api.Name,
-		Keys:        n.public(),
+		Name:        n.object.Name,
+		Keys:        n.publicKeys(),
 		Devices:     n.devices,
 		ListenPort:  51820,
-		UnderlayMTU: n.lab.mtu,
+		UnderlayMTU: n.network.mtu,
 		Keepalive:   25 * time.Second,
 	}, nodes, claims, n.paths)
 	for _, p := range problems {
-		n.lab.tb.Logf("%s: %s", n.api.Name, p)
+		n.network.tb.Logf("%s: %s", n.object.Name, p)
 	}
 	return mesh
 }
 
 // plan returns the steps from the node's kernel state to its desired mesh.
-func (n *node) plan() overlay.Plan {
-	n.lab.tb.Helper()
+func (n *testNode) plan() overlay.Plan {
+	n.network.tb.Helper()
 	var have overlay.Mesh
 	var err error
 	n.do(func() { have, err = n.dev.Read(context.Background()) })
 	if err != nil {
-		n.lab.tb.Fatalf("%s: read: %v", n.api.Name, err)
+		n.network.tb.Fatalf("%s: read: %v", n.object.Name, err)
 	}
-	return overlay.Diff(have, n.want())
+	return overlay.Diff(have, n.desiredMesh())
 }
 
 // awaitDevices creates the devices, or waits until wireguard-go has created them.
-func (n *node) await() {
-	n.lab.tb.Helper()
+func (n *testNode) awaitDevices() {
+	n.network.tb.Helper()
 	create := overlay.Plan{Steps: []overlay.Step{overlay.CreateDevice{}, overlay.CreateDevice{On: overlay.On{Lane: 1}}}}
 	var err error
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		n.do(func() { err = n.dev.Apply(context.Background(), create) })
 		if err == nil {
 			return
 		}
 	}
-	n.lab.tb.Fatalf("%s: no device: %v", n.api.Name, err)
+	n.network.tb.Fatalf("%s: no device: %v", n.object.Name, err)
 }
 
 // reconcile applies plans until the plan is empty.
-func (n *node) reconcile() {
-	n.lab.tb.Helper()
+func (n *testNode) reconcile() {
+	n.network.tb.Helper()
 	var err error
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		plan := n.plan()
 		if plan.Empty() {
 			return
 		}
 		n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 	}
-	n.lab.tb.Fatalf("%s: no end of plans; last error %v, left:\n%s", n.api.Name, err, n.plan())
+	n.network.tb.Fatalf("%s: no end of plans; last error %v, left:\n%s", n.object.Name, err, n.plan())
 }
 
-func (l *lab) reconcile() {
+func (l *testNetwork) reconcile() {
 	l.tb.Helper()
 	for _, n := range l.nodes {
 		n.reconcile()
