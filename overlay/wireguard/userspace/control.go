@@ -18,13 +18,13 @@ import (
 // controlDir is where WireGuard's tools look for control sockets.
 const controlDir = "/var/run/wireguard"
 
-// A control socket deleted by hand is missed within this time. A watch of the
-// folder would need one of the few inotify instances that a user has.
+// pollInterval is how often the process checks for a deleted control socket and for new UDP sockets. It polls because
+// an inotify watch would use one of the user's few inotify instances.
 const lookAfter = time.Second
 
 func controlPath(name string) string { return filepath.Join(controlDir, name+".sock") }
 
-// listen makes the control socket, in place of one that a dead process left.
+// listenUnix creates a Unix socket at path with mode 0600, replacing a stale one left by a dead process.
 func listen(path string) (*net.UnixListener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
@@ -57,8 +57,8 @@ func removeStale(path string) error {
 	return nil
 }
 
-// accept hands connections to handle until ctx ends, and makes another socket when
-// its file is gone.
+// serveControlSocket passes connections to handle until ctx is canceled, and recreates the socket if its file is
+// deleted.
 func accept(ctx context.Context, l *net.UnixListener, handle func(net.Conn)) error {
 	path := l.Addr().String()
 	for {
@@ -88,7 +88,7 @@ func acceptAll(l *net.UnixListener, handle func(net.Conn)) error {
 	}
 }
 
-// closeWhenGone closes the listener at the end of ctx, or when nobody can find it.
+// closeWhenUnlinked closes l when ctx is canceled or its socket file is deleted.
 func closeWhenGone(ctx context.Context, l *net.UnixListener, path string) {
 	defer l.Close()
 	for {

@@ -20,7 +20,7 @@ import (
 const (
 	// handoverDir is a subdirectory because WireGuard's tools treat every socket in controlDir as a device.
 	handoverDir = controlDir + "/handover"
-	// electionPause covers the moment between another process taking the lock and listening on its socket.
+	// electionRetryDelay covers the gap between another process taking the lock and listening on its socket.
 	electionPause = 20 * time.Millisecond
 	// sendTimeout keeps a stalled standby from delaying the exit of the active process.
 	sendTimeout = 2 * time.Second
@@ -28,9 +28,9 @@ const (
 	endOfConfig = "\n\n"
 )
 
-// lease is the exclusive right to serve one device. Standby processes connect to its socket and block. When the lease ends they
-// receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder crashed. Processes of different
-// Kith versions share this protocol during an upgrade.
+// deviceLease is the exclusive right to serve one device. Standby processes connect to its socket and block. When the
+// lease ends, they receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder
+// crashed. The protocol must stay compatible, because different Kith versions use it with each other during an upgrade.
 type lease struct {
 	lock      *os.File
 	listener  *net.UnixListener
@@ -38,7 +38,8 @@ type lease struct {
 	standbys  []net.Conn
 }
 
-// acquire waits until no other process serves the device. It also returns the configuration that the last one handed over, if any.
+// acquireLease waits until no other process serves the device. It also returns the configuration that the previous
+// process handed over, if any.
 func acquire(ctx context.Context, name string, log *slog.Logger) (*lease, string, error) {
 	if err := os.MkdirAll(handoverDir, 0o700); err != nil {
 		return nil, "", err
@@ -64,7 +65,7 @@ func acquire(ctx context.Context, name string, log *slog.Logger) (*lease, string
 	return l, config, nil
 }
 
-// standBy returns when it has taken the lock.
+// standBy blocks until it has taken the lock, and returns the configuration received from the previous holder, if any.
 func standBy(ctx context.Context, lock *os.File, socket string, log *slog.Logger) (config string, err error) {
 	for ctx.Err() == nil {
 		if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
@@ -108,7 +109,8 @@ func (l *lease) release(config string) {
 	sending.Wait()
 }
 
-// export returns the configuration of a device, including its private key, without the read-only statistics.
+// exportConfig returns a device's configuration in UAPI format, including its private key, without the read-only
+// statistics.
 func export(dev *device.Device) (string, error) {
 	state, err := dev.IpcGet()
 	if err != nil {
@@ -125,8 +127,8 @@ func export(dev *device.Device) (string, error) {
 	return config.String() + "\n", nil
 }
 
-// restore applies an exported configuration and starts a handshake with every peer. Sessions are not handed over, and a peer
-// would otherwise keep sending on its old one for at least 15 seconds.
+// restoreConfig applies an exported configuration and starts a handshake with every peer. Sessions are not handed over,
+// and a peer would otherwise keep sending on its old one for at least 15 seconds.
 func restore(dev *device.Device, config string) error {
 	if err := errors.Join(dev.IpcSet(config), dev.Up()); err != nil {
 		return err

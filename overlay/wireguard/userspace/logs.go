@@ -9,14 +9,14 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 )
 
-// wireguard-go reports a failure with every packet that meets it.
+// wireguard-go logs an error for every affected packet, so repeated messages are suppressed and counted.
 const (
 	quietFor    = 10 * time.Second
 	mostTexts   = 256
 	hiddenField = "repeated"
 )
 
-// logger passes wireguard-go's words on, each failure once in a while.
+// newDeviceLogger returns a wireguard-go logger that writes to log, and suppresses repeated errors.
 func logger(name string, log *slog.Logger) *device.Logger {
 	log = log.With("device", name)
 	failures := &repeats{seen: make(map[string]*repeat)}
@@ -36,13 +36,13 @@ type repeat struct {
 	count int
 }
 
-// repeats counts what is said again within a short time.
+// logDeduplicator suppresses and counts messages that repeat within repeatLogInterval.
 type repeats struct {
 	mu   sync.Mutex
 	seen map[string]*repeat
 }
 
-// note tells whether to say text now, and how often it was held back before.
+// shouldLog returns how often text was suppressed since it was last logged, and whether to log it now.
 func (r *repeats) note(text string, at time.Time) (int, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,23 +1,22 @@
-// Package userspace carries WireGuard where the kernel cannot: wireguard-go on TUN
-// devices.
+// Package userspace runs wireguard-go on TUN devices, for kernels without WireGuard.
 //
-// Input: the devices' names. Their keys and peers come over wireguard-go's control
-// sockets, /var/run/wireguard/NAME.sock.
+// Its only input is the device names. Keys and peers are configured through wireguard-go's control sockets,
+// /var/run/wireguard/NAME.sock.
 //
 // Invariants:
-//   - A TUN device outlives the process: its interface, addresses and routes stay,
-//     packets into it are dropped meanwhile, and the next process takes it over.
-//   - The control socket listens before the device gets its carrier, so who sees the
-//     carrier can configure.
-//   - Of several processes on a node, one serves a device and the others stand by. One that
-//     is terminated hands its keys and peers over, so the tunnel needs no agent meanwhile.
-//   - A device deleted by hand is recreated.
-//   - Why a device is not served is in the file NAME.problem beside its control socket,
-//     for the agent, which has no other way to know.
-//   - What ICMP says of sizes neither cuts nor stops the tunnel's packets.
+//   - A TUN device outlives the process. Its addresses and routes stay, packets sent to it are dropped, and the next
+//     process takes it over.
+//   - The control socket listens before the device gets a carrier, so a client that sees the carrier can configure the
+//     device.
+//   - If several processes run on a node, one serves a device and the others stand by. A terminated process hands over
+//     its keys and peers, so the tunnel continues without the agent.
+//   - A deleted device is recreated.
+//   - If a device cannot be served, the reason is written to NAME.problem next to its control socket. The agent has no
+//     other way to learn it.
+//   - ICMP errors about the path MTU cause neither fragmentation nor loss of tunnel packets.
 //
-// Out of scope: deciding the configuration. Keys and peers are never written to disk,
-// and are lost in a crash or when there is no standby.
+// Out of scope: deciding the configuration. Keys and peers are never written to disk, and are lost in a crash or when
+// there is no standby.
 package userspace
 
 import (
@@ -35,12 +34,12 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 )
 
-// Only a device that cannot be had at all makes it wait this long.
+// retryDelay is the wait after a failure to serve a device. A deleted device is recreated without delay.
 const retryDelay = 500 * time.Millisecond
 
 var errDeviceGone = errors.New("device deleted")
 
-// Run serves the devices until ctx ends. It reports through log why it starts over.
+// Run serves the named devices until ctx is canceled. It logs failures and retries.
 func Run(ctx context.Context, names []string, log *slog.Logger) {
 	var all sync.WaitGroup
 	for _, name := range names {
@@ -50,7 +49,7 @@ func Run(ctx context.Context, names []string, log *slog.Logger) {
 	all.Wait()
 }
 
-// keep serves one device until ctx ends.
+// superviseDevice serves one device, and restarts it after failures, until ctx is canceled.
 func keep(ctx context.Context, name string, log *slog.Logger) {
 	failures := &repeats{seen: make(map[string]*repeat)}
 	for {
@@ -79,7 +78,7 @@ func keep(ctx context.Context, name string, log *slog.Logger) {
 
 func problemPath(name string) string { return filepath.Join(controlDir, name+".problem") }
 
-// tell writes down why a device is not served.
+// writeProblemFile records why a device is not being served, for the agent to read.
 func tell(path string, problem error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
@@ -87,8 +86,8 @@ func tell(path string, problem error) error {
 	return os.WriteFile(path, []byte(problem.Error()), 0o600)
 }
 
-// serve carries one TUN device for as long as it exists, starting with the inherited configuration. When ctx ends it
-// returns the configuration to hand over.
+// serveDevice runs wireguard-go on one TUN device for as long as it exists, starting with the inherited configuration.
+// When ctx is canceled, it returns the configuration to hand over.
 func serve(ctx context.Context, name, inherited string, log *slog.Logger) (string, error) {
 	control, err := listen(controlPath(name))
 	if err != nil {
@@ -113,7 +112,7 @@ func serve(ctx context.Context, name, inherited string, log *slog.Logger) (strin
 	failed := make(chan error, 1)
 	var accepting sync.WaitGroup
 	accepting.Go(func() { failed <- accept(ctx, control, dev.IpcHandle) })
-	// The socket's file is gone before the next one is made.
+	// Wait until the socket file is removed, so that the next attempt can create it.
 	defer accepting.Wait()
 	defer cancel()
 	select {

@@ -14,11 +14,11 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// keepWhole sees to it that what the tunnel sends leaves whole or not at all, until ctx ends. Anybody can tell the
-// kernel by ICMP that less than that arrives somewhere; it would believe it for ten minutes, cut packets in pieces, and
-// refuse bundles of them. What really arrives the nodes find out by probes.
+// keepFragmentationOff makes the tunnel's sockets ignore the kernel's cached path MTU, until ctx is canceled. Any host
+// can lower that MTU for ten minutes with a forged ICMP error, and the kernel would then fragment packets and reject
+// GSO batches. Nodes find the real path MTU by probing instead.
 //
-// wireguard-go opens its sockets when it likes, and shows them to nobody.
+// It polls, because wireguard-go opens sockets at any time and does not expose them.
 func keepWhole(ctx context.Context, log *slog.Logger) {
 	failures := &repeats{seen: make(map[string]*repeat)}
 	for {
@@ -35,7 +35,7 @@ func keepWhole(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// sendWhole makes this process's UDP sockets send as large as the link allows, and never in pieces.
+// disableFragmentation makes all UDP sockets of this process send packets up to the link MTU without fragmenting them.
 func sendWhole() error {
 	const folder = "/proc/self/fd"
 	files, err := os.ReadDir(folder)
@@ -48,7 +48,7 @@ func sendWhole() error {
 		if err != nil {
 			return fmt.Errorf("list open files: %w", err)
 		}
-		// What is no socket, or is closed by now, has no protocol.
+		// The call fails for a descriptor that is not a socket or has been closed since the listing.
 		if protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err == nil && protocol == unix.IPPROTO_UDP {
 			failed = errors.Join(failed, sendWholeOn(fd))
 		}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSocketsSendWhole holds that what sockets send does not hang on what is said of sizes.
+// TestRunMakesUDPSocketsIgnorePathMTU checks that Run sets IP_PMTUDISC_PROBE on the process's UDP sockets.
 func TestSocketsSendWhole(t *testing.T) {
 	for _, network := range []string{"udp4", "udp6"} {
 		conn, err := net.ListenPacket(network, ":0")
@@ -17,7 +17,7 @@ func TestSocketsSendWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		// At its end, too, it has looked once.
+		// Run makes one pass over the sockets even if ctx is already canceled.
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		Run(ctx, nil, slog.New(slog.DiscardHandler))

@@ -15,16 +15,16 @@ import (
 
 const (
 	tunNode = "/dev/net/tun"
-	// TUN's device number, as the kernel's list of devices has it.
+	// The device number of /dev/net/tun, from the kernel's Documentation/admin-guide/devices.txt.
 	tunMajor = 10
 	tunMinor = 200
-	// queueLength is how many packets wait while the process gets no processor time:
-	// a second of small ones at 2,000 a second. The kernel's own 500 are a quarter of it.
+	// txQueueLength is how many packets can wait while the process gets no CPU time: about one second at 2,000 packets
+	// per second. The kernel's default is 500.
 	queueLength = 2048
 )
 
-// openTUN makes the persistent device or attaches to the one that is there, with
-// the offloads (vnet_hdr) that let wireguard-go move many packets at once.
+// openTUN creates the persistent TUN device or attaches to the existing one. It enables the offloads (vnet_hdr) that
+// let wireguard-go process packets in batches.
 func openTUN(name string) (tun.Device, error) {
 	if err := makeNode(); err != nil {
 		return nil, explain(err)
@@ -40,7 +40,7 @@ func openTUN(name string) (tun.Device, error) {
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	// wireguard-go insists on setting an MTU: the one it has.
+	// wireguard-go always sets an MTU, so pass the current one.
 	dev, err := tun.CreateTUNFromFile(file, link.MTU)
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
@@ -48,7 +48,7 @@ func openTUN(name string) (tun.Device, error) {
 	return dev, nil
 }
 
-// explain says what a person can do about a TUN device that cannot be had.
+// addTUNRemedy adds advice for the operator to an error from opening the TUN device.
 func explain(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
@@ -89,7 +89,7 @@ func claim(fd int, name string) error {
 	return nil
 }
 
-// setQueue uses netlink, because the ioctl SIOCSIFTXQLEN is refused in a user namespace.
+// setTxQueueLength uses netlink, because the SIOCSIFTXQLEN ioctl is denied in a user namespace.
 func setQueue(name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
@@ -101,7 +101,7 @@ func setQueue(name string) error {
 	return nil
 }
 
-// makeNode makes the device node that a container often lacks.
+// ensureTUNNode creates /dev/net/tun if it is missing, as it often is in a container.
 func makeNode() error {
 	_, err := os.Stat(tunNode)
 	if !errors.Is(err, fs.ErrNotExist) {

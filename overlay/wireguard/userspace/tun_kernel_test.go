@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTUNThatCannotBeHad: a container that may not open TUN, and one whose node has none, say so and what to do.
+// TestOpenTUNExplainsDeniedOrMissingDevice checks the errors for a container that may not open /dev/net/tun, and for
+// one that cannot create it.
 func TestTUNThatCannotBeHad(t *testing.T) {
 	for name, c := range map[string]struct {
 		flags uintptr
@@ -23,7 +24,7 @@ func TestTUNThatCannotBeHad(t *testing.T) {
 	} {
 		failed := make(chan error, 1)
 		go func() {
-			// The thread is not unlocked and so ends with its mounts.
+			// Never unlock, so that the thread exits together with its mount namespace.
 			runtime.LockOSThread()
 			failed <- withDevNet(c.flags, c.node)
 		}()
@@ -33,7 +34,8 @@ func TestTUNThatCannotBeHad(t *testing.T) {
 	}
 }
 
-// withDevNet is what openTUN fails with where the folder of TUN is mounted so.
+// openTUNWithMountFlags mounts a tmpfs with the given flags on /dev/net, optionally creates the device node, and
+// returns the error from openTUN.
 func withDevNet(flags uintptr, node bool) error {
 	dir := filepath.Dir(tunNode)
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_FS); err != nil {

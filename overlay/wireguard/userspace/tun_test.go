@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestRefusedTUNSaysWhatToDo: what keeps the process from TUN is named with a fix, and written where the agent reads it.
+// TestTUNErrorIncludesRemedy checks that a TUN error keeps its cause, gains a remedy, and is written to the problem
+// file.
 func TestRefusedTUNSaysWhatToDo(t *testing.T) {
 	for cause, want := range map[error]string{
 		unix.EPERM: "runc 1.2.0 to 1.2.3", unix.EACCES: "userspaceWireGuard.privileged", unix.EROFS: "CONFIG_TUN",
