@@ -156,13 +156,13 @@ func inSizes() []mutant {
 		},
 		{
 			name: "wireguard-go believes what ICMP says", file: "overlay/wireguard/userspace/serve.go",
-			right: "\tall.Go(func() { keepWhole(ctx, log) })\n", wrong: "",
-			pkg: "./overlay/wireguard/userspace", test: "TestSocketsSendWhole", says: "udp4: discovers sizes by",
+			right: "all.Go(func() { keepFragmentationOff(ctx, log) })", wrong: "",
+			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", says: "udp4: discovers sizes by",
 		},
 		{
 			name: "sockets that cut packets over IPv6", file: "overlay/wireguard/userspace/sockets.go",
 			right: "unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE", wrong: "unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_WANT",
-			pkg: "./overlay/wireguard/userspace", test: "TestSocketsSendWhole",
+			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU",
 		},
 		{
 			name: "a hint is a limit", file: "overlay/path/path_state.go",

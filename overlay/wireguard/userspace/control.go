@@ -20,19 +20,19 @@ const controlDir = "/var/run/wireguard"
 
 // pollInterval is how often the process checks for a deleted control socket and for new UDP sockets. It polls because
 // an inotify watch would use one of the user's few inotify instances.
-const lookAfter = time.Second
+const pollInterval = time.Second
 
 func controlPath(name string) string { return filepath.Join(controlDir, name+".sock") }
 
 // listenUnix creates a Unix socket at path with mode 0600, replacing a stale one left by a dead process.
-func listen(path string) (*net.UnixListener, error) {
+func listenUnix(path string) (*net.UnixListener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
 	addr := &net.UnixAddr{Name: path, Net: "unix"}
 	l, err := net.ListenUnix("unix", addr)
 	if errors.Is(err, unix.EADDRINUSE) {
-		if err := removeStale(path); err != nil {
+		if err := removeStaleSocket(path); err != nil {
 			return nil, err
 		}
 		l, err = net.ListenUnix("unix", addr)
@@ -46,7 +46,7 @@ func listen(path string) (*net.UnixListener, error) {
 	return l, nil
 }
 
-func removeStale(path string) error {
+func removeStaleSocket(path string) error {
 	c, err := net.Dial("unix", path)
 	if err == nil {
 		return errors.Join(fmt.Errorf("%s: another process is listening on it", path), c.Close())
@@ -59,11 +59,11 @@ func removeStale(path string) error {
 
 // serveControlSocket passes connections to handle until ctx is canceled, and recreates the socket if its file is
 // deleted.
-func accept(ctx context.Context, l *net.UnixListener, handle func(net.Conn)) error {
+func serveControlSocket(ctx context.Context, l *net.UnixListener, handle func(net.Conn)) error {
 	path := l.Addr().String()
 	for {
 		watched, stop := context.WithCancel(ctx)
-		go closeWhenGone(watched, l, path)
+		go closeWhenUnlinked(watched, l, path)
 		err := acceptAll(l, handle)
 		stop()
 		if ctx.Err() != nil {
@@ -72,7 +72,7 @@ func accept(ctx context.Context, l *net.UnixListener, handle func(net.Conn)) err
 		if !errors.Is(err, net.ErrClosed) {
 			return err
 		}
-		if l, err = listen(path); err != nil {
+		if l, err = listenUnix(path); err != nil {
 			return err
 		}
 	}
@@ -89,13 +89,13 @@ func acceptAll(l *net.UnixListener, handle func(net.Conn)) error {
 }
 
 // closeWhenUnlinked closes l when ctx is canceled or its socket file is deleted.
-func closeWhenGone(ctx context.Context, l *net.UnixListener, path string) {
+func closeWhenUnlinked(ctx context.Context, l *net.UnixListener, path string) {
 	defer l.Close()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-task.Beat(lookAfter):
+		case <-task.Beat(pollInterval):
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				return
 			}

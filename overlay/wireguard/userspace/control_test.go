@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestControlSocket(t *testing.T) {
+func TestControlSocketIsRecreatedButNotStolen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "folder", "kith0.sock")
 	stale, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(filepath.Dir(filepath.Dir(path)), "s"), Net: "unix"})
 	if err != nil {
@@ -23,7 +23,7 @@ func TestControlSocket(t *testing.T) {
 	if err := os.Rename(stale.Addr().String(), path); err != nil {
 		t.Fatal(err)
 	}
-	l, err := listen(path)
+	l, err := listenUnix(path)
 	if err != nil {
 		t.Fatalf("a socket left behind is in the way: %v", err)
 	}
@@ -32,23 +32,23 @@ func TestControlSocket(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- accept(ctx, l, func(c net.Conn) { c.Write([]byte("x")); c.Close() }) }()
-	mustAnswer(t, path)
-	if _, err := listen(path); err == nil {
+	go func() { done <- serveControlSocket(ctx, l, func(c net.Conn) { c.Write([]byte("x")); c.Close() }) }()
+	awaitResponse(t, path)
+	if _, err := listenUnix(path); err == nil {
 		t.Error("a second process takes the socket away")
 	}
-	mustAnswer(t, path)
+	awaitResponse(t, path)
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	mustAnswer(t, path)
+	awaitResponse(t, path)
 	cancel()
 	if err := <-done; err != nil {
 		t.Errorf("at the end: %v", err)
 	}
 }
 
-func mustAnswer(t *testing.T, path string) {
+func awaitResponse(t *testing.T, path string) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		c, err := net.Dial("unix", path)

@@ -21,7 +21,7 @@ const (
 	// handoverDir is a subdirectory because WireGuard's tools treat every socket in controlDir as a device.
 	handoverDir = controlDir + "/handover"
 	// electionRetryDelay covers the gap between another process taking the lock and listening on its socket.
-	electionPause = 20 * time.Millisecond
+	electionRetryDelay = 20 * time.Millisecond
 	// sendTimeout keeps a stalled standby from delaying the exit of the active process.
 	sendTimeout = 2 * time.Second
 	// endOfConfig is the empty line that ends a UAPI message. A configuration without it was truncated.
@@ -31,7 +31,7 @@ const (
 // deviceLease is the exclusive right to serve one device. Standby processes connect to its socket and block. When the
 // lease ends, they receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder
 // crashed. The protocol must stay compatible, because different Kith versions use it with each other during an upgrade.
-type lease struct {
+type deviceLease struct {
 	lock      *os.File
 	listener  *net.UnixListener
 	accepting sync.WaitGroup
@@ -40,7 +40,7 @@ type lease struct {
 
 // acquireLease waits until no other process serves the device. It also returns the configuration that the previous
 // process handed over, if any.
-func acquire(ctx context.Context, name string, log *slog.Logger) (*lease, string, error) {
+func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLease, string, error) {
 	if err := os.MkdirAll(handoverDir, 0o700); err != nil {
 		return nil, "", err
 	}
@@ -50,9 +50,9 @@ func acquire(ctx context.Context, name string, log *slog.Logger) (*lease, string
 		return nil, "", err
 	}
 	config, err := standBy(ctx, lock, socket, log.With("device", name))
-	l := &lease{lock: lock}
+	l := &deviceLease{lock: lock}
 	if err == nil {
-		l.listener, err = listen(socket)
+		l.listener, err = listenUnix(socket)
 	}
 	if err != nil {
 		return nil, "", errors.Join(err, lock.Close())
@@ -73,16 +73,16 @@ func standBy(ctx context.Context, lock *os.File, socket string, log *slog.Logger
 		}
 		active, err := net.Dial("unix", socket)
 		if err != nil {
-			time.Sleep(electionPause)
+			time.Sleep(electionRetryDelay)
 			continue
 		}
 		log.Info("standing by: another kith-wireguard process serves the device")
-		config = receive(ctx, active)
+		config = receiveConfig(ctx, active)
 	}
 	return "", ctx.Err()
 }
 
-func receive(ctx context.Context, active net.Conn) string {
+func receiveConfig(ctx context.Context, active net.Conn) string {
 	defer active.Close()
 	defer context.AfterFunc(ctx, func() { active.Close() })()
 	text, err := io.ReadAll(active)
@@ -93,7 +93,7 @@ func receive(ctx context.Context, active net.Conn) string {
 }
 
 // release ends the lease and sends config to the standbys. The device must be closed already.
-func (l *lease) release(config string) {
+func (l *deviceLease) release(config string) {
 	l.listener.Close()
 	l.accepting.Wait()
 	l.lock.Close()
@@ -111,7 +111,7 @@ func (l *lease) release(config string) {
 
 // exportConfig returns a device's configuration in UAPI format, including its private key, without the read-only
 // statistics.
-func export(dev *device.Device) (string, error) {
+func exportConfig(dev *device.Device) (string, error) {
 	state, err := dev.IpcGet()
 	if err != nil {
 		return "", fmt.Errorf("export configuration: %w", err)
@@ -129,7 +129,7 @@ func export(dev *device.Device) (string, error) {
 
 // restoreConfig applies an exported configuration and starts a handshake with every peer. Sessions are not handed over,
 // and a peer would otherwise keep sending on its old one for at least 15 seconds.
-func restore(dev *device.Device, config string) error {
+func restoreConfig(dev *device.Device, config string) error {
 	if err := errors.Join(dev.IpcSet(config), dev.Up()); err != nil {
 		return err
 	}

@@ -11,52 +11,52 @@ import (
 
 // wireguard-go logs an error for every affected packet, so repeated messages are suppressed and counted.
 const (
-	quietFor    = 10 * time.Second
-	mostTexts   = 256
-	hiddenField = "repeated"
+	repeatLogInterval  = 10 * time.Second
+	maxTrackedMessages = 256
+	repeatCountKey     = "repeated"
 )
 
 // newDeviceLogger returns a wireguard-go logger that writes to log, and suppresses repeated errors.
-func logger(name string, log *slog.Logger) *device.Logger {
+func newDeviceLogger(name string, log *slog.Logger) *device.Logger {
 	log = log.With("device", name)
-	failures := &repeats{seen: make(map[string]*repeat)}
+	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	return &device.Logger{
 		Verbosef: func(format string, args ...any) { log.Debug(fmt.Sprintf(format, args...)) },
 		Errorf: func(format string, args ...any) {
 			text := fmt.Sprintf(format, args...)
-			if count, now := failures.note(text, time.Now()); now {
-				log.Warn(text, hiddenField, count)
+			if count, now := failures.shouldLog(text, time.Now()); now {
+				log.Warn(text, repeatCountKey, count)
 			}
 		},
 	}
 }
 
-type repeat struct {
-	last  time.Time
-	count int
+type repeatState struct {
+	lastLogged time.Time
+	suppressed int
 }
 
 // logDeduplicator suppresses and counts messages that repeat within repeatLogInterval.
-type repeats struct {
+type logDeduplicator struct {
 	mu   sync.Mutex
-	seen map[string]*repeat
+	seen map[string]*repeatState
 }
 
 // shouldLog returns how often text was suppressed since it was last logged, and whether to log it now.
-func (r *repeats) note(text string, at time.Time) (int, bool) {
+func (r *logDeduplicator) shouldLog(text string, at time.Time) (int, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known, ok := r.seen[text]
-	if ok && at.Sub(known.last) < quietFor {
-		known.count++
+	if ok && at.Sub(known.lastLogged) < repeatLogInterval {
+		known.suppressed++
 		return 0, false
 	}
-	if len(r.seen) >= mostTexts {
+	if len(r.seen) >= maxTrackedMessages {
 		clear(r.seen)
 	}
-	r.seen[text] = &repeat{last: at}
+	r.seen[text] = &repeatState{lastLogged: at}
 	if ok {
-		return known.count, true
+		return known.suppressed, true
 	}
 	return 0, true
 }

@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-func TestRepeatedFailuresAreHeldBack(t *testing.T) {
-	r := &repeats{seen: make(map[string]*repeat)}
+func TestRepeatedErrorsAreSuppressed(t *testing.T) {
+	r := &logDeduplicator{seen: make(map[string]*repeatState)}
 	start := time.Unix(1000, 0)
 	for _, step := range []struct {
-		text  string
-		after time.Duration
-		count int
-		now   bool
+		text    string
+		after   time.Duration
+		count   int
+		wantLog bool
 	}{
 		{"a", 0, 0, true},
 		{"a", time.Second, 0, false},
 		{"b", time.Second, 0, true},
 		{"a", 2 * time.Second, 0, false},
-		{"a", quietFor, 2, true},
-		{"a", quietFor + time.Second, 0, false},
+		{"a", repeatLogInterval, 2, true},
+		{"a", repeatLogInterval + time.Second, 0, false},
 	} {
-		if count, now := r.note(step.text, start.Add(step.after)); count != step.count || now != step.now {
-			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, now, step.count, step.now)
+		if count, now := r.shouldLog(step.text, start.Add(step.after)); count != step.count || now != step.wantLog {
+			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, now, step.count, step.wantLog)
 		}
 	}
 }
 
-func TestMemoryOfFailuresIsBounded(t *testing.T) {
-	r := &repeats{seen: make(map[string]*repeat)}
-	for i := range 10 * mostTexts {
-		r.note(strconv.Itoa(i), time.Unix(0, 0))
+func TestLogDeduplicatorMemoryIsBounded(t *testing.T) {
+	r := &logDeduplicator{seen: make(map[string]*repeatState)}
+	for i := range 10 * maxTrackedMessages {
+		r.shouldLog(strconv.Itoa(i), time.Unix(0, 0))
 	}
-	if len(r.seen) > mostTexts {
-		t.Errorf("%d texts remembered, want at most %d", len(r.seen), mostTexts)
+	if len(r.seen) > maxTrackedMessages {
+		t.Errorf("%d texts remembered, want at most %d", len(r.seen), maxTrackedMessages)
 	}
 }

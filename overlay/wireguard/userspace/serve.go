@@ -43,27 +43,27 @@ var errDeviceGone = errors.New("device deleted")
 func Run(ctx context.Context, names []string, log *slog.Logger) {
 	var all sync.WaitGroup
 	for _, name := range names {
-		all.Go(func() { keep(ctx, name, log) })
+		all.Go(func() { superviseDevice(ctx, name, log) })
 	}
-	all.Go(func() { keepWhole(ctx, log) })
+	all.Go(func() { keepFragmentationOff(ctx, log) })
 	all.Wait()
 }
 
 // superviseDevice serves one device, and restarts it after failures, until ctx is canceled.
-func keep(ctx context.Context, name string, log *slog.Logger) {
-	failures := &repeats{seen: make(map[string]*repeat)}
+func superviseDevice(ctx context.Context, name string, log *slog.Logger) {
+	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	for {
-		held, config, err := acquire(ctx, name, log)
+		held, config, err := acquireLease(ctx, name, log)
 		if err == nil {
-			config, err = serve(ctx, name, config, log)
+			config, err = serveDevice(ctx, name, config, log)
 			held.release(config)
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		err = errors.Join(err, tell(problemPath(name), err))
-		if count, now := failures.note(err.Error(), time.Now()); now {
-			log.Warn("failed to serve the device; retrying", "device", name, "error", err, hiddenField, count)
+		err = errors.Join(err, writeProblemFile(problemPath(name), err))
+		if count, now := failures.shouldLog(err.Error(), time.Now()); now {
+			log.Warn("failed to serve the device; retrying", "device", name, "error", err, repeatCountKey, count)
 		}
 		if errors.Is(err, errDeviceGone) {
 			continue
@@ -79,7 +79,7 @@ func keep(ctx context.Context, name string, log *slog.Logger) {
 func problemPath(name string) string { return filepath.Join(controlDir, name+".problem") }
 
 // writeProblemFile records why a device is not being served, for the agent to read.
-func tell(path string, problem error) error {
+func writeProblemFile(path string, problem error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -88,8 +88,8 @@ func tell(path string, problem error) error {
 
 // serveDevice runs wireguard-go on one TUN device for as long as it exists, starting with the inherited configuration.
 // When ctx is canceled, it returns the configuration to hand over.
-func serve(ctx context.Context, name, inherited string, log *slog.Logger) (string, error) {
-	control, err := listen(controlPath(name))
+func serveDevice(ctx context.Context, name, inherited string, log *slog.Logger) (string, error) {
+	control, err := listenUnix(controlPath(name))
 	if err != nil {
 		return "", fmt.Errorf("create control socket of %s: %w", name, err)
 	}
@@ -97,10 +97,10 @@ func serve(ctx context.Context, name, inherited string, log *slog.Logger) (strin
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("open TUN device %s: %w", name, err), control.Close())
 	}
-	dev := device.NewDevice(tun, conn.NewDefaultBind(), logger(name, log))
+	dev := device.NewDevice(tun, conn.NewDefaultBind(), newDeviceLogger(name, log))
 	defer dev.Close()
 	if inherited != "" {
-		if err := restore(dev, inherited); err != nil {
+		if err := restoreConfig(dev, inherited); err != nil {
 			log.Warn("failed to apply the configuration of the previous process; waiting for the agent", "device", name, "error", err)
 		}
 	}
@@ -111,7 +111,7 @@ func serve(ctx context.Context, name, inherited string, log *slog.Logger) (strin
 	ctx, cancel := context.WithCancel(ctx)
 	failed := make(chan error, 1)
 	var accepting sync.WaitGroup
-	accepting.Go(func() { failed <- accept(ctx, control, dev.IpcHandle) })
+	accepting.Go(func() { failed <- serveControlSocket(ctx, control, dev.IpcHandle) })
 	// Wait until the socket file is removed, so that the next attempt can create it.
 	defer accepting.Wait()
 	defer cancel()
@@ -124,5 +124,5 @@ func serve(ctx context.Context, name, inherited string, log *slog.Logger) (strin
 			return "", fmt.Errorf("control socket of %s: %w", name, err)
 		}
 	}
-	return export(dev)
+	return exportConfig(dev)
 }

@@ -19,26 +19,26 @@ import (
 // GSO batches. Nodes find the real path MTU by probing instead.
 //
 // It polls, because wireguard-go opens sockets at any time and does not expose them.
-func keepWhole(ctx context.Context, log *slog.Logger) {
-	failures := &repeats{seen: make(map[string]*repeat)}
+func keepFragmentationOff(ctx context.Context, log *slog.Logger) {
+	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	for {
-		if err := sendWhole(); err != nil {
-			if count, now := failures.note(err.Error(), time.Now()); now {
-				log.Warn("failed to protect the tunnel's path MTU from forged ICMP errors", "error", err, hiddenField, count)
+		if err := disableFragmentation(); err != nil {
+			if count, now := failures.shouldLog(err.Error(), time.Now()); now {
+				log.Warn("failed to protect the tunnel's path MTU from forged ICMP errors", "error", err, repeatCountKey, count)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-task.Beat(lookAfter):
+		case <-task.Beat(pollInterval):
 		}
 	}
 }
 
 // disableFragmentation makes all UDP sockets of this process send packets up to the link MTU without fragmenting them.
-func sendWhole() error {
-	const folder = "/proc/self/fd"
-	files, err := os.ReadDir(folder)
+func disableFragmentation() error {
+	const fdDir = "/proc/self/fd"
+	files, err := os.ReadDir(fdDir)
 	if err != nil {
 		return fmt.Errorf("list open files: %w", err)
 	}
@@ -50,13 +50,13 @@ func sendWhole() error {
 		}
 		// The call fails for a descriptor that is not a socket or has been closed since the listing.
 		if protocol, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL); err == nil && protocol == unix.IPPROTO_UDP {
-			failed = errors.Join(failed, sendWholeOn(fd))
+			failed = errors.Join(failed, disableFragmentationOn(fd))
 		}
 	}
 	return failed
 }
 
-func sendWholeOn(fd int) error {
+func disableFragmentationOn(fd int) error {
 	domain, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
 		return fmt.Errorf("read family of socket: %w", err)

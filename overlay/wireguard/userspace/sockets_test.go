@@ -10,7 +10,7 @@ import (
 )
 
 // TestRunMakesUDPSocketsIgnorePathMTU checks that Run sets IP_PMTUDISC_PROBE on the process's UDP sockets.
-func TestSocketsSendWhole(t *testing.T) {
+func TestRunMakesUDPSocketsIgnorePathMTU(t *testing.T) {
 	for _, network := range []string{"udp4", "udp6"} {
 		conn, err := net.ListenPacket(network, ":0")
 		if err != nil {

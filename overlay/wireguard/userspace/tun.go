@@ -14,26 +14,26 @@ import (
 )
 
 const (
-	tunNode = "/dev/net/tun"
+	tunDevicePath = "/dev/net/tun"
 	// The device number of /dev/net/tun, from the kernel's Documentation/admin-guide/devices.txt.
 	tunMajor = 10
 	tunMinor = 200
 	// txQueueLength is how many packets can wait while the process gets no CPU time: about one second at 2,000 packets
 	// per second. The kernel's default is 500.
-	queueLength = 2048
+	txQueueLength = 2048
 )
 
 // openTUN creates the persistent TUN device or attaches to the existing one. It enables the offloads (vnet_hdr) that
 // let wireguard-go process packets in batches.
 func openTUN(name string) (tun.Device, error) {
-	if err := makeNode(); err != nil {
-		return nil, explain(err)
+	if err := ensureTUNNode(); err != nil {
+		return nil, addTUNRemedy(err)
 	}
-	file, err := attach(name)
+	file, err := attachTUN(name)
 	if err != nil {
-		return nil, explain(err)
+		return nil, addTUNRemedy(err)
 	}
-	if err := setQueue(name); err != nil {
+	if err := setTxQueueLength(name); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
 	link, err := net.InterfaceByName(name)
@@ -49,7 +49,7 @@ func openTUN(name string) (tun.Device, error) {
 }
 
 // addTUNRemedy adds advice for the operator to an error from opening the TUN device.
-func explain(err error) error {
+func addTUNRemedy(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
 		return fmt.Errorf("%w: the container runtime denies access to TUN, as crun and runc 1.2.0 to 1.2.3 do: use another runc version, "+
@@ -62,19 +62,19 @@ func explain(err error) error {
 	return err
 }
 
-func attach(name string) (*os.File, error) {
-	fd, err := unix.Open(tunNode, unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+func attachTUN(name string) (*os.File, error) {
+	fd, err := unix.Open(tunDevicePath, unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", tunNode, err)
+		return nil, fmt.Errorf("open %s: %w", tunDevicePath, err)
 	}
-	if err := claim(fd, name); err != nil {
+	if err := bindPersistentTUN(fd, name); err != nil {
 		unix.Close(fd)
 		return nil, err
 	}
-	return os.NewFile(uintptr(fd), tunNode), nil
+	return os.NewFile(uintptr(fd), tunDevicePath), nil
 }
 
-func claim(fd int, name string) error {
+func bindPersistentTUN(fd int, name string) error {
 	req, err := unix.NewIfreq(name)
 	if err != nil {
 		return err
@@ -90,10 +90,10 @@ func claim(fd int, name string) error {
 }
 
 // setTxQueueLength uses netlink, because the SIOCSIFTXQLEN ioctl is denied in a user namespace.
-func setQueue(name string) error {
+func setTxQueueLength(name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
-		err = netlink.LinkSetTxQLen(link, queueLength)
+		err = netlink.LinkSetTxQLen(link, txQueueLength)
 	}
 	if err != nil {
 		return fmt.Errorf("set transmit queue length: %w", err)
@@ -102,17 +102,17 @@ func setQueue(name string) error {
 }
 
 // ensureTUNNode creates /dev/net/tun if it is missing, as it often is in a container.
-func makeNode() error {
-	_, err := os.Stat(tunNode)
+func ensureTUNNode() error {
+	_, err := os.Stat(tunDevicePath)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(tunNode), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(tunDevicePath), 0o755); err != nil {
 		return err
 	}
-	err = unix.Mknod(tunNode, unix.S_IFCHR|0o600, int(unix.Mkdev(tunMajor, tunMinor)))
+	err = unix.Mknod(tunDevicePath, unix.S_IFCHR|0o600, int(unix.Mkdev(tunMajor, tunMinor)))
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("make %s: %w", tunNode, err)
+		return fmt.Errorf("make %s: %w", tunDevicePath, err)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 
 // TestOpenTUNExplainsDeniedOrMissingDevice checks the errors for a container that may not open /dev/net/tun, and for
 // one that cannot create it.
-func TestTUNThatCannotBeHad(t *testing.T) {
+func TestOpenTUNExplainsDeniedOrMissingDevice(t *testing.T) {
 	for name, c := range map[string]struct {
 		flags uintptr
 		node  bool
@@ -26,7 +26,7 @@ func TestTUNThatCannotBeHad(t *testing.T) {
 		go func() {
 			// Never unlock, so that the thread exits together with its mount namespace.
 			runtime.LockOSThread()
-			failed <- withDevNet(c.flags, c.node)
+			failed <- openTUNWithMountFlags(c.flags, c.node)
 		}()
 		if err := <-failed; err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
@@ -36,8 +36,8 @@ func TestTUNThatCannotBeHad(t *testing.T) {
 
 // openTUNWithMountFlags mounts a tmpfs with the given flags on /dev/net, optionally creates the device node, and
 // returns the error from openTUN.
-func withDevNet(flags uintptr, node bool) error {
-	dir := filepath.Dir(tunNode)
+func openTUNWithMountFlags(flags uintptr, node bool) error {
+	dir := filepath.Dir(tunDevicePath)
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_FS); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func withDevNet(flags uintptr, node bool) error {
 		return err
 	}
 	if node {
-		if err := unix.Mknod(tunNode, unix.S_IFCHR|0o600, int(unix.Mkdev(tunMajor, tunMinor))); err != nil {
+		if err := unix.Mknod(tunDevicePath, unix.S_IFCHR|0o600, int(unix.Mkdev(tunMajor, tunMinor))); err != nil {
 			return err
 		}
 	}
