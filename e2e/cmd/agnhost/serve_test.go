@@ -11,7 +11,7 @@ import (
 
 // TestParseServedPortsDefersToUpstream checks that one unsupported SERVE_* variable leaves all ports to the upstream
 // binary.
-func TestOwnPorts(t *testing.T) {
+func TestParseServedPortsRejectsUnsupportedVariables(t *testing.T) {
 	got := parseServedPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
 	if want := []servedPort{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
