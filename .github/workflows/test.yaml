@@ -16,7 +16,7 @@ jobs:
     container:
       image: golang:1.26-bookworm
       options: --privileged --cgroupns=host
-      # Test nodes mount overlays, which cannot lie on the container's own.
+      # Test nodes mount overlayfs, whose upper layer cannot be on the container's own overlayfs.
       volumes: ["/mnt/kith:/root/.cache/kith"]
     timeout-minutes: 150
     env:

@@ -1,4 +1,4 @@
-# The same with IPv4 and IPv6: every pod and every service has an address of each.
+# Like cluster.yaml, but dual-stack: pods and Services can have both IPv4 and IPv6 addresses.
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 name: kith-dual

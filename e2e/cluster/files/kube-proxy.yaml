@@ -3,6 +3,6 @@ kind: KubeProxyConfiguration
 mode: {{.Proxy}}
 clusterCIDR: "{{.ClusterCIDR}}"
 clientConnection: {kubeconfig: {{.Etc}}/kube-proxy.conf}
-# The machine's connection tracking limits are not the node's to change.
+# Nodes share the host's kernel, so kube-proxy must not change its conntrack limits.
 conntrack: {maxPerCore: 0}
 oomScoreAdj: 0

@@ -14,4 +14,4 @@ rotateCertificates: false
 nodeStatusUpdateFrequency: 5s
 imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "0%", nodefs.inodesFree: "0%", imagefs.available: "0%"}
-crashLoopBackOff: {maxContainerRestartPeriod: 1s} # tests end agents again and again
+crashLoopBackOff: {maxContainerRestartPeriod: 1s} # tests kill agents repeatedly

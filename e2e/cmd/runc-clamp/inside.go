@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// main is that of a runc whose own is called upstream.
+// main is the entry point when this file is compiled into runc, whose own main function is renamed to upstream.
 func main() {
 	if err := clampProcess(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "runc-clamp:", err)

@@ -1,5 +1,5 @@
-# Two namespaces: the shop, and default with a greeter behind a Service whose port differs from its own.
-# Every pod serves its own name: wget -O- http://ADDRESS:8080/hostname
+# The demo's pods, in the namespaces shop and default. The Service hello maps its port to a different pod port.
+# Every pod responds with its name: wget -O- http://ADDRESS:8080/hostname
 apiVersion: v1
 kind: List
 items:

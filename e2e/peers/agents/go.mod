@@ -1,6 +1,6 @@
-// The agents that package peers compares Kith with. They have a module of their own, so that their dependencies decide nothing for
-// others. Where it is possible, a dependency has the version that Kubernetes has in ../../go.mod, and so is compiled once: this is
-// also what versions are excluded for.
+// The agents that package peers compares Kith with. They are in a separate module, so that their dependencies do not
+// affect other builds. Where possible, a dependency has the same version as in ../../go.mod, so that it is compiled
+// only once. The exclude directives serve the same purpose.
 module github.com/kithnet/kith/e2e/peers/agents
 
 go 1.26.0

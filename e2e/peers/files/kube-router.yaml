@@ -1,4 +1,4 @@
-# The part of upstream's daemonset/generic-kuberouter.yaml that policies need. iptables and ipset are the node's.
+# The part of upstream's daemonset/generic-kuberouter.yaml that NetworkPolicy needs. It uses the node's iptables and ipset.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: kube-router, namespace: kube-system}
