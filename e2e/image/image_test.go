@@ -56,7 +56,7 @@ func TestWriteProducesReproducibleArchive(t *testing.T) {
 		archives = append(archives, b)
 	}
 	if !bytes.Equal(archives[0], archives[1]) {
-		t.Error("the same image written twice differs")
+		t.Error("writing the same image twice gave different archives")
 	}
 	outer := readTarEntries(t, bytes.NewReader(archives[0]))
 	var man tarball.Manifest

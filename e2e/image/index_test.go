@@ -53,7 +53,7 @@ func TestWriteIndexProducesReproducibleMultiArchArchive(t *testing.T) {
 		archives = append(archives, b)
 	}
 	if !bytes.Equal(archives[0], archives[1]) {
-		t.Error("the same images written twice differ")
+		t.Error("writing the same images twice gave different archives")
 	}
 	index := openIndex(t, out)
 	if err := validate.Index(index); err != nil {
@@ -100,7 +100,7 @@ func openIndex(t *testing.T, archive string) v1.ImageIndex {
 		t.Fatalf("want one index, got %+v: %v", manifest, err)
 	}
 	if name := manifest.Manifests[0].Annotations["io.containerd.image.name"]; name != "docker.io/kithnet/kith:v0.1.0" {
-		t.Errorf("the index is called %q", name)
+		t.Errorf("got unexpected index name %q", name)
 	}
 	index, err := all.ImageIndex(manifest.Manifests[0].Digest)
 	if err != nil {
@@ -121,7 +121,7 @@ func checkConfigAndReadProgram(t *testing.T, img v1.Image, architecture string) 
 	}
 	layers, err := img.Layers()
 	if err != nil || len(layers) != 1 {
-		t.Fatalf("%d layers: %v", len(layers), err)
+		t.Fatalf("got %d layers, error %v, want one layer", len(layers), err)
 	}
 	layer, err := layers[0].Uncompressed()
 	if err != nil {
@@ -135,9 +135,9 @@ func TestWriteIndexRejectsBinaryForOtherArchitecture(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "index.tar")
 	err := WriteIndex(out, "kith", map[string]Image{"arm64": imageWithProgram(writeELFStub(t, elf.EM_X86_64))})
 	if err == nil || !strings.Contains(err.Error(), "/program is a program for EM_X86_64") {
-		t.Errorf("an image for arm64 with a program for amd64: %v", err)
+		t.Errorf("amd64 binary in an arm64 image: got error %v, want an architecture mismatch", err)
 	}
 	if left, err := os.ReadDir(filepath.Dir(out)); err != nil || len(left) > 0 {
-		t.Errorf("left behind: %v, %v", left, err)
+		t.Errorf("got leftover files %v, error %v, want none", left, err)
 	}
 }

@@ -30,9 +30,9 @@ func TestRemoveCgroupTreeRetriesWhileBusy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(node); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("%s is still there: %v", node, err)
+		t.Errorf("stat %s: got %v, want it removed", node, err)
 	}
 	if err := removeCgroupTree(node); err != nil {
-		t.Errorf("what is gone already: %v", err)
+		t.Errorf("removing a missing cgroup: got %v, want nil", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestPatchDaemonSetsSetsNodeAndImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if strings.Contains(text, "livenessProbe") || !strings.Contains(text, nodeLabel+": kith") || !strings.Contains(text, artifacts.KithImage) {
-		t.Error("Kith's DaemonSet is not on its node, has a probe that ends it while it is stopped, or has another image")
+		t.Error("Kith's DaemonSet has a liveness probe, lacks the node selector, or has the wrong image")
 	}
 }
 
@@ -95,30 +95,30 @@ func TestProberDetectsDenyAndAllowTimes(t *testing.T) {
 	}
 	change := k.startTime.Add(200 * time.Millisecond)
 	if elapsed, ok := k.awaitDenied(change, time.Millisecond, time.Minute); !ok || elapsed != 90*time.Millisecond {
-		t.Errorf("closed after %s (%v), want 90ms", elapsed, ok)
+		t.Errorf("denied after %s (%v), want 90ms", elapsed, ok)
 	}
 	if last, over := k.lastDelivered(change, time.Hour); over || !last.After(change) {
-		t.Error("datagrams that may still be under way count as lost")
+		t.Error("datagrams that may still be in flight were counted as lost")
 	}
 	if first := k.firstArrival(k.startTime.Add(350 * time.Millisecond)); !first.IsZero() {
-		t.Errorf("one arrived at %s that was sent after the policy", first)
+		t.Errorf("got an arrival at %s, want none for datagrams sent after the deny", first)
 	}
 	k.arrivalTimes[50] = k.sendTimes[50] + 3*time.Millisecond
 	if elapsed, ok := k.awaitAllowed(k.startTime.Add(400*time.Millisecond), time.Minute); !ok || elapsed != 103*time.Millisecond {
-		t.Errorf("opened after %s (%v), want 103ms", elapsed, ok)
+		t.Errorf("allowed after %s (%v), want 103ms", elapsed, ok)
 	}
 	if p := k.buildPacket(3); p[9] != unix.IPPROTO_UDP || p[19] != 7 || p[23] != 7 || k.buildPacket(4)[21] == p[21] {
-		t.Errorf("packet %x: want UDP to 10.0.0.7 port 7, from another port each", p)
+		t.Errorf("packet %x: want UDP to 10.0.0.7 port 7, each from a different source port", p)
 	}
 }
 
 func TestBenchmarkMetricParsesValueByUnit(t *testing.T) {
 	const line = "BenchmarkTunnelPolicy/userspace-2 \t 1\t 101.5 CPU-of-plain-%\t 98.20 kept-%\t 3.1 plain-Gbit/s\n"
 	if kept, cost := benchmarkMetric(line, "kept-%"), benchmarkMetric(line, "CPU-of-plain-%"); kept != 98.2 || cost != 101.5 {
-		t.Errorf("read %v and %v", kept, cost)
+		t.Errorf("got %v and %v, want 98.2 and 101.5", kept, cost)
 	}
 	if f := benchmarkMetric(line, "ns/op"); f != 0 {
-		t.Errorf("read %v where there is none", f)
+		t.Errorf("got %v for a missing unit, want 0", f)
 	}
 }
 
@@ -134,9 +134,9 @@ func TestMeasureInTurnsAlternatesAndIsolatesFailures(t *testing.T) {
 		return float64(turnCount - strings.Count(order, c.key)), nil
 	}}.measureInTurns([]*contenderResult{healthy, broken})
 	if want := "abab" + strings.Repeat("a", turnCount-2); order != want {
-		t.Errorf("turns are %s, want %s", order, want)
+		t.Errorf("got turn order %s, want %s", order, want)
 	}
 	if healthy.err != nil || healthy.values[rowEcho] != turnCount/2 || broken.err == nil || len(broken.values) > 0 {
-		t.Errorf("got %v, %v and %v, %v", healthy.values, healthy.err, broken.values, broken.err)
+		t.Errorf("healthy: got %v, %v, want the median; broken: got %v, %v, want only an error", healthy.values, healthy.err, broken.values, broken.err)
 	}
 }

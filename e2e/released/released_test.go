@@ -79,21 +79,21 @@ func TestProgramsAreDownloadedOnce(t *testing.T) {
 		for name, want := range map[string]string{"server": "SERVER", "client": "CLIENT", "tool": "TOOL"} {
 			path := s.Program(t.Context(), name)
 			if content, err := os.ReadFile(path); err != nil || string(content) != want {
-				t.Fatalf("%s is %q, %v; said: %s", name, content, err, logged)
+				t.Fatalf("%s: got content %q, error %v; log: %s", name, content, err, logged)
 			}
 			if st, err := os.Stat(path); err != nil || st.Mode()&0o111 == 0 {
-				t.Errorf("%s cannot be run: %v", path, err)
+				t.Errorf("%s is not executable: %v", path, err)
 			}
 		}
 	}
 	if *requests != 2 {
-		t.Errorf("%d requests for 2 files", *requests)
+		t.Errorf("got %d requests, want 2", *requests)
 	}
 	if left, _ := filepath.Glob(filepath.Join(s.dir, "download-*")); len(left) > 0 {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("got leftover files %v, want none", left)
 	}
 	if path := s.Program(t.Context(), "other"); path != "" {
-		t.Errorf("nobody has released other: %s", path)
+		t.Errorf("got path %s for an unknown program, want none", path)
 	}
 }
 
@@ -104,11 +104,11 @@ func TestBadDownloadIsRejected(t *testing.T) {
 		file  File
 		wants string
 	}{
-		"checksum":     {File{URL: "/good.tgz", Sums: checksums([]byte("other"))}, "checksum is"},
-		"cut download": {File{URL: "/cut.tgz", Sums: checksums(good)}, "unexpected EOF"},
-		"no such file": {File{URL: "/none.tgz", Sums: checksums(good)}, "404"},
-		"not in there": {File{URL: "/lacks.tgz", Sums: checksums(makeTarball(t, map[string]string{"q": "Q"}))}, "lacks p"},
-		"no archive":   {File{URL: "/text.tgz", Sums: checksums([]byte("text"))}, "EOF"},
+		"checksum":               {File{URL: "/good.tgz", Sums: checksums([]byte("other"))}, "checksum is"},
+		"truncated download":     {File{URL: "/cut.tgz", Sums: checksums(good)}, "unexpected EOF"},
+		"no such file":           {File{URL: "/none.tgz", Sums: checksums(good)}, "404"},
+		"program not in archive": {File{URL: "/lacks.tgz", Sums: checksums(makeTarball(t, map[string]string{"q": "Q"}))}, "lacks p"},
+		"not an archive":         {File{URL: "/text.tgz", Sums: checksums([]byte("text"))}, "EOF"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.file.Programs = []string{"p"}
@@ -116,14 +116,14 @@ func TestBadDownloadIsRejected(t *testing.T) {
 			s, requests, logged := newTestSource(t, served, c.file)
 			for range 2 {
 				if path := s.Program(t.Context(), "p"); path != "" {
-					t.Errorf("got %s", path)
+					t.Errorf("got path %s, want none", path)
 				}
 			}
 			if *requests != 1 || strings.Count(logged.String(), "p: built from source") != 1 || !strings.Contains(logged.String(), c.wants) {
-				t.Errorf("%d requests, said:\n%s\nwant one, with %q", *requests, logged, c.wants)
+				t.Errorf("got %d requests and log:\n%s\nwant one request and one failure containing %q", *requests, logged, c.wants)
 			}
 			if left, _ := os.ReadDir(s.dir); len(left) > 0 {
-				t.Errorf("left behind: %v", left)
+				t.Errorf("got leftover files %v, want none", left)
 			}
 		})
 	}
@@ -136,9 +136,9 @@ func TestDialErrorDisablesFurtherDownloads(t *testing.T) {
 		{URL: refused + "/a", Sums: checksums(nil), Programs: []string{"a"}}, {URL: refused + "/b", Sums: checksums(nil), Programs: []string{"b"}},
 	}, func(format string, args ...any) { fmt.Fprintf(&logged, format+"\n", args...) })
 	if a, b := s.Program(t.Context(), "a"), s.Program(t.Context(), "b"); a != "" || b != "" {
-		t.Errorf("got %q and %q", a, b)
+		t.Errorf("got paths %q and %q, want none", a, b)
 	}
 	if n := strings.Count(logged.String(), "\n"); n != 2 || !strings.Contains(logged.String(), "all is built from source") {
-		t.Errorf("said:\n%s\nwant one attempt and its end", &logged)
+		t.Errorf("got log:\n%s\nwant one attempt and its failure", &logged)
 	}
 }

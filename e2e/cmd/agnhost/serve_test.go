@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// TestParseServedPortsDefersToUpstream checks that one unsupported SERVE_* variable leaves all ports to the upstream
+// TestParseServedPortsRejectsUnsupportedVariables checks that one such variable leaves all ports to the upstream
 // binary.
 func TestParseServedPortsRejectsUnsupportedVariables(t *testing.T) {
 	got := parseServedPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
 	if want := []servedPort{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
+		t.Errorf("got %v, want %v", got, want)
 	}
 	for _, other := range []string{"SERVE_TLS_PORT_443=foo", "SERVE_PORT_80=foo", "SERVE_TCP_PORT_http=foo"} {
 		if got := parseServedPorts([]string{"SERVE_TCP_PORT_80=foo", other}); got != nil {
-			t.Errorf("with %s: %v, want none", other, got)
+			t.Errorf("with %s: got %v, want none", other, got)
 		}
 	}
 }
@@ -40,6 +40,6 @@ func TestTCPPortRepliesToHTTPRequest(t *testing.T) {
 	}
 	defer response.Body.Close()
 	if body, err := io.ReadAll(response.Body); err != nil || string(body) != "foo" {
-		t.Errorf("%q, %v", body, err)
+		t.Errorf("got body %q, error %v, want foo", body, err)
 	}
 }
