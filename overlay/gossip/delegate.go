@@ -7,10 +7,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// delegate holds this node's record for memberlist to send, and takes what is
-// sent to this member alone. The other duties of a memberlist delegate are empty:
-// broadcasts starve in large clusters, so all that a member says to everybody is in
-// its record.
+// delegate implements memberlist.Delegate. It provides this node's record as node metadata, and receives direct
+// messages. It uses no user broadcasts, because they starve in large clusters: everything that a member tells all
+// others is in its record.
 type delegate struct {
 	outbox *outbox
 

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// dials records the addresses to which the last TCP connection failed. Membership does not reveal those: indirect probes and
-// inbound connections keep a member alive whose port is blocked.
+// dialTracker records the IPs to which the last TCP connection failed. Membership does not reveal this, because
+// indirect probes and inbound connections keep a member alive even if its port is blocked.
 type dials struct {
 	mu     sync.Mutex
 	failed map[netip.Addr]overlay.DialFailure
@@ -29,7 +29,8 @@ func (d *dials) record(to netip.Addr, began time.Time, err error) {
 	d.failed[to] = overlay.DialFailure{First: began, Last: time.Now()}
 }
 
-// DialFailures returns the addresses of nodes to which the last TCP connection failed. Run retries them until one succeeds.
+// DialFailures returns the node IPs to which the last TCP connection failed. Run retries them until a connection
+// succeeds.
 func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
 	g.dials.mu.Lock()
 	defer g.dials.mu.Unlock()
@@ -37,7 +38,7 @@ func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
 	return maps.Clone(g.dials.failed)
 }
 
-// undialable returns the live members among DialFailures, in the form of roster.lost.
+// undialableMembers returns the addresses of the live members among DialFailures, as one slice per member.
 func (g *Gossip) undialable() [][]netip.AddrPort {
 	failures := g.DialFailures()
 	if len(failures) == 0 {

@@ -21,7 +21,8 @@ func TestDialFailuresEndWithASuccess(t *testing.T) {
 	kithtest.Eventually(t, "the record is cleared", func() bool { return len(b.DialFailures()) == 0 })
 }
 
-// TestSlowMemberIsNotUnauthenticated lets a stream time out. That is no evidence about the sender's key.
+// TestSlowMemberIsNotUnauthenticated checks that a stream that times out is not counted as undecryptable, because that
+// says nothing about the sender's key.
 func TestSlowMemberIsNotUnauthenticated(t *testing.T) {
 	t.Parallel()
 	a := newClique(t, 91).start("a", 1)

@@ -20,7 +20,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// sealedWith is a message as members encrypt it. A second copy of one costs who hears it as much as another.
+// encryptPacket encrypts a message as memberlist does. Floods can reuse the result, because a duplicate costs the
+// receiver as much as a new packet.
 func sealedWith(t *testing.T, key, message []byte) []byte {
 	t.Helper()
 	block, err := aes.NewCipher(key)
@@ -36,7 +37,7 @@ func sealedWith(t *testing.T, key, message []byte) []byte {
 	return aead.Seal(append([]byte{1}, nonce...), nonce, message, nil)
 }
 
-// flood sends count packets, some 20,000 a second.
+// sendFlood sends count packets at about 20,000 per second.
 func flood(t *testing.T, from, to netip.AddrPort, packet func() []byte, count int) {
 	t.Helper()
 	var local *net.UDPAddr
@@ -58,7 +59,7 @@ func flood(t *testing.T, from, to netip.AddrPort, packet func() []byte, count in
 	}
 }
 
-// alive is memberlist's message that says a member lives: its type and a msgpack map.
+// encodeAliveMessage returns a memberlist alive message: the type byte and a MessagePack map.
 func alive(name string, address netip.Addr, port uint16, record []byte) []byte {
 	b := []byte{4, 0x86}
 	text := func(s string) { b = append(append(b, 0xda, byte(len(s)>>8), byte(len(s))), s...) }
@@ -77,7 +78,8 @@ func alive(name string, address netip.Addr, port uint16, record []byte) []byte {
 	return b
 }
 
-// dropped is how many were dropped unread for any of the causes, from an address (zero: from others), or in the sockets.
+// droppedCount returns the number of drops for any of the causes from one IP. The zero IP selects unknown senders and
+// drops without a sender.
 func (m *member) dropped(from netip.Addr, causes ...Cause) (n uint64) {
 	for _, u := range m.Dropped() {
 		for _, cause := range causes {
@@ -89,8 +91,8 @@ func (m *member) dropped(from netip.Addr, causes ...Cause) (n uint64) {
 	return n
 }
 
-// TestAllIsCounted holds that of a member's flood nothing is lost from the count, few of it are read, and the flood takes
-// nothing from another member.
+// TestPacketFloodIsCountedAndIsolated checks that every packet of a member's flood is counted, that few are verified,
+// and that other members are not rate-limited.
 func TestAllIsCounted(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 40)
@@ -109,13 +111,13 @@ func TestAllIsCounted(t *testing.T) {
 			a.dropped(liar.Addr(), PacketRate) + a.dropped(netip.Addr{}, SocketFull, QueueFull)
 	}
 	kithtest.Eventually(t, "all that was sent is counted", func() bool {
-		if counted() < sent { // the kernel tells of what it dropped with the next packet
+		if counted() < sent { // the kernel reports its drop count only with the next packet
 			flood(t, liar, a.Gossip.Addr(), func() []byte { return packet }, 1)
 			sent++
 		}
 		return counted() >= sent
 	})
-	// What a full socket or queue dropped bears no name: the other member's packets may be among it.
+	// Drops from a full socket or queue have no sender, so they may include the other member's packets.
 	if got := counted(); got > sent+a.dropped(netip.Addr{}, SocketFull, QueueFull) {
 		t.Errorf("%d sent, %d counted: %v, %v", sent, got, a.store.Rejected(), a.Dropped())
 	}
@@ -132,15 +134,16 @@ func TestAllIsCounted(t *testing.T) {
 	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.Dropped())
 }
 
-// TestWhatEndsTheProcessStaysOut holds that messages which memberlist does not survive, or not in bounded time and
-// memory, do not get to it, though they bear the cluster's key; nor does what is no message at all.
+// TestMalformedMessagesNeverReachMemberlist checks that the transport drops messages that would crash memberlist or
+// cost it unbounded time or memory, even if they are encrypted with the cluster's key.
 func TestWhatEndsTheProcessStaysOut(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 41)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
 	c.allSee("ab")
-	padded := sealedWith(t, secret('s'), bytes.Repeat([]byte{0xff}, 20)) // version 0: the last byte says how much to cut off
+	// in encryption version 0, the last byte is the padding length
+	padded := sealedWith(t, secret('s'), bytes.Repeat([]byte{0xff}, 20))
 	padded[0] = 0
 	for _, packet := range [][]byte{padded, nil, make([]byte, maxPacket+1), []byte("hello")} {
 		flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
@@ -154,7 +157,7 @@ func TestWhatEndsTheProcessStaysOut(t *testing.T) {
 		flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
 	kithtest.Eventually(t, "packets are counted", func() bool {
-		// An empty text is shorter than any message, and so a stranger's.
+		// A packet with an empty plaintext is too short to be valid, so it counts as undecryptable.
 		return a.Undecryptable() >= 30 && a.dropped(netip.Addr{}, PacketSize) >= 20 && a.dropped(netip.Addr{}, Unreadable) >= 70
 	})
 	strangers, refused := a.Undecryptable(), a.dropped(netip.Addr{}, Unreadable)
@@ -166,7 +169,7 @@ func TestWhatEndsTheProcessStaysOut(t *testing.T) {
 	} {
 		conn := dial(t, a)
 		conn.Write(said)
-		conn.Read(make([]byte, 1)) // until it is closed
+		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
 	kithtest.Eventually(t, "streams are counted", func() bool {
 		return a.Undecryptable() >= strangers+4 && a.dropped(netip.Addr{}, Unreadable) >= refused+3
@@ -175,8 +178,8 @@ func TestWhatEndsTheProcessStaysOut(t *testing.T) {
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
 }
 
-// TestLongRecordsAreShort holds that very long records, about the member that receives them or about others, cost neither
-// memory nor log.
+// TestOversizedRecordsAreDropped checks that very long records and names, including ones about the receiver itself, are
+// counted and do not flood the log.
 func TestLongRecordsAreShort(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 48)
@@ -221,7 +224,7 @@ func (l *countedLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// exchange is memberlist's message of all that a member knows: here of one other.
+// encodePushPull returns a memberlist push/pull message with the state of one member.
 func exchange(name, record string) []byte {
 	b := append([]byte{pushPullMsg}, "\x83\xa5Nodes\x01\xacUserStateLen\x00\xa4Join\xc2\x87"...)
 	text := func(s string) { b = append(binary.BigEndian.AppendUint32(append(b, 0xdb), uint32(len(s))), s...) }
@@ -242,7 +245,8 @@ func exchange(name, record string) []byte {
 	return b
 }
 
-// TestMessagesReachWhoIsCalledDead holds that a message gets to a member at its last address, whatever gossip says of it.
+// TestSendReachesDeadMember checks that a message is sent to a member's seed or last known address even if gossip does
+// not report it alive.
 func TestMessagesReachWhoIsCalledDead(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 49)
@@ -266,7 +270,7 @@ func TestMessagesReachWhoIsCalledDead(t *testing.T) {
 	}
 }
 
-// sealedStreamOf is a message as members encrypt it on a stream.
+// encryptStream encrypts a message as memberlist does on a TCP stream.
 func sealedStreamOf(t *testing.T, message []byte) []byte {
 	t.Helper()
 	head := binary.BigEndian.AppendUint32([]byte{encryptMsg}, uint32(len(message)+sealOverhead))
@@ -293,8 +297,8 @@ func dial(t *testing.T, to *member) net.Conn {
 	return conn
 }
 
-// TestStreamsOfStrangersAreBounded holds that strangers keep few streams open, for a short time, with few bytes, and no
-// member out.
+// TestUnknownHostStreamsAreBounded checks that streams from unknown hosts are limited in number, duration and size, and
+// do not keep members out.
 func TestStreamsOfStrangersAreBounded(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 42)
@@ -303,7 +307,8 @@ func TestStreamsOfStrangersAreBounded(t *testing.T) {
 	const knocks = 200
 	var open []net.Conn
 	for range knocks {
-		if conn, err := net.Dial("tcp", a.Gossip.Addr().String()); err == nil { // else it was turned away at once
+		// an error means that the connection was reset immediately
+		if conn, err := net.Dial("tcp", a.Gossip.Addr().String()); err == nil {
 			t.Cleanup(func() { conn.Close() })
 			conn.SetDeadline(time.Now().Add(patience))
 			open = append(open, conn)
@@ -315,11 +320,12 @@ func TestStreamsOfStrangersAreBounded(t *testing.T) {
 	b := c.start("b", 2)
 	c.allSee("ab")
 	for _, conn := range open {
-		conn.Read(make([]byte, 1)) // until it is closed
+		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
 	kithtest.Eventually(t, "none stays", func() bool { return a.streamsOfStrangers() == 0 })
 
-	// One that says it sends much holds what it may, and is closed. On a busy machine its time may be over before.
+	// A stream that announces the maximum length is closed when it exceeds its quota. Retry, because on a busy machine
+	// it may time out first.
 	length := binary.BigEndian.AppendUint32([]byte{encryptMsg}, maxStream)
 	chunk := make([]byte, 64<<10)
 	kithtest.Eventually(t, "it is counted", func() bool {
@@ -341,7 +347,7 @@ func (m *member) streamsOfStrangers() int {
 	return m.limiter.others.open + m.limiter.others.held
 }
 
-// TestSocketDropsAreCounted holds that what the kernel drops, since nobody reads for a while, is in the count.
+// TestSocketDropsAreCounted checks that packets that the kernel drops from a full receive buffer are counted.
 func TestSocketDropsAreCounted(t *testing.T) {
 	t.Parallel()
 	g := newLimiter(func(netip.Addr) bool { return true }, slog.New(slog.DiscardHandler))
@@ -375,7 +381,7 @@ func TestSocketDropsAreCounted(t *testing.T) {
 				more = false
 			}
 		}
-		send(1) // the kernel tells with the next packet
+		send(1) // the kernel reports its drop count only with the next packet
 		counted := counts()
 		return counted[SocketFull] > 0 && taken+counted[SocketFull]+counted[PacketRate] >= sent-1
 	})

@@ -42,7 +42,8 @@ func TestStrangersStayOut(t *testing.T) {
 	}
 }
 
-// TestNothingIsSaidInClear holds that a member encrypts all that it sends to an address, before it knows who listens there.
+// TestFirstContactIsEncrypted checks that a member encrypts its first message to a seed address, before it knows who is
+// listening there.
 func TestNothingIsSaidInClear(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 44)
@@ -68,7 +69,8 @@ func TestNothingIsSaidInClear(t *testing.T) {
 	}
 }
 
-// TestKeysAreRolledWithoutLoss holds that a new key comes in, takes over, and the old one goes, and no member is lost.
+// TestGossipKeyRotationKeepsMembers checks that adding a key, making it primary and removing the old one loses no
+// member or update.
 func TestKeysAreRolledWithoutLoss(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 18)
@@ -82,7 +84,7 @@ func TestKeysAreRolledWithoutLoss(t *testing.T) {
 			if err := c.members[name].SetKeys(keys); err != nil {
 				t.Fatal(err)
 			}
-			// Some have the new keys, some do not: everybody still hears everybody.
+			// Only some members have the new keys at this point, but updates must still reach all of them.
 			epoch := uint64(10*step) + uint64(name[0]-'a') + 2
 			for _, other := range names {
 				speaker := c.members[other]
@@ -106,7 +108,7 @@ func TestKeysAreRolledWithoutLoss(t *testing.T) {
 	c.sees(a, "abc")
 }
 
-// liar is a member with the cluster's key that says what it likes.
+// maliciousMember is a plain memberlist instance that has the cluster's key and advertises an arbitrary record.
 type liar struct {
 	*memberlist.Memberlist
 	record *delegate
@@ -129,8 +131,8 @@ func (c *clique) liar(name string, number int, record []byte) *liar {
 	return l
 }
 
-// TestNoMemberCanLie holds that a member with valid credentials of its own moves nothing of another, and each lie is
-// counted.
+// TestForgedRecordsAreRejectedAndCounted checks that a member with valid credentials of its own cannot change another's
+// claim, and that each attempt is counted.
 func TestNoMemberCanLie(t *testing.T) {
 	t.Parallel()
 	for i, test := range []struct {
@@ -185,7 +187,8 @@ func TestNoMemberCanLie(t *testing.T) {
 	}
 }
 
-// TestRefusedMemberIsNoMember holds that memberlist hears of a refusal, and of this node itself whatever is said of it.
+// TestNotifyAliveRejectsInvalidMembers checks that NotifyAlive returns an error for an invalid record, name or protocol
+// version, but passes messages about the local node so that memberlist can refute them.
 func TestRefusedMemberIsNoMember(t *testing.T) {
 	lost := map[Cause]int{}
 	r := newRoster("a", newBench("a", "v"), func(c Cause) { lost[c]++ })
@@ -216,8 +219,8 @@ func TestRefusedMemberIsNoMember(t *testing.T) {
 	}
 }
 
-// TestForgedProtocol holds that true records of living members, said to speak as nobody does, end neither
-// what members exchange nor what those hear who come.
+// TestForgedProtocolVersionIsIgnored checks that a valid record replayed with an incompatible protocol version stops
+// neither push/pull exchanges nor new members from joining.
 func TestForgedProtocol(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 47)
@@ -230,7 +233,7 @@ func TestForgedProtocol(t *testing.T) {
 	}{{"b", 2}, {"c", 3}} {
 		address := netip.MustParseAddr(c.addr(who.number))
 		lie := alive(who.name, address, testPort, newPerson(who.name).record(1, address.String()))
-		// With this incarnation nobody refutes it.
+		// Use the highest incarnation, which the victim cannot refute.
 		lie = bytes.Replace(lie, []byte{0xce, 0, 0, 0, 9}, []byte{0xce, 0xff, 0xff, 0xff, 0xff}, 1)
 		lie = bytes.Replace(lie, []byte{1, 5, 2, 0, 0, 0}, []byte{200, 200, 200, 0, 0, 0}, 1)
 		packet := sealedWith(t, secret('s'), lie)
@@ -246,7 +249,8 @@ func TestForgedProtocol(t *testing.T) {
 	c.allSee("abd")
 }
 
-// TestFloodOfRecords holds that 100,000 records from a member move nothing and keep nobody out.
+// TestRecordFloodChangesNoClaim checks that 100,000 invalid records change no claim and do not block the next valid
+// one.
 func TestFloodOfRecords(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 19)
@@ -284,7 +288,7 @@ func TestFloodOfRecords(t *testing.T) {
 	kithtest.Eventually(t, "strangers' packets are counted", func() bool { return a.Undecryptable() > 0 })
 }
 
-// TestRecordBeforeItsNodeIsKnown holds that a member whose Node object comes late gets in when it has come.
+// TestMemberJoinsOnceItsNodeIsKnown checks that a member is rejected until its Node object arrives, and then admitted.
 func TestRecordBeforeItsNodeIsKnown(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 17)

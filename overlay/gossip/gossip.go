@@ -36,17 +36,17 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Verifier decides which records are true. It is asked under memberlist's lock and
-// may not call back.
+// Verifier decides which member records are valid. It is called with memberlist's lock held, and must not call back
+// into Gossip.
 type Verifier interface {
-	// Hear returns why the record is refused, or nil.
+	// Verify returns an error if the record must be rejected.
 	Verify(claim.Heard) error
-	// Conflict tells of a member that is alive at one address and heard of at another.
+	// Conflict reports that a live member was announced at a second address.
 	Conflict(name string)
 }
 
-// Config is what Start needs. Keys have 32 bytes each; what is sent bears the
-// first, what is received may bear any. Zero Intervals are the defaults.
+// Config configures [Start]. Each of Keys has 32 bytes. The first encrypts, and all are tried for decryption. Zero
+// fields of Intervals select the defaults.
 type Config struct {
 	Name      string
 	Bind      netip.AddrPort
@@ -59,16 +59,16 @@ type Config struct {
 	// Deprecated: Use Verifier.
 	Judge Judge
 
-	// wrap puts something between memberlist and the sockets, for tests.
+	// wrapTransport, if set, wraps the transport so that tests can inject faults.
 	wrap func(memberlist.NodeAwareTransport) memberlist.NodeAwareTransport
 }
 
-// Intervals set the pace of failure detection and of looking for lost members.
+// Intervals configures the timing of failure detection, gossip and rejoining.
 type Intervals struct {
 	Probe    time.Duration
 	Gossip   time.Duration
 	Rejoin   time.Duration
-	Exchange time.Duration // of all that two members know; longer in large clusters
+	Exchange time.Duration // between full state exchanges (push/pull); memberlist lengthens it in large clusters
 }
 
 func (i Intervals) orDefaults() Intervals {
@@ -92,12 +92,13 @@ const (
 	streamTimeout  = 5 * time.Second
 	updateTimeout  = 5 * time.Second
 	reclaimTimeout = time.Millisecond
-	// gossipNodes is how many members hear at once what is new. That it is more than memberlist's 3 makes up for its rarer beat: to wake
-	// five times a second costs a node that has nothing to say more than all else that gossip does.
+	// gossipNodes is the number of members that each gossip round sends to. It is higher than memberlist's default of 3
+	// to make up for the longer interval: on an idle node, waking five times a second would cost more than all other
+	// gossip work.
 	gossipNodes = 12
 )
 
-// Gossip is this node's part in the cluster's gossip.
+// Gossip is this node's membership in the cluster.
 type Gossip struct {
 	config  Config
 	list    *memberlist.Memberlist
@@ -111,7 +112,7 @@ type Gossip struct {
 	log     *slog.Logger
 }
 
-// Start binds the gossip port and begins to answer. Run looks for others.
+// Start binds the gossip port and starts responding to other members. Call Run to join them.
 func Start(config Config) (*Gossip, error) {
 	config.Intervals = config.Intervals.orDefaults()
 	if config.Verifier == nil {
@@ -149,7 +150,7 @@ func (g *Gossip) open() error {
 	if g.list, err = memberlist.Create(c); err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
-	t.serve() // not before memberlist knows this member: it would believe others about it
+	t.serve() // only after Create has registered the local node, or memberlist would accept others' reports about it
 	return nil
 }
 
@@ -160,16 +161,16 @@ func (g *Gossip) listConfig() *memberlist.Config {
 	c.BindPort = int(g.config.Bind.Port())
 	c.AdvertisePort = int(g.config.Bind.Port())
 	c.Keyring = g.keys
-	c.ProtocolVersion = memberlist.ProtocolVersion2Compatible // the roster refuses others
+	c.ProtocolVersion = memberlist.ProtocolVersion2Compatible // the roster rejects other versions
 	c.TCPTimeout = streamTimeout
 	c.ProbeInterval = g.config.Intervals.Probe
 	c.ProbeTimeout = g.config.Intervals.Probe / 2
 	c.GossipInterval = g.config.Intervals.Gossip
 	c.GossipNodes = gossipNodes
 	c.PushPullInterval = g.config.Intervals.Exchange
-	// What members say is keys and signatures, which nothing makes shorter.
+	// Messages consist mostly of keys and signatures, which do not compress.
 	c.EnableCompression = false
-	// A node may come back under another address as soon as it is known to be dead.
+	// Let a node rejoin with a new address as soon as it is known to be dead.
 	c.DeadNodeReclaimTime = reclaimTimeout
 	c.Delegate = g.record
 	c.Events = g.roster
@@ -179,35 +180,34 @@ func (g *Gossip) listConfig() *memberlist.Config {
 	return c
 }
 
-// Members returns every member seen and not forgotten, this node among them, by
-// name.
+// Members returns all known members, including this node and dead ones, sorted by name.
 func (g *Gossip) Members() []overlay.Member { return g.roster.members() }
 
-// Changed receives after the list of members changed. It is for one consumer.
+// Changed returns a channel that fires when the member list changes. It supports only one receiver.
 func (g *Gossip) Changed() <-chan struct{} { return g.roster.changed }
 
-// BadMessage counts a message that is none, or is not from whom it says.
+// BadMessage counts a direct message that is malformed or fails authentication.
 func (g *Gossip) BadMessage() { g.limiter.count(BadMessage) }
 
-// InboxFull counts a message for which its receiver had no room.
+// InboxFull counts a direct message that the consumer dropped for lack of capacity.
 func (g *Gossip) InboxFull() { g.limiter.count(InboxFull) }
 
-// Undecryptable returns how many packets and streams bore none of the cluster's keys.
+// Undecryptable returns the number of packets and streams that none of the cluster's keys could decrypt.
 func (g *Gossip) Undecryptable() uint64 { return g.lines.count() }
 
-// Dropped returns what was dropped unread, by address and cause.
+// Dropped returns the counts of traffic dropped before verification, by source IP and cause.
 func (g *Gossip) Dropped() []Dropped { return g.limiter.dropped() }
 
-// Forget drops a member whose node is gone. One that is still alive stays.
+// Forget removes a dead member whose Node was deleted. It does nothing if the member is alive.
 func (g *Gossip) Forget(name string) { g.roster.forget(name) }
 
-// SetSeeds replaces the addresses at which other members may be found, by their names.
+// SetSeeds replaces the addresses to try for joining other members, keyed by member name.
 func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) { g.roster.setSeeds(seeds) }
 
-// Addr returns the address that the others know this member by.
+// Addr returns this member's advertised address.
 func (g *Gossip) Addr() netip.AddrPort { return addrPort(g.list.LocalNode()) }
 
-// SetRecord replaces this node's record and tells the others.
+// SetRecord replaces this node's record and broadcasts it.
 func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 	if err := g.record.set(record); err != nil {
 		return fmt.Errorf("set gossip record: %w", err)
@@ -225,8 +225,8 @@ func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 	}
 }
 
-// Run looks for lost members until ctx ends, then stops answering. It announces
-// no leave: the others keep this node's peer while it restarts.
+// Run sends queued messages and rejoins lost members until ctx is canceled, then shuts down. It sends no leave message,
+// so that the other nodes keep this node's peer while it restarts.
 func (g *Gossip) Run(ctx context.Context) error {
 	var delivering sync.WaitGroup
 	delivering.Go(func() { g.runSenders(ctx) })

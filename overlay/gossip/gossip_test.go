@@ -19,7 +19,7 @@ const (
 	patience = 90 * time.Second
 )
 
-// member is one node's gossip on a loopback address of its own.
+// testMember is one node's Gossip and Verifier on its own loopback address.
 type member struct {
 	*Gossip
 	*bench
@@ -27,7 +27,7 @@ type member struct {
 	stop func()
 }
 
-// clique is a cluster in one process.
+// testCluster is a set of members that run in the test process.
 type clique struct {
 	t       *testing.T
 	network *network
@@ -35,7 +35,7 @@ type clique struct {
 	members map[string]*member
 }
 
-// newClique takes the loopback addresses 127.BLOCK.0.x.
+// newTestCluster returns a cluster that uses the loopback addresses 127.block.0.x.
 func newClique(t *testing.T, block int) *clique {
 	return &clique{t: t, network: &network{side: make(map[string]int)}, block: block, members: make(map[string]*member)}
 }
@@ -56,7 +56,7 @@ func (c *clique) config(name string, number int) Config {
 	}
 }
 
-// start adds a member that knows the address of member 1 alone.
+// start adds a member whose only seed is the address of member 1.
 func (c *clique) start(name string, number int) *member {
 	c.t.Helper()
 	return c.startWith(c.config(name, number))
@@ -90,7 +90,7 @@ func (c *clique) startWith(config Config) *member {
 	return m
 }
 
-// sees waits until the member's list reads as wanted: names, the dead in brackets.
+// awaitView waits until m's member list, as formatted by formatMembers, equals want. Dead members are in parentheses.
 func (c *clique) sees(m *member, want string) {
 	c.t.Helper()
 	var got string
@@ -220,7 +220,7 @@ func TestPartitionHeals(t *testing.T) {
 	c.network.part(1, c.addr(3), c.addr(4))
 	c.sees(c.members["a"], "ab(c)(d)")
 	c.sees(c.members["d"], "(a)(b)cd")
-	// memberlist forgets the dead; only what is remembered here finds them again.
+	// memberlist drops dead members, so without seeds only the roster can find them again.
 	for _, name := range names {
 		c.members[name].SetSeeds(nil)
 	}

@@ -8,10 +8,12 @@ import (
 	"time"
 )
 
-// TestMassJoinOfAHundred is TestMassJoin with as many members as its limit is for.
+// TestHundredMembersConvergeAfterMassJoin is TestMembersConvergeAfterMassJoin at the cluster size that the time limit
+// was set for.
 func TestMassJoinOfAHundred(t *testing.T) { massJoin(t, 100) }
 
-// TestPartitionsOfAnyShapeHeal parts members in several ways for so long that all across are given up.
+// TestPartitionsOfAnyShapeHeal partitions the members in several ways until each side declares the others dead, and
+// checks that they converge afterwards.
 func TestPartitionsOfAnyShapeHeal(t *testing.T) {
 	count, strict := healing(t, 6)
 	c := newClique(t, 61)
@@ -39,8 +41,8 @@ func TestPartitionsOfAnyShapeHeal(t *testing.T) {
 	}
 }
 
-// parted waits until every member has given up all across, or for some minutes: who is alone with many to give up takes
-// its time.
+// awaitPartitioned waits until every member considers all members on other sides dead. It gives up after a few minutes,
+// because an isolated member is slow to time out many others.
 func (c *clique) parted(side func(int) int) {
 	c.t.Helper()
 	sizes := map[int]int{}

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// healing says how many members a test has, and whether its limits in time are to be kept: the environment variable
-// KITH_MEMBERS gives the number, and a machine of its own.
+// clusterSizeFromEnv returns the number of members for a test, and whether to enforce its time limits. Setting
+// KITH_MEMBERS overrides the number and enforces the limits, which needs a dedicated machine.
 func healing(t *testing.T, few int) (members int, strict bool) {
 	t.Helper()
 	text := os.Getenv("KITH_MEMBERS")
@@ -26,8 +26,8 @@ func healing(t *testing.T, few int) (members int, strict bool) {
 	return n, true
 }
 
-// startAll starts members at their pace, zero being the real one. Each knows all addresses and keys, as from the list of
-// Nodes.
+// startAll starts count members with the given intervals, where zero selects the production defaults. Each has all seed
+// addresses and signing keys, as if from the Node list.
 func (c *clique) startAll(count int, pace Intervals) {
 	c.t.Helper()
 	seeds := map[string][]netip.AddrPort{}
@@ -47,7 +47,7 @@ func (c *clique) startAll(count int, pace Intervals) {
 	}
 }
 
-// whole waits until every member sees all others alive, and says how long that took.
+// awaitConvergence waits until every member sees all others alive, and returns how long that took.
 func (c *clique) whole() time.Duration {
 	c.t.Helper()
 	begin := time.Now()
@@ -73,7 +73,8 @@ func within(t *testing.T, what string, took, limit time.Duration, strict bool) {
 	}
 }
 
-// TestMassJoin starts all members at once on a network that loses packets.
+// TestMembersConvergeAfterMassJoin starts all members at once on a lossy network, and checks that they all find each
+// other.
 func TestMassJoin(t *testing.T) { massJoin(t, 20) }
 
 func massJoin(t *testing.T, few int) {
@@ -85,8 +86,8 @@ func massJoin(t *testing.T, few int) {
 	within(t, fmt.Sprintf("full view of %d members", count), c.whole(), 5*time.Second, strict)
 }
 
-// TestMemberMovesWhileItLives has a member crash and come back under another address before anybody has missed it. Its
-// new claim counts at once, so its tunnel moves; gossip itself takes it for dead first, and then for alive again.
+// TestLiveMemberChangesAddress restarts a member at a new address before it is declared dead. Its new claim must be
+// accepted so that the tunnel can move, and gossip must eventually report it alive there.
 func TestMemberMovesWhileItLives(t *testing.T) {
 	t.Parallel()
 	c := newClique(t, 62)

@@ -28,8 +28,8 @@ func newKeys(keys [][]byte) (*memberlist.Keyring, error) {
 	return memberlist.NewKeyring(keys, keys[0])
 }
 
-// SetKeys replaces the cluster's keys while gossip goes on. No moment is without
-// the keys that were there before and stay.
+// SetKeys replaces the encryption keys while gossip is running. A key that is in both the old and the new list stays
+// usable throughout.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return fmt.Errorf("set gossip keys: %w", err)

@@ -14,11 +14,11 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// errand is what the cluster's test wants the liar to do, from the environment.
+// attackPlan is the input that the end-to-end test passes as JSON in KITH_LIAR.
 type errand struct {
-	Targets     []netip.AddrPort // members to lie to
+	Targets     []netip.AddrPort // gossip addresses of the members to send forged records to
 	GossipKey   []byte
-	Signing     []byte // seeds of the liar's own keys
+	Signing     []byte // seed of the malicious member's signing key
 	Lanes       [claim.Lanes][]byte
 	Own, Victim struct {
 		Name, UID string
@@ -28,8 +28,8 @@ type errand struct {
 	Flood int
 }
 
-// TestLiarInACluster is run by the test of the same promise on a real cluster: a member with valid credentials of its own
-// tells every lie there is.
+// TestLiarInACluster is a helper that an end-to-end test runs on a node of a real cluster. It acts as a malicious
+// member with valid credentials, and sends every kind of forged record.
 func TestLiarInACluster(t *testing.T) {
 	var job errand
 	if err := json.Unmarshal([]byte(os.Getenv("KITH_LIAR")), &job); err != nil {
@@ -41,7 +41,7 @@ func TestLiarInACluster(t *testing.T) {
 	if sealed, err := claim.Parse(job.Victim.Claim); err != nil || sealed.Epoch() == 0 {
 		t.Fatalf("the victim's claim: %v", err)
 	}
-	// The first key of a claim lies behind version, epoch, generation and settled.
+	// A claim's first key follows 17 bytes of version, epoch, generation and settled generation.
 	stolen[0] = claim.Key(job.Victim.Claim[17:49])
 	victim, own := job.Victim, job.Own
 	for _, lie := range []struct {
@@ -49,11 +49,13 @@ func TestLiarInACluster(t *testing.T) {
 		address netip.Addr
 		record  []byte
 	}{
-		{victim.Name, own.Address, job.seal(job.claim(1<<40, job.keys()))}, // another's name
-		{victim.Name, own.Address, victim.Claim},                           // another's claim, at the own address
-		{own.Name, own.Address, victim.Claim},                              // another's claim, under the own name
-		{own.Name, own.Address, job.seal(job.claim(1<<40, stolen))},        // another's key
-		{own.Name, own.Address, job.seal(job.claim(1, job.keys()))},        // an old epoch
+		{victim.Name, own.Address, job.seal(job.claim(1<<40, job.keys()))}, // the victim's name
+		// the victim's claim at the attacker's address
+		{victim.Name, own.Address, victim.Claim},
+		// the victim's claim under the attacker's name
+		{own.Name, own.Address, victim.Claim},
+		{own.Name, own.Address, job.seal(job.claim(1<<40, stolen))}, // the victim's WireGuard key
+		{own.Name, own.Address, job.seal(job.claim(1, job.keys()))}, // an old epoch
 		{own.Name, own.Address, bent},
 		{own.Name, own.Address, []byte("nonsense")},
 		{"nobody", own.Address, victim.Claim},
@@ -90,7 +92,7 @@ func (j errand) seal(c claim.Claim) []byte {
 	return b
 }
 
-// tell joins every target under a name, as if at an address.
+// joinAs joins every target with the given name, advertised address and record.
 func (j errand) tell(t *testing.T, name string, address netip.Addr, record []byte) {
 	t.Helper()
 	config := memberlist.DefaultLANConfig()
@@ -110,7 +112,7 @@ func (j errand) tell(t *testing.T, name string, address netip.Addr, record []byt
 	}
 }
 
-// flood sends records under the liar's own name as fast as a member may hope to be heard, and tells how many.
+// floodTargets sends j.Flood copies of an alive message with the attacker's name and the given record to every target.
 func (j errand) flood(t *testing.T, record []byte) {
 	t.Helper()
 	message := sealedWith(t, j.GossipKey, alive(j.Own.Name, j.Own.Address, j.Targets[0].Port(), record))

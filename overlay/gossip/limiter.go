@@ -11,61 +11,62 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Cause says why something that came was dropped before memberlist or the verifier read it.
+// Cause identifies why incoming traffic was dropped before memberlist or the Verifier processed it.
 type Cause string
 
-// The causes. Those about packets and streams are counted by address, the others for all together.
+// The causes of drops. The packet and stream limits are counted per source IP, and the others in total.
 const (
-	PacketRate  Cause = "packet-rate"  // more packets than one address may send
-	PacketSize  Cause = "packet-size"  // a packet larger than members send
-	StreamRate  Cause = "stream-rate"  // more streams than one address may open, one after another or at once
-	StreamSize  Cause = "stream-size"  // a stream with more than all that a cluster knows
-	SocketFull  Cause = "socket-full"  // the kernel had no room left
-	QueueFull   Cause = "queue-full"   // memberlist had no room left
-	InboxFull   Cause = "inbox-full"   // messages came faster than they were read
-	MessageSize Cause = "message-size" // a name, a record or a message longer than members send
-	BadMessage  Cause = "bad-message"  // a message that is none, or not from whom it says
-	Unreadable  Cause = "unreadable"   // it bears the cluster's key, and is no message
+	PacketRate  Cause = "packet-rate"  // the source exceeded its packet rate
+	PacketSize  Cause = "packet-size"  // a packet is empty or larger than any that members send
+	StreamRate  Cause = "stream-rate"  // the source exceeded its rate or number of open streams
+	StreamSize  Cause = "stream-size"  // the source's streams exceeded their byte limit
+	SocketFull  Cause = "socket-full"  // the socket's receive buffer was full
+	QueueFull   Cause = "queue-full"   // memberlist's handler queue was full
+	InboxFull   Cause = "inbox-full"   // direct messages arrived faster than they were consumed
+	MessageSize Cause = "message-size" // a name, record or direct message is too long
+	BadMessage  Cause = "bad-message"  // a direct message is malformed or fails authentication
+	Unreadable  Cause = "unreadable"   // it decrypts with the cluster's key, but is not a valid message
 )
 
-// Dropped is how much was dropped unread. From is zero for all addresses at which no member is known.
+// Dropped is the number of drops for one source IP and cause. From is zero for unknown hosts, and for causes that are
+// not counted per IP.
 type Dropped struct {
 	From  netip.Addr
 	Cause Cause
 	Count uint64
 }
 
-// What one address may send, and what all may that are not a member's together: some ten times what a member of a
-// large cluster does send.
+// Limits on incoming traffic. The limits per source, here and below, are about ten times what a member of a large
+// cluster sends.
 const (
 	maxPacket = 2048
 	maxStream = 8 << 20
-	maxHeld   = 3 * maxStream // in all streams together
+	maxHeld   = 3 * maxStream // total for all open streams
 
 	maxSources = 8192
 	floodEvery = time.Minute
 )
 
-// limiter bounds what members and strangers cost before anything they send is decrypted. Each member's address has a
-// budget of its own: who floods takes nothing from the others. All addresses at which no member is known share one.
+// limiter rate-limits incoming packets and streams before they are decrypted. Each member's IP has its own budget, so
+// that a flood does not affect other members. All unknown IPs share one budget.
 type limiter struct {
 	knows func(netip.Addr) bool
 	now   func() time.Time
 	log   *slog.Logger
 
 	mu      sync.Mutex
-	sources map[netip.Addr]*source // members'
+	sources map[netip.Addr]*source // by member IP
 	others  *source
 	rest    map[Cause]uint64
-	held    int    // bytes in all open streams
-	socket  uint32 // the kernel's count of what its socket dropped
+	held    int    // bytes buffered by all open streams
+	socket  uint32 // the last value of the kernel's drop counter for the socket
 }
 
-// source is what came from one address, or from all others.
+// sourceState holds the budgets and drop counts for one member IP, or for all unknown IPs.
 type source struct {
 	packets, streams claim.Budget
 	open, maxOpen    int
-	held, maxHeld    int // bytes in open streams
+	held, maxHeld    int // bytes buffered by this source's open streams, and their limit
 	dropped          map[Cause]uint64
 	logged           time.Time
 }
@@ -88,7 +89,7 @@ func newSource() *source {
 	}
 }
 
-// packet says whether a packet may be read.
+// allowPacket reports whether a packet is within its source's limits, and counts it as dropped if not.
 func (l *limiter) packet(from netip.Addr, size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +105,7 @@ func (l *limiter) packet(from netip.Addr, size int) bool {
 	return false
 }
 
-// stream says whether a stream may be opened; nil: no.
+// admitStream returns a quota for a new stream, or nil if its source has exceeded its limits.
 func (l *limiter) stream(from netip.Addr) *quota {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,7 +133,7 @@ func (l *limiter) source(from netip.Addr) *source {
 	return s
 }
 
-// prune keeps only the counts of all sources.
+// pruneSources discards all per-member state, after adding its drop counts to those of unknown hosts.
 func (l *limiter) prune() {
 	for _, s := range l.sources {
 		for cause, n := range s.dropped {
@@ -150,14 +151,14 @@ func (l *limiter) drop(s *source, from netip.Addr, cause Cause) {
 	}
 }
 
-// count counts what was lost behind the limiter.
+// countDrop counts a drop that happened after the rate limits, and so is not attributed to a source.
 func (l *limiter) count(cause Cause) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rest[cause]++
 }
 
-// overflow takes the kernel's count of what the socket dropped since it was opened.
+// recordSocketDrops records the kernel's cumulative count of packets dropped by the socket.
 func (l *limiter) overflow(total uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +188,7 @@ func (l *limiter) dropped() []Dropped {
 	return out
 }
 
-// quota is what one open stream has of its source's share.
+// streamQuota tracks one open stream's use of its source's limits.
 type quota struct {
 	limiter *limiter
 	source  *source
@@ -196,7 +197,7 @@ type quota struct {
 	once    sync.Once
 }
 
-// read says whether so many bytes more may be held.
+// reserveBytes charges n more bytes to the stream, and reports whether they are within the limits.
 func (q *quota) read(n int) bool {
 	q.limiter.mu.Lock()
 	defer q.limiter.mu.Unlock()
@@ -210,7 +211,7 @@ func (q *quota) read(n int) bool {
 	return true
 }
 
-// leave gives the share back, once.
+// release returns the stream's slot and bytes to its source. It is idempotent.
 func (q *quota) leave() {
 	q.once.Do(func() {
 		q.limiter.mu.Lock()

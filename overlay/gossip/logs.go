@@ -9,10 +9,9 @@ import (
 	"time"
 )
 
-// logWriter turns memberlist's lines ("[WARN] memberlist: text") into records. What
-// others can make it say without end is not logged line by line: packets of
-// strangers and what memberlist drops are counted, what the verifier has refused is the
-// verifier's to tell, and of the rest so many lines a second pass.
+// logWriter converts memberlist's log lines ("[WARN] memberlist: text") to slog records, without letting remote hosts
+// flood the log. It only counts undecryptable and dropped traffic, skips rejections that the Verifier logs itself, and
+// rate-limits the rest.
 type logWriter struct {
 	log  *slog.Logger
 	now  func() time.Time
@@ -20,7 +19,7 @@ type logWriter struct {
 
 	mu        sync.Mutex
 	strangers uint64
-	logged    time.Time // of strangers
+	logged    time.Time // when undecryptable traffic was last logged
 	second    time.Time
 	passed    int
 }
@@ -34,7 +33,7 @@ const (
 func (w *logWriter) Write(line []byte) (int, error) {
 	level, text := splitLine(string(line))
 	switch {
-	case strings.Contains(text, errStreamSize.Error()): // the limiter has counted it
+	case strings.Contains(text, errStreamSize.Error()): // already counted by the limiter
 	case strings.Contains(text, errUnreadable.Error()):
 		w.lost(Unreadable)
 	case fromStranger(text):
@@ -51,13 +50,14 @@ func (w *logWriter) Write(line []byte) (int, error) {
 
 func cut(text string) string { return text[:min(len(text), maxLine)] }
 
-// fromStranger knows the lines about what does not decrypt.
+// isDecryptFailure reports whether a log line is about traffic that could not be decrypted.
 func fromStranger(text string) bool {
 	return strings.HasPrefix(text, "Decrypt packet failed") ||
 		strings.HasPrefix(text, "failed to receive") && strings.Contains(text, errStranger.Error())
 }
 
-// unreadable knows the lines about what decrypts and is no message, or one that never gets to the verifier.
+// isMalformedMessage reports whether a log line is about a message that was decrypted, but discarded as malformed
+// before verification.
 func unreadable(text string) bool {
 	return strings.HasSuffix(text, "because Vsn is not present") ||
 		slices.ContainsFunc([]string{
@@ -89,15 +89,15 @@ func (w *logWriter) pass() bool {
 	return w.passed <= linesPerSecond
 }
 
-// count returns how many packets and streams of strangers there were.
+// undecryptableCount returns the number of packets and streams that could not be decrypted.
 func (w *logWriter) count() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.strangers
 }
 
-// splitLine lowers the level of what is routine in a mesh: members come and go,
-// and strangers knock.
+// parseLogLine returns the text of a memberlist log line and its slog level. It lowers the levels, because failed
+// members and stray connections are routine in a mesh.
 func splitLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	tag, text, found := strings.Cut(line, "] ")
@@ -105,7 +105,7 @@ func splitLine(line string) (slog.Level, string) {
 		return slog.LevelInfo, line
 	}
 	text = strings.TrimPrefix(text, "memberlist: ")
-	if strings.HasPrefix(text, "failed to receive") { // a stream that timed out or was reset
+	if strings.HasPrefix(text, "failed to receive") { // a stream timed out or was reset
 		return slog.LevelInfo, text
 	}
 	switch tag[1:] {

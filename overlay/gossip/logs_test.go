@@ -25,7 +25,8 @@ func TestSplitLine(t *testing.T) {
 	}
 }
 
-// TestStrangersDoNotFloodTheLog holds that what anybody can send writes a few lines, and is counted.
+// TestRemoteHostsCannotFloodLog checks that log lines triggered by remote traffic are counted, rate-limited and
+// truncated.
 func TestStrangersDoNotFloodTheLog(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	var out bytes.Buffer

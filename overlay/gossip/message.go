@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// memberlist's types of messages.
+// The message types of memberlist's wire protocol, in the order of its unexported messageType constants.
 const (
 	pingMsg byte = iota
 	indirectPingMsg
@@ -18,14 +18,14 @@ const (
 	pushPullMsg
 	compoundMsg
 	userMsg
-	_ // compressed: members do not, and a small one can be very large
+	_ // compressMsg, which is rejected: members do not compress, and a small message can expand enormously
 	encryptMsg
 	nackRespMsg
 	hasCrcMsg
 	errMsg
 )
 
-// What an encrypted message begins with, and its parts besides the text.
+// The layout of an encrypted memberlist message: a version byte, an AES-GCM nonce, the ciphertext and the tag.
 const (
 	sealed       = 1
 	nonceLength  = 12
@@ -35,10 +35,10 @@ const (
 
 const (
 	checksumLength = 4
-	leastState     = 20 // bytes of one member's state in an exchange
+	leastState     = 20 // the minimum size of one member's state in a push/pull message
 )
 
-// open decrypts a message with any of the keys.
+// decryptMessage decrypts a message with the first key that authenticates it and header.
 func open(keys [][]byte, message, header []byte) ([]byte, bool) {
 	if len(message) <= sealOverhead || message[0] != sealed {
 		return nil, false
@@ -60,8 +60,8 @@ func open(keys [][]byte, message, header []byte) ([]byte, bool) {
 	return nil, false
 }
 
-// packetIsPlain tells whether a packet's text is a message as members send them, or a flat heap of such. memberlist
-// would unpack messages within messages without end.
+// isSafePacket reports whether a decrypted packet is a single message of a type that members send, or a compound of
+// such messages. It rejects nested compounds, which memberlist would unpack without a depth limit.
 func packetIsPlain(text []byte) bool {
 	if text[0] == hasCrcMsg && len(text) > 1+checksumLength {
 		text = text[1+checksumLength:]
@@ -90,8 +90,8 @@ func single(text []byte) bool {
 	}, text[0])
 }
 
-// streamIsPlain tells the same of a stream's text. memberlist makes room for as much as the head of an exchange or of a
-// message announces; with an exchange, members send nothing besides themselves.
+// isSafeStream reports whether a decrypted stream message has a type that members send, and declares no more data than
+// it contains. memberlist allocates as much as the header declares. Members send no user state in a push/pull message.
 func streamIsPlain(text []byte) bool {
 	switch text[0] {
 	case pushPullMsg:
@@ -104,7 +104,8 @@ func streamIsPlain(text []byte) bool {
 	return slices.Contains([]byte{pingMsg, ackRespMsg, errMsg}, text[0])
 }
 
-// announced reads the head of an exchange or a message: a MessagePack map of a few small fields, each once.
+// parseHeaderMap parses the header of a push/pull or user message: a MessagePack map that has exactly the given keys,
+// each once.
 func announced(b []byte, names ...string) (head map[string]int, ok bool) {
 	const mapOfNone, text, textMask = 0x80, 0xa0, 0xe0
 	if len(b) == 0 || int(b[0]) != mapOfNone+len(names) {
@@ -128,7 +129,8 @@ func announced(b []byte, names ...string) (head map[string]int, ok bool) {
 	return head, len(head) == len(names)
 }
 
-// number reads a number or truth value, and says how long it is; zero: it is another thing.
+// parseMsgpackInt parses a MessagePack integer or boolean, and returns its value and encoded size. Booleans yield 0.
+// The size is 0 for any other type.
 func number(b []byte) (value, size int) {
 	const false_, true_, uint8_, uint16_, uint32_, int8_, int16_, int32_ = 0xc2, 0xc3, 0xcc, 0xcd, 0xce, 0xd0, 0xd1, 0xd2
 	if len(b) == 0 {

@@ -2,8 +2,8 @@ package gossip
 
 import "testing"
 
-// TestAnnouncedIsThere holds that memberlist, which makes room for what a stream's head announces, sees none that
-// announces more than there is.
+// TestStreamHeaderCannotOverstateSize checks that a stream is rejected if its header declares more data than it
+// contains, because memberlist would allocate that much.
 func TestAnnouncedIsThere(t *testing.T) {
 	for _, test := range []struct {
 		kind byte

@@ -9,14 +9,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// outbox carries messages from one member to one other, each over a stream of its
-// own. Where they come faster than they are taken, they are dropped: who needs an
-// answer asks again.
+// outbox queues outgoing and incoming direct messages between members. Each is sent over its own TCP stream. Messages
+// are dropped when a queue is full, so a sender that needs a response must retry.
 type outbox struct {
 	received chan []byte
 	queue    chan outgoing
 	lost     func(Cause)
-	doubtful sync.Mutex // of the one who goes to a member that may be dead
+	doubtful sync.Mutex // held while sending to a member that may be dead
 }
 
 type outgoing struct {
@@ -27,7 +26,7 @@ type outgoing struct {
 const (
 	queueLength = 256
 	senders     = 4
-	maxMessage  = 4096 // more than twice the longest that members send
+	maxMessage  = 4096 // more than twice the longest message that members send
 )
 
 func newOutbox(lost func(Cause)) *outbox {
@@ -46,7 +45,7 @@ func (p *outbox) receive(message []byte) {
 	}
 }
 
-// Send queues a message for a member.
+// Send queues a message for the named member, or drops it if the queue is full.
 func (g *Gossip) Send(to string, message []byte) {
 	select {
 	case g.outbox.queue <- outgoing{to, message}:
@@ -54,10 +53,10 @@ func (g *Gossip) Send(to string, message []byte) {
 	}
 }
 
-// Received gives what other members have sent. Who it is from, only the message says.
+// Received returns the channel of direct messages from other members. The consumer must authenticate the sender.
 func (g *Gossip) Received() <-chan []byte { return g.outbox.received }
 
-// runSenders sends what is queued until ctx ends.
+// runSenders sends queued messages until ctx is canceled.
 func (g *Gossip) runSenders(ctx context.Context) {
 	var all sync.WaitGroup
 	for range senders {
@@ -75,8 +74,8 @@ func (g *Gossip) runSenders(ctx context.Context) {
 	all.Wait()
 }
 
-// send brings a outgoing also to a member that gossip calls dead, since nobody signs that. One at a time goes there: it
-// may take long, and to no end.
+// send delivers a message, even to a member that gossip reports dead, because liveness is not signed. Only one such
+// attempt runs at a time, because it may block until it times out.
 func (g *Gossip) send(p outgoing) {
 	to := g.member(p.to)
 	if to == nil {
@@ -92,7 +91,7 @@ func (g *Gossip) send(p outgoing) {
 	}
 }
 
-// member finds one that memberlist does not hold for dead.
+// findLiveMember returns the named member unless memberlist considers it dead or does not know it.
 func (g *Gossip) member(name string) *memberlist.Node {
 	for _, n := range g.list.Members() {
 		if n.Name == name {

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// person is a node that can sign.
+// testSigner is a node with the private keys to sign claims.
 type person struct {
 	name          string
 	signing, lane ed25519.PrivateKey
@@ -26,7 +26,7 @@ func newPerson(name string) person {
 	return person{name: name, signing: private("sign "), lane: private("lane ")}
 }
 
-// claim is what the person says of itself truly.
+// claim returns a valid claim for the node.
 func (p person) claim(epoch uint64, addr string) claim.Claim {
 	_, public := claim.WireGuardKeys(p.lane)
 	return claim.Claim{
@@ -54,7 +54,7 @@ func (p person) node() overlay.Node {
 	}
 }
 
-// bench is a verifier that knows the signing keys of some nodes.
+// testVerifier is a Verifier backed by a claim.Store that knows the signing keys of some nodes.
 type bench struct {
 	mu    sync.Mutex
 	store *claim.Store

@@ -10,17 +10,16 @@ import (
 )
 
 const (
-	// One answer joins two halves of a split, so a round needs few attempts.
+	// One successful join reconnects both sides of a partition, so a round needs only a few attempts.
 	attemptsPerRound = 3
-	// After a start, and as long as members come, rounds follow each other this much
-	// faster: many nodes that start at once know each other after a few of them,
-	// long before gossip has brought the news.
+	// At startup and after each new member, fastRoundCount rounds run fastRoundFactor times as often. Nodes that start
+	// together then find each other within a few rounds, much sooner than through gossip.
 	haste       = 10
 	hastyRounds = 20
 )
 
-// rejoin tries lost addresses in rounds: memberlist itself never goes back to
-// members it has given up.
+// runRejoinLoop periodically tries to join unreachable members and seeds, because memberlist never retries a member
+// that it has declared dead.
 func (g *Gossip) rejoin(ctx context.Context) error {
 	alive, hasty := 0, hastyRounds
 	for {
@@ -44,8 +43,8 @@ func (g *Gossip) rejoin(ctx context.Context) error {
 	}
 }
 
-// draw takes a random few of the lost nodes, and of each an address: one that says it
-// has many is not tried more often than the others.
+// sampleAddresses picks a few random nodes and one random address of each, so that a node that lists many addresses is
+// not tried more often than others.
 func draw(lost [][]netip.AddrPort) []netip.AddrPort {
 	rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
 	var out []netip.AddrPort
@@ -55,8 +54,8 @@ func draw(lost [][]netip.AddrPort) []netip.AddrPort {
 	return out
 }
 
-// round joins addresses at once, so that one that does not answer does not hold up
-// the others. At the end of ctx it waits for none.
+// joinAll joins the addresses concurrently, so that an unresponsive one does not delay the others. It returns early if
+// ctx is canceled.
 func (g *Gossip) round(ctx context.Context, addrs []netip.AddrPort) {
 	var attempts sync.WaitGroup
 	for _, addr := range addrs {

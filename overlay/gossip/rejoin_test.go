@@ -7,13 +7,13 @@ import (
 	"testing"
 )
 
-// seed is where one member may be found.
+// singleSeed returns a seed map with one address for one member.
 func seed(name string, addr netip.AddrPort) map[string][]netip.AddrPort {
 	return map[string][]netip.AddrPort{name: {addr}}
 }
 
-// TestManyAddressesAreNoMoreTries: a node with many seed addresses is looked for as often as the others, and one that lives
-// is not looked for.
+// TestRejoinTriesOneAddressPerLostNode checks that a node with many seed addresses gets no more attempts than others,
+// and that a live node gets none.
 func TestManyAddressesAreNoMoreTries(t *testing.T) {
 	at := func(host int) netip.AddrPort {
 		return netip.AddrPortFrom(netip.MustParseAddr(fmt.Sprintf("192.0.2.%d", host)), testPort)

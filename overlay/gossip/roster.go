@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// roster remembers members beyond memberlist's own memory, which drops the dead.
-// memberlist calls it under its own lock, so it never calls back.
+// roster tracks members and seeds, including the dead members that memberlist drops. memberlist calls it with its own
+// lock held, so it must not call back into memberlist.
 type roster struct {
 	self     string
 	verifier Verifier
@@ -26,7 +26,7 @@ type roster struct {
 	mu    sync.Mutex
 	known map[string]entry
 	seeds map[string][]netip.AddrPort
-	// at counts the known members and seeds at each address.
+	// ipRefCounts counts the known members and seeds at each IP.
 	at map[netip.Addr]int
 }
 
@@ -47,7 +47,7 @@ func newRoster(self string, verifier Verifier, refuse func(Cause)) *roster {
 	}
 }
 
-// maxName is the longest name that a Node may have.
+// maxNodeNameLength is Kubernetes' limit on the length of a Node name.
 const maxName = 253
 
 var (
@@ -55,8 +55,8 @@ var (
 	errProtocol = errors.New("incompatible protocol version")
 )
 
-// NotifyAlive refuses a member whose record the verifier refuses. What others say of
-// this node itself passes: memberlist has to hear it to refute it.
+// NotifyAlive implements memberlist.AliveDelegate. It rejects a member whose record fails verification. Messages about
+// the local node are let through, because memberlist must see them to refute them.
 func (r *roster) NotifyAlive(n *memberlist.Node) error {
 	if len(n.Name) > maxName || len(n.Meta) > memberlist.MetaMaxSize {
 		r.refuse(MessageSize)
@@ -72,22 +72,21 @@ func (r *roster) NotifyAlive(n *memberlist.Node) error {
 	return r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})
 }
 
-// understood tells whether a member is said to speak as all do. Nobody signs that,
-// and memberlist exchanges nothing any more with anybody once one living member
-// is said not to.
+// hasCompatibleProtocol reports whether a member advertises the protocol version that Kith uses. The versions are not
+// signed, and a single incompatible live member would make memberlist reject every push/pull exchange.
 func understood(n *memberlist.Node) bool {
 	const spoken = memberlist.ProtocolVersion2Compatible
 	return n.PMin <= spoken && spoken <= n.PMax && n.PCur == spoken && n.DMin == 0 && n.DCur == 0
 }
 
-// NotifyConflict hears of two nodes that go by one name.
+// NotifyConflict implements memberlist.ConflictDelegate. It is called when two addresses use the same member name.
 func (r *roster) NotifyConflict(_, other *memberlist.Node) { r.verifier.Conflict(other.Name) }
 
 func (r *roster) NotifyJoin(n *memberlist.Node)   { r.note(n, entry{alive: true}) }
 func (r *roster) NotifyUpdate(n *memberlist.Node) { r.note(n, entry{alive: true}) }
 func (r *roster) NotifyLeave(n *memberlist.Node)  { r.note(n, entry{alive: false}) }
 
-// note completes the entry with the member's address.
+// updateMember stores e for the member, with the member's current address.
 func (r *roster) note(n *memberlist.Node, e entry) {
 	e.addr = addrPort(n)
 	r.mu.Lock()
@@ -148,14 +147,14 @@ func (r *roster) leaves(addr netip.AddrPort) {
 	}
 }
 
-// knows tells whether a member is, was or may be at an address.
+// isKnownIP reports whether addr belongs to a live or dead member, or to a seed.
 func (r *roster) knows(addr netip.Addr) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.at[addr] > 0
 }
 
-// address returns where a member was last, or may be.
+// lastAddress returns a member's last known address, or else its first seed.
 func (r *roster) address(name string) (netip.AddrPort, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -168,7 +167,7 @@ func (r *roster) address(name string) (netip.AddrPort, bool) {
 	return netip.AddrPort{}, false
 }
 
-// alive returns how many members live.
+// aliveCount returns the number of live members.
 func (r *roster) alive() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,8 +180,8 @@ func (r *roster) alive() int {
 	return alive
 }
 
-// lost returns the addresses of each node that no live member is, as far as no other
-// lives there.
+// lostAddresses returns the known addresses of each node that is not alive, as one slice per node. It omits addresses
+// that a live member uses.
 func (r *roster) lost() [][]netip.AddrPort {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -213,7 +212,7 @@ func addrPort(n *memberlist.Node) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Unmap(), n.Port)
 }
 
-// signal wakes a consumer that has not been woken yet.
+// notifyNonBlocking sends on ch unless a notification is already pending.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

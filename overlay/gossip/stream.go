@@ -8,7 +8,7 @@ import (
 	"net"
 )
 
-// An encrypted stream begins with its type and the length of the message that follows.
+// streamHeaderLength is the size of an encrypted stream's header: a type byte and a 32-bit message length.
 const streamHead = 5
 
 var (
@@ -17,12 +17,12 @@ var (
 	errUnreadable = errors.New("malformed gossip message")
 )
 
-// stream is a conversation with another member, or with who says so. memberlist is given the other's message when it
-// is there as a whole, within streamTimeout, and is one.
+// checkedStream is a gossip TCP connection. It passes the remote side's first message to memberlist only after all of
+// it has arrived, been decrypted and been found safe to parse.
 type stream struct {
 	net.Conn
 	keys    func() [][]byte
-	quota   *quota // of who opened it; nil: this member
+	quota   *quota // the remote side's quota for an inbound stream; nil for an outbound one
 	message bytes.Buffer
 	started bool
 }
@@ -69,7 +69,7 @@ func (s *stream) Close() error {
 	return s.Conn.Close()
 }
 
-// charged reads what is on the wire, and has the sender's share charged with it.
+// meteredReader reads from the connection, and charges the bytes to the stream's quota.
 type charged struct{ *stream }
 
 func (c charged) Read(b []byte) (int, error) {

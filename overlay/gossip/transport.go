@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// transport carries memberlist's packets and streams over one UDP and one TCP socket, both bound to the member's own
-// address. What comes has to pass the limiter, and must then be a message of a member: much else that bears the cluster's
-// key would take memberlist unbounded time or memory, or end the process. Packets are read into one buffer: one that waits
-// takes what it is long, and not 64 KiB as in memberlist's own transport.
+// transport implements memberlist.NodeAwareTransport with one UDP and one TCP socket, both bound to the member's
+// address. Incoming traffic must pass the limiter and be well-formed, because even with the cluster's key, some
+// malformed messages would crash memberlist or cost it unbounded time or memory. Packets are read into a shared buffer
+// and copied, so a queued packet uses only its own length, not 64 KiB as in memberlist's transport.
 type transport struct {
 	bind    netip.AddrPort
 	limiter *limiter
@@ -32,7 +32,7 @@ type transport struct {
 	readers sync.WaitGroup
 	once    sync.Once
 	keys    func() [][]byte
-	// stranger counts what bears none of the cluster's keys.
+	// onUndecryptable is called for a packet that none of the cluster's keys decrypts.
 	stranger func(text string)
 }
 
@@ -58,7 +58,7 @@ func listen(bind netip.AddrPort, l *limiter, keys func() [][]byte, stranger func
 	return t, nil
 }
 
-// serve begins to take what comes.
+// startReaders starts receiving packets and accepting streams.
 func (t *transport) serve() {
 	t.readers.Go(t.readPackets)
 	t.readers.Go(t.acceptStreams)
@@ -72,8 +72,8 @@ func control(c syscall.RawConn, set func(fd int) error) error {
 	return err
 }
 
-// prepare makes room for bursts, and lets the kernel say what it drops. Only an administrator of the network may go
-// beyond the system's limit.
+// configureUDPSocket enlarges the receive buffer for bursts, and enables the kernel's drop counter. Exceeding the
+// system's buffer limit needs CAP_NET_ADMIN, so it falls back to SO_RCVBUF.
 func prepare(fd int) error {
 	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer); err != nil {
@@ -113,7 +113,7 @@ func (t *transport) readPackets() {
 	}
 }
 
-// reads tells whether memberlist may have a packet.
+// acceptsPacket reports whether a packet decrypts and is safe for memberlist to parse, and counts it if not.
 func (t *transport) reads(packet []byte, from netip.AddrPort) bool {
 	text, ok := open(t.keys(), packet, nil)
 	if !ok {
@@ -127,7 +127,8 @@ func (t *transport) reads(packet []byte, from netip.AddrPort) bool {
 	return true
 }
 
-// overflow reads the kernel's count of dropped packets, which comes with a packet once there are any.
+// recordSocketDrops reads the kernel's drop counter (SO_RXQ_OVFL) from a packet's control messages. It is present only
+// after the first drop.
 func (t *transport) overflow(oob []byte) {
 	if len(oob) == 0 {
 		return
@@ -162,7 +163,7 @@ func (t *transport) acceptStreams() {
 	}
 }
 
-// again waits a little after an error that may pass.
+// waitToRetry sleeps briefly after a socket error, and returns false if the transport is closed.
 func (t *transport) again(err error) bool {
 	if errors.Is(err, net.ErrClosed) {
 		return false
@@ -195,7 +196,8 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialTimeout implements memberlist.Transport. The others know this member by the address it is bound to.
+// DialTimeout implements memberlist.Transport. It connects from the bound IP, by which other members recognize this
+// one.
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -10,14 +10,14 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// network stands between members: it can part them and lose packets.
+// faultyNetwork simulates partitions and packet loss between members.
 type network struct {
 	mu   sync.Mutex
 	side map[string]int
 	loss float64
 }
 
-// part puts addresses on a side; those of different sides do not hear each other.
+// assignSide puts addresses on one side of a partition. Different sides cannot reach each other.
 func (n *network) part(side int, addresses ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -44,7 +44,7 @@ func (n *network) loses() bool {
 	return rand.Float64() < n.loss
 }
 
-// lossy is the transport over real sockets, with the network in between.
+// lossyTransport wraps a real transport, and applies the faults of a faultyNetwork.
 type lossy struct {
 	memberlist.NodeAwareTransport
 	network *network
