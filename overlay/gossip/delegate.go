@@ -17,12 +17,12 @@ type delegate struct {
 	meta []byte
 }
 
-func newDelegate(record []byte, lost func(Cause)) (*delegate, error) {
-	a := &delegate{outbox: newOutbox(lost)}
-	return a, a.set(record)
+func newDelegate(record []byte, countDrop func(Cause)) (*delegate, error) {
+	a := &delegate{outbox: newOutbox(countDrop)}
+	return a, a.setRecord(record)
 }
 
-func (a *delegate) set(record []byte) error {
+func (a *delegate) setRecord(record []byte) error {
 	if len(record) == 0 || len(record) > memberlist.MetaMaxSize {
 		return fmt.Errorf("record of %d bytes, at most %d", len(record), memberlist.MetaMaxSize)
 	}

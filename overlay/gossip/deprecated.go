@@ -12,7 +12,7 @@ const (
 )
 
 // Deprecated: Use BadMessage or InboxFull.
-func (g *Gossip) Refused(cause Cause) { g.limiter.count(cause) }
+func (g *Gossip) Refused(cause Cause) { g.limiter.countDrop(cause) }
 
 // Deprecated: Use Undecryptable.
 func (g *Gossip) Strangers() uint64 { return g.Undecryptable() }

@@ -11,12 +11,12 @@ import (
 
 // dialTracker records the IPs to which the last TCP connection failed. Membership does not reveal this, because
 // indirect probes and inbound connections keep a member alive even if its port is blocked.
-type dials struct {
+type dialTracker struct {
 	mu     sync.Mutex
 	failed map[netip.Addr]overlay.DialFailure
 }
 
-func (d *dials) record(to netip.Addr, began time.Time, err error) {
+func (d *dialTracker) record(to netip.Addr, start time.Time, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -24,9 +24,9 @@ func (d *dials) record(to netip.Addr, began time.Time, err error) {
 		return
 	}
 	if earlier, ok := d.failed[to]; ok {
-		began = earlier.First
+		start = earlier.First
 	}
-	d.failed[to] = overlay.DialFailure{First: began, Last: time.Now()}
+	d.failed[to] = overlay.DialFailure{First: start, Last: time.Now()}
 }
 
 // DialFailures returns the node IPs to which the last TCP connection failed. Run retries them until a connection
@@ -34,12 +34,12 @@ func (d *dials) record(to netip.Addr, began time.Time, err error) {
 func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
 	g.dials.mu.Lock()
 	defer g.dials.mu.Unlock()
-	maps.DeleteFunc(g.dials.failed, func(addr netip.Addr, _ overlay.DialFailure) bool { return !g.roster.knows(addr) })
+	maps.DeleteFunc(g.dials.failed, func(addr netip.Addr, _ overlay.DialFailure) bool { return !g.roster.isKnownIP(addr) })
 	return maps.Clone(g.dials.failed)
 }
 
 // undialableMembers returns the addresses of the live members among DialFailures, as one slice per member.
-func (g *Gossip) undialable() [][]netip.AddrPort {
+func (g *Gossip) undialableMembers() [][]netip.AddrPort {
 	failures := g.DialFailures()
 	if len(failures) == 0 {
 		return nil

@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func TestDialFailuresEndWithASuccess(t *testing.T) {
+func TestDialFailureIsClearedBySuccess(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 90)
+	c := newTestCluster(t, 90)
 	b := c.start("b", 2)
 	kithtest.Eventually(t, "the closed port is recorded", func() bool {
 		f := b.DialFailures()[netip.MustParseAddr(c.addr(1))]
@@ -25,7 +25,7 @@ func TestDialFailuresEndWithASuccess(t *testing.T) {
 // says nothing about the sender's key.
 func TestSlowMemberIsNotUnauthenticated(t *testing.T) {
 	t.Parallel()
-	a := newClique(t, 91).start("a", 1)
+	a := newTestCluster(t, 91).start("a", 1)
 	conn, err := net.Dial("tcp", a.Gossip.Addr().String())
 	if err != nil {
 		t.Fatal(err)

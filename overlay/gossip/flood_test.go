@@ -22,7 +22,7 @@ import (
 
 // encryptPacket encrypts a message as memberlist does. Floods can reuse the result, because a duplicate costs the
 // receiver as much as a new packet.
-func sealedWith(t *testing.T, key, message []byte) []byte {
+func encryptPacket(t *testing.T, key, message []byte) []byte {
 	t.Helper()
 	block, err := aes.NewCipher(key)
 	if err != nil {
@@ -38,7 +38,7 @@ func sealedWith(t *testing.T, key, message []byte) []byte {
 }
 
 // sendFlood sends count packets at about 20,000 per second.
-func flood(t *testing.T, from, to netip.AddrPort, packet func() []byte, count int) {
+func sendFlood(t *testing.T, from, to netip.AddrPort, packet func() []byte, count int) {
 	t.Helper()
 	var local *net.UDPAddr
 	if from.IsValid() {
@@ -60,7 +60,7 @@ func flood(t *testing.T, from, to netip.AddrPort, packet func() []byte, count in
 }
 
 // encodeAliveMessage returns a memberlist alive message: the type byte and a MessagePack map.
-func alive(name string, address netip.Addr, port uint16, record []byte) []byte {
+func encodeAliveMessage(name string, address netip.Addr, port uint16, record []byte) []byte {
 	b := []byte{4, 0x86}
 	text := func(s string) { b = append(append(b, 0xda, byte(len(s)>>8), byte(len(s))), s...) }
 	text("Incarnation")
@@ -80,7 +80,7 @@ func alive(name string, address netip.Addr, port uint16, record []byte) []byte {
 
 // droppedCount returns the number of drops for any of the causes from one IP. The zero IP selects unknown senders and
 // drops without a sender.
-func (m *member) dropped(from netip.Addr, causes ...Cause) (n uint64) {
+func (m *testMember) droppedCount(from netip.Addr, causes ...Cause) (n uint64) {
 	for _, u := range m.Dropped() {
 		for _, cause := range causes {
 			if u.From == from && u.Cause == cause {
@@ -93,139 +93,139 @@ func (m *member) dropped(from netip.Addr, causes ...Cause) (n uint64) {
 
 // TestPacketFloodIsCountedAndIsolated checks that every packet of a member's flood is counted, that few are verified,
 // and that other members are not rate-limited.
-func TestAllIsCounted(t *testing.T) {
+func TestPacketFloodIsCountedAndIsolated(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 40)
+	c := newTestCluster(t, 40)
 	a := c.start("a", 1)
 	c.start("b", 2)
-	c.allSee("ab")
-	liar := netip.AddrPortFrom(netip.MustParseAddr(c.addr(3)), testPort)
-	a.SetSeeds(map[string][]netip.AddrPort{"b": {c.members["b"].Gossip.Addr()}, "c": {liar}})
-	bent := newPerson("c").record(9, c.addr(3))
-	bent[len(bent)-1] ^= 1
-	packet := sealedWith(t, secret('s'), alive("c", liar.Addr(), testPort, bent))
+	c.awaitAllViews("ab")
+	attacker := netip.AddrPortFrom(netip.MustParseAddr(c.addr(3)), testPort)
+	a.SetSeeds(map[string][]netip.AddrPort{"b": {c.members["b"].Gossip.Addr()}, "c": {attacker}})
+	tampered := newTestSigner("c").signedRecord(9, c.addr(3))
+	tampered[len(tampered)-1] ^= 1
+	packet := encryptPacket(t, testKey('s'), encodeAliveMessage("c", attacker.Addr(), testPort, tampered))
 	sent := uint64(30_000)
-	flood(t, liar, a.Gossip.Addr(), func() []byte { return packet }, int(sent))
+	sendFlood(t, attacker, a.Gossip.Addr(), func() []byte { return packet }, int(sent))
 	counted := func() uint64 {
-		return a.refused("c", claim.BadSignature) + a.refused("c", claim.TooMany) +
-			a.dropped(liar.Addr(), PacketRate) + a.dropped(netip.Addr{}, SocketFull, QueueFull)
+		return a.rejectedCount("c", claim.BadSignature) + a.rejectedCount("c", claim.TooMany) +
+			a.droppedCount(attacker.Addr(), PacketRate) + a.droppedCount(netip.Addr{}, SocketFull, QueueFull)
 	}
 	kithtest.Eventually(t, "all that was sent is counted", func() bool {
 		if counted() < sent { // the kernel reports its drop count only with the next packet
-			flood(t, liar, a.Gossip.Addr(), func() []byte { return packet }, 1)
+			sendFlood(t, attacker, a.Gossip.Addr(), func() []byte { return packet }, 1)
 			sent++
 		}
 		return counted() >= sent
 	})
 	// Drops from a full socket or queue have no sender, so they may include the other member's packets.
-	if got := counted(); got > sent+a.dropped(netip.Addr{}, SocketFull, QueueFull) {
+	if got := counted(); got > sent+a.droppedCount(netip.Addr{}, SocketFull, QueueFull) {
 		t.Errorf("%d sent, %d counted: %v, %v", sent, got, a.store.Rejected(), a.Dropped())
 	}
-	if read := a.refused("c", claim.BadSignature); read > sent/10 {
+	if read := a.rejectedCount("c", claim.BadSignature); read > sent/10 {
 		t.Errorf("%d of %d were verified", read, sent)
 	}
-	if unread := a.dropped(liar.Addr(), PacketRate); unread < sent/2 {
+	if unread := a.droppedCount(attacker.Addr(), PacketRate); unread < sent/2 {
 		t.Errorf("only %d of %d were dropped unread", unread, sent)
 	}
-	if from := netip.MustParseAddr(c.addr(2)); a.dropped(from, PacketRate) > 0 {
+	if from := netip.MustParseAddr(c.addr(2)); a.droppedCount(from, PacketRate) > 0 {
 		t.Errorf("another member was not heard: %v", a.Dropped())
 	}
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.Dropped())
 }
 
 // TestMalformedMessagesNeverReachMemberlist checks that the transport drops messages that would crash memberlist or
 // cost it unbounded time or memory, even if they are encrypted with the cluster's key.
-func TestWhatEndsTheProcessStaysOut(t *testing.T) {
+func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 41)
+	c := newTestCluster(t, 41)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	// in encryption version 0, the last byte is the padding length
-	padded := sealedWith(t, secret('s'), bytes.Repeat([]byte{0xff}, 20))
+	padded := encryptPacket(t, testKey('s'), bytes.Repeat([]byte{0xff}, 20))
 	padded[0] = 0
-	for _, packet := range [][]byte{padded, nil, make([]byte, maxPacket+1), []byte("hello")} {
-		flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
+	for _, packet := range [][]byte{padded, nil, make([]byte, maxPacketBytes+1), []byte("hello")} {
+		sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
 	unreadable := [][]byte{
 		{}, {9, 1}, {compoundMsg}, {compoundMsg, 2, 0, 1}, {compoundMsg, 1, 0, 1, compoundMsg}, {compoundMsg, 1, 0, 0},
 		{pushPullMsg}, {hasCrcMsg, 0, 0, 0, 0, compoundMsg},
 	}
 	for _, text := range unreadable {
-		packet := sealedWith(t, secret('s'), text)
-		flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
+		packet := encryptPacket(t, testKey('s'), text)
+		sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
 	kithtest.Eventually(t, "packets are counted", func() bool {
 		// A packet with an empty plaintext is too short to be valid, so it counts as undecryptable.
-		return a.Undecryptable() >= 30 && a.dropped(netip.Addr{}, PacketSize) >= 20 && a.dropped(netip.Addr{}, Unreadable) >= 70
+		return a.Undecryptable() >= 30 && a.droppedCount(netip.Addr{}, PacketSize) >= 20 && a.droppedCount(netip.Addr{}, Unreadable) >= 70
 	})
-	strangers, refused := a.Undecryptable(), a.dropped(netip.Addr{}, Unreadable)
+	strangers, refused := a.Undecryptable(), a.droppedCount(netip.Addr{}, Unreadable)
 	many := []byte("\x86\x83\xa5Nodes\xce\x00\x10\x00\x00\xacUserStateLen\x00\xa4Join\xc2")
 	many[0] = pushPullMsg
-	for _, said := range [][]byte{
-		sealedStreamOf(t, nil), {encryptMsg, 0xff, 0xff, 0xff, 0xff, 1}, {244, 1, 'x', 0, 0}, []byte("GET / HTTP/1.1\r\n\r\n"),
-		sealedStreamOf(t, many), sealedStreamOf(t, []byte{9, 1}), sealedStreamOf(t, []byte{pushPullMsg}),
+	for _, data := range [][]byte{
+		encryptStream(t, nil), {encryptMsg, 0xff, 0xff, 0xff, 0xff, 1}, {244, 1, 'x', 0, 0}, []byte("GET / HTTP/1.1\r\n\r\n"),
+		encryptStream(t, many), encryptStream(t, []byte{9, 1}), encryptStream(t, []byte{pushPullMsg}),
 	} {
-		conn := dial(t, a)
-		conn.Write(said)
+		conn := dialMember(t, a)
+		conn.Write(data)
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
 	kithtest.Eventually(t, "streams are counted", func() bool {
-		return a.Undecryptable() >= strangers+4 && a.dropped(netip.Addr{}, Unreadable) >= refused+3
+		return a.Undecryptable() >= strangers+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
 	})
-	b.SetRecord(t.Context(), newPerson("b").record(7, b.addr))
+	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
 }
 
 // TestOversizedRecordsAreDropped checks that very long records and names, including ones about the receiver itself, are
 // counted and do not flood the log.
-func TestLongRecordsAreShort(t *testing.T) {
+func TestOversizedRecordsAreDropped(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 48)
+	c := newTestCluster(t, 48)
 	config := c.config("a", 1)
-	var log countedLog
+	var log byteCountingWriter
 	config.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	a := c.startWith(config)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	long := strings.Repeat("x", 1<<20)
-	lies := uint64(0)
+	forged := uint64(0)
 	for _, who := range []struct{ name, record string }{{"a", long}, {"nobody", long}, {long, "record"}} {
 		for range 3 {
-			lies++
-			conn := dial(t, a)
-			conn.Write(sealedStreamOf(t, exchange(who.name, who.record)))
+			forged++
+			conn := dialMember(t, a)
+			conn.Write(encryptStream(t, encodePushPull(who.name, who.record)))
 			io.Copy(io.Discard, conn)
 		}
 	}
-	packet := sealedWith(t, secret('s'), append([]byte{userMsg}, "message"...))
-	flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 1)
+	packet := encryptPacket(t, testKey('s'), append([]byte{userMsg}, "message"...))
+	sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 1)
 	if got := <-a.Received(); string(got) != "message" {
 		t.Errorf("received %q", got)
 	}
 	a.outbox.receive([]byte(long))
-	lies++
-	kithtest.Eventually(t, "all are counted", func() bool { return a.dropped(netip.Addr{}, MessageSize) == lies })
+	forged++
+	kithtest.Eventually(t, "all are counted", func() bool { return a.droppedCount(netip.Addr{}, MessageSize) == forged })
 	if len(a.Received()) > 0 {
 		t.Error("a long message waits")
 	}
 	if n := log.bytes.Load(); n > 100<<10 {
 		t.Errorf("%d bytes of log", n)
 	}
-	b.SetRecord(t.Context(), newPerson("b").record(7, b.addr))
+	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
 }
 
-type countedLog struct{ bytes atomic.Int64 }
+type byteCountingWriter struct{ bytes atomic.Int64 }
 
-func (l *countedLog) Write(b []byte) (int, error) {
+func (l *byteCountingWriter) Write(b []byte) (int, error) {
 	l.bytes.Add(int64(len(b)))
 	return len(b), nil
 }
 
 // encodePushPull returns a memberlist push/pull message with the state of one member.
-func exchange(name, record string) []byte {
+func encodePushPull(name, record string) []byte {
 	b := append([]byte{pushPullMsg}, "\x83\xa5Nodes\x01\xacUserStateLen\x00\xa4Join\xc2\x87"...)
 	text := func(s string) { b = append(binary.BigEndian.AppendUint32(append(b, 0xdb), uint32(len(s))), s...) }
 	text("Name")
@@ -247,34 +247,34 @@ func exchange(name, record string) []byte {
 
 // TestSendReachesDeadMember checks that a message is sent to a member's seed or last known address even if gossip does
 // not report it alive.
-func TestMessagesReachWhoIsCalledDead(t *testing.T) {
+func TestSendReachesDeadMember(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 49)
+	c := newTestCluster(t, 49)
 	var both []*Gossip
 	for i, name := range []string{"a", "b"} {
 		g, err := Start(c.config(name, i+1))
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { g.list.Shutdown() })
+		t.Cleanup(func() { g.memberlist.Shutdown() })
 		both = append(both, g)
 	}
 	a, b := both[0], both[1]
 	for i, known := range []func(){
 		func() { a.SetSeeds(map[string][]netip.AddrPort{"b": {b.Addr()}}) },
-		func() { a.SetSeeds(nil); a.roster.note(b.list.LocalNode(), entry{alive: false}) },
+		func() { a.SetSeeds(nil); a.roster.updateMember(b.memberlist.LocalNode(), memberEntry{alive: false}) },
 	} {
 		known()
-		a.send(outgoing{to: "b", message: []byte("message")})
+		a.send(outgoingMessage{to: "b", message: []byte("message")})
 		kithtest.Eventually(t, "it arrives", func() bool { return len(b.Received()) == i+1 })
 	}
 }
 
 // encryptStream encrypts a message as memberlist does on a TCP stream.
-func sealedStreamOf(t *testing.T, message []byte) []byte {
+func encryptStream(t *testing.T, message []byte) []byte {
 	t.Helper()
-	head := binary.BigEndian.AppendUint32([]byte{encryptMsg}, uint32(len(message)+sealOverhead))
-	block, err := aes.NewCipher(secret('s'))
+	head := binary.BigEndian.AppendUint32([]byte{encryptMsg}, uint32(len(message)+encryptionOverhead))
+	block, err := aes.NewCipher(testKey('s'))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,65 +286,65 @@ func sealedStreamOf(t *testing.T, message []byte) []byte {
 	return aead.Seal(append(append(bytes.Clone(head), 1), nonce...), nonce, message, head)
 }
 
-func dial(t *testing.T, to *member) net.Conn {
+func dialMember(t *testing.T, to *testMember) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", to.Gossip.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(testTimeout))
 	return conn
 }
 
 // TestUnknownHostStreamsAreBounded checks that streams from unknown hosts are limited in number, duration and size, and
 // do not keep members out.
-func TestStreamsOfStrangersAreBounded(t *testing.T) {
+func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 42)
+	c := newTestCluster(t, 42)
 	a := c.start("a", 1)
-	a.SetSeeds(seed("b", netip.AddrPortFrom(netip.MustParseAddr(c.addr(2)), testPort)))
+	a.SetSeeds(singleSeed("b", netip.AddrPortFrom(netip.MustParseAddr(c.addr(2)), testPort)))
 	const knocks = 200
 	var open []net.Conn
 	for range knocks {
 		// an error means that the connection was reset immediately
 		if conn, err := net.Dial("tcp", a.Gossip.Addr().String()); err == nil {
 			t.Cleanup(func() { conn.Close() })
-			conn.SetDeadline(time.Now().Add(patience))
+			conn.SetDeadline(time.Now().Add(testTimeout))
 			open = append(open, conn)
 		}
 	}
 	kithtest.Eventually(t, "the rest is turned away", func() bool {
-		return a.dropped(netip.Addr{}, StreamRate) >= knocks-uint64(a.limiter.others.maxOpen)
+		return a.droppedCount(netip.Addr{}, StreamRate) >= knocks-uint64(a.limiter.unknownHosts.maxOpenStreams)
 	})
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	for _, conn := range open {
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
-	kithtest.Eventually(t, "none stays", func() bool { return a.streamsOfStrangers() == 0 })
+	kithtest.Eventually(t, "none stays", func() bool { return a.unknownHostStreamUsage() == 0 })
 
 	// A stream that announces the maximum length is closed when it exceeds its quota. Retry, because on a busy machine
 	// it may time out first.
-	length := binary.BigEndian.AppendUint32([]byte{encryptMsg}, maxStream)
+	length := binary.BigEndian.AppendUint32([]byte{encryptMsg}, maxStreamBytes)
 	chunk := make([]byte, 64<<10)
 	kithtest.Eventually(t, "it is counted", func() bool {
-		greedy := dial(t, a)
-		greedy.Write(append(bytes.Clone(length), sealed))
+		greedy := dialMember(t, a)
+		greedy.Write(append(bytes.Clone(length), encryptionVersion))
 		for err := error(nil); err == nil; {
 			_, err = greedy.Write(chunk)
 		}
-		return a.dropped(netip.Addr{}, StreamSize) > 0
+		return a.droppedCount(netip.Addr{}, StreamSize) > 0
 	})
-	kithtest.Eventually(t, "and gone", func() bool { return a.streamsOfStrangers() == 0 })
-	b.SetRecord(t.Context(), newPerson("b").record(3, b.addr))
+	kithtest.Eventually(t, "and gone", func() bool { return a.unknownHostStreamUsage() == 0 })
+	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(3, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 3 })
 }
 
-func (m *member) streamsOfStrangers() int {
+func (m *testMember) unknownHostStreamUsage() int {
 	m.limiter.mu.Lock()
 	defer m.limiter.mu.Unlock()
-	return m.limiter.others.open + m.limiter.others.held
+	return m.limiter.unknownHosts.openStreams + m.limiter.unknownHosts.bufferedBytes
 }
 
 // TestSocketDropsAreCounted checks that packets that the kernel drops from a full receive buffer are counted.
@@ -352,22 +352,22 @@ func TestSocketDropsAreCounted(t *testing.T) {
 	t.Parallel()
 	g := newLimiter(func(netip.Addr) bool { return true }, slog.New(slog.DiscardHandler))
 	bind := netip.MustParseAddrPort(fmt.Sprintf("127.45.0.1:%d", testPort))
-	tr, err := listen(bind, g, func() [][]byte { return [][]byte{secret('s')} }, func(string) {})
+	tr, err := newTransport(bind, g, func() [][]byte { return [][]byte{testKey('s')} }, func(string) {})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tr.Shutdown()
-	tr.serve()
-	packet := sealedWith(t, secret('s'), append([]byte{pingMsg}, make([]byte, 1300)...))
+	tr.startReaders()
+	packet := encryptPacket(t, testKey('s'), append([]byte{pingMsg}, make([]byte, 1300)...))
 	sent, taken := 0, 0
 	send := func(count int) {
-		flood(t, netip.AddrPort{}, bind, func() []byte { return packet }, count)
+		sendFlood(t, netip.AddrPort{}, bind, func() []byte { return packet }, count)
 		sent += count
 	}
 	send(20_000)
 	counts := func() map[Cause]int {
 		all := map[Cause]int{}
-		for _, u := range g.dropped() {
+		for _, u := range g.dropCounts() {
 			all[u.Cause] += int(u.Count)
 		}
 		return all

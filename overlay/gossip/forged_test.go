@@ -19,18 +19,18 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-func TestStrangersStayOut(t *testing.T) {
+func TestHostWithWrongKeyCannotJoin(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 16)
+	c := newTestCluster(t, 16)
 	a := c.start("a", 1)
 	stranger := c.config("b", 2)
-	stranger.Keys = [][]byte{secret('x')}
+	stranger.Keys = [][]byte{testKey('x')}
 	x := c.startWith(stranger)
 	kithtest.Eventually(t, "the stranger is counted, or comes in", func() bool { return a.Undecryptable() > 0 || len(a.Members()) > 1 })
-	if inside, outside := text(a.Members()), text(x.Members()); inside != "a" || outside != "b" {
+	if inside, outside := formatMembers(a.Members()), formatMembers(x.Members()); inside != "a" || outside != "b" {
 		t.Errorf("the member sees %q, the stranger %q", inside, outside)
 	}
-	for _, keys := range [][][]byte{nil, {secret('y')[:16]}, {secret('y'), nil}} {
+	for _, keys := range [][][]byte{nil, {testKey('y')[:16]}, {testKey('y'), nil}} {
 		short := c.config("c", 3)
 		short.Keys = keys
 		if _, err := Start(short); err == nil {
@@ -44,42 +44,42 @@ func TestStrangersStayOut(t *testing.T) {
 
 // TestFirstContactIsEncrypted checks that a member encrypts its first message to a seed address, before it knows who is
 // listening there.
-func TestNothingIsSaidInClear(t *testing.T) {
+func TestFirstContactIsEncrypted(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 44)
+	c := newTestCluster(t, 44)
 	a := c.start("a", 1)
-	ear, err := net.Listen("tcp", netip.AddrPortFrom(netip.MustParseAddr(c.addr(2)), testPort).String())
+	listener, err := net.Listen("tcp", netip.AddrPortFrom(netip.MustParseAddr(c.addr(2)), testPort).String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ear.Close()
-	a.SetSeeds(seed("ear", netip.MustParseAddrPort(ear.Addr().String())))
-	conn, err := ear.Accept()
+	defer listener.Close()
+	a.SetSeeds(singleSeed("ear", netip.MustParseAddrPort(listener.Addr().String())))
+	conn, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	said := make([]byte, 4096)
-	n, err := io.ReadAtLeast(conn, said, streamHead+sealOverhead)
+	data := make([]byte, 4096)
+	n, err := io.ReadAtLeast(conn, data, streamHeaderLength+encryptionOverhead)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if said[0] != encryptMsg || bytes.Contains(said[:n], newPerson("a").record(1, a.addr)[:17]) {
-		t.Errorf("said in clear: %q", said[:n])
+	if data[0] != encryptMsg || bytes.Contains(data[:n], newTestSigner("a").signedRecord(1, a.addr)[:17]) {
+		t.Errorf("said in clear: %q", data[:n])
 	}
 }
 
 // TestGossipKeyRotationKeepsMembers checks that adding a key, making it primary and removing the old one loses no
 // member or update.
-func TestKeysAreRolledWithoutLoss(t *testing.T) {
+func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 18)
+	c := newTestCluster(t, 18)
 	names := []string{"a", "b", "c"}
 	for i, name := range names {
 		c.start(name, i+1)
 	}
-	c.allSee("abc")
-	for step, keys := range [][][]byte{{secret('s'), secret('n')}, {secret('n'), secret('s')}, {secret('n')}} {
+	c.awaitAllViews("abc")
+	for step, keys := range [][][]byte{{testKey('s'), testKey('n')}, {testKey('n'), testKey('s')}, {testKey('n')}} {
 		for _, name := range names {
 			if err := c.members[name].SetKeys(keys); err != nil {
 				t.Fatal(err)
@@ -88,7 +88,7 @@ func TestKeysAreRolledWithoutLoss(t *testing.T) {
 			epoch := uint64(10*step) + uint64(name[0]-'a') + 2
 			for _, other := range names {
 				speaker := c.members[other]
-				if err := speaker.SetRecord(t.Context(), newPerson(other).record(epoch, speaker.addr)); err != nil {
+				if err := speaker.SetRecord(t.Context(), newTestSigner(other).signedRecord(epoch, speaker.addr)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -97,7 +97,7 @@ func TestKeysAreRolledWithoutLoss(t *testing.T) {
 					kithtest.Eventually(t, from+" hears "+to, func() bool { return from == to || c.members[from].epoch(to) == epoch })
 				}
 			}
-			c.allSee("abc")
+			c.awaitAllViews("abc")
 		}
 	}
 	a := c.members["a"]
@@ -105,23 +105,23 @@ func TestKeysAreRolledWithoutLoss(t *testing.T) {
 	late := c.config("d", 4)
 	c.startWith(late)
 	kithtest.Eventually(t, "the old key is refused, or comes in", func() bool { return a.Undecryptable() > before || len(a.Members()) != len(names) })
-	c.sees(a, "abc")
+	c.awaitView(a, "abc")
 }
 
 // maliciousMember is a plain memberlist instance that has the cluster's key and advertises an arbitrary record.
-type liar struct {
+type maliciousMember struct {
 	*memberlist.Memberlist
 	record *delegate
 }
 
-func (c *clique) liar(name string, number int, record []byte) *liar {
+func (c *testCluster) startMaliciousMember(name string, number int, record []byte) *maliciousMember {
 	c.t.Helper()
-	l := &liar{record: &delegate{meta: record}}
+	l := &maliciousMember{record: &delegate{meta: record}}
 	config := memberlist.DefaultLANConfig()
 	config.Name, config.BindAddr, config.BindPort, config.AdvertisePort = name, c.addr(number), testPort, testPort
-	config.SecretKey = secret('s')
+	config.SecretKey = testKey('s')
 	config.GossipInterval, config.EnableCompression = 20*time.Millisecond, false
-	config.LogOutput = discard{}
+	config.LogOutput = discardWriter{}
 	config.Delegate = l.record
 	var err error
 	if l.Memberlist, err = memberlist.Create(config); err != nil {
@@ -133,53 +133,53 @@ func (c *clique) liar(name string, number int, record []byte) *liar {
 
 // TestForgedRecordsAreRejectedAndCounted checks that a member with valid credentials of its own cannot change another's
 // claim, and that each attempt is counted.
-func TestNoMemberCanLie(t *testing.T) {
+func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 	t.Parallel()
 	for i, test := range []struct {
-		name, as string
-		record   func(c *clique, victim, own person) []byte
-		cause    claim.Cause
+		name, memberName string
+		record           func(c *testCluster, victim, own testSigner) []byte
+		cause            claim.Cause
 	}{
-		{"another's name", "v", func(c *clique, _, own person) []byte { return own.record(9, c.addr(3)) }, claim.BadSignature},
-		{"another's claim", "l", func(c *clique, v, _ person) []byte { return v.record(9, c.addr(3)) }, claim.BadSignature},
-		{"another's name and claim", "v", func(c *clique, v, _ person) []byte { return v.record(5, c.addr(2)) }, claim.WrongAddress},
-		{"another's key", "l", func(c *clique, v, own person) []byte {
+		{"another's name", "v", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(9, c.addr(3)) }, claim.BadSignature},
+		{"another's claim", "l", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(9, c.addr(3)) }, claim.BadSignature},
+		{"another's name and claim", "v", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(5, c.addr(2)) }, claim.WrongAddress},
+		{"another's key", "l", func(c *testCluster, v, own testSigner) []byte {
 			stolen := own.claim(9, c.addr(3))
 			stolen.Keys[0] = v.claim(1, c.addr(2)).Keys[0]
-			return own.seal(stolen)
+			return own.signClaim(stolen)
 		}, claim.NotItsKey},
-		{"an old epoch", "l", func(c *clique, _, own person) []byte { return own.record(1, c.addr(3)) }, claim.OldEpoch},
-		{"a bent signature", "l", func(c *clique, _, own person) []byte {
-			r := own.record(9, c.addr(3))
+		{"an old epoch", "l", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(1, c.addr(3)) }, claim.OldEpoch},
+		{"a bent signature", "l", func(c *testCluster, _, own testSigner) []byte {
+			r := own.signedRecord(9, c.addr(3))
 			r[len(r)-1] ^= 1
 			return r
 		}, claim.BadSignature},
-		{"nonsense", "l", func(*clique, person, person) []byte { return []byte("not a record") }, claim.OtherVersion},
-		{"nothing", "l", func(*clique, person, person) []byte { return nil }, claim.OtherVersion},
+		{"nonsense", "l", func(*testCluster, testSigner, testSigner) []byte { return []byte("not a record") }, claim.OtherVersion},
+		{"nothing", "l", func(*testCluster, testSigner, testSigner) []byte { return nil }, claim.OtherVersion},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			c := newClique(t, 20+i)
-			victim, own := newPerson("v"), newPerson("l")
+			c := newTestCluster(t, 20+i)
+			victim, own := newTestSigner("v"), newTestSigner("l")
 			a, v := c.config("a", 1), c.config("v", 2)
 			published := own.node()
-			published.Claim = text64(own.record(2, c.addr(3)))
+			published.Claim = encodeBase64(own.signedRecord(2, c.addr(3)))
 			for _, config := range []*Config{&a, &v} {
-				b := newBench()
-				b.store.SetNodes(overlay.Claimants([]overlay.Node{newPerson("a").node(), victim.node(), published}))
+				b := newTestVerifier()
+				b.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), victim.node(), published}))
 				config.Verifier = b
 			}
-			v.Record = victim.record(5, c.addr(2))
+			v.Record = victim.signedRecord(5, c.addr(2))
 			honest := c.startWith(a)
 			c.startWith(v)
-			c.sees(honest, "av")
+			c.awaitView(honest, "av")
 			before := fmt.Sprint(honest.store.Claims())
-			l := c.liar(test.as, 3, test.record(c, victim, own))
+			l := c.startMaliciousMember(test.memberName, 3, test.record(c, victim, own))
 			kithtest.Eventually(t, string(test.cause)+" is counted", func() bool {
 				l.Join([]string{honest.Addr().String()})
-				return honest.refused(test.as, test.cause) > 0
+				return honest.rejectedCount(test.memberName, test.cause) > 0
 			})
-			c.sees(honest, "av")
+			c.awaitView(honest, "av")
 			if after := fmt.Sprint(honest.store.Claims()); after != before {
 				t.Errorf("claims were %s, are %s", before, after)
 			}
@@ -189,9 +189,9 @@ func TestNoMemberCanLie(t *testing.T) {
 
 // TestNotifyAliveRejectsInvalidMembers checks that NotifyAlive returns an error for an invalid record, name or protocol
 // version, but passes messages about the local node so that memberlist can refute them.
-func TestRefusedMemberIsNoMember(t *testing.T) {
+func TestNotifyAliveRejectsInvalidMembers(t *testing.T) {
 	lost := map[Cause]int{}
-	r := newRoster("a", newBench("a", "v"), func(c Cause) { lost[c]++ })
+	r := newRoster("a", newTestVerifier("a", "v"), func(c Cause) { lost[c]++ })
 	n := &memberlist.Node{Name: "v", Addr: net.IPv4(127, 0, 0, 1), Port: testPort, Meta: []byte("not a record"), PMin: 1, PMax: 5, PCur: 2}
 	if err := r.NotifyAlive(n); err == nil {
 		t.Error("a member with nonsense for a record comes in")
@@ -206,10 +206,10 @@ func TestRefusedMemberIsNoMember(t *testing.T) {
 	}
 	for _, n := range []memberlist.Node{
 		{PMin: 200, PMax: 200, PCur: 200}, {PMin: 3, PMax: 5, PCur: 2}, {PMin: 1, PMax: 1, PCur: 2}, {PMin: 1, PMax: 5, PCur: 3},
-		{PMin: 1, PMax: 5, PCur: 2, DMin: 1}, {PMin: 1, PMax: 5, PCur: 2, DCur: 1}, {Name: strings.Repeat("v", maxName+1)},
+		{PMin: 1, PMax: 5, PCur: 2, DMin: 1}, {PMin: 1, PMax: 5, PCur: 2, DCur: 1}, {Name: strings.Repeat("v", maxNodeNameLength+1)},
 	} {
 		n.Name = cmp.Or(n.Name, "v")
-		n.Addr, n.Port, n.Meta = net.IPv4(127, 0, 0, 1).To4(), testPort, newPerson("v").record(1, "127.0.0.1")
+		n.Addr, n.Port, n.Meta = net.IPv4(127, 0, 0, 1).To4(), testPort, newTestSigner("v").signedRecord(1, "127.0.0.1")
 		if err := r.NotifyAlive(&n); err == nil {
 			t.Errorf("%+v comes in", n)
 		}
@@ -221,52 +221,52 @@ func TestRefusedMemberIsNoMember(t *testing.T) {
 
 // TestForgedProtocolVersionIsIgnored checks that a valid record replayed with an incompatible protocol version stops
 // neither push/pull exchanges nor new members from joining.
-func TestForgedProtocol(t *testing.T) {
+func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 47)
+	c := newTestCluster(t, 47)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	for _, who := range []struct {
 		name   string
 		number int
 	}{{"b", 2}, {"c", 3}} {
 		address := netip.MustParseAddr(c.addr(who.number))
-		lie := alive(who.name, address, testPort, newPerson(who.name).record(1, address.String()))
+		lie := encodeAliveMessage(who.name, address, testPort, newTestSigner(who.name).signedRecord(1, address.String()))
 		// Use the highest incarnation, which the victim cannot refute.
 		lie = bytes.Replace(lie, []byte{0xce, 0, 0, 0, 9}, []byte{0xce, 0xff, 0xff, 0xff, 0xff}, 1)
 		lie = bytes.Replace(lie, []byte{1, 5, 2, 0, 0, 0}, []byte{200, 200, 200, 0, 0, 0}, 1)
-		packet := sealedWith(t, secret('s'), lie)
-		flood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
+		packet := encryptPacket(t, testKey('s'), lie)
+		sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
-	kithtest.Eventually(t, "the lies are counted", func() bool { return a.dropped(netip.Addr{}, Unreadable) >= 20 })
-	for _, pair := range [][2]*member{{a, b}, {b, a}} {
-		if _, err := pair[0].list.Join([]string{pair[1].Gossip.Addr().String()}); err != nil {
+	kithtest.Eventually(t, "the lies are counted", func() bool { return a.droppedCount(netip.Addr{}, Unreadable) >= 20 })
+	for _, pair := range [][2]*testMember{{a, b}, {b, a}} {
+		if _, err := pair[0].memberlist.Join([]string{pair[1].Gossip.Addr().String()}); err != nil {
 			t.Errorf("%s exchanges nothing with %s: %v", pair[0].addr, pair[1].addr, err)
 		}
 	}
 	c.start("d", 4)
-	c.allSee("abd")
+	c.awaitAllViews("abd")
 }
 
 // TestRecordFloodChangesNoClaim checks that 100,000 invalid records change no claim and do not block the next valid
 // one.
-func TestFloodOfRecords(t *testing.T) {
+func TestRecordFloodChangesNoClaim(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 19)
+	c := newTestCluster(t, 19)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	conn, err := net.Dial("udp", a.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	verifier := a.Gossip.config.Verifier
-	bent := newPerson("b").record(1<<60, b.addr)
-	bent[len(bent)-1] ^= 1
+	tampered := newTestSigner("b").signedRecord(1<<60, b.addr)
+	tampered[len(tampered)-1] ^= 1
 	for i := range 100_000 {
-		h := claim.Heard{Name: "b", Address: b.Addr(), Record: bent}
+		h := claim.Heard{Name: "b", Address: b.Addr(), Record: tampered}
 		if i%2 == 0 {
 			h.Name = fmt.Sprint("stranger", i)
 		}
@@ -278,10 +278,10 @@ func TestFloodOfRecords(t *testing.T) {
 		}
 	}
 	kithtest.Eventually(t, "the next true record gets through", func() bool {
-		b.SetRecord(t.Context(), newPerson("b").record(2, b.addr))
+		b.SetRecord(t.Context(), newTestSigner("b").signedRecord(2, b.addr))
 		return a.epoch("b") == 2
 	})
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	if names := len(a.store.Claims()); names != 1 {
 		t.Errorf("%d claims", names)
 	}
@@ -289,28 +289,28 @@ func TestFloodOfRecords(t *testing.T) {
 }
 
 // TestMemberJoinsOnceItsNodeIsKnown checks that a member is rejected until its Node object arrives, and then admitted.
-func TestRecordBeforeItsNodeIsKnown(t *testing.T) {
+func TestMemberJoinsOnceItsNodeIsKnown(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 17)
+	c := newTestCluster(t, 17)
 	a := c.start("a", 1)
 	late := c.config("z", 2)
-	late.Verifier = newBench("a", "z")
+	late.Verifier = newTestVerifier("a", "z")
 	c.startWith(late)
-	kithtest.Eventually(t, "z is refused", func() bool { return a.refused("", claim.UnknownNode) > 0 })
-	c.sees(a, "a")
+	kithtest.Eventually(t, "z is refused", func() bool { return a.rejectedCount("", claim.UnknownNode) > 0 })
+	c.awaitView(a, "a")
 	a.mu.Lock()
-	a.store.SetNodes(overlay.Claimants([]overlay.Node{newPerson("a").node(), newPerson("z").node()}))
+	a.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), newTestSigner("z").node()}))
 	a.mu.Unlock()
 	if a.epoch("z") != 1 {
 		t.Error("the record was not held back")
 	}
-	a.SetSeeds(seed("z", c.members["z"].Addr()))
-	c.allSee("az")
+	a.SetSeeds(singleSeed("z", c.members["z"].Addr()))
+	c.awaitAllViews("az")
 	if slices.ContainsFunc(a.Members(), func(m overlay.Member) bool { return !m.Alive }) {
 		t.Errorf("members %v", a.Members())
 	}
 }
 
-type discard struct{}
+type discardWriter struct{}
 
-func (discard) Write(b []byte) (int, error) { return len(b), nil }
+func (discardWriter) Write(b []byte) (int, error) { return len(b), nil }

@@ -60,7 +60,7 @@ type Config struct {
 	Judge Judge
 
 	// wrapTransport, if set, wraps the transport so that tests can inject faults.
-	wrap func(memberlist.NodeAwareTransport) memberlist.NodeAwareTransport
+	wrapTransport func(memberlist.NodeAwareTransport) memberlist.NodeAwareTransport
 }
 
 // Intervals configures the timing of failure detection, gossip and rejoining.
@@ -71,7 +71,7 @@ type Intervals struct {
 	Exchange time.Duration // between full state exchanges (push/pull); memberlist lengthens it in large clusters
 }
 
-func (i Intervals) orDefaults() Intervals {
+func (i Intervals) withDefaults() Intervals {
 	if i.Probe == 0 {
 		i.Probe = time.Second
 	}
@@ -100,61 +100,62 @@ const (
 
 // Gossip is this node's membership in the cluster.
 type Gossip struct {
-	config  Config
-	list    *memberlist.Memberlist
-	keys    *memberlist.Keyring
-	roster  *roster
-	limiter *limiter
-	record  *delegate
-	outbox  *outbox
-	lines   *logWriter
-	dials   *dials
-	log     *slog.Logger
+	config     Config
+	memberlist *memberlist.Memberlist
+	keys       *memberlist.Keyring
+	roster     *roster
+	limiter    *limiter
+	delegate   *delegate
+	outbox     *outbox
+	logWriter  *logWriter
+	dials      *dialTracker
+	log        *slog.Logger
 }
 
 // Start binds the gossip port and starts responding to other members. Call Run to join them.
 func Start(config Config) (*Gossip, error) {
-	config.Intervals = config.Intervals.orDefaults()
+	config.Intervals = config.Intervals.withDefaults()
 	if config.Verifier == nil {
 		config.Verifier = judgeVerifier{config.Judge}
 	}
-	keys, err := newKeys(config.Keys)
+	keys, err := newKeyring(config.Keys)
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
-	g := &Gossip{config: config, keys: keys, log: config.Log, dials: &dials{failed: map[netip.Addr]overlay.DialFailure{}}}
-	g.roster = newRoster(config.Name, config.Verifier, func(c Cause) { g.limiter.count(c) })
-	g.limiter = newLimiter(g.roster.knows, config.Log)
-	g.lines = &logWriter{log: config.Log, now: time.Now, lost: g.limiter.count}
-	if g.record, err = newDelegate(config.Record, g.limiter.count); err != nil {
+	g := &Gossip{config: config, keys: keys, log: config.Log, dials: &dialTracker{failed: map[netip.Addr]overlay.DialFailure{}}}
+	g.roster = newRoster(config.Name, config.Verifier, func(c Cause) { g.limiter.countDrop(c) })
+	g.limiter = newLimiter(g.roster.isKnownIP, config.Log)
+	g.logWriter = &logWriter{log: config.Log, now: time.Now, countDrop: g.limiter.countDrop}
+	if g.delegate, err = newDelegate(config.Record, g.limiter.countDrop); err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
-	g.outbox = g.record.outbox
-	if err := g.open(); err != nil {
+	g.outbox = g.delegate.outbox
+	if err := g.startMemberlist(); err != nil {
 		return nil, fmt.Errorf("start gossip on %s: %w", config.Bind, err)
 	}
 	return g, nil
 }
 
-func (g *Gossip) open() error {
-	t, err := listen(g.config.Bind, g.limiter, g.keys.GetKeys, g.lines.stranger)
+func (g *Gossip) startMemberlist() error {
+	t, err := newTransport(g.config.Bind, g.limiter, g.keys.GetKeys, g.logWriter.recordUndecryptable)
 	if err != nil {
 		return err
 	}
 	t.dials = g.dials
-	c := g.listConfig()
+	c := g.memberlistConfig()
 	c.Transport = t
-	if g.config.wrap != nil {
-		c.Transport = g.config.wrap(t)
+	if g.config.wrapTransport != nil {
+		c.Transport = g.config.wrapTransport(t)
 	}
-	if g.list, err = memberlist.Create(c); err != nil {
+	if g.memberlist, err = memberlist.Create(c); err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
-	t.serve() // only after Create has registered the local node, or memberlist would accept others' reports about it
+	// only after Create has registered the local node, or memberlist would accept others' reports about it
+	t.startReaders()
 	return nil
 }
 
-func (g *Gossip) listConfig() *memberlist.Config {
+func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.config.Name
 	c.BindAddr = g.config.Bind.Addr().String()
@@ -172,11 +173,11 @@ func (g *Gossip) listConfig() *memberlist.Config {
 	c.EnableCompression = false
 	// Let a node rejoin with a new address as soon as it is known to be dead.
 	c.DeadNodeReclaimTime = reclaimTimeout
-	c.Delegate = g.record
+	c.Delegate = g.delegate
 	c.Events = g.roster
 	c.Alive = g.roster
 	c.Conflict = g.roster
-	c.Logger = log.New(g.lines, "", 0)
+	c.Logger = log.New(g.logWriter, "", 0)
 	return c
 }
 
@@ -187,16 +188,16 @@ func (g *Gossip) Members() []overlay.Member { return g.roster.members() }
 func (g *Gossip) Changed() <-chan struct{} { return g.roster.changed }
 
 // BadMessage counts a direct message that is malformed or fails authentication.
-func (g *Gossip) BadMessage() { g.limiter.count(BadMessage) }
+func (g *Gossip) BadMessage() { g.limiter.countDrop(BadMessage) }
 
 // InboxFull counts a direct message that the consumer dropped for lack of capacity.
-func (g *Gossip) InboxFull() { g.limiter.count(InboxFull) }
+func (g *Gossip) InboxFull() { g.limiter.countDrop(InboxFull) }
 
 // Undecryptable returns the number of packets and streams that none of the cluster's keys could decrypt.
-func (g *Gossip) Undecryptable() uint64 { return g.lines.count() }
+func (g *Gossip) Undecryptable() uint64 { return g.logWriter.undecryptableCount() }
 
 // Dropped returns the counts of traffic dropped before verification, by source IP and cause.
-func (g *Gossip) Dropped() []Dropped { return g.limiter.dropped() }
+func (g *Gossip) Dropped() []Dropped { return g.limiter.dropCounts() }
 
 // Forget removes a dead member whose Node was deleted. It does nothing if the member is alive.
 func (g *Gossip) Forget(name string) { g.roster.forget(name) }
@@ -205,15 +206,15 @@ func (g *Gossip) Forget(name string) { g.roster.forget(name) }
 func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) { g.roster.setSeeds(seeds) }
 
 // Addr returns this member's advertised address.
-func (g *Gossip) Addr() netip.AddrPort { return addrPort(g.list.LocalNode()) }
+func (g *Gossip) Addr() netip.AddrPort { return addrPort(g.memberlist.LocalNode()) }
 
 // SetRecord replaces this node's record and broadcasts it.
 func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
-	if err := g.record.set(record); err != nil {
+	if err := g.delegate.setRecord(record); err != nil {
 		return fmt.Errorf("set gossip record: %w", err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- g.list.UpdateNode(updateTimeout) }()
+	go func() { done <- g.memberlist.UpdateNode(updateTimeout) }()
 	select {
 	case err := <-done:
 		if err != nil {
@@ -230,9 +231,9 @@ func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 func (g *Gossip) Run(ctx context.Context) error {
 	var delivering sync.WaitGroup
 	delivering.Go(func() { g.runSenders(ctx) })
-	err := g.rejoin(ctx)
+	err := g.runRejoinLoop(ctx)
 	delivering.Wait()
-	if shutdown := g.list.Shutdown(); shutdown != nil {
+	if shutdown := g.memberlist.Shutdown(); shutdown != nil {
 		return errors.Join(err, fmt.Errorf("stop gossip: %w", shutdown))
 	}
 	return err

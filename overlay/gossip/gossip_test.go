@@ -15,58 +15,60 @@ import (
 )
 
 const (
-	testPort = 17946
-	patience = 90 * time.Second
+	testPort    = 17946
+	testTimeout = 90 * time.Second
 )
 
 // testMember is one node's Gossip and Verifier on its own loopback address.
-type member struct {
+type testMember struct {
 	*Gossip
-	*bench
+	*testVerifier
 	addr string
 	stop func()
 }
 
 // testCluster is a set of members that run in the test process.
-type clique struct {
-	t       *testing.T
-	network *network
-	block   int
-	members map[string]*member
+type testCluster struct {
+	t            *testing.T
+	network      *faultyNetwork
+	addressBlock int
+	members      map[string]*testMember
 }
 
 // newTestCluster returns a cluster that uses the loopback addresses 127.block.0.x.
-func newClique(t *testing.T, block int) *clique {
-	return &clique{t: t, network: &network{side: make(map[string]int)}, block: block, members: make(map[string]*member)}
+func newTestCluster(t *testing.T, block int) *testCluster {
+	return &testCluster{t: t, network: &faultyNetwork{sideByAddress: make(map[string]int)}, addressBlock: block, members: make(map[string]*testMember)}
 }
 
-func (c *clique) addr(number int) string { return fmt.Sprintf("127.%d.0.%d", c.block, number) }
+func (c *testCluster) addr(number int) string {
+	return fmt.Sprintf("127.%d.0.%d", c.addressBlock, number)
+}
 
-func secret(message byte) []byte { return bytes.Repeat([]byte{message}, keyLength) }
+func testKey(message byte) []byte { return bytes.Repeat([]byte{message}, keyLength) }
 
-func (c *clique) config(name string, number int) Config {
+func (c *testCluster) config(name string, number int) Config {
 	return Config{
 		Name:      name,
 		Bind:      netip.AddrPortFrom(netip.MustParseAddr(c.addr(number)), testPort),
-		Keys:      [][]byte{secret('s')},
-		Record:    newPerson(name).record(1, c.addr(number)),
-		Verifier:  newBench("a", "b", "c", "d", "e", "f", "g", "h", name),
+		Keys:      [][]byte{testKey('s')},
+		Record:    newTestSigner(name).signedRecord(1, c.addr(number)),
+		Verifier:  newTestVerifier("a", "b", "c", "d", "e", "f", "g", "h", name),
 		Intervals: Intervals{Probe: 200 * time.Millisecond, Gossip: 20 * time.Millisecond, Rejoin: 200 * time.Millisecond},
 		Log:       slog.New(slog.DiscardHandler),
 	}
 }
 
 // start adds a member whose only seed is the address of member 1.
-func (c *clique) start(name string, number int) *member {
+func (c *testCluster) start(name string, number int) *testMember {
 	c.t.Helper()
 	return c.startWith(c.config(name, number))
 }
 
-func (c *clique) startWith(config Config) *member {
+func (c *testCluster) startWith(config Config) *testMember {
 	c.t.Helper()
 	addr := config.Bind.Addr().String()
-	config.wrap = func(t memberlist.NodeAwareTransport) memberlist.NodeAwareTransport {
-		return &lossy{NodeAwareTransport: t, network: c.network, own: addr}
+	config.wrapTransport = func(t memberlist.NodeAwareTransport) memberlist.NodeAwareTransport {
+		return &lossyTransport{NodeAwareTransport: t, network: c.network, localIP: addr}
 	}
 	g, err := Start(config)
 	if err != nil {
@@ -80,36 +82,36 @@ func (c *clique) startWith(config Config) *member {
 			c.t.Errorf("run %s: %v", config.Name, err)
 		}
 	}()
-	m := &member{Gossip: g, bench: config.Verifier.(*bench), addr: addr, stop: func() {
+	m := &testMember{Gossip: g, testVerifier: config.Verifier.(*testVerifier), addr: addr, stop: func() {
 		cancel()
 		<-done
 	}}
 	c.t.Cleanup(m.stop)
-	g.SetSeeds(seed("first", netip.AddrPortFrom(netip.MustParseAddr(c.addr(1)), testPort)))
+	g.SetSeeds(singleSeed("first", netip.AddrPortFrom(netip.MustParseAddr(c.addr(1)), testPort)))
 	c.members[config.Name] = m
 	return m
 }
 
 // awaitView waits until m's member list, as formatted by formatMembers, equals want. Dead members are in parentheses.
-func (c *clique) sees(m *member, want string) {
+func (c *testCluster) awaitView(m *testMember, want string) {
 	c.t.Helper()
 	var got string
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if got = text(m.Members()); got == want {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if got = formatMembers(m.Members()); got == want {
 			return
 		}
 	}
 	c.t.Fatalf("%s sees %q, want %q", m.addr, got, want)
 }
 
-func (c *clique) allSee(want string) {
+func (c *testCluster) awaitAllViews(want string) {
 	c.t.Helper()
 	for _, m := range c.members {
-		c.sees(m, want)
+		c.awaitView(m, want)
 	}
 }
 
-func text(members []overlay.Member) string {
+func formatMembers(members []overlay.Member) string {
 	var out []byte
 	for _, m := range members {
 		if m.Alive {
@@ -123,11 +125,11 @@ func text(members []overlay.Member) string {
 
 func TestMembersFindEachOther(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 10)
+	c := newTestCluster(t, 10)
 	a := c.start("a", 1)
 	c.start("b", 2)
 	c.start("c", 3)
-	c.allSee("abc")
+	c.awaitAllViews("abc")
 	for _, m := range a.Members() {
 		if want := c.members[m.Name].Addr(); m.Address != want || !want.IsValid() {
 			t.Errorf("a knows %s as %+v", m.Name, m)
@@ -142,62 +144,62 @@ func TestMembersFindEachOther(t *testing.T) {
 
 func TestMembersFindEachOtherOverALossyNetwork(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 11)
-	c.network.lose(0.2)
+	c := newTestCluster(t, 11)
+	c.network.setLossRate(0.2)
 	for i, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
 		c.start(name, i+1)
 	}
-	c.allSee("abcdefgh")
+	c.awaitAllViews("abcdefgh")
 }
 
 func TestDeadMemberStaysUntilForgotten(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 12)
+	c := newTestCluster(t, 12)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.sees(a, "ab")
+	c.awaitView(a, "ab")
 	a.Forget("b")
-	c.sees(a, "ab")
+	c.awaitView(a, "ab")
 	b.stop()
 	delete(c.members, "b")
-	c.sees(a, "a(b)")
+	c.awaitView(a, "a(b)")
 	a.Forget("b")
-	c.sees(a, "a")
+	c.awaitView(a, "a")
 }
 
-func TestRestartIsNoLeave(t *testing.T) {
+func TestRestartedMemberRejoins(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 13)
+	c := newTestCluster(t, 13)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	b.stop()
 	b = c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	if got := a.Members(); len(got) != 2 {
 		t.Errorf("a sees %v", got)
 	}
 	b.stop()
-	c.sees(a, "a(b)")
+	c.awaitView(a, "a(b)")
 	moved := c.config("b", 3)
-	moved.Record = newPerson("b").record(2, c.addr(3))
+	moved.Record = newTestSigner("b").signedRecord(2, c.addr(3))
 	c.startWith(moved)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	if m := a.Members()[1]; m.Address.Addr().String() != c.addr(3) || a.epoch("b") != 2 {
 		t.Errorf("a did not learn the new record: %+v", m)
 	}
 }
 
-func TestRecordSpreads(t *testing.T) {
+func TestSetRecordReachesOtherMembers(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 14)
+	c := newTestCluster(t, 14)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
-	if err := b.SetRecord(context.Background(), newPerson("b").record(2, b.addr)); err != nil {
+	c.awaitAllViews("ab")
+	if err := b.SetRecord(context.Background(), newTestSigner("b").signedRecord(2, b.addr)); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(patience); a.epoch("b") != 2; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); a.epoch("b") != 2; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a does not hear of the new record")
 		}
@@ -209,23 +211,23 @@ func TestRecordSpreads(t *testing.T) {
 	}
 }
 
-func TestPartitionHeals(t *testing.T) {
+func TestMembersRejoinAfterPartition(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 15)
+	c := newTestCluster(t, 15)
 	names := []string{"a", "b", "c", "d"}
 	for i, name := range names {
 		c.start(name, i+1)
 	}
-	c.allSee("abcd")
-	c.network.part(1, c.addr(3), c.addr(4))
-	c.sees(c.members["a"], "ab(c)(d)")
-	c.sees(c.members["d"], "(a)(b)cd")
+	c.awaitAllViews("abcd")
+	c.network.assignSide(1, c.addr(3), c.addr(4))
+	c.awaitView(c.members["a"], "ab(c)(d)")
+	c.awaitView(c.members["d"], "(a)(b)cd")
 	// memberlist drops dead members, so without seeds only the roster can find them again.
 	for _, name := range names {
 		c.members[name].SetSeeds(nil)
 	}
-	c.network.part(0, c.addr(3), c.addr(4))
+	c.network.assignSide(0, c.addr(3), c.addr(4))
 	start := time.Now()
-	c.allSee("abcd")
+	c.awaitAllViews("abcd")
 	t.Logf("one view %s after the partition", time.Since(start).Round(time.Millisecond))
 }

@@ -10,20 +10,20 @@ import (
 
 // TestHundredMembersConvergeAfterMassJoin is TestMembersConvergeAfterMassJoin at the cluster size that the time limit
 // was set for.
-func TestMassJoinOfAHundred(t *testing.T) { massJoin(t, 100) }
+func TestHundredMembersConvergeAfterMassJoin(t *testing.T) { runMassJoin(t, 100) }
 
 // TestPartitionsOfAnyShapeHeal partitions the members in several ways until each side declares the others dead, and
 // checks that they converge afterwards.
 func TestPartitionsOfAnyShapeHeal(t *testing.T) {
-	count, strict := healing(t, 6)
-	c := newClique(t, 61)
-	c.network.lose(0.02)
-	pace := c.config("a", 1).Intervals
+	count, strict := clusterSizeFromEnv(t, 6)
+	c := newTestCluster(t, 61)
+	c.network.setLossRate(0.02)
+	intervals := c.config("a", 1).Intervals
 	if strict {
-		pace = Intervals{}
+		intervals = Intervals{}
 	}
-	c.startAll(count, pace)
-	c.whole()
+	c.startAll(count, intervals)
+	c.awaitConvergence()
 	for shape, side := range map[string]func(n int) int{
 		"halves":     func(n int) int { return n % 2 },
 		"one alone":  func(n int) int { return min(n, 1) },
@@ -31,28 +31,28 @@ func TestPartitionsOfAnyShapeHeal(t *testing.T) {
 		"three":      func(n int) int { return n % 3 },
 	} {
 		for n := range count {
-			c.network.part(side(n), c.addr(n+1))
+			c.network.assignSide(side(n), c.addr(n+1))
 		}
-		c.parted(side)
+		c.awaitPartitioned(side)
 		for n := range count {
-			c.network.part(0, c.addr(n+1))
+			c.network.assignSide(0, c.addr(n+1))
 		}
-		within(t, shape+": one view after the partition", c.whole(), 30*time.Second, strict)
+		checkDuration(t, shape+": one view after the partition", c.awaitConvergence(), 30*time.Second, strict)
 	}
 }
 
 // awaitPartitioned waits until every member considers all members on other sides dead. It gives up after a few minutes,
 // because an isolated member is slow to time out many others.
-func (c *clique) parted(side func(int) int) {
+func (c *testCluster) awaitPartitioned(side func(int) int) {
 	c.t.Helper()
 	sizes := map[int]int{}
 	for n := range len(c.members) {
 		sizes[side(n)]++
 	}
-	for end := time.Now().Add(2 * patience); ; time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(2 * testTimeout); ; time.Sleep(50 * time.Millisecond) {
 		left := 0
 		for n := range len(c.members) {
-			left += c.members[fmt.Sprintf("m%03d", n)].roster.alive() - sizes[side(n)]
+			left += c.members[fmt.Sprintf("m%03d", n)].roster.aliveCount() - sizes[side(n)]
 		}
 		if left == 0 {
 			return

@@ -13,11 +13,11 @@ import (
 
 // clusterSizeFromEnv returns the number of members for a test, and whether to enforce its time limits. Setting
 // KITH_MEMBERS overrides the number and enforces the limits, which needs a dedicated machine.
-func healing(t *testing.T, few int) (members int, strict bool) {
+func clusterSizeFromEnv(t *testing.T, defaultCount int) (members int, strict bool) {
 	t.Helper()
 	text := os.Getenv("KITH_MEMBERS")
 	if text == "" {
-		return few, false
+		return defaultCount, false
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 4 || n > 250 {
@@ -28,7 +28,7 @@ func healing(t *testing.T, few int) (members int, strict bool) {
 
 // startAll starts count members with the given intervals, where zero selects the production defaults. Each has all seed
 // addresses and signing keys, as if from the Node list.
-func (c *clique) startAll(count int, pace Intervals) {
+func (c *testCluster) startAll(count int, intervals Intervals) {
 	c.t.Helper()
 	seeds := map[string][]netip.AddrPort{}
 	var names []string
@@ -39,7 +39,7 @@ func (c *clique) startAll(count int, pace Intervals) {
 	var configs []Config
 	for n, name := range names {
 		config := c.config(name, n+1)
-		config.Intervals, config.Verifier = pace, newBench(names...)
+		config.Intervals, config.Verifier = intervals, newTestVerifier(names...)
 		configs = append(configs, config)
 	}
 	for _, config := range configs {
@@ -48,55 +48,55 @@ func (c *clique) startAll(count int, pace Intervals) {
 }
 
 // awaitConvergence waits until every member sees all others alive, and returns how long that took.
-func (c *clique) whole() time.Duration {
+func (c *testCluster) awaitConvergence() time.Duration {
 	c.t.Helper()
-	begin := time.Now()
-	for end := begin.Add(2 * patience); ; time.Sleep(20 * time.Millisecond) {
+	start := time.Now()
+	for end := start.Add(2 * testTimeout); ; time.Sleep(20 * time.Millisecond) {
 		missing := 0
 		for _, m := range c.members {
-			missing += len(c.members) - m.roster.alive()
+			missing += len(c.members) - m.roster.aliveCount()
 		}
 		if missing == 0 {
-			return time.Since(begin)
+			return time.Since(start)
 		}
 		if time.Now().After(end) {
-			c.t.Fatalf("after %s %d views of %d×%d are missing", time.Since(begin), missing, len(c.members), len(c.members))
+			c.t.Fatalf("after %s %d views of %d×%d are missing", time.Since(start), missing, len(c.members), len(c.members))
 		}
 	}
 }
 
-func within(t *testing.T, what string, took, limit time.Duration, strict bool) {
+func checkDuration(t *testing.T, what string, elapsed, limit time.Duration, strict bool) {
 	t.Helper()
-	t.Logf("%s: %s", what, took.Round(10*time.Millisecond))
-	if strict && took > limit {
-		t.Errorf("%s took %s, more than %s", what, took, limit)
+	t.Logf("%s: %s", what, elapsed.Round(10*time.Millisecond))
+	if strict && elapsed > limit {
+		t.Errorf("%s took %s, more than %s", what, elapsed, limit)
 	}
 }
 
 // TestMembersConvergeAfterMassJoin starts all members at once on a lossy network, and checks that they all find each
 // other.
-func TestMassJoin(t *testing.T) { massJoin(t, 20) }
+func TestMembersConvergeAfterMassJoin(t *testing.T) { runMassJoin(t, 20) }
 
-func massJoin(t *testing.T, few int) {
+func runMassJoin(t *testing.T, defaultCount int) {
 	t.Helper()
-	count, strict := healing(t, few)
-	c := newClique(t, 60)
-	c.network.lose(0.05)
+	count, strict := clusterSizeFromEnv(t, defaultCount)
+	c := newTestCluster(t, 60)
+	c.network.setLossRate(0.05)
 	c.startAll(count, Intervals{})
-	within(t, fmt.Sprintf("full view of %d members", count), c.whole(), 5*time.Second, strict)
+	checkDuration(t, fmt.Sprintf("full view of %d members", count), c.awaitConvergence(), 5*time.Second, strict)
 }
 
 // TestLiveMemberChangesAddress restarts a member at a new address before it is declared dead. Its new claim must be
 // accepted so that the tunnel can move, and gossip must eventually report it alive there.
-func TestMemberMovesWhileItLives(t *testing.T) {
+func TestLiveMemberChangesAddress(t *testing.T) {
 	t.Parallel()
-	c := newClique(t, 62)
+	c := newTestCluster(t, 62)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.allSee("ab")
+	c.awaitAllViews("ab")
 	b.stop()
 	moved := c.config("b", 3)
-	moved.Record = newPerson("b").record(2, c.addr(3))
+	moved.Record = newTestSigner("b").signedRecord(2, c.addr(3))
 	c.startWith(moved)
 	kithtest.Eventually(t, "a knows b's new claim", func() bool { return a.epoch("b") == 2 })
 	kithtest.Eventually(t, "a sees b alive at its new address", func() bool {

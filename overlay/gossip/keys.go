@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-func checkKeys(keys [][]byte) error {
+func validateKeys(keys [][]byte) error {
 	if len(keys) == 0 {
 		return errors.New("no key")
 	}
@@ -21,8 +21,8 @@ func checkKeys(keys [][]byte) error {
 	return nil
 }
 
-func newKeys(keys [][]byte) (*memberlist.Keyring, error) {
-	if err := checkKeys(keys); err != nil {
+func newKeyring(keys [][]byte) (*memberlist.Keyring, error) {
+	if err := validateKeys(keys); err != nil {
 		return nil, err
 	}
 	return memberlist.NewKeyring(keys, keys[0])
@@ -31,7 +31,7 @@ func newKeys(keys [][]byte) (*memberlist.Keyring, error) {
 // SetKeys replaces the encryption keys while gossip is running. A key that is in both the old and the new list stays
 // usable throughout.
 func (g *Gossip) SetKeys(keys [][]byte) error {
-	if err := checkKeys(keys); err != nil {
+	if err := validateKeys(keys); err != nil {
 		return fmt.Errorf("set gossip keys: %w", err)
 	}
 	for _, key := range keys {

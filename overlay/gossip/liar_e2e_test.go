@@ -15,7 +15,7 @@ import (
 )
 
 // attackPlan is the input that the end-to-end test passes as JSON in KITH_LIAR.
-type errand struct {
+type attackPlan struct {
 	Targets     []netip.AddrPort // gossip addresses of the members to send forged records to
 	GossipKey   []byte
 	Signing     []byte // seed of the malicious member's signing key
@@ -31,13 +31,13 @@ type errand struct {
 // TestLiarInACluster is a helper that an end-to-end test runs on a node of a real cluster. It acts as a malicious
 // member with valid credentials, and sends every kind of forged record.
 func TestLiarInACluster(t *testing.T) {
-	var job errand
+	var job attackPlan
 	if err := json.Unmarshal([]byte(os.Getenv("KITH_LIAR")), &job); err != nil {
 		t.Fatalf("KITH_LIAR: %v", err)
 	}
-	bent := job.seal(job.claim(1<<40, job.keys()))
-	bent[len(bent)-1] ^= 1
-	stolen := job.keys()
+	tampered := job.signClaim(job.claim(1<<40, job.wireGuardKeys()))
+	tampered[len(tampered)-1] ^= 1
+	stolen := job.wireGuardKeys()
 	if sealed, err := claim.Parse(job.Victim.Claim); err != nil || sealed.Epoch() == 0 {
 		t.Fatalf("the victim's claim: %v", err)
 	}
@@ -49,37 +49,37 @@ func TestLiarInACluster(t *testing.T) {
 		address netip.Addr
 		record  []byte
 	}{
-		{victim.Name, own.Address, job.seal(job.claim(1<<40, job.keys()))}, // the victim's name
+		{victim.Name, own.Address, job.signClaim(job.claim(1<<40, job.wireGuardKeys()))}, // the victim's name
 		// the victim's claim at the attacker's address
 		{victim.Name, own.Address, victim.Claim},
 		// the victim's claim under the attacker's name
 		{own.Name, own.Address, victim.Claim},
-		{own.Name, own.Address, job.seal(job.claim(1<<40, stolen))}, // the victim's WireGuard key
-		{own.Name, own.Address, job.seal(job.claim(1, job.keys()))}, // an old epoch
-		{own.Name, own.Address, bent},
+		{own.Name, own.Address, job.signClaim(job.claim(1<<40, stolen))},          // the victim's WireGuard key
+		{own.Name, own.Address, job.signClaim(job.claim(1, job.wireGuardKeys()))}, // an old epoch
+		{own.Name, own.Address, tampered},
 		{own.Name, own.Address, []byte("nonsense")},
 		{"nobody", own.Address, victim.Claim},
 	} {
-		job.tell(t, lie.name, lie.address, lie.record)
+		job.joinAs(t, lie.name, lie.address, lie.record)
 	}
-	job.flood(t, bent)
+	job.floodTargets(t, tampered)
 }
 
-func (j errand) keys() (keys [claim.Lanes]claim.Key) {
+func (j attackPlan) wireGuardKeys() (keys [claim.Lanes]claim.Key) {
 	for lane, seed := range j.Lanes {
 		_, keys[lane] = claim.WireGuardKeys(ed25519.NewKeyFromSeed(seed))
 	}
 	return keys
 }
 
-func (j errand) claim(epoch uint64, keys [claim.Lanes]claim.Key) claim.Claim {
+func (j attackPlan) claim(epoch uint64, keys [claim.Lanes]claim.Key) claim.Claim {
 	return claim.Claim{
 		Node: j.Own.Name, UID: j.Own.UID, Epoch: epoch, Keys: keys,
 		Endpoints: []netip.AddrPort{netip.AddrPortFrom(j.Own.Address, 51820)},
 	}
 }
 
-func (j errand) seal(c claim.Claim) []byte {
+func (j attackPlan) signClaim(c claim.Claim) []byte {
 	var lanes [claim.Lanes]claim.Signer
 	for lane, seed := range j.Lanes {
 		lanes[lane] = func(m []byte) claim.Signature { return claim.ProveKey(ed25519.NewKeyFromSeed(seed), m) }
@@ -93,12 +93,12 @@ func (j errand) seal(c claim.Claim) []byte {
 }
 
 // joinAs joins every target with the given name, advertised address and record.
-func (j errand) tell(t *testing.T, name string, address netip.Addr, record []byte) {
+func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record []byte) {
 	t.Helper()
 	config := memberlist.DefaultLANConfig()
 	config.Name, config.BindAddr, config.BindPort = name, "0.0.0.0", 0
 	config.AdvertiseAddr, config.AdvertisePort = address.String(), int(j.Targets[0].Port())
-	config.SecretKey, config.LogOutput, config.EnableCompression = j.GossipKey, discard{}, false
+	config.SecretKey, config.LogOutput, config.EnableCompression = j.GossipKey, discardWriter{}, false
 	config.Delegate = &delegate{meta: record}
 	l, err := memberlist.Create(config)
 	if err != nil {
@@ -113,10 +113,10 @@ func (j errand) tell(t *testing.T, name string, address netip.Addr, record []byt
 }
 
 // floodTargets sends j.Flood copies of an alive message with the attacker's name and the given record to every target.
-func (j errand) flood(t *testing.T, record []byte) {
+func (j attackPlan) floodTargets(t *testing.T, record []byte) {
 	t.Helper()
-	message := sealedWith(t, j.GossipKey, alive(j.Own.Name, j.Own.Address, j.Targets[0].Port(), record))
+	message := encryptPacket(t, j.GossipKey, encodeAliveMessage(j.Own.Name, j.Own.Address, j.Targets[0].Port(), record))
 	for _, target := range j.Targets {
-		flood(t, netip.AddrPort{}, target, func() []byte { return message }, j.Flood)
+		sendFlood(t, netip.AddrPort{}, target, func() []byte { return message }, j.Flood)
 	}
 }

@@ -39,66 +39,66 @@ type Dropped struct {
 // Limits on incoming traffic. The limits per source, here and below, are about ten times what a member of a large
 // cluster sends.
 const (
-	maxPacket = 2048
-	maxStream = 8 << 20
-	maxHeld   = 3 * maxStream // total for all open streams
+	maxPacketBytes   = 2048
+	maxStreamBytes   = 8 << 20
+	maxBufferedBytes = 3 * maxStreamBytes // total for all open streams
 
-	maxSources = 8192
-	floodEvery = time.Minute
+	maxSources      = 8192
+	dropLogInterval = time.Minute
 )
 
 // limiter rate-limits incoming packets and streams before they are decrypted. Each member's IP has its own budget, so
 // that a flood does not affect other members. All unknown IPs share one budget.
 type limiter struct {
-	knows func(netip.Addr) bool
-	now   func() time.Time
-	log   *slog.Logger
+	isKnownIP func(netip.Addr) bool
+	now       func() time.Time
+	log       *slog.Logger
 
-	mu      sync.Mutex
-	sources map[netip.Addr]*source // by member IP
-	others  *source
-	rest    map[Cause]uint64
-	held    int    // bytes buffered by all open streams
-	socket  uint32 // the last value of the kernel's drop counter for the socket
+	mu                sync.Mutex
+	sources           map[netip.Addr]*sourceState // by member IP
+	unknownHosts      *sourceState
+	unattributedDrops map[Cause]uint64
+	bufferedBytes     int    // bytes buffered by all open streams
+	lastSocketDrops   uint32 // the last value of the kernel's drop counter for the socket
 }
 
 // sourceState holds the budgets and drop counts for one member IP, or for all unknown IPs.
-type source struct {
-	packets, streams claim.Budget
-	open, maxOpen    int
-	held, maxHeld    int // bytes buffered by this source's open streams, and their limit
-	dropped          map[Cause]uint64
-	logged           time.Time
+type sourceState struct {
+	packetBudget, streamBudget  claim.Budget
+	openStreams, maxOpenStreams int
+	bufferedBytes, bufferLimit  int // bytes buffered by this source's open streams, and their limit
+	dropped                     map[Cause]uint64
+	lastLogged                  time.Time
 }
 
 func newLimiter(knows func(netip.Addr) bool, log *slog.Logger) *limiter {
 	return &limiter{
-		knows: knows, now: time.Now, log: log,
-		sources: map[netip.Addr]*source{}, rest: map[Cause]uint64{},
-		others: &source{
-			packets: claim.Budget{Burst: 4096, PerSecond: 2048}, streams: claim.Budget{Burst: 256, PerSecond: 64},
-			maxOpen: 32, maxHeld: maxStream / 2, dropped: map[Cause]uint64{},
+		isKnownIP: knows, now: time.Now, log: log,
+		sources: map[netip.Addr]*sourceState{}, unattributedDrops: map[Cause]uint64{},
+		unknownHosts: &sourceState{
+			packetBudget: claim.Budget{Burst: 4096, PerSecond: 2048}, streamBudget: claim.Budget{Burst: 256, PerSecond: 64},
+			maxOpenStreams: 32, bufferLimit: maxStreamBytes / 2, dropped: map[Cause]uint64{},
 		},
 	}
 }
 
-func newSource() *source {
-	return &source{
-		packets: claim.Budget{Burst: 512, PerSecond: 256}, streams: claim.Budget{Burst: 64, PerSecond: 16},
-		maxOpen: 16, maxHeld: maxStream, dropped: map[Cause]uint64{},
+func newSourceState() *sourceState {
+	return &sourceState{
+		packetBudget: claim.Budget{Burst: 512, PerSecond: 256}, streamBudget: claim.Budget{Burst: 64, PerSecond: 16},
+		maxOpenStreams: 16, bufferLimit: maxStreamBytes, dropped: map[Cause]uint64{},
 	}
 }
 
 // allowPacket reports whether a packet is within its source's limits, and counts it as dropped if not.
-func (l *limiter) packet(from netip.Addr, size int) bool {
+func (l *limiter) allowPacket(from netip.Addr, size int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := l.source(from)
+	s := l.stateFor(from)
 	switch {
-	case size == 0 || size > maxPacket:
-		l.drop(s, from, PacketSize)
-	case !s.packets.Take(l.now()):
-		l.drop(s, from, PacketRate)
+	case size == 0 || size > maxPacketBytes:
+		l.countSourceDrop(s, from, PacketSize)
+	case !s.packetBudget.Take(l.now()):
+		l.countSourceDrop(s, from, PacketRate)
 	default:
 		return true
 	}
@@ -106,67 +106,67 @@ func (l *limiter) packet(from netip.Addr, size int) bool {
 }
 
 // admitStream returns a quota for a new stream, or nil if its source has exceeded its limits.
-func (l *limiter) stream(from netip.Addr) *quota {
+func (l *limiter) admitStream(from netip.Addr) *streamQuota {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := l.source(from)
-	if s.open >= s.maxOpen || !s.streams.Take(l.now()) {
-		l.drop(s, from, StreamRate)
+	s := l.stateFor(from)
+	if s.openStreams >= s.maxOpenStreams || !s.streamBudget.Take(l.now()) {
+		l.countSourceDrop(s, from, StreamRate)
 		return nil
 	}
-	s.open++
-	return &quota{limiter: l, source: s, from: from}
+	s.openStreams++
+	return &streamQuota{limiter: l, source: s, from: from}
 }
 
-func (l *limiter) source(from netip.Addr) *source {
-	if !l.knows(from) {
-		return l.others
+func (l *limiter) stateFor(from netip.Addr) *sourceState {
+	if !l.isKnownIP(from) {
+		return l.unknownHosts
 	}
 	s := l.sources[from]
 	if s == nil {
 		if len(l.sources) >= maxSources {
-			l.prune()
+			l.pruneSources()
 		}
-		s = newSource()
+		s = newSourceState()
 		l.sources[from] = s
 	}
 	return s
 }
 
 // pruneSources discards all per-member state, after adding its drop counts to those of unknown hosts.
-func (l *limiter) prune() {
+func (l *limiter) pruneSources() {
 	for _, s := range l.sources {
 		for cause, n := range s.dropped {
-			l.others.dropped[cause] += n
+			l.unknownHosts.dropped[cause] += n
 		}
 	}
 	clear(l.sources)
 }
 
-func (l *limiter) drop(s *source, from netip.Addr, cause Cause) {
+func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause Cause) {
 	s.dropped[cause]++
-	if now := l.now(); now.Sub(s.logged) >= floodEvery {
-		s.logged = now
+	if now := l.now(); now.Sub(s.lastLogged) >= dropLogInterval {
+		s.lastLogged = now
 		l.log.Warn("dropped gossip that exceeds a limit", "from", from, "cause", cause, "count", s.dropped[cause])
 	}
 }
 
 // countDrop counts a drop that happened after the rate limits, and so is not attributed to a source.
-func (l *limiter) count(cause Cause) {
+func (l *limiter) countDrop(cause Cause) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rest[cause]++
+	l.unattributedDrops[cause]++
 }
 
 // recordSocketDrops records the kernel's cumulative count of packets dropped by the socket.
-func (l *limiter) overflow(total uint32) {
+func (l *limiter) recordSocketDrops(total uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rest[SocketFull] += uint64(total - l.socket)
-	l.socket = total
+	l.unattributedDrops[SocketFull] += uint64(total - l.lastSocketDrops)
+	l.lastSocketDrops = total
 }
 
-func (l *limiter) dropped() []Dropped {
+func (l *limiter) dropCounts() []Dropped {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var out []Dropped
@@ -177,8 +177,8 @@ func (l *limiter) dropped() []Dropped {
 			}
 		}
 	}
-	add(netip.Addr{}, l.others.dropped)
-	add(netip.Addr{}, l.rest)
+	add(netip.Addr{}, l.unknownHosts.dropped)
+	add(netip.Addr{}, l.unattributedDrops)
 	for from, s := range l.sources {
 		add(from, s.dropped)
 	}
@@ -189,35 +189,35 @@ func (l *limiter) dropped() []Dropped {
 }
 
 // streamQuota tracks one open stream's use of its source's limits.
-type quota struct {
-	limiter *limiter
-	source  *source
-	from    netip.Addr
-	held    int
-	once    sync.Once
+type streamQuota struct {
+	limiter       *limiter
+	source        *sourceState
+	from          netip.Addr
+	bufferedBytes int
+	once          sync.Once
 }
 
 // reserveBytes charges n more bytes to the stream, and reports whether they are within the limits.
-func (q *quota) read(n int) bool {
+func (q *streamQuota) reserveBytes(n int) bool {
 	q.limiter.mu.Lock()
 	defer q.limiter.mu.Unlock()
-	if q.source.held+n > q.source.maxHeld || q.limiter.held+n > maxHeld {
-		q.limiter.drop(q.source, q.from, StreamSize)
+	if q.source.bufferedBytes+n > q.source.bufferLimit || q.limiter.bufferedBytes+n > maxBufferedBytes {
+		q.limiter.countSourceDrop(q.source, q.from, StreamSize)
 		return false
 	}
-	q.source.held += n
-	q.limiter.held += n
-	q.held += n
+	q.source.bufferedBytes += n
+	q.limiter.bufferedBytes += n
+	q.bufferedBytes += n
 	return true
 }
 
 // release returns the stream's slot and bytes to its source. It is idempotent.
-func (q *quota) leave() {
+func (q *streamQuota) release() {
 	q.once.Do(func() {
 		q.limiter.mu.Lock()
 		defer q.limiter.mu.Unlock()
-		q.source.open--
-		q.source.held -= q.held
-		q.limiter.held -= q.held
+		q.source.openStreams--
+		q.source.bufferedBytes -= q.bufferedBytes
+		q.limiter.bufferedBytes -= q.bufferedBytes
 	})
 }

@@ -13,52 +13,52 @@ import (
 // flood the log. It only counts undecryptable and dropped traffic, skips rejections that the Verifier logs itself, and
 // rate-limits the rest.
 type logWriter struct {
-	log  *slog.Logger
-	now  func() time.Time
-	lost func(Cause)
+	log       *slog.Logger
+	now       func() time.Time
+	countDrop func(Cause)
 
-	mu        sync.Mutex
-	strangers uint64
-	logged    time.Time // when undecryptable traffic was last logged
-	second    time.Time
-	passed    int
+	mu                   sync.Mutex
+	undecryptable        uint64
+	lastUndecryptableLog time.Time // when undecryptable traffic was last logged
+	windowStart          time.Time
+	linesInWindow        int
 }
 
 const (
-	linesPerSecond = 20
-	strangersEvery = time.Minute
-	maxLine        = 512
+	linesPerSecond           = 20
+	undecryptableLogInterval = time.Minute
+	maxLineLength            = 512
 )
 
 func (w *logWriter) Write(line []byte) (int, error) {
-	level, text := splitLine(string(line))
+	level, text := parseLogLine(string(line))
 	switch {
 	case strings.Contains(text, errStreamSize.Error()): // already counted by the limiter
 	case strings.Contains(text, errUnreadable.Error()):
-		w.lost(Unreadable)
-	case fromStranger(text):
-		w.stranger(text)
+		w.countDrop(Unreadable)
+	case isDecryptFailure(text):
+		w.recordUndecryptable(text)
 	case strings.HasPrefix(text, "handler queue full"):
-		w.lost(QueueFull)
-	case unreadable(text):
-		w.lost(Unreadable)
-	case !rejectedByVerifier(text) && w.pass():
-		w.log.Log(context.Background(), level, cut(text))
+		w.countDrop(QueueFull)
+	case isMalformedMessage(text):
+		w.countDrop(Unreadable)
+	case !rejectedByVerifier(text) && w.allowLine():
+		w.log.Log(context.Background(), level, truncateLine(text))
 	}
 	return len(line), nil
 }
 
-func cut(text string) string { return text[:min(len(text), maxLine)] }
+func truncateLine(text string) string { return text[:min(len(text), maxLineLength)] }
 
 // isDecryptFailure reports whether a log line is about traffic that could not be decrypted.
-func fromStranger(text string) bool {
+func isDecryptFailure(text string) bool {
 	return strings.HasPrefix(text, "Decrypt packet failed") ||
-		strings.HasPrefix(text, "failed to receive") && strings.Contains(text, errStranger.Error())
+		strings.HasPrefix(text, "failed to receive") && strings.Contains(text, errUndecryptable.Error())
 }
 
 // isMalformedMessage reports whether a log line is about a message that was decrypted, but discarded as malformed
 // before verification.
-func unreadable(text string) bool {
+func isMalformedMessage(text string) bool {
 	return strings.HasSuffix(text, "because Vsn is not present") ||
 		slices.ContainsFunc([]string{
 			"Failed to decode", "Failed to decompress", "Failed to read remote state", "Failed to receive user message",
@@ -69,36 +69,36 @@ func unreadable(text string) bool {
 
 func rejectedByVerifier(text string) bool { return strings.HasPrefix(text, "ignoring alive message") }
 
-func (w *logWriter) stranger(text string) {
+func (w *logWriter) recordUndecryptable(text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.strangers++
-	if now := w.now(); now.Sub(w.logged) >= strangersEvery {
-		w.logged = now
-		w.log.Warn("received gossip that is not encrypted with the cluster's key", "count", w.strangers, "last", cut(text))
+	w.undecryptable++
+	if now := w.now(); now.Sub(w.lastUndecryptableLog) >= undecryptableLogInterval {
+		w.lastUndecryptableLog = now
+		w.log.Warn("received gossip that is not encrypted with the cluster's key", "count", w.undecryptable, "last", truncateLine(text))
 	}
 }
 
-func (w *logWriter) pass() bool {
+func (w *logWriter) allowLine() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now := w.now(); now.Sub(w.second) >= time.Second {
-		w.second, w.passed = now, 0
+	if now := w.now(); now.Sub(w.windowStart) >= time.Second {
+		w.windowStart, w.linesInWindow = now, 0
 	}
-	w.passed++
-	return w.passed <= linesPerSecond
+	w.linesInWindow++
+	return w.linesInWindow <= linesPerSecond
 }
 
 // undecryptableCount returns the number of packets and streams that could not be decrypted.
-func (w *logWriter) count() uint64 {
+func (w *logWriter) undecryptableCount() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.strangers
+	return w.undecryptable
 }
 
 // parseLogLine returns the text of a memberlist log line and its slog level. It lowers the levels, because failed
 // members and stray connections are routine in a mesh.
-func splitLine(line string) (slog.Level, string) {
+func parseLogLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	tag, text, found := strings.Cut(line, "] ")
 	if !found || !strings.HasPrefix(tag, "[") {

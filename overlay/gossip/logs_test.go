@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestSplitLine(t *testing.T) {
+func TestParseLogLineLowersLevels(t *testing.T) {
 	for line, want := range map[string]string{
 		"[ERR] memberlist: Failed to send\n":  "WARN Failed to send",
 		"[WARN] memberlist: Refuting\n":       "INFO Refuting",
@@ -18,7 +18,7 @@ func TestSplitLine(t *testing.T) {
 		"something else altogether [x] y\n":   "INFO something else altogether [x] y",
 		"[ERR] Failed to shutdown transport ": "WARN Failed to shutdown transport",
 	} {
-		level, text := splitLine(line)
+		level, text := parseLogLine(line)
 		if got := level.String() + " " + text; got != want {
 			t.Errorf("%q: %q, want %q", line, got, want)
 		}
@@ -27,14 +27,14 @@ func TestSplitLine(t *testing.T) {
 
 // TestRemoteHostsCannotFloodLog checks that log lines triggered by remote traffic are counted, rate-limited and
 // truncated.
-func TestStrangersDoNotFloodTheLog(t *testing.T) {
+func TestRemoteHostsCannotFloodLog(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	var out bytes.Buffer
 	lost := map[Cause]int{}
-	w := &logWriter{lost: func(c Cause) { lost[c]++ }, log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Time { return now }}
+	w := &logWriter{countDrop: func(c Cause) { lost[c]++ }, log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Time { return now }}
 	for i := range 10_000 {
 		fmt.Fprintf(w, "[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=192.0.2.%d\n", i%250)
-		fmt.Fprintf(w, "[ERR] memberlist: failed to receive: %v from=192.0.2.1\n", errStranger)
+		fmt.Fprintf(w, "[ERR] memberlist: failed to receive: %v from=192.0.2.1\n", errUndecryptable)
 		fmt.Fprintf(w, "[WARN] memberlist: ignoring alive message for 'x': refused\n")
 		fmt.Fprintf(w, "[WARN] memberlist: handler queue full, dropping message (4) from=192.0.2.1\n")
 		fmt.Fprintf(w, "[ERR] memberlist: Failed to decode alive message: x from=192.0.2.1\n")
@@ -46,13 +46,13 @@ func TestStrangersDoNotFloodTheLog(t *testing.T) {
 	if lost[QueueFull] != 10_000 || lost[Unreadable] != 10_000 {
 		t.Errorf("lost: %v", lost)
 	}
-	if w.count() != 20_000 {
-		t.Errorf("%d strangers counted", w.count())
+	if w.undecryptableCount() != 20_000 {
+		t.Errorf("%d strangers counted", w.undecryptableCount())
 	}
 	now = now.Add(2 * time.Minute)
 	out.Reset()
 	fmt.Fprintf(w, "[WARN] memberlist: Refuting an alive message for 'x' meta:(%s)\n", strings.Repeat("255 ", 1<<18))
-	if out.Len() > 2*maxLine {
+	if out.Len() > 2*maxLineLength {
 		t.Errorf("a line of %d bytes", out.Len())
 	}
 	out.Reset()

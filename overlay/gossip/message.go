@@ -27,20 +27,20 @@ const (
 
 // The layout of an encrypted memberlist message: a version byte, an AES-GCM nonce, the ciphertext and the tag.
 const (
-	sealed       = 1
-	nonceLength  = 12
-	tagLength    = 16
-	sealOverhead = 1 + nonceLength + tagLength
+	encryptionVersion  = 1
+	nonceLength        = 12
+	tagLength          = 16
+	encryptionOverhead = 1 + nonceLength + tagLength
 )
 
 const (
-	checksumLength = 4
-	leastState     = 20 // the minimum size of one member's state in a push/pull message
+	checksumLength     = 4
+	minMemberStateSize = 20 // the minimum size of one member's state in a push/pull message
 )
 
 // decryptMessage decrypts a message with the first key that authenticates it and header.
-func open(keys [][]byte, message, header []byte) ([]byte, bool) {
-	if len(message) <= sealOverhead || message[0] != sealed {
+func decryptMessage(keys [][]byte, message, header []byte) ([]byte, bool) {
+	if len(message) <= encryptionOverhead || message[0] != encryptionVersion {
 		return nil, false
 	}
 	nonce, text := message[1:1+nonceLength], message[1+nonceLength:]
@@ -62,12 +62,12 @@ func open(keys [][]byte, message, header []byte) ([]byte, bool) {
 
 // isSafePacket reports whether a decrypted packet is a single message of a type that members send, or a compound of
 // such messages. It rejects nested compounds, which memberlist would unpack without a depth limit.
-func packetIsPlain(text []byte) bool {
+func isSafePacket(text []byte) bool {
 	if text[0] == hasCrcMsg && len(text) > 1+checksumLength {
 		text = text[1+checksumLength:]
 	}
 	if text[0] != compoundMsg {
-		return single(text)
+		return isSimpleMessage(text)
 	}
 	if len(text) < 2 || len(text) < 2+2*int(text[1]) {
 		return false
@@ -76,7 +76,7 @@ func packetIsPlain(text []byte) bool {
 	lengths, parts := text[2:2+2*count], text[2+2*count:]
 	for i := range count {
 		length := int(binary.BigEndian.Uint16(lengths[2*i:]))
-		if length > len(parts) || length == 0 || !single(parts[:length]) {
+		if length > len(parts) || length == 0 || !isSimpleMessage(parts[:length]) {
 			return false
 		}
 		parts = parts[length:]
@@ -84,7 +84,7 @@ func packetIsPlain(text []byte) bool {
 	return true
 }
 
-func single(text []byte) bool {
+func isSimpleMessage(text []byte) bool {
 	return slices.Contains([]byte{
 		pingMsg, indirectPingMsg, ackRespMsg, suspectMsg, aliveMsg, deadMsg, userMsg, nackRespMsg,
 	}, text[0])
@@ -92,13 +92,13 @@ func single(text []byte) bool {
 
 // isSafeStream reports whether a decrypted stream message has a type that members send, and declares no more data than
 // it contains. memberlist allocates as much as the header declares. Members send no user state in a push/pull message.
-func streamIsPlain(text []byte) bool {
+func isSafeStream(text []byte) bool {
 	switch text[0] {
 	case pushPullMsg:
-		head, ok := announced(text[1:], "Nodes", "UserStateLen", "Join")
-		return ok && head["Nodes"] <= len(text)/leastState && head["UserStateLen"] == 0
+		head, ok := parseHeaderMap(text[1:], "Nodes", "UserStateLen", "Join")
+		return ok && head["Nodes"] <= len(text)/minMemberStateSize && head["UserStateLen"] == 0
 	case userMsg:
-		head, ok := announced(text[1:], "UserMsgLen")
+		head, ok := parseHeaderMap(text[1:], "UserMsgLen")
 		return ok && head["UserMsgLen"] <= len(text)
 	}
 	return slices.Contains([]byte{pingMsg, ackRespMsg, errMsg}, text[0])
@@ -106,7 +106,7 @@ func streamIsPlain(text []byte) bool {
 
 // parseHeaderMap parses the header of a push/pull or user message: a MessagePack map that has exactly the given keys,
 // each once.
-func announced(b []byte, names ...string) (head map[string]int, ok bool) {
+func parseHeaderMap(b []byte, names ...string) (head map[string]int, ok bool) {
 	const mapOfNone, text, textMask = 0x80, 0xa0, 0xe0
 	if len(b) == 0 || int(b[0]) != mapOfNone+len(names) {
 		return nil, false
@@ -119,7 +119,7 @@ func announced(b []byte, names ...string) (head map[string]int, ok bool) {
 		}
 		length := int(b[0] &^ textMask)
 		name := string(b[1 : 1+length])
-		value, size := number(b[1+length:])
+		value, size := parseMsgpackInt(b[1+length:])
 		if size == 0 || !slices.Contains(names, name) {
 			return nil, false
 		}
@@ -131,7 +131,7 @@ func announced(b []byte, names ...string) (head map[string]int, ok bool) {
 
 // parseMsgpackInt parses a MessagePack integer or boolean, and returns its value and encoded size. Booleans yield 0.
 // The size is 0 for any other type.
-func number(b []byte) (value, size int) {
+func parseMsgpackInt(b []byte) (value, size int) {
 	const false_, true_, uint8_, uint16_, uint32_, int8_, int16_, int32_ = 0xc2, 0xc3, 0xcc, 0xcd, 0xce, 0xd0, 0xd1, 0xd2
 	if len(b) == 0 {
 		return 0, 0

@@ -4,7 +4,7 @@ import "testing"
 
 // TestStreamHeaderCannotOverstateSize checks that a stream is rejected if its header declares more data than it
 // contains, because memberlist would allocate that much.
-func TestAnnouncedIsThere(t *testing.T) {
+func TestStreamHeaderCannotOverstateSize(t *testing.T) {
 	for _, test := range []struct {
 		kind byte
 		text string
@@ -23,7 +23,7 @@ func TestAnnouncedIsThere(t *testing.T) {
 		{pushPullMsg, "\x82\xa5Nodes\x00\xa4Join\xc2", false},
 		{pushPullMsg, "", false},
 	} {
-		if got := streamIsPlain(append([]byte{test.kind}, test.text...)); got != test.want {
+		if got := isSafeStream(append([]byte{test.kind}, test.text...)); got != test.want {
 			t.Errorf("%d %q: %v, want %v", test.kind, test.text, got, test.want)
 		}
 	}

@@ -12,43 +12,43 @@ import (
 // outbox queues outgoing and incoming direct messages between members. Each is sent over its own TCP stream. Messages
 // are dropped when a queue is full, so a sender that needs a response must retry.
 type outbox struct {
-	received chan []byte
-	queue    chan outgoing
-	lost     func(Cause)
-	doubtful sync.Mutex // held while sending to a member that may be dead
+	received   chan []byte
+	queue      chan outgoingMessage
+	countDrop  func(Cause)
+	deadSendMu sync.Mutex // held while sending to a member that may be dead
 }
 
-type outgoing struct {
+type outgoingMessage struct {
 	to      string
 	message []byte
 }
 
 const (
-	queueLength = 256
-	senders     = 4
-	maxMessage  = 4096 // more than twice the longest message that members send
+	queueLength     = 256
+	senderCount     = 4
+	maxMessageBytes = 4096 // more than twice the longest message that members send
 )
 
 func newOutbox(lost func(Cause)) *outbox {
-	return &outbox{received: make(chan []byte, queueLength), queue: make(chan outgoing, queueLength), lost: lost}
+	return &outbox{received: make(chan []byte, queueLength), queue: make(chan outgoingMessage, queueLength), countDrop: lost}
 }
 
 func (p *outbox) receive(message []byte) {
-	if len(message) > maxMessage {
-		p.lost(MessageSize)
+	if len(message) > maxMessageBytes {
+		p.countDrop(MessageSize)
 		return
 	}
 	select {
 	case p.received <- bytes.Clone(message):
 	default:
-		p.lost(InboxFull)
+		p.countDrop(InboxFull)
 	}
 }
 
 // Send queues a message for the named member, or drops it if the queue is full.
 func (g *Gossip) Send(to string, message []byte) {
 	select {
-	case g.outbox.queue <- outgoing{to, message}:
+	case g.outbox.queue <- outgoingMessage{to, message}:
 	default:
 	}
 }
@@ -59,7 +59,7 @@ func (g *Gossip) Received() <-chan []byte { return g.outbox.received }
 // runSenders sends queued messages until ctx is canceled.
 func (g *Gossip) runSenders(ctx context.Context) {
 	var all sync.WaitGroup
-	for range senders {
+	for range senderCount {
 		all.Go(func() {
 			for {
 				select {
@@ -76,24 +76,24 @@ func (g *Gossip) runSenders(ctx context.Context) {
 
 // send delivers a message, even to a member that gossip reports dead, because liveness is not signed. Only one such
 // attempt runs at a time, because it may block until it times out.
-func (g *Gossip) send(p outgoing) {
-	to := g.member(p.to)
+func (g *Gossip) send(p outgoingMessage) {
+	to := g.findLiveMember(p.to)
 	if to == nil {
-		addr, known := g.roster.address(p.to)
-		if !known || !g.outbox.doubtful.TryLock() {
+		addr, known := g.roster.lastAddress(p.to)
+		if !known || !g.outbox.deadSendMu.TryLock() {
 			return
 		}
-		defer g.outbox.doubtful.Unlock()
+		defer g.outbox.deadSendMu.Unlock()
 		to = &memberlist.Node{Name: p.to, Addr: addr.Addr().AsSlice(), Port: addr.Port()}
 	}
-	if err := g.list.SendReliable(to, p.message); err != nil {
+	if err := g.memberlist.SendReliable(to, p.message); err != nil {
 		g.log.Debug("failed to send a gossip message", slog.String("member", p.to), slog.Any("error", err))
 	}
 }
 
 // findLiveMember returns the named member unless memberlist considers it dead or does not know it.
-func (g *Gossip) member(name string) *memberlist.Node {
-	for _, n := range g.list.Members() {
+func (g *Gossip) findLiveMember(name string) *memberlist.Node {
+	for _, n := range g.memberlist.Members() {
 		if n.Name == name {
 			return n
 		}

@@ -14,38 +14,38 @@ const (
 	attemptsPerRound = 3
 	// At startup and after each new member, fastRoundCount rounds run fastRoundFactor times as often. Nodes that start
 	// together then find each other within a few rounds, much sooner than through gossip.
-	haste       = 10
-	hastyRounds = 20
+	fastRoundFactor = 10
+	fastRoundCount  = 20
 )
 
 // runRejoinLoop periodically tries to join unreachable members and seeds, because memberlist never retries a member
 // that it has declared dead.
-func (g *Gossip) rejoin(ctx context.Context) error {
-	alive, hasty := 0, hastyRounds
+func (g *Gossip) runRejoinLoop(ctx context.Context) error {
+	alive, fastRoundsLeft := 0, fastRoundCount
 	for {
-		pause := g.config.Intervals.Rejoin
-		if hasty > 0 {
-			pause /= haste
+		delay := g.config.Intervals.Rejoin
+		if fastRoundsLeft > 0 {
+			delay /= fastRoundFactor
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-task.Beat(pause):
-		case <-g.roster.seeded:
+		case <-task.Beat(delay):
+		case <-g.roster.seedsChanged:
 		}
-		g.round(ctx, draw(append(g.roster.lost(), g.undialable()...)))
+		g.joinAll(ctx, sampleAddresses(append(g.roster.lostAddresses(), g.undialableMembers()...)))
 		before := alive
-		if alive = g.roster.alive(); alive > before {
-			hasty = hastyRounds
-		} else if hasty > 0 {
-			hasty--
+		if alive = g.roster.aliveCount(); alive > before {
+			fastRoundsLeft = fastRoundCount
+		} else if fastRoundsLeft > 0 {
+			fastRoundsLeft--
 		}
 	}
 }
 
 // sampleAddresses picks a few random nodes and one random address of each, so that a node that lists many addresses is
 // not tried more often than others.
-func draw(lost [][]netip.AddrPort) []netip.AddrPort {
+func sampleAddresses(lost [][]netip.AddrPort) []netip.AddrPort {
 	rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
 	var out []netip.AddrPort
 	for _, addrs := range lost[:min(len(lost), attemptsPerRound)] {
@@ -56,10 +56,10 @@ func draw(lost [][]netip.AddrPort) []netip.AddrPort {
 
 // joinAll joins the addresses concurrently, so that an unresponsive one does not delay the others. It returns early if
 // ctx is canceled.
-func (g *Gossip) round(ctx context.Context, addrs []netip.AddrPort) {
+func (g *Gossip) joinAll(ctx context.Context, addrs []netip.AddrPort) {
 	var attempts sync.WaitGroup
 	for _, addr := range addrs {
-		attempts.Go(func() { g.attempt(addr) })
+		attempts.Go(func() { g.joinOne(addr) })
 	}
 	done := make(chan struct{})
 	go func() {
@@ -72,8 +72,8 @@ func (g *Gossip) round(ctx context.Context, addrs []netip.AddrPort) {
 	}
 }
 
-func (g *Gossip) attempt(addr netip.AddrPort) {
-	if _, err := g.list.Join([]string{addr.String()}); err != nil {
+func (g *Gossip) joinOne(addr netip.AddrPort) {
+	if _, err := g.memberlist.Join([]string{addr.String()}); err != nil {
 		g.log.Debug("failed to rejoin a gossip member", "address", addr, "error", err)
 		return
 	}

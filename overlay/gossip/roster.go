@@ -17,38 +17,38 @@ import (
 // roster tracks members and seeds, including the dead members that memberlist drops. memberlist calls it with its own
 // lock held, so it must not call back into memberlist.
 type roster struct {
-	self     string
-	verifier Verifier
-	refuse   func(Cause)
-	changed  chan struct{}
-	seeded   chan struct{}
+	self         string
+	verifier     Verifier
+	countDrop    func(Cause)
+	changed      chan struct{}
+	seedsChanged chan struct{}
 
-	mu    sync.Mutex
-	known map[string]entry
-	seeds map[string][]netip.AddrPort
+	mu      sync.Mutex
+	entries map[string]memberEntry
+	seeds   map[string][]netip.AddrPort
 	// ipRefCounts counts the known members and seeds at each IP.
-	at map[netip.Addr]int
+	ipRefCounts map[netip.Addr]int
 }
 
-type entry struct {
+type memberEntry struct {
 	addr  netip.AddrPort
 	alive bool
 }
 
 func newRoster(self string, verifier Verifier, refuse func(Cause)) *roster {
 	return &roster{
-		self:     self,
-		verifier: verifier,
-		refuse:   refuse,
-		changed:  make(chan struct{}, 1),
-		seeded:   make(chan struct{}, 1),
-		known:    make(map[string]entry),
-		at:       make(map[netip.Addr]int),
+		self:         self,
+		verifier:     verifier,
+		countDrop:    refuse,
+		changed:      make(chan struct{}, 1),
+		seedsChanged: make(chan struct{}, 1),
+		entries:      make(map[string]memberEntry),
+		ipRefCounts:  make(map[netip.Addr]int),
 	}
 }
 
 // maxNodeNameLength is Kubernetes' limit on the length of a Node name.
-const maxName = 253
+const maxNodeNameLength = 253
 
 var (
 	errTooLong  = errors.New("name or metadata exceeds the size limit")
@@ -58,15 +58,15 @@ var (
 // NotifyAlive implements memberlist.AliveDelegate. It rejects a member whose record fails verification. Messages about
 // the local node are let through, because memberlist must see them to refute them.
 func (r *roster) NotifyAlive(n *memberlist.Node) error {
-	if len(n.Name) > maxName || len(n.Meta) > memberlist.MetaMaxSize {
-		r.refuse(MessageSize)
+	if len(n.Name) > maxNodeNameLength || len(n.Meta) > memberlist.MetaMaxSize {
+		r.countDrop(MessageSize)
 		return errTooLong
 	}
 	if n.Name == r.self {
 		return nil
 	}
-	if !understood(n) {
-		r.refuse(Unreadable)
+	if !hasCompatibleProtocol(n) {
+		r.countDrop(Unreadable)
 		return errProtocol
 	}
 	return r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})
@@ -74,7 +74,7 @@ func (r *roster) NotifyAlive(n *memberlist.Node) error {
 
 // hasCompatibleProtocol reports whether a member advertises the protocol version that Kith uses. The versions are not
 // signed, and a single incompatible live member would make memberlist reject every push/pull exchange.
-func understood(n *memberlist.Node) bool {
+func hasCompatibleProtocol(n *memberlist.Node) bool {
 	const spoken = memberlist.ProtocolVersion2Compatible
 	return n.PMin <= spoken && spoken <= n.PMax && n.PCur == spoken && n.DMin == 0 && n.DCur == 0
 }
@@ -82,28 +82,28 @@ func understood(n *memberlist.Node) bool {
 // NotifyConflict implements memberlist.ConflictDelegate. It is called when two addresses use the same member name.
 func (r *roster) NotifyConflict(_, other *memberlist.Node) { r.verifier.Conflict(other.Name) }
 
-func (r *roster) NotifyJoin(n *memberlist.Node)   { r.note(n, entry{alive: true}) }
-func (r *roster) NotifyUpdate(n *memberlist.Node) { r.note(n, entry{alive: true}) }
-func (r *roster) NotifyLeave(n *memberlist.Node)  { r.note(n, entry{alive: false}) }
+func (r *roster) NotifyJoin(n *memberlist.Node)   { r.updateMember(n, memberEntry{alive: true}) }
+func (r *roster) NotifyUpdate(n *memberlist.Node) { r.updateMember(n, memberEntry{alive: true}) }
+func (r *roster) NotifyLeave(n *memberlist.Node)  { r.updateMember(n, memberEntry{alive: false}) }
 
 // updateMember stores e for the member, with the member's current address.
-func (r *roster) note(n *memberlist.Node, e entry) {
+func (r *roster) updateMember(n *memberlist.Node, e memberEntry) {
 	e.addr = addrPort(n)
 	r.mu.Lock()
-	if old, ok := r.known[n.Name]; ok {
-		r.leaves(old.addr)
+	if old, ok := r.entries[n.Name]; ok {
+		r.releaseIP(old.addr)
 	}
-	r.at[e.addr.Addr()]++
-	r.known[n.Name] = e
+	r.ipRefCounts[e.addr.Addr()]++
+	r.entries[n.Name] = e
 	r.mu.Unlock()
-	signal(r.changed)
+	notifyNonBlocking(r.changed)
 }
 
 func (r *roster) members() []overlay.Member {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := make([]overlay.Member, 0, len(r.known))
-	for name, e := range r.known {
+	out := make([]overlay.Member, 0, len(r.entries))
+	for name, e := range r.entries {
 		out = append(out, overlay.Member{Name: name, Address: e.addr, Alive: e.alive})
 	}
 	slices.SortFunc(out, func(a, b overlay.Member) int { return cmp.Compare(a.Name, b.Name) })
@@ -112,15 +112,15 @@ func (r *roster) members() []overlay.Member {
 
 func (r *roster) forget(name string) {
 	r.mu.Lock()
-	e, ok := r.known[name]
+	e, ok := r.entries[name]
 	gone := ok && !e.alive
 	if gone {
-		delete(r.known, name)
-		r.leaves(e.addr)
+		delete(r.entries, name)
+		r.releaseIP(e.addr)
 	}
 	r.mu.Unlock()
 	if gone {
-		signal(r.changed)
+		notifyNonBlocking(r.changed)
 	}
 }
 
@@ -128,37 +128,37 @@ func (r *roster) setSeeds(seeds map[string][]netip.AddrPort) {
 	r.mu.Lock()
 	for _, addrs := range r.seeds {
 		for _, old := range addrs {
-			r.leaves(old)
+			r.releaseIP(old)
 		}
 	}
 	r.seeds = maps.Clone(seeds)
 	for _, addrs := range r.seeds {
 		for _, seed := range addrs {
-			r.at[seed.Addr()]++
+			r.ipRefCounts[seed.Addr()]++
 		}
 	}
 	r.mu.Unlock()
-	signal(r.seeded)
+	notifyNonBlocking(r.seedsChanged)
 }
 
-func (r *roster) leaves(addr netip.AddrPort) {
-	if r.at[addr.Addr()]--; r.at[addr.Addr()] == 0 {
-		delete(r.at, addr.Addr())
+func (r *roster) releaseIP(addr netip.AddrPort) {
+	if r.ipRefCounts[addr.Addr()]--; r.ipRefCounts[addr.Addr()] == 0 {
+		delete(r.ipRefCounts, addr.Addr())
 	}
 }
 
 // isKnownIP reports whether addr belongs to a live or dead member, or to a seed.
-func (r *roster) knows(addr netip.Addr) bool {
+func (r *roster) isKnownIP(addr netip.Addr) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.at[addr] > 0
+	return r.ipRefCounts[addr] > 0
 }
 
 // lastAddress returns a member's last known address, or else its first seed.
-func (r *roster) address(name string) (netip.AddrPort, bool) {
+func (r *roster) lastAddress(name string) (netip.AddrPort, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e, ok := r.known[name]; ok {
+	if e, ok := r.entries[name]; ok {
 		return e.addr, true
 	}
 	if seeds := r.seeds[name]; len(seeds) > 0 {
@@ -168,11 +168,11 @@ func (r *roster) address(name string) (netip.AddrPort, bool) {
 }
 
 // aliveCount returns the number of live members.
-func (r *roster) alive() int {
+func (r *roster) aliveCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	alive := 0
-	for _, e := range r.known {
+	for _, e := range r.entries {
 		if e.alive {
 			alive++
 		}
@@ -182,15 +182,15 @@ func (r *roster) alive() int {
 
 // lostAddresses returns the known addresses of each node that is not alive, as one slice per node. It omits addresses
 // that a live member uses.
-func (r *roster) lost() [][]netip.AddrPort {
+func (r *roster) lostAddresses() [][]netip.AddrPort {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	live := make(map[netip.AddrPort]bool, len(r.known))
+	live := make(map[netip.AddrPort]bool, len(r.entries))
 	at := map[string][]netip.AddrPort{}
 	for name, addrs := range r.seeds {
 		at[name] = slices.Clone(addrs)
 	}
-	for name, e := range r.known {
+	for name, e := range r.entries {
 		if e.alive {
 			live[e.addr] = true
 			delete(at, name)
@@ -213,7 +213,7 @@ func addrPort(n *memberlist.Node) netip.AddrPort {
 }
 
 // notifyNonBlocking sends on ch unless a notification is already pending.
-func signal(ch chan struct{}) {
+func notifyNonBlocking(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:

@@ -9,72 +9,72 @@ import (
 )
 
 // streamHeaderLength is the size of an encrypted stream's header: a type byte and a 32-bit message length.
-const streamHead = 5
+const streamHeaderLength = 5
 
 var (
-	errStreamSize = errors.New("stream exceeds the size limit")
-	errStranger   = errors.New("not encrypted with any of the cluster's keys")
-	errUnreadable = errors.New("malformed gossip message")
+	errStreamSize    = errors.New("stream exceeds the size limit")
+	errUndecryptable = errors.New("not encrypted with any of the cluster's keys")
+	errUnreadable    = errors.New("malformed gossip message")
 )
 
 // checkedStream is a gossip TCP connection. It passes the remote side's first message to memberlist only after all of
 // it has arrived, been decrypted and been found safe to parse.
-type stream struct {
+type checkedStream struct {
 	net.Conn
 	keys    func() [][]byte
-	quota   *quota // the remote side's quota for an inbound stream; nil for an outbound one
+	quota   *streamQuota // the remote side's quota for an inbound stream; nil for an outbound one
 	message bytes.Buffer
 	started bool
 }
 
-func (s *stream) Read(b []byte) (int, error) {
+func (s *checkedStream) Read(b []byte) (int, error) {
 	if !s.started {
 		s.started = true
-		if err := s.start(); err != nil {
+		if err := s.readFirstMessage(); err != nil {
 			return 0, err
 		}
 	}
 	if s.message.Len() > 0 {
 		return s.message.Read(b)
 	}
-	return charged{s}.Read(b)
+	return meteredReader{s}.Read(b)
 }
 
-func (s *stream) start() error {
-	if _, err := io.CopyN(&s.message, charged{s}, streamHead); err != nil {
+func (s *checkedStream) readFirstMessage() error {
+	if _, err := io.CopyN(&s.message, meteredReader{s}, streamHeaderLength); err != nil {
 		return err
 	}
 	head := bytes.Clone(s.message.Bytes())
 	length := binary.BigEndian.Uint32(head[1:])
-	if head[0] != encryptMsg || length > maxStream {
-		return errStranger
+	if head[0] != encryptMsg || length > maxStreamBytes {
+		return errUndecryptable
 	}
-	if _, err := io.CopyN(&s.message, charged{s}, int64(length)); err != nil {
+	if _, err := io.CopyN(&s.message, meteredReader{s}, int64(length)); err != nil {
 		return err
 	}
-	text, ok := open(s.keys(), s.message.Bytes()[streamHead:], head)
+	text, ok := decryptMessage(s.keys(), s.message.Bytes()[streamHeaderLength:], head)
 	if !ok {
-		return errStranger
+		return errUndecryptable
 	}
-	if !streamIsPlain(text) {
+	if !isSafeStream(text) {
 		return errUnreadable
 	}
 	return nil
 }
 
-func (s *stream) Close() error {
+func (s *checkedStream) Close() error {
 	if s.quota != nil {
-		s.quota.leave()
+		s.quota.release()
 	}
 	return s.Conn.Close()
 }
 
 // meteredReader reads from the connection, and charges the bytes to the stream's quota.
-type charged struct{ *stream }
+type meteredReader struct{ *checkedStream }
 
-func (c charged) Read(b []byte) (int, error) {
+func (c meteredReader) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 0 && c.quota != nil && !c.quota.read(n) {
+	if n > 0 && c.quota != nil && !c.quota.reserveBytes(n) {
 		return 0, errStreamSize
 	}
 	return n, err

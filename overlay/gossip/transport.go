@@ -23,7 +23,7 @@ import (
 type transport struct {
 	bind    netip.AddrPort
 	limiter *limiter
-	dials   *dials
+	dials   *dialTracker
 	udp     *net.UDPConn
 	tcp     *net.TCPListener
 	packets chan *memberlist.Packet
@@ -33,16 +33,16 @@ type transport struct {
 	once    sync.Once
 	keys    func() [][]byte
 	// onUndecryptable is called for a packet that none of the cluster's keys decrypts.
-	stranger func(text string)
+	onUndecryptable func(text string)
 }
 
 const (
-	receiveBuffer = 2 << 20
-	errorPause    = 100 * time.Millisecond
+	receiveBufferBytes = 2 << 20
+	errorRetryDelay    = 100 * time.Millisecond
 )
 
-func listen(bind netip.AddrPort, l *limiter, keys func() [][]byte, stranger func(string)) (*transport, error) {
-	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return control(c, prepare) }}
+func newTransport(bind netip.AddrPort, l *limiter, keys func() [][]byte, onUndecryptable func(string)) (*transport, error) {
+	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error { return withSocketFD(c, configureUDPSocket) }}
 	udp, err := config.ListenPacket(context.Background(), "udp", bind.String())
 	if err != nil {
 		return nil, err
@@ -52,19 +52,19 @@ func listen(bind netip.AddrPort, l *limiter, keys func() [][]byte, stranger func
 		return nil, errors.Join(err, udp.Close())
 	}
 	t := &transport{
-		bind: bind, limiter: l, keys: keys, stranger: stranger, udp: udp.(*net.UDPConn), tcp: tcp,
+		bind: bind, limiter: l, keys: keys, onUndecryptable: onUndecryptable, udp: udp.(*net.UDPConn), tcp: tcp,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	return t, nil
 }
 
 // startReaders starts receiving packets and accepting streams.
-func (t *transport) serve() {
+func (t *transport) startReaders() {
 	t.readers.Go(t.readPackets)
 	t.readers.Go(t.acceptStreams)
 }
 
-func control(c syscall.RawConn, set func(fd int) error) error {
+func withSocketFD(c syscall.RawConn, set func(fd int) error) error {
 	var err error
 	if outer := c.Control(func(fd uintptr) { err = set(int(fd)) }); outer != nil {
 		return outer
@@ -74,9 +74,9 @@ func control(c syscall.RawConn, set func(fd int) error) error {
 
 // configureUDPSocket enlarges the receive buffer for bursts, and enables the kernel's drop counter. Exceeding the
 // system's buffer limit needs CAP_NET_ADMIN, so it falls back to SO_RCVBUF.
-func prepare(fd int) error {
-	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil {
-		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer); err != nil {
+func configureUDPSocket(fd int) error {
+	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBufferBytes) != nil {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBufferBytes); err != nil {
 			return fmt.Errorf("enlarge receive buffer: %w", err)
 		}
 	}
@@ -87,21 +87,21 @@ func prepare(fd int) error {
 }
 
 func (t *transport) readPackets() {
-	buffer, oob := make([]byte, maxPacket+1), make([]byte, unix.CmsgSpace(4))
+	buffer, oob := make([]byte, maxPacketBytes+1), make([]byte, unix.CmsgSpace(4))
 	for {
 		n, oobn, _, from, err := t.udp.ReadMsgUDPAddrPort(buffer, oob)
 		at := time.Now()
 		if err != nil {
-			if !t.again(err) {
+			if !t.waitToRetry(err) {
 				return
 			}
 			continue
 		}
-		t.overflow(oob[:oobn])
-		if !t.limiter.packet(from.Addr().Unmap(), n) {
+		t.recordSocketDrops(oob[:oobn])
+		if !t.limiter.allowPacket(from.Addr().Unmap(), n) {
 			continue
 		}
-		if !t.reads(buffer[:n], from) {
+		if !t.acceptsPacket(buffer[:n], from) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: bytes.Clone(buffer[:n]), From: net.UDPAddrFromAddrPort(from), Timestamp: at}
@@ -114,14 +114,14 @@ func (t *transport) readPackets() {
 }
 
 // acceptsPacket reports whether a packet decrypts and is safe for memberlist to parse, and counts it if not.
-func (t *transport) reads(packet []byte, from netip.AddrPort) bool {
-	text, ok := open(t.keys(), packet, nil)
+func (t *transport) acceptsPacket(packet []byte, from netip.AddrPort) bool {
+	text, ok := decryptMessage(t.keys(), packet, nil)
 	if !ok {
-		t.stranger("packet from " + from.String())
+		t.onUndecryptable("packet from " + from.String())
 		return false
 	}
-	if !packetIsPlain(text) {
-		t.limiter.count(Unreadable)
+	if !isSafePacket(text) {
+		t.limiter.countDrop(Unreadable)
 		return false
 	}
 	return true
@@ -129,13 +129,13 @@ func (t *transport) reads(packet []byte, from netip.AddrPort) bool {
 
 // recordSocketDrops reads the kernel's drop counter (SO_RXQ_OVFL) from a packet's control messages. It is present only
 // after the first drop.
-func (t *transport) overflow(oob []byte) {
+func (t *transport) recordSocketDrops(oob []byte) {
 	if len(oob) == 0 {
 		return
 	}
 	header, data, _, err := unix.ParseOneSocketControlMessage(oob)
 	if err == nil && header.Level == unix.SOL_SOCKET && header.Type == unix.SO_RXQ_OVFL && len(data) >= 4 {
-		t.limiter.overflow(binary.NativeEndian.Uint32(data))
+		t.limiter.recordSocketDrops(binary.NativeEndian.Uint32(data))
 	}
 }
 
@@ -143,19 +143,19 @@ func (t *transport) acceptStreams() {
 	for {
 		c, err := t.tcp.AcceptTCP()
 		if err != nil {
-			if !t.again(err) {
+			if !t.waitToRetry(err) {
 				return
 			}
 			continue
 		}
-		pass := t.limiter.stream(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
-		if pass == nil {
+		quota := t.limiter.admitStream(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
+		if quota == nil {
 			c.SetLinger(0)
 			c.Close()
 			continue
 		}
 		select {
-		case t.streams <- &stream{Conn: c, keys: t.keys, quota: pass}:
+		case t.streams <- &checkedStream{Conn: c, keys: t.keys, quota: quota}:
 		case <-t.closed:
 			c.Close()
 			return
@@ -164,14 +164,14 @@ func (t *transport) acceptStreams() {
 }
 
 // waitToRetry sleeps briefly after a socket error, and returns false if the transport is closed.
-func (t *transport) again(err error) bool {
+func (t *transport) waitToRetry(err error) bool {
 	if errors.Is(err, net.ErrClosed) {
 		return false
 	}
 	select {
 	case <-t.closed:
 		return false
-	case <-time.After(errorPause):
+	case <-time.After(errorRetryDelay):
 		return true
 	}
 }
@@ -204,13 +204,13 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 		return nil, err
 	}
 	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(t.bind.Addr(), 0))}
-	began := time.Now()
+	start := time.Now()
 	c, err := d.Dial("tcp", addr)
-	t.dials.record(to.Addr().Unmap(), began, err)
+	t.dials.record(to.Addr().Unmap(), start, err)
 	if err != nil {
 		return nil, err
 	}
-	return &stream{Conn: c, keys: t.keys}, nil
+	return &checkedStream{Conn: c, keys: t.keys}, nil
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.

@@ -138,24 +138,24 @@ func inNews() []mutant {
 		},
 		{
 			name: "gossip in clear", file: "overlay/gossip/gossip.go",
-			right: "c.Keyring = g.keys\n", wrong: "",
-			pkg: "./overlay/gossip", test: "TestNothingIsSaidInClear",
+			right: "c.Keyring = g.keys", wrong: "",
+			pkg: "./overlay/gossip", test: "TestFirstContactIsEncrypted",
 		},
 		{
 			name: "who floods is read", file: "overlay/gossip/limiter.go",
-			right: "case !s.packets.Take(l.now()):", wrong: "case false:",
-			pkg: "./overlay/gossip", test: "TestAllIsCounted",
+			right: "case !s.packetBudget.Take(l.now()):", wrong: "case false:",
+			pkg: "./overlay/gossip", test: "TestPacketFloodIsCountedAndIsolated",
 		},
 		{
 			name: "a member that nobody judges", file: "overlay/gossip/roster.go",
 			right: "return r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})",
 			wrong: "_ = r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})\n\treturn nil",
-			pkg:   "./overlay/gossip", test: "TestRefusedMemberIsNoMember",
+			pkg:   "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
 			name: "a member that is said to speak as nobody does", file: "overlay/gossip/roster.go",
-			right: "if !understood(n) {", wrong: "if false && !understood(n) {",
-			pkg: "./overlay/gossip", test: "TestRefusedMemberIsNoMember",
+			right: "if !hasCompatibleProtocol(n) {", wrong: "if false && !hasCompatibleProtocol(n) {",
+			pkg: "./overlay/gossip", test: "TestNotifyAliveRejectsInvalidMembers",
 		},
 		{
 			name: "hints of strangers", file: "identity/announce/run.go",

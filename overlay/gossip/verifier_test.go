@@ -12,77 +12,79 @@ import (
 )
 
 // testSigner is a node with the private keys to sign claims.
-type person struct {
-	name          string
-	signing, lane ed25519.PrivateKey
+type testSigner struct {
+	name                     string
+	signingKey, wireGuardKey ed25519.PrivateKey
 }
 
-func newPerson(name string) person {
+func newTestSigner(name string) testSigner {
 	private := func(purpose string) ed25519.PrivateKey {
 		seed := make([]byte, ed25519.SeedSize)
 		copy(seed, purpose+name)
 		return ed25519.NewKeyFromSeed(seed)
 	}
-	return person{name: name, signing: private("sign "), lane: private("lane ")}
+	return testSigner{name: name, signingKey: private("sign "), wireGuardKey: private("lane ")}
 }
 
 // claim returns a valid claim for the node.
-func (p person) claim(epoch uint64, addr string) claim.Claim {
-	_, public := claim.WireGuardKeys(p.lane)
+func (p testSigner) claim(epoch uint64, addr string) claim.Claim {
+	_, public := claim.WireGuardKeys(p.wireGuardKey)
 	return claim.Claim{
 		Node: p.name, UID: "uid-" + p.name, Epoch: epoch, Keys: [claim.Lanes]claim.Key{public},
 		Endpoints: []netip.AddrPort{netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)},
 	}
 }
 
-func (p person) record(epoch uint64, addr string) []byte { return p.seal(p.claim(epoch, addr)) }
+func (p testSigner) signedRecord(epoch uint64, addr string) []byte {
+	return p.signClaim(p.claim(epoch, addr))
+}
 
-func (p person) seal(c claim.Claim) []byte {
+func (p testSigner) signClaim(c claim.Claim) []byte {
 	b, err := claim.Sign(c,
-		func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.signing, m)) },
-		[claim.Lanes]claim.Signer{func(m []byte) claim.Signature { return claim.ProveKey(p.lane, m) }})
+		func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.signingKey, m)) },
+		[claim.Lanes]claim.Signer{func(m []byte) claim.Signature { return claim.ProveKey(p.wireGuardKey, m) }})
 	if err != nil {
 		panic(err)
 	}
 	return b
 }
 
-func (p person) node() overlay.Node {
+func (p testSigner) node() overlay.Node {
 	return overlay.Node{
 		Name: p.name, UID: "uid-" + p.name,
-		SigningKey: base64.StdEncoding.EncodeToString(p.signing.Public().(ed25519.PublicKey)),
+		SigningKey: base64.StdEncoding.EncodeToString(p.signingKey.Public().(ed25519.PublicKey)),
 	}
 }
 
 // testVerifier is a Verifier backed by a claim.Store that knows the signing keys of some nodes.
-type bench struct {
+type testVerifier struct {
 	mu    sync.Mutex
 	store *claim.Store
 }
 
-func newBench(names ...string) *bench {
-	b := &bench{store: claim.NewStore(testPort)}
+func newTestVerifier(names ...string) *testVerifier {
+	b := &testVerifier{store: claim.NewStore(testPort)}
 	var nodes []overlay.Node
 	for _, name := range names {
-		nodes = append(nodes, newPerson(name).node())
+		nodes = append(nodes, newTestSigner(name).node())
 	}
 	b.store.SetNodes(overlay.Claimants(nodes))
 	return b
 }
 
-func (b *bench) Verify(h claim.Heard) error {
+func (b *testVerifier) Verify(h claim.Heard) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.store.Verify(h, time.Now())
 }
 
-func (b *bench) Conflict(name string) {
+func (b *testVerifier) Conflict(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.store.Reject(claim.Rejection{Node: name, Cause: claim.AddressConflict})
 }
 
-func (b *bench) epoch(name string) uint64 {
+func (b *testVerifier) epoch(name string) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, c := range b.store.Claims() {
@@ -93,7 +95,7 @@ func (b *bench) epoch(name string) uint64 {
 	return 0
 }
 
-func (b *bench) refused(name string, cause claim.Cause) uint64 {
+func (b *testVerifier) rejectedCount(name string, cause claim.Cause) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, r := range b.store.Rejected() {
@@ -104,4 +106,4 @@ func (b *bench) refused(name string, cause claim.Cause) uint64 {
 	return 0
 }
 
-func text64(b []byte) string { return base64.StdEncoding.EncodeToString(b) }
+func encodeBase64(b []byte) string { return base64.StdEncoding.EncodeToString(b) }
