@@ -1,23 +1,22 @@
-// Package gossip is the edge between memberlist and the mesh's members.
+// Package gossip runs cluster membership and failure detection on HashiCorp's memberlist.
 //
-// Input: this node's record, the cluster's keys, and addresses to find others at.
-// Output: the list of members, where each gossips, and whether it lives; and every
-// record that is heard, for the verifier.
+// Input: this node's record (its signed claim), the cluster's encryption keys, and seed addresses. Output: the members
+// with their addresses and liveness. Every received record is passed to a [Verifier].
 //
 // Invariants:
-//   - A member once seen stays in the list, alive or dead, until it is forgotten.
-//   - Ending the process says nothing to the others: a restart is no leave.
-//   - As long as an address is known at which no live member answers, it is tried
-//     again: a healed partition heals here.
-//   - A member whose record the verifier refuses is no member, and is not passed on.
-//   - What does not bear one of the cluster's keys is counted and changes nothing.
-//   - All that comes is heard by the verifier, or counted by why it was not. Who sends
-//     more than a member does takes no share of the others', and bounded memory.
+//   - A member stays in the list, alive or dead, until Forget is called for it.
+//   - Stopping sends no leave message, so a restart does not remove the node.
+//   - Known addresses without a live member are retried indefinitely, so membership recovers after a partition.
+//   - A member whose record the Verifier rejects is neither listed nor gossiped to others.
+//   - Traffic that is not encrypted with one of the cluster's keys is counted and otherwise ignored.
+//   - Every received record is either verified or counted as dropped, with a cause. A flooding sender uses bounded
+//     memory, and does not use up other members' rate limits.
 //
-// Out of scope: what is in a record and whether it is true (the verifier says), and
-// where seeds and keys come from. Liveness is not signed: a member can call another
-// dead, and nothing may hang on that but what this node tries first. Nor is memberlist's
-// incarnation: with the last there is, a member can make another unable to refute that.
+// Out of scope: the contents and validity of records, and the source of seeds and keys.
+//
+// Liveness is not signed, so any member can report another as dead. Use it only to decide what to try first.
+// memberlist's incarnation numbers are not signed either: by using the highest one, a member can keep the victim from
+// refuting the report.
 package gossip
 
 import (
