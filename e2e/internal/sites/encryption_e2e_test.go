@@ -51,12 +51,15 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.checkPrivilegedPort(worker, first, 840)
 	l.checkUnreportedAddresses(first, worker)
 	l.checkForeignRules(worker)
+	// One of those rules makes the guard drop node traffic on purpose. Keep that pause out of the next measurements.
+	l.checkStreamsSurvive("foreign routing rules", streams)
 	l.awaitOutput(toHost, "gets through", "Encrypted: yes")
 	l.awaitOutput(fmt.Sprintf("why default/pod-2 node/%s:6443", first.Name), "gets through", "Encrypted: no")
 	l.awaitOutput("status", "6 of 6 also encrypt traffic to node IPs")
 	l.checkNoCleartext("during an agent restart", func() { l.reconfigureAgents("encryptNodes: true") })
+	l.checkStreamsSurvive("an agent restart", streams)
 	l.checkNoCleartext("during a key rotation", l.rotateKeys)
-	l.checkStreamsSurvive("a restart and a rotation", streams)
+	l.checkStreamsSurvive("a key rotation", streams)
 	l.checkNoCleartext("after the devices were deleted", func() {
 		l.MustExec(worker.Name, "sh", "-c", "ip link delete kith0; ip link delete kith1")
 		l.awaitPeers("the devices are back", isFullyEncrypted)
