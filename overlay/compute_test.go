@@ -68,10 +68,10 @@ func TestOnlyLowerNameKeepsIdleLaneAlive(t *testing.T) {
 		for _, pair := range [][2]string{{"a", "b"}, {"a", "c"}, {"b", "c"}} {
 			a, b := pair[0], pair[1]
 			if !keepsAlive(a, b, used, used) || !keepsAlive(b, a, used, used) {
-				t.Errorf("%s, %s: an end does not keep lane %d alive, which they send on", a, b, used)
+				t.Errorf("%s, %s: want keepalives from both nodes on the sending lane %d", a, b, used)
 			}
 			if !keepsAlive(a, b, used, 1-used) || keepsAlive(b, a, used, 1-used) {
-				t.Errorf("%s, %s: the idle lane is not kept alive by %s alone", a, b, a)
+				t.Errorf("%s, %s: want keepalives on the idle lane from %s only", a, b, a)
 			}
 		}
 	}
@@ -188,7 +188,7 @@ func TestBogusNodeIPsDoNotChangeMesh(t *testing.T) {
 		t.Error(diff)
 	}
 	if len(problems) != 0 {
-		t.Errorf("problems %v", problems)
+		t.Errorf("got problems %v, want none", problems)
 	}
 }
 
@@ -263,6 +263,6 @@ func TestParseFamilyAcceptsOnlyKnownNames(t *testing.T) {
 		}
 	}
 	if _, err := ParseFamily("ip"); err == nil {
-		t.Error("family ip is no error")
+		t.Error("ParseFamily accepted an unknown family")
 	}
 }

@@ -76,14 +76,14 @@ func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 				tt.bounds.Self = self.Name
 				g := Grant(tt.bounds, nodes, nil)
 				if len(g.Problems) > 0 {
-					t.Errorf("problems %v", g.Problems)
+					t.Errorf("got problems %v, want none", g.Problems)
 				}
 				for i, n := range nodes {
 					if got := grantedTo(g, n.Name); !slices.Equal(got, tt.cidrs[i:i+1]) {
-						t.Errorf("node %s has %v", n.Name, got)
+						t.Errorf("node %s got unexpected pod CIDRs %v", n.Name, got)
 					}
 					if got := g.Nodes[i]; !slices.Equal(got.Addresses, n.InternalIPs) || !slices.Equal(got.Stated, n.ExternalIPs) {
-						t.Errorf("node %s is known by %v and %v", n.Name, got.Addresses, got.Stated)
+						t.Errorf("node %s got confirmed IPs %v and status-only IPs %v", n.Name, got.Addresses, got.Stated)
 					}
 				}
 			}
@@ -118,16 +118,16 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 				t.Errorf("problems %v, want %s", g.Problems, why)
 			}
 			if diff := cmp.Diff(want.Nodes, slices.DeleteFunc(g.Nodes, func(n Node) bool { return n.Name == "x" }), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
-				t.Errorf("it changes something for others: %s", diff)
+				t.Errorf("the rejected CIDR changed other nodes (-want +got):\n%s", diff)
 			}
 			if got := grantedTo(g, "x"); len(got) > 0 {
-				t.Errorf("it has %v", got)
+				t.Errorf("got pod CIDRs %v, want none", got)
 			}
 		})
 	}
 	g := Grant(Bounds{Self: "a", Services: kithtest.Prefixes("10.96.0.0/12")}, append(ungrantedCluster(), newestNode("10.96.0.10/32", "10.7.0.0/24")), nil)
 	if got := grantedTo(g, "x"); !slices.Equal(got, []string{"10.7.0.0/24"}) {
-		t.Errorf("beside a Service's address it has %v", got)
+		t.Errorf("got pod CIDRs %v, want only the one outside the Service CIDR", got)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestContestedCIDRGoesToPreviousOwnerThenOldest(t *testing.T) {
 			g := Grant(testBounds(), append(ungrantedCluster(), x, y), tt.before)
 			for _, n := range []string{"x", "y"} {
 				if has := len(grantedTo(g, n)) == 1; has != (n == tt.want) {
-					t.Errorf("node %s has %v", n, grantedTo(g, n))
+					t.Errorf("node %s got unexpected pod CIDRs %v", n, grantedTo(g, n))
 				}
 			}
 		})
@@ -173,13 +173,13 @@ func TestNodeIPCannotRevokeGrantedCIDR(t *testing.T) {
 			want = 1
 		}
 		if got := grantedTo(g, "c"); len(got) != want {
-			t.Errorf("%s: node c has %v", name, got)
+			t.Errorf("%s: node c got pod CIDRs %v", name, got)
 		}
 		if got := grantedTo(g, "a"); len(got) != 2 {
-			t.Errorf("%s: node a has %v", name, got)
+			t.Errorf("%s: node a got pod CIDRs %v, want two", name, got)
 		}
 		if b := g.Nodes[1]; before != nil && !slices.Equal(b.Addresses, kithtest.Addrs("172.18.0.2")) {
-			t.Errorf("%s: node b is known by %v", name, b.Addresses)
+			t.Errorf("%s: node b got addresses %v, want only its real IP", name, b.Addresses)
 		}
 	}
 }
@@ -191,10 +191,10 @@ func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
 	nodes[2].InternalIPs = kithtest.Addrs("10.244.2.9")
 	for _, before := range [][]Node{nil, {{Name: "b", UID: "ub", PodCIDRs: kithtest.Prefixes("10.244.2.0/24")}}} {
 		if got := grantedTo(Grant(Bounds{Self: "c"}, nodes, before), "b"); len(got) != 1 {
-			t.Errorf("node b has %v", got)
+			t.Errorf("on node c: node b got pod CIDRs %v, want one", got)
 		}
 		if got := grantedTo(Grant(Bounds{Self: "a"}, nodes, before), "b"); len(got) != 2 {
-			t.Errorf("seen from elsewhere, node b has %v", got)
+			t.Errorf("on node a: node b got pod CIDRs %v, want two", got)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func TestClaimOnlyAddressIsProtected(t *testing.T) {
 			t.Errorf("%s: problems %v, want %s", name, g.Problems, test.want)
 		}
 		if b, x := g.Nodes[1], g.Nodes[3]; !slices.Equal(b.Addresses, kithtest.Addrs("10.50.0.2")) || slices.Contains(slices.Concat(x.Addresses, x.Stated), second[0]) || len(x.PodCIDRs) > 0 {
-			t.Errorf("%s: node b is known by %v, the other by %v and has %v", name, b.Addresses, x.Addresses, x.PodCIDRs)
+			t.Errorf("%s: node b got addresses %v; node x got addresses %v and pod CIDRs %v", name, b.Addresses, x.Addresses, x.PodCIDRs)
 		}
 	}
 	// A claim cannot take another node's InternalIP, unless that node's own claim contradicts it.
@@ -249,7 +249,7 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	g := Grant(testBounds(), nodes, Grant(testBounds(), ungrantedCluster(), nil).Nodes)
 	for i, want := range [][]netip.Addr{kithtest.Addrs("172.18.0.1"), kithtest.Addrs("172.18.0.2", "198.51.100.1"), kithtest.Addrs("172.18.0.3")} {
 		if got := slices.Concat(g.Nodes[i].Addresses, g.Nodes[i].Stated); !slices.Equal(got, want) {
-			t.Errorf("node %s is known by %v, want %v", g.Nodes[i].Name, got, want)
+			t.Errorf("node %s got addresses %v, want %v", g.Nodes[i].Name, got, want)
 		}
 	}
 	want := []Problem{
@@ -270,7 +270,7 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	}
 	nodes[0].Reached = kithtest.Addrs("172.18.0.1")
 	if g := Grant(Bounds{Self: "b"}, nodes, nil); !slices.Equal(g.Nodes[2].Addresses, kithtest.Addrs("172.18.0.3")) || slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.3")[0]) {
-		t.Errorf("a node that is elsewhere by its claim takes an address by its status: %v, %v", g.Nodes[0].Addresses, g.Nodes[2].Addresses)
+		t.Errorf("a status that contradicts its node's claim took another node's IP: %v, %v", g.Nodes[0].Addresses, g.Nodes[2].Addresses)
 	}
 }
 
@@ -289,7 +289,7 @@ func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), Reached: c.claimIPs, Own: c.interfaceIPs}
 		got := Grant(Bounds{Self: "a"}, []Node{n}, nil).Nodes[0]
 		if !slices.Equal(got.Addresses, c.wantConfirmed) || !slices.Equal(got.Stated, c.wantStatusOnly) {
-			t.Errorf("%s: vouched for %v, stated %v", name, got.Addresses, got.Stated)
+			t.Errorf("%s: got confirmed IPs %v and status-only IPs %v", name, got.Addresses, got.Stated)
 		}
 	}
 }
@@ -301,15 +301,15 @@ func TestAddressesAnnotationRoundTrips(t *testing.T) {
 	want := kithtest.Addrs("172.18.0.3", "fc00::3", "198.51.100.7")
 	got, err := ParseAddresses(FormatAddresses(n.Found(kithtest.Addrs("198.51.100.7", "10.244.1.1", "fc00::3", "172.18.0.3"))))
 	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
 	for _, bad := range []string{"172.18.0.3,", "172.18.0.3/24", "node-3", "1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1,1.1.1.1"} {
 		if got, err := ParseAddresses(bad); err == nil || got != nil {
-			t.Errorf("%q is read as %v", bad, got)
+			t.Errorf("%q parses as %v, want an error", bad, got)
 		}
 	}
 	if got, err := ParseAddresses(""); got != nil || err != nil {
-		t.Errorf("nothing is read as %v, %v", got, err)
+		t.Errorf("an empty annotation parses as %v, %v, want nil, nil", got, err)
 	}
 }
 
@@ -332,7 +332,7 @@ func TestGrantsAreDisjoint(t *testing.T) {
 		for _, n := range g.Nodes {
 			for _, cidr := range n.PodCIDRs {
 				if slices.ContainsFunc(held, cidr.Overlaps) {
-					t.Fatalf("%s of node %s is another's, too: %v", cidr, n.Name, g.Nodes)
+					t.Fatalf("%s of node %s overlaps another node's CIDR: %v", cidr, n.Name, g.Nodes)
 				}
 				held = append(held, cidr)
 			}
@@ -346,7 +346,7 @@ func TestGrantsAreDisjoint(t *testing.T) {
 		}
 		r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 		if diff := cmp.Diff(g, Grant(testBounds(), nodes, before), cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" {
-			t.Fatalf("the order matters: %s", diff)
+			t.Fatalf("the result depends on the input order: %s", diff)
 		}
 	}
 }

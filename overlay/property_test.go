@@ -107,7 +107,7 @@ func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 			k.checkInvariants(t, have, want, plan)
 		}
 		if left := Diff(k.currentMesh(), want); !left.Empty() {
-			t.Fatalf("after\n%s\nthere is left\n%s", plan, left)
+			t.Fatalf("after\n%s\nthese steps remain\n%s", plan, left)
 		}
 		// Compare the preshared keys directly, because the check above relies on Diff and would miss anything that Diff
 		// ignores.
@@ -168,7 +168,7 @@ func (k *kernelModel) applyStep(t *testing.T, step Step) {
 		if s.New {
 			p.Preshared = s.Preshared
 		} else if !s.Preshared.IsZero() {
-			t.Fatalf("%s: a session without it stays", s)
+			t.Fatalf("%s: sets a preshared key on an existing peer, which keeps its old session", s)
 		}
 		if s.Endpoint.IsValid() {
 			p.Endpoint = s.Endpoint
@@ -270,7 +270,7 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 	for i, lane := range k.lanes {
 		for _, cidr := range both(allowedIPsOf(have.Lanes[i]), allowedIPsOf(want.Lanes[i])) {
 			if _, ok := lane.allowedIPOwners[cidr]; !ok && !peerIsRecreated(have.Lanes[i], want.Lanes[i], cidr) {
-				t.Fatalf("%s is allowed to nobody on lane %d on the way of\n%s", cidr, i, plan)
+				t.Fatalf("%s is no peer's allowed IP on lane %d during the plan\n%s", cidr, i, plan)
 			}
 		}
 	}
@@ -278,7 +278,7 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 	closed := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.Unreachable) }
 	for _, cidr := range both(closed(have), closed(want)) {
 		if !slices.Contains(now, cidr) {
-			t.Fatalf("%s is open on the way of\n%s", cidr, plan)
+			t.Fatalf("%s has no route during the plan\n%s", cidr, plan)
 		}
 	}
 }

@@ -14,7 +14,7 @@ func parseInterfaceAddrs(t *testing.T, pairs ...string) []Placed {
 	for _, pair := range pairs {
 		name, addr, ok := strings.Cut(pair, " ")
 		if !ok {
-			t.Fatalf("%q is no interface with an address", pair)
+			t.Fatalf("%q is not of the form INTERFACE IP", pair)
 		}
 		out = append(out, Placed{name, netip.MustParseAddr(addr)})
 	}
@@ -74,6 +74,6 @@ func TestPickErrorNamesSettingsAndAddresses(t *testing.T) {
 		t.Errorf("without any address: %v", err)
 	}
 	if _, err = (Choice{Interface: "eth["}).Pick(local, nil); err == nil {
-		t.Error("an expression that is none is taken")
+		t.Error("Pick accepted an invalid regular expression")
 	}
 }

@@ -88,7 +88,7 @@ func TestClaimRoundTrip(t *testing.T) {
 	for name, want := range map[string]Claim{"least": least, "usual": a.claim(9), "largest": largest} {
 		record := a.sign(want)
 		if len(record) > 512 {
-			t.Errorf("%s: %d bytes", name, len(record))
+			t.Errorf("%s: got %d bytes, want at most 512", name, len(record))
 		}
 		got, err := parseAndVerify(t, record, a)
 		if err != nil {
@@ -106,23 +106,23 @@ func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	a, attacker := newTestNode("a"), newTestNode("b")
 	victim := a.sign(a.claim(3))
 	if _, err := parseAndVerify(t, victim, attacker); !errors.Is(err, ErrSignature) {
-		t.Errorf("another's claim under the own name: %v", err)
+		t.Errorf("another node's claim under the attacker's name: got %v, want ErrSignature", err)
 	}
 	as := attacker
 	as.name, as.uid = a.name, a.uid
 	s, _ := Parse(as.sign(a.claim(4)))
 	if _, err := s.Verify(a.name, a.uid, a.signingKey()); !errors.Is(err, ErrSignature) {
-		t.Errorf("a claim under another's name: %v", err)
+		t.Errorf("a claim forged under the victim's name: got %v, want ErrSignature", err)
 	}
 	reborn := a
 	reborn.uid = "other"
 	if _, err := parseAndVerify(t, victim, reborn); !errors.Is(err, ErrSignature) {
-		t.Errorf("a claim of the Node object before: %v", err)
+		t.Errorf("a claim for the previous Node UID: got %v, want ErrSignature", err)
 	}
 	stolen := attacker.claim(5)
 	stolen.Keys[0] = a.laneKey(0)
 	if _, err := parseAndVerify(t, attacker.sign(stolen), attacker); !errors.Is(err, ErrPossession) {
-		t.Errorf("another's WireGuard key: %v", err)
+		t.Errorf("a stolen WireGuard key: got %v, want ErrPossession", err)
 	}
 	// Copying the victim's proof of possession fails too, because it covers the victim's name.
 	copied := bytes.Clone(victim)
@@ -130,12 +130,12 @@ func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	body := copied[:proofs+2*len(Signature{})]
 	sig := signWith(attacker.signingPrivateKey)(attacker.claim(3).claimMessage(body))
 	if _, err := parseAndVerify(t, append(body, sig[:]...), attacker); !errors.Is(err, ErrPossession) {
-		t.Errorf("another's WireGuard key with its proof: %v", err)
+		t.Errorf("a stolen WireGuard key with its proof: got %v, want ErrPossession", err)
 	}
 	swapped := a.claim(6)
 	swapped.Keys[0], swapped.Keys[1] = swapped.Keys[1], swapped.Keys[0]
 	if _, err := parseAndVerify(t, a.sign(swapped), a); !errors.Is(err, ErrPossession) {
-		t.Errorf("a proof for the other key: %v", err)
+		t.Errorf("a proof for the other lane's key: got %v, want ErrPossession", err)
 	}
 }
 
@@ -151,16 +151,16 @@ func TestTamperedOrTruncatedClaimIsRejected(t *testing.T) {
 			continue
 		}
 		if _, err := s.Verify(a.name, a.uid, a.signingKey()); err == nil {
-			t.Fatalf("bit %d can be bent", bit)
+			t.Fatalf("the claim verifies with bit %d flipped", bit)
 		}
 	}
 	for n := range record {
 		if _, err := Parse(record[:n]); err == nil {
-			t.Errorf("the first %d bytes are a claim", n)
+			t.Errorf("Parse accepted a claim truncated to %d bytes", n)
 		}
 	}
 	if _, err := Parse(append(record, 0)); !errors.Is(err, ErrMalformed) {
-		t.Errorf("bytes after the end: %v", err)
+		t.Errorf("trailing bytes: got %v, want ErrMalformed", err)
 	}
 }
 
@@ -193,17 +193,17 @@ func TestWireGuardKeysMatchX25519(t *testing.T) {
 			t.Fatalf("public key %x is not that of the private one (%v)", public, err)
 		}
 		if !public.verifyProof(seed[:], ProveKey(key, seed[:])) {
-			t.Errorf("no proof by key %x", seed)
+			t.Errorf("a valid proof by key %x does not verify", seed)
 		}
 		if public.verifyProof([]byte("other"), ProveKey(key, seed[:])) {
-			t.Errorf("proof of another message by key %x", seed)
+			t.Errorf("proof of another message by key %x verifies", seed)
 		}
 	}
 	// Invalid curve points must fail verification without a panic.
 	minusOne := new(big.Int).Sub(fieldPrime(), big.NewInt(1))
 	for name, k := range map[string]Key{"zero": {}, "one": {1}, "minus one": encodeLittleEndian(minusOne), "prime": encodeLittleEndian(fieldPrime()), "ones": Key(bytes.Repeat([]byte{255}, 32))} {
 		if k.verifyProof([]byte("m"), Signature{}) {
-			t.Errorf("%s is proven by nothing", name)
+			t.Errorf("key %s verifies a zero proof", name)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func FuzzParse(f *testing.F) {
 			func([]byte) Signature { proofs++; return s.possessionProofs[0] }, func([]byte) Signature { proofs++; return s.possessionProofs[1] },
 		})
 		if err != nil || !bytes.Equal(again, data) {
-			t.Errorf("%x is written back as %x (%v)", data, again, err)
+			t.Errorf("%x re-encodes as %x (%v), want the same bytes", data, again, err)
 		}
 	})
 }

@@ -51,14 +51,14 @@ func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
 				t.Errorf("%s, %s: changes %+v, rejected again %v", name, when, got, rejected)
 			}
 			if err := l.Verify(thief.gossiped(thief.sign(thief.claim(10))), testTime); causeOf(err) != BadSignature {
-				t.Errorf("%s, %s: the thief's word: %v", name, when, err)
+				t.Errorf("%s, %s: the forged claim: got %v, want a bad signature", name, when, err)
 			}
 			if err := l.Verify(a.gossiped(a.sign(a.claim(6))), testTime); err != nil {
-				t.Errorf("%s, %s: the node's own word: %v", name, when, err)
+				t.Errorf("%s, %s: the genuine claim was rejected: %v", name, when, err)
 			}
 			l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(7)))})
 			if got := l.Claims(); len(l.KeyChanges()) != 0 || got[0].Epoch != 7 {
-				t.Errorf("%s, %s: after the node has written it again: %+v, %+v", name, when, l.KeyChanges(), got)
+				t.Errorf("%s, %s: after the annotation was restored: got changes %+v and claims %+v", name, when, l.KeyChanges(), got)
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func TestAcceptanceReplacesPinnedKey(t *testing.T) {
 	l.Accept(map[string]Acceptance{"a": {UID: a.uid, Key: next.signingKey()}, "b": {UID: a.uid, Key: a.signingKey()}})
 	l.SetNodes([]Node{node})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
-		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
+		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
 	if claims := l.Claims(); claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 1 {
@@ -95,7 +95,7 @@ func TestAcceptanceReplacesPinnedKey(t *testing.T) {
 	}
 	l.SetNodes([]Node{node}) // the accepted key is already pinned
 	if len(l.KeyChanges()) != 0 {
-		t.Errorf("changes %+v", l.KeyChanges())
+		t.Errorf("got key changes %+v, want none", l.KeyChanges())
 	}
 }
 
@@ -109,7 +109,7 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(9)))})
 	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
-		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
+		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 	l.SetNodes([]Node{a.nodeObject(nil)})
 	reborn := next
@@ -135,7 +135,7 @@ func TestFollowKeysDisablesPinning(t *testing.T) {
 	}
 	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Signing != next.signingKey() || len(l.KeyChanges()) != 0 {
-		t.Errorf("claims %+v, changes %+v", claims, l.KeyChanges())
+		t.Errorf("got claims %+v and key changes %+v, want the new key and no changes", claims, l.KeyChanges())
 	}
 }
 

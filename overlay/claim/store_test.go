@@ -72,7 +72,7 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			l := NewStore(gossipPort)
 			if r := l.SetNodes([]Node{a.nodeObject(a.sign(valid)), attacker.nodeObject(attacker.sign(attacker.claim(1)))}); len(r) != 0 {
-				t.Fatalf("rejected %v", r)
+				t.Fatalf("got rejections %v, want none", r)
 			}
 			before, _ := describeStore(l)
 			err := l.Verify(test.heard, testTime)
@@ -88,7 +88,7 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 				name = ""
 			}
 			if diff := cmp.Diff([]string{fmt.Sprintf("%s %s 1", name, test.cause)}, rejected); diff != "" {
-				t.Errorf("counted: %s", diff)
+				t.Errorf("rejection counts (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
 	// The Node annotation lags behind gossip, or was written by an agent that lost its state.
 	for _, behind := range []uint64{1, 2} {
 		if r := l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(behind)))}); len(r) != 0 {
-			t.Errorf("a Node object behind gossip is rejected: %v", r)
+			t.Errorf("got rejections %v for a stale annotation, want none", r)
 		}
 	}
 	claims, rejected := describeStore(l)
@@ -133,11 +133,11 @@ func TestReplacedNodeStartsAtAnyEpoch(t *testing.T) {
 			t.Errorf("%s: %+v", name, claims)
 		}
 		if err := l.Verify(a.gossiped(a.sign(a.claim(10))), testTime); causeOf(err) != BadSignature {
-			t.Errorf("%s: the one before: %v", name, err)
+			t.Errorf("%s: the previous node's claim: got %v, want a bad signature", name, err)
 		}
 		l.SetNodes(nil)
 		if _, rejected := describeStore(l); len(l.Claims()) != 0 || len(rejected) != 1 || rejected[0] != " bad-signature 1" {
-			t.Errorf("%s: after the node went: %v, %v", name, l.Claims(), rejected)
+			t.Errorf("%s: after the Node was deleted: got claims %v and rejections %v", name, l.Claims(), rejected)
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestMalformedAnnotationsAreRejectedOnce(t *testing.T) {
 		}
 		l.SetNodes([]Node{good})
 		if len(l.Claims()) != 1 {
-			t.Errorf("%s: not mended", name)
+			t.Errorf("%s: no claim after the annotation was corrected", name)
 		}
 	}
 }
@@ -222,7 +222,7 @@ func TestGossipClaimIsDeferredUntilNodeIsKnown(t *testing.T) {
 	}
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
 	if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 8 {
-		t.Errorf("claims %+v", claims)
+		t.Errorf("got claims %+v, want the deferred one of epoch 8", claims)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 			h = Heard{Name: fmt.Sprint("stranger-", i), Record: tampered}
 		}
 		if l.Verify(h, testTime) == nil {
-			t.Fatal("taken")
+			t.Fatal("Verify accepted an invalid claim")
 		}
 	}
 	long := make([]byte, 1<<20)
@@ -250,7 +250,7 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 			h = Heard{Name: string(long) + h.Name, Record: tampered}
 		}
 		if l.Verify(h, testTime) == nil {
-			t.Fatal("taken")
+			t.Fatal("Verify accepted an invalid claim")
 		}
 	}
 	_, rejected := describeStore(l)
@@ -259,17 +259,17 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 		t.Error(diff)
 	}
 	if len(l.pending.records) != maxPendingRecords || len(l.pending.insertionOrder) != maxPendingRecords {
-		t.Errorf("%d records held back", len(l.pending.records))
+		t.Errorf("got %d pending records, want maxPendingRecords", len(l.pending.records))
 	}
 	size := 0
 	for name, record := range l.pending.records {
 		size += len(name) + len(record)
 	}
 	if size > 2*maxPendingRecords*maxRecordSize {
-		t.Errorf("%d bytes held back", size)
+		t.Errorf("pending records use %d bytes, more than their limit", size)
 	}
 	if err := l.Verify(a.gossiped(a.sign(a.claim(2))), testTime.Add(time.Second)); err != nil {
-		t.Errorf("after the flood: %v", err)
+		t.Errorf("a valid claim was rejected after the flood: %v", err)
 	}
 }
 
@@ -282,7 +282,7 @@ func TestPublishedRestoresStore(t *testing.T) {
 	_ = l.Verify(a.gossiped(a.sign(a.claim(5))), testTime)
 	again := NewStore(gossipPort)
 	if r := again.SetNodes(l.Published(nodes)); len(r) != 0 {
-		t.Errorf("rejected %v", r)
+		t.Errorf("got rejections %v, want none", r)
 	}
 	if diff := cmp.Diff(l.Claims(), again.Claims(), cmpopts.EquateComparable(netip.AddrPort{})); diff != "" || len(again.Claims()) != 1 {
 		t.Error(diff)

@@ -34,10 +34,10 @@ func sampleCache() overlay.Cache {
 func TestCacheAndClaimRoundTrip(t *testing.T) {
 	f := Folder(filepath.Join(t.TempDir(), "state"))
 	if m, err := f.LoadCache(); err != nil || len(m.Nodes) != 0 {
-		t.Errorf("before the first: %v, %v", m, err)
+		t.Errorf("without a file: got %v, %v, want the zero value", m, err)
 	}
 	if own, err := f.LoadOwn(); err != nil || own.Sealed != nil {
-		t.Errorf("before the first: %v, %v", own, err)
+		t.Errorf("without a file: got %v, %v, want the zero value", own, err)
 	}
 	for range 2 {
 		if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1", Sealed: []byte{9}})); err != nil {
@@ -49,15 +49,15 @@ func TestCacheAndClaimRoundTrip(t *testing.T) {
 		t.Errorf("%s (%v)", diff, err)
 	}
 	if own, err := f.LoadOwn(); err != nil || own.UID != "1" || !bytes.Equal(own.Sealed, []byte{9}) {
-		t.Errorf("own claim %v, %v", own, err)
+		t.Errorf("got claim %v, %v, want the saved one", own, err)
 	}
 	entries, _ := os.ReadDir(string(f))
 	if len(entries) != 2 {
-		t.Errorf("left in the state folder: %v", entries)
+		t.Errorf("got files %v, want two", entries)
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s has mode %v", e.Name(), info.Mode())
+			t.Errorf("%s has mode %v, want 0600", e.Name(), info.Mode())
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestCorruptFileIsRejected(t *testing.T) {
 		}
 		m, err := f.LoadCache()
 		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), path) || len(m.Nodes) != 0 {
-			t.Fatalf("%q: %v, %v", text, m, err)
+			t.Fatalf("%q: got %v, %v, want ErrRefused with the path", text, m, err)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestLoadSignerGeneratesKeyOnce(t *testing.T) {
 		}
 	}
 	if !first.Public().Verify([]byte("m"), first.Sign([]byte("m"))) {
-		t.Error("what it signs does not verify")
+		t.Error("the signature does not verify")
 	}
 	for _, content := range []string{"", "c2VjcmV0", "secret!", strings.Repeat("A", 43) + "="} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -117,7 +117,7 @@ func TestLoadSignerGeneratesKeyOnce(t *testing.T) {
 		}
 		_, err := f.LoadSigner()
 		if err == nil || !strings.Contains(err.Error(), path) || content != "" && strings.Contains(err.Error(), content) {
-			t.Errorf("%q: error %v", content, err)
+			t.Errorf("%q: got error %v, want one with the path but not the contents", content, err)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestSignerIsRedactedInLogs(t *testing.T) {
 	shown := log.String() + fmt.Sprintf("%s %v %+v %#v %d %x", s, s, s, s, s, s)
 	for _, form := range []string{base64.StdEncoding.EncodeToString(s.seed[:]), fmt.Sprintf("%x", s.seed), fmt.Sprint(s.seed)} {
 		if strings.Contains(shown, strings.Trim(form, "[]")) {
-			t.Errorf("the key shows as %s", form)
+			t.Errorf("the output contains the key as %s", form)
 		}
 	}
 }
@@ -148,10 +148,10 @@ func TestRepeatedWriteErrorsAreIdentical(t *testing.T) {
 	}
 	first, second := f.SaveCache(sampleCache()), f.SaveCache(sampleCache())
 	if first == nil || second == nil || first.Error() != second.Error() || !strings.Contains(first.Error(), path+":") {
-		t.Errorf("errors %v and %v", first, second)
+		t.Errorf("got errors %v and %v, want identical ones that name the file", first, second)
 	}
 	if entries, err := os.ReadDir(string(f)); err != nil || len(entries) != 1 {
-		t.Errorf("left: %v (%v)", entries, err)
+		t.Errorf("got files %v (%v), want no temporary file", entries, err)
 	}
 }
 
@@ -176,12 +176,12 @@ func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 	}
 	entries, err := os.ReadDir(string(f))
 	if err != nil || len(entries) != 3 {
-		t.Errorf("in the state folder: %v (%v)", entries, err)
+		t.Errorf("got files %v (%v) after Sweep, want three", entries, err)
 	}
 	if m, err := f.LoadCache(); err != nil || len(m.Nodes) != 1 {
-		t.Errorf("%v, %v", m, err)
+		t.Errorf("got cache %v, %v after Sweep, want the saved one", m, err)
 	}
 	if err := Folder(filepath.Join(string(f), "none")).Sweep(); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a folder that is not there: %v", err)
+		t.Errorf("Sweep of a missing directory: got %v, want ErrNotExist", err)
 	}
 }

@@ -33,7 +33,7 @@ func TestSourceTowardPeersIgnoresBogusNodeIPs(t *testing.T) {
 		}
 		got, ok := sourceTowardPeers(nodes, self, overlay.IPv4, source)
 		if ok != (want != "") || (ok && got.String() != want) {
-			t.Errorf("a liar %s: %s, %t, want %q", name, got, ok, want)
+			t.Errorf("malicious node %s: got %s, %t, want %q", name, got, ok, want)
 		}
 	}
 }

@@ -53,14 +53,14 @@ func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 		<-done
 	})
 	if err := known.Wait(ctx); err != nil || len(known.List()) != len(testNodes) {
-		t.Fatalf("%v, nodes %v", err, known.List())
+		t.Fatalf("got error %v and nodes %v, want the cached nodes", err, known.List())
 	}
 	close(apiAvailable)
 	if err := live.WaitSynced(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if nodes := known.List(); len(nodes) != 1 || nodes[0].Name != "n3" {
-		t.Errorf("nodes %v", nodes)
+		t.Errorf("got nodes %v, want only n3", nodes)
 	}
 }
 
@@ -138,14 +138,14 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if plan := overlay.Diff(o.deviceState, all[0].desiredMesh(o, keys, paths)); !plan.Empty() {
-		t.Errorf("a restart changes\n%s", plan)
+		t.Errorf("got a plan after a restart, want none:\n%s", plan)
 	}
 	if kept, err := all[0].stateDir.LoadSecrets(); err != nil || len(kept) != claim.Lanes {
-		t.Errorf("%d secrets on disk (%v)", len(kept), err)
+		t.Errorf("got %d preshared keys on disk (%v), want one per lane", len(kept), err)
 	}
 	old[1].UID = "reborn"
 	if claims := again.Claims.SetNodes(old); len(claims) != 1 || claims[0].Node != "n1" {
-		t.Errorf("claims %v, though n2 is another node now", claims)
+		t.Errorf("got claims %v after n2 was recreated, want only n1's", claims)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 	for when, a := range map[string]*Cache{"live": a, "after a restart": startCache(t, all[0])} {
 		claims := a.Claims.SetNodes(forged)
 		if len(claims) != 2 || claims[1].Epoch != 2 || claims[1].Keys != victim.claim.Keys {
-			t.Errorf("%s: claims %+v", when, claims)
+			t.Errorf("%s: got claims %+v, want the victim's own", when, claims)
 		}
 		problems := strings.Join(a.Claims.Problems(), "\n")
 		if !strings.Contains(problems, "kubectl kith mesh accept n2`") || !strings.Contains(problems, thief.node.SigningKey) {
@@ -188,10 +188,10 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 		select {
 		case <-changed:
 		default:
-			t.Errorf("%s: nobody looks at what was accepted", when)
+			t.Errorf("%s: Changed did not fire after Accept", when)
 		}
 		if claims := a.Claims.SetNodes(forged); claims[1].Epoch != 9 || len(a.Claims.Problems()) != 0 {
-			t.Errorf("%s: accepted, and claims %+v", when, claims)
+			t.Errorf("%s: got claims %+v after Accept, want the new key's and no problems", when, claims)
 		}
 	}
 }
@@ -219,18 +219,18 @@ func TestClaimAddressOverridesNodeStatus(t *testing.T) {
 	select {
 	case <-a.Claims.Changed():
 	default:
-		t.Error("nobody looks at what is granted again")
+		t.Error("Changed did not fire for new claims")
 	}
 	if got, want := nodeIPs(), kithtest.Addrs("192.0.2.2", "192.0.2.2", "203.0.113.7", "2001:db8::2"); !slices.Equal(got, want) {
 		t.Errorf("with its claim %v, want %v", got, want)
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7") // remove the real address from the status
 	if got := nodeIPs()[0]; got != kithtest.Addrs("192.0.2.2")[0] {
-		t.Errorf("blocks decide by %v", got)
+		t.Errorf("ipBlock rules use %v, want the claimed IP", got)
 	}
 	nodes[1].UID = "reborn"
 	if got := nodeIPs()[0]; got != kithtest.Addrs("203.0.113.7")[0] {
-		t.Errorf("the claim of the Node before decides: %v", got)
+		t.Errorf("got %v after the Node was recreated, want the IP in its status", got)
 	}
 }
 
@@ -262,7 +262,7 @@ func TestFirstGrantHonorsClaimedAddresses(t *testing.T) {
 	known := NewNodes(live, nil, func() overlay.Bounds { return overlay.Bounds{Self: "n1"} }, NewClaims(log, 7946))
 	for _, n := range known.List() {
 		if n.Name == "thief" && len(n.PodCIDRs) > 0 {
-			t.Errorf("it is granted %v, where node n2 is", n.PodCIDRs)
+			t.Errorf("granted %v, which covers the claimed IP of n2", n.PodCIDRs)
 		}
 	}
 	cancel()
@@ -281,7 +281,7 @@ func waitUntilCached(t *testing.T, a *Cache, record []byte) {
 	for found := false; !found; {
 		m, err := a.Store.LoadCache()
 		if err != nil || ctx.Err() != nil {
-			t.Fatalf("not cached: %v, %v", err, ctx.Err())
+			t.Fatalf("the claim was not cached: %v, %v", err, ctx.Err())
 		}
 		for _, n := range m.Nodes {
 			got, _ := base64.StdEncoding.DecodeString(n.Claim)

@@ -62,7 +62,7 @@ func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
 			time.Sleep(time.Hour)
 		}
 		if n := routes.checks.Load(); n != 1 {
-			t.Errorf("%d checks without a change", n)
+			t.Errorf("got %d checks without a route change, want 1", n)
 		}
 		routes.conflict.Store(true)
 		routes.changed <- struct{}{}

@@ -136,7 +136,7 @@ func TestDeviceEventTriggersReconcile(t *testing.T) {
 		f.deviceChanged <- struct{}{}
 	}
 	if !m.State().Up {
-		t.Errorf("state: %+v", m.State())
+		t.Errorf("got state %+v, want Up", m.State())
 	}
 	cancel()
 	if err := <-done; err != nil {
@@ -150,7 +150,7 @@ func TestMeshIsUntouchedWithoutLocalNode(t *testing.T) {
 	f.nodes = testNodes[1:]
 	m := newTestEngine(f)
 	if err := m.reconcile(t.Context()); err != nil || len(f.plans) != 0 || m.State().Up {
-		t.Errorf("error %v, plans %v, up %v", err, f.plans, m.State().Up)
+		t.Errorf("got error %v, plans %v, up %v; want no error, no plans, not up", err, f.plans, m.State().Up)
 	}
 }
 
@@ -247,15 +247,15 @@ func TestGuardRunsBeforePlanIsApplied(t *testing.T) {
 	waited := 0
 	e.Guard = func(context.Context) {
 		if len(f.plans) > 0 {
-			t.Errorf("waits after plans %v", f.plans)
+			t.Errorf("Guard was called after plans %v were applied", f.plans)
 		}
 		waited++
 	}
 	if err := e.reconcile(t.Context()); err != nil || len(f.plans) != 1 || waited != 1 {
-		t.Errorf("error %v, plans %v, waited %d times", err, f.plans, waited)
+		t.Errorf("got error %v, plans %v and %d Guard calls, want one plan and one call", err, f.plans, waited)
 	}
 	f.deviceState = e.State().Mesh
 	if err := e.reconcile(t.Context()); err != nil || len(f.plans) != 1 || waited != 1 {
-		t.Errorf("nothing changes: error %v, plans %v, waited %d times", err, f.plans, waited)
+		t.Errorf("without a change: got error %v, plans %v and %d Guard calls, want no new ones", err, f.plans, waited)
 	}
 }

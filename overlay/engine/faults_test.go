@@ -46,7 +46,7 @@ func awaitFullMesh(t *testing.T, all []*laneNode, now *time.Time, limit time.Dur
 	for _, n := range all {
 		t.Logf("%s: %+v", n.node.Name, n.Status())
 	}
-	t.Fatalf("not all reach all after %s", limit)
+	t.Fatalf("the mesh is not fully connected after %s", limit)
 }
 
 // TestMeshSurvivesFullDisk checks that an agent that cannot save preshared keys still restores a lost device and adds a
@@ -70,13 +70,13 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 	all[0].deviceState, all[0].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}
 	runRound(t, all, now)
 	if !all[0].canReach(all[1]) || !all[1].canReach(all[0]) {
-		t.Error("the peer is not back at once")
+		t.Error("the peer was not restored in one round")
 	}
 	awaitFullMesh(t, all, &now, time.Minute)
 	for lane, l := range all[0].deviceState.Lanes {
 		for _, p := range l.Peers {
 			if p.Name == "n2" && p.Preshared.IsZero() || p.Name == "n3" && !p.Preshared.IsZero() {
-				t.Errorf("lane %d to %s has not the secret that is on disk", lane, p.Name)
+				t.Errorf("lane %d to %s does not have the preshared key that is on disk", lane, p.Name)
 			}
 		}
 	}
@@ -97,18 +97,18 @@ func TestLanesErrorDoesNotBlockReconcile(t *testing.T) {
 	m.Log = slog.New(slog.NewTextHandler(&log, nil))
 	for range 3 {
 		if err := m.reconcile(t.Context()); !errors.Is(err, f.lanesErr) || !m.State().Up || !strings.Contains(m.State().Error, "no space left") {
-			t.Errorf("error %v, up %t", err, m.State().Up)
+			t.Errorf("got error %v, up %t", err, m.State().Up)
 		}
 	}
 	if len(f.plans) != 3 || !strings.Contains(f.plans[0], "peer") {
-		t.Errorf("plans %q", f.plans)
+		t.Errorf("got unexpected plans %q", f.plans)
 	}
 	if logged := strings.Count(log.String(), "failed to reconcile the mesh"); logged != 1 {
-		t.Errorf("logged %d times:\n%s", logged, log.String())
+		t.Errorf("the error was logged %d times, want once:\n%s", logged, log.String())
 	}
 	f.lanesErr = nil
 	if err := m.reconcile(t.Context()); err != nil || !m.State().Up || m.State().Error != "" {
-		t.Errorf("error %v, up %t", err, m.State().Up)
+		t.Errorf("got error %v, up %t", err, m.State().Up)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestPeerRecreationIsRetried(t *testing.T) {
 	f.nodes, f.stalledPeers, f.applyErr = testNodes, []string{"n2"}, errors.New("no memory")
 	e := newTestEngine(f)
 	if err := e.reconcile(t.Context()); !errors.Is(err, f.applyErr) {
-		t.Fatalf("error %v", err)
+		t.Fatalf("got error %v, want the device's", err)
 	}
 	f.stalledPeers, f.applyErr = nil, nil
 	for range 2 {
@@ -128,7 +128,7 @@ func TestPeerRecreationIsRetried(t *testing.T) {
 		}
 	}
 	if len(f.plans) != 3 || !strings.Contains(f.plans[1], "peer remove") || strings.Contains(f.plans[2], "peer remove") {
-		t.Errorf("plans %q", f.plans)
+		t.Errorf("got unexpected plans %q", f.plans)
 	}
 }
 
@@ -142,14 +142,14 @@ func TestRecreatedNodeReconnects(t *testing.T) {
 		rest := []*laneNode{all[1-recreated]}
 		runRound(t, rest, now)
 		if len(rest[0].deviceState.Lanes[0].Peers) > 0 {
-			t.Fatal("the peer stays without its Node")
+			t.Fatal("the peer was not removed with its Node")
 		}
 		all[recreated].node.UID, all[recreated].claim.UID = "anew", "anew"
 		awaitFullMesh(t, all, &now, 15*time.Second)
 		end := now.Add(30 * time.Second)
 		awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 		if now.After(end) {
-			t.Errorf("%s: the lanes are as they were after %s", all[recreated].node.Name, now.Sub(end))
+			t.Errorf("%s: renegotiation exceeded its time limit by %s", all[recreated].node.Name, now.Sub(end))
 		}
 	}
 }

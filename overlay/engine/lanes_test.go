@@ -175,7 +175,7 @@ func (n *laneNode) checkRouteMoves(t *testing.T, all []*laneNode, plan overlay.P
 		had := slices.ContainsFunc(n.deviceState.Routes, func(r overlay.Route) bool { return ok && r.CIDR == s.Route.CIDR })
 		for _, o := range all {
 			if had && o.node.PodCIDRs[0] == s.Route.CIDR && made[overlay.On{Lane: s.Route.Lane}][o.node.Name] {
-				t.Errorf("%s moves what it sends to %s to lane %d, where the peer is recreated:\n%s", n.node.Name, o.node.Name, s.Route.Lane, plan)
+				t.Errorf("%s moves its route to %s to lane %d, where the peer is recreated:\n%s", n.node.Name, o.node.Name, s.Route.Lane, plan)
 			}
 		}
 	}
@@ -222,7 +222,7 @@ func awaitSettled(t *testing.T, all []*laneNode, now *time.Time, generation uint
 	for _, n := range all {
 		t.Logf("%s: %+v", n.node.Name, n.Status())
 	}
-	t.Fatalf("generation %d never ends with preshared keys %s", generation, want)
+	t.Fatalf("nodes did not settle in generation %d with preshared keys %s", generation, want)
 }
 
 func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
@@ -231,7 +231,7 @@ func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
 	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for g := uint32(claim.FirstGeneration + 1); g < claim.FirstGeneration+6; g++ {
 		if got := all[int(g)%len(all)].Rotate(); got != g {
-			t.Fatalf("generation %d asked for, want %d", got, g)
+			t.Fatalf("Rotate returned generation %d, want %d", got, g)
 		}
 		awaitSettled(t, all, &now, g, PresharedAgreed)
 		// A restarted agent loads the preshared keys from disk, so nothing changes.
@@ -239,7 +239,7 @@ func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
 		all[0].restart()
 		runRound(t, all, now)
 		if plan := overlay.Diff(before, all[0].deviceState); !plan.Empty() {
-			t.Fatalf("a restart changes\n%s", plan)
+			t.Fatalf("got a plan after a restart, want none:\n%s", plan)
 		}
 	}
 }
@@ -278,7 +278,7 @@ func TestLanesReportDeclinedPresharedKey(t *testing.T) {
 		runRound(t, all, now)
 	}
 	if p := all[0].Status().Peers["n2"]; p.Preshared[p.Lane] != PresharedDeclined || all[0].Status().Settled != claim.FirstGeneration {
-		t.Errorf("state %+v", all[0].Status())
+		t.Errorf("got status %+v, want settled with declined preshared keys", all[0].Status())
 	}
 }
 
@@ -306,7 +306,7 @@ func TestRotationWaitsForStoppedAgent(t *testing.T) {
 		}
 	}
 	if held := all[0].Status().HeldBy; !slices.Equal(held, []string{"n2", "n3"}) && !slices.Equal(held, []string{"n3"}) {
-		t.Errorf("waits for %v", held)
+		t.Errorf("got HeldBy %v, want it to include n3", held)
 	}
 	all[2].agentStopped = false
 	awaitSettled(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)

@@ -46,13 +46,13 @@ func TestNegotiationSurvivesMessageFlood(t *testing.T) {
 				n.inbox.enqueue([]byte("nonsense"), now)
 			}
 			if waiting := len(n.inbox.arrivalOrder); waiting > 1 {
-				t.Errorf("%d letters of one kind wait", waiting)
+				t.Errorf("got %d queued messages of one kind, want at most 1", waiting)
 			}
 		}
 		runRound(t, all, now)
 	}
 	if a.badMessages < 75 || a.droppedMessages == 0 {
-		t.Errorf("refused: %d bad, %d for want of room", a.badMessages, a.droppedMessages)
+		t.Errorf("got %d invalid and %d dropped messages, want at least 75 and 1", a.badMessages, a.droppedMessages)
 	}
 }
 
@@ -64,27 +64,27 @@ func TestInboxKeepsNewestAndLimitsEachSender(t *testing.T) {
 	runRound(t, all, now)
 	a, b, c := all[0], all[1], all[2]
 	if a.inbox.dequeue(maxMessagesPerStep); !a.inbox.isEmpty() {
-		t.Fatal("letters before")
+		t.Fatal("the inbox is not empty at the start")
 	}
 	first, second := c.signedRequest(t, a, now), c.signedRequest(t, a, now.Add(1))
 	if !a.inbox.enqueue(second, now) || a.inbox.enqueue(first, now) {
-		t.Error("an older letter takes the place of a newer")
+		t.Error("want the newer message accepted and the older one rejected")
 	}
 	for range 100 {
 		a.inbox.enqueue(c.signedRequest(t, a, now.Add(2)), now)
 	}
 	last := b.signedRequest(t, a, now)
 	if !a.inbox.enqueue(last, now) || a.droppedMessages < 80 {
-		t.Errorf("refused %d", a.droppedMessages)
+		t.Errorf("got %d dropped messages, want at least 80 and the other sender's accepted", a.droppedMessages)
 	}
 	if a.inbox.enqueue(b.signedRequest(t, c, now), now) || a.inbox.enqueue(a.signedRequest(t, b, now), now) {
-		t.Error("a letter for another is taken")
+		t.Error("accepted a message addressed to another node")
 	}
 	if got := a.inbox.dequeue(1); len(got) != 1 || bytes.Equal(got[0], last) {
-		t.Error("not what came first")
+		t.Error("dequeue did not return the oldest message")
 	}
 	if got := a.inbox.dequeue(maxMessagesPerStep); len(got) != 1 || !bytes.Equal(got[0], last) || !a.inbox.isEmpty() {
-		t.Error("not what came last")
+		t.Error("dequeue did not return only the newest message")
 	}
 }
 
@@ -107,7 +107,7 @@ func TestMalformedMessagesDoNotTriggerStep(t *testing.T) {
 	<-done
 	select {
 	case <-a.Changed():
-		t.Error("nonsense is work")
+		t.Error("Changed fired for malformed messages")
 	default:
 	}
 	a.received = make(chan []byte, 1)

@@ -62,7 +62,7 @@ func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 	claim, sealed := first.Current()
 	again := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	if _, same := again.Current(); !bytes.Equal(same, sealed) {
-		t.Error("a restart without a change makes another claim")
+		t.Error("got a new claim after a restart without changes, want the stored one")
 	}
 	again.now = func() time.Time { return time.Unix(1, 0) }
 	if err := again.setEndpoint(key.Public(), "192.0.2.2:51820"); err != nil {
@@ -70,7 +70,7 @@ func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 	}
 	moved, _ := again.Current()
 	if moved.Epoch != claim.Epoch+1 {
-		t.Errorf("epoch %d after %d, though the clock went back", moved.Epoch, claim.Epoch)
+		t.Errorf("got epoch %d after the clock went back, want %d plus one", moved.Epoch, claim.Epoch)
 	}
 	if err := os.Remove(filepath.Join(string(dir), "claim")); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after, _ := lost.Current(); after.Epoch <= moved.Epoch {
-		t.Errorf("epoch %d after %d, as the disk has forgotten", after.Epoch, moved.Epoch)
+		t.Errorf("got epoch %d after a disk loss, want more than %d", after.Epoch, moved.Epoch)
 	}
 }
 
@@ -95,13 +95,13 @@ func TestUnsavedClaimIsNotAdvertised(t *testing.T) {
 	<-changed
 	s.store = disk.Folder("/dev/null/no-folder")
 	if err := s.setEndpoint(key.Public(), "192.0.2.2:51820"); err == nil {
-		t.Error("a claim that is not on disk is no error")
+		t.Error("Update succeeded although the claim could not be saved")
 	}
 	if _, after := s.Current(); !bytes.Equal(before, after) || len(changed) > 0 {
-		t.Error("it is said all the same")
+		t.Error("an unsaved claim became current or triggered Changed")
 	}
 	if err := s.setEndpoint(claim.Key{1}, "192.0.2.2:51820"); err == nil {
-		t.Error("a key that is not this node's is no error")
+		t.Error("Update accepted a WireGuard key without its private key")
 	}
 }
 
@@ -118,10 +118,10 @@ func TestCorruptStoredClaimIsIgnored(t *testing.T) {
 	signer, err := dir.LoadSigner()
 	s := NewOwnClaim(slog.New(slog.NewTextHandler(&log, nil)), "n1", dir, signer, nil)
 	if err != nil || !strings.Contains(log.String(), path) {
-		t.Errorf("%v, log %s", err, &log)
+		t.Errorf("got error %v and log %s, want no error and a warning that names the file", err, &log)
 	}
 	if _, sealed := s.Current(); sealed != nil {
-		t.Error("a torn claim is used")
+		t.Error("got a claim from a truncated file, want none")
 	}
 }
 
@@ -135,7 +135,7 @@ func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
 	n := NewClaims(slog.New(slog.NewTextHandler(&log, nil)), 7946)
 	node := overlay.Node{Name: "n1", UID: "u1", SigningKey: s.SigningKey().String(), Claim: base64.StdEncoding.EncodeToString(sealed)}
 	if claims := n.SetNodes([]overlay.Node{node}); len(claims) != 1 {
-		t.Fatalf("claims %v", claims)
+		t.Fatalf("got claims %v, want one", claims)
 	}
 	changed := n.Changed()
 	<-changed
@@ -145,29 +145,29 @@ func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
 	for i := range 1000 {
 		for _, name := range []string{"n1", fmt.Sprint("stranger", i)} {
 			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: tampered}) == nil {
-				t.Fatal("taken")
+				t.Fatal("Verify accepted a tampered claim")
 			}
 		}
 		n.Conflict("n1")
 	}
 	if lines := strings.Count(log.String(), "\n"); lines > 5 || !strings.Contains(log.String(), "member=n1 cause=bad-signature") {
-		t.Errorf("%d lines:\n%s", lines, &log)
+		t.Errorf("got %d log lines, want at most 5 including the bad signature:\n%s", lines, &log)
 	}
 	var total uint64
 	for _, r := range n.Rejected() {
 		total += r.Count
 	}
 	if total != 3000 {
-		t.Errorf("%d refusals counted: %v", total, n.Rejected())
+		t.Errorf("got %d rejections, want 3000: %v", total, n.Rejected())
 	}
 	if len(changed) != 0 {
-		t.Error("lies are a change")
+		t.Error("Changed fired for rejected claims")
 	}
 	if err := s.setEndpoint(key.Public(), "192.0.2.9:51820"); err != nil {
 		t.Fatal(err)
 	}
 	_, moved := s.Current()
 	if err := n.Verify(claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.9:7946"), Record: moved}); err != nil && !strings.Contains(err.Error(), "rate limit") {
-		t.Errorf("the truth after the lies: %v", err)
+		t.Errorf("a valid claim was rejected after the flood: %v", err)
 	}
 }

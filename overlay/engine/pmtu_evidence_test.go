@@ -50,7 +50,7 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 	peers := []overlay.PeerStatus{{Key: claim.Key{2}, Endpoint: endpoint, ReceivedBytes: 7, LastHandshake: time.Now()}, {Lane: 1, Key: claim.Key{12}, ReceivedBytes: 10}}
 	got := probeTargets(mesh, peers, []overlay.Member{{Name: "n2", Alive: true}, {Name: "n3"}}, func(got netip.AddrPort) (int, int, error) {
 		if got != endpoint {
-			t.Errorf("asked for the way to %s", got)
+			t.Errorf("looked up the MTU of unexpected endpoint %s", got)
 		}
 		return 9000, 1300, nil
 	})
@@ -88,17 +88,17 @@ func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
 		want         []Proof
 		nodeEndpoint string
 	}{
-		"whole":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
-		"padded":                  {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"over IPv6":               {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
-		"mapped":                  {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"old":                     {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
-		"nothing proved":          {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
-		"nowhere":                 {at("", ""), device, 0, nil, ""},
-		"at two addresses":        {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
-		"by the second lane":      {at("", "192.0.2.2:51821"), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"larger than a number is": {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
-		"where another is":        {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
+		"full size":                {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
+		"padded":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"over IPv6":                {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
+		"mapped":                   {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"old":                      {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
+		"nothing confirmed":        {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
+		"no endpoint":              {at("", ""), device, 0, nil, ""},
+		"at two addresses":         {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
+		"by the second lane":       {at("", "192.0.2.2:51821"), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"size overflows uint16":    {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
+		"endpoint is another host": {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
 	} {
 		paths := []path.Path{{Node: name, MTU: device, Proved: c.size, ProvedAt: now.Add(-c.age)}, {Node: "unknown", Proved: device, ProvedAt: now}}
 		var e pmtuEvidence
@@ -137,7 +137,7 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 		t.Helper()
 		doubted, err := e.contradictedAddresses(count)
 		if !errors.Is(err, fails) {
-			t.Errorf("error %v", err)
+			t.Errorf("got unexpected error %v", err)
 		}
 		for _, p := range e.confirmed {
 			if doubted[p.Address] {
@@ -163,7 +163,7 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 			fails = failing
 		}
 		if got := strings.Join(poll(&e), " "); got != want {
-			t.Errorf("look %d: doubted %q, want %q", n, got, want)
+			t.Errorf("poll %d: got contradicted IPs %q, want %q", n, got, want)
 		}
 	}
 }
@@ -178,7 +178,7 @@ func TestMarkDoubtedMatchesEndpointOnEitherLane(t *testing.T) {
 	for _, contradicted := range []bool{true, false} {
 		got := markDoubted(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: contradicted})
 		if got[0].Doubted != contradicted || got[1].Doubted {
-			t.Errorf("said %v: %+v", contradicted, got)
+			t.Errorf("contradicted %v: got targets %+v", contradicted, got)
 		}
 	}
 }
@@ -193,19 +193,19 @@ func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 		now  time.Duration
 		want int
 	}{
-		"never heard":                 {path.Path{}, 0, 1440},
-		"never heard, just before":    {path.Path{Silent: after(time.Second)}, initialProbeGrace - 1, 1440},
-		"never heard for long":        {path.Path{}, initialProbeGrace, 0},
-		"found by pieces":             {path.Path{MTU: 1440}, 0, 0},
-		"found to be less":            {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
-		"fresh":                       {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL - 1, 1440},
-		"answers, and proves no more": {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL, 0},
-		"silent":                      {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
-		"silent for ever":             {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, time.Second + unresponsiveConfirmationTTL, 0},
-		"silent later":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Hour)}, time.Hour, 0},
+		"no response yet": {path.Path{}, 0, 1440},
+		"no response, just within the grace period": {path.Path{Silent: after(time.Second)}, initialProbeGrace - 1, 1440},
+		"no response after the grace period":        {path.Path{}, initialProbeGrace, 0},
+		"found only by fragmentable probes":         {path.Path{MTU: 1440}, 0, 0},
+		"found to be less":                          {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
+		"fresh":                                     {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL - 1, 1440},
+		"responsive but not renewed":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL, 0},
+		"unresponsive":                              {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
+		"unresponsive for too long":                 {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, time.Second + unresponsiveConfirmationTTL, 0},
+		"unresponsive after expiry":                 {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Hour)}, time.Hour, 0},
 	} {
 		if got := confirmedMTU(c.path, 1440, start, after(c.now)); got != c.want {
-			t.Errorf("%s: %d are proved, want %d", what, got, c.want)
+			t.Errorf("%s: got confirmed MTU %d, want %d", what, got, c.want)
 		}
 	}
 }
@@ -218,12 +218,12 @@ func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
 	e.updateFirstSeen([]path.Path{{Node: "a"}}, start)
 	e.updateFirstSeen([]path.Path{{Node: "a"}, {Node: "b"}}, start.Add(initialProbeGrace))
 	if !e.firstSeen["a"].Equal(start) || !e.firstSeen["b"].Equal(start.Add(initialProbeGrace)) {
-		t.Errorf("seen since %v", e.firstSeen)
+		t.Errorf("got unexpected first-seen times %v", e.firstSeen)
 	}
 	e.updateFirstSeen([]path.Path{{Node: "b"}}, start.Add(2*initialProbeGrace))
 	e.updateFirstSeen([]path.Path{{Node: "a"}, {Node: "b"}}, start.Add(3*initialProbeGrace))
 	if !e.firstSeen["a"].Equal(start.Add(3*initialProbeGrace)) || !e.firstSeen["b"].Equal(start.Add(initialProbeGrace)) {
-		t.Errorf("seen since %v", e.firstSeen)
+		t.Errorf("got unexpected first-seen times %v", e.firstSeen)
 	}
 }
 
@@ -246,12 +246,12 @@ func TestReprobesAreLimitedAndRotate(t *testing.T) {
 	for range 5 {
 		some, err := e.contradictedAddresses(count)
 		if err != nil || len(some) > maxReprobesPerPoll {
-			t.Errorf("%d are doubted at once, error %v", len(some), err)
+			t.Errorf("got %d contradicted IPs in one poll and error %v, want at most maxReprobesPerPoll", len(some), err)
 		}
 		maps.Copy(all, some)
 	}
 	if len(all) != len(e.confirmed) {
-		t.Errorf("%d of %d had a turn", len(all), len(e.confirmed))
+		t.Errorf("%d of %d IPs were marked, want all", len(all), len(e.confirmed))
 	}
 }
 
@@ -271,7 +271,7 @@ func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
 		want  []Proof
 	}{
 		{"nothing is known yet", nil, time.Second, before},
-		{"a node is on trial", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
+		{"the full MTU is only assumed", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
 		{"less is found", []Proof{proof("192.0.2.2", 1300)}, time.Second, []Proof{proof("192.0.2.2", 1300), before[1], before[2]}},
 		{"another node", []Proof{proof("192.0.2.1", 1500)}, time.Second, append([]Proof{proof("192.0.2.1", 1500)}, before...)},
 		{"probes had time", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},

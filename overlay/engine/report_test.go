@@ -45,7 +45,7 @@ func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
 		map[string]PeerLanes{"n2": {Lane: 1}})
 	if len(got) != 1 || got[0].Node != "n2" || got[0].Lane != 1 || got[0].PublicKey != keys[1].String() || got[0].RxBytes != 3 || got[0].TxBytes != 30 ||
 		!slices.Equal(got[0].Lanes, []agentapi.Traffic{{RxBytes: 1, TxBytes: 10}, {RxBytes: 2, TxBytes: 20}}) {
-		t.Errorf("peers %+v", got)
+		t.Errorf("got peers %+v, want n2 on lane 1 with the bytes of both lanes", got)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestSilentListsLongUnresponsiveLiveNodes(t *testing.T) {
 	add("well", time.Time{})
 	add("since now", now.Add(-unresponsiveReportDelay+1))
 	if got := Silent(paths, members, now); got != "" {
-		t.Errorf("nobody is silent for long: %s", got)
+		t.Errorf("got %q, want no report yet", got)
 	}
 	for _, name := range []string{"g", "f", "e", "d", "c", "b", "a"} {
 		add(name, now.Add(-unresponsiveReportDelay))

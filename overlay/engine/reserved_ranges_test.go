@@ -28,7 +28,7 @@ func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 			}
 			got := dropUnusedPodRange(configured, "n1", nodes)
 			if enforced := len(got.Pods) > 0; enforced != of.wantEnforced || len(got.Services) != 1 {
-				t.Errorf("bounds %v", got)
+				t.Errorf("got unexpected ranges %v", got)
 			}
 		})
 	}

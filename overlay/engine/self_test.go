@@ -80,7 +80,7 @@ func TestAddressFollowsUnderlayConfig(t *testing.T) {
 	delete(left, "10.50.0.2")
 	for _, choice := range []overlay.Choice{{Interface: "eth1"}, {CIDRs: kithtest.Prefixes("10.0.0.0/8")}, {Reaches: "10.50.0.9"}} {
 		if got, err := newTestSelf(t, choice, left).Address(); err == nil {
-			t.Errorf("%+v without that network: %v", choice, got)
+			t.Errorf("%+v without a matching IP: got %v, want an error", choice, got)
 		}
 	}
 }
@@ -96,10 +96,10 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 	} {
 		s := newTestSelf(t, choice, twoNetworks())
 		if address, err := s.Address(); err == nil {
-			t.Errorf("%s: this node is at %s", key, address)
+			t.Errorf("%s: got address %s, want an error", key, address)
 		}
 		if obstacle := s.Obstacle(); !strings.Contains(obstacle, key) || !strings.Contains(obstacle, "change Kith's configuration") {
-			t.Errorf("%s: status says %s", key, obstacle)
+			t.Errorf("%s: got obstacle %q, want the setting and the remedy", key, obstacle)
 		}
 	}
 }
@@ -109,13 +109,13 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 func TestAddressUsesClaimWithoutAPIServer(t *testing.T) {
 	s := newTestSelf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
 	if got, err := s.Address(); err != nil || got.String() != "10.50.0.1" {
-		t.Errorf("it is at %v, %v", got, err)
+		t.Errorf("got %v, %v, want the claimed IP", got, err)
 	}
 	if err := s.Claim.Update(func(c *claim.Claim) { c.Endpoints = nil }); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := s.Address(); err == nil || !strings.Contains(s.Obstacle(), "underlay.reaches api-server") {
-		t.Errorf("a node that was nowhere is at %v, and status says %q", got, s.Obstacle())
+		t.Errorf("without a claimed IP: got address %v and obstacle %q, want an error about underlay.reaches", got, s.Obstacle())
 	}
 }
 
@@ -166,12 +166,12 @@ func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 		select {
 		case p := <-published:
 			if len(p.Claim) == 0 {
-				t.Errorf("published %+v", p)
+				t.Errorf("got publication %+v, want one with a claim", p)
 			}
 		case err := <-done:
-			t.Errorf("publishing ended: %v", err)
+			t.Errorf("Publish returned early: %v", err)
 		case <-time.After(time.Minute):
-			t.Error("nothing is published")
+			t.Error("timed out waiting for a publication")
 		}
 		cancel()
 	})

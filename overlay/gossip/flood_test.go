@@ -128,7 +128,7 @@ func TestPacketFloodIsCountedAndIsolated(t *testing.T) {
 		t.Errorf("only %d of %d were dropped unread", unread, sent)
 	}
 	if from := netip.MustParseAddr(c.addr(2)); a.droppedCount(from, PacketRate) > 0 {
-		t.Errorf("another member was not heard: %v", a.Dropped())
+		t.Errorf("another member was rate-limited: %v", a.Dropped())
 	}
 	c.awaitAllViews("ab")
 	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.Dropped())
@@ -208,10 +208,10 @@ func TestOversizedRecordsAreDropped(t *testing.T) {
 	forged++
 	kithtest.Eventually(t, "all are counted", func() bool { return a.droppedCount(netip.Addr{}, MessageSize) == forged })
 	if len(a.Received()) > 0 {
-		t.Error("a long message waits")
+		t.Error("an oversized message was queued")
 	}
 	if n := log.bytes.Load(); n > 100<<10 {
-		t.Errorf("%d bytes of log", n)
+		t.Errorf("got %d bytes of log, want at most 100 KiB", n)
 	}
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
@@ -314,7 +314,7 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 			open = append(open, conn)
 		}
 	}
-	kithtest.Eventually(t, "the rest is turned away", func() bool {
+	kithtest.Eventually(t, "the excess streams are rejected", func() bool {
 		return a.droppedCount(netip.Addr{}, StreamRate) >= knocks-uint64(a.limiter.unknownHosts.maxOpenStreams)
 	})
 	b := c.start("b", 2)
@@ -322,13 +322,13 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	for _, conn := range open {
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
-	kithtest.Eventually(t, "none stays", func() bool { return a.unknownHostStreamUsage() == 0 })
+	kithtest.Eventually(t, "all streams are closed", func() bool { return a.unknownHostStreamUsage() == 0 })
 
 	// A stream that announces the maximum length is closed when it exceeds its quota. Retry, because on a busy machine
 	// it may time out first.
 	length := binary.BigEndian.AppendUint32([]byte{encryptMsg}, maxStreamBytes)
 	chunk := make([]byte, 64<<10)
-	kithtest.Eventually(t, "it is counted", func() bool {
+	kithtest.Eventually(t, "the oversized stream is counted", func() bool {
 		greedy := dialMember(t, a)
 		greedy.Write(append(bytes.Clone(length), encryptionVersion))
 		for err := error(nil); err == nil; {
@@ -336,7 +336,7 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 		}
 		return a.droppedCount(netip.Addr{}, StreamSize) > 0
 	})
-	kithtest.Eventually(t, "and gone", func() bool { return a.unknownHostStreamUsage() == 0 })
+	kithtest.Eventually(t, "the oversized stream is closed", func() bool { return a.unknownHostStreamUsage() == 0 })
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(3, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 3 })
 }

@@ -26,18 +26,18 @@ func TestHostWithWrongKeyCannotJoin(t *testing.T) {
 	stranger := c.config("b", 2)
 	stranger.Keys = [][]byte{testKey('x')}
 	x := c.startWith(stranger)
-	kithtest.Eventually(t, "the stranger is counted, or comes in", func() bool { return a.Undecryptable() > 0 || len(a.Members()) > 1 })
+	kithtest.Eventually(t, "the outsider is counted or joins", func() bool { return a.Undecryptable() > 0 || len(a.Members()) > 1 })
 	if inside, outside := formatMembers(a.Members()), formatMembers(x.Members()); inside != "a" || outside != "b" {
-		t.Errorf("the member sees %q, the stranger %q", inside, outside)
+		t.Errorf("the member sees %q and the outsider %q, want each to see only itself", inside, outside)
 	}
 	for _, keys := range [][][]byte{nil, {testKey('y')[:16]}, {testKey('y'), nil}} {
 		short := c.config("c", 3)
 		short.Keys = keys
 		if _, err := Start(short); err == nil {
-			t.Errorf("keys %q are no error", keys)
+			t.Errorf("Start accepted the invalid keys %q", keys)
 		}
 		if err := a.SetKeys(keys); err == nil {
-			t.Errorf("keys %q are taken", keys)
+			t.Errorf("SetKeys accepted the invalid keys %q", keys)
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestFirstContactIsEncrypted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if data[0] != encryptMsg || bytes.Contains(data[:n], newTestSigner("a").signedRecord(1, a.addr)[:17]) {
-		t.Errorf("said in clear: %q", data[:n])
+		t.Errorf("got unencrypted data %q", data[:n])
 	}
 }
 
@@ -104,7 +104,7 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 	before := a.Undecryptable()
 	late := c.config("d", 4)
 	c.startWith(late)
-	kithtest.Eventually(t, "the old key is refused, or comes in", func() bool { return a.Undecryptable() > before || len(a.Members()) != len(names) })
+	kithtest.Eventually(t, "a member with the old key is counted or joins", func() bool { return a.Undecryptable() > before || len(a.Members()) != len(names) })
 	c.awaitView(a, "abc")
 }
 
@@ -194,15 +194,15 @@ func TestNotifyAliveRejectsInvalidMembers(t *testing.T) {
 	r := newRoster("a", newTestVerifier("a", "v"), func(c Cause) { lost[c]++ })
 	n := &memberlist.Node{Name: "v", Addr: net.IPv4(127, 0, 0, 1), Port: testPort, Meta: []byte("not a record"), PMin: 1, PMax: 5, PCur: 2}
 	if err := r.NotifyAlive(n); err == nil {
-		t.Error("a member with nonsense for a record comes in")
+		t.Error("NotifyAlive accepted a malformed record")
 	}
 	n.Name = "a"
 	if err := r.NotifyAlive(n); err != nil {
-		t.Errorf("what is said of this node does not reach it: %v", err)
+		t.Errorf("NotifyAlive rejected a message about the local node: %v", err)
 	}
 	n.Meta = make([]byte, memberlist.MetaMaxSize+1)
 	if err := r.NotifyAlive(n); err == nil {
-		t.Error("a record longer than any reaches this node")
+		t.Error("NotifyAlive accepted an oversized record about the local node")
 	}
 	for _, n := range []memberlist.Node{
 		{PMin: 200, PMax: 200, PCur: 200}, {PMin: 3, PMax: 5, PCur: 2}, {PMin: 1, PMax: 1, PCur: 2}, {PMin: 1, PMax: 5, PCur: 3},
@@ -211,11 +211,11 @@ func TestNotifyAliveRejectsInvalidMembers(t *testing.T) {
 		n.Name = cmp.Or(n.Name, "v")
 		n.Addr, n.Port, n.Meta = net.IPv4(127, 0, 0, 1).To4(), testPort, newTestSigner("v").signedRecord(1, "127.0.0.1")
 		if err := r.NotifyAlive(&n); err == nil {
-			t.Errorf("%+v comes in", n)
+			t.Errorf("NotifyAlive accepted %+v", n)
 		}
 	}
 	if lost[Unreadable] != 6 || lost[MessageSize] != 2 {
-		t.Errorf("counted: %v", lost)
+		t.Errorf("got drop counts %v, want 6 unreadable and 2 oversized", lost)
 	}
 }
 
@@ -239,10 +239,10 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 		packet := encryptPacket(t, testKey('s'), lie)
 		sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
-	kithtest.Eventually(t, "the lies are counted", func() bool { return a.droppedCount(netip.Addr{}, Unreadable) >= 20 })
+	kithtest.Eventually(t, "the forged messages are counted", func() bool { return a.droppedCount(netip.Addr{}, Unreadable) >= 20 })
 	for _, pair := range [][2]*testMember{{a, b}, {b, a}} {
 		if _, err := pair[0].memberlist.Join([]string{pair[1].Gossip.Addr().String()}); err != nil {
-			t.Errorf("%s exchanges nothing with %s: %v", pair[0].addr, pair[1].addr, err)
+			t.Errorf("push/pull from %s to %s failed: %v", pair[0].addr, pair[1].addr, err)
 		}
 	}
 	c.start("d", 4)
@@ -271,21 +271,21 @@ func TestRecordFloodChangesNoClaim(t *testing.T) {
 			h.Name = fmt.Sprint("stranger", i)
 		}
 		if verifier.Verify(h) == nil {
-			t.Fatal("taken")
+			t.Fatal("Verify accepted an invalid record")
 		}
 		if i%100 == 0 {
 			conn.Write(bytes.Repeat([]byte{byte(i)}, 100))
 		}
 	}
-	kithtest.Eventually(t, "the next true record gets through", func() bool {
+	kithtest.Eventually(t, "the next valid record gets through", func() bool {
 		b.SetRecord(t.Context(), newTestSigner("b").signedRecord(2, b.addr))
 		return a.epoch("b") == 2
 	})
 	c.awaitAllViews("ab")
 	if names := len(a.store.Claims()); names != 1 {
-		t.Errorf("%d claims", names)
+		t.Errorf("got %d claims, want 1", names)
 	}
-	kithtest.Eventually(t, "strangers' packets are counted", func() bool { return a.Undecryptable() > 0 })
+	kithtest.Eventually(t, "undecryptable packets are counted", func() bool { return a.Undecryptable() > 0 })
 }
 
 // TestMemberJoinsOnceItsNodeIsKnown checks that a member is rejected until its Node object arrives, and then admitted.
@@ -302,12 +302,12 @@ func TestMemberJoinsOnceItsNodeIsKnown(t *testing.T) {
 	a.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), newTestSigner("z").node()}))
 	a.mu.Unlock()
 	if a.epoch("z") != 1 {
-		t.Error("the record was not held back")
+		t.Error("the early record was not kept until its Node arrived")
 	}
 	a.SetSeeds(singleSeed("z", c.members["z"].Addr()))
 	c.awaitAllViews("az")
 	if slices.ContainsFunc(a.Members(), func(m overlay.Member) bool { return !m.Alive }) {
-		t.Errorf("members %v", a.Members())
+		t.Errorf("got members %v, want all alive", a.Members())
 	}
 }
 

@@ -138,7 +138,7 @@ func TestMembersFindEachOther(t *testing.T) {
 	select {
 	case <-a.Changed():
 	default:
-		t.Error("members came and nothing changed")
+		t.Error("Changed did not fire after members joined")
 	}
 }
 
@@ -177,7 +177,7 @@ func TestRestartedMemberRejoins(t *testing.T) {
 	b = c.start("b", 2)
 	c.awaitAllViews("ab")
 	if got := a.Members(); len(got) != 2 {
-		t.Errorf("a sees %v", got)
+		t.Errorf("a sees %v, want two members", got)
 	}
 	b.stop()
 	c.awaitView(a, "a(b)")
@@ -201,12 +201,12 @@ func TestSetRecordReachesOtherMembers(t *testing.T) {
 	}
 	for end := time.Now().Add(testTimeout); a.epoch("b") != 2; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("a does not hear of the new record")
+			t.Fatal("a did not receive the new record")
 		}
 	}
 	for _, record := range [][]byte{nil, make([]byte, memberlist.MetaMaxSize+1)} {
 		if err := b.SetRecord(context.Background(), record); err == nil {
-			t.Errorf("a record of %d bytes is no error", len(record))
+			t.Errorf("SetRecord accepted a record of %d bytes", len(record))
 		}
 	}
 }
@@ -229,5 +229,5 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	c.network.assignSide(0, c.addr(3), c.addr(4))
 	start := time.Now()
 	c.awaitAllViews("abcd")
-	t.Logf("one view %s after the partition", time.Since(start).Round(time.Millisecond))
+	t.Logf("converged %s after the partition ended", time.Since(start).Round(time.Millisecond))
 }

@@ -107,7 +107,7 @@ func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record
 	defer l.Shutdown()
 	for _, target := range j.Targets {
 		if _, err := l.Join([]string{target.String()}); err != nil {
-			t.Errorf("tell %s as %s: %v", target, name, err)
+			t.Errorf("join %s as %s: %v", target, name, err)
 		}
 	}
 }

@@ -41,23 +41,23 @@ func TestRemoteHostsCannotFloodLog(t *testing.T) {
 		fmt.Fprintf(w, "[WARN] memberlist: Got ping for unexpected node 'x'\n")
 	}
 	if lines := strings.Count(out.String(), "\n"); lines != 1+linesPerSecond {
-		t.Errorf("%d lines", lines)
+		t.Errorf("got %d log lines, want linesPerSecond plus one", lines)
 	}
 	if lost[QueueFull] != 10_000 || lost[Unreadable] != 10_000 {
-		t.Errorf("lost: %v", lost)
+		t.Errorf("got drop counts %v, want 10000 each", lost)
 	}
 	if w.undecryptableCount() != 20_000 {
-		t.Errorf("%d strangers counted", w.undecryptableCount())
+		t.Errorf("got %d undecryptable messages, want 20000", w.undecryptableCount())
 	}
 	now = now.Add(2 * time.Minute)
 	out.Reset()
 	fmt.Fprintf(w, "[WARN] memberlist: Refuting an alive message for 'x' meta:(%s)\n", strings.Repeat("255 ", 1<<18))
 	if out.Len() > 2*maxLineLength {
-		t.Errorf("a line of %d bytes", out.Len())
+		t.Errorf("got a log line of %d bytes, want it truncated", out.Len())
 	}
 	out.Reset()
 	fmt.Fprintf(w, "[ERR] memberlist: Decrypt packet failed: x\n")
 	if !strings.Contains(out.String(), "count=20001") {
-		t.Errorf("later: %q", out.String())
+		t.Errorf("after the log interval: got %q, want the total count", out.String())
 	}
 }

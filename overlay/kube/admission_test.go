@@ -54,11 +54,11 @@ func TestAllowedDryRunIsReported(t *testing.T) {
 		apiErr = step.apiErr
 		err := c.tryAnnotateOtherNode(t.Context())
 		if reported := strings.Contains(strings.Join(c.Problems(), ""), "any node can impersonate any other"); reported != step.wantProblem {
-			t.Errorf("answer %v: a problem is %t, want %t (%v)", step.apiErr, reported, step.wantProblem, err)
+			t.Errorf("API error %v: problem reported: %t, want %t (%v)", step.apiErr, reported, step.wantProblem, err)
 		}
 	}
 	if !strings.Contains(log.String(), "level=ERROR") {
-		t.Errorf("log: %s", &log)
+		t.Errorf("got no error in the log: %s", &log)
 	}
 }
 
@@ -153,9 +153,9 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 			got := c.Problems()
 			switch {
 			case test.wantField == "" && len(got) != 0:
-				t.Errorf("%s: %q", name, got)
+				t.Errorf("%s: got problems %q, want none", name, got)
 			case test.wantField != "" && (len(got) != 1 || !strings.Contains(got[0], about) || !strings.Contains(got[0], test.wantField) || !strings.Contains(got[0], "apply Kith's manifest")):
-				t.Errorf("%s of %s: %q", name, about, got)
+				t.Errorf("%s of %s: got problems %q, want one with the policy, field and remedy", name, about, got)
 			}
 		}
 	}
@@ -173,11 +173,11 @@ func TestUnreadableAdmissionPoliciesAreReported(t *testing.T) {
 	c := newPolicyCheck(client, shipped)
 	apiErr = apierrors.NewForbidden(admission1.Resource("validatingadmissionpolicies"), "x", nil)
 	if err := c.comparePolicies(t.Context()); err != nil || len(c.Problems()) != 4 {
-		t.Errorf("%q (%v)", c.Problems(), err)
+		t.Errorf("got problems %q and error %v, want four problems", c.Problems(), err)
 	}
 	apiErr = errors.New("away")
 	if err := c.comparePolicies(t.Context()); err == nil || len(c.Problems()) != 4 {
-		t.Errorf("%q (%v)", c.Problems(), err)
+		t.Errorf("got problems %q and error %v, want four problems", c.Problems(), err)
 	}
 	role, err := os.ReadFile("../../deploy/helm/kith/templates/rbac.yaml")
 	if err != nil {

@@ -55,7 +55,7 @@ func TestReadClusterMergesAddressSources(t *testing.T) {
 	}
 	config.Data["ClusterConfiguration"] = "networking: [\n"
 	if pods, services := kubeadmRanges(config); len(pods)+len(services) > 0 {
-		t.Errorf("nonsense is %v, %v", pods, services)
+		t.Errorf("got ranges %v and %v from malformed YAML, want none", pods, services)
 	}
 }
 
@@ -69,11 +69,11 @@ func TestReadClusterSkipsMissingObjects(t *testing.T) {
 	for _, apiErr = range []error{nil, apierrors.NewNotFound(resource, "x"), apierrors.NewForbidden(resource, "x", errors.New("no"))} {
 		got, err := ReadCluster(t.Context(), client)
 		if err != nil || len(got.Pods)+len(got.Services)+len(got.Servers) > 0 {
-			t.Errorf("%v: %v, %v", apiErr, got, err)
+			t.Errorf("API error %v: got %v, %v, want no ranges and no error", apiErr, got, err)
 		}
 	}
 	apiErr = errors.New("away")
 	if _, err := ReadCluster(t.Context(), client); !errors.Is(err, apiErr) {
-		t.Errorf("error %v", err)
+		t.Errorf("got error %v, want the API server's", err)
 	}
 }

@@ -60,7 +60,7 @@ func TestConcurrentAgentsShareOneGossipKey(t *testing.T) {
 	first, second := startGossipKeys(t, client), startGossipKeys(t, client)
 	kithtest.Eventually(t, "both have one key", func() bool { return encodedKeys(first) != "" && encodedKeys(first) == encodedKeys(second) })
 	if keys, _ := first.Keys(); len(keys) != 1 || len(keys[0]) != gossipKeyLength {
-		t.Errorf("keys %v", keys)
+		t.Errorf("got keys %v, want one of the right length", keys)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestAcceptedKeysSkipMalformedEntries(t *testing.T) {
 	g := NewGossipKeys(slog.New(slog.DiscardHandler), nil, "kith-system", nil, func(all map[string]claim.Acceptance) { got = all })
 	g.handleSecret(secret)
 	if len(got) != 1 || got["n2"].String() != "u2 "+key {
-		t.Errorf("accepted %v", got)
+		t.Errorf("got accepted keys %v, want only n2's", got)
 	}
 	if p := g.Problem(); !strings.Contains(p, `"node.n3"`) || !strings.Contains(p, "UID") || encodedKeys(g) == "" {
 		t.Errorf("problem %q, keys %q", p, encodedKeys(g))

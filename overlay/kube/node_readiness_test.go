@@ -44,7 +44,7 @@ func awaitMarkedReady(t *testing.T, client *fake.Clientset) {
 			return
 		}
 	}
-	t.Fatalf("taints %v, conditions %v", n.Spec.Taints, n.Status.Conditions)
+	t.Fatalf("the Node was not marked ready: got taints %v, conditions %v", n.Spec.Taints, n.Status.Conditions)
 }
 
 // TestKeepUsableMarksNodeOnlyWhenReady checks that the Node is not marked ready while there is a reason to wait, and
@@ -76,7 +76,7 @@ func TestKeepUsableMarksNodeOnlyWhenReady(t *testing.T) {
 	changed.Notify()
 	<-polled
 	if got := recordedPatches(client); len(got) != 0 {
-		t.Fatalf("before the node enforces: %v", got)
+		t.Fatalf("got patches %v before the node was ready, want none", got)
 	}
 	enforces.Store(true)
 	changed.Notify()
@@ -111,6 +111,6 @@ func TestMarkReadyKeepsConcurrentlyAddedTaints(t *testing.T) {
 	old.Spec.Taints = old.Spec.Taints[:1]
 	client.PrependReactor("get", "nodes", func(ktesting.Action) (bool, runtime.Object, error) { return true, old, nil })
 	if err := n.markReady(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+NotReadyTaint) {
-		t.Errorf("a list of taints that is over was written: %v", err)
+		t.Errorf("got %v, want an error for patching an outdated list of taints", err)
 	}
 }

@@ -71,7 +71,7 @@ func TestNodeUsesLegacyPodCIDRAndSkipsInvalidIP(t *testing.T) {
 	n.Status.Addresses[1].Address = "nonsense"
 	got := Node(n)
 	if len(got.Requested) != 1 || len(got.InternalIPs) != 1 {
-		t.Errorf("node %+v", got)
+		t.Errorf("got node %+v, want one pod CIDR and one InternalIP", got)
 	}
 }
 
@@ -108,7 +108,7 @@ func (n watchedNodes) awaitChange(t *testing.T) {
 	select {
 	case <-n.changes:
 	case <-time.After(testTimeout):
-		t.Fatal("nothing changed")
+		t.Fatal("Changed did not fire")
 	}
 }
 
@@ -118,7 +118,7 @@ func TestChangedFiresOnlyForMeshFields(t *testing.T) {
 	n := startNodes(t, client)
 	n.awaitChange(t)
 	if got := n.List(); len(got) != 1 || got[0].Name != "a" {
-		t.Fatalf("nodes %+v", got)
+		t.Fatalf("got nodes %+v, want only a", got)
 	}
 	beat := sampleNode()
 	beat.Annotations["other"] = "y"
@@ -134,7 +134,7 @@ func TestChangedFiresOnlyForMeshFields(t *testing.T) {
 	// changes.
 	n.awaitChange(t)
 	if got := n.List()[0].InternalIPs[0].String(); got != "172.18.0.77" {
-		t.Errorf("the heartbeat was a change; address %s", got)
+		t.Errorf("Changed fired for the heartbeat; the address is still %s", got)
 	}
 	if err := client.CoreV1().Nodes().Delete(ctx, "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
@@ -193,7 +193,7 @@ func TestPolicyDigestDoesNotTriggerChanged(t *testing.T) {
 	}
 	n.awaitChange(t)
 	if got := n.Enforced(); len(got) != 0 {
-		t.Errorf("nobody said %v", got)
+		t.Errorf("got digests %v before any was published", got)
 	}
 	if err := n.PublishEnforced(ctx, "digest"); err != nil {
 		t.Fatal(err)
@@ -204,12 +204,12 @@ func TestPolicyDigestDoesNotTriggerChanged(t *testing.T) {
 	}
 	for end := time.Now().Add(testTimeout); n.Enforced()["a"] != "digest"; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("enforced: %v", n.Enforced())
+			t.Fatalf("timed out waiting for the digest; got %v", n.Enforced())
 		}
 	}
 	select {
 	case <-n.changes:
-		t.Error("the mesh sees a change")
+		t.Error("Changed fired for a policy digest")
 	default:
 	}
 }
@@ -245,11 +245,11 @@ func TestEnforcedChangedIgnoresHeartbeats(t *testing.T) {
 	after.ResourceVersion = "2"
 	handler.OnUpdate(before, after)
 	if len(changed) > 0 {
-		t.Error("a heartbeat is taken for a change")
+		t.Error("EnforcedChanged fired for a heartbeat")
 	}
 	after.Annotations[EnforcedAnnotation] = "digest"
 	handler.OnUpdate(before, after)
 	if len(changed) != 1 {
-		t.Error("a change is missed")
+		t.Error("EnforcedChanged did not fire for a new digest")
 	}
 }

@@ -25,7 +25,7 @@ func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
 		}
 	}
 	if stale > 12 {
-		t.Errorf("in %d of 600 seconds the whole way is not proved", stale)
+		t.Errorf("in %d of 600 seconds the full MTU was not confirmed, want at most 12", stale)
 	}
 }
 
@@ -37,17 +37,17 @@ func TestFragmentableProbesConfirmNothing(t *testing.T) {
 		for range 120 {
 			w.runFor(time.Second)
 			if size, _ := w.confirmedMTU(); size > hint {
-				t.Fatalf("%d are said to arrive whole: %d are taken for proved", hint, size)
+				t.Fatalf("hint %d: got confirmed MTU %d, want at most the hint", hint, size)
 			}
 		}
 		if got := w.pathTo("n").MTU; got != 1440 {
-			t.Errorf("%d are said to arrive whole: the way is taken for %d", hint, got)
+			t.Errorf("hint %d: got MTU %d, want 1440", hint, got)
 		}
 		w.targets[0].Hint = 1440
 		w.updateTargets()
 		w.runFor(2 * w.table.config.Check)
 		if size, _ := w.confirmedMTU(); size != 1440 {
-			t.Errorf("nothing less is said any more: %d are proved", size)
+			t.Errorf("after the hint rose: got confirmed MTU %d, want 1440", size)
 		}
 	}
 }
@@ -62,11 +62,11 @@ func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 		w.pathMTUs["n"] = pathMTU
 		w.runFor(30 * time.Second)
 		if size, _ := w.confirmedMTU(); size > pathMTU {
-			t.Errorf("the way carries %d: %d are proved", pathMTU, size)
+			t.Errorf("real MTU %d: got confirmed MTU %d", pathMTU, size)
 		}
 		w.runFor(30 * time.Second)
 		if size, age := w.confirmedMTU(); size != expectedMTU(1440, pathMTU) || age > 2*w.table.config.Check {
-			t.Errorf("the way carries %d: %d are proved, %s ago", pathMTU, size, age)
+			t.Errorf("real MTU %d: got confirmed MTU %d from %s ago", pathMTU, size, age)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestConfirmationAgesWithoutResponses(t *testing.T) {
 	w.pathMTUs["n"] = 0
 	w.runFor(time.Minute)
 	if size, age := w.confirmedMTU(); age < 30*time.Second {
-		t.Errorf("after a minute of silence %d were proved %s ago", size, age)
+		t.Errorf("after a minute without responses, MTU %d was confirmed only %s ago", size, age)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestDoubtedTargetIsProbedImmediately(t *testing.T) {
 			w.runFor(2 * time.Second)
 		}
 		if got := w.pathTo("n").MTU; got > 1300 {
-			t.Errorf("taken for %d after 6 s of doubt", got)
+			t.Errorf("got MTU %d 6 s after the first ICMP error, want at most 1300", got)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestForgedICMPErrorsDoNotLowerMTU(t *testing.T) {
 		w.updateTargets()
 		w.runFor(2 * time.Second)
 		if p := w.pathTo("n"); p.MTU != 1440 || p.Proved != 1440 {
-			t.Fatalf("the way is taken for %+v", p)
+			t.Fatalf("got path %+v, want a confirmed MTU of 1440", p)
 		}
 	}
 	if extra, limit := w.probesSent-quiet.probesSent, 5*int(10*time.Minute/w.table.config.Interval); extra > limit {

@@ -35,7 +35,7 @@ func TestFalseHintDoesNotLowerMTU(t *testing.T) {
 		for n := range 300 {
 			w.runWithHint(2*time.Second, func(int) int { return hintAt(n) })
 			if got := w.pathTo("n").MTU; got != 1440 {
-				t.Fatalf("%s: the way is taken for %d", name, got)
+				t.Fatalf("%s: got MTU %d, want 1440", name, got)
 			}
 		}
 		// Each interval allows one small probe and two sized ones.
@@ -59,11 +59,11 @@ func TestHintSpeedsUpMTUDetection(t *testing.T) {
 		w.pathMTUs["n"] = c.pathMTU
 		w.runWithHint(time.Duration(c.withinSeconds)*time.Second, func(int) int { return c.hint })
 		if got := w.pathTo("n").MTU; got > c.pathMTU {
-			t.Errorf("%+v: taken for %d after %d s", c, got, c.withinSeconds)
+			t.Errorf("%+v: the MTU is still %d after %d s", c, got, c.withinSeconds)
 		}
 		w.runWithHint(30*time.Second, func(int) int { return c.hint })
 		if got := w.pathTo("n").MTU; got != c.want {
-			t.Errorf("%+v: found %d", c, got)
+			t.Errorf("%+v: got final MTU %d", c, got)
 		}
 	}
 }
@@ -87,6 +87,6 @@ func TestHintsAreIgnoredWhileUnresponsive(t *testing.T) {
 	w.pathMTUs["n"] = 0
 	w.runWithHint(10*time.Minute, func(n int) int { return 600 + n%500 })
 	if got := w.pathTo("n").MTU; got != 1440 {
-		t.Errorf("taken for %d", got)
+		t.Errorf("got MTU %d, want 1440", got)
 	}
 }

@@ -51,7 +51,7 @@ func (w *simNetwork) runFor(d time.Duration) {
 	for {
 		probes, next := w.table.Due(w.now)
 		if !next.After(w.now) {
-			w.Fatalf("at %s the next time is %s", w.now, next)
+			w.Fatalf("at %s, Due returned the next time %s, want a later one", w.now, next)
 		}
 		w.probesSent += len(probes)
 		for _, p := range probes {
@@ -81,7 +81,7 @@ func (w *simNetwork) pathTo(node string) Path {
 			return p
 		}
 	}
-	w.Fatalf("nothing is known of %s", node)
+	w.Fatalf("no path to %s", node)
 	return Path{}
 }
 
@@ -101,7 +101,7 @@ func TestSearchFindsPathMTU(t *testing.T) {
 			w.pathMTUs["n"] = pathMTU
 			w.runFor(30 * time.Second)
 			if got, want := w.pathTo("n").MTU, expectedMTU(limit, pathMTU); got != want {
-				t.Errorf("limit %d, way carries %d: found %d, want %d", limit, pathMTU, got, want)
+				t.Errorf("limit %d, real MTU %d: found %d, want %d", limit, pathMTU, got, want)
 			}
 		}
 	}
@@ -120,12 +120,12 @@ func TestMTUBlackHoleIsDetectedInTime(t *testing.T) {
 		for w.pathTo("n").MTU > pathMTU {
 			w.runFor(100 * time.Millisecond)
 			if w.now.Sub(start) > 30*time.Second {
-				t.Fatalf("way carries %d, still taken for %d after %s", pathMTU, w.pathTo("n").MTU, w.now.Sub(start))
+				t.Fatalf("real MTU %d: the reported MTU is still %d after %s", pathMTU, w.pathTo("n").MTU, w.now.Sub(start))
 			}
 		}
 		worst = max(worst, w.now.Sub(start))
 		if got, want := w.pathTo("n").MTU, expectedMTU(8940, pathMTU); got != want {
-			t.Errorf("way carries %d: found %d, want %d", pathMTU, got, want)
+			t.Errorf("real MTU %d: found %d, want %d", pathMTU, got, want)
 		}
 	}
 	t.Logf("found within %s", worst)
@@ -149,11 +149,11 @@ func TestMTUNeverExceedsLimit(t *testing.T) {
 		w.targets[0].Limit = limit
 		w.updateTargets()
 		if got := w.pathTo("n").MTU; got > limit {
-			t.Errorf("limit %d: %d", limit, got)
+			t.Errorf("limit %d: got MTU %d", limit, got)
 		}
 		w.runFor(time.Minute)
 		if got := w.pathTo("n").MTU; got != min(limit, 8940) {
-			t.Errorf("limit %d: %d a minute later", limit, got)
+			t.Errorf("limit %d: got MTU %d a minute later", limit, got)
 		}
 	}
 }
@@ -165,18 +165,18 @@ func TestUnresponsivePathKeepsItsMTU(t *testing.T) {
 	w.pathMTUs["n"] = 0
 	w.runFor(time.Hour)
 	if p := w.pathTo("n"); p.MTU != 1296 || p.Silent.IsZero() || p.Loss != 1 {
-		t.Errorf("after an hour of silence: %+v", p)
+		t.Errorf("after an hour without responses: %+v", p)
 	}
 	w.pathMTUs["n"] = 1440
 	w.runFor(30 * time.Second)
 	if p := w.pathTo("n"); p.MTU != 1440 || !p.Silent.IsZero() {
-		t.Errorf("after the silence: %+v", p)
+		t.Errorf("after the outage: %+v", p)
 	}
 	never := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	never.pathMTUs["n"] = 0
 	never.runFor(time.Hour)
 	if p := never.pathTo("n"); p.MTU != 0 || p.Silent.IsZero() || p.RoundTrip != 0 {
-		t.Errorf("never an answer: %+v", p)
+		t.Errorf("without any response: %+v", p)
 	}
 }
 
@@ -184,12 +184,12 @@ func TestPathReportsRoundTripAndLoss(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	w.runFor(time.Minute)
 	if p := w.pathTo("n"); p.RoundTrip != simRoundTrip || p.Loss != 0 {
-		t.Errorf("a good way: %+v", p)
+		t.Errorf("a lossless path: %+v", p)
 	}
 	w.lossRate = 0.3
 	w.runFor(10 * time.Minute)
 	if p := w.pathTo("n"); p.Loss < 0.05 || p.Loss > 0.7 || p.RoundTrip != simRoundTrip {
-		t.Errorf("a way that loses three of ten: %+v", p)
+		t.Errorf("a path with 30%% loss: %+v", p)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestRandomLossRarelyLowersMTU(t *testing.T) {
 		}
 	}
 	if lower > rounds/20 {
-		t.Errorf("in %d of %d minutes the way was taken for smaller than it is", lower, rounds)
+		t.Errorf("in %d of %d minutes the MTU was too low", lower, rounds)
 	}
 }
 
@@ -238,7 +238,7 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 					remade += len(w.table.Remake(w.now))
 				}
 				if remade != test.want {
-					t.Fatalf("remade %d times, want %d", remade, test.want)
+					t.Fatalf("recreated the peer %d times, want %d", remade, test.want)
 				}
 				w.pathMTUs["n"] = 1440
 				w.runFor(half)
@@ -256,11 +256,11 @@ func TestUnresponsivePeerIsRecreatedWithin20Seconds(t *testing.T) {
 	for len(w.table.Remake(w.now)) == 0 {
 		w.updateTargets()
 		if w.runFor(time.Second); w.now.Sub(start) > 20*time.Second {
-			t.Fatal("not remade after 20 seconds of silence")
+			t.Fatal("the peer was not recreated after 20 seconds without responses")
 		}
 	}
 	if p := w.pathTo("n"); p.Remade != w.now {
-		t.Errorf("remade at %s: %+v", w.now, p)
+		t.Errorf("recreated the peer at %s, but got path %+v", w.now, p)
 	}
 }
 
@@ -286,7 +286,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 	w.probesSent = 0
 	w.runFor(30 * time.Second)
 	if each := w.probesSent / nodes; each > 80 {
-		t.Errorf("%d packets for each node to find its way round a black hole", each)
+		t.Errorf("got %d probes per node to find the lower MTU, want at most 80", each)
 	}
 }
 
@@ -318,7 +318,7 @@ func TestUnsolicitedResponsesAreIgnored(t *testing.T) {
 	w.targets = w.targets[:1]
 	w.updateTargets()
 	if got := w.table.Paths(); len(got) != 1 || got[0].Node != "n" {
-		t.Errorf("m is gone, and known is %v", got)
+		t.Errorf("got paths %v after removing m, want only n", got)
 	}
 }
 

@@ -67,7 +67,7 @@ func checkSharedKey(t *testing.T, a, b *testNode, lane int) {
 	t.Helper()
 	mine, theirs := a.Key(a.viewOf(b), lane), b.Key(b.viewOf(a), lane)
 	if mine.IsZero() || mine != theirs || !a.Settled(a.viewOf(b), lane) || !b.Settled(b.viewOf(a), lane) {
-		t.Errorf("lane %d: secrets differ or are none", lane)
+		t.Errorf("lane %d: the nodes' keys differ or are missing", lane)
 	}
 }
 
@@ -76,11 +76,11 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 	seen := map[overlay.Preshared]bool{}
 	for lane := range claim.Lanes {
 		if a.Settled(a.viewOf(b), lane) {
-			t.Errorf("lane %d is settled before", lane)
+			t.Errorf("lane %d is settled before any negotiation", lane)
 		}
 		b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime)) // the response is lost
 		if m := a.mustRequest(t, b, lane, testTime.Add(responseTimeout/2)); m != nil {
-			t.Error("asks again at once")
+			t.Error("Ask repeated a pending request before the timeout")
 		}
 		a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime.Add(responseTimeout))))
 		checkSharedKey(t, a, b, lane)
@@ -89,15 +89,15 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 		seen[a.Key(a.viewOf(b), lane)] = true
 	}
 	if len(seen) != claim.Lanes {
-		t.Error("both lanes have one secret")
+		t.Error("both lanes have the same key")
 	}
 	again := New(a.newSelf("a"), a.Secrets())
 	if again.Key(a.viewOf(b), 1) != a.Key(a.viewOf(b), 1) {
-		t.Error("what was kept is not there")
+		t.Error("the key was not restored from Secrets")
 	}
 	b.keys[1] = claim.Key{'n'}
 	if a.Settled(a.viewOf(b), 1) || !a.Settled(a.viewOf(b), 0) {
-		t.Error("the secret is not that of the keys")
+		t.Error("changing a WireGuard key must invalidate only that lane's preshared key")
 	}
 	a.Retain([]Other{a.viewOf(b)})
 	if got := len(a.Secrets()); got != 1 {
@@ -109,7 +109,7 @@ func TestSimultaneousRequestsFavorLowerName(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime)
 	if _, err := a.Hear(fromB, a.viewOf(b), testTime); !errors.Is(err, ErrBusy) {
-		t.Errorf("the first name answers: %v", err)
+		t.Errorf("the node with the lower name: got %v, want ErrBusy", err)
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
 	checkSharedKey(t, a, b, 0)
@@ -121,7 +121,7 @@ func TestReorderedOlderRequestIsRejected(t *testing.T) {
 	second := a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
 	reply := b.mustReceive(t, a, second)
 	if _, err := b.Hear(first, b.viewOf(a), testTime); !errors.Is(err, ErrReplay) {
-		t.Errorf("the older request: %v", err)
+		t.Errorf("the older request: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
 	checkSharedKey(t, a, b, 0)
@@ -149,10 +149,10 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 		"for another own key":          {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
 		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.viewOf(b).Signing }), ErrSignature},
 		"another UID":                  {good, b, with(func(o *Other) { o.UID = "reborn" }), ErrSignature},
-		"a bent signature":             {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
-		"a bent number":                {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
+		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
+		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
 		"a lane in use":                {good, b, with(func(o *Other) { o.InUse[0] = true }), ErrBusy},
-		"cut":                          {good[:len(good)-1], b, other, ErrMalformed},
+		"truncated":                    {good[:len(good)-1], b, other, ErrMalformed},
 		"longer":                       {append(bytes.Clone(good), 0), b, other, ErrMalformed},
 		"nothing":                      {nil, b, other, ErrMalformed},
 	} {
@@ -160,24 +160,24 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, test.want)
 		}
 		if len(test.by.Secrets()) > 0 {
-			t.Errorf("%s: changes something", name)
+			t.Errorf("%s: a rejected message created a key", name)
 		}
 	}
 	reply := b.mustReceive(t, a, good)
 	if _, err := b.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
-		t.Errorf("a request twice: %v", err)
+		t.Errorf("a repeated request: got %v, want ErrReplay", err)
 	}
 	again := New(b.newSelf("b"), b.Secrets())
 	if _, err := again.Hear(good, other, testTime); !errors.Is(err, ErrReplay) {
-		t.Errorf("a request twice, over a restart: %v", err)
+		t.Errorf("a repeated request after a restart: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
 	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
-		t.Errorf("an answer twice: %v", err)
+		t.Errorf("a repeated response: got %v, want ErrUnasked", err)
 	}
 	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
 	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
-		t.Errorf("the answer to another request: %v", err)
+		t.Errorf("a response to another request: got %v, want ErrUnasked", err)
 	}
 	checkSharedKey(t, a, b, 0)
 }
@@ -196,7 +196,7 @@ func TestRequestForBusyLaneSetsWanted(t *testing.T) {
 	checkWanted := func(want time.Time) {
 		t.Helper()
 		if got := b.Wanted(b.viewOf(a), 0); !got.Equal(want) {
-			t.Errorf("wanted at %s, not %s", got, want)
+			t.Errorf("Wanted returned %s, want %s", got, want)
 		}
 	}
 	old := a.mustRequest(t, b, 0, testTime)
@@ -228,18 +228,18 @@ func TestDeclinedRequestSettlesWithoutKey(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	b.Agreements.self.Willing = false
 	if !b.Settled(b.viewOf(a), 0) {
-		t.Error("who does without waits for a secret")
+		t.Error("a node with preshared keys disabled is not settled")
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
 	if o := a.viewOf(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
-		t.Error("the refusal is not taken")
+		t.Error("the decline did not settle exactly that lane without a key")
 	}
 	b.Agreements.self.Willing = true
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(responseTimeout))))
 	checkSharedKey(t, a, b, 0)
 	a.Drop(a.viewOf(b), 0)
 	if a.Settled(a.viewOf(b), 0) || len(a.Secrets()) != 1 {
-		t.Error("what is dropped must be asked for again, and its number kept")
+		t.Error("Drop must unsettle the lane and keep its sequence number")
 	}
 }
 
@@ -255,7 +255,7 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 	shown := log.String() + string(text) + fmt.Sprintf("%v %+v %#v %x %d %s", s, s, s, s.Key, s.Key, s.Key)
 	for _, form := range []string{"abcdef", "171 205", "171,205", "0xab"} {
 		if strings.Contains(strings.ToLower(shown), form) {
-			t.Errorf("the secret shows: %s", shown)
+			t.Errorf("the output contains the key: %s", shown)
 		}
 	}
 }
@@ -277,13 +277,13 @@ func FuzzHear(f *testing.F) {
 		c := newTestNode("b")
 		if got, err := parse(data); err == nil {
 			if again, _ := parse(append(bytes.Clone(got.body), got.sig[:]...)); again.hash() != got.hash() {
-				t.Error("a second encoding")
+				t.Error("the message has a second encoding")
 			}
 		}
 		o := c.viewOf(a)
 		o.Signing = claim.SigningKey{}
 		if _, err := c.Hear(data, o, testTime); err == nil {
-			t.Error("taken without a signature")
+			t.Error("Hear accepted a message without a valid signature")
 		}
 	})
 }

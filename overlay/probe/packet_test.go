@@ -25,7 +25,7 @@ func TestPacketRoundTripsAndRejectsMalformed(t *testing.T) {
 		"not zero":        func(b []byte) []byte { b[7] = 1; return b },
 	} {
 		if got, err := parse(change(bytes.Clone(good))); err == nil {
-			t.Errorf("%s: read as %+v", name, got)
+			t.Errorf("%s: got %+v, want a parse error", name, got)
 		}
 	}
 }
@@ -36,7 +36,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(packet{kind: kindResponse, number: 1 << 63}.encode(100))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := parse(b); err == nil && !bytes.Equal(p.encode(0), b[:headerLength]) {
-			t.Errorf("%x is written back as %x", b, p.encode(0))
+			t.Errorf("%x re-encodes as %x, want the same header", b, p.encode(0))
 		}
 	})
 }

@@ -50,16 +50,16 @@ func TestProberRespondsOnlyToItsTargets(t *testing.T) {
 		if b, c := paths[0], paths[1]; b.MTU == 9000 && b.RoundTrip > 0 && !c.Silent.IsZero() && c.MTU == 0 {
 			break
 		} else if time.Now().After(end) {
-			t.Fatalf("known: %+v", paths)
+			t.Fatalf("timed out waiting for the path MTU; got paths %+v", paths)
 		}
 	}
 	select {
 	case <-a.Changed(): // the notification follows shortly after the MTU is found
 	case <-time.After(testTimeout):
-		t.Error("a size was found and nothing changed")
+		t.Error("Changed did not fire after the MTU was found")
 	}
 	if got := a.MTUs(); len(got) != 1 || got["b"] != 9000 {
-		t.Errorf("sizes: %v", got)
+		t.Errorf("got MTUs %v, want only b with 9000", got)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 		}
 		_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 		if n, err := conn.Read(make([]byte, 100)); err == nil {
-			t.Errorf("%s got an answer of %d bytes", from, n)
+			t.Errorf("%s got a response of %d bytes, want none", from, n)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestFollowRebindsToNewMeshIP(t *testing.T) {
 	}
 	for end := time.Now().Add(testTimeout); a.MTUs()["b"] != 9000; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("known: %+v", a.Paths())
+			t.Fatalf("timed out waiting for the path MTU; got paths %+v", a.Paths())
 		}
 	}
 }

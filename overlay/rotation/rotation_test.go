@@ -35,7 +35,7 @@ func TestSelectLanePrefersSessionThenPresharedKey(t *testing.T) {
 		want                            int
 	}{
 		{"nothing there yet", 2, 2, -1, handshakesAgo(never, never), bothLanes(true), 0},
-		{"the lower generation says", 3, 2, -1, handshakesAgo(0, 0), bothLanes(true), 0},
+		{"the lower generation decides", 3, 2, -1, handshakesAgo(0, 0), bothLanes(true), 0},
 		{"both have the next", 3, 3, 0, handshakesAgo(0, 0), bothLanes(true), 1},
 		{"no handshake there yet", 3, 3, 0, handshakesAgo(0, never), bothLanes(true), 0},
 		{"no handshake anywhere: stays", 3, 3, 0, handshakesAgo(never, never), bothLanes(true), 0},
@@ -78,7 +78,7 @@ func TestCatchUpRelabelsOnlyFarBehindMajority(t *testing.T) {
 			in.Peers = append(in.Peers, Peer{Alive: true, Generation: g}, Peer{Generation: 9000})
 		}
 		if action, to := in.catchUp(); action != test.action || to != test.relabelTo || in.peersAhead() != test.peersAhead {
-			t.Errorf("%d among %v: action %d to %d, led %t", test.localGeneration, test.peerGenerations, action, to, in.peersAhead())
+			t.Errorf("generation %d with peers at %v: got action %d to %d, peers ahead %t", test.localGeneration, test.peerGenerations, action, to, in.peersAhead())
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (w *simCluster) applyDecision(i int, d Decision) {
 	switch d.Action {
 	case Relabel:
 		if d.Generation%claim.Lanes != m.generation%claim.Lanes {
-			w.Fatalf("node %d turns its lanes round: %d to %d", i, m.generation, d.Generation)
+			w.Fatalf("node %d relabels generation %d as %d, which swaps its lanes", i, m.generation, d.Generation)
 		}
 		m.generation = d.Generation
 	case Renew:
@@ -306,9 +306,9 @@ func (w *simCluster) awaitGeneration(what string, generation uint32) {
 		}
 	}
 	for i, m := range w.nodes {
-		w.Logf("node %d: generation %d settled %d away %t", i, m.generation, m.settled, m.offline)
+		w.Logf("node %d: generation %d settled %d offline %t", i, m.generation, m.settled, m.offline)
 	}
-	w.Fatalf("%s: generation %d never ends", what, generation)
+	w.Fatalf("%s: nodes did not settle in generation %d", what, generation)
 }
 
 func TestRotationsLoseNoPackets(t *testing.T) {
@@ -371,7 +371,7 @@ func TestFarAheadPeerIsNotFollowed(t *testing.T) {
 	r := New(time.Second)
 	for range 10 {
 		if d := r.Decide(in); d.Action != Stay || d.Settled != 5 || d.Moving {
-			t.Fatalf("decision %+v", d)
+			t.Fatalf("got unexpected decision %+v", d)
 		}
 		in.Now = in.Now.Add(time.Second)
 	}
@@ -387,16 +387,16 @@ func TestHeldByListsLaggingNodes(t *testing.T) {
 	in.Peers[1].Generation = 0
 	d := New(0).Decide(in)
 	if !slices.Equal(d.HeldBy, []string{"c"}) || d.Action != Stay || d.Settled != 0 {
-		t.Errorf("decision %+v", d)
+		t.Errorf("got unexpected decision %+v", d)
 	}
 	// HeldBy lists both lagging nodes, and also b, whose settled generation is lower than their lag explains.
 	in.Peers[1].Generation, in.Peers[1].Settled, in.Peers[2].Generation, in.Peers[2].Settled = 3, 3, 4, 3
 	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d", "b"}) || d.Action != Stay {
-		t.Errorf("decision %+v", d)
+		t.Errorf("got unexpected decision %+v", d)
 	}
 	in.Peers[0].Settled = 2
 	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d"}) || d.Action != Stay {
-		t.Errorf("decision %+v", d)
+		t.Errorf("got unexpected decision %+v", d)
 	}
 }
 
@@ -410,10 +410,10 @@ func TestUnsettledLivePeersBlockRotation(t *testing.T) {
 	r := New(0)
 	d := r.Decide(in)
 	if !slices.Equal(d.HeldBy, []string{"deaf", "slow"}) || d.Action != Stay || d.Settled != 4 || !d.Moving {
-		t.Errorf("decision %+v", d)
+		t.Errorf("got unexpected decision %+v", d)
 	}
 	in.Peers = in.Peers[2:]
 	if d := r.Decide(in); d.Action != Renew || d.HeldBy != nil || d.Settled != 5 {
-		t.Errorf("decision %+v", d)
+		t.Errorf("got unexpected decision %+v", d)
 	}
 }

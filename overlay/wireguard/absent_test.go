@@ -13,7 +13,7 @@ import (
 func TestAbsentErrorQuotesProblemFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := absentError(dir, "kith0"); err != ErrAbsent {
-		t.Errorf("nothing is written: %v", err)
+		t.Errorf("without a problem file: got %v, want ErrAbsent", err)
 	}
 	for text, want := range map[string]string{
 		"open /dev/net/tun: operation not permitted\nuse another runc": `It reports: "open /dev/net/tun: operation not permitted\nuse another runc"`,
@@ -27,7 +27,7 @@ func TestAbsentErrorQuotesProblemFile(t *testing.T) {
 			t.Errorf("%v, want …%s", err, want)
 		}
 		if err := absentError(dir, "kith1"); err != ErrAbsent {
-			t.Errorf("of the other device: %v", err)
+			t.Errorf("for the other device: got %v, want ErrAbsent", err)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
 			}
 		}
 		if got, err := here.SourceTo(netip.MustParseAddr("203.0.113.1")); err == nil {
-			t.Errorf("to nowhere from %v", got)
+			t.Errorf("got source %v for an unroutable IP, want an error", got)
 		}
 	})
 }
@@ -67,7 +67,7 @@ func TestInterfacesCacheTracksKernelChanges(t *testing.T) {
 		if n.do(func() { err = step.change() }); err != nil {
 			t.Fatal(err)
 		}
-		kithtest.Eventually(t, "the list is as the kernel has it", func() bool {
+		kithtest.Eventually(t, "the cached list matches the kernel", func() bool {
 			var all []overlay.Placed
 			n.do(func() { all, err = here.Addresses() })
 			return err == nil && slices.Contains(all, overlay.Placed{Interface: "eth9", Addr: netip.MustParseAddr("10.50.0.2")}) == step.listed

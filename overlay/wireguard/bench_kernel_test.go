@@ -49,7 +49,7 @@ func (n *testNode) routePhantomNodes() {
 			err = netlink.RouteAdd(&netlink.Route{Dst: &net.IPNet{IP: net.IPv4(172, 30, 0, 0), Mask: net.CIDRMask(16, 32)}, Gw: nobody})
 		}
 		if err != nil {
-			n.network.tb.Errorf("route to strangers: %v", err)
+			n.network.tb.Errorf("add route to the phantom nodes: %v", err)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func BenchmarkConfigure(b *testing.B) {
 		n.apply(n.plan())
 		b.StopTimer()
 		if left := n.plan(); !left.Empty() {
-			b.Fatalf("left:\n%s", left)
+			b.Fatalf("steps remain after Apply:\n%s", left)
 		}
 		b.StartTimer()
 	}

@@ -35,7 +35,7 @@ func TestDeviceUsesRequestedMode(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	if n.dev.Kind() != l.mode {
-		t.Errorf("device is carried by %s, want %s", n.dev.Kind(), l.mode)
+		t.Errorf("got mode %s, want %s", n.dev.Kind(), l.mode)
 	}
 	if l.mode == wireguard.Kernel {
 		if mode, err := wireguard.Probe(); err != nil || mode != wireguard.Kernel {
@@ -129,7 +129,7 @@ func TestRoamedEndpointCausesNoPlan(t *testing.T) {
 		}
 	}
 	if plan := a.plan(); !plan.Empty() {
-		t.Errorf("roaming makes a plan:\n%s", plan)
+		t.Errorf("got a plan after roaming, want none:\n%s", plan)
 	}
 }
 
@@ -156,12 +156,12 @@ func TestEndpointMovesBetweenNetworksAndBack(t *testing.T) {
 		a.reconcile()
 		for end := time.Now().Add(time.Minute); peer(b, a).ReceivedBytes == before; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("a node that moved to %s hears nothing from the others", to)
+				t.Fatalf("the node received nothing from its peer after moving to %s", to)
 			}
 		}
 		mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 		if got := peer(a, b).Endpoint.Addr(); got != to {
-			t.Errorf("the others send to %s, want %s", got, to)
+			t.Errorf("the peer sends to %s, want %s", got, to)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func TestMovingCIDRDoesNotInterruptOtherTraffic(t *testing.T) {
 		t.Errorf("%d of %d packets to the peer that keeps its CIDR were lost", lost, sent)
 	}
 	if a.receivedBytesFrom(b) <= received {
-		t.Error("the answers did not come through the tunnel")
+		t.Error("the replies did not come through the tunnel")
 	}
 }
 
@@ -251,7 +251,7 @@ func (n *testNode) awaitChangeAndReconcile(what string) {
 		select {
 		case <-n.dev.Changed():
 		case <-end:
-			n.network.tb.Fatalf("%s: no signal", what)
+			n.network.tb.Fatalf("%s: Changed did not fire", what)
 		}
 		if plan := n.plan(); !plan.Empty() {
 			n.network.tb.Logf("%s:\n%s", what, plan)
@@ -341,7 +341,7 @@ func TestProcessRestartKeepsTheTunnel(t *testing.T) {
 		a.startWireGuardGo()
 		a.awaitChangeAndReconcile("process restarted")
 		mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
-		t.Logf("other node gets an answer %s after the start", time.Since(start).Round(time.Millisecond))
+		t.Logf("the other node got a reply %s after the start", time.Since(start).Round(time.Millisecond))
 		mustReach(t, a, pod)
 		// The recovery must beat the 15 seconds after which the other node would start a new handshake anyway.
 		if d := time.Since(start); d > 12*time.Second {
@@ -375,6 +375,6 @@ func TestMissingUserspaceProcessIsNamedInError(t *testing.T) {
 	plan := n.plan()
 	n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 	if err == nil || !strings.Contains(err.Error(), "is kith-wireguard running?") {
-		t.Errorf("error without a process: %v", err)
+		t.Errorf("got error %v, want one that names kith-wireguard", err)
 	}
 }

@@ -54,7 +54,7 @@ func TestPortInUseFailsAndRecovers(t *testing.T) {
 	plan := a.plan()
 	a.do(func() { err = a.dev.Apply(context.Background(), plan) })
 	if err == nil {
-		t.Error("a port in use is no error")
+		t.Error("Apply succeeded although the port is in use")
 	}
 	squatter.Close()
 	a.reconcile()
@@ -92,11 +92,11 @@ func TestForeignDeviceIsLeftAlone(t *testing.T) {
 	var err error
 	n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 	if err == nil {
-		t.Error("a foreign device of our name is no error")
+		t.Error("Apply succeeded although a foreign device has the same name")
 	}
 	n.do(func() {
 		if _, err := netlink.LinkByName(n.devices[0]); err != nil {
-			t.Errorf("the foreign device is gone: %v", err)
+			t.Errorf("the foreign device was deleted: %v", err)
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestUnderlayMTUReturnsLinkMTU(t *testing.T) {
 	n.do(func() {
 		mtu, err := wireguard.UnderlayMTU(n.object.InternalIPs[0])
 		if err != nil || mtu != 1450 {
-			t.Errorf("underlay MTU: %d, %v", mtu, err)
+			t.Errorf("got underlay MTU %d, %v, want 1450", mtu, err)
 		}
 	})
 }
@@ -126,6 +126,6 @@ func TestReversePathFilterIsOff(t *testing.T) {
 		}
 	})
 	if plan := n.plan(); !plan.Empty() {
-		t.Errorf("what systemd sets is undone:\n%s", plan)
+		t.Errorf("got a plan that reverts systemd's loose rp_filter:\n%s", plan)
 	}
 }

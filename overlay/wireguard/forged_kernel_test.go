@@ -40,7 +40,7 @@ func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 			a.startProber()
 			b.startProber()
 			limit := a.computeMesh().Routes[0].MTU
-			l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(limit))
+			l.reconcileUntil("the full MTU is found", l.allPathsHaveMTU(limit))
 			l.forgeTooBig(a, b, tooBigError{netip.MustParseAddr(test.source), test.ports, test.forgedMTU})
 			if l.mode == wireguard.Kernel && test.forgedMTU >= 1280 {
 				return // kernel WireGuard fragments to the cached MTU, so Kith accepts one of at least 1280
@@ -48,10 +48,10 @@ func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 			for range 2 { // repeat, to cover both a new and an already seen hint
 				a.updateProbeTargets()
 				if got := a.prober.Paths()[0].MTU; got != limit {
-					t.Fatalf("the way is taken for %d, not %d", got, limit)
+					t.Fatalf("got path MTU %d, want %d", got, limit)
 				}
 			}
-			l.reconcileUntil("the whole way is known still", l.allPathsHaveMTU(limit))
+			l.reconcileUntil("the full MTU is still in use", l.allPathsHaveMTU(limit))
 			pod := podAddr(b.object.PodCIDRs[0])
 			if got, want := a.tcpSegmentSize(b, pod), limit-40; got > want || got < want-40 {
 				t.Errorf("a segment has %d bytes, where %d fit", got, want)
@@ -60,7 +60,7 @@ func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 				return // kernel WireGuard fragments the packets, but they arrive
 			}
 			// Retry, because wireguard-go's new sockets are configured only after a short delay.
-			l.reconcileUntil("packets leave whole", func() bool {
+			l.reconcileUntil("packets leave unfragmented", func() bool {
 				before := a.fragmentationCount()
 				transferTCP(t, a, b, pod, 2<<20)
 				return a.fragmentationCount() == before
@@ -78,18 +78,18 @@ func TestGenuineICMPTriggersProbing(t *testing.T) {
 	l.reconcile()
 	a.startProber()
 	b.startProber()
-	l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(a.computeMesh().Routes[0].MTU))
+	l.reconcileUntil("the full MTU is found", l.allPathsHaveMTU(a.computeMesh().Routes[0].MTU))
 	l.setHopMTU(1390)
 	message := tooBigError{netip.MustParseAddr("192.0.2.99"), [2]uint16{51820, 51820}, 1390}
 	l.forgeTooBig(a, b, message)
 	l.forgeTooBig(b, a, message)
-	elapsed := l.reconcileUntil("the way round is known", func() bool {
+	elapsed := l.reconcileUntil("the lower MTU is found", func() bool {
 		return !slices.ContainsFunc(l.nodes, func(n *testNode) bool {
 			got := n.prober.Paths()[0].MTU
 			return got > 1390-60 || got < 1280
 		})
 	})
-	t.Logf("known after %s", elapsed.Round(time.Millisecond))
+	t.Logf("found the lower MTU after %s", elapsed.Round(time.Millisecond))
 	transferTCP(t, a, b, podAddr(b.object.PodCIDRs[0]), 256<<10)
 }
 
@@ -128,7 +128,7 @@ func TestLocalRouteMTUIsALimit(t *testing.T) {
 	}
 	for addr, want := range map[string]int{"172.31.0.2": 1500, "172.31.0.9": 1400, "fd00:31::2": 1350, "fd00:31::9": 1300} {
 		if limit, cachedMTU := underlayMTUs(addr); limit != want || cachedMTU != want {
-			t.Errorf("%s: %d bytes are let out, %d are said to arrive, want %d", addr, limit, cachedMTU, want)
+			t.Errorf("%s: got limit %d and cached MTU %d, want %d", addr, limit, cachedMTU, want)
 		}
 	}
 }
@@ -163,7 +163,7 @@ func (l *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
 			return
 		}
 		if time.Now().After(end) {
-			l.tb.Fatalf("%s: the kernel takes the way to %s for %d, not %d: there is nothing to test", n.object.Name, other, cachedMTU, m.mtu)
+			l.tb.Fatalf("%s: the kernel's path MTU to %s is %d, want the forged %d", n.object.Name, other, cachedMTU, m.mtu)
 		}
 	}
 }

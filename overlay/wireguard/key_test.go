@@ -36,10 +36,10 @@ func TestLoadKeysGeneratesKeysOnce(t *testing.T) {
 		t.Errorf("the key changed at the second start (%v)", err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("an open key file stays open: %v", err)
+		t.Errorf("the key file's mode was not reset to 0600: %v", err)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 1 {
-		t.Errorf("left in the state folder: %v (%v)", entries, err)
+		t.Errorf("got files %v (%v), want only the key file", entries, err)
 	}
 }
 
@@ -74,15 +74,15 @@ func TestRenewedKeysArePersisted(t *testing.T) {
 			t.Errorf("generation %d, keys changed: %v; want %d, %v", generation, got, step.generation, step.changed)
 		}
 		if again, err := LoadKeys(disk.Folder(dir).File(KeyFile)); err != nil || !sameKeys(ring, again) {
-			t.Errorf("generation %d is not kept: %v", generation, err)
+			t.Errorf("generation %d was not saved: %v", generation, err)
 		}
 		if _, ok := ring.findPrivateKey(before[generation%claim.Lanes]); ok == step.changed[generation%claim.Lanes] {
-			t.Errorf("generation %d: the key before is there: %t", generation, ok)
+			t.Errorf("generation %d: previous key still present: %t", generation, ok)
 		}
 		before = after
 	}
 	if err := ring.Label(10); err == nil {
-		t.Error("a label that turns the lanes round is no error")
+		t.Error("Label accepted a generation of the other lane")
 	}
 }
 
@@ -131,7 +131,7 @@ func TestPrivateKeyIsRedactedInLogs(t *testing.T) {
 	}
 	for _, form := range forms {
 		if strings.Contains(shown, strings.Trim(form, "[]")) {
-			t.Errorf("the key shows as %s", form)
+			t.Errorf("the output contains the key as %s", form)
 		}
 	}
 }
@@ -143,6 +143,6 @@ func TestParseModeAcceptsOnlyKnownNames(t *testing.T) {
 		}
 	}
 	if _, err := ParseMode("user"); err == nil {
-		t.Error("mode user is no error")
+		t.Error("ParseMode accepted an unknown mode")
 	}
 }

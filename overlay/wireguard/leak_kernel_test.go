@@ -25,10 +25,10 @@ func TestSpoofedPodSourceIsDropped(t *testing.T) {
 			mustReach(t, c, podAddr(cidr))
 			c.do(func() { addAddr(t, "lo", netip.PrefixFrom(another, another.BitLen())) })
 			if !c.canDeliver(a, podAddr(cidr), own, testTimeout) {
-				t.Errorf("lane %d: %s is not heard under its own pod's address %s", lane, c.object.Name, own)
+				t.Errorf("lane %d: a packet from %s with its own pod's IP %s was dropped", lane, c.object.Name, own)
 			}
 			if c.canDeliver(a, podAddr(cidr), another, time.Second) {
-				t.Errorf("lane %d: %s is heard under another node's pod's address %s", lane, c.object.Name, another)
+				t.Errorf("lane %d: a packet from %s with the spoofed pod IP %s was delivered", lane, c.object.Name, another)
 			}
 			c.do(func() { removeAddr(t, "lo", another) })
 		}

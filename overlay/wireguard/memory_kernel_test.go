@@ -67,10 +67,10 @@ func TestWireGuardGoMemoryIsBoundedUnderLoad(t *testing.T) {
 	after := readMemoryUsage(t, n)
 	t.Logf("%d peers under load, %d of them answered %d times: %s", loadPeerCount, answered, echoes, after)
 	if answered < loadPeerCount/2 {
-		t.Errorf("only %d of %d peers had an answer", answered, loadPeerCount)
+		t.Errorf("only %d of %d peers got a reply", answered, loadPeerCount)
 	}
 	if after.peak > maxResidentBytes {
-		t.Errorf("%d MiB, may be %d", after.peak>>20, maxResidentBytes>>20)
+		t.Errorf("got a peak of %d MiB, want at most %d", after.peak>>20, maxResidentBytes>>20)
 	}
 }
 

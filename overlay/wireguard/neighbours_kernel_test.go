@@ -60,7 +60,7 @@ func (s *neighborLink) waitFor(what string, condition func() bool) {
 	s.Helper()
 	for end := time.Now().Add(testTimeout); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.Fatalf("after %s not: %s", testTimeout, what)
+			s.Fatalf("timed out after %s waiting until %s", testTimeout, what)
 		}
 	}
 }
@@ -142,7 +142,7 @@ func TestKeepPinsNextHopsAndTracksMACChanges(t *testing.T) {
 			s.pinNextHops(&n, onLink, ipsBehindGateways[0], netip.MustParseAddr("127.0.0.1"))
 			for _, addr := range append(gateways, onLink) {
 				if got := s.neighborEntry(addr); got.Flags&netlink.NTF_EXT_LEARNED == 0 {
-					t.Errorf("%s counts: %+v", addr, got)
+					t.Errorf("%s is not pinned: %+v", addr, got)
 				}
 			}
 			for i, addr := range gateways {
@@ -161,10 +161,10 @@ func TestKeepPinsNextHopsAndTracksMACChanges(t *testing.T) {
 			before := s.neighborEntry(gateways[0])
 			s.pinNextHops(&n)
 			if got := s.neighborEntry(gateways[0]); got.Flags&netlink.NTF_EXT_LEARNED == 0 || got.HardwareAddr.String() != before.HardwareAddr.String() {
-				t.Errorf("kept twice, the gateway is %+v", got)
+				t.Errorf("after a second Keep, got gateway entry %+v, want it pinned with the same MAC", got)
 			}
 			if got := s.neighborEntry(onLink); got.Flags&netlink.NTF_EXT_LEARNED != 0 {
-				t.Errorf("who is reached no more still has a place of its own: %+v", got)
+				t.Errorf("an entry that is no longer needed is still pinned: %+v", got)
 			}
 		})
 	}
@@ -237,9 +237,9 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 		s.waitFor(addr.String()+" is found", func() bool { s.send(addr); return found(addr) })
 	}
 	if missing := slices.DeleteFunc(others, found); len(missing) == 0 {
-		t.Error("all that are not kept are found, too: nothing was tested")
+		t.Error("all unpinned neighbors resolved too, so the table was not full")
 	} else {
-		t.Logf("of %d that are not kept, %d are not found", some, len(missing))
+		t.Logf("of %d unpinned neighbors, %d did not resolve", some, len(missing))
 	}
 }
 

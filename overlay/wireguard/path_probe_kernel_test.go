@@ -78,7 +78,7 @@ func (l *testNetwork) reconcileUntil(what string, condition func() bool) time.Du
 			for _, n := range l.nodes {
 				l.tb.Logf("%s: %+v", n.object.Name, n.prober.Paths())
 			}
-			l.tb.Fatalf("after %s not: %s", testTimeout, what)
+			l.tb.Fatalf("timed out after %s waiting until %s", testTimeout, what)
 		}
 		for _, n := range l.nodes {
 			n.updateProbeTargets()
@@ -96,7 +96,7 @@ func (n *testNode) recreateStalledPeers() {
 		plan := n.computeMesh().Remake(name)
 		var err error
 		n.do(func() { err = n.dev.Apply(context.Background(), plan) })
-		n.network.tb.Logf("%s: remade peer %s: %v", n.object.Name, name, err)
+		n.network.tb.Logf("%s: recreated peer %s: %v", n.object.Name, name, err)
 	}
 }
 
@@ -109,8 +109,8 @@ func TestUnresponsivePeerIsRecreated(t *testing.T) {
 	a.startProber()
 	b.startProber()
 	limit := a.computeMesh().Routes[0].MTU
-	l.reconcileUntil("the way is known", l.allPathsHaveMTU(limit))
-	l.reconcileUntil("silence is seen", func() bool {
+	l.reconcileUntil("the path MTU is known", l.allPathsHaveMTU(limit))
+	l.reconcileUntil("the peer is unresponsive", func() bool {
 		// Repeat this, because a packet still in flight makes its receiver roam back to the real endpoint.
 		for _, n := range l.nodes {
 			n.overrideEndpoints(netip.MustParseAddrPort("172.31.0.99:51820"))
@@ -120,12 +120,12 @@ func TestUnresponsivePeerIsRecreated(t *testing.T) {
 	if plan := a.plan(); !plan.Empty() {
 		t.Errorf("the plan is not empty:\n%s", plan)
 	}
-	l.reconcileUntil("the silence is over", func() bool {
+	l.reconcileUntil("both peers respond again", func() bool {
 		return a.prober.Paths()[0].Silent.IsZero() && b.prober.Paths()[0].Silent.IsZero()
 	})
-	l.reconcileUntil("the way is known again", l.allPathsHaveMTU(limit))
+	l.reconcileUntil("the path MTU is known again", l.allPathsHaveMTU(limit))
 	if a.prober.Paths()[0].Remade.IsZero() && b.prober.Paths()[0].Remade.IsZero() {
-		t.Error("nobody remade a peer")
+		t.Error("neither node recreated its peer")
 	}
 }
 
@@ -219,13 +219,13 @@ func TestMTUBlackHoleIsDetectedAndAvoided(t *testing.T) {
 			a.startProber()
 			b.startProber()
 			limit := a.computeMesh().Routes[0].MTU
-			l.reconcileUntil("the whole way is known", l.allPathsHaveMTU(limit))
+			l.reconcileUntil("the full MTU is found", l.allPathsHaveMTU(limit))
 			open := a.openTCPConnection(b, podAddr(b.object.PodCIDRs[0]))
 			l.setHopMTU(test.hop)
 			overhead := map[overlay.Family]int{overlay.IPv4: 60, overlay.IPv6: 80}[test.family]
 			fits := (test.hop - overhead) / 16 * 16
-			elapsed := l.reconcileUntil("the way round is known", l.allPathsHaveMTU(fits))
-			t.Logf("known to carry %d after %s", fits, elapsed.Round(time.Millisecond))
+			elapsed := l.reconcileUntil("the lower MTU is found", l.allPathsHaveMTU(fits))
+			t.Logf("found path MTU %d after %s", fits, elapsed.Round(time.Millisecond))
 			size := 2 << 20
 			if l.mode == wireguard.Kernel {
 				size = 256 << 10
@@ -236,7 +236,7 @@ func TestMTUBlackHoleIsDetectedAndAvoided(t *testing.T) {
 			}
 			open(size)
 			l.setHopMTU(test.underlay)
-			l.reconcileUntil("the whole way is known again", l.allPathsHaveMTU(limit))
+			l.reconcileUntil("the full MTU is found again", l.allPathsHaveMTU(limit))
 		})
 	}
 }
@@ -276,7 +276,7 @@ func (n *testNode) openTCPConnection(to *testNode, addr netip.Addr) func(size in
 		}
 		conn.CloseWrite()
 		if got := <-received; got != int64(size) {
-			tb.Errorf("of %d bytes on the open connection %d came", size, got)
+			tb.Errorf("sent %d bytes on the open connection, but %d arrived", size, got)
 		}
 	}
 }

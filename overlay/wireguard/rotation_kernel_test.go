@@ -191,7 +191,7 @@ func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 	for _, t := range all {
 		tb.Logf("%s: generation %d, settled %d, %v", t.object.Name, t.claim.Generation, t.claim.Settled, t.paths)
 	}
-	tb.Fatalf("generation %d does not end", generation)
+	tb.Fatalf("nodes did not settle in generation %d", generation)
 }
 
 // udpStream sends numbered UDP packets to a pod, and counts those that arrive.
@@ -309,13 +309,13 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 		n, gone := s.stop()
 		sent, lost = sent+n, lost+gone
 	}
-	t.Logf("%s: %d rotations in %s: %d packets, %d lost, %d in clear", l.mode, rotationCount, time.Since(start).Round(time.Millisecond), sent, lost, cleartext.Load())
+	t.Logf("%s: %d rotations in %s: %d packets, %d lost, %d unencrypted", l.mode, rotationCount, time.Since(start).Round(time.Millisecond), sent, lost, cleartext.Load())
 	if lost > 0 || cleartext.Load() > 0 || sent == 0 {
-		t.Errorf("%d packets: %d lost, %d in clear", sent, lost, cleartext.Load())
+		t.Errorf("%d packets: %d lost, %d unencrypted", sent, lost, cleartext.Load())
 	}
 	for end := time.Now().Add(testTimeout); cleartext.Load() == 0; {
 		if time.Now().After(end) {
-			t.Fatal("this test does not see a packet in clear")
+			t.Fatal("the capture misses a deliberately unencrypted packet")
 		}
 		all[0].canDeliver(all[1].testNode, all[1].object.InternalIPs[0], podAddr(all[0].object.PodCIDRs[0]), time.Second)
 	}

@@ -377,7 +377,7 @@ func (n *testNode) reconcile() {
 		}
 		n.do(func() { err = n.dev.Apply(context.Background(), plan) })
 	}
-	n.network.tb.Fatalf("%s: no end of plans; last error %v, left:\n%s", n.object.Name, err, n.plan())
+	n.network.tb.Fatalf("%s: the plan never became empty; last error %v, remaining steps:\n%s", n.object.Name, err, n.plan())
 }
 
 func (l *testNetwork) reconcile() {

@@ -17,7 +17,7 @@ func inClaims() []mutant {
 		{
 			name: "a claim of the Node object before", file: "overlay/claim/claim.go",
 			right: "{purpose, c.Node, c.UID}", wrong: "{purpose, c.Node}",
-			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a claim of the Node object before",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a claim for the previous Node UID",
 		},
 		{
 			name: "another's WireGuard key, without proof", file: "overlay/claim/claim.go",
@@ -27,7 +27,7 @@ func inClaims() []mutant {
 		{
 			name: "another's WireGuard key, with its own proof", file: "overlay/claim/claim.go",
 			right: `append(append(c.signingContext("kith lane key 1"), byte(lane))`, wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
-			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "another's WireGuard key with its proof",
+			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a stolen WireGuard key with its proof",
 		},
 		{
 			name: "a forged proof of the WireGuard key", file: "overlay/claim/possession.go",

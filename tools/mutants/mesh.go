@@ -152,12 +152,12 @@ func inSizes() []mutant {
 		{
 			name: "what ICMP says is a limit", file: "overlay/wireguard/underlay.go", tags: inKernel,
 			right: "d.mode == Kernel && cachedMTU >= minTrustedPathMTU", wrong: "cachedMTU >= minTrustedPathMTU || d.mode != Kernel",
-			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "the way is taken for 576",
+			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "got path MTU 576",
 		},
 		{
 			name: "wireguard-go believes what ICMP says", file: "overlay/wireguard/userspace/serve.go",
 			right: "all.Go(func() { keepFragmentationOff(ctx, log) })", wrong: "",
-			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", says: "udp4: discovers sizes by",
+			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", says: "udp4: got MTU discovery mode",
 		},
 		{
 			name: "sockets that cut packets over IPv6", file: "overlay/wireguard/userspace/sockets.go",

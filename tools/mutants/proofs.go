@@ -59,7 +59,7 @@ func inEvidence() []mutant {
 		{
 			name: "a peer proves something of an address that is not its node's", file: "overlay/engine/pmtu_evidence.go",
 			right: ", endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():", wrong: ":",
-			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "where another is",
+			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "endpoint is another host",
 		},
 		{
 			name: "doubts without end cost probes without end", file: "overlay/path/mtu_search.go",
@@ -74,12 +74,12 @@ func inEvidence() []mutant {
 		{
 			name: "what is said before there is a count is a doubt", file: "overlay/engine/pmtu_evidence.go",
 			right: "last, known := before[p]; known && now", wrong: "last := before[p]; now",
-			pkg: "./overlay/engine", test: "TestDoubtedListsPodsWithRejectedIPs",
+			pkg: "./overlay/engine", test: "TestDroppedICMPErrorTriggersReprobe",
 		},
 		{
 			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: inKernel,
 			right: "return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, now, 0)",
-			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "counts:",
+			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "is not pinned:",
 		},
 	}
 }

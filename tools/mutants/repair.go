@@ -69,7 +69,7 @@ func inUndone() []mutant {
 		{
 			name: "nobody hears of the mesh's settings", file: "overlay/wireguard/watch.go", tags: inKernel,
 			right: "unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,", wrong: "unix.RTNLGRP_IPV6_ROUTE,",
-			pkg: "./overlay/wireguard", test: "TestExternalChangesAreReverted", waits: true, says: "no signal",
+			pkg: "./overlay/wireguard", test: "TestExternalChangesAreReverted", waits: true, says: "Changed did not fire",
 		},
 	}
 }

@@ -25,17 +25,17 @@ func TestControlSocketIsRecreatedButNotStolen(t *testing.T) {
 	}
 	l, err := listenUnix(path)
 	if err != nil {
-		t.Fatalf("a socket left behind is in the way: %v", err)
+		t.Fatalf("listen over a stale socket: %v", err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("mode %v, %v", info.Mode(), err)
+		t.Errorf("got mode %v, %v, want 0600", info.Mode(), err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- serveControlSocket(ctx, l, func(c net.Conn) { c.Write([]byte("x")); c.Close() }) }()
 	awaitResponse(t, path)
 	if _, err := listenUnix(path); err == nil {
-		t.Error("a second process takes the socket away")
+		t.Error("a second listener replaced a live socket")
 	}
 	awaitResponse(t, path)
 	if err := os.Remove(path); err != nil {
@@ -44,7 +44,7 @@ func TestControlSocketIsRecreatedButNotStolen(t *testing.T) {
 	awaitResponse(t, path)
 	cancel()
 	if err := <-done; err != nil {
-		t.Errorf("at the end: %v", err)
+		t.Errorf("got error %v after cancellation, want nil", err)
 	}
 }
 
@@ -60,7 +60,7 @@ func awaitResponse(t *testing.T, path string) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("no answer: %v", err)
+			t.Fatalf("no response: %v", err)
 		}
 	}
 }

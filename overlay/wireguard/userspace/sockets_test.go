@@ -31,7 +31,7 @@ func TestRunMakesUDPSocketsIgnorePathMTU(t *testing.T) {
 		}
 		if err := raw.Control(func(fd uintptr) {
 			if got, err := unix.GetsockoptInt(int(fd), level, option); err != nil || got != want {
-				t.Errorf("%s: discovers sizes by %d, want %d (%v)", network, got, want, err)
+				t.Errorf("%s: got MTU discovery mode %d, want %d (%v)", network, got, want, err)
 			}
 		}); err != nil {
 			t.Fatal(err)
