@@ -32,7 +32,7 @@ type (
 	}
 	// Carrier returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached path
 	// MTU, which ICMP errors can lower.
-	Carrier func(endpoint netip.AddrPort) (limit, said int, err error)
+	Carrier func(endpoint netip.AddrPort) (limit, cachedMTU int, err error)
 )
 
 // PathTracker gives the Prober its targets, and passes the confirmed path MTUs to the Rules. Set the exported fields
