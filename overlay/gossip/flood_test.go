@@ -160,7 +160,7 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 		// A packet with an empty plaintext is too short to be valid, so it counts as undecryptable.
 		return a.Undecryptable() >= 30 && a.droppedCount(netip.Addr{}, PacketSize) >= 20 && a.droppedCount(netip.Addr{}, Unreadable) >= 70
 	})
-	strangers, refused := a.Undecryptable(), a.droppedCount(netip.Addr{}, Unreadable)
+	undecryptable, refused := a.Undecryptable(), a.droppedCount(netip.Addr{}, Unreadable)
 	many := []byte("\x86\x83\xa5Nodes\xce\x00\x10\x00\x00\xacUserStateLen\x00\xa4Join\xc2")
 	many[0] = pushPullMsg
 	for _, data := range [][]byte{
@@ -172,7 +172,7 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
 	kithtest.Eventually(t, "streams are counted", func() bool {
-		return a.Undecryptable() >= strangers+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
+		return a.Undecryptable() >= undecryptable+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
 	})
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })

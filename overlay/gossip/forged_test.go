@@ -23,9 +23,9 @@ func TestHostWithWrongKeyCannotJoin(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 16)
 	a := c.start("a", 1)
-	stranger := c.config("b", 2)
-	stranger.Keys = [][]byte{testKey('x')}
-	x := c.startWith(stranger)
+	outsider := c.config("b", 2)
+	outsider.Keys = [][]byte{testKey('x')}
+	x := c.startWith(outsider)
 	kithtest.Eventually(t, "the outsider is counted or joins", func() bool { return a.Undecryptable() > 0 || len(a.Members()) > 1 })
 	if inside, outside := formatMembers(a.Members()), formatMembers(x.Members()); inside != "a" || outside != "b" {
 		t.Errorf("the member sees %q and the outsider %q, want each to see only itself", inside, outside)
@@ -232,11 +232,11 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 		number int
 	}{{"b", 2}, {"c", 3}} {
 		address := netip.MustParseAddr(c.addr(who.number))
-		lie := encodeAliveMessage(who.name, address, testPort, newTestSigner(who.name).signedRecord(1, address.String()))
+		forged := encodeAliveMessage(who.name, address, testPort, newTestSigner(who.name).signedRecord(1, address.String()))
 		// Use the highest incarnation, which the victim cannot refute.
-		lie = bytes.Replace(lie, []byte{0xce, 0, 0, 0, 9}, []byte{0xce, 0xff, 0xff, 0xff, 0xff}, 1)
-		lie = bytes.Replace(lie, []byte{1, 5, 2, 0, 0, 0}, []byte{200, 200, 200, 0, 0, 0}, 1)
-		packet := encryptPacket(t, testKey('s'), lie)
+		forged = bytes.Replace(forged, []byte{0xce, 0, 0, 0, 9}, []byte{0xce, 0xff, 0xff, 0xff, 0xff}, 1)
+		forged = bytes.Replace(forged, []byte{1, 5, 2, 0, 0, 0}, []byte{200, 200, 200, 0, 0, 0}, 1)
+		packet := encryptPacket(t, testKey('s'), forged)
 		sendFlood(t, netip.AddrPort{}, a.Gossip.Addr(), func() []byte { return packet }, 10)
 	}
 	kithtest.Eventually(t, "the forged messages are counted", func() bool { return a.droppedCount(netip.Addr{}, Unreadable) >= 20 })

@@ -44,7 +44,7 @@ func TestLiarInACluster(t *testing.T) {
 	// A claim's first key follows 17 bytes of version, epoch, generation and settled generation.
 	stolen[0] = claim.Key(job.Victim.Claim[17:49])
 	victim, own := job.Victim, job.Own
-	for _, lie := range []struct {
+	for _, forged := range []struct {
 		name    string
 		address netip.Addr
 		record  []byte
@@ -60,7 +60,7 @@ func TestLiarInACluster(t *testing.T) {
 		{own.Name, own.Address, []byte("nonsense")},
 		{"nobody", own.Address, victim.Claim},
 	} {
-		job.joinAs(t, lie.name, lie.address, lie.record)
+		job.joinAs(t, forged.name, forged.address, forged.record)
 	}
 	job.floodTargets(t, tampered)
 }
