@@ -200,17 +200,17 @@ func (w *pathState) isUnreachable() bool {
 	if !w.target.Alive || w.unresponsiveSince.IsZero() {
 		return false
 	}
-	patience, silence := w.config.Patience, min(w.lastUpdate.Sub(w.unresponsiveSince), w.lastUpdate.Sub(w.aliveSince))
-	return silence >= patience && w.idleTime() >= 2*patience || silence >= 6*patience
+	timeout, unresponsiveFor := w.config.Patience, min(w.lastUpdate.Sub(w.unresponsiveSince), w.lastUpdate.Sub(w.aliveSince))
+	return unresponsiveFor >= timeout && w.idleTime() >= 2*timeout || unresponsiveFor >= 6*timeout
 }
 
 func (w *pathState) tryMarkForRecreation(now time.Time) bool {
-	patience := w.config.Patience
-	if w.unresponsiveSince.IsZero() || now.Sub(w.unresponsiveSince) < patience {
+	timeout := w.config.Patience
+	if w.unresponsiveSince.IsZero() || now.Sub(w.unresponsiveSince) < timeout {
 		return false
 	}
 	// Allow one Timeout of tolerance, because the readings are not exactly periodic.
-	if w.idleTime() < patience-w.config.Timeout || now.Sub(w.lastUpdate) > w.config.Interval {
+	if w.idleTime() < timeout-w.config.Timeout || now.Sub(w.lastUpdate) > w.config.Interval {
 		return false
 	}
 	if !w.target.Alive || !w.lastRecreated.Before(w.unresponsiveSince) {
