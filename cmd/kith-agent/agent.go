@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	localpodkube "github.com/kithnet/kith/cmd/kith-agent/internal/localpod/kube"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/repair"
@@ -28,7 +29,6 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	identitykube "github.com/kithnet/kith/identity/kube"
-	localpodkube "github.com/kithnet/kith/internal/localpod/kube"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/disk"

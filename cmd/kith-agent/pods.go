@@ -11,13 +11,13 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/gateway"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/hostport"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	localpodkube "github.com/kithnet/kith/cmd/kith-agent/internal/localpod/kube"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/repair"
 	"github.com/kithnet/kith/config"
-	"github.com/kithnet/kith/internal/gateway"
-	"github.com/kithnet/kith/internal/hostport"
-	"github.com/kithnet/kith/internal/localpod"
-	localpodkube "github.com/kithnet/kith/internal/localpod/kube"
 	"github.com/kithnet/kith/task"
 )
 

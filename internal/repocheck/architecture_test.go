@@ -18,6 +18,8 @@ type packageRule struct {
 	controller bool
 	// shared packages are helpers that several I/O packages (edges) may import.
 	shared bool
+	// edge applies the rules for I/O packages to a package under cmd, where they do not apply by default.
+	edge bool
 	// imports lists the product packages that it may import. An entry that ends in /... includes its subpackages.
 	imports []string
 }
@@ -87,7 +89,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
 	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "deploy", "identity", "identity/kube", "overlay", "overlay/kube", "policy", "policy/kube", "policy/matrix"}},
-	"cmd/kith-agent":                  {imports: []string{"agentapi", "cmd/kith-agent/internal/digests", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/inspect", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
+	"cmd/kith-agent":                  {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"config":                          {},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
@@ -111,12 +113,8 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-agent/internal/digests": {imports: []string{"task"}},
 	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "policy", "policy/compile"}},
 	"cmd/kith-agent/internal/netwalk": {imports: []string{"agentapi"}},
-	"internal/fakeclaims":             {imports: []string{"overlay", "overlay/claim"}},
-	"internal/gateway":                {imports: []string{"cni"}},
-	"internal/hostport":               {imports: []string{"internal/localpod"}},
+	"overlay/internal/fakeclaims":     {imports: []string{"overlay", "overlay/claim"}},
 	"internal/linkwatch":              {shared: true},
-	"internal/localpod":               {pure: true, imports: []string{"agentapi", "cni"}},
-	"internal/localpod/kube":          {imports: []string{"cni", "internal/localpod"}},
 	"internal/paging":                 {shared: true},
 	"policy/internal/nfnetlink":       {shared: true},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
@@ -127,6 +125,11 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/install":       {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "deploy", "internal/nodetask"}},
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
+
+	"cmd/kith-agent/internal/gateway":       {edge: true, imports: []string{"cni"}},
+	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
+	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni"}},
+	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cni", "cmd/kith-agent/internal/localpod"}},
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
@@ -244,7 +247,7 @@ func TestControllersImportNoIOPackages(t *testing.T) {
 // shared helpers and task, which does no I/O.
 func TestEdgePackagesDoNotImportEachOther(t *testing.T) {
 	for dir, r := range packageRules {
-		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") {
+		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") && !r.edge {
 			continue
 		}
 		for _, imported := range r.imports {

@@ -69,7 +69,7 @@ func inPodMAC() []mutant {
 }
 
 func inPodReports() []mutant {
-	const starts, test = "internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
+	const starts, test = "cmd/kith-agent/internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{
 			name: "an ADD is refused while the agent starts", file: "cni/server/operations.go",
@@ -79,22 +79,22 @@ func inPodReports() []mutant {
 		{
 			name: "failing pod starts are not reported", file: starts,
 			right: "err != nil && !reportedElsewhere(err)", wrong: "false",
-			pkg: "./internal/localpod", test: test, says: "persistent",
+			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "persistent",
 		},
 		{
 			name: "a failed pod start is reported forever", file: starts,
 			right: "!wanted || !a.active(now)", wrong: "!wanted",
-			pkg: "./internal/localpod", test: test, says: "no further attempt",
+			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "no further attempt",
 		},
 		{
 			name: "a static pod without a mirror pod is not explained", file: starts,
 			right: "if !inAPI {", wrong: "if false {",
-			pkg: "./internal/localpod", test: test, says: "static pod",
+			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "static pod",
 		},
 		{
-			name: "a static pod loses its mirror pod unnoticed", file: "internal/localpod/localpod.go",
+			name: "a static pod loses its mirror pod unnoticed", file: "cmd/kith-agent/internal/localpod/localpod.go",
 			right: "a.Complete && isStaticPod(a.Pod)", wrong: "false",
-			pkg: "./internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
+			pkg: "./cmd/kith-agent/internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
 		},
 		{
 			name: "kith why takes a multicast group for an external host", file: "policy/why/plan.go",

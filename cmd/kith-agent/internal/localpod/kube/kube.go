@@ -24,8 +24,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/localpod"
 )
 
 const multusDefaultNetwork = "v1.multus-cni.io/default-network"

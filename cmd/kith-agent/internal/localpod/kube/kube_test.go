@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/internal/localpod"
 )
 
 func TestToLocalPodTranslatesSpecAndStatus(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"github.com/mdlayher/netlink"
 
-	"github.com/kithnet/kith/internal/localpod"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/localpod"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 )
 
 // deleteUntranslatedFlows deletes the conntrack entries of UDP flows that started while their host port had no rule.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/internal/localpod"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 )
 
 // replaceTable recreates the table with rules for the forwards, or deletes it if there are none.
