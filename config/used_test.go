@@ -11,10 +11,7 @@ import (
 	"testing"
 )
 
-const (
-	configImportPath = "github.com/kithnet/kith/config"
-	agentImportPath  = "github.com/kithnet/kith/cmd/kith-agent"
-)
+const configImportPath = "github.com/kithnet/kith/config"
 
 // stubImporter is a types.Importer that returns the packages it has checked, and an empty package for any other import.
 // That is enough to resolve the fields of Config.
@@ -59,8 +56,10 @@ func TestAgentReadsEveryConfigField(t *testing.T) {
 	all := stubImporter{}
 	all.typeCheck(t, configImportPath, ".")
 	read := map[types.Object]bool{}
-	for _, selection := range all.typeCheck(t, agentImportPath, "../cmd/kith-agent") {
-		read[selection.Obj()] = true
+	for _, dir := range []string{"../cmd/kith-agent", "../cmd/kith-agent/internal/agent"} {
+		for _, selection := range all.typeCheck(t, dir, dir) {
+			read[selection.Obj()] = true
+		}
 	}
 	fields := 0
 	var visit func(name string, of types.Type)

@@ -18,6 +18,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/agent"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/config"
@@ -42,7 +43,7 @@ func runCommand(ctx context.Context, args []string) error {
 		name, args = args[0], args[1:]
 	}
 	if name == "node" && len(args) == 1 {
-		return host.Run(ctx, nodetask.Task(args[0]), reservedPorts)
+		return host.Run(ctx, nodetask.Task(args[0]), agent.ReservedPorts)
 	}
 	flags := flag.NewFlagSet("kith-agent "+name, flag.ContinueOnError)
 	file := flags.String("config", config.DefaultPath, "configuration `file`")
@@ -68,7 +69,7 @@ func runCommand(ctx context.Context, args []string) error {
 			return err
 		}
 		log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: cfg.LogLevel}))
-		return run(ctx, log, cfg, *procSys)
+		return agent.Run(ctx, agent.Options{Log: log, Config: cfg, ProcSys: *procSys, Version: version})
 	case "install-cni":
 		if err := conflist.InstallAll(cfg.CNI.BinDir); err != nil || !*wait {
 			return err

@@ -42,7 +42,7 @@ func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 // TestAgentKernelTestsPassInGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
-	runPackage(t, "cmd/kith-agent", guest.Job{
+	runPackage(t, "cmd/kith-agent/internal/agent", guest.Job{
 		Args: []string{"-test.run=TestForgedICMPDoesNotFragmentTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }

@@ -19,7 +19,7 @@ const tunnelBenchmark = "^BenchmarkTunnelPolicy$"
 func (l *Lab) buildTunnelBenchmark(ctx context.Context) error {
 	root := filepath.Dir(l.builder.Module)
 	l.tunnelTestBinary = filepath.Join(root, "build", "tunnel.test")
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "kernel", "-o", l.tunnelTestBinary, "./cmd/kith-agent")
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "kernel", "-o", l.tunnelTestBinary, "./cmd/kith-agent/internal/agent")
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build the tunnel's benchmark: %w: %s", err, out)
@@ -30,7 +30,7 @@ func (l *Lab) buildTunnelBenchmark(ctx context.Context) error {
 // measureTunnel measures the effect of policies on the throughput and CPU cost of a TCP stream between two nodes.
 func (l *Lab) measureTunnel(ctx context.Context, v rowValues) error {
 	cmd := exec.CommandContext(ctx, l.tunnelTestBinary, "-test.run=^$", "-test.bench="+tunnelBenchmark, "-test.benchtime=1x")
-	cmd.Dir = filepath.Join(filepath.Dir(l.builder.Module), "cmd", "kith-agent")
+	cmd.Dir = filepath.Join(filepath.Dir(l.builder.Module), "cmd", "kith-agent", "internal", "agent")
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=")
 	out, err := cmd.CombinedOutput()
 	if err != nil {

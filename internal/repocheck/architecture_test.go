@@ -89,7 +89,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
 	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "deploy", "identity", "identity/kube", "overlay", "overlay/kube", "policy", "policy/kube", "policy/matrix"}},
-	"cmd/kith-agent":                  {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
+	"cmd/kith-agent":                  {imports: []string{"cmd/kith-agent/internal/agent", "cmd/kith-agent/internal/host", "cni/conflist", "config", "internal/nodetask"}},
 	"config":                          {},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
@@ -126,6 +126,7 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
 
+	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"cmd/kith-agent/internal/gateway":       {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
 	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni"}},

@@ -2,7 +2,7 @@ package main
 
 // inConnections let one pod take the table of connections from all, or the next pod go on with the last one's.
 func inConnections() []mutant {
-	const agent, keeper, keeping = "./cmd/kith-agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
+	const agent, keeper, keeping = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
 	return []mutant{
 		{
 			name: "a pod's connections outlive it", file: "cni/operations.go",

@@ -81,9 +81,9 @@ func inOrderAndBound() []mutant {
 			pkg: enforcing, test: "TestUpdateSeesEarlierPendingChanges",
 		},
 		{
-			name: "the bound is not asked", file: "cmd/kith-agent/agent.go",
-			right: "c = c.Bounded(a.cfg.Policy.MaxElements)", wrong: "",
-			pkg: "./cmd/kith-agent", test: "TestOversizedPolicyRuleFailsClosed",
+			name: "the bound is not asked", file: "cmd/kith-agent/internal/agent/policy.go",
+			right: "c = c.Bounded(pc.cfg.Policy.MaxElements)", wrong: "",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestOversizedPolicyRuleFailsClosed",
 		},
 	}
 }

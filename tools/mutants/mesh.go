@@ -79,7 +79,7 @@ func inBounds() []mutant {
 		{
 			name: "a pod CIDR of Services' addresses", file: file,
 			right: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0", wrong: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 && false",
-			pkg: "./cmd/kith-agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
 		},
 		{
 			name: "another node's address", file: file,
@@ -89,7 +89,7 @@ func inBounds() []mutant {
 		{
 			name: "guard and addresses for pods by what Nodes ask for", file: "overlay/engine/nodes.go",
 			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].Requested }; return nodes }",
-			pkg: "./cmd/kith-agent", test: "TestConflictingPodCIDRIsRejected",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected",
 		},
 		{
 			name: "a pod has whatever address its status names", file: "identity/screen.go",
@@ -104,7 +104,7 @@ func inBounds() []mutant {
 		{
 			name: "a refused CIDR stays the cluster's", file: "policy/enforce/released_cidrs.go",
 			right: "|| !fits(g.cidr)", wrong: "|| false && fits(g.cidr)",
-			pkg: "./cmd/kith-agent", test: "TestLaterRejectedCIDRIsNotRetained",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestLaterRejectedCIDRIsNotRetained",
 		},
 	}
 }

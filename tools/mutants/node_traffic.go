@@ -8,7 +8,7 @@ func inNodeTraffic() []mutant {
 		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesItsPeer", "TestForgedCleartextDivertsNoConnection"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent", test: test, tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent/internal/agent", test: test, tags: inKernel}
 	}
 	waiting := func(name, file, right, wrong, test string) mutant {
 		m := kernel(name, file, right, wrong, test)

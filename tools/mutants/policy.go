@@ -2,7 +2,7 @@ package main
 
 // The packages whose tests replay the faults of other policy engines, and hold when the kernel is written.
 const (
-	replays   = "./cmd/kith-agent"
+	replays   = "./cmd/kith-agent/internal/agent"
 	enforcing = "./policy/enforce"
 )
 

@@ -12,8 +12,8 @@ func inScale() []mutant {
 			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestChangedIgnoresUnusedLabels",
 		},
 		{
-			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/node_labels.go",
-			right: "&& a.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent", test: "TestPolicyArrivesWithItsNodeLabels",
+			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/internal/agent/policy_node_labels.go",
+			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent/internal/agent", test: "TestPolicyArrivesWithItsNodeLabels",
 		},
 		{
 			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",

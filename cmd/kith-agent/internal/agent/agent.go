@@ -1,0 +1,198 @@
+// Package agent assembles and runs the node agent. It has three components, each in the files with its prefix:
+//
+//	meshComponent    mesh*.go    Nodes, gossip, keys, WireGuard devices, and messages between agents
+//	policyComponent  policy*.go  policy and identity watches, the nftables table, conntrack limits, flow records
+//	podComponent     pods*.go    IPAM, pod interfaces, host ports, the CNI configuration
+//
+// Components do not refer to each other. Each declares what it needs in a struct (meshDeps, policyDeps, podDeps), which
+// agent.wireComponents fills in. The agent itself does what spans them: propagating the list of nodes, readiness,
+// status, Events and the Unix socket.
+//
+// Startup has four steps: the constructors open the node's local resources, the API watches are prepared, the
+// components are wired, and all their tasks start as one group. If a task fails, all stop and the process restarts,
+// while the kernel keeps its state.
+package agent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"os"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/metrics"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/task"
+)
+
+// Options configures Run.
+type Options struct {
+	Log    *slog.Logger
+	Config config.Config
+	// ProcSys is the directory where the node's /proc/sys is mounted writable.
+	ProcSys string
+	// Version is the agent's version, for its status and its API requests.
+	Version string
+}
+
+// environment is the state that the agent and its components share.
+type environment struct {
+	log          *slog.Logger
+	cfg          config.Config
+	node         string // name of the local Node
+	version      string
+	started      time.Time
+	readyChanged task.Signal // notified when the node may have become ready
+}
+
+// agent wires the three components together, and runs the tasks that span several of them.
+type agent struct {
+	*environment
+	mesh   *meshComponent
+	policy *policyComponent
+	pods   *podComponent
+
+	client       kubernetes.Interface
+	metrics      *metrics.Metrics
+	eventSummary events.Summary
+	nodesMu      sync.Mutex // serializes propagateNodes, so that the newest list is applied last
+}
+
+// Run runs the agent of the Node named by $NODE_NAME, until ctx is canceled or one of its tasks fails.
+func Run(ctx context.Context, o Options) error {
+	a, err := newAgent(o)
+	if err != nil {
+		return err
+	}
+	defer a.close()
+	a.log.Info("agent starting", "node", a.node, "version", a.version, "device", a.mesh.device.Kind())
+	a.pods.restoreAttachments()
+	tasks := a.tasks()
+	maps.Copy(tasks, a.mesh.tasks())
+	maps.Copy(tasks, a.policy.tasks())
+	maps.Copy(tasks, a.pods.tasks())
+	// The enforcer stops last, because other tasks need it to roll back unfinished work.
+	return task.Run(ctx, map[string]task.Func{"enforce policy": a.policy.enforcer.Run}, tasks)
+}
+
+func newAgent(o Options) (*agent, error) {
+	env := &environment{log: o.Log, cfg: o.Config, node: os.Getenv("NODE_NAME"), version: o.Version, started: time.Now()}
+	if env.node == "" {
+		return nil, errors.New("NODE_NAME is empty: set it to the name of the Node (fieldRef spec.nodeName)")
+	}
+	a := &agent{environment: env}
+	var api apiClients
+	err := a.openComponents(o.ProcSys)
+	if err == nil {
+		api, err = newAPIClients(a.log, a.version)
+	}
+	if err == nil {
+		err = a.prepareWatches(api)
+	}
+	if err != nil {
+		a.close()
+		return nil, err
+	}
+	a.wireComponents()
+	return a, nil
+}
+
+// openComponents creates the components, which open the node's local resources.
+func (a *agent) openComponents(procSys string) (err error) {
+	if a.mesh, err = newMeshComponent(a.environment, procSys); err != nil {
+		return err
+	}
+	if a.pods, err = newPodComponent(a.environment, procSys); err != nil {
+		return err
+	}
+	if a.policy, err = newPolicyComponent(a.environment); err != nil {
+		return err
+	}
+	return a.pods.links.ForwardIPv4()
+}
+
+// prepareWatches creates the components' API watches. It sends no requests.
+func (a *agent) prepareWatches(api apiClients) error {
+	a.client = api.typed
+	if err := a.mesh.prepareWatches(api.typed); err != nil {
+		return err
+	}
+	if err := a.pods.prepareWatch(api.typed); err != nil {
+		return err
+	}
+	return a.policy.prepareWatches(api)
+}
+
+// wireComponents gives each component what it needs from the others.
+func (a *agent) wireComponents() {
+	conntrack := kernel.New("/proc/sys")
+	a.metrics = metrics.New(metrics.Options{
+		Log: a.log, Pprof: a.cfg.Metrics.Pprof, Report: a.report,
+		Addresses: a.pods.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read,
+	})
+	a.policy.wire(policyDeps{
+		metrics:         a.metrics,
+		conntrack:       conntrack,
+		attachments:     a.pods.ipam.List,
+		nodeWatch:       a.mesh.nodeWatch,
+		grantedNodes:    a.mesh.grantedNodes,
+		meshJoined:      a.mesh.joined.Done(),
+		conditionWriter: a.mesh.conditionWriter,
+		sendToNode:      a.mesh.sendToNode,
+		sendToNodeOfPod: a.mesh.sendToNodeOfPod,
+		propagateNodes:  a.propagateNodes,
+		traceFlows:      func(flows []policy.Flow) ([]agentapi.Passage, error) { return a.flowTracer().Pass(flows) },
+	})
+	a.mesh.wire(meshDeps{
+		enforcer:        a.policy.enforcer,
+		input:           a.policy.input,
+		onPeerMessage:   a.policy.onPeerMessage,
+		propagateNodes:  a.propagateNodes,
+		notReadyReasons: a.notReadyReasons,
+	})
+	a.pods.podDeps = podDeps{
+		enforcer:        a.policy.enforcer,
+		firewalls:       a.policy.firewalls.keeper,
+		grantedNodes:    a.mesh.grantedNodes,
+		notReadyReasons: a.notReadyReasons,
+	}
+}
+
+// tasks returns the tasks that span several components, by name.
+func (a *agent) tasks() map[string]task.Func {
+	return map[string]task.Func{
+		"gather input": a.awaitInitialSync,
+		"follow nodes": a.followNodes,
+		"serve":        a.serveSocket,
+		"answer probes": func(ctx context.Context) error {
+			return a.metrics.ServeLocal(ctx, a.cfg.Health.Port, a.notReadyReasons)
+		},
+		"serve metrics": func(ctx context.Context) error { return a.metrics.Serve(ctx, a.cfg.Metrics.Address) },
+		"write events":  events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
+		"mark node available": func(ctx context.Context) error {
+			return a.mesh.nodeWatch.KeepUsable(ctx, a.notReadyReasons, a.readyChanged.Subscribe())
+		},
+	}
+}
+
+// close releases the resources of the components that were created. It leaves the kernel's state in place.
+func (a *agent) close() {
+	if a.mesh != nil {
+		a.mesh.close()
+	}
+	if a.policy != nil {
+		a.policy.close()
+	}
+	if a.pods != nil {
+		a.pods.close()
+	}
+}

@@ -1,0 +1,51 @@
+//go:build kernel
+
+package agent
+
+import (
+	"reflect"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	dynamicfake "k8s.io/client-go/dynamic/fake"
+	"k8s.io/client-go/kubernetes/fake"
+	metadatafake "k8s.io/client-go/metadata/fake"
+
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/task"
+)
+
+// TestStartupWiresAllComponents runs the startup steps in an empty network namespace, without starting the tasks. It
+// checks that no dependency stays nil, and that no task would replace another of the same name.
+func TestStartupWiresAllComponents(t *testing.T) {
+	a := &agent{environment: newTestAgent().environment}
+	a.cfg.StateDir, a.cfg.RunDir = t.TempDir(), t.TempDir()
+	a.cfg.WireGuard.Implementation = config.ImplementationUserspace
+	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
+		defer a.close()
+		mustDo(t, "open the components", a.openComponents("/proc/sys"))
+		mustDo(t, "prepare the watches", a.prepareWatches(apiClients{
+			typed:    fake.NewClientset(),
+			metadata: metadatafake.NewSimpleMetadataClient(runtime.NewScheme()),
+			dynamic:  dynamicfake.NewSimpleDynamicClient(runtime.NewScheme()),
+		}))
+		a.wireComponents()
+	})
+	for _, part := range []any{a, a.mesh, &a.mesh.meshDeps, a.policy, &a.policy.policyDeps, a.pods, &a.pods.podDeps} {
+		for field, value := range reflect.ValueOf(part).Elem().Fields() {
+			if value.Kind() != reflect.Struct && value.IsZero() {
+				t.Errorf("%T.%s is not set", part, field.Name)
+			}
+		}
+	}
+	seen := map[string]bool{}
+	for _, tasks := range []map[string]task.Func{a.tasks(), a.mesh.tasks(), a.policy.tasks(), a.pods.tasks()} {
+		for name := range tasks {
+			if seen[name] {
+				t.Errorf("two tasks are named %q", name)
+			}
+			seen[name] = true
+		}
+	}
+}

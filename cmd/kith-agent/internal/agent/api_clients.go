@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/rest"
+)
+
+// apiClients are the agent's clients of the API server. They share one transport.
+type apiClients struct {
+	typed    kubernetes.Interface
+	metadata metadata.Interface
+	dynamic  dynamic.Interface // for ClusterNetworkPolicies
+}
+
+// newAPIClients creates the clients from the pod's service account. It sends no requests.
+func newAPIClients(log *slog.Logger, version string) (apiClients, error) {
+	rc, err := rest.InClusterConfig()
+	if err != nil {
+		return apiClients{}, fmt.Errorf("find API server: %w", err)
+	}
+	// Every CNI ADD fetches its pod, namespace and policies, and a node may start all its pods at once.
+	rc.QPS, rc.Burst = 100, 400
+	rc.UserAgent = "kith-agent/" + version
+	if err := reconnectPromptly(rc, log); err != nil {
+		return apiClients{}, err
+	}
+	var api apiClients
+	if api.dynamic, err = dynamic.NewForConfig(rc); err != nil {
+		return apiClients{}, fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
+	}
+	// Protobuf allocates much less than JSON, and listing all pods determines the agent's peak memory.
+	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeProtobuf, runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
+	if api.typed, err = kubernetes.NewForConfig(rc); err != nil {
+		return apiClients{}, fmt.Errorf("create API client: %w", err)
+	}
+	if api.metadata, err = metadata.NewForConfig(rc); err != nil {
+		return apiClients{}, fmt.Errorf("create API metadata client: %w", err)
+	}
+	return api, nil
+}
+
+// agentNamespace returns the Kubernetes namespace in which the agent runs.
+func agentNamespace() string {
+	text, err := os.ReadFile("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
+	if err != nil {
+		return "kith-system"
+	}
+	return strings.TrimSpace(string(text))
+}

@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/internal/paging"
+)
+
+// unreachableAPI is a transport that refuses connections until a given time. Afterward it signals each request and
+// leaves it pending.
+type unreachableAPI struct {
+	until   time.Time
+	reached chan struct{}
+}
+
+func (u unreachableAPI) RoundTrip(request *http.Request) (*http.Response, error) {
+	if time.Now().Before(u.until) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	u.reached <- struct{}{}
+	<-request.Context().Done()
+	return nil, io.EOF
+}
+
+func clientDuringOutage(t *testing.T, outage time.Duration) (*kubernetes.Clientset, unreachableAPI) {
+	api := unreachableAPI{time.Now().Add(outage), make(chan struct{}, 10)}
+	config := &rest.Config{Host: "http://api.invalid", WrapTransport: func(http.RoundTripper) http.RoundTripper { return api }}
+	if err := reconnectPromptly(config, slog.New(slog.DiscardHandler)); err != nil {
+		t.Fatal(err)
+	}
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return client, api
+}
+
+func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
+	for outage := 10 * time.Second; outage <= 5*time.Minute; outage += 10 * time.Second {
+		synctest.Test(t, func(t *testing.T) {
+			client, api := clientDuringOutage(t, outage)
+			nodes := paging.ListWatch(client, client.CoreV1().Nodes(), "", func(node any) (any, error) { return node, nil })
+			go cache.NewReflector(nodes, &corev1.Node{}, cache.NewStore(cache.MetaNamespaceKeyFunc), 0).RunWithContext(t.Context())
+			<-api.reached
+			if got := time.Since(api.until); got > maxRedialDelay {
+				t.Errorf("after an outage of %s: got a request after %s, want at most %s", outage, got, maxRedialDelay)
+			}
+		})
+	}
+}
+
+// TestListFailsAtOnceDuringAPIOutage checks that only watches are redialed. CNI ADD and the label barrier depend on a
+// prompt error from other requests.
+func TestListFailsAtOnceDuringAPIOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, _ := clientDuringOutage(t, time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		start := time.Now()
+		if _, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{}); err == nil || time.Since(start) > 0 {
+			t.Errorf("got the error %v after %s, want an error at once", err, time.Since(start))
+		}
+	})
+}

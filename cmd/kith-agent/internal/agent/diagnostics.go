@@ -1,0 +1,61 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/policy"
+)
+
+// diagnostics returns every current problem. Status, metrics and Events all derive from it.
+func (a *agent) diagnostics() []agentapi.Problem {
+	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.checkProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.keeper.Diagnostics(),
+		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics())
+	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
+		all = append(all, agentapi.Problem{
+			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),
+			Effect: "New pods cannot start on this node.", Remedy: "Lower the kubelet's maxPods, or give nodes larger pod CIDRs.",
+		})
+	}
+	for _, text := range a.policy.problems.List() {
+		all = append(all, agentapi.Problem{Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, Detail: text})
+	}
+	return all
+}
+
+// currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the first
+// live member of the mesh.
+func (a *agent) currentEvents() []events.Event {
+	m := a.mesh.joined.Get()
+	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
+	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
+		// Each policy and each disagreement gets its own Event below.
+		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !isLeader && isClusterWide(p)
+	}))
+	for _, d := range a.policy.selfCheck.State().Kept {
+		if time.Since(d.Last) < time.Hour {
+			all = append(all, events.OnNode(a.node, string(agentapi.CodeKernelDisagrees), fmt.Sprintf(
+				"The kernel %s %s → %s %s at %s, contrary to the policies. Run kith status for the rule and the reason.",
+				d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
+		}
+	}
+	if isLeader {
+		a.policy.problems.Each(func(of policy.Name, uid, reason, text string) {
+			all = append(all, events.OnPolicy(of.Namespace, of.Name, uid, reason, text))
+		})
+	}
+	return all
+}
+
+// isClusterWide reports whether every agent observes a problem. An error about another node does not count, because it
+// may affect only one pair of nodes.
+func isClusterWide(p agentapi.Problem) bool {
+	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
+		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
+}

@@ -1,0 +1,56 @@
+package agent
+
+import (
+	"errors"
+
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/passage"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+)
+
+// flowTracer returns the tracer that predicts this node's handling of a flow, for `kith why` and the self-check.
+func (a *agent) flowTracer() passage.Node {
+	return passage.Node{
+		Network: a.currentNetwork,
+		Pods: func() (all []passage.Pod) {
+			for _, at := range a.pods.ipam.List() {
+				all = append(all, passage.Pod{Attachment: at, Seen: enforce.Attachment(at)})
+			}
+			return all
+		},
+		Look:      withKernelTable,
+		Firewalls: a.policy.firewalls.Problems,
+		Full:      a.policy.conntrackLimiter.Full,
+		Listening: a.pods.links.Listening,
+		Inspect:   a.flowInspector().InspectWithLimits,
+		Log:       a.log,
+	}
+}
+
+// flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
+func (a *agent) flowInspector() inspect.Node {
+	return inspect.Node{Network: a.currentNetwork, Attachments: a.pods.ipam.List, CheckLink: a.pods.links.Check, ConntrackFull: a.policy.conntrackLimiter.Full}
+}
+
+func (a *agent) currentNetwork() compile.Network {
+	nodes := a.mesh.grantedNodes.List()
+	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	if !a.cfg.Masquerade {
+		n.NoMasquerade = allAddresses()
+	}
+	n.Exceptions = a.mesh.guardExceptions(nodes)
+	return n
+}
+
+// withKernelTable opens the nftables table for the duration of one query.
+func withKernelTable(query func(sim.Table) error) (err error) {
+	table, err := nft.OpenReader()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, table.Close()) }()
+	return table.Look(func(v *nft.View) error { return query(v) })
+}

@@ -1,0 +1,101 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/identity/announce"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/task"
+)
+
+const (
+	// announcerPollInterval is the interval at which expired pod IP hints are dropped and a failed Follow is retried.
+	announcerPollInterval = 5 * time.Second
+	// announcerStartupInterval replaces announcerPollInterval until the existing pods have been announced.
+	announcerStartupInterval = time.Second
+	// announcementRenewInterval is short enough for an announcement to survive several lost renewals.
+	announcementRenewInterval = announce.Lifetime / 6
+)
+
+// maintainAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods,
+// because the previous agent may have exited before it could. It also renews announcements until the API reports the
+// IPs.
+func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	renewing.Go(func() { mc.enforcer.RenewAnnouncements(ctx, mc.announcer, announcementRenewInterval) })
+	changed := mc.changed.Subscribe()
+	follow, announced, failed := true, false, ""
+	for {
+		state := mc.joined.Get().engine.State()
+		if follow { // Follow lists all of the node's interfaces, so call it only when needed
+			if err := mc.announcer.Follow(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
+				failed = ""
+			} else if err.Error() != failed {
+				failed = err.Error()
+				mc.log.Warn("failed to exchange the IPs of new pods with other nodes", "error", err)
+			}
+		}
+		if !announced && state.Up && mc.enforcer.Completed() {
+			mc.enforcer.AnnounceAgain(ctx, mc.announcer)
+			announced = true
+		}
+		interval := announcerPollInterval
+		if !announced {
+			interval = announcerStartupInterval
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+			follow = true
+		case <-task.Beat(interval):
+			follow = failed != ""
+			mc.input.DropHints(time.Now())
+		}
+	}
+}
+
+// nodesWithoutSession returns the nodes that are not probed because they have no WireGuard session. WireGuard would
+// only queue announcements to them, and wireguard-go spends 64 KiB on each.
+func (m *joinedMesh) nodesWithoutSession() map[string]bool {
+	nodes := map[string]bool{}
+	for _, p := range m.prober.Paths() {
+		if p.Withheld {
+			nodes[p.Node] = true
+		}
+	}
+	return nodes
+}
+
+// announcerPeers returns the mesh's peers with their pod CIDRs. WireGuard accepts a peer's addresses only from that
+// peer, which authenticates its announcements.
+func announcerPeers(mesh overlay.Mesh) []announce.Node {
+	var out []announce.Node
+	cidrs := mesh.PodCIDRs()
+	for _, p := range mesh.Lanes[0].Peers {
+		out = append(out, announce.Node{Name: p.Name, Addresses: overlay.MeshAddresses(cidrs[p.Name]), CIDRs: cidrs[p.Name]})
+	}
+	return out
+}
+
+// sendToNode sends a message to another agent through the tunnel. It does nothing if there is no tunnel to that node.
+func (mc *meshComponent) sendToNode(node string, message []byte) {
+	m := mc.joined.Get()
+	if m == nil {
+		return
+	}
+	if cidrs := m.engine.State().Mesh.PodCIDRs()[node]; len(cidrs) > 0 {
+		if err := mc.announcer.Tell(cidrs[0].Addr(), message); err != nil {
+			mc.log.Debug("failed to send the digest of the ClusterNetworkPolicies", "node", node, "error", err)
+		}
+	}
+}
+
+// sendToNodeOfPod sends a message through the tunnel to the agent on a pod's node. Delivery is best effort.
+func (mc *meshComponent) sendToNodeOfPod(pod netip.Addr, message []byte) {
+	_ = mc.announcer.Tell(pod, message)
+}

@@ -1,0 +1,174 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/overlay/gossip"
+	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/preshared"
+	"github.com/kithnet/kith/overlay/probe"
+	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/task"
+)
+
+// joinedMesh holds the parts of the mesh that exist only after the node has joined gossip.
+type joinedMesh struct {
+	gossip *gossip.Gossip
+	prober *probe.Prober
+	engine *engine.Engine
+	lanes  *engine.Lanes
+	routes *engine.RouteMonitor
+
+	interfaces *wireguard.Interfaces
+	labelError func() error // reports whether conntrack labels are unsupported; probes the kernel only once
+}
+
+const (
+	// peerKeepalive is WireGuard's persistent keepalive interval. It keeps the return path open through stateful
+	// firewalls between nodes, and makes a peer handshake with a restarted node before that node sends anything.
+	peerKeepalive = 10 * time.Second
+	// guardTimeout is how long a mesh update waits for the nftables guard to cover its nodes. The wait is limited so
+	// that a table that the kernel rejects cannot partition the nodes.
+	guardTimeout = 5 * time.Second
+)
+
+// runMesh waits for this node's address and the gossip key, joins gossip, and then reconciles the WireGuard devices.
+func (mc *meshComponent) runMesh(ctx context.Context) error {
+	if err := mc.grantedNodes.Wait(ctx); err != nil {
+		return nil
+	}
+	keys, err := task.Retry(ctx, mc.log, "gossip key", mc.gossipKeys.Keys)
+	if err != nil {
+		return task.IgnoreCanceled(ctx, err)
+	}
+	var local overlay.Local
+	var address netip.Addr
+	members, err := mc.joinGossip(ctx, func() (_ *gossip.Gossip, err error) {
+		// Look up the address on every attempt, because it may change meanwhile.
+		if local, address, err = mc.localSettings(); err != nil {
+			return nil, err
+		}
+		if err := mc.self.Introduce(mc.keys, address); err != nil {
+			return nil, err
+		}
+		_, claim := mc.self.Claim.Current()
+		return gossip.Start(gossip.Config{
+			Name: mc.node, Bind: netip.AddrPortFrom(address, mc.cfg.Gossip.Port), Keys: keys,
+			Record: claim, Verifier: mc.claims, Log: mc.log,
+		})
+	})
+	if err != nil {
+		return task.IgnoreCanceled(ctx, err)
+	}
+	mc.awaitServerPorts(ctx)
+	m := mc.newJoinedMesh(local, members)
+	mc.joined.Set(m)
+	mc.announcer.Skip = m.nodesWithoutSession
+	tracker := &engine.PathTracker{
+		Log: mc.log, Mesh: func() overlay.Mesh { return m.engine.State().Mesh }, Members: members.Members, Peers: mc.device,
+		Carrier: mc.device.Carrier(local.UnderlayMTU), Prober: m.prober, Rules: pathMTURules{mc.enforcer}, Changed: mc.changed.Subscribe(),
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range []task.Func{
+		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, m.checkRoutes, mc.resumeNodeTraffic,
+		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
+		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
+		func(ctx context.Context) error {
+			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{}, mc.reservedRanges, mc.grantedNodes)
+		},
+	} {
+		g.Go(func() error { return run(ctx) })
+	}
+	return g.Wait()
+}
+
+func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Gossip) *joinedMesh {
+	self, _ := mc.self.Node()
+	m := &joinedMesh{gossip: members, prober: probe.New(mc.cfg.Probe.Port, path.Defaults()), interfaces: mc.device.Interfaces()}
+	m.labelError = sync.OnceValue(func() error {
+		err := nft.CanLabel()
+		if err != nil {
+			mc.log.Warn("replies to unencrypted connections from other nodes enter the tunnel; see nodeTraffic.exemptPorts and virtualIPs", "error", err)
+		}
+		return err
+	})
+	m.lanes = engine.NewLanes(engine.LanesOptions{
+		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.signer.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
+		Keys: mc.keys, Claim: mc.self.Claim, Peers: mc.device, Messages: members, Secrets: mc.stateDir, Every: mc.cfg.WireGuard.Rotation,
+		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths,
+	})
+	m.engine = &engine.Engine{
+		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.grantedNodes, Members: members, Claims: mc.claims, Device: mc.device,
+		Paths: m.prober, Lanes: m.lanes, Guard: mc.awaitGuardRules, Changed: func() { mc.readyChanged.Notify(); mc.changed.Notify() },
+		Routing: mc.routingWithKernelState, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: mc.nodeWatch.Touch,
+	}
+	m.routes = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe()}
+	return m
+}
+
+// checkRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
+func (m *joinedMesh) checkRoutes(ctx context.Context) error {
+	check, err := wireguard.OpenRouteCheck(kithInterfacePrefix)
+	if err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return check.Run(ctx) })
+	g.Go(func() error { return m.routes.Run(ctx, check) })
+	return errors.Join(g.Wait(), check.Close())
+}
+
+// joinGossip calls start until it succeeds, and reports the last error in the node's status. Retrying helps because
+// another process may release the port or a full disk may be cleaned up, and meanwhile pods keep working with the
+// kernel's existing state.
+func (mc *meshComponent) joinGossip(ctx context.Context, start func() (*gossip.Gossip, error)) (*gossip.Gossip, error) {
+	return task.Retry(ctx, mc.log, "mesh membership", func() (*gossip.Gossip, error) {
+		g, err := start()
+		if errors.Is(err, unix.EADDRINUSE) {
+			err = fmt.Errorf("%w: another process on this node uses the port: find it with \"ss -lntup\", or change gossip.port on all nodes", err)
+		}
+		mc.self.SetObstacle(err)
+		return g, err
+	})
+}
+
+// localSettings returns this node's mesh settings and its underlay address.
+func (mc *meshComponent) localSettings() (overlay.Local, netip.Addr, error) {
+	address, err := mc.self.Address()
+	if err != nil {
+		return overlay.Local{}, netip.Addr{}, err
+	}
+	mtu := mc.cfg.Underlay.MTU
+	if mtu == 0 {
+		if mtu, err = wireguard.UnderlayMTU(address); err != nil {
+			return overlay.Local{}, netip.Addr{}, err
+		}
+	}
+	public, _ := mc.keys.Public()
+	return overlay.Local{
+		Name: mc.node, Keys: public, Devices: compile.Devices, ListenPort: mc.cfg.WireGuard.Port,
+		Underlay: overlay.FamilyOf(address), UnderlayMTU: mtu, Keepalive: peerKeepalive,
+	}, address, nil
+}
+
+// awaitGuardRules returns once the nftables guard covers the current nodes, or after guardTimeout.
+func (mc *meshComponent) awaitGuardRules(ctx context.Context) {
+	mc.propagateNodes()
+	limited, cancel := context.WithTimeout(ctx, guardTimeout)
+	defer cancel()
+	if err := mc.input.Written(limited); err != nil && ctx.Err() == nil {
+		mc.log.Warn("updating the mesh before nftables has rules for its nodes", "error", err)
+	}
+}

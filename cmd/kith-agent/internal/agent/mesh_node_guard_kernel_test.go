@@ -1,0 +1,340 @@
+//go:build kernel
+
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/ipvs"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+const vpnRoutingTable = 51820
+
+// changeVPNRules adds or deletes, for both IP families, the routing rule with which wg-quick captures all traffic.
+// Priority -1 lets the kernel choose. The rule's table routes everything except pod IPs to the underlay.
+func (l nodeLab) changeVPNRules(change func(*netlink.Rule) error, priority int) {
+	l.Helper()
+	mustDo(l, "change the VPN's rules", l.client.forEachPrefix(defaultRoutes(), func(all netip.Prefix) error {
+		link, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+		rule := netlink.NewRule()
+		rule.Family, rule.Priority, rule.Table, rule.Mark, rule.Invert = unix.AF_INET, priority, vpnRoutingTable, vpnRoutingTable, true
+		if all.Addr().Is6() {
+			rule.Family = unix.AF_INET6
+		}
+		for _, pods := range l.client.apiNode.PodCIDRs {
+			err = errors.Join(err, netlink.RouteReplace(&netlink.Route{Dst: ipNet(pods), Type: unix.RTN_THROW, Table: vpnRoutingTable}))
+		}
+		return errors.Join(err, netlink.RouteReplace(&netlink.Route{Dst: ipNet(all), LinkIndex: link.Attrs().Index, Table: vpnRoutingTable}), change(rule))
+	}))
+}
+
+func (l nodeLab) routeProblems() (texts []string) {
+	for _, p := range engine.NodeRouteProblems(l.client.device.NodeRouteConflicts(l.client.mesh)) {
+		texts = append(texts, fmt.Sprint(p.Severity, " ", p.Code, " ", p.Detail))
+	}
+	return texts
+}
+
+// requireDropped sends plaintextMarker on each connection, and requires that the client's guard drops at least as many
+// packets and that none is readable on the underlay.
+func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
+	l.Helper()
+	guarded := func(chain string) bool { return compile.CauseOf(chain, nil) == compile.LeavesInClear }
+	before := l.countedPackets(l.client, guarded)
+	for _, conn := range conns {
+		_, _ = io.WriteString(conn, plaintextMarker) // a local drop is an error for the sender
+	}
+	l.waitUntil("the packets are dropped", func() bool {
+		if got := readable(); got > 0 {
+			l.Fatalf("got %d readable packets on the underlay, want none", got)
+		}
+		return l.countedPackets(l.client, guarded) >= before+uint64(len(conns))
+	})
+}
+
+func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
+	l := newNodeLab(t)
+	l.enableEncryption(l.client)
+	readable := l.watchUnderlay()
+	connect := func() []net.Conn {
+		return slices.Concat(l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker), l.connectAndEcho(l.client.pod, l.server.apiNode.Own, plaintextMarker))
+	}
+	conns := connect()
+	// Also send from a source address that is not the node's, like the address of wg-quick's interface.
+	other := kithtest.Addrs("192.168.78.2", "fd00:78::2")
+	l.addAddresses(l.client, "lo", other)
+	for i, addr := range other {
+		mustDo(t, "connect", l.client.do(func() error {
+			conn, err := net.DialUDP("udp", &net.UDPAddr{IP: addr.AsSlice()}, &net.UDPAddr{IP: l.server.apiNode.Own[i].AsSlice(), Port: echoPort})
+			conns = append(conns, conn)
+			return err
+		}))
+	}
+
+	l.changeVPNRules(netlink.RuleAdd, -1)
+	l.requireDropped(conns, readable)
+	l.applyRoutes(l.client)
+	if got := l.routeProblems(); len(got) > 0 {
+		t.Errorf("after Kith's rules moved, got problems %q, want none", got)
+	}
+	conns = connect()
+
+	l.changeVPNRules(netlink.RuleAdd, 3)
+	l.applyRoutes(l.client)
+	l.requireDropped(conns, readable)
+	got := l.routeProblems()
+	if len(got) != 2 || slices.ContainsFunc(got, func(p string) bool {
+		return !strings.HasPrefix(p, "error RouteConflict") || !strings.Contains(p, "ip rule 3")
+	}) {
+		t.Errorf("got problems %q, want an error per IP family that names rule 3", got)
+	}
+	for _, addr := range l.server.apiNode.Own {
+		l.startEchoServer(l.server.testNetns, netip.AddrPortFrom(addr, exemptPort))
+		l.requireEcho(l.dial(l.client.testNetns, "tcp", 0, netip.AddrPortFrom(addr, exemptPort)), "exempt")
+	}
+
+	l.changeVPNRules(netlink.RuleDel, 3)
+	l.changeVPNRules(netlink.RuleDel, -1)
+	l.applyRoutes(l.client)
+	if got := l.client.mesh.Rules[0].Priority; got != overlay.LastRulePriority {
+		t.Errorf("without foreign rules, got last priority %d, want %d", got, overlay.LastRulePriority)
+	}
+	connect()
+	if got := readable(); got > 0 {
+		t.Errorf("got %d readable packets on the underlay, want none", got)
+	}
+}
+
+// TestLookupWithoutProtocolUsesTheTunnel sends from a raw socket, whose route lookup has no protocol or ports, like the
+// lookup of IPVS.
+func TestLookupWithoutProtocolUsesTheTunnel(t *testing.T) {
+	l := newNodeLab(t)
+	l.enableEncryption(l.client)
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "handshake")
+	readable := l.watchUnderlay()
+	from, to := l.client.apiNode.Own[0], l.server.apiNode.Own[0]
+	receiver := l.listenUDP(l.server.testNetns, netip.AddrPortFrom(to, 9))
+	datagram := append([]byte{0x9c, 0x40, 0, 9, 0, byte(8 + len(plaintextMarker)), 0, 0}, plaintextMarker...)
+	mustDo(t, "send", l.client.do(func() error {
+		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+		if err != nil {
+			return err
+		}
+		defer unix.Close(fd)
+		return unix.Sendto(fd, append(ipHeader(from, to, unix.IPPROTO_UDP, len(datagram)), datagram...), 0, &unix.SockaddrInet4{Addr: to.As4()})
+	}))
+	l.readUntil(receiver, plaintextMarker)
+	if got := readable(); got > 0 {
+		t.Errorf("got %d readable packets on the underlay, want none", got)
+	}
+}
+
+func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
+	if _, err := netlink.GenlFamilyGet("IPVS"); err != nil && os.Getenv("KITH_IPVS") != "required" {
+		t.Skip("NOT CHECKED here: this kernel has no IPVS; the guest's has")
+	}
+	l := newNodeLab(t)
+	l.enableEncryption(l.client)
+	services := kithtest.Addrs("10.96.0.1", "fd00:96::1")
+	l.addAddresses(l.client, "lo", services)
+	handle, err := ipvs.New(l.client.path)
+	mustDo(t, "open IPVS", err)
+	defer handle.Close()
+	mustDo(t, "enable conntrack for IPVS", l.client.do(func() error { return os.WriteFile("/proc/sys/net/ipv4/vs/conntrack", []byte("1"), 0) }))
+	for i, addr := range services {
+		for _, protocol := range []uint16{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
+			family, netmask := []uint16{unix.AF_INET, unix.AF_INET6}[i], []uint32{0xffffffff, 128}[i]
+			s := &ipvs.Service{Address: addr.AsSlice(), Port: echoPort, Protocol: protocol, SchedName: ipvs.RoundRobin, AddressFamily: family, Netmask: netmask}
+			mustDo(t, "add a Service", handle.NewService(s))
+			mustDo(t, "add its endpoint", handle.NewDestination(s, &ipvs.Destination{
+				Address: l.server.apiNode.Own[i].AsSlice(), Port: echoPort, Weight: 1, AddressFamily: family, ConnectionFlags: ipvs.ConnectionFlagMasq,
+			}))
+		}
+	}
+	readable := l.watchUnderlay()
+	l.connectAndEcho(l.client.pod, services, plaintextMarker)
+	l.connectAndEcho(l.client.testNetns, services, plaintextMarker)
+	if got := readable(); got > 0 {
+		t.Errorf("got %d readable packets on the underlay, want none", got)
+	}
+}
+
+// readUntil reads from conn until a message contains text.
+func (l nodeLab) readUntil(conn net.Conn, text string) {
+	l.Helper()
+	buffer := make([]byte, 200)
+	mustDo(l, "set a deadline", conn.SetReadDeadline(time.Now().Add(tunnelTimeout)))
+	for n := 0; !strings.Contains(string(buffer[:n]), text); {
+		var err error
+		n, err = conn.Read(buffer)
+		mustDo(l, "receive "+text, err)
+	}
+}
+
+func TestRebootedNodeReachesItsPeer(t *testing.T) {
+	l := newNodeLab(t)
+	l.overwriteMarks(0x84000001)
+	conns := l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "before the agent runs")
+	for _, addr := range l.server.apiNode.Own {
+		err := l.client.do(func() error {
+			_, err := net.DialTimeout("tcp", netip.AddrPortFrom(addr, 1).String(), tunnelTimeout)
+			return err
+		})
+		if !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("connecting to a closed port of %s: got %v, want a refusal", addr, err)
+		}
+	}
+	ages, err := nft.Addresses([]string{ruleset.SetCleartext4, ruleset.SetCleartext6}, nft.InNamespace(l.server.fd))
+	mustDo(t, "read the senders", err)
+	got := engine.CleartextSenders(l.apiNodes(), ages)
+	if len(ages) != 2 || len(got) != 1 || got[0].Code != agentapi.CodeCleartextFromPeer || got[0].Object != "node "+l.client.apiNode.Name {
+		t.Errorf("got senders %v and problems %v, want both addresses of the client, and a problem that names it", ages, got)
+	}
+
+	l.enableEncryption(l.client)
+	readable := l.watchUnderlay()
+	for _, conn := range conns {
+		l.requireEcho(conn, plaintextMarker)
+	}
+	counted := l.countedPackets(l.server, compile.CountsCleartext)
+	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker)
+	if got := readable(); got > 0 {
+		t.Errorf("once the client's agent runs, got %d readable packets on the underlay, want none", got)
+	}
+	if got := l.countedPackets(l.server, compile.CountsCleartext); counted == 0 || got != counted {
+		t.Errorf("got %d unencrypted packets and later %d, want some and then no more", counted, got)
+	}
+}
+
+func TestUnreportedAddressesAreReachable(t *testing.T) {
+	l := newNodeLab(t)
+	l.enableEncryption(l.client)
+	l.overwriteMarks(1)
+	floating, routed := kithtest.Addrs("172.31.0.99", "fd00:31::99"), kithtest.Addrs("198.51.100.1", "fd00:51::1")
+	l.addAddresses(l.server, "eth0", floating)
+	l.addHostPorts(floating)
+	l.addAddresses(l.server, "lo", routed)
+	for i, addr := range routed {
+		l.startEchoServer(l.server.testNetns, netip.AddrPortFrom(addr, echoPort))
+		l.startEchoServer(l.server.pod, netip.AddrPortFrom(l.server.attachment.Addresses[i], echoPort))
+		mustDo(t, "add a route", l.client.do(func() error {
+			return netlink.RouteAdd(&netlink.Route{Dst: ipNet(hostPrefixes(routed)[i]), Gw: l.server.apiNode.Own[i].AsSlice()})
+		}))
+	}
+	for _, from := range []*testNetns{l.client.testNetns, l.client.pod} {
+		l.connectAndEcho(from, slices.Concat(floating, routed), "hello")
+	}
+	if got := l.countedPackets(l.server, compile.CountsCleartext); got > 0 {
+		t.Errorf("got %d packets reported as cleartext, want none: peers cannot encrypt to these addresses", got)
+	}
+}
+
+func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
+	l := newNodeLab(t)
+	// so that conntrack knows the connections
+	l.loadTable(l.client, compilerNetwork(l.client.apiNode.Name, l.apiNodes(), nil))
+	floating := kithtest.Addrs("172.31.0.99", "fd00:31::99")
+	l.addAddresses(l.client, "eth0", floating)
+	for _, addr := range floating {
+		l.startEchoServer(l.client.testNetns, netip.AddrPortFrom(addr, echoPort))
+	}
+	conns := l.connectAndEcho(l.server.testNetns, floating, "before the guard")
+	l.enableEncryption(l.client)
+	for _, conn := range conns {
+		l.requireEcho(conn, "with the guard")
+	}
+}
+
+// TestForgedCleartextDivertsNoConnection checks that a forged unencrypted packet cannot make a node send a connection's
+// packets outside the tunnel. The client's node forges the packets, so it has routes but no nftables table.
+func TestForgedCleartextDivertsNoConnection(t *testing.T) {
+	l := newNodeLab(t)
+	l.applyRoutes(l.client)
+	readable := l.watchUnderlay()
+	datagram, syn := []byte{0, 8, 0, 0}, []byte{0, 0, 0, 1, 0, 0, 0, 0, 0x50, 2, 0xff, 0xff, 0, 0, 0, 0}
+	for family, addr := range l.server.apiNode.Own {
+		at, peer := netip.AddrPortFrom(addr, 9000), l.client.apiNode.Own[family]
+		push := func(what string, send func(string) error, receiver net.Conn) {
+			t.Helper()
+			mustDo(t, what, send(plaintextMarker))
+			l.readUntil(receiver, plaintextMarker)
+			if got := readable(); got > 0 {
+				t.Errorf("%s to %s: got %d readable packets on the underlay, want none", what, peer, got)
+			}
+		}
+		sendTo := func(conn *net.UDPConn, to netip.AddrPort) func(string) error {
+			return func(text string) error { _, err := conn.WriteToUDPAddrPort([]byte(text), to); return err }
+		}
+
+		server, client := l.listenUDP(l.server.testNetns, at), l.dial(l.client.testNetns, "udp", 40000+family, at)
+		from := netip.AddrPortFrom(peer, uint16(40000+family))
+		l.connectAndEcho(l.client.testNetns, []netip.Addr{addr}, "handshake")
+		_, _ = io.WriteString(client, "subscribe")
+		l.readUntil(server, "subscribe")
+		l.forgeCleartext(unix.IPPROTO_UDP, from, at, datagram)
+		push("a datagram of a tunneled flow", sendTo(server, from), client)
+
+		// The server's node opens these flows, from an ephemeral port and from a fixed one.
+		from, at = netip.AddrPortFrom(peer, 53), netip.AddrPortFrom(addr, 41000)
+		resolver, socket := l.listenUDP(l.client.testNetns, from), l.listenUDP(l.server.testNetns, at)
+		l.forgeCleartext(unix.IPPROTO_UDP, from, at, datagram)
+		push("a query whose ports were guessed", sendTo(socket, from), resolver)
+
+		at = netip.AddrPortFrom(addr, 9000)
+		listener, stream := l.listenTCP(l.server.testNetns, at), l.dial(l.client.testNetns, "tcp", 42000+family, at)
+		accepted, err := listener.Accept()
+		mustDo(t, "accept", err)
+		t.Cleanup(func() { accepted.Close() })
+		mustDo(t, "flush conntrack", l.server.do(func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) }))
+		l.forgeCleartext(unix.IPPROTO_TCP, netip.AddrPortFrom(peer, uint16(42000+family)), at, syn)
+		push("a segment after conntrack lost its connection", func(text string) error { _, err := io.WriteString(accepted, text); return err }, stream)
+	}
+}
+
+func TestPrivilegedSourcePortStaysPrivileged(t *testing.T) {
+	l := newNodeLab(t)
+	port := 831
+	check := func(mode string) {
+		for _, addr := range l.server.apiNode.Own {
+			for _, network := range []string{"tcp", "udp"} {
+				for _, from := range []int{port, port + 1024} {
+					got := l.requireEcho(l.dial(l.client.pod, network, from, netip.AddrPortFrom(addr, echoPort)), "hello").Port()
+					if got < 1024 != (from < 1024) {
+						t.Errorf("%s, %s to %s: got source port %d for %d, want one on the same side of 1024", mode, network, addr, got, from)
+					}
+				}
+				port++
+			}
+		}
+	}
+	l.loadTable(l.client, compilerNetwork(l.client.apiNode.Name, l.apiNodes(), nil))
+	l.server.apiNode.NodeTraffic = ""
+	l.enableEncryption(l.server)
+	check("without encryptNodes")
+	l.server.apiNode.NodeTraffic = overlay.FromAllNodes
+	l.enableEncryption(l.server)
+	l.enableEncryption(l.client)
+	check("with encryptNodes")
+}

@@ -1,0 +1,64 @@
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+)
+
+// diagnostics returns the problems of the mesh and of the trust between its nodes.
+func (mc *meshComponent) diagnostics() []agentapi.Problem {
+	out := mc.claims.Diagnostics()
+	grants := mc.grantedNodes.Grants()
+	for _, p := range grants.Problems {
+		out = append(out, engine.Diagnose(p))
+	}
+	if detail := mc.gossipKeys.Problem(); detail != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning, Detail: detail,
+			Effect: "Agents ignore the invalid entry, and a node without a gossip key cannot join.", Remedy: "Correct the Secret.",
+		})
+	}
+	for _, detail := range mc.admissionCheck.Problems() { // each text includes its effect and remedy
+		out = append(out, agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, Detail: detail})
+	}
+	if m := mc.joined.Get(); m != nil {
+		out = append(out, mc.memberDiagnostics(m, grants.Nodes)...)
+	}
+	return out
+}
+
+// memberDiagnostics returns the problems that a node can have only after it has joined.
+func (mc *meshComponent) memberDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
+	state, paths := m.engine.State(), m.prober.Paths()
+	out := slices.Concat(m.routes.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
+		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), mc.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()))
+	for _, p := range state.Problems {
+		out = append(out, engine.Diagnose(p))
+	}
+	if state.Up && state.Error != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: state.Error,
+			Effect: "Existing tunnels keep working, but keys do not rotate.", Remedy: "Check that the state directory is writable and has free space.",
+		})
+	}
+	if detail := mc.self.Obstacle(); detail != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning, Detail: detail,
+			Effect: "The node keeps advertising its previous address.", Remedy: "Check the node's interfaces.",
+		})
+	}
+	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {
+		if d.Node != "" {
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning, Object: "node " + d.Node,
+				Detail: "gossip from its address exceeded a limit and was dropped: " + d.Cause,
+				Effect: "Updates from it may be delayed.", Remedy: "Check which process on that node sends to the gossip port.",
+			})
+		}
+	}
+	return out
+}

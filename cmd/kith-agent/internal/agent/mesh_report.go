@@ -1,0 +1,103 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/overlay/gossip"
+)
+
+// podCIDRRejection returns why this node's pod CIDR was rejected, or "" if it was not.
+func (mc *meshComponent) podCIDRRejection() string {
+	for _, p := range mc.grantedNodes.Grants().Problems {
+		if p.Node == mc.node && p.Kind != overlay.AddressRefused && p.Kind != overlay.CIDRCoversReserved {
+			return p.Detail
+		}
+	}
+	return ""
+}
+
+// reportTrust adds this node's signing key and gossip keys, and the claims that it rejected, to the report.
+func (mc *meshComponent) reportTrust(r *agentapi.Report) {
+	current, _ := mc.self.Claim.Current()
+	r.Claim = agentapi.Claim{SigningKey: mc.self.Claim.SigningKey().String(), Epoch: current.Epoch}
+	for _, refused := range mc.claims.Rejected() {
+		r.Refused = append(r.Refused, agentapi.Refused{Node: refused.Node, Cause: string(refused.Cause), Count: refused.Count})
+	}
+	if keys, err := mc.gossipKeys.Keys(); err == nil {
+		for _, key := range keys {
+			r.Gossip.Keys = append(r.Gossip.Keys, agentapi.Fingerprint(key))
+		}
+	}
+}
+
+func (mc *meshComponent) reportMesh(ctx context.Context, r *agentapi.Report, m *joinedMesh) {
+	state := m.engine.State()
+	r.Device.MTU = state.Mesh.Lanes[0].MTU
+	r.Gossip.Undecryptable = m.gossip.Undecryptable()
+	nodes := mc.grantedNodes.List()
+	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.Dropped())
+	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
+	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())
+	statuses, err := mc.device.Peers(ctx)
+	if err != nil {
+		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: err.Error()})
+	}
+	lanes := m.lanes.Status()
+	r.Keys = agentapi.Keys{
+		Generation: lanes.Generation, Settled: lanes.Settled, Rotated: lanes.Rotated, Next: lanes.Next, WaitsFor: lanes.HeldBy,
+	}
+	r.Peers = engine.Peers(state.Mesh, statuses, lanes.Peers)
+	engine.DescribePaths(r.Peers, nodes, state, inspect.Tunnels)
+	for _, p := range m.prober.Paths() {
+		r.Ways = append(r.Ways, agentapi.Way{
+			Node: p.Node, RoundTrip: p.RoundTrip, Loss: p.Loss, MTU: p.MTU, SilentSince: p.Silent, PeerRemade: p.Remade,
+		})
+	}
+}
+
+// rotateHandler starts a WireGuard key rotation in the whole mesh.
+func (mc *meshComponent) rotateHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		m := mc.joined.Get()
+		if m == nil {
+			http.Error(w, "this node has not joined the mesh yet", http.StatusServiceUnavailable)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(agentapi.Rotation{Generation: m.lanes.Rotate()}); err != nil {
+			mc.log.Debug("failed to send the key rotation response", "error", err)
+		}
+	})
+}
+
+// gossipDropsByNode sums the dropped gossip traffic by cause and by the node that owns the source address.
+func gossipDropsByNode(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
+	names := map[netip.Addr]string{}
+	for _, n := range nodes {
+		for _, a := range n.Underlay() {
+			names[a] = n.Name
+		}
+	}
+	counts := map[agentapi.Dropped]uint64{} // the keys' Count is zero
+	for _, u := range all {
+		counts[agentapi.Dropped{Node: names[u.From], Cause: string(u.Cause)}] += u.Count
+	}
+	var out []agentapi.Dropped
+	for u, n := range counts {
+		u.Count = n
+		out = append(out, u)
+	}
+	slices.SortFunc(out, func(x, y agentapi.Dropped) int {
+		return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.Cause, y.Cause))
+	})
+	return out
+}

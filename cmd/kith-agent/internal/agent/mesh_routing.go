@@ -1,0 +1,79 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// serverPortsTimeout is how long an agent without a disk cache waits to learn the API server's port before it routes
+// node traffic.
+const serverPortsTimeout = 30 * time.Second
+
+// routingConfig returns the configuration of node traffic and migration. The API server's port is always exempt from
+// encryption.
+func (mc *meshComponent) routingConfig() overlay.Routing {
+	t := mc.cfg.NodeTraffic
+	return overlay.Routing{
+		EncryptNodes: mc.cfg.EncryptNodes, ExemptPorts: slices.Concat(t.ExemptPorts, mc.reservedRanges.ServerPorts()), GossipPort: mc.cfg.Gossip.Port,
+		NodeCIDRs: t.CIDRs, VirtualIPs: t.VirtualIPs, Bounds: mc.reservedRanges.Get(),
+		Migration: overlay.Migration{Interfaces: mc.cfg.Migration.Interfaces, Nodes: mc.cfg.Migration.Nodes},
+	}
+}
+
+// routingWithKernelState returns routingConfig, plus the kernel state on which the routes for node traffic depend.
+func (mc *meshComponent) routingWithKernelState() overlay.Routing {
+	r := mc.routingConfig()
+	if !r.AcceptsNodeTraffic(mc.node, mc.grantedNodes.List()) {
+		return r
+	}
+	r.TunnelClosed = mc.isTunnelClosed()
+	var err error
+	if r.FirstForeignRule, err = mc.device.FirstForeignRules(); err != nil {
+		mc.log.Warn("cannot check whether other routing rules precede Kith's", "error", err)
+	}
+	return r
+}
+
+// awaitServerPorts waits until the API server's ports are known. Otherwise a node that lost its state would route its
+// API traffic into a tunnel that peers do not accept yet.
+func (mc *meshComponent) awaitServerPorts(ctx context.Context) {
+	if mc.grantedNodes.HasSynced() && len(mc.reservedRanges.ServerPorts()) == 0 && mc.routingConfig().AcceptsNodeTraffic(mc.node, mc.grantedNodes.List()) {
+		limited, cancel := context.WithTimeout(ctx, serverPortsTimeout)
+		defer cancel()
+		mc.reservedRanges.Wait(limited)
+	}
+}
+
+// guardExceptions returns the traffic that the nftables guard must admit for node encryption, migration and relays.
+func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exceptions {
+	routing := mc.routingConfig()
+	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
+	if routing.AcceptsNodeTraffic(mc.node, nodes) {
+		addNodeTrafficExceptions(&x, overlay.Local{Name: mc.node, ListenPort: mc.cfg.WireGuard.Port, Routing: &routing}, nodes, mc.routedNodeAddresses())
+		x.NodeGuard.Labels = len(x.NodeGuard.Addresses) > 0 && mc.labelError() == nil
+	}
+	for _, n := range nodes {
+		if n.Name != mc.node && routing.Migration.Pending(n) {
+			x.PreviousNodes = append(x.PreviousNodes, n.Name)
+		}
+	}
+	if len(overlay.NewSites(mc.node, nodes).Hubs) > 0 {
+		x.Relay = overlay.RelayRange()
+	}
+	return x
+}
+
+// advertisement returns the routing features that this node advertises to its peers. It returns false until the devices
+// and nftables accept that traffic.
+func (mc *meshComponent) advertisement() (engine.Advertisement, bool) {
+	m := mc.joined.Get()
+	if m == nil || len(mc.notReadyReasons()) > 0 {
+		return engine.Advertisement{}, false
+	}
+	return m.engine.State().Advertisement, true
+}

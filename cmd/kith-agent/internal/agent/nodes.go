@@ -1,0 +1,89 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+	"runtime/debug"
+
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// awaitInitialSync waits until all watches have synced, and then lets the enforcer write the table.
+func (a *agent) awaitInitialSync(ctx context.Context) error {
+	if err := a.mesh.nodeWatch.WaitSynced(ctx); err != nil {
+		return nil
+	}
+	a.propagateNodes()
+	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.watch.HasSynced) {
+		return nil
+	}
+	if err := a.policy.input.Complete(ctx); err != nil {
+		return err
+	}
+	// The initial lists are garbage after the first write, and the Go runtime would keep their memory for minutes.
+	if a.policy.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
+		debug.FreeOSMemory()
+	}
+	return nil
+}
+
+// followNodes propagates the nodes whenever they or their validated pod CIDRs change. It runs independently of the
+// mesh, so that a missing gossip key or a port in use does not keep new nodes out of the guard, which would let traffic
+// to their pods leave unencrypted.
+func (a *agent) followNodes(ctx context.Context) error {
+	if err := a.mesh.grantedNodes.Wait(ctx); err != nil {
+		return nil
+	}
+	nodes, claims := a.mesh.grantedNodes.Changed(), a.mesh.claims.Changed()
+	for {
+		a.propagateNodes()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-nodes:
+		case <-claims:
+		}
+	}
+}
+
+// propagateNodes passes the current nodes, with their validated pod CIDRs, to everything that depends on them: the
+// guard and masquerading rules, IPAM and the disk cache.
+func (a *agent) propagateNodes() {
+	a.nodesMu.Lock()
+	defer a.nodesMu.Unlock()
+	nodes := a.mesh.grantedNodes.List()
+	for _, p := range a.mesh.grantedNodes.News() {
+		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
+	}
+	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	n.Resets, n.Reports, n.Exceptions = a.policy.conntrackLimiter.CanReset(), a.policy.flows.Reports(), a.mesh.guardExceptions(nodes)
+	n.Ports = compile.Ports{
+		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
+	}
+	if !a.cfg.Masquerade {
+		n.NoMasquerade = allAddresses()
+	}
+	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
+	a.pods.setNetwork(n)
+	a.mesh.diskCache.Touch()
+}
+
+func allAddresses() []netip.Prefix {
+	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+}
+
+// compilerNetwork converts nodes to the network description that the policy compiler takes.
+func compilerNetwork(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) compile.Network {
+	n := compile.Network{Node: self, NoMasquerade: noMasquerade}
+	for _, node := range nodes {
+		n.Nodes = append(n.Nodes, policy.Node{
+			Name: node.Name, Labels: node.Labels, PodCIDRs: node.PodCIDRs,
+			Addresses: node.Addresses, Stated: node.Stated, Mesh: overlay.MeshAddresses(node.PodCIDRs),
+		})
+	}
+	return n
+}

@@ -1,0 +1,159 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	localpodkube "github.com/kithnet/kith/cmd/kith-agent/internal/localpod/kube"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/cni/firewall"
+	"github.com/kithnet/kith/cni/ipam"
+	"github.com/kithnet/kith/cni/pending"
+	"github.com/kithnet/kith/cni/repair"
+	"github.com/kithnet/kith/cni/veth"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/task"
+)
+
+// podComponent owns the network attachments of the node's pods: their IPs, interfaces and host ports. It also writes
+// the CNI configuration.
+type podComponent struct {
+	*environment
+	podDeps
+
+	links        *veth.Links
+	ipam         *ipam.Store
+	hostRepairer *repair.Repairer    // repairs the host side of the veths
+	podRepairer  *repair.PodRepairer // repairs the pod side of the veths
+	conflist     *conflist.Keeper
+	watch        *localpodkube.Watch // set by prepareWatch
+
+	changed  task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
+	problems atomic.Value // []agentapi.Problem, from the last pass of checkPods
+
+	startsMu sync.Mutex
+	starts   localpod.StartTracker
+}
+
+// podDeps is what podComponent needs from the rest of the agent.
+type podDeps struct {
+	enforcer        *enforce.Enforcer
+	firewalls       *firewall.Keeper // signals changes that may have removed the rules of host ports
+	grantedNodes    *engine.Nodes
+	notReadyReasons func() []string
+}
+
+// newPodComponent opens the IPAM journal in the state directory, and creates the repairers of its attachments.
+func newPodComponent(env *environment, procSys string) (*podComponent, error) {
+	store, err := ipam.Open(filepath.Join(env.cfg.StateDir, "ipam"))
+	if err != nil {
+		return nil, err
+	}
+	if err := store.UseTombstones(pending.Folder(filepath.Join(env.cfg.RunDir, "unsaved-del"))); err != nil {
+		env.log.Warn("failed to read the DELs that the last agent could not save; their IPs stay in use until their sandboxes end", "error", err)
+	}
+	pc := &podComponent{environment: env, links: veth.New(procSys), ipam: store}
+	pc.hostRepairer = repair.New(env.log, pc.links, store)
+	pc.podRepairer = &repair.PodRepairer{Log: env.log, Links: pc.links, Records: store, SetMAC: pc.setPodMAC}
+	pc.conflist = &conflist.Keeper{Log: env.log, Dir: env.cfg.CNI.ConfDir, Socket: env.cfg.Socket()}
+	return pc, nil
+}
+
+// prepareWatch prepares the watch of this node's pods, and makes IPAM skip the IPs in the status of other pods.
+func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
+	if pc.watch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
+		return err
+	}
+	pc.ipam.Skip(pc.watch.AddressesOfOthers)
+	return nil
+}
+
+// tasks returns the component's long-lived tasks, by name. The repairers run with the CNI server instead, because they
+// need its locks.
+func (pc *podComponent) tasks() map[string]task.Func {
+	return map[string]task.Func{
+		"watch local pods":        pc.watch.Run,
+		"check local pods":        pc.checkPods,
+		"answer ARP and NDP":      pc.answerForGateway,
+		"write CNI configuration": pc.writeCNIConfig,
+	}
+}
+
+func (pc *podComponent) close() {
+	if err := pc.ipam.Close(); err != nil {
+		pc.log.Warn("failed to close the IPAM journal", "error", err)
+	}
+}
+
+// setNetwork gives IPAM the local node's pod CIDRs, and enables forwarding for their IP families.
+func (pc *podComponent) setNetwork(n compile.Network) {
+	for _, node := range n.Nodes {
+		if node.Name != pc.node {
+			continue
+		}
+		if err := pc.ipam.SetCIDRs(node.PodCIDRs); err != nil {
+			pc.log.Error("IPAM rejected the node's pod CIDRs", "error", err)
+		}
+		if err := pc.hostRepairer.Forward(node.PodCIDRs); err != nil {
+			pc.log.Error("failed to enable IP forwarding", "error", err)
+		}
+	}
+	pc.changed.Notify()
+}
+
+// restoreAttachments gives the enforcer the attachments that the previous agent saved. It must run before anything that
+// can delete one.
+func (pc *podComponent) restoreAttachments() {
+	var all []compile.Attachment
+	for _, at := range pc.ipam.List() {
+		if at.Complete {
+			all = append(all, enforce.Attachment(at))
+		}
+	}
+	pc.enforcer.Update(func(c *compile.Compiler) { c.ReplaceAttachments(all) })
+}
+
+// reconcileAttachments brings the attachments that the previous agent left in line with the kernel. It logs failures,
+// because the agent can serve new pods regardless.
+func (pc *podComponent) reconcileAttachments(ctx context.Context, deps cni.Deps) {
+	orphans, err := cni.Reconcile(ctx, deps)
+	if err != nil {
+		pc.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL, GC or the next agent start", "error", err)
+	}
+	for _, released := range orphans.Released {
+		pc.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", released.Key, "pod", released.Pod.Namespace+"/"+released.Pod.Name)
+	}
+	for _, name := range orphans.Unknown {
+		pc.log.Warn("veth has no IPAM record; leaving it for the runtime's CNI GC", "interface", name)
+	}
+	if err := pc.links.IgnoreARP(ctx); err != nil {
+		pc.log.Error("failed to set arp_ignore; pods attached by an older agent can fill the node's neighbor table", "error", err)
+	}
+}
+
+// writeCNIConfig waits until the node is ready, then writes the CNI configuration, which makes the Node Ready, and
+// keeps it in place.
+func (pc *podComponent) writeCNIConfig(ctx context.Context) error {
+	changed := pc.readyChanged.Subscribe()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+		if len(pc.notReadyReasons()) > 0 {
+			continue
+		}
+		pc.log.Info("node is ready: policies are enforced and pods can start", "after", time.Since(pc.started).Round(time.Millisecond))
+		return pc.conflist.Run(ctx)
+	}
+}

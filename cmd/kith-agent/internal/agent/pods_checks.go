@@ -1,0 +1,121 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/gateway"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/hostport"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/config"
+)
+
+const (
+	// minPodPassInterval is the minimum time between two passes over the node's pods, so that a burst of changes costs
+	// one pass.
+	minPodPassInterval = 500 * time.Millisecond
+	podPassRetryDelay  = 5 * time.Second
+)
+
+// checkProblems returns the problems that checkPods found in its last pass.
+func (pc *podComponent) checkProblems() []agentapi.Problem {
+	problems, _ := pc.problems.Load().([]agentapi.Problem)
+	return problems
+}
+
+// checkPods compares the API's pods with the attachments and with the rules of their host ports.
+func (pc *podComponent) checkPods(ctx context.Context) error {
+	if !cache.WaitForCacheSync(ctx.Done(), pc.watch.HasSynced) {
+		return nil
+	}
+	var checker localpod.Checker
+	var ports hostport.Restorer
+	return pc.onPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
+		node := localpod.Node{Pods: pc.watch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
+		problems, next := checker.Check(node, time.Now())
+		if restored, err := ports.Sync(node.Forwards()); err != nil {
+			next = time.Now().Add(podPassRetryDelay)
+			problems = append(problems, agentapi.Problem{
+				Code: agentapi.CodeHostPortsNotRestored, Severity: agentapi.SeverityWarning, Detail: err.Error(),
+				Effect: "Host ports on this node may not work.", Remedy: "Delete the pods that have a hostPort so that they are recreated.",
+			})
+		} else if restored > 0 {
+			pc.log.Info("restored missing NAT rules of host ports", "ports", restored)
+		}
+		for _, p := range problems {
+			if !slices.Contains(pc.checkProblems(), p) {
+				pc.log.Warn("pod check found a problem", "code", p.Code, "problem", p.String())
+			}
+		}
+		pc.problems.Store(problems)
+		return next
+	})
+}
+
+// answerForGateway replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
+// does not need the API server.
+func (pc *podComponent) answerForGateway(ctx context.Context) error {
+	var responder gateway.Responder
+	defer responder.Close()
+	return pc.onPodChange(ctx, nil, func() time.Time {
+		if err := responder.Sync(pc.ipam.List()); err != nil {
+			pc.log.Warn("cannot answer ARP and NDP for the gateway; only bridged virtual machines need this", "error", err)
+		}
+		return time.Time{}
+	})
+}
+
+// onPodChange calls pass immediately, after each pod change or signal on also, and at the time that pass returned
+// unless that is zero.
+func (pc *podComponent) onPodChange(ctx context.Context, also <-chan struct{}, pass func() time.Time) error {
+	changed := pc.changed.Subscribe()
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		if next := pass(); !next.IsZero() {
+			due = time.After(time.Until(next))
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-also:
+		case <-due:
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(minPodPassInterval):
+		}
+	}
+	return nil
+}
+
+func (pc *podComponent) podCIDRs() []netip.Prefix {
+	for _, n := range pc.grantedNodes.List() {
+		if n.Name == pc.node {
+			return n.PodCIDRs
+		}
+	}
+	return nil
+}
+
+// ReservedPorts returns the host ports that an agent with the given configuration uses, and that pods may not take.
+func ReservedPorts(cfg config.Config) cni.ReservedPorts {
+	ports := cni.ReservedPorts{
+		{Protocol: "udp", Port: cfg.WireGuard.Port, Setting: "wireguard.port"},
+		{Protocol: "udp", Port: cfg.WireGuard.Port + 1, Setting: "wireguard.port"}, // the second WireGuard device
+		{Protocol: "udp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
+		{Protocol: "tcp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
+		{Protocol: "udp", Port: cfg.Probe.Port, Setting: "probe.port"},
+		{Protocol: "udp", Port: cfg.Announce.Port, Setting: "announce.port"},
+		{Protocol: "tcp", Port: cfg.Health.Port, Setting: "health.port"},
+	}
+	if cfg.Metrics.Address.IsValid() {
+		ports = append(ports, cni.ReservedPort{Protocol: "tcp", Port: cfg.Metrics.Address.Port(), Setting: "metrics.address"})
+	}
+	return ports
+}

@@ -1,0 +1,75 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/enforce"
+)
+
+// flushJournal retries a failed write of the IPAM journal. It polls, because the kernel has no event for free disk
+// space.
+func (pc *podComponent) flushJournal(ctx context.Context) error {
+	return pc.onPodChange(ctx, nil, func() time.Time {
+		if pc.ipam.Flush() != nil {
+			return time.Now().Add(podPassRetryDelay)
+		}
+		return time.Time{}
+	})
+}
+
+func (pc *podComponent) setPodMAC(at cni.Attachment) error {
+	if err := pc.ipam.SetPodMAC(at.Key, at.PodMAC); err != nil {
+		return err
+	}
+	pc.enforcer.Update(func(c *compile.Compiler) { c.PutAttachment(enforce.Attachment(at)) })
+	pc.changed.Notify()
+	return nil
+}
+
+// repairPodSides repairs the pod-side ends of the veths when they change. hold blocks CNI operations on an attachment
+// meanwhile.
+func (pc *podComponent) repairPodSides(ctx context.Context, hold func(cni.Key) (release func(), free bool)) error {
+	watch, err := pc.links.WatchPods()
+	if err != nil {
+		pc.log.Error("a pod whose MAC address changes will lose its network; give the agent the capability NET_BROADCAST", "error", err)
+		return nil
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return watch.Run(ctx) })
+	g.Go(func() error { return pc.podRepairer.Run(ctx, watch, hold) })
+	return g.Wait()
+}
+
+// trackAdd records the start of a CNI ADD, and returns the function that records its result.
+func (pc *podComponent) trackAdd(pod cni.Pod) func(error) {
+	pc.startsMu.Lock()
+	defer pc.startsMu.Unlock()
+	pc.starts.Start(pod, time.Now())
+	return func(err error) {
+		pc.startsMu.Lock()
+		defer pc.startsMu.Unlock()
+		pc.starts.Finish(pod, err, time.Now())
+	}
+}
+
+// podDiagnostics returns the problems that keep pods from starting or leave them without a network.
+func (pc *podComponent) podDiagnostics() []agentapi.Problem {
+	all := pc.podRepairer.Diagnostics()
+	if err := pc.ipam.WriteError(); err != nil {
+		all = append(all, agentapi.Problem{
+			Code: agentapi.CodeStateNotWritable, Severity: agentapi.SeverityError, Detail: err.Error(),
+			Effect: "New pods cannot start on this node. Running pods keep their network, and can be deleted.",
+			Remedy: "Free space on the disk of " + pc.cfg.StateDir + ", or make it writable.",
+		})
+	}
+	listed := pc.watch.List()
+	pc.startsMu.Lock()
+	defer pc.startsMu.Unlock()
+	return append(all, pc.starts.Problems(listed, time.Now())...)
+}

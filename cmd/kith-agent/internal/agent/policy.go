@@ -1,0 +1,218 @@
+package agent
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/identity/announce"
+	identitykube "github.com/kithnet/kith/identity/kube"
+	"github.com/kithnet/kith/metrics"
+	"github.com/kithnet/kith/overlay/engine"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
+	"github.com/kithnet/kith/policy/conntrack/limiter"
+	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/dns/tap"
+	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/policy/fqdn"
+	policykube "github.com/kithnet/kith/policy/kube"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/observe"
+	"github.com/kithnet/kith/policy/selfcheck"
+	"github.com/kithnet/kith/task"
+)
+
+// policyComponent enforces the cluster's policies in the node's nftables table, and records the resulting flows. It
+// also limits the pods' use of conntrack, and keeps other firewalls from dropping their traffic.
+type policyComponent struct {
+	*environment
+	policyDeps
+
+	// Set by newPolicyComponent.
+	table     *nft.Table
+	firewalls otherFirewalls
+
+	// Set by prepareWatches.
+	identityWatch      *identitykube.Watch
+	policyWatch        *policykube.Watch
+	clusterPolicyWatch *policykube.ClusterWatch
+	dnsServerWatch     *policykube.NameServers
+
+	// Set by wire.
+	fqdnTracker      *fqdn.Tracker
+	enforcer         *enforce.Enforcer
+	input            *enforce.Input // orders the watches' changes before the enforcer gets them
+	flows            *observe.Observer
+	selfCheck        *selfcheck.Checker
+	conntrackLimiter *limiter.Limiter
+	digests          *digests.Exchange
+
+	problems policykube.Problems        // of invalid and oversized policies
+	applied  policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
+}
+
+// policyDeps is what policyComponent needs from the rest of the agent.
+type policyDeps struct {
+	metrics         *metrics.Metrics
+	conntrack       kernel.Table
+	attachments     func() []cni.Attachment
+	nodeWatch       *overlaykube.Nodes
+	grantedNodes    *engine.Nodes
+	meshJoined      <-chan struct{} // closed once the node has joined gossip
+	conditionWriter func() string   // returns the node whose agent writes the policies' conditions
+	sendToNode      func(node string, message []byte)
+	sendToNodeOfPod func(pod netip.Addr, message []byte)
+	propagateNodes  func()
+	traceFlows      func([]policy.Flow) ([]agentapi.Passage, error) // evaluates flows against the kernel's table
+}
+
+// newPolicyComponent opens Kith's nftables table, and the node's other firewalls.
+func newPolicyComponent(env *environment) (*policyComponent, error) {
+	table, err := nft.Open()
+	if err != nil {
+		return nil, err
+	}
+	pc := &policyComponent{environment: env, table: table}
+	if err := pc.firewalls.open(); err != nil {
+		pc.close()
+		return nil, err
+	}
+	return pc, nil
+}
+
+// prepareWatches prepares the watches of pods, namespaces, policies and DNS servers.
+func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
+	// The sinks are closures because wire creates the input later, from these watches.
+	pc.identityWatch = identitykube.New(api.typed, identitykube.Sink{
+		Pods:       func(c identity.PodChange) { pc.input.Pods(c) },
+		Namespaces: func(c identity.NamespaceChange) { pc.input.Namespaces(c) },
+	})
+	if pc.policyWatch, err = policykube.New(api.typed, api.metadata, pc.onPolicyChange); err != nil {
+		return err
+	}
+	pc.policyWatch.Stays = pc.identityWatch.Stays
+	if pc.clusterPolicyWatch, err = policykube.NewCluster(api.dynamic, pc.log, pc.onPolicyChange); err != nil {
+		return err
+	}
+	pc.dnsServerWatch, err = policykube.NewNameServers(api.typed, pc.onDNSServersChanged)
+	return err
+}
+
+// wire stores the dependencies, and creates the enforcer and the controllers around it.
+func (pc *policyComponent) wire(deps policyDeps) {
+	pc.policyDeps = deps
+	pc.fqdnTracker = fqdn.New(pc.log, pc.table.SetWriter(), func(onResponse dns.Hear, onMissed func(dns.Unheard)) (fqdn.DNSTap, error) {
+		return tap.Open(pc.log, onResponse, onMissed)
+	})
+	pc.enforcer = enforce.New(pc.log, pc.table, enforce.Options{
+		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker,
+		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),
+	})
+	pc.flows, pc.selfCheck = pc.newFlowRecorder()
+	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
+	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.grantedNodes.List()) })
+	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
+	pc.digests = &digests.Exchange{
+		Node: pc.node, Nodes: pc.nodeWatch, Direct: pc.cfg.Policy.DirectDigests, Writer: pc.conditionWriter, Send: pc.sendToNode,
+	}
+}
+
+// tasks returns the component's long-lived tasks by name, except for the enforcer, which must stop after all others.
+func (pc *policyComponent) tasks() map[string]task.Func {
+	return map[string]task.Func{
+		"watch identities":       pc.identityWatch.Run,
+		"watch policies":         pc.policyWatch.Run,
+		"watch cluster policies": pc.clusterPolicyWatch.Run,
+		"watch DNS servers":      pc.dnsServerWatch.Run,
+		"order changes":          pc.input.Run,
+		"track DNS names":        pc.fqdnTracker.Run,
+		"limit conntrack usage":  pc.limitConnections,
+		"keep firewalls open":    pc.keepFirewallsOpen,
+		"record flows":           pc.flows.Run,
+		"check the kernel":       pc.selfCheck.Run,
+		"publish enforced":       pc.publishPolicyDigest,
+		"write conditions":       pc.writeConditions,
+	}
+}
+
+func (pc *policyComponent) close() {
+	if err := pc.table.Close(); err != nil {
+		pc.log.Warn("failed to close the nftables connection", "error", err)
+	}
+}
+
+// hasSynced reports whether the initial lists of pods, namespaces and policies have arrived.
+func (pc *policyComponent) hasSynced() bool {
+	return pc.identityWatch.HasSynced() && pc.policyWatch.HasSynced() && pc.clusterPolicyWatch.HasSynced()
+}
+
+// newGate returns the gate that makes a CNI ADD wait until the pod's policies are applied, and announces the pod's IPs.
+func (pc *policyComponent) newGate(announcer *announce.Announcer) cni.Gate {
+	return enforce.NewGate(pc.input, announcer, pc.identityWatch, pc.policyWatch, pc.clusterPolicyWatch)
+}
+
+// setNetwork applies a new list of nodes. fits reports whether a pod CIDR is clear of reserved addresses.
+func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix) bool) {
+	pc.conntrackLimiter.SetNetwork(n)
+	pc.firewalls.setNetwork(n)
+	pc.flows.SetNetwork(n)
+	pc.input.Network(n, fits)
+}
+
+// onPeerMessage dispatches a message from another agent: a policy digest, or else a message for the flow recorder.
+func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
+	if !pc.digests.Receive(from.Name, message) {
+		pc.flows.Hear(from.Name, from.CIDRs, message)
+	}
+}
+
+func (pc *policyComponent) onPolicyChange(c policykube.Change) {
+	c = c.Bounded(pc.cfg.Policy.MaxElements)
+	for _, p := range pc.problems.Replace(c) {
+		pc.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
+	}
+	pc.provideNodeLabels(c.Put)
+	pc.enforcer.Put(c.Name, func(r *compile.Compiler) {
+		pc.applied.Take(c)
+		if c.Put == nil {
+			r.DeletePolicy(c.Name)
+			return
+		}
+		pc.input.Policy(*c.Put, r)
+	})
+}
+
+// onRulesWritten is called after each attempt to write the nftables table.
+func (pc *policyComponent) onRulesWritten() {
+	if pc.enforcer.Enforcement().Enforcing {
+		pc.applied.Written()
+	}
+	pc.readyChanged.Notify()
+}
+
+// onDNSServersChanged tells the FQDN tracker which DNS servers' responses to trust: the cluster's, the configured ones
+// and the node's.
+func (pc *policyComponent) onDNSServersChanged() {
+	nodeServers, err := wireguard.NameServers()
+	if err != nil {
+		pc.log.Warn("failed to find the node's DNS servers; FQDN policies ignore their responses", "error", err)
+	}
+	cluster, known := pc.dnsServerWatch.Addresses()
+	pc.fqdnTracker.SetServers(fqdn.Servers{
+		Known: known, Cluster: cluster, Configured: pc.cfg.Policy.NameServers, Node: nodeServers,
+	})
+}
+
+// diagnostics returns the problems of policy enforcement, conntrack and flow recording.
+func (pc *policyComponent) diagnostics() []agentapi.Problem {
+	return slices.Concat(
+		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flows.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
+	)
+}

@@ -1,0 +1,65 @@
+package agent
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
+	"github.com/kithnet/kith/policy/enforce"
+	"github.com/kithnet/kith/policy/nft"
+)
+
+// limitConnections applies connections.newPerSecond to each pod if it is set, and keeps pods from filling the conntrack
+// table.
+func (pc *policyComponent) limitConnections(ctx context.Context) error {
+	if rate := pc.cfg.Connections.NewPerSecond; rate > 0 {
+		if err := nft.CanLimit(); err != nil {
+			pc.log.Error("cannot enforce connections.newPerSecond", "error", err)
+		} else {
+			pc.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+		}
+	}
+	var cleanup sync.WaitGroup
+	defer cleanup.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	cleanup.Go(func() { pc.reclaimMeshPorts(ctx) })
+	return pc.conntrackLimiter.Run(ctx)
+}
+
+// reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved
+// its ports. Peers keep sending, so these entries would never expire.
+func (pc *policyComponent) reclaimMeshPorts(ctx context.Context) {
+	var reserved func(uint8, netip.AddrPort) bool
+	written := func(c *compile.Compiler) bool { reserved = c.Reserved(); return true }
+	if pc.enforcer.Await(ctx, func(*compile.Compiler) {}, written) != nil {
+		return // the agent is stopping
+	}
+	if err := kernel.New("/proc/sys").DeleteRedirected(reserved); err != nil {
+		pc.log.Warn("failed to delete conntrack entries that redirect mesh traffic", "error", err)
+	}
+}
+
+// conntrackLimitRules applies the conntrack limiter's per-pod limits through the enforcer.
+type conntrackLimitRules struct{ enforcer *enforce.Enforcer }
+
+func (r conntrackLimitRules) SetLimits(all []compile.Limit) {
+	r.enforcer.Update(func(c *compile.Compiler) { c.SetLimits(all) })
+}
+func (conntrackLimitRules) CanLimit() error { return nft.CanLimit() }
+func (conntrackLimitRules) CanReset() error { return nft.CanReset() }
+
+// fastPathOptions returns the enforcer's options for the fast path, on which established connections skip policy
+// evaluation.
+func (pc *policyComponent) fastPathOptions() enforce.FastPath {
+	if !pc.cfg.Policy.Offload {
+		return enforce.FastPath{}
+	}
+	if err := nft.CanMark(); err != nil {
+		pc.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
+		return enforce.FastPath{}
+	}
+	return enforce.FastPath{Mask: pc.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, Clear: pc.conntrack.ClearMarks}
+}

@@ -1,0 +1,32 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/hear"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/observe"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/selfcheck"
+)
+
+// newFlowRecorder creates the flow recorder, and the self-check that re-examines flows whose kernel verdict differs
+// from the policies.
+func (pc *policyComponent) newFlowRecorder() (*observe.Observer, *selfcheck.Checker) {
+	checker := selfcheck.New(selfcheck.Options{
+		Log: pc.log, Node: pc.node, Ask: pc.enforcer.Ask, Written: pc.enforcer.Written, Pass: pc.traceFlows, Compare: pc.enforcer.Compare,
+	})
+	o := observe.Options{
+		Log: pc.log, Node: pc.node, Memory: pc.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: pc.enforcer.Ask, Differs: checker.Take, NameOf: pc.fqdnTracker.NameOf,
+		Tell: pc.sendToNodeOfPod,
+		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
+			return hear.Denied(ctx, ruleset.LogGroup, take)
+		},
+	}
+	if pc.cfg.Flows.Record == config.RecordAll {
+		o.Connections = hear.Connections
+	}
+	return observe.New(o), checker
+}

@@ -1,0 +1,35 @@
+package agent
+
+import "github.com/kithnet/kith/policy"
+
+// provideNodeLabels gives the enforcer the Node labels that a policy selects on. It must run before the enforcer gets
+// the policy, or a Deny would briefly match no node. Label keys stay in use until the agent restarts. p may be nil.
+func (pc *policyComponent) provideNodeLabels(p *policy.Policy) {
+	if p == nil {
+		return
+	}
+	// If the Nodes are not listed yet, awaitInitialSync propagates them later.
+	if keys := nodeLabelKeys(*p); len(keys) > 0 && pc.nodeWatch.UseLabels(keys...) && pc.nodeWatch.HasSynced() {
+		pc.propagateNodes()
+	}
+}
+
+func nodeLabelKeys(p policy.Policy) (keys []string) {
+	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
+		if rules == nil {
+			continue
+		}
+		for _, rule := range *rules {
+			for _, peer := range rule.Peers {
+				if peer.Nodes == nil {
+					continue
+				}
+				requirements, _ := peer.Nodes.Requirements() // none if the selector matches nothing
+				for _, r := range requirements {
+					keys = append(keys, r.Key())
+				}
+			}
+		}
+	}
+	return keys
+}

@@ -1,0 +1,80 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/inventory"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+)
+
+// notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
+// is ready.
+func (a *agent) notReadyReasons() []string {
+	var reasons []string
+	if e := a.policy.enforcer.Enforcement(); !e.Enforcing {
+		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"
+		if e.Apply.Error != "" {
+			reason = "policies are not loaded: " + e.Apply.Error
+		}
+		reasons = append(reasons, reason)
+	}
+	if m := a.mesh.joined.Get(); m == nil {
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.mesh.self.Obstacle(), "waiting for this node's address and the gossip key"))
+	} else if s := m.engine.State(); !s.Up {
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.mesh.podCIDRRejection(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
+	} else if s.Mesh.NodeRoutesDeferred {
+		reasons = append(reasons, "traffic to other nodes' IPs is not encrypted yet: its routes are added after the policies")
+	}
+	return reasons
+}
+
+func (a *agent) statusHandler() http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		report := a.report(r.Context())
+		report.Guard = a.metrics.Guard()
+		if err := json.NewEncoder(w).Encode(report); err != nil {
+			a.log.Debug("failed to send the status response", "error", err)
+		}
+	})
+}
+
+func (a *agent) report(ctx context.Context) agentapi.Report {
+	e := a.policy.enforcer.Enforcement()
+	r := agentapi.Report{
+		Node: a.node, Version: a.version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
+		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
+		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(),
+	}
+	r.Ready, r.SelfCheck.Undone, r.Audit.Policies = len(r.Reasons) == 0, e.Undone.Count, e.Counts.Audited
+	r.Audit.Denied, r.Audit.Allowed = a.policy.flows.Audited()
+	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
+	r.Sampled = a.policy.flows.Sampled()
+	a.mesh.reportTrust(&r)
+	public, _ := a.mesh.keys.Public()
+	r.Device = agentapi.Device{
+		Name: compile.Devices[0], Kind: string(a.mesh.device.Kind()), Port: int(a.cfg.WireGuard.Port), PublicKey: public[0].String(),
+	}
+	if m := a.mesh.joined.Get(); m != nil {
+		a.mesh.reportMesh(ctx, &r, m)
+	}
+	r.Problems = agentapi.ProblemTexts(r.Diagnostics)
+	return r
+}
+
+// inventoryHandler serves a dump of this node's state for `kith sysdump`.
+func (a *agent) inventoryHandler() http.Handler {
+	return inventory.Handler(a.log,
+		inventory.Source{File: "table.txt", Write: nft.Print},
+		inventory.Source{File: "peers.txt", Write: a.mesh.device.Print},
+		inventory.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.pods.ipam.List(), nil }),
+		inventory.Source{File: "metrics.txt", Write: a.metrics.Print},
+	)
+}
