@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/atomicfile"
 )
 
 // FileName is the name of Kith's list. It sorts before those of other CNI plugins, because the runtime uses the first
@@ -153,22 +154,11 @@ func InstallAll(dir string) error {
 	return InstallMissing(filepath.Join(from, "loopback"), dir, "loopback")
 }
 
-// replaceFile writes a file atomically. The temporary file is hidden, and has no extension that the runtime would load.
+// replaceFile writes a file atomically, and adds the likely remedy to a permission error.
 func replaceFile(path string, data []byte, mode os.FileMode) error {
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".new-*")
+	err := atomicfile.Write(path, data, mode)
 	if errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("%w: if root does not own the directory, the container needs the capability DAC_OVERRIDE", err)
 	}
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(data)
-	err = errors.Join(err, tmp.Chmod(mode), tmp.Sync(), tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp.Name()))
-	}
-	return nil
+	return err
 }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/atomicfile"
 )
 
 const (
@@ -35,6 +37,7 @@ func openJournal(dir string) (*journalFile, []byte, error) {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
 	}
+	_ = atomicfile.Sweep(dir) // leftovers from a crash only waste space
 	f := &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}
 	data, err := readBounded(f.path)
 	if err != nil {
@@ -69,42 +72,21 @@ func (f *journalFile) append(line []byte) error {
 	return unix.Fdatasync(int(f.handle.Fd()))
 }
 
-// rewrite atomically replaces the journal with data.
+// rewrite atomically replaces the journal with data, and opens the new file for appending. After an error, handle may
+// refer to the replaced file, so the caller must not append until a rewrite has succeeded.
 func (f *journalFile) rewrite(data []byte) error {
-	tmp := f.path + ".tmp"
-	next, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND, 0o600)
-	if err != nil {
+	if err := atomicfile.Write(f.path, data, 0o600); err != nil {
 		return err
 	}
-	if err := f.replace(next, data); err != nil {
-		return errors.Join(err, next.Close(), os.Remove(tmp))
+	next, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
 	}
 	if f.handle != nil {
 		_ = f.handle.Close()
 	}
 	f.handle = next
 	return nil
-}
-
-func (f *journalFile) replace(next *os.File, data []byte) error {
-	if _, err := next.Write(data); err != nil {
-		return err
-	}
-	if err := next.Sync(); err != nil {
-		return err
-	}
-	if err := os.Rename(next.Name(), f.path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(f.path))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 func (f *journalFile) close() error {

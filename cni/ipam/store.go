@@ -62,22 +62,27 @@ func Open(dir string) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open address store: %w", err)
 	}
-	st, err := parseJournal(data)
+	s, err := loadStore(f, data)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open address store %s: %w", f.path, err), f.close())
-	}
-	s := newStore(f, st)
-	// Rewrite the journal to drop a torn last line before anything is appended. A full disk must not stop the agent
-	// from starting, so this may fail for an existing journal: its state is loaded, and the next change retries the
-	// rewrite.
-	if err := s.rewriteJournal(); err != nil && data == nil {
-		return nil, errors.Join(fmt.Errorf("open address store: %w", err), f.close())
 	}
 	return s, nil
 }
 
-func newStore(d journalWriter, st *allocationState) *Store {
-	return &Store{journal: d, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}}
+// loadStore returns the store for a journal whose current content is data, which is nil if the journal does not exist.
+func loadStore(journal journalWriter, data []byte) (*Store, error) {
+	st, err := parseJournal(data)
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{journal: journal, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}}
+	// Rewrite the journal to drop a torn last line before anything is appended. A full disk must not stop the agent
+	// from starting, so this may fail for an existing journal: its state is loaded, and the next change retries the
+	// rewrite.
+	if err := s.rewriteJournal(); err != nil && data == nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 // Close closes the journal and releases its lock.

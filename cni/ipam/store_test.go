@@ -56,12 +56,11 @@ func (m *memoryJournal) close() error              { return nil }
 
 func openMemoryStore(t *testing.T, m *memoryJournal, cidrs ...string) *Store {
 	t.Helper()
-	st, err := parseJournal(m.data)
+	s, err := loadStore(m, m.data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newStore(m, st)
-	if err := errors.Join(s.rewriteJournal(), s.SetCIDRs(kithtest.Prefixes(cidrs...))); err != nil {
+	if err := s.SetCIDRs(kithtest.Prefixes(cidrs...)); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -365,34 +364,48 @@ func TestStoreOpensOnFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, dir, "10.1.0.0/26")
 	held := mustAllocate(t, s, "a")
-	full := filepath.Join(dir, journalFileName+".tmp")
-	if err := os.Mkdir(full, 0o700); err != nil { // a directory at the temporary file's path makes rewrites fail
+	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s = reopenStore(t, s, dir, "10.1.0.0/26")
+	file, data, err := openJournal(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	full := true
+	disk := &failingJournal{journalWriter: file, shouldFail: func() bool { return full }}
+	if _, err := loadStore(disk, nil); err == nil {
+		t.Error("a new store was created on a full disk")
+	}
+	if s, err = loadStore(disk, data); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.SetCIDRs(kithtest.Prefixes("10.1.0.0/26")); err != nil {
+		t.Fatal(err)
+	}
 	if a, ok := s.Get(newAttachment("a").Key); !ok || a.Addresses[0].String() != held {
 		t.Errorf("got IPs %v for attachment a, want %s", a.Addresses, held)
 	}
 	if a, err := s.Allocate(newAttachment("b")); err == nil {
 		t.Errorf("Allocate returned %v without saving it", a.Addresses)
 	}
-	if err := os.Remove(full); err != nil {
-		t.Fatal(err)
-	}
+	full = false
 	if again := mustAllocate(t, s, "b"); again == held {
 		t.Errorf("%s was allocated twice", held)
 	}
 	if s = reopenStore(t, s, dir, "10.1.0.0/26"); len(s.List()) != 2 {
 		t.Errorf("got %v after reopening, want two attachments", s.List())
 	}
-	if err := os.Mkdir(filepath.Join(dir, "new"), 0o700); err != nil {
+}
+
+func TestOpenDeletesTempFileOfInterruptedRewrite(t *testing.T) {
+	dir := t.TempDir()
+	leftover := filepath.Join(dir, "."+journalFileName+".tmp-1")
+	if err := os.WriteFile(leftover, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(filepath.Join(dir, "new", journalFileName+".tmp"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Open(filepath.Join(dir, "new")); err == nil {
-		t.Error("Open created a store in an unwritable directory")
+	openStore(t, dir)
+	if _, err := os.Stat(leftover); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got %v for the temporary file, want ErrNotExist", err)
 	}
 }
 

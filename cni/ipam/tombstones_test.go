@@ -17,15 +17,13 @@ func (s tombstoneSet) Put(k cni.Key) error      { s[k] = true; return nil }
 func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
 func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
 
-// restartOn simulates Open on a disk that may be full.
+// restartOn opens a store on a disk that may be full.
 func restartOn(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
 	t.Helper()
-	st, err := parseJournal(d.journalWriter.(*memoryJournal).data)
+	s, err := loadStore(d, d.journalWriter.(*memoryJournal).data)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newStore(d, st)
-	_ = s.rewriteJournal()
 	if err := s.SetCIDRs(kithtest.Prefixes("10.1.0.0/29")); err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/atomicfile"
 )
 
 const (
@@ -60,24 +61,8 @@ func (f Folder) Put(k cni.Key) error {
 	if err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
-	if err := f.write(f.path(k), data); err != nil {
+	if err := atomicfile.Write(f.path(k), data, 0o600); err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
-	}
-	return nil
-}
-
-func (f Folder) write(path string, data []byte) error {
-	tmp, err := os.CreateTemp(string(f), ".new-*")
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(data)
-	err = errors.Join(err, tmp.Sync(), tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(tmp.Name()))
 	}
 	return nil
 }

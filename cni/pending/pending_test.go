@@ -61,7 +61,7 @@ func TestListReportsInvalidFiles(t *testing.T) {
 		fileName(testKey("c")): "{",
 		"other.json":           `{"containerID":"../..","ifname":"eth0"}`,
 		fileName(testKey("d")): `"` + strings.Repeat("x", 2*maxFileBytes) + `"`,
-		".new-123":             "half",
+		".x.json.tmp-123":      "half",
 	} {
 		if err := os.WriteFile(filepath.Join(string(f), name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)

@@ -163,7 +163,7 @@ func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"wireguard.keys", "preshared", cacheFile} {
-		tmp, err := os.CreateTemp(string(f), name+tempSuffix)
+		tmp, err := os.CreateTemp(string(f), name+".tmp-")
 		if err == nil {
 			_, err = tmp.WriteString("secret")
 		}
