@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/kithnet/kith/task"
 )
 
 // NotReadyTaint keeps pods off a node until its agent removes the taint. The kubelet or an autoscaler sets it on new
@@ -22,7 +24,7 @@ const NotReadyTaint = "kith.network/agent-not-ready"
 // have changed.
 func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
 	selfChanged := n.selfChanged.Subscribe()
-	delay, lastErr := minRetryDelay, ""
+	backoff, lastErr := task.Backoff{First: 2 * minRetryDelay, Last: maxRetryDelay}, ""
 	for {
 		if n.isMarkedReady() || len(reasons()) > 0 {
 			select {
@@ -33,13 +35,15 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 			}
 			continue
 		}
+		delay := minRetryDelay
 		if err := n.markReady(ctx); err == nil {
-			delay, lastErr = minRetryDelay, ""
+			backoff.Reset()
+			lastErr = ""
 		} else {
 			if ctx.Err() == nil && err.Error() != lastErr {
 				n.log.Warn("failed to mark the Node's network as available; retrying", "node", n.self, "error", err)
 			}
-			delay, lastErr = min(2*delay, maxRetryDelay), err.Error()
+			delay, lastErr = backoff.Next(), err.Error()
 		}
 		// Back off after a failure. After a success, the delay lets the informer observe the update.
 		select {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -42,7 +43,8 @@ func (n *Nodes) PublishEnforced(ctx context.Context, digest string) error {
 }
 
 func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) error {
-	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+	backoff := task.Backoff{First: minRetryDelay, Last: maxRetryDelay}
+	for {
 		if n.hasAnnotations(want) {
 			return nil
 		}
@@ -50,6 +52,7 @@ func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) e
 		if err == nil {
 			return nil
 		}
+		delay := backoff.Next()
 		n.log.Warn("failed to annotate the Node; retrying", "node", n.self, "retry", delay, "error", err)
 		select {
 		case <-ctx.Done():

@@ -15,11 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/kithnet/kith/policy"
-)
-
-const (
-	minRetryDelay = 50 * time.Millisecond
-	maxRetryDelay = 5 * time.Second
+	"github.com/kithnet/kith/task"
 )
 
 // deferredDeletes delays a policy's deletion until it is known whether its namespace is terminating.
@@ -111,19 +107,18 @@ func (d *deferredDeletes) run(ctx context.Context) {
 // resolveNamespace applies a namespace's deferred deletions once it is known to be active or gone. It retries with
 // backoff.
 func (d *deferredDeletes) resolveNamespace(ctx context.Context, namespace string) {
-	delay := minRetryDelay
+	var backoff task.Backoff
 	for d.hasPending(namespace) && ctx.Err() == nil {
 		names := d.pendingNames(namespace)
 		if err := d.awaitActiveOrGone(ctx, namespace); err == nil {
 			d.applyDeletions(namespace, names)
-			delay = minRetryDelay
+			backoff.Reset()
 			continue
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(delay):
+		case <-time.After(backoff.Next()):
 		}
-		delay = min(2*delay, maxRetryDelay)
 	}
 }
 

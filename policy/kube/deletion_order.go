@@ -6,6 +6,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/version"
 	"k8s.io/client-go/discovery"
+
+	"github.com/kithnet/kith/task"
 )
 
 // maxVersionRetryDelay limits the backoff between requests for the API server's version.
@@ -22,14 +24,15 @@ func deletesPodsFirst(server string) bool {
 // detectOrderedDeletion requests the API server's version until it succeeds or ctx is canceled, and returns the result
 // of deletesPodsFirst. One check is enough, because a cluster that is downgraded by one version still deletes in order.
 func detectOrderedDeletion(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
-	for delay := minRetryDelay; ; delay = min(2*delay, maxVersionRetryDelay) {
+	backoff := task.Backoff{Last: maxVersionRetryDelay}
+	for {
 		if v, err := server.ServerVersion(); err == nil {
 			return deletesPodsFirst(v.GitVersion)
 		}
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(delay):
+		case <-time.After(backoff.Next()):
 		}
 	}
 }

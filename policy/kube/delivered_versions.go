@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -122,12 +123,13 @@ func isOlderVersion(have, want string) bool {
 // catchUp blocks until the sink has received everything that list returns. It lists again with backoff, so that it does
 // not wait forever for an object that was deleted after the first list.
 func (l *deliveredVersions) catchUp(ctx context.Context, list func(context.Context) (listResult, error)) error {
-	for timeout := minRelistDelay; ; timeout = min(2*timeout, maxRelistDelay) {
+	backoff := task.Backoff{First: minRelistDelay, Last: maxRelistDelay}
+	for {
 		listed, err := list(ctx)
 		if err != nil {
 			return err
 		}
-		object, err := l.awaitDelivery(ctx, listed, timeout)
+		object, err := l.awaitDelivery(ctx, listed, backoff.Next())
 		if err != nil {
 			return fmt.Errorf("%w: it has not delivered the current version of %s: %w", policy.ErrBehind, object, err)
 		}
