@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
@@ -14,13 +15,7 @@ import (
 type addrRange struct{ from, to netip.Addr }
 
 func prefixRange(p netip.Prefix) addrRange {
-	p = p.Masked()
-	b := p.Addr().AsSlice()
-	for i := p.Bits(); i < len(b)*8; i++ {
-		b[i/8] |= 0x80 >> (i % 8)
-	}
-	to, _ := netip.AddrFromSlice(b)
-	return addrRange{p.Addr(), to}
+	return addrRange{p.Masked().Addr(), netipx.PrefixLastIP(p)}
 }
 
 // keyPart returns the range as one field of an nftables set key.

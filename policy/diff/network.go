@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"github.com/kithnet/kith/policy"
 )
 
@@ -147,9 +149,9 @@ func (t clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
 	for a.IsValid() && e.prefix.Contains(a) {
 		contains := func(p netip.Prefix) bool { return p.Contains(a) }
 		if i := slices.IndexFunc(e.subnets, func(in *End) bool { return contains(in.prefix) }); i >= 0 {
-			a = lastAddr(e.subnets[i].prefix).Next()
+			a = netipx.PrefixLastIP(e.subnets[i].prefix).Next()
 		} else if i := slices.IndexFunc(t.podCIDRs, contains); i >= 0 {
-			a = lastAddr(t.podCIDRs[i]).Next()
+			a = netipx.PrefixLastIP(t.podCIDRs[i]).Next()
 		} else if t.addrs[a] {
 			a = a.Next()
 		} else {
@@ -157,16 +159,6 @@ func (t clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
 		}
 	}
 	return netip.Addr{}, false
-}
-
-// lastAddr returns the highest IP in p.
-func lastAddr(p netip.Prefix) netip.Addr {
-	b := p.Masked().Addr().AsSlice()
-	for bit := p.Bits(); bit < len(b)*8; bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(b)
-	return a
 }
 
 // Blocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.

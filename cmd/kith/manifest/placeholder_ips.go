@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -119,18 +121,9 @@ func endOfNodeCIDR(a netip.Addr, nodes []policy.Node) (netip.Addr, bool) {
 	for _, n := range nodes {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Contains(a) {
-				return lastAddress(cidr), true
+				return netipx.PrefixLastIP(cidr), true
 			}
 		}
 	}
 	return netip.Addr{}, false
-}
-
-func lastAddress(cidr netip.Prefix) netip.Addr {
-	b := cidr.Masked().Addr().AsSlice()
-	for bit := cidr.Bits(); bit < len(b)*8; bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(b)
-	return a
 }
