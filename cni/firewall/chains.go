@@ -2,13 +2,14 @@ package firewall
 
 import (
 	"bytes"
-	"encoding/binary"
 	"net/netip"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // dropsUnconditionally reports whether a rule drops or rejects packets without matching on any of their fields.
@@ -101,16 +102,8 @@ func isFirewallChange(msgType uint16, data []byte) bool {
 	default:
 		return false
 	}
-	const header = 4
-	if len(data) < header+unix.SizeofNlAttr {
-		return false
-	}
-	length := int(binary.NativeEndian.Uint16(data[header:]))
-	if length < unix.SizeofNlAttr || header+length > len(data) {
-		return false
-	}
-	table := string(bytes.TrimRight(data[header+unix.SizeofNlAttr:header+length], "\x00"))
-	return !slices.Contains(ignoredTables(), table)
+	table := nfnetlink.Attributes(data[min(nfnetlink.HeaderLen, len(data)):]).Text(unix.NFTA_TABLE_NAME)
+	return table != "" && !slices.Contains(ignoredTables(), table)
 }
 
 // ignoredTables returns the names of tables that change frequently and are not firewalls.

@@ -236,7 +236,7 @@ func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error
 	}
 	s.visitedChains[c.Name] = true
 	s.chainsLeft--
-	rules, err := s.conn.GetRules(c.Table, c)
+	rules, err := s.readRules(c)
 	if err != nil {
 		return false, fmt.Errorf("list rules: %w", err)
 	}

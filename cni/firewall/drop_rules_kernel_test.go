@@ -61,3 +61,25 @@ X`, ""},
 		})
 	}
 }
+
+// TestExpressionsUnknownToLibraryAreNotSkipped checks rules that google/nftables v0.3.0 reads incompletely or not at
+// all. It omits the rt expression, so that its comparison seems to be about the preceding port, and it fails on a ct
+// expression with a direction, which would hide the other rules of the chain.
+func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
+	for _, tt := range []struct{ name, rules, want string }{
+		{"omitted expression", "tcp dport 80 rt mtu 1400 drop", ""},
+		{"undecodable expression", "ct original ip saddr 192.0.2.1 drop; udp dport 53 drop", "(UDP, port 53)"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
+			l.run("nft -f - <<X\ntable inet mine {\nchain f { type filter hook forward priority 0; " + tt.rules + "; }\n}\nX")
+			k := l.newKeeper()
+			defer k.notifications.Close()
+			must(t, k.Keep())
+			got := strings.Join(k.Problems(), "\n")
+			if tt.want == "" && got != "" || !strings.Contains(got, tt.want) {
+				t.Errorf("got problems %q, want %q\n%s", got, tt.want, l.run("nft -a list ruleset"))
+			}
+		})
+	}
+}

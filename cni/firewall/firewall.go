@@ -49,6 +49,7 @@ const ruleComment = "kith: pods, whose policies are in table inet kith"
 
 // Keeper reconciles the forwarding chains of one network namespace.
 type Keeper struct {
+	namespaceFD     int
 	ifacePrefix     string
 	conn            *nftables.Conn
 	notifications   *netlink.Conn
@@ -73,7 +74,7 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	if err := errors.Join(events.SetReadBuffer(1<<20), events.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
 		return nil, errors.Join(fmt.Errorf("subscribe to nftables notifications: %w", err), events.Close())
 	}
-	return &Keeper{ifacePrefix: prefix, conn: conn, notifications: events}, nil
+	return &Keeper{namespaceFD: namespace, ifacePrefix: prefix, conn: conn, notifications: events}, nil
 }
 
 // SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again.
@@ -199,7 +200,7 @@ func (k *Keeper) Keep() error {
 // allowPodTraffic inserts the accept rules into c if it is an iptables FORWARD chain that drops by default. For any
 // other chain that drops pod traffic by default, it returns a description of the problem.
 func (k *Keeper) allowPodTraffic(c *nftables.Chain, all []*nftables.Chain) (problem string, err error) {
-	rules, err := k.conn.GetRules(c.Table, c)
+	rules, err := k.readRules(c)
 	if err != nil {
 		return "", fmt.Errorf("list rules: %w", err)
 	}
@@ -244,7 +245,7 @@ func (k *Keeper) tableMentionsPodCIDR(t *nftables.Table, all []*nftables.Chain) 
 		if c.Table.Name != t.Name || c.Table.Family != t.Family {
 			continue
 		}
-		rules, err := k.conn.GetRules(c.Table, c)
+		rules, err := k.readRules(c)
 		if err != nil {
 			return false, err
 		}

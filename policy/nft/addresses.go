@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -30,10 +31,10 @@ func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration
 			return nil, fmt.Errorf("read set %s: %w", set, err)
 		}
 		for _, m := range messages {
-			for _, element := range attributes(operandsOf(m)[unix.NFTA_SET_ELEM_LIST_ELEMENTS]) {
-				fields := operandsOf(element.data)
-				if addr, ok := netip.AddrFromSlice([]byte(fields.nested(unix.NFTA_SET_ELEM_KEY))); ok {
-					ages[addr] = ruleset.ActiveFor - time.Duration(long(fields[unix.NFTA_SET_ELEM_EXPIRATION]))*time.Millisecond
+			for element := range m.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
+				fields := nfnetlink.Attributes(element.Value)
+				if addr, ok := netip.AddrFromSlice(fields.DataValue(unix.NFTA_SET_ELEM_KEY)); ok {
+					ages[addr] = ruleset.ActiveFor - time.Duration(fields.Uint64(unix.NFTA_SET_ELEM_EXPIRATION))*time.Millisecond
 				}
 			}
 		}

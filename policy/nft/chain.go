@@ -8,6 +8,7 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -54,56 +55,22 @@ func encodeRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]rules
 
 // parseChain parses the attributes of a chain message. Package ruleset cannot express a drop policy or an unknown hook,
 // so such a chain gets a hook that differs from every hook of the compiler.
-func parseChain(b []byte) (table string, c ruleset.ChainSpec) {
-	typ, policy := "", uint32(nftables.ChainPolicyAccept)
-	for _, a := range attributes(b) {
-		switch a.typ {
-		case unix.NFTA_CHAIN_TABLE:
-			table = text(a.data)
-		case unix.NFTA_CHAIN_NAME:
-			c.Name = text(a.data)
-		case unix.NFTA_CHAIN_TYPE:
-			typ = text(a.data)
-		case unix.NFTA_CHAIN_POLICY:
-			policy = number(a.data)
-		case unix.NFTA_CHAIN_HOOK:
-			c.Hook = parseHook(a.data)
+func parseChain(a nfnetlink.Attributes) (table string, c ruleset.ChainSpec) {
+	c.Name = a.Text(unix.NFTA_CHAIN_NAME)
+	if hook := a.Nested(unix.NFTA_CHAIN_HOOK); hook != nil {
+		c.Hook = &ruleset.Hook{Type: a.Text(unix.NFTA_CHAIN_TYPE), Name: "unknown", Priority: int32(hook.Uint32(unix.NFTA_HOOK_PRIORITY))}
+		if n := hook.Uint32(unix.NFTA_HOOK_HOOKNUM); hook.Has(unix.NFTA_HOOK_HOOKNUM) && n < uint32(len(hookNames)) {
+			c.Hook.Name = hookNames[n]
 		}
-	}
-	if c.Hook != nil {
-		c.Hook.Type = typ
-		if policy != uint32(nftables.ChainPolicyAccept) {
+		if a.Has(unix.NFTA_CHAIN_POLICY) && a.Uint32(unix.NFTA_CHAIN_POLICY) != uint32(nftables.ChainPolicyAccept) {
 			c.Hook.Type += " that drops"
 		}
 	}
-	return table, c
-}
-
-func parseHook(b []byte) *ruleset.Hook {
-	h := &ruleset.Hook{Name: "unknown"}
-	for _, a := range attributes(b) {
-		switch n := number(a.data); {
-		case a.typ == unix.NFTA_HOOK_HOOKNUM && int(n) < len(hookNames):
-			h.Name = hookNames[n]
-		case a.typ == unix.NFTA_HOOK_PRIORITY:
-			h.Priority = int32(n)
-		}
-	}
-	return h
+	return a.Text(unix.NFTA_CHAIN_TABLE), c
 }
 
 // parseRule parses the attributes of a rule message, and returns the rule and the name of its chain.
-func parseRule(b []byte, specs map[string]ruleset.SetSpec) (chain string, rule ruleset.Rule) {
-	var exprs, userData []byte
-	for _, a := range attributes(b) {
-		switch a.typ {
-		case unix.NFTA_RULE_CHAIN:
-			chain = text(a.data)
-		case unix.NFTA_RULE_EXPRESSIONS:
-			exprs = a.data
-		case unix.NFTA_RULE_USERDATA:
-			userData = a.data
-		}
-	}
-	return chain, decodeRule(parseExprs(exprs), parseComment(userData), specs)
+func parseRule(a nfnetlink.Attributes, specs map[string]ruleset.SetSpec) (chain string, rule ruleset.Rule) {
+	r := nfnetlink.ParseRule(a)
+	return r.Chain, decodeRule(parseExprs(r.Expressions), parseComment(r.UserData), specs)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -80,36 +81,30 @@ type rawElement struct {
 	isIntervalEnd, isCatchAll bool
 }
 
-func parseElements(spec ruleset.SetSpec, b []byte) []rawElement {
+func parseElements(spec ruleset.SetSpec, message nfnetlink.Attributes) []rawElement {
 	var out []rawElement
-	for _, list := range attributes(b) {
-		if list.typ != unix.NFTA_SET_ELEM_LIST_ELEMENTS {
-			continue
-		}
-		for _, elem := range attributes(list.data) {
-			out = append(out, parseElement(spec, elem.data))
-		}
+	for element := range message.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).All() {
+		out = append(out, parseElement(spec, element.Value))
 	}
 	return out
 }
 
-func parseElement(spec ruleset.SetSpec, b []byte) rawElement {
+func parseElement(spec ruleset.SetSpec, a nfnetlink.Attributes) rawElement {
 	var e rawElement
-	v := operandsOf(b)
-	e.key.Low = convertKeyByteOrder(spec, padKey(spec, v.nested(unix.NFTA_SET_ELEM_KEY)))
+	e.key.Low = convertKeyByteOrder(spec, padKey(spec, string(a.DataValue(unix.NFTA_SET_ELEM_KEY))))
 	if isConcatOfIntervals(spec) {
 		e.key.High = e.key.Low
-		if high := v.nested(setElemKeyEnd); high != "" {
+		if high := string(a.DataValue(setElemKeyEnd)); high != "" {
 			e.key.High = high
 		}
 	}
-	flags := number(v[unix.NFTA_SET_ELEM_FLAGS])
+	flags := a.Uint32(unix.NFTA_SET_ELEM_FLAGS)
 	e.isIntervalEnd, e.isCatchAll = flags&unix.NFT_SET_ELEM_INTERVAL_END != 0, flags&setElemCatchAll != 0
 	switch spec.Data {
 	case ruleset.TypeVerdict:
-		e.value.Verdict = decodeVerdict(parseVerdict(v[unix.NFTA_SET_ELEM_DATA]))
+		e.value.Verdict = decodeVerdict(parseVerdict(a.Nested(unix.NFTA_SET_ELEM_DATA)))
 	case ruleset.TypeClassID:
-		if p := v.nested(unix.NFTA_SET_ELEM_DATA); len(p) == 4 {
+		if p := string(a.DataValue(unix.NFTA_SET_ELEM_DATA)); len(p) == 4 {
 			e.value.Priority = parseNativeEndian32(p)
 		}
 	}

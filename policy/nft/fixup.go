@@ -8,6 +8,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -46,44 +47,29 @@ func withPlaceholderKeys(exprs []expr.Any) []expr.Any {
 func patchMessage(m netlink.Message) {
 	switch m.Header.Type {
 	case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE:
-		patchRuleMessage(m.Data[sizeofNfgenmsg:])
+		patchRuleMessage(m.Data[nfnetlink.HeaderLen:])
 	case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWSET:
-		patchSetMessage(m.Data[sizeofNfgenmsg:])
+		patchSetMessage(m.Data[nfnetlink.HeaderLen:])
 	}
 }
 
-func patchSetMessage(b []byte) {
-	classID := false
-	var key, length uint32
-	for _, a := range attributes(b) {
-		switch a.typ {
-		case unix.NFTA_SET_KEY_TYPE:
-			key = number(a.data)
-		case unix.NFTA_SET_KEY_LEN:
-			length = number(a.data)
-		case unix.NFTA_SET_DATA_TYPE:
-			classID = decodeType(number(a.data)) == ruleset.TypeClassID
-		case unix.NFTA_SET_USERDATA:
-			if at := len(a.data) - typeofUserDataLen; key == nftTypeInteger && at >= 0 {
-				copy(a.data[at:], typeofUserData(length))
-			}
-			if classID && len(a.data) > 0 && a.data[0] == byte(userdata.NFTNL_UDATA_SET_KEYBYTEORDER) {
-				a.data[0] = byte(userdata.NFTNL_UDATA_SET_DATABYTEORDER)
-			}
-		}
+// patchSetMessage replaces the placeholders in a set's user data, in place.
+func patchSetMessage(a nfnetlink.Attributes) {
+	data := a.Bytes(unix.NFTA_SET_USERDATA)
+	if at := len(data) - typeofUserDataLen; a.Uint32(unix.NFTA_SET_KEY_TYPE) == nftTypeInteger && at >= 0 {
+		copy(data[at:], typeofUserData(a.Uint32(unix.NFTA_SET_KEY_LEN)))
+	}
+	mapsToClassID := decodeType(a.Uint32(unix.NFTA_SET_DATA_TYPE)) == ruleset.TypeClassID
+	if mapsToClassID && len(data) > 0 && data[0] == byte(userdata.NFTNL_UDATA_SET_KEYBYTEORDER) {
+		data[0] = byte(userdata.NFTNL_UDATA_SET_DATABYTEORDER)
 	}
 }
 
-func patchRuleMessage(b []byte) {
-	for _, a := range attributes(b) {
-		if a.typ != unix.NFTA_RULE_EXPRESSIONS {
-			continue
-		}
-		for _, elem := range attributes(a.data) {
-			e := attributes(elem.data)
-			if len(e) == 2 && text(e[0].data) == "ct" {
-				patchConntrackExpr(e[1].data)
-			}
+// patchRuleMessage patches the ct expressions of a rule, in place.
+func patchRuleMessage(a nfnetlink.Attributes) {
+	for _, e := range nfnetlink.ParseRule(a).Expressions {
+		if e.Name == "ct" {
+			patchConntrackExpr(e.Attributes)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -30,7 +32,7 @@ func formatField(t ruleset.Type, field string) string {
 	b := []byte(field)
 	switch t {
 	case ruleset.TypeIfName:
-		return text(b)
+		return unix.ByteSliceToString(b)
 	case ruleset.TypeEtherAddr:
 		return net.HardwareAddr(b).String()
 	case ruleset.TypeIPv4Addr, ruleset.TypeIPv6Addr, ruleset.TypeQuoted4, ruleset.TypeQuoted6:

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netns"
-	"golang.org/x/sys/unix"
 )
 
 // withoutOwner opens the table without the owner flag, so that a test can change it from another process.
@@ -32,15 +31,9 @@ func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
 // kernelGeneration returns the nftables generation ID, which every commit in the namespace increments.
 func kernelGeneration(t testing.TB, table *Table) uint32 {
 	t.Helper()
-	out, err := table.readSocket.request(unix.NFT_MSG_GETGEN, 0)
-	if err != nil || len(out) != 1 {
-		t.Fatalf("read generation: %v, %d answers", err, len(out))
+	generation, err := (&Reader{table.readSocket}).generation()
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, a := range attributes(out[0]) {
-		if a.typ == unix.NFTA_GEN_ID {
-			return number(a.data)
-		}
-	}
-	t.Fatal("no generation in the answer")
-	return 0
+	return generation
 }

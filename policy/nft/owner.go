@@ -9,6 +9,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -94,16 +95,8 @@ func (s *socket) recordTableFlags(flags uint32) bool {
 
 // adoptIfOrphaned inspects the attributes of the existing table. It takes ownership if the previous owner has exited,
 // and returns ErrOwned if another process still owns the table.
-func (t *Table) adoptIfOrphaned(attrs []byte) error {
-	var flags, owner uint32
-	for _, a := range attributes(attrs) {
-		switch a.typ {
-		case unix.NFTA_TABLE_FLAGS:
-			flags = number(a.data)
-		case attrTableOwner:
-			owner = number(a.data)
-		}
-	}
+func (t *Table) adoptIfOrphaned(attrs nfnetlink.Attributes) error {
+	flags, owner := attrs.Uint32(unix.NFTA_TABLE_FLAGS), attrs.Uint32(attrTableOwner)
 	t.mustReplace = flags&flagDormant != 0
 	if owner != 0 && owner != t.socket.portID {
 		return fmt.Errorf("%w (its netlink port, usually its PID, is %d)", ErrOwned, owner)

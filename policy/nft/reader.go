@@ -56,10 +56,8 @@ func (r *Reader) generation() (uint32, error) {
 	if err != nil || len(out) == 0 {
 		return 0, fmt.Errorf("read generation of nftables: %w", err)
 	}
-	for _, a := range attributes(out[0]) {
-		if a.typ == unix.NFTA_GEN_ID {
-			return number(a.data), nil
-		}
+	if out[0].Has(unix.NFTA_GEN_ID) {
+		return out[0].Uint32(unix.NFTA_GEN_ID), nil
 	}
 	return 0, errors.New("read generation of nftables: the response has no generation ID")
 }
@@ -81,10 +79,8 @@ func (r *Reader) newView() (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inspect table %s: %w", ruleset.Table, err)
 	}
-	for _, a := range attributes(tables[0]) {
-		if a.typ == unix.NFTA_TABLE_FLAGS && number(a.data)&flagDormant != 0 {
-			return v, nil
-		}
+	if tables[0].Uint32(unix.NFTA_TABLE_FLAGS)&flagDormant != 0 {
+		return v, nil
 	}
 	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))
 	if err != nil {

@@ -332,7 +332,7 @@ func parseComment(data []byte) string {
 			return foreignRuleComment
 		}
 		if typ == userdata.TypeComment {
-			return text(data[:n])
+			return unix.ByteSliceToString(data[:n])
 		}
 		data = data[n:]
 	}

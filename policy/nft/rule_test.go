@@ -10,6 +10,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -107,7 +108,7 @@ func TestRulesRoundTripThroughNetlinkMessages(t *testing.T) {
 	got := map[string][]ruleset.Rule{}
 	for _, m := range encodeMessages(t, r) {
 		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
-			chain, rule := parseRule(m.Data[sizeofNfgenmsg:], setSpecsByName(r))
+			chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], setSpecsByName(r))
 			got[chain] = append(got[chain], rule)
 		}
 	}
@@ -123,7 +124,7 @@ func FuzzParse(f *testing.F) {
 	r := fullRuleset()
 	specs := setSpecsByName(r)
 	for _, m := range encodeMessages(f, r) {
-		f.Add(m.Data[sizeofNfgenmsg:])
+		f.Add(m.Data[nfnetlink.HeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		parseRule(b, specs)
@@ -136,6 +137,6 @@ func FuzzParse(f *testing.F) {
 			parseMessageError(r, 0)
 		}
 		parseComment(b)
-		patchMessage(netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE}, Data: append(make([]byte, sizeofNfgenmsg), b...)})
+		patchMessage(netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE}, Data: append(make([]byte, nfnetlink.HeaderLen), b...)})
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -126,13 +127,10 @@ func parseMessageError(r kernelMessage, first uint32) (messageError, bool) {
 	if r.flags&netlink.AcknowledgeTLVs == 0 {
 		return f, true
 	}
-	for _, a := range attributes(r.data[fixed:]) {
-		switch {
-		case a.typ == extAckMessage:
-			f.detail = text(a.data)
-		case a.typ == extAckOffset && len(a.data) == 4:
-			f.offset = int(binary.NativeEndian.Uint32(a.data))
-		}
+	extAck := nfnetlink.Attributes(r.data[fixed:])
+	f.detail = extAck.Text(extAckMessage)
+	if offset := extAck.Bytes(extAckOffset); len(offset) == 4 {
+		f.offset = int(binary.NativeEndian.Uint32(offset))
 	}
 	return f, true
 }
@@ -180,7 +178,7 @@ func (t *Table) describeSendError(f *batchError) error {
 		if m.Header.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
 			continue
 		}
-		chain, rule := parseRule(m.Data[sizeofNfgenmsg:], t.sets)
+		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.sets)
 		if rules[chain]++; rules[chain] > rules[longest] {
 			longest, policies = chain, ""
 		}
@@ -195,14 +193,13 @@ func (t *Table) describeSendError(f *batchError) error {
 // offset.
 func (t *Table) describeMessage(m netlink.Message, offset int) string {
 	if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
-		chain, rule := parseRule(m.Data[sizeofNfgenmsg:], t.sets)
+		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.sets)
 		return fmt.Sprintf("add rule to chain %s: %s", chain, rule)
 	}
+	const attrObjectName = 2 // in every message type; attribute 1 is the table's name
 	name := ruleset.Table
-	for _, a := range attributes(m.Data[sizeofNfgenmsg:]) {
-		if a.typ == 2 && text(a.data) != "" { // attribute 1 is always the table, and attribute 2 the object's name
-			name = text(a.data)
-		}
+	if object := nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(attrObjectName); object != "" {
+		name = object
 	}
 	return operationNames[m.Header.Type&0xff] + " " + name + t.describeElementAt(m, name, offset)
 }
@@ -212,12 +209,12 @@ func (t *Table) describeElementAt(m netlink.Message, set string, offset int) str
 	at := offset - unix.SizeofNlMsghdr
 	kind := m.Header.Type & 0xff
 	spec, ok := t.sets[set]
-	if !ok || kind != unix.NFT_MSG_NEWSETELEM && kind != unix.NFT_MSG_DELSETELEM || at < sizeofNfgenmsg || at >= len(m.Data) {
+	if !ok || kind != unix.NFT_MSG_NEWSETELEM && kind != unix.NFT_MSG_DELSETELEM || at < nfnetlink.HeaderLen || at >= len(m.Data) {
 		return ""
 	}
-	elem := attributes(m.Data[at:])
-	if len(elem) == 0 || len(operandsOf(elem[0].data)[unix.NFTA_SET_ELEM_KEY]) == 0 {
+	element := nfnetlink.Attributes(m.Data[at:]).Nested(unix.NFTA_LIST_ELEM)
+	if len(element.Bytes(unix.NFTA_SET_ELEM_KEY)) == 0 {
 		return ""
 	}
-	return " element " + formatKey(spec, parseElement(spec, elem[0].data).key)
+	return " element " + formatKey(spec, parseElement(spec, element).key)
 }

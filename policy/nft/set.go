@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -131,25 +132,10 @@ type rawSet struct {
 
 // parseSet parses the attributes of a set message. A set that package ruleset cannot express gets a spec without key
 // types.
-func parseSet(b []byte) rawSet {
-	var s rawSet
-	var flags, key, data, length uint32
-	for _, a := range attributes(b) {
-		switch a.typ {
-		case unix.NFTA_SET_TABLE:
-			s.table = text(a.data)
-		case unix.NFTA_SET_NAME:
-			s.spec.Name = text(a.data)
-		case unix.NFTA_SET_FLAGS:
-			flags = number(a.data)
-		case unix.NFTA_SET_KEY_TYPE:
-			key = number(a.data)
-		case unix.NFTA_SET_KEY_LEN:
-			length = number(a.data)
-		case unix.NFTA_SET_DATA_TYPE:
-			data = number(a.data)
-		}
-	}
+func parseSet(a nfnetlink.Attributes) rawSet {
+	s := rawSet{table: a.Text(unix.NFTA_SET_TABLE), spec: ruleset.SetSpec{Name: a.Text(unix.NFTA_SET_NAME)}}
+	flags, length := a.Uint32(unix.NFTA_SET_FLAGS), a.Uint32(unix.NFTA_SET_KEY_LEN)
+	key, data := a.Uint32(unix.NFTA_SET_KEY_TYPE), a.Uint32(unix.NFTA_SET_DATA_TYPE)
 	s.anonymous = flags&unix.NFT_SET_ANONYMOUS != 0
 	spec := ruleset.SetSpec{Name: s.spec.Name, Key: decodeKeyTypes(key), Data: decodeType(data), Interval: flags&unix.NFT_SET_INTERVAL != 0, Learned: flags&unix.NFT_SET_EVAL != 0}
 	if length == 16 && slices.Equal(spec.Key, []ruleset.Type{ruleset.TypeQuoted4}) {

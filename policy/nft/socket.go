@@ -9,6 +9,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 const (
@@ -16,8 +18,6 @@ const (
 	// maxDumpAttempts is how often a dump is attempted when concurrent transactions, in any table, keep interrupting
 	// it.
 	maxDumpAttempts = 50
-	// sizeofNfgenmsg is the size of the header that precedes a message's attributes: family, version and resource ID.
-	sizeofNfgenmsg = 4
 )
 
 // socket is a netlink socket for nftables. The kernel processes a message synchronously, so its responses are queued by
@@ -150,10 +150,10 @@ func (s *socket) discardPending() error {
 var errDumpInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
 
 // dump returns all objects of a message type that match the filter attributes. It retries an interrupted dump.
-func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([][]byte, error) {
+func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([]nfnetlink.Attributes, error) {
 	err := errDumpInterrupted
 	for range maxDumpAttempts {
-		var out [][]byte
+		var out []nfnetlink.Attributes
 		if out, err = s.request(typ, netlink.Dump, filter...); !errors.Is(err, errDumpInterrupted) {
 			return out, err
 		}
@@ -161,7 +161,7 @@ func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([][]byte, error)
 	return nil, err
 }
 
-func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlink.Attribute) ([][]byte, error) {
+func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlink.Attribute) ([]nfnetlink.Attributes, error) {
 	if err := s.discardPending(); err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlin
 	if err := s.send([]netlink.Message{{Header: header, Data: append([]byte{unix.NFPROTO_INET, 0, 0, 0}, data...)}}); err != nil {
 		return nil, err
 	}
-	var out [][]byte
+	var out []nfnetlink.Attributes
 	for interrupted := false; ; {
 		b, err := s.receive()
 		if err != nil {
@@ -191,8 +191,8 @@ func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlin
 				return nil, errDumpInterrupted
 			case done:
 				return out, nil
-			case len(r.data) >= sizeofNfgenmsg:
-				out = append(out, append([]byte(nil), r.data[sizeofNfgenmsg:]...))
+			case len(r.data) >= nfnetlink.HeaderLen:
+				out = append(out, append([]byte(nil), r.data[nfnetlink.HeaderLen:]...))
 			}
 		}
 	}

@@ -2,13 +2,13 @@ package nft
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -66,7 +66,7 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 	return out, nil
 }
 
-func (t *Tally) dumpRules() (rules [][]byte, err error) {
+func (t *Tally) dumpRules() (rules []nfnetlink.Attributes, err error) {
 	s, err := dial(t.namespace)
 	if err != nil {
 		return nil, err
@@ -79,42 +79,27 @@ func (t *Tally) dumpRules() (rules [][]byte, err error) {
 	return rules, err
 }
 
-// parseCounter returns a rule's ID, packet count and encoded expressions. Most rules have no counter, and are skipped
+// parseCounter returns a rule's ID, packet count and expressions. Most rules have no counter, and are skipped
 // without parsing.
-func parseCounter(b []byte) (id ruleID, packets uint64, exprs []byte) {
-	if !bytes.Contains(b, []byte("counter\x00")) {
+func parseCounter(a nfnetlink.Attributes) (id ruleID, packets uint64, exprs []nfnetlink.Expression) {
+	if !bytes.Contains(a, []byte("counter\x00")) {
 		return ruleID{}, 0, nil
 	}
-	for _, a := range attributes(b) {
-		switch a.typ {
-		case unix.NFTA_RULE_CHAIN:
-			id.chain = text(a.data)
-		case unix.NFTA_RULE_HANDLE:
-			id.handle = long(a.data)
-		case unix.NFTA_RULE_EXPRESSIONS:
-			exprs = a.data
+	r := nfnetlink.ParseRule(a)
+	for _, e := range r.Expressions {
+		if e.Name == "counter" {
+			packets += e.Uint64(unix.NFTA_COUNTER_PACKETS)
 		}
 	}
-	forEachExpr(exprs, func(name string, data []byte) {
-		if name == "counter" {
-			packets += long(operandsOf(data)[unix.NFTA_COUNTER_PACKETS])
-		}
-	})
-	return id, packets, exprs
+	return ruleID{r.Chain, r.Handle}, packets, r.Expressions
 }
 
-func lookedUpSets(exprs []byte) (sets []string) {
-	forEachExpr(exprs, func(name string, data []byte) {
-		if name == "lookup" {
-			sets = append(sets, transition.Original(text(operandsOf(data)[unix.NFTA_LOOKUP_SET])))
+// lookedUpSets returns the sets that a rule's expressions look up, with temporary copies under their original names.
+func lookedUpSets(exprs []nfnetlink.Expression) (sets []string) {
+	for _, e := range exprs {
+		if e.Name == "lookup" {
+			sets = append(sets, transition.Original(e.Text(unix.NFTA_LOOKUP_SET)))
 		}
-	})
+	}
 	return sets
-}
-
-func long(b []byte) uint64 {
-	if len(b) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(b)
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -64,13 +65,11 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 // notification is the table's name, except in NEWGEN, which ends each transaction and starts with a number.
 func concernsKithTable(messages []netlink.Message) bool {
 	for _, m := range messages {
-		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN || len(m.Data) < sizeofNfgenmsg || m.Data[0] != unix.NFPROTO_INET {
+		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN || len(m.Data) < nfnetlink.HeaderLen || m.Data[0] != unix.NFPROTO_INET {
 			continue
 		}
-		for _, a := range attributes(m.Data[sizeofNfgenmsg:]) {
-			if a.typ == unix.NFTA_TABLE_NAME && text(a.data) == ruleset.Table {
-				return true
-			}
+		if nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(unix.NFTA_TABLE_NAME) == ruleset.Table {
+			return true
 		}
 	}
 	return false

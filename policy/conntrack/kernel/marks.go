@@ -8,8 +8,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/conntrack"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 const attrMarkMask = 21 // CTA_MARK_MASK

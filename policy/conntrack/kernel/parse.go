@@ -3,8 +3,8 @@ package kernel
 import (
 	"github.com/vishvananda/netlink/nl"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/conntrack"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // parse decodes a ctnetlink message. It returns the connection, a function that builds the entry's key, and whether the
@@ -27,7 +27,7 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 
 func entryKey(family uint8, body []byte) conntrack.Name {
 	var attrs []byte
-	for a := range nfnetlink.Attributes(body) {
+	for a := range nfnetlink.Attributes(body).All() {
 		if a.Type == nl.CTA_TUPLE_ORIG || a.Type == nl.CTA_ZONE || a.Type == nl.CTA_ID {
 			attrs = append(attrs, a.Raw...)
 		}

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/dns"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // The NFLOG groups that deliver DNS responses to the tap: one for held responses, which the kernel drops and the tap

@@ -31,8 +31,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/dns"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // Netlink multicast groups and message types of conntrack events (linux/netfilter/nfnetlink_conntrack.h).

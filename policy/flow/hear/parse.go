@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 

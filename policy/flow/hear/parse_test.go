@@ -7,8 +7,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 
+	"github.com/kithnet/kith/internal/nfnetlink"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // Attribute types of NFLOG and conntrack messages.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // Netfilter's verdict codes. Those of nftables (unix.NFT_JUMP and so on) are negative.
@@ -79,7 +80,7 @@ type ruleEval struct {
 }
 
 func (e *ruleEval) evalRule() (verdict, error) {
-	for _, x := range e.verdict.rule.expressions {
+	for _, x := range e.verdict.rule.Expressions {
 		if e.evalExpression(x); e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
 			break
 		}
@@ -87,8 +88,8 @@ func (e *ruleEval) evalRule() (verdict, error) {
 	return e.verdict, e.err
 }
 
-func (e *ruleEval) evalExpression(x expression) {
-	switch x.name {
+func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
+	switch x.Name {
 	case "counter", "log", "last", "dup", "flow_offload":
 	case "limit", "quota", "connlimit", "dynset", "objref":
 		e.uncertain = true
@@ -105,7 +106,7 @@ func (e *ruleEval) evalExpression(x expression) {
 	case "numgen":
 		e.numgen(x)
 	case "immediate":
-		e.assign(x.number(unix.NFTA_IMMEDIATE_DREG), x.nested(unix.NFTA_IMMEDIATE_DATA))
+		e.assign(x.Uint32(unix.NFTA_IMMEDIATE_DREG), x.Nested(unix.NFTA_IMMEDIATE_DATA))
 	case "bitwise":
 		e.bitwise(x)
 	case "byteorder":
@@ -125,11 +126,11 @@ func (e *ruleEval) evalExpression(x expression) {
 	case "redir", "tproxy":
 		e.reportRedirect()
 	case "match":
-		e.evalXTMatch(x.text(unix.NFTA_MATCH_NAME), x.number(unix.NFTA_MATCH_REV), x.bytes(unix.NFTA_MATCH_INFO))
+		e.evalXTMatch(x.Text(unix.NFTA_MATCH_NAME), x.Uint32(unix.NFTA_MATCH_REV), x.Bytes(unix.NFTA_MATCH_INFO))
 	case "target":
-		e.evalXTTarget(x.text(unix.NFTA_TARGET_NAME), x.number(unix.NFTA_TARGET_REV), x.bytes(unix.NFTA_TARGET_INFO))
+		e.evalXTTarget(x.Text(unix.NFTA_TARGET_NAME), x.Uint32(unix.NFTA_TARGET_REV), x.Bytes(unix.NFTA_TARGET_INFO))
 	default:
-		e.reportUnsupported(x.name)
+		e.reportUnsupported(x.Name)
 	}
 }
 
@@ -168,87 +169,87 @@ func (e *ruleEval) notrack() {
 }
 
 // assign stores a constant or a map's value in a register. In the verdict register, it becomes the rule's verdict.
-func (e *ruleEval) assign(register uint32, data attributes) {
+func (e *ruleEval) assign(register uint32, data nfnetlink.Attributes) {
 	if register != unix.NFT_REG_VERDICT {
-		e.registers.store(register, data.bytes(unix.NFTA_DATA_VALUE))
+		e.registers.store(register, data.Bytes(unix.NFTA_DATA_VALUE))
 		return
 	}
-	v := data.nested(unix.NFTA_DATA_VERDICT)
-	code := int32(v.number(unix.NFTA_VERDICT_CODE))
+	v := data.Nested(unix.NFTA_DATA_VERDICT)
+	code := int32(v.Uint32(unix.NFTA_VERDICT_CODE))
 	if code > codeAccept {
 		e.reportUnsupported("queue")
 		return
 	}
-	e.verdict.chain = v.text(unix.NFTA_VERDICT_CHAIN)
+	e.verdict.chain = v.Text(unix.NFTA_VERDICT_CHAIN)
 	e.setVerdict(code)
 }
 
 // numgen tries every value that the numgen expression can yield, as for a load balancer's choice of endpoint. A larger
 // modulus expresses a probability, so its value stays unknown.
-func (e *ruleEval) numgen(x expression) {
+func (e *ruleEval) numgen(x nfnetlink.Expression) {
 	const maxEndpoints = 5000
 	var value []byte
-	if n := x.number(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
-		value = nativeEndian32(e.alternatives.choose(n) + x.number(unix.NFTA_NG_OFFSET))
+	if n := x.Uint32(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
+		value = nativeEndian32(e.alternatives.choose(n) + x.Uint32(unix.NFTA_NG_OFFSET))
 	}
-	e.registers.store(x.number(unix.NFTA_NG_DREG), value)
+	e.registers.store(x.Uint32(unix.NFTA_NG_DREG), value)
 }
 
-func (e *ruleEval) bitwise(x expression) {
+func (e *ruleEval) bitwise(x nfnetlink.Expression) {
 	// a shift has no mask or xor, and yields an unknown value
-	mask, xor := x.dataValue(unix.NFTA_BITWISE_MASK), x.dataValue(unix.NFTA_BITWISE_XOR)
-	value := e.registers.load(x.number(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
+	mask, xor := x.DataValue(unix.NFTA_BITWISE_MASK), x.DataValue(unix.NFTA_BITWISE_XOR)
+	value := e.registers.load(x.Uint32(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
 	for i := range value {
 		value[i] = value[i]&mask[i] ^ xor[i]
 	}
-	e.registers.store(x.number(unix.NFTA_BITWISE_DREG), value)
+	e.registers.store(x.Uint32(unix.NFTA_BITWISE_DREG), value)
 }
 
 // byteOrder converts one 32-bit value to big-endian, as nft does for an ordered comparison of a length or mark.
-func (e *ruleEval) byteOrder(x expression) {
+func (e *ruleEval) byteOrder(x nfnetlink.Expression) {
 	var converted []byte
-	value := e.registers.load(x.number(unix.NFTA_BYTEORDER_SREG), int(x.number(unix.NFTA_BYTEORDER_LEN)))
-	if len(value) == wordSize && x.number(unix.NFTA_BYTEORDER_SIZE) == wordSize {
+	value := e.registers.load(x.Uint32(unix.NFTA_BYTEORDER_SREG), int(x.Uint32(unix.NFTA_BYTEORDER_LEN)))
+	if len(value) == wordSize && x.Uint32(unix.NFTA_BYTEORDER_SIZE) == wordSize {
 		converted = bigEndian32(cStruct(value).u32(0))
 	}
-	e.registers.store(x.number(unix.NFTA_BYTEORDER_DREG), converted)
+	e.registers.store(x.Uint32(unix.NFTA_BYTEORDER_DREG), converted)
 }
 
-func (e *ruleEval) compare(x expression) {
-	constant := x.dataValue(unix.NFTA_CMP_DATA)
-	value := e.registers.load(x.number(unix.NFTA_CMP_SREG), len(constant))
+func (e *ruleEval) compare(x nfnetlink.Expression) {
+	constant := x.DataValue(unix.NFTA_CMP_DATA)
+	value := e.registers.load(x.Uint32(unix.NFTA_CMP_SREG), len(constant))
 	order := bytes.Compare(value, constant)
 	matches := [...]bool{
 		unix.NFT_CMP_EQ: order == 0, unix.NFT_CMP_NEQ: order != 0, unix.NFT_CMP_LT: order < 0,
 		unix.NFT_CMP_LTE: order <= 0, unix.NFT_CMP_GT: order > 0, unix.NFT_CMP_GTE: order >= 0,
 	}
-	if op := x.number(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(matches)) {
+	if op := x.Uint32(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(matches)) {
 		e.uncertain = true
 	} else if !matches[op] {
 		e.mismatch()
 	}
 }
 
-func (e *ruleEval) inRange(x expression) {
-	from, to := x.dataValue(unix.NFTA_RANGE_FROM_DATA), x.dataValue(unix.NFTA_RANGE_TO_DATA)
-	value := e.registers.load(x.number(unix.NFTA_RANGE_SREG), len(from))
+func (e *ruleEval) inRange(x nfnetlink.Expression) {
+	from, to := x.DataValue(unix.NFTA_RANGE_FROM_DATA), x.DataValue(unix.NFTA_RANGE_TO_DATA)
+	value := e.registers.load(x.Uint32(unix.NFTA_RANGE_SREG), len(from))
 	inside := bytes.Compare(from, value) <= 0 && bytes.Compare(value, to) <= 0
 	if value == nil {
 		e.uncertain = true
-	} else if inside != (x.number(unix.NFTA_RANGE_OP) == unix.NFT_RANGE_EQ) {
+	} else if inside != (x.Uint32(unix.NFTA_RANGE_OP) == unix.NFT_RANGE_EQ) {
 		e.mismatch()
 	}
 }
 
-func (e *ruleEval) lookupSet(x expression) {
-	set, isMap := e.base.inSameTable(x.text(unix.NFTA_LOOKUP_SET)), x.has(unix.NFTA_LOOKUP_DREG)
+func (e *ruleEval) lookupSet(x nfnetlink.Expression) {
+	set, isMap := e.base.inSameTable(x.Text(unix.NFTA_LOOKUP_SET)), x.Has(unix.NFTA_LOOKUP_DREG)
 	size, err := e.kernel.keySizes.get(set, e.kernel.readKeySize)
-	var element attributes
-	key := e.registers.load(x.number(unix.NFTA_LOOKUP_SREG), int(size))
+	var element nfnetlink.Attributes
+	key := e.registers.load(x.Uint32(unix.NFTA_LOOKUP_SREG), int(size))
 	if key != nil {
 		element, err = e.kernel.elements.get(elementKey{set, string(key)}, e.kernel.readElement)
 	}
-	switch inverted := x.number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0; {
+	switch inverted := x.Uint32(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0; {
 	case err != nil:
 		e.err = err
 	case key == nil && isMap:
@@ -258,20 +259,20 @@ func (e *ruleEval) lookupSet(x expression) {
 	case (element != nil) == inverted:
 		e.mismatch()
 	case isMap:
-		e.assign(x.number(unix.NFTA_LOOKUP_DREG), element.nested(unix.NFTA_SET_ELEM_DATA))
+		e.assign(x.Uint32(unix.NFTA_LOOKUP_DREG), element.Nested(unix.NFTA_SET_ELEM_DATA))
 	}
 }
 
-func (e *ruleEval) nat(x expression) {
-	if family := x.number(unix.NFTA_NAT_FAMILY); family != uint32(e.kernel.family) && family != unix.NFPROTO_INET {
+func (e *ruleEval) nat(x nfnetlink.Expression) {
+	if family := x.Uint32(unix.NFTA_NAT_FAMILY); family != uint32(e.kernel.family) && family != unix.NFPROTO_INET {
 		return
 	}
 	address, port := e.packet.destination.Addr().AsSlice(), bigEndian16(e.packet.destination.Port())
-	if x.has(unix.NFTA_NAT_REG_ADDR_MIN) {
-		address = e.registers.load(x.number(unix.NFTA_NAT_REG_ADDR_MIN), len(address))
+	if x.Has(unix.NFTA_NAT_REG_ADDR_MIN) {
+		address = e.registers.load(x.Uint32(unix.NFTA_NAT_REG_ADDR_MIN), len(address))
 	}
-	if x.has(unix.NFTA_NAT_REG_PROTO_MIN) {
-		port = e.registers.load(x.number(unix.NFTA_NAT_REG_PROTO_MIN), len(port))
+	if x.Has(unix.NFTA_NAT_REG_PROTO_MIN) {
+		port = e.registers.load(x.Uint32(unix.NFTA_NAT_REG_PROTO_MIN), len(port))
 	}
 	e.dnat(address, port)
 }

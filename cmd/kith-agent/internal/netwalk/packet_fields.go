@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // Conntrack's state and status bits.
@@ -19,12 +21,12 @@ const (
 	statusDNAT      = 1 << 5
 )
 
-func (e *ruleEval) meta(x expression) {
-	switch key := x.number(unix.NFTA_META_KEY); {
-	case x.has(unix.NFTA_META_DREG):
-		e.registers.store(x.number(unix.NFTA_META_DREG), e.metaValue(key))
+func (e *ruleEval) meta(x nfnetlink.Expression) {
+	switch key := x.Uint32(unix.NFTA_META_KEY); {
+	case x.Has(unix.NFTA_META_DREG):
+		e.registers.store(x.Uint32(unix.NFTA_META_DREG), e.metaValue(key))
 	case key == unix.NFT_META_MARK:
-		e.setMark(&e.packet.mark, e.registers.load(x.number(unix.NFTA_META_SREG), wordSize))
+		e.setMark(&e.packet.mark, e.registers.load(x.Uint32(unix.NFTA_META_SREG), wordSize))
 	}
 }
 
@@ -67,22 +69,22 @@ func (e *ruleEval) metaValue(key uint32) []byte {
 	return nil
 }
 
-func (e *ruleEval) payload(x expression) {
-	if !x.has(unix.NFTA_PAYLOAD_DREG) {
+func (e *ruleEval) payload(x nfnetlink.Expression) {
+	if !x.Has(unix.NFTA_PAYLOAD_DREG) {
 		e.reportUnsupported("packet rewriting")
 		return
 	}
 	var header, value []byte
-	switch x.number(unix.NFTA_PAYLOAD_BASE) {
+	switch x.Uint32(unix.NFTA_PAYLOAD_BASE) {
 	case unix.NFT_PAYLOAD_NETWORK_HEADER:
 		header = e.packet.networkHeader(e.Protocol)
 	case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
 		header = e.packet.transportHeader(e.Protocol)
 	}
-	if offset, size := int(x.number(unix.NFTA_PAYLOAD_OFFSET)), int(x.number(unix.NFTA_PAYLOAD_LEN)); offset+size <= len(header) {
+	if offset, size := int(x.Uint32(unix.NFTA_PAYLOAD_OFFSET)), int(x.Uint32(unix.NFTA_PAYLOAD_LEN)); offset+size <= len(header) {
 		value = header[offset : offset+size]
 	}
-	e.registers.store(x.number(unix.NFTA_PAYLOAD_DREG), value)
+	e.registers.store(x.Uint32(unix.NFTA_PAYLOAD_DREG), value)
 }
 
 func (e *ruleEval) conntrackState() uint32 {
@@ -114,16 +116,16 @@ func (e *ruleEval) conntrackStatus() (bits uint32) {
 	return bits
 }
 
-func (e *ruleEval) conntrack(x expression) {
-	switch key, loads := x.number(unix.NFTA_CT_KEY), x.has(unix.NFTA_CT_DREG); {
+func (e *ruleEval) conntrack(x nfnetlink.Expression) {
+	switch key, loads := x.Uint32(unix.NFTA_CT_KEY), x.Has(unix.NFTA_CT_DREG); {
 	case loads && key != unix.NFT_CT_STATE && !e.hasConntrackEntry():
 		e.mismatch()
-	case loads && cStruct(x.bytes(unix.NFTA_CT_DIRECTION)).u8(0) == 0:
-		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.original))
+	case loads && cStruct(x.Bytes(unix.NFTA_CT_DIRECTION)).u8(0) == 0:
+		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.original))
 	case loads:
-		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.reply))
+		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.reply))
 	case key == unix.NFT_CT_MARK && e.hasConntrackEntry():
-		e.setMark(&e.connMark, e.registers.load(x.number(unix.NFTA_CT_SREG), wordSize))
+		e.setMark(&e.connMark, e.registers.load(x.Uint32(unix.NFTA_CT_SREG), wordSize))
 	case key == unix.NFT_CT_ZONE:
 		e.reportUnsupported("a conntrack zone")
 	}
@@ -164,14 +166,14 @@ func (e *ruleEval) conntrackValue(key uint32, t tuple) []byte {
 
 // fib evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
 // unknown.
-func (e *ruleEval) fib(x expression) {
-	flags, address := x.number(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
+func (e *ruleEval) fib(x nfnetlink.Expression) {
+	flags, address := x.Uint32(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
 	if flags&unix.NFTA_FIB_F_SADDR != 0 {
 		address = e.packet.source.Addr()
 	}
 	var value []byte
 	r, err := e.kernel.routeTo(address)
-	switch result := x.number(unix.NFTA_FIB_RESULT); {
+	switch result := x.Uint32(unix.NFTA_FIB_RESULT); {
 	case result == unix.NFT_FIB_RESULT_ADDRTYPE && flags&(unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_OIF) == 0:
 		value = nativeEndian32(uint32(e.kernel.addressType(address)))
 	case result != unix.NFT_FIB_RESULT_OIF || err != nil || r.link != e.packet.in || flags&unix.NFTA_FIB_F_OIF != 0:
@@ -180,5 +182,5 @@ func (e *ruleEval) fib(x expression) {
 	default:
 		value = nativeEndian32(r.link.index)
 	}
-	e.registers.store(x.number(unix.NFTA_FIB_DREG), value)
+	e.registers.store(x.Uint32(unix.NFTA_FIB_DREG), value)
 }

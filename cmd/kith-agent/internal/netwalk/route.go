@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // link is a network interface. The zero value means no interface.
@@ -101,21 +102,21 @@ func (k *kernelReader) readRoute(l routeQuery) (route, error) {
 	const offsetType = 7 // in struct rtmsg
 	header := zeroPadded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
 	header = append(header, nativeEndian32(unix.RTM_F_LOOKUP_TABLE)...)
-	responses, err := netlinkRequest(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
+	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
 	if err != nil {
 		return route{}, k.explainRouteError(l, err)
 	}
 	m := responses[0]
-	r := route{kind: m.header[offsetType]}
+	r := route{kind: m.Header[offsetType]}
 	if k.family == unix.AF_INET6 && !r.isLocal() && k.forwardingDisabled(l.in) != "" {
 		// the kernel's IPv6 lookup ignores the forwarding sysctl
 		return route{}, k.explainRouteError(l, unix.EHOSTUNREACH)
 	}
-	r.source, _ = netip.AddrFromSlice(m.bytes(unix.RTA_PREFSRC))
-	if table := cStruct(m.bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.isLocal() {
+	r.source, _ = netip.AddrFromSlice(m.Bytes(unix.RTA_PREFSRC))
+	if table := cStruct(m.Bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.isLocal() {
 		r.table = k.describeTable(table)
 	}
-	r.link, err = k.readLink(cStruct(m.bytes(unix.RTA_OIF)).u32(0), func(*netlink.AttributeEncoder) {})
+	r.link, err = k.readLink(cStruct(m.Bytes(unix.RTA_OIF)).u32(0), func(*netlink.AttributeEncoder) {})
 	return r, err
 }
 
@@ -177,11 +178,11 @@ func (k *kernelReader) describeTable(table uint32) string {
 	text := fmt.Sprint("table ", table)
 	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
 	// on error, name only the table
-	rules, _ := netlinkRequest(k.routeConn, dump, zeroPadded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
+	rules, _ := nfnetlink.Request(k.routeConn, dump, zeroPadded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
 	var priorities []string
 	for _, r := range rules {
-		if cStruct(r.bytes(unix.FRA_TABLE)).u32(0) == table {
-			priorities = append(priorities, fmt.Sprint(cStruct(r.bytes(unix.FRA_PRIORITY)).u32(0)))
+		if cStruct(r.Bytes(unix.FRA_TABLE)).u32(0) == table {
+			priorities = append(priorities, fmt.Sprint(cStruct(r.Bytes(unix.FRA_PRIORITY)).u32(0)))
 		}
 	}
 	if len(priorities) == 1 {
@@ -202,13 +203,13 @@ func (k *kernelReader) readLink(index uint32, encode func(*netlink.AttributeEnco
 	const offsetType, offsetIndex, offsetFlags = 2, 4, 8 // in struct ifinfomsg
 	header := make([]byte, unix.SizeofIfInfomsg)
 	copy(header[offsetIndex:], nativeEndian32(index))
-	responses, err := netlinkRequest(k.routeConn, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)
+	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)
 	if err != nil {
 		return link{}, fmt.Errorf("read interface: %w", err)
 	}
-	info := cStruct(responses[0].header)
+	info := cStruct(responses[0].Header)
 	return link{
-		index: info.u32(offsetIndex), name: responses[0].text(unix.IFLA_IFNAME),
+		index: info.u32(offsetIndex), name: responses[0].Text(unix.IFLA_IFNAME),
 		hardwareType: info.u16(offsetType), up: info.u32(offsetFlags)&unix.IFF_LOWER_UP != 0,
 	}, nil
 }

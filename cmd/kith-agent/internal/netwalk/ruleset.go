@@ -2,7 +2,6 @@ package netwalk
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +9,8 @@ import (
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
 // The per-device hooks, numbered after those of the IP layer.
@@ -64,51 +65,39 @@ func (c baseChain) beforeConntrack() bool {
 	return c.hook == hookIngress || c.priority < priorityConntrack && (c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT)
 }
 
-// rule is an nftables rule with all its expressions. google/nftables is not used because it omits unknown expressions,
-// which would change the rule's meaning.
+// rule is an nftables rule and the chain that contains it.
 type rule struct {
-	chain       nftObject
-	handle      uint64
-	expressions []expression
+	nfnetlink.Rule
+	chain nftObject
 }
 
 func (r rule) String() string {
-	return fmt.Sprintf("the rule with handle %d in nftables chain %s", r.handle, r.chain)
-}
-
-type expression struct {
-	name string
-	attributes
-}
-
-func (k *kernelReader) nftablesRequest(kind netlink.HeaderType, flags netlink.HeaderFlags, family uint8, encode func(*netlink.AttributeEncoder)) ([]message, error) {
-	h := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: flags}
-	return netlinkRequest(k.netfilterConn, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
+	return fmt.Sprintf("the rule with handle %d in nftables chain %s", r.Handle, r.chain)
 }
 
 // readBaseChains reads the base chains of all active tables. Of Kith's own tables, it includes only the one for
 // hostPorts.
 func (k *kernelReader) readBaseChains() error {
 	everything := func(*netlink.AttributeEncoder) {}
-	tables, err := k.nftablesRequest(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	tables, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
 	if err != nil {
 		return err
 	}
 	active := map[nftObject]bool{}
 	for _, m := range tables {
-		t := nftObject{family: m.header[0], table: m.text(unix.NFTA_TABLE_NAME)}
+		t := nftObject{family: m.Header[0], table: m.Text(unix.NFTA_TABLE_NAME)}
 		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_")) && t.table != "kith_hostports"
 		applies := t.family == k.family || t.family == unix.NFPROTO_INET || t.family == unix.NFPROTO_NETDEV
-		active[t] = applies && !ours && m.number(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
+		active[t] = applies && !ours && m.Uint32(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
 	}
-	chains, err := k.nftablesRequest(unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	chains, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
 	if err != nil {
 		return err
 	}
 	k.chainsByHook = map[uint32][]baseChain{}
 	for _, m := range chains {
-		if t := (nftObject{family: m.header[0], table: m.text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.has(unix.NFTA_CHAIN_HOOK) {
-			c := parseBaseChain(t, m.attributes)
+		if t := (nftObject{family: m.Header[0], table: m.Text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.Has(unix.NFTA_CHAIN_HOOK) {
+			c := parseBaseChain(t, m.Attributes)
 			at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
 			// as in the kernel, before older chains of equal priority
 			k.chainsByHook[c.hook] = slices.Insert(k.chainsByHook[c.hook], at, c)
@@ -117,49 +106,42 @@ func (k *kernelReader) readBaseChains() error {
 	return nil
 }
 
-func parseBaseChain(table nftObject, a attributes) baseChain {
-	hook := a.nested(unix.NFTA_CHAIN_HOOK)
+func parseBaseChain(table nftObject, a nfnetlink.Attributes) baseChain {
+	hook := a.Nested(unix.NFTA_CHAIN_HOOK)
 	c := baseChain{
-		nftObject: table.inSameTable(a.text(unix.NFTA_CHAIN_NAME)), isNAT: a.text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.number(unix.NFTA_CHAIN_POLICY) == codeDrop,
-		hook: hook.number(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.number(unix.NFTA_HOOK_PRIORITY)),
+		nftObject: table.inSameTable(a.Text(unix.NFTA_CHAIN_NAME)), isNAT: a.Text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.Uint32(unix.NFTA_CHAIN_POLICY) == codeDrop,
+		hook: hook.Uint32(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.Uint32(unix.NFTA_HOOK_PRIORITY)),
 	}
 	if c.family == unix.NFPROTO_NETDEV {
 		c.hook += hookIngress
 	}
-	for _, device := range hook.nested(attrHookDevices) {
-		c.devices = append(c.devices, unix.ByteSliceToString(device.Data))
+	for device := range hook.Nested(attrHookDevices).All() {
+		c.devices = append(c.devices, unix.ByteSliceToString(device.Value))
 	}
 	return c
 }
 
 func (k *kernelReader) readRules(chain nftObject) ([]rule, error) {
-	messages, err := k.nftablesRequest(unix.NFT_MSG_GETRULE, netlink.Dump, chain.family, func(e *netlink.AttributeEncoder) {
-		e.String(unix.NFTA_RULE_TABLE, chain.table)
-		e.String(unix.NFTA_RULE_CHAIN, chain.name)
-	})
+	raw, err := nfnetlink.ReadRules(k.netfilterConn, chain.family, chain.table, chain.name)
 	if err != nil {
 		return nil, fmt.Errorf("list nftables chain %s: %w", chain, err)
 	}
-	rules := make([]rule, len(messages))
-	for i, m := range messages {
-		rules[i] = rule{chain: chain, handle: binary.BigEndian.Uint64(zeroPadded(m.bytes(unix.NFTA_RULE_HANDLE), 8))}
-		for _, item := range m.nested(unix.NFTA_RULE_EXPRESSIONS) {
-			e := decodeAttributes(item.Data)
-			rules[i].expressions = append(rules[i].expressions, expression{e.text(unix.NFTA_EXPR_NAME), e.nested(unix.NFTA_EXPR_DATA)})
-		}
+	rules := make([]rule, len(raw))
+	for i, r := range raw {
+		rules[i] = rule{r, chain}
 	}
 	return rules, nil
 }
 
 func (k *kernelReader) readKeySize(set nftObject) (uint32, error) {
-	messages, err := k.nftablesRequest(unix.NFT_MSG_GETSET, 0, set.family, func(e *netlink.AttributeEncoder) {
+	messages, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETSET, 0, set.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_SET_TABLE, set.table)
 		e.String(unix.NFTA_SET_NAME, set.name)
 	})
 	if err != nil {
 		return 0, fmt.Errorf("read nftables set %s: %w", set, err)
 	}
-	return messages[0].number(unix.NFTA_SET_KEY_LEN), nil
+	return messages[0].Uint32(unix.NFTA_SET_KEY_LEN), nil
 }
 
 type elementKey struct {
@@ -169,7 +151,7 @@ type elementKey struct {
 
 // readElement asks the kernel to look up a key, which works for sets of any size and type. It returns nil if no element
 // matches.
-func (k *kernelReader) readElement(at elementKey) (attributes, error) {
+func (k *kernelReader) readElement(at elementKey) (nfnetlink.Attributes, error) {
 	element, err := k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
 		e.Nested(unix.NFTA_SET_ELEM_KEY, func(e *netlink.AttributeEncoder) error {
 			e.Bytes(unix.NFTA_DATA_VALUE, []byte(at.key))
@@ -192,8 +174,8 @@ func (k *kernelReader) readElement(at elementKey) (attributes, error) {
 	return element, nil
 }
 
-func (k *kernelReader) getElement(set nftObject, element func(*netlink.AttributeEncoder) error) (attributes, error) {
-	messages, err := k.nftablesRequest(unix.NFT_MSG_GETSETELEM, 0, set.family, func(e *netlink.AttributeEncoder) {
+func (k *kernelReader) getElement(set nftObject, element func(*netlink.AttributeEncoder) error) (nfnetlink.Attributes, error) {
+	messages, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETSETELEM, 0, set.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_SET_ELEM_LIST_TABLE, set.table)
 		e.String(unix.NFTA_SET_ELEM_LIST_SET, set.name)
 		e.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, func(e *netlink.AttributeEncoder) error {
@@ -204,5 +186,5 @@ func (k *kernelReader) getElement(set nftObject, element func(*netlink.Attribute
 	if err != nil {
 		return nil, err
 	}
-	return messages[0].nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).nested(unix.NFTA_LIST_ELEM), nil
+	return messages[0].Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).Nested(unix.NFTA_LIST_ELEM), nil
 }

@@ -164,18 +164,18 @@ func parseDatagram(b []byte) (packets []Packet) {
 }
 
 // ParsePacket decodes the attributes of an NFLOG message.
-func ParsePacket(attributes []byte) Packet {
+func ParsePacket(attributes Attributes) Packet {
 	var p Packet
-	for a := range Attributes(attributes) {
+	for a := range attributes.All() {
 		switch a.Type {
 		case attrPayload:
 			p.Payload = a.Value
 		case attrPrefix:
 			p.Prefix = string(bytes.TrimRight(a.Value, "\x00"))
 		case attrOutInterface:
-			p.OutInterface = int(number(a.Value))
+			p.OutInterface = int(bigEndian(a.Value))
 		case attrSequence:
-			p.Sequence = uint32(number(a.Value))
+			p.Sequence = uint32(bigEndian(a.Value))
 		case attrConntrack:
 			p.Entry = ParseEntry(a.Value)
 		}

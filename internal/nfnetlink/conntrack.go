@@ -39,35 +39,35 @@ type Entry struct {
 func (e Entry) Valid() bool { return e.Original.Valid() && e.Reply.Valid() }
 
 // ParseEntry decodes the attributes of a conntrack entry in a dump, an event or an NFLOG message.
-func ParseEntry(attributes []byte) Entry {
+func ParseEntry(attributes Attributes) Entry {
 	var e Entry
-	for a := range Attributes(attributes) {
+	for a := range attributes.All() {
 		switch a.Type {
 		case nl.CTA_TUPLE_ORIG:
 			e.Original = parseTuple(a.Value)
 		case nl.CTA_TUPLE_REPLY:
 			e.Reply = parseTuple(a.Value)
 		case nl.CTA_STATUS:
-			status := number(a.Value)
+			status := bigEndian(a.Value)
 			e.SeenReply, e.Offloaded = status&statusSeenReply != 0, status&statusOffload != 0
 		case nl.CTA_TIMEOUT:
-			e.Timeout = time.Duration(number(a.Value)) * time.Second
+			e.Timeout = time.Duration(bigEndian(a.Value)) * time.Second
 		case nl.CTA_PROTOINFO:
-			e.TCPState = uint8(number(find(find(a.Value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE)))
+			e.TCPState = uint8(Attributes(a.Value).Nested(nl.CTA_PROTOINFO_TCP).Uint32(nl.CTA_PROTOINFO_TCP_STATE))
 		case nl.CTA_COUNTERS_ORIG, nl.CTA_COUNTERS_REPLY:
-			e.Packets += number(find(a.Value, nl.CTA_COUNTERS_PACKETS))
-			e.Bytes += number(find(a.Value, nl.CTA_COUNTERS_BYTES))
+			e.Packets += Attributes(a.Value).Uint64(nl.CTA_COUNTERS_PACKETS)
+			e.Bytes += Attributes(a.Value).Uint64(nl.CTA_COUNTERS_BYTES)
 		}
 	}
 	return e
 }
 
 // ParseMark returns the mark in the attributes of a conntrack entry.
-func ParseMark(attributes []byte) uint32 { return uint32(number(find(attributes, nl.CTA_MARK))) }
+func ParseMark(attributes Attributes) uint32 { return attributes.Uint32(nl.CTA_MARK) }
 
-func parseTuple(b []byte) Tuple {
+func parseTuple(tuple Attributes) Tuple {
 	var source, destination netip.Addr
-	for a := range Attributes(find(b, nl.CTA_TUPLE_IP)) {
+	for a := range tuple.Nested(nl.CTA_TUPLE_IP).All() {
 		switch a.Type {
 		case nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC:
 			source, _ = netip.AddrFromSlice(a.Value)
@@ -75,10 +75,10 @@ func parseTuple(b []byte) Tuple {
 			destination, _ = netip.AddrFromSlice(a.Value)
 		}
 	}
-	transport := find(b, nl.CTA_TUPLE_PROTO)
+	transport := tuple.Nested(nl.CTA_TUPLE_PROTO)
 	return Tuple{
-		Protocol:    uint8(number(find(transport, nl.CTA_PROTO_NUM))),
-		Source:      netip.AddrPortFrom(source, uint16(number(find(transport, nl.CTA_PROTO_SRC_PORT)))),
-		Destination: netip.AddrPortFrom(destination, uint16(number(find(transport, nl.CTA_PROTO_DST_PORT)))),
+		Protocol:    uint8(transport.Uint32(nl.CTA_PROTO_NUM)),
+		Source:      netip.AddrPortFrom(source, uint16(transport.Uint32(nl.CTA_PROTO_SRC_PORT))),
+		Destination: netip.AddrPortFrom(destination, uint16(transport.Uint32(nl.CTA_PROTO_DST_PORT))),
 	}
 }
