@@ -22,7 +22,7 @@ func TestHintFloodIsBoundedPerNode(t *testing.T) {
 	far := netip.MustParseAddr("10.3.0.9")
 	h.add(identity.Hint{Node: "n1", Pin: identity.Pin{Pod: pod.Key(), UID: "u9"}, Addresses: []netip.Addr{far}, Until: time.Now().Add(time.Hour)})
 	if len(e.updates) != 1 || len(h.pending["n2"]) != maxHintsPerNode || len(h.pending["n1"]) != 1 {
-		t.Errorf("%d updates, %d hints of the node that floods, %d of the other", len(e.updates), len(h.pending["n2"]), len(h.pending["n1"]))
+		t.Errorf("got %d updates, %d hints of the flooding node and %d of the other; want 1, maxHintsPerNode and 1", len(e.updates), len(h.pending["n2"]), len(h.pending["n1"]))
 	}
 	putBaseInput(e.compiler)
 	e.compiler.PutPod(pod)
@@ -43,6 +43,6 @@ func TestHintFloodIsBoundedPerNode(t *testing.T) {
 		u.change(e.compiler)
 	}
 	if e.compiler.Claimed(own) {
-		t.Error("the hint stays")
+		t.Error("the expired hint is still in the compiler")
 	}
 }

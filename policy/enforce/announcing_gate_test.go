@@ -23,7 +23,7 @@ func (f *fakeAnnouncer) Announce(p identity.Pin, addresses []netip.Addr) error {
 }
 
 func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
-	f.calls = append(f.calls, fmt.Sprint("nobody has ", addresses))
+	f.calls = append(f.calls, fmt.Sprint("withdrawn ", addresses))
 	return errors.New("the announcement queue is full")
 }
 
@@ -38,7 +38,7 @@ func TestGateAnnouncesAndWithdrawsPodIPs(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if g.Prepare(ctx, testAttachment.Pod)(testAttachment) == nil || len(announcer.calls) > 0 {
-		t.Errorf("a pod that is not known is open; said: %v", announcer.calls)
+		t.Errorf("an unknown pod was opened or announced: %v", announcer.calls)
 	}
 	e.Update(putPod)
 	nameless := testAttachment
@@ -50,8 +50,8 @@ func TestGateAnnouncesAndWithdrawsPodIPs(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	want := []string{fmt.Sprint("shop/api u1 has ", testAttachment.Addresses), fmt.Sprint("nobody has ", testAttachment.Addresses)}
+	want := []string{fmt.Sprint("shop/api u1 has ", testAttachment.Addresses), fmt.Sprint("withdrawn ", testAttachment.Addresses)}
 	if d := cmp.Diff(want, announcer.calls); d != "" {
-		t.Errorf("(-want +said)\n%s", d)
+		t.Errorf("announcements (-want +got)\n%s", d)
 	}
 }

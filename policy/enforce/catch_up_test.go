@@ -73,7 +73,7 @@ func TestLabelChurnCausesFewQueries(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 			if n := asked.Load() / seconds; n < 1 || n > maxQueries {
-				t.Errorf("%d nodes: %d questions a second, want at most %d", nodes, n, maxQueries)
+				t.Errorf("%d nodes: got %d queries per second, want at most %d", nodes, n, maxQueries)
 			}
 		})
 	}
@@ -117,18 +117,18 @@ func TestStuckQueryDelaysOnlyItsOwnChanges(t *testing.T) {
 		time.Sleep(time.Second) // the two changes may be queried in separate rounds
 		synctest.Wait()
 		if !o.hasDeferred(slow) || o.hasDeferred(fast) {
-			t.Errorf("held: slow %t, fast %t", o.hasDeferred(slow), o.hasDeferred(fast))
+			t.Errorf("got deferred: slow %t, fast %t; want true, false", o.hasDeferred(slow), o.hasDeferred(fast))
 		}
 		o.deferPodChange("fast") // a later change does not wait for the stuck query either
 		time.Sleep(maxLabelDelay - 2*time.Second)
 		synctest.Wait()
 		if !o.hasDeferred(slow) || o.hasDeferred(fast) || len(o.Problems()) > 0 {
-			t.Errorf("before the limit: held: slow %t, fast %t; problems %v", o.hasDeferred(slow), o.hasDeferred(fast), o.Problems())
+			t.Errorf("before the limit: got deferred: slow %t, fast %t, problems %v; want true, false, none", o.hasDeferred(slow), o.hasDeferred(fast), o.Problems())
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if o.hasDeferred(slow) || len(o.Problems()) != 1 {
-			t.Errorf("after the limit: held: %t; problems %v", o.hasDeferred(slow), o.Problems())
+			t.Errorf("after the limit: got deferred %t, problems %v; want false and one problem", o.hasDeferred(slow), o.Problems())
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 				time.Sleep(c.waiting)
 				synctest.Wait()
 				if e.Completed() != c.writes {
-					t.Errorf("writes: %t", e.Completed())
+					t.Errorf("Completed: got %t, want the opposite", e.Completed())
 				}
 				cancel()
 				if err := <-done; err != nil {

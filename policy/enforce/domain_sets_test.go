@@ -99,6 +99,6 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	change(func(c *compile.Compiler) { c.PutNamespace(identity.Namespace{Name: "other"}) })
 	change(func(*compile.Compiler) {})
 	if len(p.learned) > 0 {
-		t.Error("learns again though nothing was lost")
+		t.Error("IPs were restored although no set was recreated")
 	}
 }

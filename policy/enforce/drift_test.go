@@ -51,11 +51,11 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		})
 		expectProblem("without a notice", "2 times")
 		if !e.Compare(t.Context()) || e.Compare(t.Context()) {
-			t.Error("a comparison does not say whether something was wrong")
+			t.Error("Compare: want true for the first call and false for the second")
 		}
 		expectProblem("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off.")
 		if got := table.current.String(); got != rulesetWithTestPod().String() {
-			t.Errorf("the table stays\n%s", got)
+			t.Errorf("the table was not repaired:\n%s", got)
 		}
 	})
 }

@@ -176,10 +176,10 @@ func TestADDWaitsForPolicy(t *testing.T) {
 		t.Errorf("Close: %v", err)
 	}
 	if have, _ = table.Read(t.Context()); len(have.Sets[ruleset.SetPods4].Elements) != 0 {
-		t.Errorf("closed, and still open:\n%s", have)
+		t.Errorf("the pod is still in the table after Close:\n%s", have)
 	}
 	if (gate{enforcer: e}).Check(t.Context(), testAttachment) == nil {
-		t.Error("Check of a closed attachment finds nothing")
+		t.Error("Check of a closed attachment returned no error")
 	}
 }
 
@@ -207,10 +207,10 @@ func TestRestartWritesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := table.writeCount(); n != 0 {
-		t.Errorf("%d writes", n)
+		t.Errorf("got %d writes, want 0", n)
 	}
 	if got := e.Enforcement(); !got.Enforcing || got.Apply.Transactions != 0 {
-		t.Errorf("enforcement: %+v", got)
+		t.Errorf("got %+v, want enforcing without transactions", got)
 	}
 }
 
@@ -278,7 +278,7 @@ func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	}
 	// The first write installs the deny-all table, and is not reported.
 	if writes := table.writeCount() - 1; failed.Load() == 0 || int(applied.Load()) != writes {
-		t.Errorf("heard of %d failed writes, and of %d others: %d were made", failed.Load(), applied.Load(), writes)
+		t.Errorf("Applied got %d failures and %d successes, want at least 1 and %d", failed.Load(), applied.Load(), writes)
 	}
 }
 

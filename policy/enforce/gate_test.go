@@ -58,7 +58,7 @@ func TestADDAppliesEarlierPolicyAndLabelChanges(t *testing.T) {
 		go func() { opened <- g.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
 		for _, i := range rand.New(rand.NewPCG(seed, 1)).Perm(len(changes)) {
 			if have, _ := table.Read(t.Context()); have.Sets != nil && len(have.Sets[ruleset.SetPods4].Elements) > 0 {
-				t.Fatalf("seed %d: open before all is known", seed)
+				t.Fatalf("seed %d: the attachment opened before all changes arrived", seed)
 			}
 			e.Update(changes[i])
 			sources[i].arrived <- nil
@@ -97,7 +97,7 @@ func TestADDFailsWithoutAPIServer(t *testing.T) {
 		t.Errorf("Open: %v, want that it is not available now", err)
 	}
 	if have, _ := table.Read(t.Context()); have.Sets[ruleset.SetPods4] != nil && len(have.Sets[ruleset.SetPods4].Elements) > 0 {
-		t.Error("the pod is open")
+		t.Error("the pod's traffic is allowed, want it blocked")
 	}
 }
 

@@ -191,7 +191,7 @@ func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	l.await(t, func(c *compile.Compiler) bool { return c.SameLabels(pod) })
 	l.await(t, func(*compile.Compiler) bool { return true })
 	if !opened {
-		t.Error("the pod was never open: this shows nothing")
+		t.Error("the attachment never opened, so the test checks nothing")
 	}
 }
 
@@ -207,7 +207,7 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 			old, edited := parseNetworkPolicy(t, fmt.Sprintf(text, 5, 1)), parseNetworkPolicy(t, fmt.Sprintf(text, 8, 2))
 			l := startLaggingPolicyWatch(t, old, func(have ruleset.Ruleset) {
 				if _, named := have.Sets["identity4"].Elements[ruleset.Key{Low: string(address.AsSlice())}]; named {
-					t.Error("the pod is one that the policy allows")
+					t.Error("the outdated policy allows the peer")
 				}
 			}, func(c *compile.Compiler) {
 				c.PutPod(subject)
@@ -243,9 +243,9 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 		go func() {
 			opened <- gate{enforcer: e, barrier: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
 		}()
-		assertWaits(t, opened, "with labels held")
+		assertWaits(t, opened, "while its labels are queued")
 		keys := slices.Collect(maps.Keys(o.takeQueued()))
-		assertWaits(t, opened, "with labels asked about")
+		assertWaits(t, opened, "while its labels are in flight")
 		e.Update(func(c *compile.Compiler) { o.applyDeferred(keys, c) })
 		if err := <-opened; err != nil {
 			t.Error(err)
@@ -291,7 +291,7 @@ func TestBarrierConvergesToAPIState(t *testing.T) {
 		}
 	}
 	if held < 400 {
-		t.Errorf("held only %d times: this shows little", held)
+		t.Errorf("only %d changes were deferred, too few for a meaningful test", held)
 	}
 }
 

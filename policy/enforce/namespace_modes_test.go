@@ -58,7 +58,7 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 		}
 	}
 	put(namespace("audit", "a"))
-	expectAudited("before anybody knows what was made earlier", 0)
+	expectAudited("before the policies have caught up", 0)
 	answer(slices.Collect(maps.Keys(o.takeQueued())))
 	expectAudited("after", 1)
 	put(namespace("", "b"))
@@ -68,7 +68,7 @@ func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
 	asked := slices.Collect(maps.Keys(o.takeQueued()))
 	put(namespace("enforce", "c"))
 	answer(asked)
-	expectAudited("enforced since it was asked", 0)
+	expectAudited("enforced while the query was in flight", 0)
 	answer(slices.Collect(maps.Keys(o.takeQueued())))
 	expectAudited("at the end", 0)
 }

@@ -42,11 +42,11 @@ func TestChurnDoesNotBlockWatches(t *testing.T) {
 	}
 	in.enforcer.pendingChanges.compact()
 	if n := len(in.enforcer.pendingChanges.changes); n != 4 {
-		t.Errorf("%d changes wait of 4 objects", n)
+		t.Errorf("got %d queued changes, want 4", n)
 	}
 	in.enforcer.pendingChanges.applyAll(in.enforcer.compiler)
 	if n := in.enforcer.compiler.Counts(); n.Pods != 1 || n.Policies != 2 || n.Namespaces != 1 || n.Identities != 1 {
-		t.Errorf("the compiler has %+v", n)
+		t.Errorf("got %+v, want 1 pod, 2 policies, 1 namespace and 1 identity", n)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestQueueCompactsReplacedChanges(t *testing.T) {
 		b.put("object", func(*compile.Compiler) {})
 	}
 	if n := len(b.changes); n > 2*maxUpdatesPerWrite {
-		t.Errorf("%d changes are kept of one object", n)
+		t.Errorf("got %d entries for one object, want them compacted", n)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestUpdateSeesEarlierPendingChanges(t *testing.T) {
 	e.pendingChanges.put("object", func(*compile.Compiler) { seen.Store(true) })
 	e.applyUpdates(queuedUpdate{change: func(*compile.Compiler) {
 		if !seen.Load() {
-			t.Error("an update is taken without what was handed in before it")
+			t.Error("the update ran before an earlier pending change")
 		}
 	}})
 }

@@ -64,13 +64,13 @@ func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 			e.Update(func(r *compile.Compiler) { in.Policy(withoutMode, r) })
 			time.Sleep(maxLabelDelay / 2)
 			if !enforced() {
-				t.Errorf("now %q: the policy is not enforced any more, by a word that its Namespace has taken back", now)
+				t.Errorf("new mode %q: the Namespace's outdated audit mode stopped the policy's enforcement", now)
 			}
 			in.Namespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Mode: now}}})
 			close(late.arrived)
 			time.Sleep(time.Second)
 			if enforced() == audited {
-				t.Errorf("the Namespace says %q, and the policy is enforced: %t", now, !audited)
+				t.Errorf("Namespace mode %q: got enforced %t, want the opposite", now, !audited)
 			}
 		})
 	}

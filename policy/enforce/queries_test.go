@@ -22,7 +22,7 @@ func TestAskReadsCompilerWithoutWriting(t *testing.T) {
 			return n
 		}
 		if n := known(); n != 0 {
-			t.Errorf("%d policies before there are any", n)
+			t.Errorf("got %d policies, want 0", n)
 		}
 		e.Update(putBaseInput)
 		e.Complete()
@@ -33,12 +33,12 @@ func TestAskReadsCompilerWithoutWriting(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := table.writeCount(); n != writes {
-			t.Errorf("a question made %d writes", n-writes)
+			t.Errorf("Ask caused %d writes, want 0", n-writes)
 		}
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := New(slog.New(slog.DiscardHandler), table, Options{}).Ask(over, func(*compile.Compiler) { t.Error("answered") }); err == nil {
-			t.Error("who does not wait any more has an answer")
+		if err := New(slog.New(slog.DiscardHandler), table, Options{}).Ask(over, func(*compile.Compiler) { t.Error("the query ran with a canceled context") }); err == nil {
+			t.Error("Ask with a canceled context returned no error")
 		}
 	})
 }

@@ -74,7 +74,7 @@ func TestOldestReleasedCIDRsAreEvicted(t *testing.T) {
 		got = v.update(compile.Network{Node: "n1", Nodes: []policy.Node{node}}, at.Add(time.Duration(i)), acceptAnyCIDR)
 	}
 	if len(got.Vacated) != maxReleasedCIDRs || got.Vacated[0] != parsePrefixes("10.0.1.0/24")[0] {
-		t.Errorf("%d CIDRs from %s on", len(got.Vacated), got.Vacated[0])
+		t.Errorf("got %d CIDRs starting at %s, want maxReleasedCIDRs starting at 10.0.1.0/24", len(got.Vacated), got.Vacated[0])
 	}
 }
 

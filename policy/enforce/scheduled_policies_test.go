@@ -103,7 +103,7 @@ func (tr *testNode) allowsConnection() bool {
 func (tr *testNode) expectAllowed(when string, passes bool) {
 	tr.t.Helper()
 	if got := tr.allowsConnection(); got != passes {
-		tr.t.Errorf("%s, %v before the policy's time is over: connections pass: %t", when, time.Until(tr.expiry), got)
+		tr.t.Errorf("%s, %v before the policy expires: connections pass: %t", when, time.Until(tr.expiry), got)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestScheduledPolicyExpiresOnTime(t *testing.T) {
 		synctest.Wait()
 		now := tr.enforcer.Enforcement()
 		if tr.table.writeCount() != writes+1 || now.Counts.Audited != 1 || len(now.Terms) != 1 || !now.Terms[0].Until.Equal(tr.expiry) {
-			t.Errorf("%d writes, %+v", tr.table.writeCount()-writes, now)
+			t.Errorf("got %d writes and %+v, want one write and one expired policy", tr.table.writeCount()-writes, now)
 		}
 		tr.enforcer.Update(func(c *compile.Compiler) { c.SetTime(tr.expiry.Add(-time.Minute)) })
 		synctest.Wait()
@@ -146,13 +146,13 @@ func TestScheduledPolicyExpiresWithoutAPIServer(t *testing.T) {
 		time.Sleep(time.Second)
 		tr.expectAllowed("started again", true)
 		if n := tr.table.writeCount(); n != writes {
-			t.Errorf("the agent wrote %d times, and knows nothing", n-writes)
+			t.Errorf("got %d writes without any input, want 0", n-writes)
 		}
 		tr.restart()
 		tr.syncInput()
 		tr.expectAllowed("answered", true)
 		if n := tr.enforcer.Enforcement().Counts.Audited; n != 1 {
-			t.Errorf("%d policies are in audit mode", n)
+			t.Errorf("got %d policies in audit mode, want 1", n)
 		}
 	})
 }

@@ -31,7 +31,7 @@ func (l *lab) addKubeProxyChains() {
 	}})
 	conn.AddChain(&nftables.Chain{Table: table, Name: "to_service", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityNATDest})
 	conn.AddChain(&nftables.Chain{Table: table, Name: "from_service", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource})
-	must(l, "make what others have", conn.Flush())
+	must(l, "add kube-proxy's chains", conn.Flush())
 }
 
 // benchPath is the path between two pods of one node under one ruleset, with the timings measured on it.
@@ -92,7 +92,7 @@ func (r *benchPath) timeHandshake(b *testing.B) time.Duration {
 	var clients []int
 	for range n {
 		fd := r.lab.bindSocket(f.from, unix.SOCK_STREAM, netip.AddrPortFrom(f.Source, 0))
-		must(b, "end by a reset", unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
+		must(b, "set SO_LINGER", unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
 		defer unix.Close(fd)
 		clients = append(clients, fd)
 	}

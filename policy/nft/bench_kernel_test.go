@@ -92,6 +92,6 @@ func BenchmarkResync(b *testing.B) {
 		}
 	}
 	if after := kernelGeneration(b, table); after != before {
-		b.Fatalf("the resync wrote: generation %d was %d", after, before)
+		b.Fatalf("got generation %d after the resync, want %d", after, before)
 	}
 }

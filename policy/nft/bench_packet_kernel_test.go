@@ -134,7 +134,7 @@ func BenchmarkPod(b *testing.B) {
 			do()
 			tx := c.Commit()
 			if tx.Size() != 1 {
-				b.Fatalf("a pod is not one element: %s", tx)
+				b.Fatalf("got the transaction %s, want one element", tx)
 			}
 			must(b, "apply", l.table.Apply(b.Context(), tx))
 			elapsed = append(elapsed, time.Since(start))

@@ -33,7 +33,7 @@ func listAndReload(t testing.TB, ns netns.NsHandle) string {
 	again := kithtest.NewNamespace(t)
 	runNft(t, again, shown, "-f", "-")
 	if diff := cmp.Diff(shown, runNft(t, again, "", "--stateless", "list", "ruleset")); diff != "" {
-		t.Errorf("the print loads to another print:\n%s", diff)
+		t.Errorf("the listing changed after reloading it (-first +second):\n%s", diff)
 	}
 	return shown
 }
@@ -73,7 +73,7 @@ func TestGoldenRulesetsRoundTrip(t *testing.T) {
 			runNft(t, byTool, string(golden), "-f", "-")
 			reconcileTable(t, openTable(t, byUs, withoutOwner()), mustRead(t, openTable(t, byTool, withoutOwner())))
 			if diff := cmp.Diff(string(golden), readRulesetText(t, byUs)); diff != "" {
-				t.Errorf("what came back (+) is not the golden file (-):\n%s", diff)
+				t.Errorf("copied table (-golden +got):\n%s", diff)
 			}
 			listAndReload(t, byUs)
 		})
@@ -92,14 +92,14 @@ func TestUpgradeRemovesOldSetNames(t *testing.T) {
 	runNft(t, ns, string(older), "-f", "-")
 	runNft(t, other, string(golden), "-f", "-")
 	if readRulesetText(t, ns) == readRulesetText(t, other) {
-		t.Fatal("the older table has the names of today: nothing is tested")
+		t.Fatal("the older table equals the current one, so the test checks nothing")
 	}
 	reconcileTable(t, openTable(t, ns, withoutOwner()), mustRead(t, openTable(t, other, withoutOwner())))
 	if diff := cmp.Diff(string(golden), readRulesetText(t, ns)); diff != "" {
-		t.Errorf("after the upgrade the table is (+), not (-):\n%s", diff)
+		t.Errorf("table after the upgrade (-want +got):\n%s", diff)
 	}
 	if sets := strings.Count(runNft(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(string(golden), "\tset ") {
-		t.Errorf("%d sets are left", sets)
+		t.Errorf("got %d sets, want as many as in the golden file", sets)
 	}
 }
 

@@ -44,14 +44,14 @@ func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 		byService := l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 90)
 		byService.via = service
 		for name, f := range map[string]testFlow{
-			"from a remote pod":      l.newFlow(l.remotePods[0], l.pods[0].endpoint, family, identity.TCP, 80),
-			"to a remote pod":        l.newFlow(l.pods[1].endpoint, l.remotePods[0], family, identity.TCP, 81),
-			"of two pods":            l.newFlow(l.pods[3].endpoint, l.pods[0].endpoint, family, identity.TCP, 82),
-			"by a Service":           byService,
-			"to outside":             l.newFlow(l.pods[1].endpoint, l.outside.endpoint, family, identity.TCP, 83),
-			"from the node":          l.newFlow(l.router.endpoint, l.pods[2].endpoint, family, identity.TCP, 84),
-			"to the node":            l.newFlow(l.pods[2].endpoint, l.router.endpoint, family, identity.TCP, 85),
-			"of a pod that is bound": l.newFlow(l.pods[2].endpoint, l.pods[3].endpoint, family, identity.TCP, 86),
+			"from a remote pod":              l.newFlow(l.remotePods[0], l.pods[0].endpoint, family, identity.TCP, 80),
+			"to a remote pod":                l.newFlow(l.pods[1].endpoint, l.remotePods[0], family, identity.TCP, 81),
+			"of two pods":                    l.newFlow(l.pods[3].endpoint, l.pods[0].endpoint, family, identity.TCP, 82),
+			"by a Service":                   byService,
+			"to outside":                     l.newFlow(l.pods[1].endpoint, l.outside.endpoint, family, identity.TCP, 83),
+			"from the node":                  l.newFlow(l.router.endpoint, l.pods[2].endpoint, family, identity.TCP, 84),
+			"to the node":                    l.newFlow(l.pods[2].endpoint, l.router.endpoint, family, identity.TCP, 85),
+			"of a pod under an Admin policy": l.newFlow(l.pods[2].endpoint, l.pods[3].endpoint, family, identity.TCP, 86),
 		} {
 			for _, first := range []string{"client", "server"} {
 				c := l.openTCP(f)
@@ -85,10 +85,10 @@ func TestStraySegmentsDoNotResetOpenConnections(t *testing.T) {
 		for range 20 {
 			l.inject(l.mesh, l.frameToRouter(l.mesh, tcpPacket(stranger, 1234, tcpACK, newMarker())))
 		}
-		l.checkDelivery(open, "while a stranger's segments are refused", true)
+		l.checkDelivery(open, "while another pod's stray segments are rejected", true)
 		marker := newMarker()
 		if l.capturesMarker(l.pods[0].endpoint, marker, shortTimeout, func() { l.inject(l.mesh, l.frameToRouter(l.mesh, tcpPacket(stranger, 1235, tcpRST, marker))) }) {
-			t.Error("a reset of no connection arrives")
+			t.Error("a reset without a connection was delivered")
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		recorded := func(text string) {
 			t.Helper()
 			var all []string
-			l.waitUntil("a record that has "+text, func() bool {
+			l.waitUntil("a flow record contains "+text, func() bool {
 				all = nil
 				must(t, "read", o.Read(ctx, flows.Query{}, func(some []flows.Record) error {
 					for _, r := range some {
@@ -84,7 +84,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)
 		for _, to := range []int{0, 2} {
 			if l.connects(l.newFlow(l.pods[3].endpoint, l.pods[to].endpoint, family, identity.TCP, 80), shouldPass(false).timeout()) {
-				t.Errorf("pod%d is open", to)
+				t.Errorf("pod%d is reachable, want it isolated", to)
 			}
 		}
 		recorded("odd/pod3 → even/pod0:80 TCP  denied at ingress: no rule of even/pod0-ingress allows it")

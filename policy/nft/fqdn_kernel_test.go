@@ -64,7 +64,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		reaches := func(when string, f testFlow, want bool) {
 			t.Helper()
 			if mismatched := l.findMismatches([]testFlow{f}, func(testFlow) bool { return want }); len(mismatched) > 0 {
-				t.Errorf("%s: %s reaches its end: %t", when, f, !want)
+				t.Errorf("%s: %s connects: got %t, want the opposite", when, f, !want)
 			}
 		}
 		reaches("before the answer", open, false)
@@ -73,22 +73,22 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		reaches("answered twice", open, true)
 		must(t, "forget", l.table.SetWriter().Forget(slices.Concat(elements, []ruleset.ElementChange{compile.AnswerElement("gone.example", pod.addresses[family], remote.addresses[family])})))
 		must(t, "forget again", l.table.SetWriter().Forget(elements))
-		reaches("forgotten", open, false)
+		reaches("after Forget", open, false)
 		learn(time.Hour)
 		reaches("another port", l.newFlow(pod, remote, family, identity.TCP, echoPorts[1]), false)
 		reaches("another pod of that name", l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0]), false)
 		l.table.conn.DelTable(l.table.nftTable)
 		must(t, "delete table", l.table.conn.Flush())
 		l.enforcePolicies(allowOnlyDomain("pod0", "*.example", singlePort(identity.TCP, 8090), singlePort(identity.TCP, echoPorts[0])))
-		reaches("when others emptied the table", open, false)
+		reaches("after the table was deleted", open, false)
 		learn(time.Hour)
 		reaches("answered again", open, true)
 		c := l.openTCP(l.newFlow(pod, remote, family, identity.TCP, 8090))
 		learn(50 * time.Millisecond)
 		for over := time.Now().Add(longTimeout); time.Now().Before(over) && len(l.findMismatches([]testFlow{open}, func(testFlow) bool { return false })) > 0; {
 		}
-		reaches("when it is over", open, false)
-		l.checkDelivery(c, "when it is over", true)
+		reaches("after the DNS record expired", open, false)
+		l.checkDelivery(c, "after the DNS record expired", true)
 		wanted := mustRead(t, l.table)
 		must(t, "end the agent", l.table.Close())
 		l.table = openTable(t, l.router.ns)
@@ -97,7 +97,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		}
 		l.checkDelivery(c, "under the next agent", true)
 		l.enforcePolicies(allowOnlyDomain("pod0", "other.example"))
-		l.checkDelivery(c, "when no rule names it", false)
+		l.checkDelivery(c, "when no rule names the domain", false)
 	})
 }
 
@@ -113,14 +113,14 @@ func TestWatchIgnoresOwnSetWriter(t *testing.T) {
 	must(t, "learn", l.table.SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
 	select {
 	case <-changes:
-		t.Error("what was learned is reported as a change by others")
+		t.Error("Watch reported the table's own learned element")
 	case <-time.After(shortTimeout):
 	}
 	must(t, "learn", openTable(t, l.router.ns, withoutOwner()).SetWriter().Learn(t.Context(), withLifetime(elements, time.Hour)))
 	select {
 	case <-changes:
 	case <-time.After(longTimeout):
-		t.Error("what another process put into a set was not noticed")
+		t.Error("Watch missed an element that another process added")
 	}
 }
 
@@ -142,10 +142,10 @@ func TestFullActiveSetDeniesNothing(t *testing.T) {
 		must(t, "learn", writer.Learn(t.Context(), withLifetime(elements(l.remotePods[1]), time.Hour)))
 		reached := l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0])
 		if mismatched := l.findMismatches([]testFlow{reached}, func(testFlow) bool { return true }); len(mismatched) > 0 {
-			t.Errorf("%s does not reach the answered address when the set is full", reached)
+			t.Errorf("%s does not reach the learned IP when the set is full", reached)
 		}
 		must(t, "forget", writer.Forget(elements(l.remotePods[0])))
-		l.checkDelivery(c, "when it is over", true)
+		l.checkDelivery(c, "after the DNS record expired", true)
 	})
 }
 
@@ -217,7 +217,7 @@ func TestFullSetDoesNotBlockOtherSets(t *testing.T) {
 	}
 	err := table.SetWriter().Learn(t.Context(), withLifetime(append(others, full), time.Hour))
 	if !errors.Is(err, unix.ENFILE) || !strings.Contains(err.Error(), full.Set) || strings.Contains(err.Error(), others[0].Set) {
-		t.Errorf("learned into a full set: %v", err)
+		t.Errorf("got %v, want ENFILE for the full set only", err)
 	}
 	for _, e := range others {
 		if n := countElements(e); n != 1 {

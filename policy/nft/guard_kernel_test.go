@@ -38,7 +38,7 @@ func TestPodsCannotSpoofSourceIPOrMAC(t *testing.T) {
 			"a remote pod's":       {remoteMeshIPs[family], pod.mac, false},
 			"the node's":           {localMeshIPs[family], pod.mac, false},
 			"an outsider's":        {externalIPs[family], pod.mac, false},
-			"nobody's":             {[]netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}[family], pod.mac, false},
+			"unspecified":          {[]netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}[family], pod.mac, false},
 			"its own, another MAC": {pod.addresses[family], l.pods[2].mac, false},
 		} {
 			f := l.newFlow(pod.endpoint, to, family, identity.UDP, 80)
@@ -98,7 +98,7 @@ func TestUnderlayDoesNotReachPods(t *testing.T) {
 			source, destination netip.Addr
 			want                shouldPass
 		}{
-			"a stranger":              {externalIPs[family], pod.addresses[family], false},
+			"an external host":        {externalIPs[family], pod.addresses[family], false},
 			"a Service's address":     {service, pod.addresses[family], false},
 			"a node":                  {remoteNodeIPs[family], pod.addresses[family], false},
 			"where masquerade is off": {externalIPs[2+family], pod.addresses[family], true},
@@ -112,7 +112,7 @@ func TestUnderlayDoesNotReachPods(t *testing.T) {
 		toMesh := direct
 		toMesh.to, toMesh.Destination = l.router.endpoint, localMeshIPs[family]
 		if l.deliversFirstPacket(toMesh, false) {
-			t.Error("a stranger reaches the node's mesh address")
+			t.Error("an external host reaches the node's mesh IP")
 		}
 		if !l.connects(byNode, longTimeout) || !l.connects(l.newFlow(pod, l.outside.endpoint, family, identity.UDP, 80), longTimeout) || !l.connects(l.newFlow(l.router.endpoint, pod, family, identity.UDP, 80), longTimeout) {
 			t.Error("a node port, a connection out or the node itself does not pass")
@@ -133,7 +133,7 @@ func TestPacketsToDeletedNodeDoNotLeakToUnderlay(t *testing.T) {
 		}
 		marker := newMarker()
 		if !l.capturesMarker(remote, marker, longTimeout, send(marker)) {
-			t.Fatal("nothing arrives while the node is there")
+			t.Fatal("the packet was not delivered before the node's deletion")
 		}
 		alone := l.network()
 		alone.Nodes = alone.Nodes[:1]
@@ -145,7 +145,7 @@ func TestPacketsToDeletedNodeDoNotLeakToUnderlay(t *testing.T) {
 		}
 		reconcileTable(l, l.table, ruleset.Ruleset{})
 		if marker = newMarker(); !l.capturesMarker(l.outside.endpoint, marker, longTimeout, send(marker)) {
-			t.Error("without the guard, none does: the test would not see it")
+			t.Error("no packet leaked even without the guard, so the test checks nothing")
 		}
 	})
 }
@@ -274,7 +274,7 @@ func TestTrafficToNodesIsAlwaysMasqueraded(t *testing.T) {
 		toOther := toNode
 		toOther.Destination = externalIPs[2+family]
 		if got := l.sourceSeenByServer(toOther); got != toOther.Source {
-			t.Errorf("who is no node sees %s, want the pod %s", got, toOther.Source)
+			t.Errorf("an external host sees %s, want the pod %s", got, toOther.Source)
 		}
 	})
 }
@@ -428,7 +428,7 @@ func TestPodReachesItselfThroughAService(t *testing.T) {
 			t.Error("an isolated pod does not reach itself")
 		}
 		if l.connects(other, shortTimeout) {
-			t.Error("another pod reaches it too")
+			t.Error("another pod reaches the isolated pod through the Service")
 		}
 		deny := isolatingPolicy("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 		deny.Tier, deny.Namespace, deny.Namespaces = policy.Admin, "", labels.Everything()

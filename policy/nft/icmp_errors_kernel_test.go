@@ -78,15 +78,15 @@ func TestICMPErrorsPassOnlyFromEndpointsOrRouters(t *testing.T) {
 			quoted   ipPacket
 			want     shouldPass
 		}{
-			"a pod to an isolated pod":               {other.endpoint, subject.endpoint, a(other.endpoint), own.request, false},
-			"an isolated pod to a pod":               {subject.endpoint, other.endpoint, a(subject.endpoint), free.request, false},
-			"a pod as if it were on the way":         {third.endpoint, l.remotePods[1], a(third.endpoint), free.reply, false},
-			"a pod of a connection of nobody":        {third.endpoint, subject.endpoint, a(third.endpoint), unknown.request, false},
-			"a pod to one of no policy, of nobody's": {third.endpoint, other.endpoint, a(third.endpoint), udpPacket(l.newFlow(other.endpoint, remote, family, identity.UDP, 82), 98, ""), false},
-			"a stranger of what is in the mesh":      {l.outside.endpoint, subject.endpoint, a(l.outside.endpoint), own.request, false},
-			"the server":                             {remote, subject.endpoint, a(remote), own.request, true},
-			"the client":                             {subject.endpoint, remote, a(subject.endpoint), own.reply, true},
-			"the server's node":                      {l.mesh.endpoint, subject.endpoint, a(l.mesh.endpoint), own.request, true},
+			"a pod to an isolated pod":                               {other.endpoint, subject.endpoint, a(other.endpoint), own.request, false},
+			"an isolated pod to a pod":                               {subject.endpoint, other.endpoint, a(subject.endpoint), free.request, false},
+			"a pod that poses as a router":                           {third.endpoint, l.remotePods[1], a(third.endpoint), free.reply, false},
+			"a pod about an unknown connection":                      {third.endpoint, subject.endpoint, a(third.endpoint), unknown.request, false},
+			"a pod to an unisolated pod about an unknown connection": {third.endpoint, other.endpoint, a(third.endpoint), udpPacket(l.newFlow(other.endpoint, remote, family, identity.UDP, 82), 98, ""), false},
+			"an external host about a mesh connection":               {l.outside.endpoint, subject.endpoint, a(l.outside.endpoint), own.request, false},
+			"the server":        {remote, subject.endpoint, a(remote), own.request, true},
+			"the client":        {subject.endpoint, remote, a(subject.endpoint), own.reply, true},
+			"the server's node": {l.mesh.endpoint, subject.endpoint, a(l.mesh.endpoint), own.request, true},
 		} {
 			marker := newMarker()
 			from := l.hostOf(c.from)
@@ -151,7 +151,7 @@ func TestICMPErrorsCrossNAT(t *testing.T) {
 		f := l.newFlow(pod.endpoint, l.outside.endpoint, family, identity.UDP, 9)
 		left := l.captureFrame(l.outside.endpoint, marker, longTimeout, func() { l.inject(pod, l.frameToRouter(pod, udpPacket(f, 1234, marker))) })
 		if left == nil {
-			t.Fatal("nothing leaves")
+			t.Fatal("the pod's packet did not reach the external host")
 		}
 		port := binary.BigEndian.Uint16(left[14+[]int{20, 40}[family]:]) // the source port after masquerading
 		seen := f
@@ -206,9 +206,9 @@ func TestPodsCannotSendICMPErrorsAboutNodeConnections(t *testing.T) {
 			to     netip.Addr
 			want   shouldPass
 		}{
-			"of its tunnel":                 {tunnelPacket, localNodeIPs[family], false},
-			"of a connection that is none":  {udpPacket(unknown, 51821, ""), localNodeIPs[family], false},
-			"of its connection to this pod": {podPacket, localMeshIPs[family], true},
+			"about the tunnel":                 {tunnelPacket, localNodeIPs[family], false},
+			"about an unknown connection":      {udpPacket(unknown, 51821, ""), localNodeIPs[family], false},
+			"about the connection to this pod": {podPacket, localMeshIPs[family], true},
 		} {
 			marker := newMarker()
 			frame := l.frameToRouter(pod, icmpErrorPacket(pod.addresses[family], c.to, c.quoted, marker))

@@ -74,7 +74,7 @@ func (l *lab) hostOf(e endpoint) *labHost {
 			return p
 		}
 	}
-	l.Fatalf("%s is nowhere", e.name)
+	l.Fatalf("no host contains %s", e.name)
 	return nil
 }
 

@@ -170,8 +170,8 @@ func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 		l.startEchoServers()
 		l.addIPVSServices()
 		for name, f := range map[string]testFlow{
-			"who sends":    l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.TCP, 80),
-			"who receives": l.newFlow(l.pods[1].endpoint, l.pods[2].endpoint, family, identity.TCP, 80),
+			"egress":  l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.TCP, 80),
+			"ingress": l.newFlow(l.pods[1].endpoint, l.pods[2].endpoint, family, identity.TCP, 80),
 		} {
 			l.enforcePolicies()
 			f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
@@ -186,7 +186,7 @@ func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 			l.enforcePolicies(isolatingPolicy("pod0", policy.Egress), isolatingPolicy("pod2", policy.Ingress))
 			marker := newMarker()
 			if l.capturesMarker(f.to, marker, shortTimeout, func() { _, _ = conn.Write([]byte(marker)) }) {
-				t.Errorf("%s: goes on though it is denied", name)
+				t.Errorf("%s: the denied connection still delivers data", name)
 			}
 		}
 	})
@@ -208,7 +208,7 @@ func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
 		deny.Tier, deny.Namespace, deny.Namespaces = policy.Admin, "", labels.Everything()
 		l.enforcePolicies(deny)
 		if !l.connects(f, longTimeout) {
-			t.Error("a rule about the Service's address denies what goes to the real server")
+			t.Error("a Deny of the Service IP blocked traffic to the backend")
 		}
 	})
 }

@@ -116,7 +116,7 @@ func (l *lab) waitUntil(what string, condition func() bool) {
 	l.Helper()
 	for end := time.Now().Add(12 * longTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			l.Fatalf("not after %s: %s", 12*longTimeout, what)
+			l.Fatalf("timed out after %s waiting until %s", 12*longTimeout, what)
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (l *lab) probeDirections(c tcpConn, want shouldPass) (there, back bool) {
 func (l *lab) checkDelivery(c tcpConn, when string, want shouldPass) {
 	l.Helper()
 	if there, back := l.probeDirections(c, want); there != bool(want) || back != bool(want) {
-		l.Errorf("%s, %s: there %v, back %v; want %v", c, when, there, back, want)
+		l.Errorf("%s, %s: got request delivered %v, reply delivered %v; want %v", c, when, there, back, want)
 	}
 }
 
@@ -162,14 +162,14 @@ func TestIsolatedPodsFailClosedAfterConntrackFlush(t *testing.T) {
 		l.checkDelivery(in, "at first", true)
 		l.checkDelivery(out, "at first", true)
 		l.flushConntrack()
-		l.checkDelivery(in, "after its entry went", false)
-		l.checkDelivery(out, "after its entry went", false)
-		l.checkDelivery(unpoliced, "after its entry went", true)
+		l.checkDelivery(in, "after the conntrack flush", false)
+		l.checkDelivery(out, "after the conntrack flush", false)
+		l.checkDelivery(unpoliced, "after the conntrack flush", true)
 		// Repeat with a server packet as the first one after the flush.
 		l.flushConntrack()
 		marker := newMarker()
 		if l.capturesMarker(in.from, marker, shortTimeout, func() { _, _ = in.server.Write([]byte(marker)) }) {
-			t.Error("an answer passed after its entry went")
+			t.Error("a server packet passed after the conntrack flush")
 		}
 		l.checkDelivery(l.openTCP(l.newFlow(remote, subject, family, identity.TCP, 80)), "new", true)
 	})

@@ -65,15 +65,15 @@ func TestPodsCannotReachMeshPorts(t *testing.T) {
 			{"pod to another node's mesh address", pod, l.mesh.endpoint, remoteMeshIPs[family], identity.UDP, []uint16{7947, 7948}, false},
 			{"pod by a Service", pod, outside, byService, identity.UDP, []uint16{8000}, false},
 			{"pod by a Service to its node", pod, l.router.endpoint, byService, identity.UDP, []uint16{8001}, false},
-			{"stranger by a node port", outside, l.router.endpoint, localNodeIPs[family], identity.UDP, []uint16{8001}, false},
+			{"external host by a node port", outside, l.router.endpoint, localNodeIPs[family], identity.UDP, []uint16{8001}, false},
 			{"remote pod", remote, l.router.endpoint, localMeshIPs[family], identity.UDP, []uint16{7947, 7948}, false},
 			{"pod to other ports of its node", pod, l.router.endpoint, localNodeIPs[family], identity.UDP, []uint16{7945, 53}, true},
 			{"pod to other ports of another node", pod, outside, remoteNodeIPs[family], identity.TCP, []uint16{10250, 7947}, true},
 			{"pod by a Service to another port", pod, outside, byService, identity.UDP, []uint16{8002}, true},
 			{"pod to a pod", pod, l.pods[1].endpoint, l.pods[1].addresses[family], identity.UDP, []uint16{7946, 7948}, true},
-			{"pod to a stranger", pod, outside, externalIPs[family], identity.UDP, []uint16{51820}, true},
+			{"pod to an external host", pod, outside, externalIPs[family], identity.UDP, []uint16{51820}, true},
 			{"another node in the mesh", l.mesh.endpoint, l.router.endpoint, localMeshIPs[family], identity.UDP, []uint16{7947, 7948}, true},
-			{"stranger to the node", outside, l.router.endpoint, localNodeIPs[family], identity.UDP, []uint16{7946, 51820}, true},
+			{"external host to the node", outside, l.router.endpoint, localNodeIPs[family], identity.UDP, []uint16{7946, 51820}, true},
 			{"remote pod to other ports", remote, l.router.endpoint, localMeshIPs[family], identity.UDP, []uint16{9100}, true},
 		} {
 			for _, port := range c.ports {

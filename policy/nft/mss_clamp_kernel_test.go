@@ -29,7 +29,7 @@ func TestMSSIsClampedToRouteMTU(t *testing.T) {
 				for name, conn := range map[string]net.Conn{"caller": c.client, "server": c.server} {
 					// TCP may use up to 40 bytes of a segment for its options.
 					if got := maxSegmentSize(t, conn); got > fits || got < fits-40 {
-						t.Errorf("%s over MTU %d: the %s sends %d bytes a segment, %d fit", f, mtu, name, got, fits)
+						t.Errorf("%s over MTU %d: the %s has MSS %d, want about %d", f, mtu, name, got, fits)
 					}
 				}
 			}

@@ -55,7 +55,7 @@ func TestNftToolListsAndReloadsTable(t *testing.T) {
 	runInNamespace(t, "nft", ns, "", "list", "ruleset")
 	runNft(t, other, printed, "-f", "-")
 	if diff := cmp.Diff(printed, runNft(t, other, "", "--stateless", "list", "ruleset")); diff != "" {
-		t.Errorf("the print loads to another print:\n%s", diff)
+		t.Errorf("the listing changed after reloading it (-first +second):\n%s", diff)
 	}
 	checkKernelRuleset(t, copied, want)
 	if t.Failed() || testing.Verbose() {

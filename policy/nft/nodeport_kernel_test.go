@@ -80,7 +80,7 @@ func (l *lab) nodePort(pod netip.Addr, port uint16) netip.AddrPort {
 			}
 		}
 	}
-	l.Fatalf("%s has no port for %d outside", pod, port)
+	l.Fatalf("%s has no NodePort for port %d", pod, port)
 	return netip.AddrPort{}
 }
 

@@ -114,7 +114,7 @@ func TestOpenConnectionsFollowEachChange(t *testing.T) {
 				back, there = isDelivered(t, h.server, h.client, want), isDelivered(t, h.client, h.server, want)
 			}
 			if there != want || back != want {
-				t.Fatalf("KITH_SEED=%d, change %d: of an open connection passes there %v, back %v; %s", seed, i, there, back, describeMismatches(c, []testFlow{h.testFlow}))
+				t.Fatalf("KITH_SEED=%d, change %d: an open connection delivers requests: %v, replies: %v; %s", seed, i, there, back, describeMismatches(c, []testFlow{h.testFlow}))
 			}
 		}
 	}
@@ -138,7 +138,7 @@ func TestDenialAppliesToOpenConnectionImmediately(t *testing.T) {
 					}
 					want := !denied || !cuts
 					if there, back := isDelivered(t, h.client, h.server, want), isDelivered(t, h.server, h.client, want); there != want || back != want {
-						t.Errorf("%s under %s (%v): there %v, back %v", h, deny.Name, denied, there, back)
+						t.Errorf("%s under %s (applied: %v): delivers requests: %v, replies: %v", h, deny.Name, denied, there, back)
 					}
 				}
 			}

@@ -54,7 +54,7 @@ func mustOwn(t testing.TB, table *Table) {
 	t.Helper()
 	mustRead(t, table)
 	if !table.isOwner() {
-		t.Fatal("the table is not this process's alone")
+		t.Fatal("this process does not own the table")
 	}
 }
 
@@ -95,13 +95,13 @@ func TestOtherProcessesCannotChangeOwnedTable(t *testing.T) {
 		must(t, "end", l.table.Close())
 		marker = newMarker()
 		if l.capturesMarker(l.pods[0].endpoint, marker, shortTimeout, func() { l.inject(l.mesh, l.frameToRouter(l.mesh, udpPacket(f, 1234, marker))) }) {
-			t.Error("a denied packet arrived after the owner's end")
+			t.Error("a denied packet arrived after the owner exited")
 		}
 		l.table = openTable(t, l.router.ns)
 		mustOwn(t, l.table)
 		runNftIgnoringErrors(t, l, "flush ruleset")
 		if len(mustRead(t, l.table).Chains) == 0 {
-			t.Error("the next owner's table went with all others")
+			t.Error("flush ruleset deleted the next owner's table")
 		}
 	})
 }
@@ -114,11 +114,11 @@ func TestTableOwnedByAnotherProcessReturnsErrOwned(t *testing.T) {
 	first, second := openTable(t, ns), openTable(t, ns)
 	reconcileTable(t, first, fullRuleset())
 	if _, err := second.Read(t.Context()); !errors.Is(err, ErrOwned) {
-		t.Errorf("reading gives %v", err)
+		t.Errorf("Read: got %v, want ErrOwned", err)
 	}
 	second.sets, second.planner = map[string]ruleset.SetSpec{}, transition.New(ruleset.Ruleset{}, func(ruleset.Transaction) bool { return true })
 	if err := second.Apply(t.Context(), ruleset.Transaction{DeleteChains: []string{"allowed"}}); err == nil {
-		t.Error("another's chain could be deleted")
+		t.Error("a chain of another process's table was deleted")
 	}
 	must(t, "end", first.Close())
 	checkKernelRuleset(t, second, fullRuleset())
@@ -135,11 +135,11 @@ func TestUnownedTableIsOwnedOnceRecreated(t *testing.T) {
 	reconcileTable(t, before, fullRuleset())
 	checkKernelRuleset(t, table, fullRuleset())
 	if table.isOwner() {
-		t.Error("a table without an owner has one")
+		t.Error("reading an unowned table took ownership of it")
 	}
 	must(t, "write", table.Apply(t.Context(), ruleset.Transaction{AddChains: []ruleset.ChainSpec{{Name: "more"}}}))
 	if _, ok := mustRead(t, table).Chains["more"]; !ok || table.isOwner() {
-		t.Errorf("there %t, owner %t", ok, table.isOwner())
+		t.Errorf("got chain present %t, table owned %t; want true, false", ok, table.isOwner())
 	}
 	before.conn.DelTable(before.nftTable)
 	must(t, "delete table", before.conn.Flush())
@@ -163,11 +163,11 @@ func TestFeatureProbesCommitNothing(t *testing.T) {
 	}
 	openTable(t, ns)
 	if after := kernelGeneration(t, table); after != before {
-		t.Errorf("the kernel's ruleset is of generation %d, was of %d", after, before)
+		t.Errorf("got generation %d, want %d", after, before)
 	}
 	var unknown error
 	kithtest.Inside(t, ns, func() { unknown = probeExpr(&expr.Lookup{SourceRegister: 1, SetName: "missing"}) })
 	if unknown == nil {
-		t.Error("what the kernel refuses passes for something that it can do")
+		t.Error("probing an invalid expression returned no error")
 	}
 }

@@ -93,12 +93,12 @@ func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
 				}
 				size--
 				s.inject(s.outside, s.frameToRouter(s.outside, tooBigPacket(s.outside.addresses[family], localNodeIPs[family], s.quotedUDP(s.targetIP, 51820), size).withExtraHeader(next)))
-				s.waitUntil("the kernel believes what is said of an address of which nothing is proved", func() bool {
+				s.waitUntil("the kernel accepts the error about the control address", func() bool {
 					s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), size)
 					return s.cachedMTU(s.controlIP) == size
 				})
 				if got := s.cachedMTU(s.targetIP) == size; got == proved {
-					t.Errorf("behind a header of type %d, proved %v: %d bytes are believed: %v", next, proved, size, got)
+					t.Errorf("extra header of type %d, MTU confirmed %v: the kernel accepted MTU %d: %v", next, proved, size, got)
 				}
 			}
 		}
@@ -135,7 +135,7 @@ func (s *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMT
 	s.Helper()
 	before := s.cachedMTU(s.targetIP)
 	s.sendTooBig(by, quoted, size)
-	s.waitUntil("the kernel believes what is said of an address of which nothing is proved", func() bool {
+	s.waitUntil("the kernel accepts the error about the control address", func() bool {
 		s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), controlMTU)
 		return s.cachedMTU(s.controlIP) == controlMTU
 	})
@@ -151,24 +151,24 @@ func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 		for _, proof := range []uint16{1500, 1390} {
 			s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: proof}, ruleset.Proof{Address: s.controlIP, Size: 1280})
 			for what, quoted := range map[string]ipPacket{
-				"the tunnel": s.quotedUDP(s.targetIP, 51820), "a connection that is none": s.quotedUDP(s.targetIP, 9), "a ping": s.quotedPing(s.targetIP),
+				"the tunnel": s.quotedUDP(s.targetIP, 51820), "an unknown connection": s.quotedUDP(s.targetIP, 9), "a ping": s.quotedPing(s.targetIP),
 			} {
 				for _, size := range []int{int(proof) - 1, 1280, 576, 1, 0} {
 					controlMTU--
 					if s.acceptsTooBig(s.outside, quoted, size, controlMTU) {
-						t.Fatalf("%d bytes are proved: of %s, %d are believed: the kernel takes %d", proof, what, size, s.cachedMTU(s.targetIP))
+						t.Fatalf("MTU %d is confirmed: an error about %s with MTU %d changed the cached MTU to %d", proof, what, size, s.cachedMTU(s.targetIP))
 					}
 				}
 			}
 		}
 		controlMTU--
 		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1390, controlMTU) || s.cachedMTU(s.targetIP) != 1390 {
-			t.Errorf("1390 bytes are proved and said: the kernel takes %d", s.cachedMTU(s.targetIP))
+			t.Errorf("after an error with the confirmed MTU: got cached MTU %d, want 1390", s.cachedMTU(s.targetIP))
 		}
 		s.setConfirmedMTUs()
 		controlMTU--
 		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, controlMTU) || s.cachedMTU(s.targetIP) != 1300 {
-			t.Errorf("nothing is proved any more, 1300 are said: the kernel takes %d", s.cachedMTU(s.targetIP))
+			t.Errorf("without a confirmed MTU: got cached MTU %d, want 1300", s.cachedMTU(s.targetIP))
 		}
 	})
 }
@@ -184,16 +184,16 @@ func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 			n, err := Dropped([]string{proof.Chain(), "none"}, InNamespace(int(s.router.ns)))
 			must(t, "count", err)
 			if len(n) != 2 || n["none"] != 0 {
-				t.Fatalf("counted %v", n)
+				t.Fatalf("got counts %v, want both chains, with zero for the missing one", n)
 			}
 			return n[proof.Chain()]
 		}
 		if n := count(); n != 0 {
-			t.Errorf("%d are counted before anybody has said anything", n)
+			t.Errorf("got %d drops before any error, want 0", n)
 		}
 		s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, 1450)
 		if n := count(); n != 1 {
-			t.Errorf("one is said, %d are counted", n)
+			t.Errorf("got %d drops, want 1", n)
 		}
 	})
 }
@@ -227,7 +227,7 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 		whole     bool
 	}{
 		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
-		"of the tunnel, congestion": {51821, 3, false}, "another's": {5555, 1, false},
+		"of the tunnel, congestion": {51821, 3, false}, "another port": {5555, 1, false},
 	} {
 		marker := newMarker()
 		frame := s.captureFrame(s.outside.endpoint, marker, longTimeout, func() { s.sendWithECN(c.port, c.ecn, marker) })
@@ -235,7 +235,7 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 			t.Fatalf("%s: nothing arrives", name)
 		}
 		if header := frame[14:34]; header[6]&0x40 != 0 != c.whole || ^onesComplementSum(header) != 0 {
-			t.Errorf("%s: whole %v wanted, the header is % x", name, c.whole, header)
+			t.Errorf("%s: want DF %v and a valid checksum, got the header % x", name, c.whole, header)
 		}
 	}
 }
@@ -250,19 +250,19 @@ func TestFragmentedProbesAreDropped(t *testing.T) {
 		ecn, size int
 		arrives   bool
 	}{
-		"a probe in pieces": {51821, 1, isCut, false}, "a whole probe": {51821, 1, fits, true}, "the tunnel's in pieces": {51821, 0, isCut, true},
-		"ECT(0) in pieces": {51821, 2, isCut, true}, "congestion in pieces": {51821, 3, isCut, true}, "another's in pieces": {5555, 1, isCut, true},
+		"a fragmented probe": {51821, 1, isCut, false}, "an unfragmented probe": {51821, 1, fits, true}, "fragmented tunnel traffic": {51821, 0, isCut, true},
+		"fragmented ECT(0)": {51821, 2, isCut, true}, "fragmented CE": {51821, 3, isCut, true}, "fragmented on another port": {5555, 1, isCut, true},
 	} {
 		to := netip.AddrPortFrom(localNodeIPs[0], c.port)
 		receiver := s.bindSocket(s.router.endpoint, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, to)
 		sender := s.bindSocket(s.outside.endpoint, unix.SOCK_DGRAM, netip.AddrPortFrom(s.outside.addresses[0], 0))
-		must(t, "allow cutting", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(t, "allow fragmentation", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
 		must(t, "mark", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_TOS, c.ecn))
 		got := map[int]bool{}
 		for _, size := range []int{c.size, 1} {
 			must(t, "send", unix.Sendto(sender, make([]byte, size), 0, toSockaddr(to)))
 		}
-		s.waitUntil(name+": what should arrive does, and a small packet behind it", func() bool {
+		s.waitUntil(name+": the expected packets arrive", func() bool {
 			n, _ := unix.Read(receiver, make([]byte, isCut))
 			got[n] = true
 			return got[1] && (got[c.size] || !c.arrives)
@@ -282,7 +282,7 @@ func (s *pathMTULab) sendWithECN(port, ecn int, marker string) {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		must(s, "open socket", err)
 		defer unix.Close(fd)
-		must(s, "allow cutting", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(s, "allow fragmentation", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
 		must(s, "mark", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_TOS, ecn))
 		must(s, "bind", unix.Bind(fd, &unix.SockaddrInet4{Port: port}))
 		must(s, "send", unix.Sendto(fd, []byte(marker), 0, &unix.SockaddrInet4{Port: 51820, Addr: s.targetIP.As4()}))

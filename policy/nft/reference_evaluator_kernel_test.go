@@ -70,7 +70,7 @@ func describeMismatches(c policy.Cluster, mismatched []testFlow) string {
 	var s strings.Builder
 	for _, f := range mismatched {
 		v := policy.Decide(c, f.Flow)
-		fmt.Fprintf(&s, "%s: specified %v (egress: %s; ingress: %s), met otherwise\n", f, v.Allowed, v.Egress.Reason, v.Ingress.Reason)
+		fmt.Fprintf(&s, "%s: want allowed %v (egress: %s; ingress: %s), got the opposite\n", f, v.Allowed, v.Egress.Reason, v.Ingress.Reason)
 	}
 	return s.String() + random.Describe(c)
 }

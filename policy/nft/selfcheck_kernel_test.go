@@ -129,7 +129,7 @@ func TestSelfCheckRestoresMissingElement(t *testing.T) {
 		pod := a.pods[0]
 		f := a.newFlow(a.pods[3].endpoint, pod.endpoint, family, identity.TCP, 80)
 		if a.connects(f, shortTimeout) {
-			t.Fatal("the pod is open")
+			t.Fatal("the pod's traffic is allowed, want it blocked")
 		}
 		conn, err := newEncoder(a.table.socket)
 		must(t, "open", err)
@@ -137,7 +137,7 @@ func TestSelfCheckRestoresMissingElement(t *testing.T) {
 		must(t, "delete", conn.SetDeleteElements(set, []nftables.SetElement{{Key: pod.addresses[family].AsSlice()}}))
 		must(t, "delete", conn.Flush())
 		if !a.connects(f, longTimeout) {
-			t.Fatal("the wrong element does not open the pod")
+			t.Fatal("the pod is still isolated without its element")
 		}
 		a.awaitMessage(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
 		a.awaitMessage(a.enforcer.Problems, "of set "+set.Name+" was deleted", func() {})

@@ -42,7 +42,7 @@ func checkKernelRuleset(t testing.TB, table *Table, want ruleset.Ruleset) {
 	if tx := ruleset.Diff(have, want); tx.Empty() && !tx.Replace {
 		return
 	}
-	t.Errorf("the kernel has (+) what is not wanted (-):\n%s", cmp.Diff(want, have, cmpopts.EquateEmpty()))
+	t.Errorf("kernel ruleset (-want +got):\n%s", cmp.Diff(want, have, cmpopts.EquateEmpty()))
 }
 
 func TestReadReturnsAppliedRuleset(t *testing.T) {
@@ -55,7 +55,7 @@ func TestReadReturnsAppliedRuleset(t *testing.T) {
 		t.Errorf("a second run would write %+v", tx)
 	}
 	if after := kernelGeneration(t, table); after != before {
-		t.Errorf("a second run made generation %d of %d", after, before)
+		t.Errorf("got generation %d after a second run, want %d", after, before)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestLargeTransactionIsSplitIntoBatches(t *testing.T) {
 	before := kernelGeneration(t, table)
 	reconcileTable(t, table, want)
 	if got := kernelGeneration(t, table) - before; got < 5 || got > 30 {
-		t.Errorf("%d elements took %d batches", count, got)
+		t.Errorf("%d elements: got %d batches, want 5 to 30", count, got)
 	}
 	checkKernelRuleset(t, table, want)
 	for k, v := range want.Sets["many"].Elements {
@@ -148,7 +148,7 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)
 		}
 		if err := table.Apply(t.Context(), c.tx); !errors.Is(err, errMustReadFirst) {
-			t.Errorf("%s: after an error, without reading: %v", name, err)
+			t.Errorf("%s: Apply after an error: got %v, want errMustReadFirst", name, err)
 		}
 		checkKernelRuleset(t, table, want)
 	}

@@ -23,7 +23,7 @@ func readDropsByCause(t *testing.T, tally *Tally, of ...compile.Cause) map[compi
 	all := map[compile.Cause]uint64{}
 	for _, c := range counted {
 		if c.Packets == 0 {
-			t.Errorf("chain %s has counted nothing", c.Chain)
+			t.Errorf("got a zero count for chain %s, want it omitted", c.Chain)
 		}
 		all[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
 	}
@@ -87,6 +87,6 @@ func TestTallySeparatesSpoofedFromLinkLocalDrops(t *testing.T) {
 		return got[compile.Spoofed] >= 2 && got[compile.LinkLocal] >= 5
 	})
 	if got[compile.Spoofed] != 2 {
-		t.Errorf("2 packets under another pod's address, counted %v", got)
+		t.Errorf("got %v, want 2 spoofed packets", got)
 	}
 }

@@ -42,11 +42,11 @@ func TestTimedRuleExpiresWithoutWrite(t *testing.T) {
 		_, err = to.Read(make([]byte, 1))
 		switch got := time.Now(); {
 		case err == nil && got.Before(end):
-			t.Fatalf("a packet came %v before the time", end.Sub(got))
+			t.Fatalf("a packet was delivered %v before the rule expired", end.Sub(got))
 		case err == nil:
 			return
 		case sent.Sub(end) > time.Minute:
-			t.Fatal("no packet comes a minute after the time")
+			t.Fatal("packets are still dropped a minute after the rule expired")
 		}
 	}
 }

@@ -30,7 +30,7 @@ func TestWatchReportsOnlyOtherProcessesChanges(t *testing.T) {
 	want, _ := rulesetWithElements(20000)
 	reconcileTable(t, table, want)
 	if receivesWithin(changed, shortTimeout) {
-		t.Error("a notice of what we did ourselves")
+		t.Error("Watch reported the table's own write")
 	}
 	mustRead(t, other)
 	one := ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "many", Key: podIPKey(20001)}}}
@@ -38,11 +38,11 @@ func TestWatchReportsOnlyOtherProcessesChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !receivesWithin(changed, longTimeout) {
-		t.Error("no notice of another's element")
+		t.Error("Watch missed another process's element")
 	}
 	reconcileTable(t, other, ruleset.Ruleset{})
 	if !receivesWithin(changed, longTimeout) {
-		t.Error("no notice that sets and chains went")
+		t.Error("Watch missed the deletion of sets and chains")
 	}
 	for receivesWithin(changed, shortTimeout) {
 	}
@@ -61,11 +61,11 @@ func TestWatchReportsFlushButNotOtherTables(t *testing.T) {
 	reconcileTable(t, table, fullRuleset())
 	runNft(t, ns, "add table inet other; add set inet other s { type mark; }", "-f", "-")
 	if receivesWithin(changed, shortTimeout) {
-		t.Error("a notice of another table")
+		t.Error("Watch reported a change of another table")
 	}
 	runNft(t, ns, "", "flush", "ruleset")
 	if !receivesWithin(changed, longTimeout) {
-		t.Error("no notice that the table went")
+		t.Error("Watch missed the deletion of the table")
 	}
 	reconcileTable(t, table, fullRuleset())
 	checkKernelRuleset(t, table, fullRuleset())

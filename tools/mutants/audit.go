@@ -31,7 +31,7 @@ func inAudit() []mutant {
 		{
 			name: "a namespace's older mode comes back", file: "policy/enforce/label_barrier.go",
 			right: "waits && !policy.Audits(newer.namespace.Mode)", wrong: "waits && newer.namespace == nil",
-			pkg: "./policy/enforce", test: "TestAuditModeIsDeferredButEnforceModeIsNot", says: "since it was asked",
+			pkg: "./policy/enforce", test: "TestAuditModeIsDeferredButEnforceModeIsNot", says: "while the query was in flight",
 		},
 	}
 }

@@ -70,7 +70,7 @@ func inErrors() []mutant {
 		{
 			name: "a pod's error about no connection", file: file, tags: inKernel,
 			right: "unknown = append(unknown, dropRule(t))", wrong: "unknown = append(unknown, acceptRule(t))",
-			pkg: pkg, test: test, says: "a pod to one of no policy, of nobody's: passes true",
+			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
 			name: "an error about a connection that policy has cut", file: file, tags: inKernel,
@@ -108,7 +108,7 @@ func inMeshPorts() []mutant {
 		{
 			name: "a node port leads to the mesh's ports", file: file, tags: inKernel,
 			right: "jumpRule(chainOwnPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
-			pkg: pkg, test: test, says: "stranger by a node port, UDP port 8001: arrives true",
+			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
 		},
 		{
 			name: "remote pods reach the mesh's ports", file: file, tags: inKernel,
@@ -150,7 +150,7 @@ func inBorders() []mutant {
 		{
 			name: "the underlay delivers to pods", file: file, tags: inKernel,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
-			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "a stranger: reaches a pod true",
+			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
 			name: "a node port launders a pod's address", file: file, tags: inKernel,

@@ -10,12 +10,12 @@ func inOwner() []mutant {
 		},
 		{
 			name: "the table goes with its owner", file: file, tags: inKernel,
-			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagOwner", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived after the owner's end",
+			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagOwner", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived after the owner exited",
 		},
 		{
 			name: "nobody takes over what an agent left", file: file, tags: inKernel,
 			right: "if !t.socket.recordTableFlags(flags & ownedTableFlags) {", wrong: "if t.socket.recordTableFlags(flags & ownedTableFlags); true {",
-			pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "the next owner's table went with all others",
+			pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "flush ruleset deleted the next owner's table",
 		},
 	}
 }

@@ -7,12 +7,12 @@ func inProofs() []mutant {
 		{
 			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
 			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
-			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "1500 bytes are proved: of",
+			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
 			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
-			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "1500 bytes are proved: of",
+			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: inKernel,
@@ -32,7 +32,7 @@ func inProofs() []mutant {
 		{
 			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: inKernel,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
-			pkg: nft, test: "TestFragmentedProbesAreDropped", says: "a probe in pieces arrives",
+			pkg: nft, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
 		},
 	}
 }

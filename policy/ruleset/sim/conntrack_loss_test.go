@@ -24,7 +24,7 @@ func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 		{"of a connection that is lost", ruleset.StateNew, 16, false, "reject"},
 		{"invalid", ruleset.StateInvalid, 16, false, "drop"},
 		{"untracked", ruleset.StateUntracked, 16, false, "drop"},
-		{"of a connection that is lost, and nobody can say so", ruleset.StateNew, 16, true, "drop"},
+		{"of a lost connection, without reject support", ruleset.StateNew, 16, true, "drop"},
 		{"that opens a connection", ruleset.StateNew, 2, false, "drop"},
 	} {
 		in := isolatedPodInput()

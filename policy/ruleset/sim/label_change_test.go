@@ -67,13 +67,13 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 		quiet++
 		for range 60 {
 			if f := random.Flow(r, c.after); c.widensAccess(f) {
-				t.Fatalf("seed %d: %s → %s, protocol %s, port %d is allowed by a change of labels that nobody waits for\nbefore: %s\nafter: %s",
+				t.Fatalf("seed %d: %s → %s, protocol %s, port %d is allowed by a label change that is not deferred\nbefore: %s\nafter: %s",
 					s, f.Source, f.Destination, f.Protocol, f.Port, random.Describe(c.before), random.Describe(c.after))
 			}
 		}
 	}
 	if quiet < 300 {
-		t.Errorf("in only %d cases nothing was at stake: this shows little", quiet)
+		t.Errorf("only %d changes were not deferred, too few for a meaningful test", quiet)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestStakeListsOnlyNamespacesOfLocalPods(t *testing.T) {
 			}
 			for _, namespace := range stake.Namespaces {
 				if !local[namespace] {
-					t.Errorf("seed %d, node %s: policies of %s are at stake, where no pod of the node is: %v", s, n.Name, namespace, slices.Collect(maps.Keys(local)))
+					t.Errorf("seed %d, node %s: the change waits for namespace %s, want only those of local pods: %v", s, n.Name, namespace, slices.Collect(maps.Keys(local)))
 				}
 			}
 		}
@@ -119,7 +119,7 @@ func TestLeavingDenyRuleMustWaitForPolicies(t *testing.T) {
 	}
 	compiler := compile.CompilerOf(Input(c, node.Name))
 	if _, at := compiler.PodStake(identity.Pod{Namespace: "a", Name: "peer", UID: "2"}); !at {
-		t.Error("nothing is at stake")
+		t.Error("PodStake: got false, want true")
 	}
 }
 
@@ -132,12 +132,12 @@ func TestUnchangedLabelsNeverWait(t *testing.T) {
 		for _, p := range c.Pods {
 			p.Addresses = nil
 			if _, at := compiler.PodStake(p); at && compiler.SameLabels(p) {
-				t.Fatalf("seed %d: pod %s", s, p.Key())
+				t.Fatalf("seed %d: unchanged pod %s must wait", s, p.Key())
 			}
 		}
 		for _, n := range c.Namespaces {
 			if _, at := compiler.NamespaceStake(identity.Namespace{Name: n.Name, Labels: n.Labels}); at {
-				t.Fatalf("seed %d: namespace %s", s, n.Name)
+				t.Fatalf("seed %d: unchanged namespace %s must wait", s, n.Name)
 			}
 		}
 	}

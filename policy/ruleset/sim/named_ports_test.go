@@ -55,6 +55,6 @@ func TestNamedPortChangeMustWaitForPolicies(t *testing.T) {
 	peer := c.Pods[1]
 	peer.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 81}}
 	if _, at := compile.CompilerOf(Input(c, "one")).PodStake(peer); !at {
-		t.Error("nothing is at stake")
+		t.Error("PodStake: got false, want true")
 	}
 }

@@ -42,7 +42,7 @@ func TestPortDispatchMatchesDecide(t *testing.T) {
 			}
 			paths := Compile(c)
 			if ways := strings.Contains(paths.Ruleset("one").String(), "vmap @ways_"); ways == (action == policy.Pass || action == finalAction) {
-				t.Fatalf("%s: there are ways: %t", action, ways)
+				t.Fatalf("%s: got port dispatch %t, want the opposite", action, ways)
 			}
 			for _, end := range ends {
 				for port := range uint16(200) {

@@ -12,16 +12,16 @@ import (
 // to every kind of rule.
 func TestRandomClustersCoverAllRuleShapes(t *testing.T) {
 	shapes := map[string]*regexp.Regexp{
-		"identities without ports": regexp.MustCompile(`^\S+ \S+ @\S+_any goto`),
-		"an identity with a port":  regexp.MustCompile(`@\S+_port `),
-		"identities of a class":    regexp.MustCompile(`@ports_\S+ \S+ \S+ @\S+_any\.`),
-		"networks without ports":   regexp.MustCompile(`^ct \S+ \S+ \S+ @net[46]_\S+ goto`),
-		"a network with a port":    regexp.MustCompile(`@block[46]_`),
-		"networks of a class":      regexp.MustCompile(`@ports_\S+ ct \S+ \S+ \S+ @net[46]_`),
-		"ports without peers":      regexp.MustCompile(`@ports_\S+ goto`),
-		"a named port":             regexp.MustCompile(`@\S+_name[46] `),
-		"ways to many classes":     regexp.MustCompile(`vmap @ways_`),
-		"a denial by a class":      regexp.MustCompile(`@ports_\S+ .* goto \S+_denied_`),
+		"identities without ports":      regexp.MustCompile(`^\S+ \S+ @\S+_any goto`),
+		"an identity with a port":       regexp.MustCompile(`@\S+_port `),
+		"identities of a class":         regexp.MustCompile(`@ports_\S+ \S+ \S+ @\S+_any\.`),
+		"networks without ports":        regexp.MustCompile(`^ct \S+ \S+ \S+ @net[46]_\S+ goto`),
+		"a network with a port":         regexp.MustCompile(`@block[46]_`),
+		"networks of a class":           regexp.MustCompile(`@ports_\S+ ct \S+ \S+ \S+ @net[46]_`),
+		"ports without peers":           regexp.MustCompile(`@ports_\S+ goto`),
+		"a named port":                  regexp.MustCompile(`@\S+_name[46] `),
+		"port dispatch to many classes": regexp.MustCompile(`vmap @ways_`),
+		"a denial by a class":           regexp.MustCompile(`@ports_\S+ .* goto \S+_denied_`),
 	}
 	for seed := range uint64(150) {
 		paths := Compile(random.Cluster(random.New(seed)))

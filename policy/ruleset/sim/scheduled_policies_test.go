@@ -43,7 +43,7 @@ func TestScheduledPoliciesSwitchWithoutRewrite(t *testing.T) {
 					got, trace, err := paths.At(now).Flow(f)
 					want := policy.Decide(c.SetAside(now), f).Allowed
 					if err != nil || got != want {
-						t.Fatalf("seed %d, %v after the start: %v: %t by %s (%v), specified %t\n%s", s, now.Sub(start), f, got, trace, err, want, random.Describe(c))
+						t.Fatalf("seed %d, %v after the start: %v: %t by %s (%v), want %t\n%s", s, now.Sub(start), f, got, trace, err, want, random.Describe(c))
 					}
 					if got != before && minute > 0 {
 						changed++
@@ -54,6 +54,6 @@ func TestScheduledPoliciesSwitchWithoutRewrite(t *testing.T) {
 		}
 	}
 	if changed < 20 {
-		t.Errorf("time changed the verdict of %d flows: this shows little", changed)
+		t.Errorf("time changed the verdict of only %d flows, too few for a meaningful test", changed)
 	}
 }

@@ -57,7 +57,7 @@ func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 			got, trace, err := paths.Flow(f)
 			want := policy.Decide(c, f).Allowed
 			if err != nil || got != want || policy.Decide(with, f).Allowed != want {
-				t.Fatalf("seed %d: %v: %t by %s (%v), specified %t\n%s", s, f, got, trace, err, want, random.Describe(with))
+				t.Fatalf("seed %d: %v: %t by %s (%v), want %t\n%s", s, f, got, trace, err, want, random.Describe(with))
 			}
 		}
 	}
