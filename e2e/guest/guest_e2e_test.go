@@ -28,15 +28,17 @@ func TestMeshKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "overlay/wireguard", guest.Job{Env: []string{"KITH_WIREGUARD=kernel"}})
 }
 
-// TestPolicyKernelTestsPassInGuest runs the kernel tests of policy/nft on a stock distribution kernel, which is older
-// than many hosts' kernels. Checks that use the nft tool run only on the host, because older nft versions write rules
-// that this kernel rejects.
+// TestPolicyKernelTestsPassInGuest runs the kernel tests of policy/nft and policy/internal/datapathtest on a stock
+// distribution kernel, which is older than many hosts' kernels. Checks that use the nft tool run only on the host,
+// because older nft versions write rules that this kernel rejects.
 func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required"}
 	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
 		env = append(env, name+"="+os.Getenv(name))
 	}
-	runPackage(t, "policy/nft", guest.Job{Env: env})
+	for _, pkg := range []string{"policy/nft", "policy/internal/datapathtest"} {
+		t.Run(filepath.Base(pkg), func(t *testing.T) { runPackage(t, pkg, guest.Job{Env: env}) })
+	}
 }
 
 // TestAgentKernelTestsPassInGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments

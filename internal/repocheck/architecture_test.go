@@ -56,6 +56,8 @@ var packageRules = map[string]packageRule{
 	"policy/fqdn":                     {controller: true, imports: []string{"agentapi", "internal/problems", "policy/compile", "policy/dns", "policy/ruleset", "task"}},
 	"policy/kube":                     {imports: []string{"identity", "internal/paging", "policy", "task"}},
 	"policy/random":                   {imports: []string{"identity", "policy"}},
+	"policy/internal/datapathtest":    {},                                                // has only tests
+	"policy/internal/nfttest":         {imports: []string{"kithtest", "policy/ruleset"}}, // only tests may import it
 	"policy/matrix":                   {pure: true, imports: []string{"identity", "policy"}},
 	"policy/least":                    {pure: true, imports: []string{"identity", "policy", "policy/flow"}},
 	"policy/why":                      {pure: true, imports: []string{"agentapi", "identity", "policy", "policy/flow"}},
@@ -69,7 +71,7 @@ var packageRules = map[string]packageRule{
 	"policy/conntrack/kernel":         {imports: []string{"policy/conntrack", "internal/nfnetlink"}},
 	"events":                          {imports: []string{"agentapi", "task"}},
 	"inventory":                       {imports: []string{"agentapi"}},
-	"kithtest":                        {}, // only tests may import it
+	"kithtest":                        {shared: true}, // only tests may import it
 	"task":                            {},
 	"cni":                             {pure: true},
 	"cni/client":                      {imports: []string{"cni"}},

@@ -4,12 +4,11 @@ package nft
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/kithnet/kith/kithtest"
-
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -43,7 +42,7 @@ func podIPKey(i int) ruleset.Key {
 func BenchmarkElement(b *testing.B) {
 	const pods, policies = 10000, 1000
 	table := openTable(b, kithtest.NewNamespace(b))
-	reconcileTable(b, table, largeRuleset(pods, policies))
+	nfttest.Reconcile(b, table, largeRuleset(pods, policies))
 	e := []ruleset.ElementChange{{Set: "identity4", Key: podIPKey(pods), Value: ruleset.Value{Priority: 7}}}
 	add, remove := ruleset.Transaction{AddElements: e}, ruleset.Transaction{DeleteElements: e}
 	var elapsed []time.Duration
@@ -56,13 +55,7 @@ func BenchmarkElement(b *testing.B) {
 			elapsed = append(elapsed, time.Since(start))
 		}
 	}
-	reportPercentiles(b, elapsed)
-}
-
-func reportPercentiles(b *testing.B, elapsed []time.Duration) {
-	slices.Sort(elapsed)
-	b.ReportMetric(float64(elapsed[len(elapsed)/2])/1e3, "p50-µs")
-	b.ReportMetric(float64(elapsed[len(elapsed)*99/100])/1e3, "p99-µs")
+	nfttest.ReportPercentiles(b, elapsed)
 }
 
 // BenchmarkLoad measures writing the whole table into an empty kernel, as on an agent's first start.
@@ -72,7 +65,7 @@ func BenchmarkLoad(b *testing.B) {
 	for b.Loop() {
 		b.StopTimer()
 		table := openTable(b, kithtest.NewNamespace(b))
-		mustRead(b, table)
+		nfttest.MustRead(b, table)
 		b.StartTimer()
 		if err := table.Apply(b.Context(), tx); err != nil {
 			b.Fatal(err)
@@ -84,10 +77,10 @@ func BenchmarkLoad(b *testing.B) {
 func BenchmarkResync(b *testing.B) {
 	table := openTable(b, kithtest.NewNamespace(b))
 	want := largeRuleset(10000, 1000)
-	reconcileTable(b, table, want)
+	nfttest.Reconcile(b, table, want)
 	before := kernelGeneration(b, table)
 	for b.Loop() {
-		if tx := reconcileTable(b, table, want); !tx.Empty() {
+		if tx := nfttest.Reconcile(b, table, want); !tx.Empty() {
 			b.Fatalf("a resync would write %d objects", tx.Size())
 		}
 	}

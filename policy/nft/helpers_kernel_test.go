@@ -4,9 +4,22 @@ package nft
 
 import (
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netns"
 )
+
+const (
+	shortTimeout = 300 * time.Millisecond // how long to wait for an event that must not happen
+	longTimeout  = 5 * time.Second        // how long to wait for an event that must happen
+)
+
+func must(t testing.TB, what string, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}
 
 // withoutOwner opens the table without the owner flag, so that a test can change it from another process.
 func withoutOwner() Option { return func(o *options) { o.unowned = true } }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
 // TestPrintMatchesAppliedRuleset checks that Print shows the applied ruleset without disturbing the table's owner, and
@@ -18,7 +19,7 @@ func TestPrintMatchesAppliedRuleset(t *testing.T) {
 	table := openTable(t, ns)
 	want := fullRuleset()
 	for _, round := range []string{"first", "again"} {
-		reconcileTable(t, table, want)
+		nfttest.Reconcile(t, table, want)
 		var got strings.Builder
 		must(t, "print "+round, printTable(t.Context(), &got, InNamespace(int(ns))))
 		if diff := cmp.Diff(want.String(), got.String()); diff != "" {

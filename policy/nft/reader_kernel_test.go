@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/random"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/policy/ruleset/sim"
@@ -36,7 +37,7 @@ func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
 		in := sim.Input(c, c.Nodes[0].Name)
 		compiler := compile.CompilerOf(in)
 		want := compiler.Ruleset()
-		reconcileTable(t, table, want)
+		nfttest.Reconcile(t, table, want)
 		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes}
 		for range 60 {
 			f := random.Flow(r, c)
@@ -74,7 +75,7 @@ func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 	looks := 0
 	if err := reader.Look(func(v *View) error {
 		if looks++; looks == 1 {
-			reconcileTable(t, table, compile.Compile(compile.Input{}))
+			nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
 		}
 		return nil
 	}); err != nil || looks != 2 {
@@ -87,8 +88,8 @@ func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 func TestViewRejectsForeignRules(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))
-	reconcileTable(t, table, compile.Compile(compile.Input{}))
-	runNft(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
+	nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))
+	nfttest.RunNft(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
 	err := reader.Look(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
 	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress was not written by this version of Kith") {
 		t.Error(err)
@@ -106,7 +107,7 @@ func BenchmarkLook(b *testing.B) {
 	for i := range 50_000 {
 		want.Sets[ruleset.MapIdentity4].Elements[podIPKey(i)] = ruleset.Value{Priority: 1}
 	}
-	if err := table.Apply(context.Background(), ruleset.Diff(mustRead(b, table), want)); err != nil {
+	if err := table.Apply(context.Background(), ruleset.Diff(nfttest.MustRead(b, table), want)); err != nil {
 		b.Fatal(err)
 	}
 	network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes}

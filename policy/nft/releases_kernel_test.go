@@ -4,6 +4,7 @@ package nft
 
 import (
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/dns/tap"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -19,8 +21,8 @@ import (
 func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
-	runNft(t, ns, "", "-f", file)
-	return mustRead(t, openTable(t, ns, withoutOwner()))
+	nfttest.RunNft(t, ns, "", "-f", file)
+	return nfttest.MustRead(t, openTable(t, ns, withoutOwner()))
 }
 
 // TestUpgradeAndRollbackDoNotReplaceTable checks that an upgrade from each release keeps the table, and thus its filter
@@ -30,15 +32,15 @@ func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
-			runNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
+			nfttest.RunNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
 			table := openTable(t, ns)
-			if ruleset.Diff(current, mustRead(t, table)).Replace {
+			if ruleset.Diff(current, nfttest.MustRead(t, table)).Replace {
 				t.Error("a rollback replaces the table")
 			}
-			if reconcileTable(t, table, current).Replace {
+			if nfttest.Reconcile(t, table, current).Replace {
 				t.Error("the upgrade replaces the table")
 			}
-			checkKernelRuleset(t, table, current)
+			nfttest.CheckRuleset(t, table, current)
 		})
 	}
 }
@@ -57,16 +59,16 @@ func TestOldNftToolListsTable(t *testing.T) {
 		t.Cleanup(func() { dnsTable.Close() })
 	})
 	proved := compile.NewCompiler()
-	proved.SetProved([]ruleset.Proof{{Address: remoteNodeIPs[0], Size: 1500}, {Address: remoteNodeIPs[1], Size: 1400}})
+	proved.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.2"), Size: 1500}, {Address: netip.MustParseAddr("2001:db8::2"), Size: 1400}})
 	all := []ruleset.Ruleset{proved.Ruleset(), fullRuleset()}
 	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
 		all = append(all, loadRulesetFile(t, "../compile/testdata/"+name+".nft"))
 	}
 	table := openTable(t, ns)
 	for _, want := range all {
-		reconcileTable(t, table, want)
-		runInNamespace(t, old, ns, "add table ip host\nadd chain ip host c\nadd rule ip host c tcp dport 22 accept\n", "-f", "-")
-		if out := runInNamespace(t, old, ns, "", "list", "ruleset"); !strings.Contains(out, "table inet kith {") || !strings.Contains(out, "tcp dport 22") {
+		nfttest.Reconcile(t, table, want)
+		nfttest.RunNftBinary(t, old, ns, "add table ip host\nadd chain ip host c\nadd rule ip host c tcp dport 22 accept\n", "-f", "-")
+		if out := nfttest.RunNftBinary(t, old, ns, "", "list", "ruleset"); !strings.Contains(out, "table inet kith {") || !strings.Contains(out, "tcp dport 22") {
 			t.Fatalf("incomplete listing:\n%s", out)
 		}
 	}

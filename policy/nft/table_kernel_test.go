@@ -8,50 +8,20 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/kithnet/kith/kithtest"
-
-	"github.com/google/go-cmp/cmp"
-	"github.com/google/go-cmp/cmp/cmpopts"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
-
-func mustRead(t testing.TB, table *Table) ruleset.Ruleset {
-	t.Helper()
-	have, err := table.Read(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return have
-}
-
-// reconcileTable reads the table, applies the difference to want as the agent does, and returns that transaction.
-func reconcileTable(t testing.TB, table *Table, want ruleset.Ruleset) ruleset.Transaction {
-	t.Helper()
-	tx := ruleset.Diff(mustRead(t, table), want)
-	if err := table.Apply(t.Context(), tx); err != nil {
-		t.Fatal(err)
-	}
-	return tx
-}
-
-func checkKernelRuleset(t testing.TB, table *Table, want ruleset.Ruleset) {
-	t.Helper()
-	have := mustRead(t, table)
-	if tx := ruleset.Diff(have, want); tx.Empty() && !tx.Replace {
-		return
-	}
-	t.Errorf("kernel ruleset (-want +got):\n%s", cmp.Diff(want, have, cmpopts.EquateEmpty()))
-}
 
 func TestReadReturnsAppliedRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	want := fullRuleset()
-	reconcileTable(t, table, want)
-	checkKernelRuleset(t, table, want)
+	nfttest.Reconcile(t, table, want)
+	nfttest.CheckRuleset(t, table, want)
 	before := kernelGeneration(t, table)
-	if tx := reconcileTable(t, table, want); !tx.Empty() {
+	if tx := nfttest.Reconcile(t, table, want); !tx.Empty() {
 		t.Errorf("a second run would write %+v", tx)
 	}
 	if after := kernelGeneration(t, table); after != before {
@@ -61,10 +31,10 @@ func TestReadReturnsAppliedRuleset(t *testing.T) {
 
 func TestApplyDeletesUnwantedObjects(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	reconcileTable(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, fullRuleset())
 	want := ruleset.Ruleset{}
-	reconcileTable(t, table, want)
-	checkKernelRuleset(t, table, want)
+	nfttest.Reconcile(t, table, want)
+	nfttest.CheckRuleset(t, table, want)
 }
 
 // rulesetWithElements returns a ruleset with one map of n addresses, and the transaction that creates it.
@@ -80,7 +50,7 @@ func rulesetWithElements(n int) (ruleset.Ruleset, ruleset.Transaction) {
 func TestSmallTransactionIsOneCommit(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	before := kernelGeneration(t, table)
-	reconcileTable(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, fullRuleset())
 	if got := kernelGeneration(t, table) - before; got != 1 {
 		t.Errorf("%d generations, want 1", got)
 	}
@@ -91,42 +61,42 @@ func TestLargeTransactionIsSplitIntoBatches(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(limit))
 	want, _ := rulesetWithElements(count)
 	before := kernelGeneration(t, table)
-	reconcileTable(t, table, want)
+	nfttest.Reconcile(t, table, want)
 	if got := kernelGeneration(t, table) - before; got < 5 || got > 30 {
 		t.Errorf("%d elements: got %d batches, want 5 to 30", count, got)
 	}
-	checkKernelRuleset(t, table, want)
+	nfttest.CheckRuleset(t, table, want)
 	for k, v := range want.Sets["many"].Elements {
 		want.Sets["many"].Elements[k] = ruleset.Value{Priority: v.Priority + 1}
 	}
-	reconcileTable(t, table, want)
-	checkKernelRuleset(t, table, want)
+	nfttest.Reconcile(t, table, want)
+	nfttest.CheckRuleset(t, table, want)
 	want.Sets["many"].Elements = nil
-	reconcileTable(t, table, want)
-	checkKernelRuleset(t, table, want)
+	nfttest.Reconcile(t, table, want)
+	nfttest.CheckRuleset(t, table, want)
 }
 
 func TestTinyBatchesProduceSameRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(512))
-	reconcileTable(t, table, fullRuleset())
-	checkKernelRuleset(t, table, fullRuleset())
-	reconcileTable(t, table, ruleset.Ruleset{})
-	checkKernelRuleset(t, table, ruleset.Ruleset{})
-	reconcileTable(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, fullRuleset())
+	nfttest.CheckRuleset(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, ruleset.Ruleset{})
+	nfttest.CheckRuleset(t, table, ruleset.Ruleset{})
+	nfttest.Reconcile(t, table, fullRuleset())
 	reshaped := fullRuleset()
 	reshaped.Sets["names"].Key = keyTypes{ruleset.TypeIfName}
 	reshaped.Sets["names"].Elements = nil
 	delete(reshaped.Chains, "guard")
-	if tx := reconcileTable(t, table, reshaped); !tx.Replace {
+	if tx := nfttest.Reconcile(t, table, reshaped); !tx.Replace {
 		t.Errorf("a set of another type is not replaced: %+v", tx)
 	}
-	checkKernelRuleset(t, table, reshaped)
+	nfttest.CheckRuleset(t, table, reshaped)
 }
 
 func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	want := fullRuleset()
-	reconcileTable(t, table, want)
+	nfttest.Reconcile(t, table, want)
 	for name, c := range map[string]struct {
 		tx   ruleset.Transaction
 		want string
@@ -150,7 +120,7 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 		if err := table.Apply(t.Context(), c.tx); !errors.Is(err, errMustReadFirst) {
 			t.Errorf("%s: Apply after an error: got %v, want errMustReadFirst", name, err)
 		}
-		checkKernelRuleset(t, table, want)
+		nfttest.CheckRuleset(t, table, want)
 	}
 }
 
@@ -158,7 +128,7 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 // rules in effect stay unchanged.
 func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	reconcileTable(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, fullRuleset())
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: "names"}}
 	rule := ruleset.Rule{Exprs: exprList{ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}}, Comment: "much"}
 	for range socketBufferBytes * 2 / 100 {
@@ -169,7 +139,7 @@ func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
 	if !errors.Is(err, unix.EMSGSIZE) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	left := ruleset.Diff(mustRead(t, table), fullRuleset())
+	left := ruleset.Diff(nfttest.MustRead(t, table), fullRuleset())
 	left.DeleteChains, left.DeleteSets = nil, nil // objects prepared for the failed update are unused
 	if !left.Empty() {
 		t.Errorf("the failed update changed the rules in effect:\n%s", left)
@@ -180,7 +150,7 @@ func TestExternalChangesAreDetectedAndReverted(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns, withoutOwner())
 	want := fullRuleset()
-	reconcileTable(t, table, want)
+	nfttest.Reconcile(t, table, want)
 	for name, commands := range map[string]string{
 		"rule in our chain":      "add rule inet kith forward tcp dport { 22, 23 } log accept",
 		"rule before ours":       "insert rule inet kith in_1 accept",
@@ -199,12 +169,12 @@ func TestExternalChangesAreDetectedAndReverted(t *testing.T) {
 		"everything deleted":     "flush ruleset",
 	} {
 		t.Run(name, func(t *testing.T) {
-			runNft(t, ns, commands, "-f", "-")
-			tx := reconcileTable(t, table, want)
+			nfttest.RunNft(t, ns, commands, "-f", "-")
+			tx := nfttest.Reconcile(t, table, want)
 			if tx.Empty() != (name == "another's table") {
 				t.Errorf("the difference is %+v", tx)
 			}
-			checkKernelRuleset(t, table, want)
+			nfttest.CheckRuleset(t, table, want)
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -33,7 +34,7 @@ func TestTimedRuleExpiresWithoutWrite(t *testing.T) {
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: 0},
 		exprList{ruleset.Before{Second: end.Unix()}, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}})
-	reconcileTable(t, table, r)
+	nfttest.Reconcile(t, table, r)
 	for {
 		sent := time.Now()
 		_, err := from.Write([]byte("x"))

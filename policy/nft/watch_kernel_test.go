@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/kithtest"
-
+	"github.com/kithnet/kith/policy/internal/nfttest"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -28,11 +28,11 @@ func TestWatchReportsOnlyOtherProcessesChanges(t *testing.T) {
 	defer cancel()
 	changed := table.Watch(ctx)
 	want, _ := rulesetWithElements(20000)
-	reconcileTable(t, table, want)
+	nfttest.Reconcile(t, table, want)
 	if receivesWithin(changed, shortTimeout) {
 		t.Error("Watch reported the table's own write")
 	}
-	mustRead(t, other)
+	nfttest.MustRead(t, other)
 	one := ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "many", Key: podIPKey(20001)}}}
 	if err := other.Apply(ctx, one); err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestWatchReportsOnlyOtherProcessesChanges(t *testing.T) {
 	if !receivesWithin(changed, longTimeout) {
 		t.Error("Watch missed another process's element")
 	}
-	reconcileTable(t, other, ruleset.Ruleset{})
+	nfttest.Reconcile(t, other, ruleset.Ruleset{})
 	if !receivesWithin(changed, longTimeout) {
 		t.Error("Watch missed the deletion of sets and chains")
 	}
@@ -58,15 +58,15 @@ func TestWatchReportsFlushButNotOtherTables(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns, withoutOwner())
 	changed := table.Watch(t.Context())
-	reconcileTable(t, table, fullRuleset())
-	runNft(t, ns, "add table inet other; add set inet other s { type mark; }", "-f", "-")
+	nfttest.Reconcile(t, table, fullRuleset())
+	nfttest.RunNft(t, ns, "add table inet other; add set inet other s { type mark; }", "-f", "-")
 	if receivesWithin(changed, shortTimeout) {
 		t.Error("Watch reported a change of another table")
 	}
-	runNft(t, ns, "", "flush", "ruleset")
+	nfttest.RunNft(t, ns, "", "flush", "ruleset")
 	if !receivesWithin(changed, longTimeout) {
 		t.Error("Watch missed the deletion of the table")
 	}
-	reconcileTable(t, table, fullRuleset())
-	checkKernelRuleset(t, table, fullRuleset())
+	nfttest.Reconcile(t, table, fullRuleset())
+	nfttest.CheckRuleset(t, table, fullRuleset())
 }

@@ -26,17 +26,17 @@ type chart struct {
 }
 
 func charts() []chart {
-	const compile, nft, mesh = "policy/compile", "policy/nft", "overlay/wireguard"
+	const compile, datapath, mesh = "policy/compile", "policy/internal/datapathtest", "overlay/wireguard"
 	return []chart{
 		{"performance-packet.svg", "Packet and connection cost", "µs", []curve{
-			{"Packet, by policies per pod", nft, "kernel", "Policies", "µs/packet"},
-			{"Packet, by pods in the cluster", nft, "kernel", "Pods", "µs/packet"},
-			{"New connection, by policies per pod", nft, "kernel", "Policies", "µs/connection"},
-			{"New connection, by pods in the cluster", nft, "kernel", "Pods", "µs/connection"},
+			{"Packet, by policies per pod", datapath, "kernel", "Policies", "µs/packet"},
+			{"Packet, by pods in the cluster", datapath, "kernel", "Pods", "µs/packet"},
+			{"New connection, by policies per pod", datapath, "kernel", "Policies", "µs/connection"},
+			{"New connection, by pods in the cluster", datapath, "kernel", "Pods", "µs/connection"},
 		}},
 		{"performance-start.svg", "Rule setup for a new pod", "µs", []curve{
-			{"Pod rule setup, by policies per pod", nft, "kernel", "Policies", "µs/start"},
-			{"Pod rule setup, by pods in the cluster", nft, "kernel", "Pods", "µs/start"},
+			{"Pod rule setup, by policies per pod", datapath, "kernel", "Policies", "µs/start"},
+			{"Pod rule setup, by pods in the cluster", datapath, "kernel", "Pods", "µs/start"},
 		}},
 		{"performance-change.svg", "Agent time per change", "ms", []curve{
 			{"Policy update, by policies per namespace", compile, "", "PoliciesOfANamespace", "ms/change"},

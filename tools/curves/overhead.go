@@ -95,7 +95,7 @@ func measureOverhead(ctx context.Context, root string, out io.Writer) error {
 		return []string{"-test.run=^$", "-test.bench=^BenchmarkWay$", "-test.count=" + runs, "-test.benchtime=" + times}
 	}
 	fmt.Fprintf(out, "=== here\n")
-	if err := run("go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
+	if err := run("go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/internal/datapathtest"); err != nil {
 		return err
 	}
 	if err := run(append([]string{program}, bench("15", "100x")...)...); err != nil {
@@ -103,7 +103,7 @@ func measureOverhead(ctx context.Context, root string, out io.Writer) error {
 	}
 	fmt.Fprintf(out, "=== %s\n", guestSection)
 	// The guest is amd64 and has no shared libraries.
-	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
+	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/internal/datapathtest"); err != nil {
 		return err
 	}
 	return run(append([]string{"go", "-C", "e2e", "run", "./cmd/guest", "-timeout", "30m", program}, bench("3", "15x")...)...)

@@ -4,7 +4,7 @@ package main
 func inDetach() []mutant {
 	const static, ipvs = "policy/compile/fixed_chains.go", "policy/compile/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/nft", test: "TestDetachDropsPacketsInFlight/IPv4", tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: inKernel}
 	}
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),

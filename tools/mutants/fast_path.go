@@ -4,7 +4,7 @@ package main
 func inFastPath() []mutant {
 	const enforcer, rules, marks = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go", "policy/conntrack/kernel/marks.go"
 	kernel := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/nft", test: test, tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/internal/datapathtest", test: test, tags: inKernel}
 	}
 	unit := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/enforce", test: test}

@@ -2,7 +2,7 @@ package main
 
 // inForgotten let connections hang that the kernel's table has lost, or end others.
 func inForgotten() []mutant {
-	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/nft", "TestConnectionsLostByConntrackAreReset/IPv4"
+	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
 			name: "a lost connection hangs", file: "policy/compile/no_connection.go", tags: inKernel,

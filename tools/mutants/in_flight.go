@@ -45,7 +45,7 @@ func inFlight() []mutant {
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestLargeNewTableStartsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",
-			pkg: "./policy/nft", test: "TestInterruptedUpdateKeepsVerdicts", tags: inKernel, says: "at most two",
+			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: inKernel, says: "at most two",
 		},
 	}
 }

@@ -2,7 +2,7 @@ package main
 
 // inGuard take out a part of the guard that holds whatever the policies are. The kernel shows that it is missed.
 func inGuard() []mutant {
-	const file, pkg = "policy/compile/fixed_chains.go", "./policy/nft"
+	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "a pod sends under any address", file: file, tags: inKernel,
@@ -55,7 +55,7 @@ func inGuard() []mutant {
 
 // inErrors let ICMP errors carry what policies deny.
 func inErrors() []mutant {
-	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/nft", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
+	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
 			name: "a pod's error about any connection", file: file, tags: inKernel,
@@ -92,7 +92,7 @@ func inErrors() []mutant {
 
 // inMeshPorts let pods speak where nodes hear each other.
 func inMeshPorts() []mutant {
-	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/nft", "TestPodsCannotReachMeshPorts/IPv4"
+	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
 	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
 	return []mutant{
 		{
@@ -120,7 +120,7 @@ func inMeshPorts() []mutant {
 
 // inBorders let pods' packets in or out beside the mesh.
 func inBorders() []mutant {
-	const file, pkg = "policy/compile/fixed_chains.go", "./policy/nft"
+	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "packets in clear from the underlay", file: file,

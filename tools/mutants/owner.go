@@ -2,7 +2,7 @@ package main
 
 // inOwner leave the table to others.
 func inOwner() []mutant {
-	const file, pkg = "policy/nft/owner.go", "./policy/nft"
+	const file, pkg = "policy/nft/owner.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "anybody may flush the table", file: file, tags: inKernel,

@@ -2,22 +2,22 @@ package main
 
 // inProofs let forged ICMP errors cut the tunnel's packets although larger ones arrive.
 func inProofs() []mutant {
-	const frame, nft = "policy/compile/fixed_chains.go", "./policy/nft"
+	const frame, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
 			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
-			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
+			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
 			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
-			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
+			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: inKernel,
 			right: "&expr.Cmp{Op: expr.CmpOpLt,", wrong: "&expr.Cmp{Op: expr.CmpOpLte,",
-			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
+			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
 		{
 			name: "what is proved no more keeps errors away", file: "policy/compile/path_mtu.go",
@@ -32,7 +32,7 @@ func inProofs() []mutant {
 		{
 			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: inKernel,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
-			pkg: nft, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
+			pkg: datapath, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
 		},
 	}
 }

@@ -1,0 +1,90 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+)
+
+func (l *lab) compilerInput(c policy.Cluster) compile.Input {
+	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
+}
+
+func TestCompiledRulesetsPrintAndLoad(t *testing.T) {
+	l := newLab(t)
+	l.createUnownedTable()
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	for i := range intFromEnv(t, "KITH_CLUSTERS", 8) {
+		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 2))}
+		want := compile.Compile(l.compilerInput(r.cluster(l)))
+		nfttest.Reconcile(t, l.table, want)
+		nfttest.CheckRuleset(t, l.table, want)
+		shown := nfttest.ListAndReload(t, l.router.ns)
+		other := kithtest.NewNamespace(t)
+		nfttest.RunNft(t, other, want.String(), "-f", "-")
+		nfttest.CheckRuleset(t, openTable(t, other), want)
+		if t.Failed() {
+			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1\n%s", seed+i, shown)
+		}
+	}
+}
+
+// TestIncrementalCommitsKeepKernelInSync applies the compiler's transaction for each of 150 random events, and checks
+// that the kernel's table equals the compiler's ruleset.
+func TestIncrementalCommitsKeepKernelInSync(t *testing.T) {
+	l := newLab(t)
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 3))}
+	c := compile.NewCompiler()
+	nfttest.MustRead(t, l.table)
+	for i := range 150 {
+		r.applyEvent(l, c)
+		tx := c.Commit()
+		if err := l.table.Apply(t.Context(), tx); err != nil {
+			t.Fatalf("KITH_SEED=%d, event %d: %v\n%s", seed, i, err, tx)
+		}
+		if i%10 == 0 {
+			nfttest.CheckRuleset(t, l.table, c.Ruleset())
+		}
+		if t.Failed() {
+			t.Fatalf("KITH_SEED=%d, event %d\n%s", seed, i, tx)
+		}
+	}
+	nfttest.CheckRuleset(t, l.table, c.Ruleset())
+}
+
+// applyEvent applies one random cluster event to the compiler.
+func (r randomGenerator) applyEvent(l *lab, c *compile.Compiler) {
+	now := r.cluster(l)
+	pod := pickRandom(r, now.Pods...)
+	attachment := pickRandom(r, l.attachments()...)
+	switch r.IntN(12) {
+	case 0:
+		c.DeletePod(pod.Key())
+	case 1:
+		c.DeletePolicy(policy.Name{Namespace: pickRandom(r, "even", "odd", ""), Name: pickRandom(r, "policy0", "policy1", "policy2")})
+	case 2:
+		c.DeleteAttachment(attachment.Interface)
+	case 3:
+		c.ReplacePolicies(now.Policies)
+	case 4:
+		c.SetNetwork(l.network())
+	case 5:
+		c.ReplacePods(now.Pods)
+	case 6, 7:
+		c.PutAttachment(attachment)
+	case 8:
+		c.PutNamespace(pickRandom(r, now.Namespaces...))
+	case 9:
+		c.PutPod(pod)
+	default:
+		c.PutPolicy(pickRandom(r, now.Policies...))
+	}
+}

@@ -1,0 +1,248 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// smallMask is a conntrack mark mask with room for only seven stamp generations, so that they wrap around quickly.
+const smallMask fastpath.Mask = 0x00f00000
+
+// connectPod0ToPod1 opens a UDP connection from pod0 to a port of pod1.
+func (l *lab) connectPod0ToPod1(family int, port uint16) socketPair {
+	return l.connectUDP(l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, family, identity.UDP, port), 20000+port)
+}
+
+// unrelatedPolicy returns a policy that changes the table for each n, and does not affect pod0 and pod1.
+func unrelatedPolicy(n int) policy.Policy {
+	return isolatingPolicy("pod3", policy.Ingress, allowPod("pod2", singlePort(identity.UDP, uint16(1000+n))))
+}
+
+func (l *lab) compilePolicies(policies ...policy.Policy) ruleset.Ruleset {
+	c := l.cluster()
+	return compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
+}
+
+// TestFastPathSkipsEvaluation writes a denial without suspending the fast path, which the enforcer never does. Only the
+// stamp can then deliver a packet.
+func TestFastPathSkipsEvaluation(t *testing.T) {
+	services := parseAddrs("10.96.0.10", "fd00:96::10")
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.addServiceDNAT(services[family], l.pods[1].addresses[family])
+		l.enforcePolicies(isolatingPolicy("pod0", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolatingPolicy("pod1", policy.Ingress, allowPod("pod0", singlePort(identity.UDP, 80))))
+		conns := []socketPair{l.connectPod0ToPod1(family, 80), l.connectUDP(l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.UDP, 80), 20001)}
+		must(t, "connect to the Service", unix.Connect(conns[0].client, toSockaddr(netip.AddrPortFrom(services[family], 80))))
+		l.expectTraffic("before the denial", true, conns...)
+		denying := l.compilePolicies(isolatingPolicy("pod0", policy.Egress))
+		defaultStampMask().Put(denying, defaultStampMask().Current(nfttest.MustRead(t, l.table)))
+		nfttest.Reconcile(t, l.table, denying)
+		l.expectTraffic("with a valid stamp", true, conns...)
+		if fresh := l.connectPod0ToPod1(family, 81); isDelivered(t, fresh.client, fresh.server, false) {
+			t.Error("a new connection passes the denial")
+		}
+		must(t, "suspend", l.table.Apply(t.Context(), fastpath.Suspend(ruleset.Transaction{})))
+		l.expectTraffic("while suspended", false, conns...)
+		l.resumeFastPath()
+		l.expectTraffic("in the next generation", false, conns...)
+	})
+}
+
+// TestFastPathKeepsTheGuards checks that a stamped connection can carry neither a spoofed packet nor one that leaves
+// outside the tunnel.
+func TestFastPathKeepsTheGuards(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.enforcePolicies()
+		f := l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.UDP, 80)
+		h := l.connectUDP(f, 20000)
+		l.expectTraffic("at first", true, h)
+		if mark := l.conntrackMark(h); mark != defaultStampMask().Stamp(1) {
+			t.Fatalf("the connection has mark %#x", mark)
+		}
+		// Another pod takes the client's address.
+		l.addAddress(l.pods[1], "eth0", hostPrefix(f.Source))
+		f.from = l.pods[1].endpoint
+		if forged := l.connectUDP(f, 20000); isDelivered(t, forged.client, forged.server, false) {
+			t.Error("a spoofed packet of a stamped connection is delivered")
+		}
+		l.addRoute(l.router, underlayLink, hostPrefix(f.Destination), externalIPs[family])
+		marker := newMarker()
+		if l.capturesMarker(l.outside.endpoint, marker, 200*time.Millisecond, func() { _, _ = unix.Write(h.client, []byte(marker)) }) {
+			t.Error("a packet of a stamped connection leaves outside the tunnel")
+		}
+	})
+}
+
+// TestInterruptedWriteSuspendsTheFastPath checks that the fast path is already off when a transaction of several
+// batches fails midway.
+func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
+	l := newLab(t, nft.BatchLimit(32<<10))
+	var tx ruleset.Transaction
+	for i := range 2000 {
+		key := ruleset.ExactKey(ruleset.AddrPart(netip.AddrFrom4([4]byte{10, 250, byte(i >> 8), byte(i)})))
+		tx.AddElements = append(tx.AddElements, ruleset.ElementChange{Set: ruleset.SetSubjects4, Key: key})
+	}
+	for commits, err := 0, context.Canceled; err != nil; commits++ {
+		l.enforcePolicies()
+		if err = l.table.Apply(cancelAfterCommits{t.Context(), new(commits)}, fastpath.Suspend(tx)); err != nil && !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		have := nfttest.MustRead(t, l.table)
+		if written, rules := len(have.Sets[ruleset.SetSubjects4].Elements), have.Chains[ruleset.ChainFastPath].Rules; written > 0 && len(rules) > 0 {
+			t.Fatalf("after %d commits, %d elements are written and the fast path has the rules %v", commits, written, rules)
+		}
+	}
+}
+
+// TestStampNeedsOneGeneration checks that a connection is not stamped if its egress and ingress verdicts come from
+// different generations. This happens when another table queues a packet between the two chains during a change.
+func TestStampNeedsOneGeneration(t *testing.T) {
+	l := newLab(t)
+	l.enforcePolicies()
+	mixed := defaultStampMask().Chains(2)
+	mixed[1] = defaultStampMask().Chains(1)[1]
+	must(t, "write two generations", l.table.Apply(t.Context(), ruleset.Transaction{SetRules: mixed}))
+	h := l.connectPod0ToPod1(0, 80)
+	l.expectTraffic("with two generations", true, h)
+	if l.conntrackMark(h) == defaultStampMask().Stamp(2) {
+		t.Error("an egress verdict of generation 1 produced a stamp of generation 2")
+	}
+}
+
+// TestConnectionsThatAreNeverStamped checks that a connection stays off the fast path if its verdict can change without
+// a change of the table, or differs by direction.
+func TestConnectionsThatAreNeverStamped(t *testing.T) {
+	everything := policy.Rule{AllPeers: true, AllPorts: true}
+	scheduled := func(pod string, d policy.Direction) policy.Policy {
+		p := isolatingPolicy(pod, d, everything)
+		p.Term.Until = time.Now().Add(time.Hour)
+		return p
+	}
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		for i, c := range []struct {
+			name     string
+			policies []policy.Policy
+			port     uint16
+			stamped  bool
+		}{
+			{"a plain policy", []policy.Policy{isolatingPolicy("pod0", policy.Egress, everything)}, 80, true},
+			{"a scheduled policy of the client", []policy.Policy{scheduled("pod0", policy.Egress)}, 81, false},
+			{"a scheduled policy of the server", []policy.Policy{scheduled("pod1", policy.Ingress)}, 82, false},
+			{"an FQDN rule", []policy.Policy{isolatingPolicy("pod0", policy.Egress, allowPod("pod1", singlePort(identity.UDP, 83)), policy.Rule{
+				Peers: []policy.Peer{{Domains: []policy.Domain{"api.example"}}}, AllPorts: true,
+			})}, 83, false},
+			{"a port of the mesh", nil, l.network().Ports.Gossip, false},
+		} {
+			l.enforcePolicies(c.policies...)
+			h := l.connectPod0ToPod1(family, c.port)
+			l.expectTraffic(c.name, true, h)
+			if stamped := l.conntrackMark(h) == defaultStampMask().Stamp(fastpath.Generation(i+1)); stamped != c.stamped {
+				t.Errorf("with %s, the connection is stamped: %t", c.name, stamped)
+			}
+		}
+	})
+}
+
+// TestGenerationWrapAroundKeepsDenials checks that a denied connection, which keeps its last stamp, stays denied when
+// that generation is reused.
+func TestGenerationWrapAroundKeepsDenials(t *testing.T) {
+	l := newLab(t)
+	a := l.startAgent(smallMask)
+	conns := []socketPair{l.connectPod0ToPod1(0, 80), l.connectPod0ToPod1(1, 80)}
+	l.expectTraffic("before the denial", true, conns...)
+	first := a.stampGeneration()
+	if mark := l.conntrackMark(conns[0]); mark != smallMask.Stamp(first) {
+		t.Fatalf("the connection has mark %#x in generation %d", mark, first)
+	}
+	reused := false
+	for n := range int(smallMask.Last()) {
+		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
+		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns...)
+		reused = reused || g == first
+	}
+	if !reused {
+		t.Errorf("generation %d was not used again", first)
+	}
+	a.applyPolicies()
+	l.expectTraffic("after the denial", true, conns...)
+}
+
+// TestFastPathAcrossRestarts checks that a restart keeps the generation if the policies are unchanged, and that no
+// stamp of an earlier agent admits a denied connection.
+func TestFastPathAcrossRestarts(t *testing.T) {
+	l := newLab(t)
+	a := l.startAgent(smallMask)
+	idle := l.connectPod0ToPod1(0, 80)
+	l.expectTraffic("under the first agent", true, idle) // idle keeps the stamp of the first generation
+	before := a.applyPolicies(unrelatedPolicy(0))
+	active := l.connectPod0ToPod1(0, 81)
+	l.expectTraffic("under the first agent", true, active)
+	a.stop()
+	l.expectTraffic("without an agent", true, active)
+
+	a = l.startAgent(smallMask, unrelatedPolicy(0))
+	if g, writes := a.stampGeneration(), a.enforcer.Enforcement().Apply.Transactions; g != before || writes != 0 {
+		t.Errorf("a restart changed the generation from %d to %d, with %d transactions", before, g, writes)
+	}
+	a.stop()
+
+	a = l.startAgent(smallMask, isolatingPolicy("pod0", policy.Egress))
+	for n := range 2 {
+		l.expectTraffic("after a restart with a denial", false, idle, active)
+		a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
+	}
+}
+
+// TestForeignMarksArePreservedAndAdmitNothing adds a table that saves and restores whole marks, and marks some
+// connections itself. Its marks must survive the clearing of stamps, and none of them may admit a denied connection.
+func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
+	marks := map[uint16]uint32{81: 0x1, 82: smallMask.Stamp(2) | 0x80}
+	l := newLab(t)
+	nfttest.RunNft(t, l.router.ns, fmt.Sprintf(`table inet other {
+		chain restore {
+			type filter hook prerouting priority mangle;
+			meta mark set ct mark
+			ct state new udp dport 81 meta mark set %#x
+			ct state new udp dport 82 meta mark set %#x
+			meta mark != 0 ct mark set meta mark
+		}
+	}`, marks[81], marks[82]), "-f", "-")
+	l.enforcePolicies()
+	l.expectTraffic("before the agent starts", true, l.connectPod0ToPod1(0, 82))
+	a := l.startAgent(smallMask)
+	conns := map[uint16]socketPair{80: l.connectPod0ToPod1(0, 80), 81: l.connectPod0ToPod1(0, 81), 82: l.connectPod0ToPod1(0, 82)}
+	marks[80] = smallMask.Stamp(a.stampGeneration())
+	for port, h := range conns {
+		l.expectTraffic("before the denial", true, h)
+		if got := l.conntrackMark(h); got != marks[port] {
+			t.Errorf("the connection to port %d has mark %#x, want %#x", port, got, marks[port])
+		}
+	}
+	// Clear the other table's bit 0x80, which turns the mark of port 82 into a valid stamp.
+	nfttest.RunNft(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
+	for n := range int(smallMask.Last()) {
+		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
+		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns[80], conns[81], conns[82])
+	}
+	if got := l.conntrackMark(conns[81]); got != marks[81] {
+		t.Errorf("the other table's mark became %#x", got)
+	}
+}

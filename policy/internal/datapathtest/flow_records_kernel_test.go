@@ -1,0 +1,96 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	flows "github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/hear"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/observe"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// TestDeniedPacketsAreRecorded checks that a packet dropped by each kind of policy produces a flow record that names
+// the policy. This includes a connection that was first allowed, which is recorded both times.
+func TestDeniedPacketsAreRecorded(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.startEchoServers()
+		kithtest.Inside(t, l.router.ns, func() { must(t, "report", nft.CanReport()) })
+		var known atomic.Pointer[policy.Cluster]
+		enforce := func(policies ...policy.Policy) {
+			c := l.cluster()
+			c.Policies = policies
+			known.Store(&c)
+			l.enforce(c, l.attachments())
+		}
+		o := observe.New(observe.Options{
+			Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil },
+			Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
+				kithtest.Inside(t, l.router.ns, func() { err = hear.Denied(ctx, ruleset.LogGroup, take) })
+				return err
+			},
+			Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
+				kithtest.Inside(t, l.router.ns, func() { err = hear.Connections(ctx, take) })
+				return err
+			},
+			Ask: func(_ context.Context, question func(*compile.Compiler)) error {
+				c := known.Load()
+				question(compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Network: l.network()}))
+				return nil
+			},
+		})
+		o.SetNetwork(l.network())
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- o.Run(ctx) }()
+		defer func() {
+			cancel()
+			must(t, "observe", <-ended)
+		}()
+		recorded := func(text string) {
+			t.Helper()
+			var all []string
+			l.waitUntil("a flow record contains "+text, func() bool {
+				all = nil
+				must(t, "read", o.Read(ctx, flows.Query{}, func(some []flows.Record) error {
+					for _, r := range some {
+						all = append(all, r.String())
+					}
+					return nil
+				}))
+				return strings.Contains(strings.Join(all, "\n")+"\n", text)
+			})
+		}
+		time.Sleep(200 * time.Millisecond) // wait for the observer to subscribe
+		enforce()
+		open := l.openTCP(l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 4321))
+		over := isolatingPolicy("pod2", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
+		over.Tier, over.Name, over.Namespace, over.Namespaces = policy.Admin, "closed", "", labels.Everything()
+		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at egress\n")
+		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at ingress\n")
+		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)
+		for _, to := range []int{0, 2} {
+			if l.connects(l.newFlow(l.pods[3].endpoint, l.pods[to].endpoint, family, identity.TCP, 80), shouldPass(false).timeout()) {
+				t.Errorf("pod%d is reachable, want it isolated", to)
+			}
+		}
+		recorded("odd/pod3 → even/pod0:80 TCP  denied at ingress: no rule of even/pod0-ingress allows it")
+		recorded("odd/pod3 → even/pod2:80 TCP  denied at ingress by closed")
+		l.checkDelivery(open, "after the policy", false)
+		recorded("odd/pod3 → odd/pod1:4321 TCP  denied at ingress: no rule of odd/pod1-ingress allows it")
+	})
+}

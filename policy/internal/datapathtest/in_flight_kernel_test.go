@@ -1,0 +1,233 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+	"github.com/kithnet/kith/policy/internal/transition"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// floodCount is the number of datagrams that a flood has sent and delivered on one connection.
+type floodCount struct{ sent, delivered int }
+
+// startFlood sends on two connections as fast as it can, until the returned function is called. It limits the datagrams
+// in transit on the allowed one, so that only the rules can lose any.
+func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofAllowed floodCount)) {
+	const maxInTransit = 64
+	var ofDenied, ofAllowed floodCount
+	buffer := make([]byte, 64)
+	send := func(h socketPair, count *floodCount) {
+		if _, err := unix.Write(h.client, buffer); err == nil {
+			count.sent++
+		}
+	}
+	receive := func(h socketPair, count *floodCount) {
+		for _, err := unix.Read(h.server, buffer); err == nil; _, err = unix.Read(h.server, buffer) {
+			count.delivered++
+		}
+	}
+	ctx, cancel := context.WithCancel(l.Context())
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for ctx.Err() == nil {
+			for range 8 {
+				send(denied, &ofDenied)
+				if ofAllowed.sent-ofAllowed.delivered < maxInTransit {
+					send(allowed, &ofAllowed)
+				}
+			}
+			receive(allowed, &ofAllowed)
+		}
+	})
+	l.Cleanup(func() { cancel(); sender.Wait() })
+	return func() (floodCount, floodCount) {
+		cancel()
+		sender.Wait()
+		must(l, "drain", nft.Drain())
+		// Send one more datagram: once it has arrived, so have all earlier ones.
+		send(allowed, &ofAllowed)
+		for range 200 {
+			if receive(allowed, &ofAllowed); ofAllowed.delivered == ofAllowed.sent {
+				break
+			}
+			must(l, "drain", nft.Drain())
+		}
+		receive(denied, &ofDenied)
+		return ofDenied, ofAllowed
+	}
+}
+
+// floodCase changes a cluster back and forth. In both states pod1 may reach pod0, and pod2 may not.
+type floodCase struct {
+	name   string
+	weight int // relative cost of one change; divides the number of commits
+	modify func(c *policy.Cluster, state string)
+}
+
+func floodCases() []floodCase {
+	peer := func(namespaces, pods labels.Set) policy.Peer {
+		return policy.Peer{Namespaces: labels.SelectorFromSet(namespaces), Pods: labels.SelectorFromSet(pods)}
+	}
+	adminDeny := func(name string, namespaces labels.Set, from policy.Peer) policy.Policy {
+		return policy.Policy{
+			Tier: policy.Admin, Name: name, Namespaces: labels.SelectorFromSet(namespaces), Subject: labels.Everything(),
+			Ingress: &policy.Rules{{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{from}}},
+		}
+	}
+	label := func(c *policy.Cluster, pod int, key, value string) {
+		c.Pods[pod].Labels = maps.Clone(c.Pods[pod].Labels)
+		c.Pods[pod].Labels[key] = value
+	}
+	return []floodCase{
+		{"SecondPolicy", 1, func(c *policy.Cluster, state string) {
+			c.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, allowPod("pod1"))}
+			if second := isolatingPolicy("pod0", policy.Ingress, allowPod("pod3")); state == "b" {
+				second.Name = "second"
+				c.Policies = append(c.Policies, second)
+			}
+		}},
+		{"RelabelClients", 1, func(c *policy.Cluster, state string) {
+			label(c, 2, "tenant", "denied")
+			label(c, 1, "state", state)
+			label(c, 2, "state", state)
+			c.Policies = []policy.Policy{adminDeny("deny", nil, peer(nil, labels.Set{"tenant": "denied"}))}
+		}},
+		{"RelabelNamespaces", 10, func(c *policy.Cluster, state string) {
+			label(c, 2, "tenant", "denied")
+			for i := range c.Namespaces {
+				c.Namespaces[i].Labels = map[string]string{"state": state}
+			}
+			for _, s := range []string{"a", "b"} {
+				c.Policies = append(c.Policies, adminDeny(s, labels.Set{"state": s}, peer(labels.Set{"state": s}, labels.Set{"tenant": "denied"})))
+			}
+		}},
+		{"DenialChangesDirection", 1, func(c *policy.Cluster, state string) {
+			c.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, allowPod("pod1"))}
+			if state == "b" {
+				c.Policies = []policy.Policy{isolatingPolicy("pod2", policy.Egress)}
+			}
+		}},
+	}
+}
+
+// TestCommitsUnderFloodLeakNoPacket checks that no commit delivers a packet that both states deny. KITH_COMMITS sets
+// the number of changes per case.
+func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
+	for _, c := range floodCases() {
+		t.Run(c.name, func(t *testing.T) {
+			l := newLab(t)
+			l.fastPathOff = true
+			l.enforcePolicies()
+			denied := l.connectUDP(l.newFlow(l.pods[2].endpoint, l.pods[0].endpoint, 0, identity.UDP, 80), 20000)
+			allowed := l.connectUDP(l.newFlow(l.pods[1].endpoint, l.pods[0].endpoint, 0, identity.UDP, 81), 20001)
+			l.expectTraffic("before the policies", true, denied, allowed)
+			var rulesets [2]ruleset.Ruleset
+			for i, state := range []string{"a", "b"} {
+				cluster := l.cluster()
+				c.modify(&cluster, state)
+				rulesets[i] = compile.Compile(l.compilerInput(cluster))
+			}
+			nfttest.Reconcile(t, l.table, rulesets[0])
+			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
+
+			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.weight
+			for i := range commits {
+				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
+				// After a pause the retired chains are usually deleted, so the next change creates them. Otherwise it
+				// revives them.
+				if i%2 == 0 {
+					must(t, "drain", errors.Join(nft.Drain(), nft.Drain()))
+				}
+			}
+			ofDenied, ofAllowed := stop()
+			t.Logf("%d commits; denied: %+v, allowed: %+v", commits, ofDenied, ofAllowed)
+			if ofDenied.delivered > 0 || ofDenied.sent == 0 {
+				t.Errorf("got %d of %d denied packets delivered, want none", ofDenied.delivered, ofDenied.sent)
+			}
+			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a
+			// packet reaches no verdict.
+			counted, err := nft.NewTally(nft.InNamespace(int(l.router.ns))).Read()
+			must(t, "read the counters", err)
+			missed := 0
+			for _, rule := range counted {
+				if rule.Chain == "in_isolated" {
+					missed += int(rule.Packets)
+				}
+			}
+			if lost := ofAllowed.sent - ofAllowed.delivered; lost > missed || missed > 1+commits/200 {
+				t.Errorf("got %d of %d allowed packets lost and %d packets without a verdict, want none", lost, ofAllowed.sent, missed)
+			}
+		})
+	}
+}
+
+// cancelAfterCommits is a context that is canceled after a number of commits: Apply checks it once before each.
+type cancelAfterCommits struct {
+	context.Context
+	remaining *int
+}
+
+func (c cancelAfterCommits) Err() error {
+	if *c.remaining--; *c.remaining < 0 {
+		return context.Canceled
+	}
+	return nil
+}
+
+// TestInterruptedUpdateKeepsVerdicts interrupts an update that works on copies of sets and chains after each commit, as
+// a crash would. The verdicts must stay the same, and the next write must finish the update.
+func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
+	l := newLab(t, nft.BatchLimit(32<<10))
+	l.fastPathOff = true
+	l.enforcePolicies()
+	denied := l.connectUDP(l.newFlow(l.pods[2].endpoint, l.pods[0].endpoint, 0, identity.UDP, 80), 20000)
+	allowed := l.connectUDP(l.newFlow(l.pods[1].endpoint, l.pods[0].endpoint, 0, identity.UDP, 81), 20001)
+	l.expectTraffic("before the policies", true, denied, allowed)
+	compiled := func(state string) ruleset.Ruleset {
+		cluster := l.cluster()
+		floodCases()[2].modify(&cluster, state)
+		return compile.Compile(l.compilerInput(cluster))
+	}
+	for limit := 0; ; limit++ {
+		nfttest.Reconcile(t, l.table, compiled("a"))
+		nfttest.CheckRuleset(t, l.table, compiled("a"))
+		var err error
+		for attempt := range 4 {
+			err = l.table.Apply(cancelAfterCommits{t.Context(), new(limit)}, ruleset.Diff(nfttest.MustRead(t, l.table), compiled("b")))
+			if err != nil && !errors.Is(err, context.Canceled) {
+				t.Fatal(err)
+			}
+			when := fmt.Sprintf("attempt %d, stopped after %d commits", attempt, limit)
+			l.expectTraffic(when, true, allowed)
+			l.expectTraffic(when, false, denied)
+			if attempt == 0 && err == nil {
+				if limit < 5 {
+					t.Errorf("got an update of %d commits, want one through copies", limit)
+				}
+				return
+			}
+		}
+		copies := slices.DeleteFunc(slices.Collect(maps.Keys(nfttest.MustRead(t, l.table).Sets)), func(name string) bool {
+			return name == ruleset.MapIdentity4 || transition.Original(name) != ruleset.MapIdentity4
+		})
+		if len(copies) > 2 {
+			t.Errorf("stopped after %d commits: got the copies %v, want at most two", limit, copies)
+		}
+	}
+}

@@ -1,0 +1,291 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// tooBigPacket returns an ICMP or ICMPv6 packet-too-big error that reports the MTU size.
+func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
+	f := testFlow{Flow: policy.Flow{Source: from, Destination: to, Protocol: protoICMP}}
+	typ := byte(3)
+	if from.Is6() {
+		f.Protocol, typ = protoICMPv6, 2
+	}
+	p := icmpPacket(f, typ, string(quoted.marshal()))
+	p.payload[2], p.payload[3] = 0, 0
+	binary.BigEndian.PutUint32(p.payload[4:], uint32(size))
+	if from.Is6() {
+		return p.withChecksum(2)
+	}
+	p.payload[1] = 4
+	binary.BigEndian.PutUint16(p.payload[2:], ^onesComplementSum(p.payload))
+	return p
+}
+
+// withExtraHeader inserts IPv4 options, or an IPv6 extension header of the type next, before the payload. A fragment
+// header describes an unfragmented packet.
+func (p ipPacket) withExtraHeader(next byte) ipPacket {
+	if p.source.Is4() {
+		return p.withOptions([]byte{1, 1, 1, 0})
+	}
+	extension := []byte{p.protocol, 0, 1, 4, 0, 0, 0, 0} // PadN option
+	if next == unix.IPPROTO_FRAGMENT {
+		extension = []byte{p.protocol, 0, 0, 0, 0, 0, 0, 9}
+	}
+	p.protocol, p.payload = next, append(extension, p.payload...)
+	return p
+}
+
+// pathMTULab is a lab whose node has an unconnected UDP socket on the WireGuard port, as kernel WireGuard does.
+type pathMTULab struct {
+	*lab
+	compiler            *compile.Compiler
+	family              int
+	targetIP, controlIP netip.Addr // two peer nodes: the one under test, and a control whose errors are accepted
+}
+
+func newPathMTULab(t *testing.T, family int) *pathMTULab {
+	l := newLab(t)
+	s := &pathMTULab{lab: l, family: family, targetIP: externalIPs[family], controlIP: externalIPs[2+family]}
+	c := l.cluster()
+	s.compiler = compile.CompilerOf(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: l.attachments(), Network: l.network()})
+	s.setConfirmedMTUs()
+	kithtest.Inside(t, l.router.ns, func() {
+		conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: 51820})
+		must(t, "listen", err)
+		t.Cleanup(func() { conn.Close() })
+	})
+	return s
+}
+
+func (s *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
+	s.Helper()
+	s.compiler.SetProved(all)
+	nfttest.Reconcile(s, s.table, s.compiler.Ruleset())
+	nfttest.CheckRuleset(s, s.table, s.compiler.Ruleset())
+}
+
+// TestForgedMTUBehindExtraHeadersIsIgnored checks that a packet-too-big error below the confirmed path MTU is dropped
+// even with IPv4 options or IPv6 extension headers.
+func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		s := newPathMTULab(t, family)
+		size := 1400
+		for _, next := range []byte{unix.IPPROTO_DSTOPTS, unix.IPPROTO_HOPOPTS, unix.IPPROTO_FRAGMENT} {
+			for _, proved := range []bool{true, false} {
+				s.setConfirmedMTUs(ruleset.Proof{Address: s.controlIP, Size: 1280})
+				if proved {
+					s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: 1500}, ruleset.Proof{Address: s.controlIP, Size: 1280})
+				}
+				size--
+				s.inject(s.outside, s.frameToRouter(s.outside, tooBigPacket(s.outside.addresses[family], localNodeIPs[family], s.quotedUDP(s.targetIP, 51820), size).withExtraHeader(next)))
+				s.waitUntil("the kernel accepts the error about the control address", func() bool {
+					s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), size)
+					return s.cachedMTU(s.controlIP) == size
+				})
+				if got := s.cachedMTU(s.targetIP) == size; got == proved {
+					t.Errorf("extra header of type %d, MTU confirmed %v: the kernel accepted MTU %d: %v", next, proved, size, got)
+				}
+			}
+		}
+	})
+}
+
+// cachedMTU returns the path MTU that the kernel has cached for an address, or zero.
+func (s *pathMTULab) cachedMTU(to netip.Addr) int {
+	s.Helper()
+	routes, err := s.router.handle.RouteGet(to.AsSlice())
+	must(s, "get route", err)
+	return routes[0].MTU
+}
+
+// sendTooBig sends a packet-too-big error from a host to the node.
+func (s *pathMTULab) sendTooBig(by *labHost, quoted ipPacket, size int) {
+	s.Helper()
+	s.inject(by, s.frameToRouter(by, tooBigPacket(by.addresses[s.family], localNodeIPs[s.family], quoted, size)))
+}
+
+func (s *pathMTULab) quotedUDP(to netip.Addr, port uint16) ipPacket {
+	return udpPacket(testFlow{Flow: policy.Flow{Source: localNodeIPs[s.family], Destination: to, Protocol: identity.UDP, Port: port}}, 51820, "")
+}
+
+func (s *pathMTULab) quotedPing(to netip.Addr) ipPacket {
+	f := testFlow{Flow: policy.Flow{Source: localNodeIPs[s.family], Destination: to, Protocol: []identity.Protocol{protoICMP, protoICMPv6}[s.family]}}
+	return icmpPacket(f, []byte{8, 128}[s.family], "")
+}
+
+// acceptsTooBig sends a packet-too-big error, and reports whether the kernel changed the target's path MTU. To know
+// that the error was processed, it then sends one with controlMTU for the control address, and waits for that to take
+// effect.
+func (s *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMTU int) bool {
+	s.Helper()
+	before := s.cachedMTU(s.targetIP)
+	s.sendTooBig(by, quoted, size)
+	s.waitUntil("the kernel accepts the error about the control address", func() bool {
+		s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), controlMTU)
+		return s.cachedMTU(s.controlIP) == controlMTU
+	})
+	return s.cachedMTU(s.targetIP) != before
+}
+
+// TestTooBigBelowConfirmedMTUIsIgnored checks that while a path MTU is confirmed, no ICMP error can lower it, whatever
+// packet the error quotes. Errors are accepted again once the confirmation is withdrawn.
+func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		s := newPathMTULab(t, family)
+		controlMTU := 1450
+		for _, proof := range []uint16{1500, 1390} {
+			s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: proof}, ruleset.Proof{Address: s.controlIP, Size: 1280})
+			for what, quoted := range map[string]ipPacket{
+				"the tunnel": s.quotedUDP(s.targetIP, 51820), "an unknown connection": s.quotedUDP(s.targetIP, 9), "a ping": s.quotedPing(s.targetIP),
+			} {
+				for _, size := range []int{int(proof) - 1, 1280, 576, 1, 0} {
+					controlMTU--
+					if s.acceptsTooBig(s.outside, quoted, size, controlMTU) {
+						t.Fatalf("MTU %d is confirmed: an error about %s with MTU %d changed the cached MTU to %d", proof, what, size, s.cachedMTU(s.targetIP))
+					}
+				}
+			}
+		}
+		controlMTU--
+		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1390, controlMTU) || s.cachedMTU(s.targetIP) != 1390 {
+			t.Errorf("after an error with the confirmed MTU: got cached MTU %d, want 1390", s.cachedMTU(s.targetIP))
+		}
+		s.setConfirmedMTUs()
+		controlMTU--
+		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, controlMTU) || s.cachedMTU(s.targetIP) != 1300 {
+			t.Errorf("without a confirmed MTU: got cached MTU %d, want 1300", s.cachedMTU(s.targetIP))
+		}
+	})
+}
+
+// TestDroppedTooBigErrorsAreCounted checks that dropped packet-too-big errors are counted, because they are a reason to
+// probe the path again.
+func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		s := newPathMTULab(t, family)
+		proof := ruleset.Proof{Address: s.targetIP, Size: 1500}
+		s.setConfirmedMTUs(proof, ruleset.Proof{Address: s.controlIP, Size: 1280})
+		count := func() uint64 {
+			n, err := nft.Dropped([]string{proof.Chain(), "none"}, nft.InNamespace(int(s.router.ns)))
+			must(t, "count", err)
+			if len(n) != 2 || n["none"] != 0 {
+				t.Fatalf("got counts %v, want both chains, with zero for the missing one", n)
+			}
+			return n[proof.Chain()]
+		}
+		if n := count(); n != 0 {
+			t.Errorf("got %d drops before any error, want 0", n)
+		}
+		s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, 1450)
+		if n := count(); n != 1 {
+			t.Errorf("got %d drops, want 1", n)
+		}
+	})
+}
+
+// TestOtherICMPErrorsReachNodeSockets checks that a confirmed path MTU does not block ICMP errors other than
+// packet-too-big.
+func TestOtherICMPErrorsReachNodeSockets(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		s := newPathMTULab(t, family)
+		s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: 1500})
+		kithtest.Inside(t, s.router.ns, func() {
+			conn, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: s.targetIP.AsSlice(), Port: 9})
+			must(t, "dial", err)
+			defer conn.Close()
+			s.waitUntil("the error of a closed port arrives", func() bool {
+				if _, err := conn.Write([]byte("anybody?")); err != nil {
+					return true
+				}
+				return false
+			})
+		})
+	})
+}
+
+// TestOnlyMarkedProbesGetDontFragment checks that the DF bit is set on WireGuard packets with the ECT(1) mark, and on
+// no others.
+func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
+	s := newPathMTULab(t, 0)
+	for name, c := range map[string]struct {
+		port, ecn int
+		whole     bool
+	}{
+		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
+		"of the tunnel, congestion": {51821, 3, false}, "another port": {5555, 1, false},
+	} {
+		marker := newMarker()
+		frame := s.captureFrame(s.outside.endpoint, marker, longTimeout, func() { s.sendWithECN(c.port, c.ecn, marker) })
+		if frame == nil {
+			t.Fatalf("%s: nothing arrives", name)
+		}
+		if header := frame[14:34]; header[6]&0x40 != 0 != c.whole || ^onesComplementSum(header) != 0 {
+			t.Errorf("%s: want DF %v and a valid checksum, got the header % x", name, c.whole, header)
+		}
+	}
+}
+
+// TestFragmentedProbesAreDropped checks that WireGuard packets with the ECT(1) mark are dropped if they arrive
+// fragmented, and that no others are.
+func TestFragmentedProbesAreDropped(t *testing.T) {
+	s := newPathMTULab(t, 0)
+	const fits, isCut = 1000, 3000
+	for name, c := range map[string]struct {
+		port      uint16
+		ecn, size int
+		arrives   bool
+	}{
+		"a fragmented probe": {51821, 1, isCut, false}, "an unfragmented probe": {51821, 1, fits, true}, "fragmented tunnel traffic": {51821, 0, isCut, true},
+		"fragmented ECT(0)": {51821, 2, isCut, true}, "fragmented CE": {51821, 3, isCut, true}, "fragmented on another port": {5555, 1, isCut, true},
+	} {
+		to := netip.AddrPortFrom(localNodeIPs[0], c.port)
+		receiver := s.bindSocket(s.router.endpoint, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, to)
+		sender := s.bindSocket(s.outside.endpoint, unix.SOCK_DGRAM, netip.AddrPortFrom(s.outside.addresses[0], 0))
+		must(t, "allow fragmentation", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(t, "mark", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_TOS, c.ecn))
+		got := map[int]bool{}
+		for _, size := range []int{c.size, 1} {
+			must(t, "send", unix.Sendto(sender, make([]byte, size), 0, toSockaddr(to)))
+		}
+		s.waitUntil(name+": the expected packets arrive", func() bool {
+			n, _ := unix.Read(receiver, make([]byte, isCut))
+			got[n] = true
+			return got[1] && (got[c.size] || !c.arrives)
+		})
+		if got[c.size] && !c.arrives {
+			t.Errorf("%s arrives", name)
+		}
+		unix.Close(sender)
+		unix.Close(receiver)
+	}
+}
+
+// sendWithECN sends a UDP packet with an ECN codepoint and without the DF bit from a port of the node.
+func (s *pathMTULab) sendWithECN(port, ecn int, marker string) {
+	s.Helper()
+	kithtest.Inside(s, s.router.ns, func() {
+		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		must(s, "open socket", err)
+		defer unix.Close(fd)
+		must(s, "allow fragmentation", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(s, "mark", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_TOS, ecn))
+		must(s, "bind", unix.Bind(fd, &unix.SockaddrInet4{Port: port}))
+		must(s, "send", unix.Sendto(fd, []byte(marker), 0, &unix.SockaddrInet4{Port: 51820, Addr: s.targetIP.As4()}))
+	})
+}

@@ -1,0 +1,76 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/random"
+)
+
+// intFromEnv returns the integer in an environment variable, or fallback if it is unset. Tests use it for longer runs
+// and to reproduce a failure.
+func intFromEnv(t testing.TB, name string, fallback int) int {
+	t.Helper()
+	s := os.Getenv(name)
+	if s == "" {
+		return fallback
+	}
+	n, err := strconv.Atoi(s)
+	must(t, "read "+name, err)
+	return n
+}
+
+// TestKernelVerdictsMatchReferenceEvaluator compares the fate of real packets with policy.Decide on random clusters.
+// KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
+func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
+	const flowsEach = 60
+	l := newLab(t)
+	l.startEchoServers()
+	l.addNodePorts()
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	clusters := intFromEnv(t, "KITH_CLUSTERS", 8)
+	var counts verdictCounts
+	for i := 0; counts.needMoreClusters(i, clusters); i++ {
+		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
+		c := r.cluster(l)
+		l.enforce(c, l.attachments())
+		flows := r.flows(l, flowsEach)
+		mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) })
+		for _, f := range flows {
+			counts.count(l.referenceAllows(c, f))
+		}
+		if len(mismatched) > 0 {
+			pods := len(c.Pods) // shrinking must keep the pods: an attachment without its pod drops everything
+			c = random.Shrink(c, func(c policy.Cluster) bool {
+				l.enforce(c, l.attachments())
+				return len(c.Pods) == pods && len(l.findMismatches(mismatched[:1], func(f testFlow) bool { return l.referenceAllows(c, f) })) > 0
+			})
+			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1, shrunk for the first flow: %s", seed+i, describeMismatches(c, mismatched))
+		}
+	}
+	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
+}
+
+// referenceAllows reports whether policy.Decide allows a flow in the directions that this node enforces. The other node
+// enforces the policies of its own pods.
+func (l *lab) referenceAllows(c policy.Cluster, f testFlow) bool {
+	v := policy.Decide(c, f.Flow)
+	return (v.Egress.Allowed || !l.isLocalPodIP(f.Source)) && (v.Ingress.Allowed || !l.isLocalPodIP(f.Destination))
+}
+
+func describeMismatches(c policy.Cluster, mismatched []testFlow) string {
+	var s strings.Builder
+	for _, f := range mismatched {
+		v := policy.Decide(c, f.Flow)
+		fmt.Fprintf(&s, "%s: want allowed %v (egress: %s; ingress: %s), got the opposite\n", f, v.Allowed, v.Egress.Reason, v.Ingress.Reason)
+	}
+	return s.String() + random.Describe(c)
+}

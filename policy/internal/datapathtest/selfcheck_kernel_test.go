@@ -1,0 +1,210 @@
+//go:build kernel
+
+package datapathtest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/enforce"
+	flows "github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/hear"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/observe"
+	"github.com/kithnet/kith/policy/passage"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+	"github.com/kithnet/kith/policy/selfcheck"
+)
+
+// observedLab is a lab that runs an enforcer, a flow observer and the self-check, wired as in the agent.
+type observedLab struct {
+	*lab
+	enforcer *enforce.Enforcer
+	checker  *selfcheck.Checker
+	observer *observe.Observer
+}
+
+func newObservedLab(t *testing.T, policies []policy.Policy) observedLab {
+	return observeLab(t, newLab(t), policies)
+}
+
+// observeLab starts the enforcer, the flow observer and the self-check on a lab, and waits until the policies apply.
+func observeLab(t *testing.T, l *lab, policies []policy.Policy) observedLab {
+	l.startEchoServers()
+	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultStampMask()))}
+	node := passage.Node{
+		Network: l.network,
+		Pods: func() (all []passage.Pod) {
+			for _, at := range l.attachments() {
+				all = append(all, passage.Pod{Attachment: cni.Attachment{Addresses: at.Addresses}, Seen: at})
+			}
+			return all
+		},
+		Look: func(look func(sim.Table) error) error {
+			r, err := nft.OpenReader(nft.InNamespace(int(l.router.ns)))
+			if err != nil {
+				return err
+			}
+			return errors.Join(r.Look(func(v *nft.View) error { return look(v) }), r.Close())
+		},
+	}
+	a.checker = selfcheck.New(selfcheck.Options{
+		Log: slog.New(slog.DiscardHandler), Node: "own", Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: node.Pass, Compare: a.enforcer.Compare,
+	})
+	o := observe.New(observe.Options{
+		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil }, Ask: a.enforcer.Ask, Differs: a.checker.Take,
+		Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
+			kithtest.Inside(t, l.router.ns, func() { err = hear.Denied(ctx, ruleset.LogGroup, take) })
+			return err
+		},
+		Connections: func(ctx context.Context, take func([]flows.Event, uint64)) (err error) {
+			kithtest.Inside(t, l.router.ns, func() { err = hear.Connections(ctx, take) })
+			return err
+		},
+	})
+	a.observer = o
+	o.SetNetwork(l.network())
+	ctx, cancel := context.WithCancel(t.Context())
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range []func(context.Context) error{a.enforcer.Run, a.checker.Run, o.Run} {
+		g.Go(func() error { return run(ctx) })
+	}
+	t.Cleanup(func() {
+		cancel()
+		must(t, "run", g.Wait())
+	})
+	a.enforcer.Update(func(c *compile.Compiler) {
+		c.SetNetwork(l.network())
+		cluster := l.cluster()
+		for _, n := range cluster.Namespaces {
+			c.PutNamespace(n)
+		}
+		for _, p := range cluster.Pods {
+			c.PutPod(p)
+		}
+		for _, p := range policies {
+			c.PutPolicy(p)
+		}
+		c.ReplaceAttachments(l.attachments())
+	})
+	a.enforcer.Complete()
+	must(t, "write", a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }))
+	return a
+}
+
+// flowRecords returns the flows recorded so far, as text.
+func (a observedLab) flowRecords() (all []string) {
+	must(a, "read records", a.observer.Read(a.Context(), flows.Query{}, func(some []flows.Record) error {
+		for _, r := range some {
+			all = append(all, r.String())
+		}
+		return nil
+	}))
+	return all
+}
+
+// awaitMessage calls meanwhile until one of the strings that problems returns contains want.
+func (a observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
+	a.Helper()
+	a.waitUntil(want, func() bool {
+		meanwhile()
+		return strings.Contains(strings.Join(problems(), "\n"), want)
+	})
+}
+
+// TestSelfCheckRestoresMissingElement deletes an element through the table's own socket, so that Watch misses it. The
+// first connection that wrongly passes must trigger a problem report and a repair.
+func TestSelfCheckRestoresMissingElement(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
+		pod := a.pods[0]
+		f := a.newFlow(a.pods[3].endpoint, pod.endpoint, family, identity.TCP, 80)
+		if a.connects(f, shortTimeout) {
+			t.Fatal("the pod's traffic is allowed, want it blocked")
+		}
+		set := []string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6}[family]
+		element := ruleset.ElementChange{Set: set, Key: ruleset.ExactKey(ruleset.AddrPart(pod.addresses[family]))}
+		must(t, "delete", a.table.Apply(t.Context(), ruleset.Transaction{DeleteElements: []ruleset.ElementChange{element}}))
+		if !a.connects(f, longTimeout) {
+			t.Fatal("the pod is still isolated without its element")
+		}
+		a.awaitMessage(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
+		a.awaitMessage(a.enforcer.Problems, "of set "+set+" was deleted", func() {})
+		a.waitUntil("the pod is closed again", func() bool { return !a.connects(f, shortTimeout) })
+	})
+}
+
+// TestExternalChangesAreReportedAsProblems checks that each change that another process makes to an unowned table is
+// reported.
+func TestExternalChangesAreReportedAsProblems(t *testing.T) {
+	l := newLab(t)
+	l.createUnownedTable()
+	a := observeLab(t, l, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
+	for _, harm := range [][2]string{
+		{"add element inet kith subjects4 { 10.9.9.9 }", "element 10.9.9.9 of set subjects4 was added"},
+		{"add element inet kith identity4 { 10.9.9.9 : 0:7 }", "element 10.9.9.9 : 0:7 of map identity4 was added"},
+		{"flush chain inet kith forward_ingress", "the rules of chain forward_ingress were changed"},
+		{"add chain inet kith mine", "chain mine was added"},
+		{"delete table inet kith", "the whole table was deleted"},
+	} {
+		nfttest.RunNft(t, a.router.ns, harm[0], "-f", "-")
+		a.awaitMessage(a.enforcer.Problems, harm[1], func() {})
+	}
+}
+
+// TestSelfCheckRaisesNoFalseAlarms checks that no problem is reported when connections are opened while pods and
+// policies change at random.
+func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	a := newObservedLab(t, nil)
+	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 4))}
+	before := a.cluster()
+	for range 8 {
+		c := r.cluster(a.lab)
+		flows := r.flows(a.lab, 60)
+		probed := make(chan struct{})
+		go func() {
+			defer close(probed)
+			a.findMismatches(flows, func(testFlow) bool { return false })
+		}()
+		for _, p := range before.Pods {
+			a.enforcer.Update(func(now *compile.Compiler) { now.DeletePod(p.Key()) })
+		}
+		for _, p := range c.Pods {
+			a.enforcer.Update(func(now *compile.Compiler) { now.PutPod(p) })
+		}
+		for _, p := range before.Policies {
+			a.enforcer.Update(func(now *compile.Compiler) { now.DeletePolicy(p.Key()) })
+		}
+		for _, p := range c.Policies {
+			a.enforcer.Update(func(now *compile.Compiler) { now.PutPolicy(p) })
+		}
+		<-probed
+		a.findMismatches(flows, func(testFlow) bool { return false })
+		before = c
+	}
+	time.Sleep(longTimeout)
+	if all := a.checker.State(); all.Disagreements > 0 {
+		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(a.checker.Problems(), "\n"))
+		for _, k := range all.Kept {
+			t.Log(k.Source, k.Destination, strings.Join(k.Inputs, "\n"))
+		}
+	}
+	if problems := a.enforcer.Problems(); len(problems) > 0 {
+		t.Errorf("seed %d: %q", seed, problems)
+	}
+}

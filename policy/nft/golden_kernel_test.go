@@ -1,0 +1,69 @@
+//go:build kernel
+
+package nft
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/vishvananda/netns"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/internal/nfttest"
+)
+
+// TestGoldenRulesetsRoundTrip loads each of the compiler's golden files with the nft tool, copies the table to another
+// namespace with Read and Apply, and checks that the copy prints as the golden file.
+func TestGoldenRulesetsRoundTrip(t *testing.T) {
+	nfttest.RunNft(t, kithtest.NewNamespace(t), "", "--version")
+	files, err := filepath.Glob("../compile/testdata/*.nft")
+	must(t, "find golden files", err)
+	if len(files) == 0 {
+		t.Fatal("the compiler's golden files are not here")
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			golden, err := os.ReadFile(file)
+			must(t, "read", err)
+			byTool, byUs := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
+			nfttest.RunNft(t, byTool, string(golden), "-f", "-")
+			nfttest.Reconcile(t, openTable(t, byUs, withoutOwner()), nfttest.MustRead(t, openTable(t, byTool, withoutOwner())))
+			if diff := cmp.Diff(string(golden), readRulesetText(t, byUs)); diff != "" {
+				t.Errorf("copied table (-golden +got):\n%s", diff)
+			}
+			nfttest.ListAndReload(t, byUs)
+		})
+	}
+}
+
+// TestUpgradeRemovesOldSetNames checks that an agent converts the table of an older version (testdata/older.nft), whose
+// sets have other names, and leaves none of the old sets behind.
+func TestUpgradeRemovesOldSetNames(t *testing.T) {
+	nfttest.RunNft(t, kithtest.NewNamespace(t), "", "--version")
+	older, err := os.ReadFile("testdata/older.nft")
+	must(t, "read the older table", err)
+	golden, err := os.ReadFile("../compile/testdata/domains.nft")
+	must(t, "read the golden file", err)
+	ns, other := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
+	nfttest.RunNft(t, ns, string(older), "-f", "-")
+	nfttest.RunNft(t, other, string(golden), "-f", "-")
+	if readRulesetText(t, ns) == readRulesetText(t, other) {
+		t.Fatal("the older table equals the current one, so the test checks nothing")
+	}
+	nfttest.Reconcile(t, openTable(t, ns, withoutOwner()), nfttest.MustRead(t, openTable(t, other, withoutOwner())))
+	if diff := cmp.Diff(string(golden), readRulesetText(t, ns)); diff != "" {
+		t.Errorf("table after the upgrade (-want +got):\n%s", diff)
+	}
+	if sets := strings.Count(nfttest.RunNft(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(string(golden), "\tset ") {
+		t.Errorf("got %d sets, want as many as in the golden file", sets)
+	}
+}
+
+func readRulesetText(t testing.TB, ns netns.NsHandle) string {
+	t.Helper()
+	have := nfttest.MustRead(t, openTable(t, ns, withoutOwner()))
+	return have.String()
+}
