@@ -79,6 +79,7 @@ func parseAddrs(s ...string) []netip.Addr {
 	return out
 }
 
+// newLab builds the test network, and opens the router's nftables table with opts. It writes no rules.
 func newLab(t testing.TB, opts ...nft.Option) *lab {
 	t.Helper()
 	l := &lab{TB: t, router: newLabHost(t, "router"), mesh: newLabHost(t, "mesh"), outside: newLabHost(t, "outside")}
@@ -246,6 +247,7 @@ func (l *lab) connectMesh() {
 	}
 }
 
+// addPod creates local pod i, with its namespace, veth pair, addresses and routes.
 func (l *lab) addPod(i int) {
 	p := newLabHost(l, fmt.Sprintf("pod%d", i))
 	l.setSysctls(p, "0", "ipv6/conf/default/accept_dad")
