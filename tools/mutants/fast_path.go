@@ -26,8 +26,8 @@ func inFastPath() []mutant {
 		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestForeignMarksArePreservedAndAdmitNothing"),
 		kernel("the ingress verdict alone stamps a connection", rules, "newRule(connMarkEquals(egressAccepted),", "newRule(", "TestStampNeedsOneGeneration"),
 		kernel("a reply stamps a connection to a mesh port", rules,
-			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsThatAreNeverStamped"),
-		kernel("stamps outlast a policy's term", "policy/compile/fast_path.go", "len(a.switchovers) == 0 &&", "", "TestConnectionsThatAreNeverStamped"),
-		kernel("FQDN rules stamp connections", "policy/compile/fast_path.go", "&& len(a.domains()) == 0", "", "TestConnectionsThatAreNeverStamped"),
+			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsWithVariableVerdictAreNotStamped"),
+		kernel("stamps outlast a policy's term", "policy/compile/fast_path.go", "len(a.switchovers) == 0 &&", "", "TestConnectionsWithVariableVerdictAreNotStamped"),
+		kernel("FQDN rules stamp connections", "policy/compile/fast_path.go", "&& len(a.domains()) == 0", "", "TestConnectionsWithVariableVerdictAreNotStamped"),
 	}
 }

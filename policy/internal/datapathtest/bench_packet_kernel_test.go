@@ -83,15 +83,15 @@ func BenchmarkPacket(b *testing.B) {
 	l10, l10000 := newLab(b), newLab(b)
 	flows := make([]net.Conn, 2)
 	for i, c := range []struct {
-		lab *lab
-		n   int
+		lab      *lab
+		policies int
 	}{{l10, 10}, {l10000, 10000}} {
 		c.lab.fastPathOff = true
 		c.lab.startEchoServers()
-		c.lab.enforce(c.lab.largeCluster(500, c.n), c.lab.attachments())
+		c.lab.enforce(c.lab.largeCluster(500, c.policies), c.lab.attachments())
 		flows[i] = c.lab.dialUDP(c.lab.pods[1].endpoint, c.lab.pods[0].endpoint)
 		if !echoes(flows[i], longTimeout) {
-			b.Fatalf("the flow under %d policies does not pass", c.n)
+			b.Fatalf("the flow under %d policies does not pass", c.policies)
 		}
 	}
 	for b.Loop() {

@@ -126,9 +126,9 @@ func TestStampNeedsOneGeneration(t *testing.T) {
 	}
 }
 
-// TestConnectionsThatAreNeverStamped checks that a connection stays off the fast path if its verdict can change without
-// a change of the table, or differs by direction.
-func TestConnectionsThatAreNeverStamped(t *testing.T) {
+// TestConnectionsWithVariableVerdictAreNotStamped checks that a connection stays off the fast path if its verdict can
+// change without a change of the table, or differs by direction.
+func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
 	everything := policy.Rule{AllPeers: true, AllPorts: true}
 	scheduled := func(pod string, d policy.Direction) policy.Policy {
 		p := isolatingPolicy(pod, d, everything)

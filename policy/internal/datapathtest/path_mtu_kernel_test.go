@@ -225,7 +225,7 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 	s := newPathMTULab(t, 0)
 	for name, c := range map[string]struct {
 		port, ecn int
-		whole     bool
+		wantDF    bool
 	}{
 		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
 		"of the tunnel, congestion": {51821, 3, false}, "another port": {5555, 1, false},
@@ -235,8 +235,8 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 		if frame == nil {
 			t.Fatalf("%s: nothing arrives", name)
 		}
-		if header := frame[14:34]; header[6]&0x40 != 0 != c.whole || ^onesComplementSum(header) != 0 {
-			t.Errorf("%s: want DF %v and a valid checksum, got the header % x", name, c.whole, header)
+		if header := frame[14:34]; header[6]&0x40 != 0 != c.wantDF || ^onesComplementSum(header) != 0 {
+			t.Errorf("%s: want DF %v and a valid checksum, got the header % x", name, c.wantDF, header)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-// TestUserNamespace checks that policies are enforced and flows are recorded in a user namespace (rootless kind, LXC),
-// where the kernel refuses forced socket buffer sizes and may reject rules that change headers.
-func TestUserNamespace(t *testing.T) {
+// TestPoliciesAreEnforcedInUserNamespace checks that policies are enforced and flows are recorded in a user namespace
+// (rootless kind, LXC), where the kernel refuses forced socket buffer sizes and may reject rules that change headers.
+func TestPoliciesAreEnforcedInUserNamespace(t *testing.T) {
 	if !nfttest.InUserNamespace(t) {
 		return
 	}
