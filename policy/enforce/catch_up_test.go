@@ -141,9 +141,9 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 		return fmt.Errorf("%w: %w", policy.ErrBehind, ctx.Err())
 	}
 	for name, c := range map[string]struct {
-		ask     func(context.Context) error
-		writes  bool
-		waiting time.Duration
+		respond      func(context.Context) error
+		wantComplete bool
+		elapsed      time.Duration
 	}{
 		"answered":       {respondAtOnce, true, time.Second},
 		"no answer":      {neverRespond, false, time.Hour},
@@ -154,13 +154,13 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked atomic.Int64
-				o, e := startBarrier(t, Sources{countingSource{&asked, c.ask}, upToDateSource{}, upToDateSource{}}, 1)
+				o, e := startBarrier(t, Sources{countingSource{&asked, c.respond}, upToDateSource{}, upToDateSource{}}, 1)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				go func() { done <- o.completeStartup(ctx) }()
-				time.Sleep(c.waiting)
+				time.Sleep(c.elapsed)
 				synctest.Wait()
-				if e.Completed() != c.writes {
+				if e.Completed() != c.wantComplete {
 					t.Errorf("Completed: got %t, want the opposite", e.Completed())
 				}
 				cancel()

@@ -310,11 +310,11 @@ func TestExternalChangeIsReverted(t *testing.T) {
 // reverted to the table found at startup, or to the deny-all table if there was none.
 func TestStartupTableIsRestoredBeforeInputIsComplete(t *testing.T) {
 	closed := compile.NewCompiler().Ruleset()
-	for name, c := range map[string]struct{ found, want ruleset.Ruleset }{
+	for name, c := range map[string]struct{ atStartup, want ruleset.Ruleset }{
 		"a table": {rulesetWithTestPod(), rulesetWithTestPod()}, "none": {ruleset.Ruleset{}, closed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			table := &memoryTable{current: c.found}
+			table := &memoryTable{current: c.atStartup}
 			e, foreign := startEnforcer(t, table)
 			e.Update(putBaseInput)
 			foreign <- struct{}{}

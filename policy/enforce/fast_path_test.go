@@ -18,10 +18,10 @@ const testMask fastpath.Mask = 0xf0
 // fastPathNode is a test node with the fast path enabled, and fake Drain and Clear functions.
 type fastPathNode struct {
 	*testNode
-	clears    atomic.Int64
-	drainTime atomic.Int64 // duration of Drain, in nanoseconds
-	clearErr  atomic.Pointer[error]
-	changes   uint32
+	clearCalls atomic.Int64
+	drainTime  atomic.Int64 // duration of Drain, in nanoseconds
+	clearErr   atomic.Pointer[error]
+	changes    uint32
 }
 
 const clearDuration = time.Second
@@ -39,7 +39,7 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 			if err := tr.clearErr.Load(); err != nil {
 				return nil, *err
 			}
-			tr.clears.Add(1)
+			tr.clearCalls.Add(1)
 			time.Sleep(clearDuration)
 			return remaining, nil
 		},
@@ -112,7 +112,7 @@ func TestGenerationsAreReusedAfterClearing(t *testing.T) {
 		tr.changeRuleset()
 		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2, 0, "soon after the last clearing")
 		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2+clearDuration, 1, "after the next clearing")
-		if n := tr.clears.Load(); n != 2 {
+		if n := tr.clearCalls.Load(); n != 2 {
 			t.Errorf("stamps were cleared %d times, want twice", n)
 		}
 	})
@@ -163,7 +163,7 @@ func TestTamperingInvalidatesStamps(t *testing.T) {
 	})
 }
 
-func TestFastPathEndsWithItsSetting(t *testing.T) {
+func TestFastPathIsSuspendedWhenDisabledInConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t)
 		tr.syncInput()
