@@ -39,10 +39,10 @@ func inFlight() []mutant {
 		update("two sets of a chain are edited in one commit", exposure, "seen && other != o", "seen && other != o && false", "EditMovesPeerBetweenSets"),
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
 		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
-		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestNumberCollisionIsSafeInFlight"),
+		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", dispatch, "rules = append(rules, noVerdict)", "", "TestIsolatedPodWithoutVerdictIsDropped"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesNeedNoDrain"),
-		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestLargeNewTableStartsClosed"),
+		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",
 			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: inKernel, says: "at most two",

@@ -180,14 +180,15 @@ func TestCommonUpdatesNeedNoDrain(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if drains := len(run.windows) - 1; drains != 0 {
+		if drains := len(run.drainWindows) - 1; drains != 0 {
 			t.Errorf("%s: got %d drains, want 0", name, drains)
 		}
 	}
 }
 
-// TestNumberCollisionIsSafeInFlight swaps the numbers of an allowed and a denied identity, as a hash collision may.
-func TestNumberCollisionIsSafeInFlight(t *testing.T) {
+// TestIdentityNumberCollisionIsSafeInFlight swaps the numbers of an allowed and a denied identity, as a hash collision
+// may.
+func TestIdentityNumberCollisionIsSafeInFlight(t *testing.T) {
 	before := clusterState{localApp: "a", remoteApp: "b", policies: policyList(
 		adminPolicy("deny", "", podRule(policy.Deny, "", "app=b")),
 	)}.cluster()
@@ -253,8 +254,9 @@ func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
 	}
 }
 
-// TestLargeNewTableStartsClosed writes a whole table in several commits, as after another process has replaced it.
-func TestLargeNewTableStartsClosed(t *testing.T) {
+// TestTableWrittenInSeveralCommitsFailsClosed writes a whole table in several commits, as after another process has
+// replaced it.
+func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 	const limit = 2
 	want := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 	table, own := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}, want.nodes["one"]

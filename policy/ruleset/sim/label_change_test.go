@@ -77,9 +77,9 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 	}
 }
 
-// TestStakeListsOnlyNamespacesOfLocalPods checks that a label change waits only for the policies of namespaces that
-// have pods on the node.
-func TestStakeListsOnlyNamespacesOfLocalPods(t *testing.T) {
+// TestLabelChangeWaitsOnlyForNamespacesOfLocalPods checks that a label change waits only for the policies of namespaces
+// that have pods on the node.
+func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 	for s := range uint64(400) {
 		r := random.New(s)
 		c := random.Cluster(r)

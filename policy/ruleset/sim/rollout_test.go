@@ -23,7 +23,7 @@ type rollout struct {
 	attached         []compile.Attachment // the attachments of all states
 	answers          []policy.Answer
 	states           []ruleset.Ruleset   // the compiler's ruleset for each state
-	windows          [][]tableGeneration // the table's generations, grouped into the periods between drains
+	drainWindows     [][]tableGeneration // the table's generations, grouped into the periods between drains
 	histories        []*History          // one for each window, built on demand
 	updatesViaCopies int                 // number of updates that used temporary copies of chains
 }
@@ -38,7 +38,7 @@ func newRollout(c policy.Cluster, limit int) *rollout {
 	r := &rollout{compiler: compile.NewCompiler(), maxObjects: limit, answers: c.Answers}
 	r.compile(c)
 	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.maxObjects })
-	r.windows = [][]tableGeneration{{{Ruleset: r.states[0]}}}
+	r.drainWindows = [][]tableGeneration{{{Ruleset: r.states[0]}}}
 	return r
 }
 
@@ -114,11 +114,11 @@ func (r *rollout) cleanUp() error {
 }
 
 func (r *rollout) current() tableGeneration {
-	window := r.windows[len(r.windows)-1]
+	window := r.drainWindows[len(r.drainWindows)-1]
 	return window[len(window)-1]
 }
 
-func (r *rollout) drain() { r.windows = append(r.windows, []tableGeneration{r.current()}) }
+func (r *rollout) drain() { r.drainWindows = append(r.drainWindows, []tableGeneration{r.current()}) }
 
 // splitIntoBatches splits an oversized transaction, in the order in which package nft writes it.
 func (r *rollout) splitIntoBatches(tx ruleset.Transaction) []ruleset.Transaction {
@@ -138,7 +138,7 @@ func (r *rollout) commit(tx ruleset.Transaction, first, last int) error {
 	if err != nil {
 		return fmt.Errorf("the kernel would refuse a commit: %w\n%s", err, tx)
 	}
-	window := &r.windows[len(r.windows)-1]
+	window := &r.drainWindows[len(r.drainWindows)-1]
 	*window = append(*window, tableGeneration{r.addLearnedIPs(next), first, last})
 	return nil
 }
@@ -249,7 +249,7 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 			}
 			accepts = append(accepts, droppedBy == "")
 		}
-		for i, window := range r.windows {
+		for i, window := range r.drainWindows {
 			err := r.history(i).EachView(func(v *View) error {
 				own.table = v
 				droppedBy, err := paths.sendPacket(f, conn)
@@ -272,7 +272,7 @@ func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 }
 
 func (r *rollout) history(window int) *History {
-	for _, generations := range r.windows[len(r.histories):] {
+	for _, generations := range r.drainWindows[len(r.histories):] {
 		var tables []ruleset.Ruleset
 		for _, g := range generations {
 			tables = append(tables, g.Ruleset)

@@ -19,9 +19,9 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 	}
 	nodes, all := policy.Peer{Nodes: labels.Everything()}, policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0")}}
 	for _, tt := range []struct {
-		name            string
-		rules           policy.Rules
-		stated, vouched bool
+		name                             string
+		rules                            policy.Rules
+		allowsUnverified, allowsVerified bool
 	}{
 		{"accepted", policy.Rules{rule(policy.Accept, nodes), rule(policy.Deny, all)}, false, true},
 		{"passed on", policy.Rules{rule(policy.Pass, nodes), rule(policy.Deny, all)}, false, true},
@@ -37,7 +37,7 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 				},
 				Policies: []policy.Policy{{Name: "p", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &tt.rules}},
 			}
-			for to, want := range map[netip.Addr]bool{stated: tt.stated, vouched: tt.vouched} {
+			for to, want := range map[netip.Addr]bool{stated: tt.allowsUnverified, vouched: tt.allowsVerified} {
 				f := policy.Flow{Source: pod.Addresses[0], Destination: to, Protocol: identity.TCP, Port: 80}
 				got, trace, err := Compile(c).Flow(f)
 				if err != nil || got != want || policy.Decide(c, f).Allowed != want {
