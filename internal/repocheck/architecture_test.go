@@ -129,10 +129,10 @@ var packageRules = map[string]packageRule{
 	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "internal/problems", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
 
-	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
+	"cmd/kith-agent/internal/agent":         {imports: []string{"agentapi", "cmd/kith-agent/internal/...", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "internal/problems", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"cmd/kith-agent/internal/gateway":       {edge: true, imports: []string{"cni"}},
 	"cmd/kith-agent/internal/hostport":      {edge: true, imports: []string{"cmd/kith-agent/internal/localpod"}},
-	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni"}},
+	"cmd/kith-agent/internal/localpod":      {pure: true, imports: []string{"agentapi", "cni", "internal/problems"}},
 	"cmd/kith-agent/internal/localpod/kube": {edge: true, imports: []string{"cni", "cmd/kith-agent/internal/localpod"}},
 }
 

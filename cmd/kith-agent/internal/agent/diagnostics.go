@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -18,13 +19,10 @@ func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.pods.conflist.Diagnostics(), a.pods.checkProblems(), a.pods.hostRepairer.Diagnostics(), a.policy.firewalls.keeper.Diagnostics(),
 		a.pods.podDiagnostics(), a.mesh.diagnostics(), a.policy.diagnostics())
 	if err := a.pods.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
-		all = append(all, agentapi.Problem{
-			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),
-			Effect: "New pods cannot start on this node.", Remedy: "Lower the kubelet's maxPods, or give nodes larger pod CIDRs.",
-		})
+		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeNoFreeAddress, Detail: err.Error()}))
 	}
 	for _, text := range a.policy.problems.List() {
-		all = append(all, agentapi.Problem{Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, Detail: text})
+		all = append(all, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePolicyRefused, Detail: text}))
 	}
 	return all
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 )
@@ -17,13 +18,10 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 		out = append(out, engine.Diagnose(p))
 	}
 	if detail := mc.gossipKeys.Problem(); detail != "" {
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning, Detail: detail,
-			Effect: "Agents ignore the invalid entry, and a node without a gossip key cannot join.", Remedy: "Correct the Secret.",
-		})
+		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeGossipKeyWanted, Detail: detail}))
 	}
 	for _, detail := range mc.admissionCheck.Problems() { // each text includes its effect and remedy
-		out = append(out, agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, Detail: detail})
+		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Detail: detail}))
 	}
 	if m := mc.joined.Get(); m != nil {
 		out = append(out, mc.memberDiagnostics(m, grants.Nodes)...)
@@ -40,24 +38,23 @@ func (mc *meshComponent) memberDiagnostics(m *joinedMesh, nodes []overlay.Node) 
 		out = append(out, engine.Diagnose(p))
 	}
 	if state.Up && state.Error != "" {
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: state.Error,
-			Effect: "Existing tunnels keep working, but keys do not rotate.", Remedy: "Check that the state directory is writable and has free space.",
-		})
+		out = append(out, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeMeshUpdateFailed,
+			Detail: state.Error,
+			Effect: "Existing tunnels keep working, but keys do not rotate.",
+			Remedy: "Check that the state directory is writable and has free space.",
+		}))
 	}
 	if detail := mc.self.Obstacle(); detail != "" {
-		out = append(out, agentapi.Problem{
-			Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning, Detail: detail,
-			Effect: "The node keeps advertising its previous address.", Remedy: "Check the node's interfaces.",
-		})
+		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeUnderlayAddressLost, Detail: detail}))
 	}
 	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {
 		if d.Node != "" {
-			out = append(out, agentapi.Problem{
-				Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning, Object: "node " + d.Node,
+			out = append(out, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodeGossipDropped,
+				Object: "node " + d.Node,
 				Detail: "gossip from its address exceeded a limit and was dropped: " + d.Cause,
-				Effect: "Updates from it may be delayed.", Remedy: "Check which process on that node sends to the gossip port.",
-			})
+			}))
 		}
 	}
 	return out

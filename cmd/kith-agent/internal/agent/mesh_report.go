@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	"github.com/kithnet/kith/overlay/gossip"
@@ -49,7 +50,9 @@ func (mc *meshComponent) reportMesh(ctx context.Context, r *agentapi.Report, m *
 	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())
 	statuses, err := mc.device.Peers(ctx)
 	if err != nil {
-		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: err.Error()})
+		r.Diagnostics = append(r.Diagnostics, problems.WithDefaults(agentapi.Problem{
+			Code: agentapi.CodeMeshUpdateFailed, Detail: err.Error(),
+		}))
 	}
 	lanes := m.lanes.Status()
 	r.Keys = agentapi.Keys{

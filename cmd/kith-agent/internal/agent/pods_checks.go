@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith-agent/internal/localpod"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
@@ -38,22 +39,19 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 	var ports hostport.Restorer
 	return pc.onPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
 		node := localpod.Node{Pods: pc.watch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
-		problems, next := checker.Check(node, time.Now())
+		found, next := checker.Check(node, time.Now())
 		if restored, err := ports.Sync(node.Forwards()); err != nil {
 			next = time.Now().Add(podPassRetryDelay)
-			problems = append(problems, agentapi.Problem{
-				Code: agentapi.CodeHostPortsNotRestored, Severity: agentapi.SeverityWarning, Detail: err.Error(),
-				Effect: "Host ports on this node may not work.", Remedy: "Delete the pods that have a hostPort so that they are recreated.",
-			})
+			found = append(found, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeHostPortsNotRestored, Detail: err.Error()}))
 		} else if restored > 0 {
 			pc.log.Info("restored missing NAT rules of host ports", "ports", restored)
 		}
-		for _, p := range problems {
+		for _, p := range found {
 			if !slices.Contains(pc.checkProblems(), p) {
 				pc.log.Warn("pod check found a problem", "code", p.Code, "problem", p.String())
 			}
 		}
-		pc.problems.Store(problems)
+		pc.problems.Store(found)
 		return next
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 )
@@ -62,11 +63,11 @@ func (pc *podComponent) trackAdd(pod cni.Pod) func(error) {
 func (pc *podComponent) podDiagnostics() []agentapi.Problem {
 	all := pc.podRepairer.Diagnostics()
 	if err := pc.ipam.WriteError(); err != nil {
-		all = append(all, agentapi.Problem{
-			Code: agentapi.CodeStateNotWritable, Severity: agentapi.SeverityError, Detail: err.Error(),
-			Effect: "New pods cannot start on this node. Running pods keep their network, and can be deleted.",
+		all = append(all, problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodeStateNotWritable,
+			Detail: err.Error(),
 			Remedy: "Free space on the disk of " + pc.cfg.StateDir + ", or make it writable.",
-		})
+		}))
 	}
 	listed := pc.watch.List()
 	pc.startsMu.Lock()

@@ -18,11 +18,11 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
 	attachmentGracePeriod = 10 * time.Second
-	remedyRecreatePod     = "Delete the pod so that it is recreated, or drain the node."
 
 	remedyAllowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
 		"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
@@ -90,7 +90,7 @@ type Checker struct {
 }
 
 // Check returns the current problems, and the time at which the next grace period ends, or zero if none is running.
-func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, next time.Time) {
+func (c *Checker) Check(n Node, now time.Time) (found []agentapi.Problem, next time.Time) {
 	missing := map[string]time.Time{}
 	afterGrace := func(p agentapi.Problem) {
 		since, known := c.missingSince[p.Object]
@@ -99,33 +99,36 @@ func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, nex
 		}
 		missing[p.Object] = since
 		if due := since.Add(attachmentGracePeriod); !now.Before(due) {
-			problems = append(problems, p)
+			found = append(found, p)
 		} else if next.IsZero() || due.Before(next) {
 			next = due
 		}
 	}
 	for _, p := range n.Pods {
-		problems = append(problems, n.reservedPortProblems(p)...)
+		found = append(found, n.reservedPortProblems(p)...)
 		if _, attached := n.attachmentOf(p); attached || !p.NeedsAttachment || len(p.Addresses) == 0 {
 			continue
 		}
-		afterGrace(agentapi.Problem{
-			Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: podObjectName(p.Namespace, p.Name),
+		afterGrace(problems.WithDefaults(agentapi.Problem{
+			Code:   agentapi.CodePodNotAttached,
+			Object: podObjectName(p.Namespace, p.Name),
 			Detail: fmt.Sprintf("has the IP %s but no Kith interface, usually because another CNI plugin started it", p.Addresses[0]),
-			Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: remedyRecreatePod,
-		})
+		}))
 	}
 	// Report only static pods. Any other pod that is missing from the API server is being terminated.
 	for _, a := range n.Attachments {
 		if a.Complete && isStaticPod(a.Pod) && !containsPod(n.Pods, a.Pod) {
-			afterGrace(agentapi.Problem{
-				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
-				Detail: "this static pod has lost its mirror pod", Effect: "Its traffic is dropped.", Remedy: remedyAllowMirrorPod,
-			})
+			afterGrace(problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodNetworkDamaged,
+				Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
+				Detail: "this static pod has lost its mirror pod",
+				Effect: "Its traffic is dropped.",
+				Remedy: remedyAllowMirrorPod,
+			}))
 		}
 	}
 	c.missingSince = missing
-	return append(problems, n.outsideCIDRProblems()...), next
+	return append(found, n.outsideCIDRProblems()...), next
 }
 
 func (n Node) reservedPortProblems(p Pod) []agentapi.Problem {
@@ -133,11 +136,12 @@ func (n Node) reservedPortProblems(p Pod) []agentapi.Problem {
 	for _, port := range p.HostPorts {
 		if setting := n.Reserved.Setting(port); setting != "" {
 			// This is only a warning, because one tenant's manifest must not fail the status of the whole cluster.
-			all = append(all, agentapi.Problem{
-				Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning, Object: podObjectName(p.Namespace, p.Name),
-				Detail: fmt.Sprintf("hostPort %s is used by Kith", port), Effect: "Kith refuses to set up a new sandbox for this pod.",
+			all = append(all, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodeHostPortReserved,
+				Object: podObjectName(p.Namespace, p.Name),
+				Detail: fmt.Sprintf("hostPort %s is used by Kith", port),
 				Remedy: "Use another hostPort, or change " + setting + " in Kith's configuration.",
-			})
+			}))
 		}
 	}
 	return all
@@ -153,11 +157,11 @@ func (n Node) outsideCIDRProblems() []agentapi.Problem {
 	var all []agentapi.Problem
 	for _, a := range n.Attachments {
 		if i := slices.IndexFunc(a.Addresses, outside); i >= 0 {
-			all = append(all, agentapi.Problem{
-				Code: agentapi.CodePodOutsideCIDR, Severity: agentapi.SeverityError, Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
+			all = append(all, problems.WithDefaults(agentapi.Problem{
+				Code:   agentapi.CodePodOutsideCIDR,
+				Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
 				Detail: fmt.Sprintf("its IP %s is outside the node's current pod CIDRs %v", a.Addresses[i], n.CIDRs),
-				Effect: "Other nodes cannot reach it, even if it is Ready.", Remedy: remedyRecreatePod,
-			})
+			}))
 		}
 	}
 	return all

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/problems"
 )
 
 const (
@@ -72,10 +73,7 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 	var all []agentapi.Problem
 	for pod, a := range t.pods {
 		inAPI := containsPod(listed, pod)
-		p := agentapi.Problem{
-			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: podObjectName(pod.Namespace, pod.Name),
-			Effect: "The pod stays in ContainerCreating.", Remedy: "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
-		}
+		p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodStartFailing, Object: podObjectName(pod.Namespace, pod.Name)})
 		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
 		// is missing from the API is reported only if it is static or has had several attempts.
 		wanted := inAPI || isStaticPod(pod) || a.failures+a.running > 1
