@@ -227,34 +227,26 @@ func replacePod(r endpointRole) func(*runningFault) (func() error, error) {
 	}
 }
 
-// rotateMeshKeys starts a WireGuard key rotation. It repeats the request after an agent restart, because the agent
-// keeps a pending request only in memory.
+// rotateMeshKeys starts a WireGuard key rotation. Once the command has succeeded, the rotation must complete without a
+// second request, whatever other faults follow.
 func rotateMeshKeys(f *runningFault) (func() error, error) {
 	var requested struct{ Generation uint32 }
-	var requestedAt time.Time
-	request := func() error {
-		start := time.Now()
+	f.afterRepair(func() error {
+		return f.awaitEvery(cliInterval, "all nodes use the new keys", func() error {
+			s := f.runStatus().decode()
+			if !s.All(func(r fixture.AgentStatus) bool { return r.Keys.Settled >= requested.Generation }) {
+				return fmt.Errorf("got %+v, want generation %d", s, requested.Generation)
+			}
+			return nil
+		})
+	})
+	return nil, f.awaitEvery(cliInterval, "the rotation starts", func() error {
 		out, err := f.runKith("mesh", "rotate", "-o", "json")
 		if err != nil {
 			return err
 		}
-		requestedAt = start
 		return json.Unmarshal([]byte(out), &requested)
-	}
-	f.afterRepair(func() error {
-		return f.awaitEvery(cliInterval, "all nodes use the new keys", func() error {
-			s := f.runStatus().decode()
-			if s.All(func(r fixture.AgentStatus) bool { return r.Keys.Settled >= requested.Generation }) {
-				return nil
-			}
-			err := fmt.Errorf("got %+v, want generation %d", s, requested.Generation)
-			if s.All(func(r fixture.AgentStatus) bool { return r.Keys.Generation < requested.Generation }) && !s.All(func(r fixture.AgentStatus) bool { return r.Started.Before(requestedAt) }) {
-				err = errors.Join(err, request())
-			}
-			return err
-		})
 	})
-	return nil, f.awaitEvery(cliInterval, "the rotation starts", request)
 }
 
 func rotateGossipKey(f *runningFault) (func() error, error) {

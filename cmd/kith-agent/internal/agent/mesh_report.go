@@ -75,8 +75,13 @@ func (mc *meshComponent) rotateHandler() http.Handler {
 			http.Error(w, "this node has not joined the mesh yet", http.StatusServiceUnavailable)
 			return
 		}
+		generation, err := m.lanes.RequestRotation()
+		if err != nil {
+			http.Error(w, err.Error()+"; check that the state directory is writable and has free space", http.StatusServiceUnavailable)
+			return
+		}
 		w.Header().Set("Content-Type", "application/json")
-		if err := json.NewEncoder(w).Encode(agentapi.Rotation{Generation: m.lanes.Rotate()}); err != nil {
+		if err := json.NewEncoder(w).Encode(agentapi.Rotation{Generation: generation}); err != nil {
 			mc.log.Debug("failed to send the key rotation response", "error", err)
 		}
 	})
