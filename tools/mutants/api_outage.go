@@ -1,6 +1,6 @@
 package main
 
-// inAPIOutages make an outage of the API server interrupt traffic, or outlast its end.
+// apiOutageMutants returns faults that make an API server outage interrupt traffic, or delay the recovery from it.
 func inAPIOutages() []mutant {
 	return []mutant{
 		{

@@ -1,6 +1,6 @@
 package main
 
-// inAudit enforce what is only to be watched, or do not enforce what should be.
+// auditModeMutants returns faults that enforce a policy in audit mode, or fail to enforce a policy that should be.
 func inAudit() []mutant {
 	return []mutant{
 		{

@@ -13,18 +13,18 @@ import (
 	"strings"
 )
 
-// binary is a package's tests, compiled once with all the mutants that they catch.
+// testBinary is a package's test binary, compiled once with all the mutants that its tests should catch.
 type binary struct {
 	pkg, tags string
-	fixed     bool // it has one mutant, which is always there
+	fixed     bool // contains a single mutant that is always active
 	mutants   []mutant
-	overlay   string // the list of files that the compiler reads in place of Kith's
+	overlay   string // directory with the -overlay file and the mutated sources
 	path      string
 }
 
-// binaries puts the mutants into copies of their files, in dir, and groups them by the tests that catch them. A mutant
-// outside of functions, as in a constant, cannot be chosen when a program runs: it has a binary of its own. What does not
-// fit the code is left out, and is in the error.
+// prepareBinaries writes mutated copies of the source files to dir, and groups the mutants by the test binary that
+// should catch them. A mutant outside any function, such as in a constant, cannot be selected at run time, so it gets
+// its own binary. Mutants that no longer match the source are omitted and reported in the error.
 func binaries(root, dir string, all []mutant) ([]*binary, error) {
 	var out []*binary
 	var errs []error
@@ -70,8 +70,8 @@ func binaries(root, dir string, all []mutant) ([]*binary, error) {
 	return out, errors.Join(append(errs, writeOverlay(shared, texts))...)
 }
 
-// writeOverlay makes a folder with files and the list that gives them to the compiler, each in place of the one that its
-// key names.
+// writeOverlay creates dir with the replacement files in texts, which is keyed by original path, and the JSON file for
+// "go test -overlay" that lists them.
 func writeOverlay(dir string, texts map[string]string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
@@ -92,11 +92,12 @@ func writeOverlay(dir string, texts map[string]string) error {
 
 const overlayList = "overlay.json"
 
-// build compiles the tests, and sees that they pass as long as no mutant is chosen.
+// build compiles the test binary. Unless its mutant is always active, it also checks that the tests pass with no mutant
+// selected.
 func (b *binary) build(ctx context.Context, root string) error {
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", b.path, "-overlay", filepath.Join(b.overlay, overlayList),
 		"-tags", b.tags, "-vet=off", "-ldflags=-s -w", b.pkg)
-	// Collecting less garbage saves the compiler a tenth of the processor's time.
+	// Less frequent garbage collection saves the compiler about 10% of its CPU time.
 	cmd.Dir, cmd.Env = root, append(os.Environ(), "GOGC=400", "GOMEMLIMIT=1GiB")
 	if printed, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("compile: %w\n%s", err, printed)
@@ -114,7 +115,7 @@ func (b *binary) build(ctx context.Context, root string) error {
 	return nil
 }
 
-// run runs some of the tests with a mutant, or with none if it has no name.
+// runTests runs the tests that match a pattern with the named mutant selected, or with none if the name is empty.
 func (b *binary) run(ctx context.Context, root, mutant, tests string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, b.path, "-test.run", tests, "-test.failfast", "-test.timeout=10m", "-test.paniconexit0")
 	cmd.Dir, cmd.WaitDelay = filepath.Join(root, b.pkg), patience
@@ -122,5 +123,5 @@ func (b *binary) run(ctx context.Context, root, mutant, tests string) ([]byte, e
 	return cmd.CombinedOutput()
 }
 
-// pattern is what `go test -run` wants for one test, or subtest.
+// testRunPattern returns the "go test -run" pattern that matches exactly one test or subtest.
 func pattern(test string) string { return "^" + strings.ReplaceAll(test, "/", "$/^") + "$" }

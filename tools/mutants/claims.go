@@ -1,6 +1,6 @@
 package main
 
-// inClaims let one member speak for another, or its old self.
+// claimForgeryMutants returns faults that let a node impersonate another node, or an earlier Node object with its name.
 func inClaims() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
@@ -37,7 +37,8 @@ func inClaims() []mutant {
 	}
 }
 
-// inOldClaims take what a node has said before, or more than there is time for.
+// claimReplayMutants returns faults that accept replayed claims, reuse an epoch, or let a flood of claims exhaust the
+// verifier.
 func inOldClaims() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
@@ -74,7 +75,7 @@ func inOldClaims() []mutant {
 	}
 }
 
-// inSigningKeys let who may write Nodes speak for one.
+// signingKeyMutants returns faults that let anyone with write access to a Node impersonate it.
 func inSigningKeys() []mutant {
 	const file, pkg = "overlay/claim/store.go", "./overlay/claim"
 	return []mutant{
@@ -111,7 +112,7 @@ func inSigningKeys() []mutant {
 	}
 }
 
-// inAdmissionCheck keep quiet about policies that hold nobody.
+// admissionCheckMutants returns faults that fail to report a weakened admission policy.
 func inAdmissionCheck() []mutant {
 	const file, pkg, test = "overlay/kube/admission_policy.go", "./overlay/kube", "TestWeakenedAdmissionPolicyIsReported"
 	return []mutant{
@@ -128,7 +129,8 @@ func inAdmissionCheck() []mutant {
 	}
 }
 
-// inNews are about what members hear of each other beside claims.
+// untrustedInputMutants returns faults in the validation and protection of gossip, pod IP hints, probes and state
+// files.
 func inNews() []mutant {
 	return []mutant{
 		{
@@ -180,7 +182,7 @@ func inNews() []mutant {
 	}
 }
 
-// inSecrets lower what two nodes agree on.
+// presharedKeyMutants returns faults that weaken the negotiation or the use of preshared keys.
 func inSecrets() []mutant {
 	const file, pkg = "overlay/preshared/preshared.go", "./overlay/preshared"
 	return []mutant{

@@ -1,6 +1,7 @@
 package main
 
-// inConnections let one pod take the table of connections from all, or the next pod go on with the last one's.
+// conntrackLimitMutants returns faults that let one pod exhaust the conntrack table, or let a new pod inherit the
+// connections of a deleted pod with the same IP.
 func inConnections() []mutant {
 	const agent, keeper, keeping = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
 	return []mutant{
@@ -57,7 +58,8 @@ func inConnections() []mutant {
 	}
 }
 
-// inShares take from who has no more than its share, or keep more than there is room for.
+// fairShareMutants returns faults that penalize a pod within its fair share of the conntrack table, or that remove the
+// limiter's bounds on memory and evictions.
 func inShares() []mutant {
 	const judge = "policy/conntrack/fair_share.go"
 	return []mutant{

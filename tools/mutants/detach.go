@@ -1,6 +1,6 @@
 package main
 
-// inDetach are faults that deliver a packet which was in flight while its pod's attachment was removed.
+// detachMutants returns faults that deliver a packet that was in flight while its pod's attachment was removed.
 func inDetach() []mutant {
 	const static, ipvs = "policy/compile/fixed_chains.go", "policy/compile/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {

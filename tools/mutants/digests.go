@@ -1,6 +1,7 @@
 package main
 
-// inDigests make a ClusterNetworkPolicy's condition wrong with policy.directDigests.
+// directDigestMutants returns faults that make a ClusterNetworkPolicy's status condition wrong when
+// policy.directDigests is set.
 func inDigests() []mutant {
 	const file, pkg = "cmd/kith-agent/internal/digests/digests.go", "./cmd/kith-agent/internal/digests"
 	return []mutant{

@@ -1,6 +1,7 @@
 package main
 
-// inFastPath are faults that let an established connection skip rules that deny it, or that damage other software's marks.
+// fastPathMutants returns faults that let an established connection skip rules that deny it, or that damage other
+// software's conntrack marks.
 func inFastPath() []mutant {
 	const enforcer, rules, marks = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go", "policy/conntrack/kernel/marks.go"
 	kernel := func(name, file, right, wrong, test string) mutant {

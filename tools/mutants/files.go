@@ -1,6 +1,7 @@
 package main
 
-// inFiles are mistakes in what is read from files and written to them, and in what that means.
+// manifestAndCNIConfigMutants returns faults in reading and interpreting policy manifests, and in the CNI configuration
+// and its delegate plugins.
 func inFiles() []mutant {
 	return []mutant{
 		{

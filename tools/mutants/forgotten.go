@@ -1,6 +1,7 @@
 package main
 
-// inForgotten let connections hang that the kernel's table has lost, or end others.
+// untrackedPacketMutants returns faults in the handling of packets without a conntrack entry: lost connections hang,
+// valid ones are reset, or untracked packets get the wrong verdict.
 func inForgotten() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{

@@ -1,6 +1,7 @@
 package main
 
-// inFlight are faults that give a packet in flight a verdict that neither the old nor the new ruleset gives.
+// inFlightPacketMutants returns faults that give a packet in flight a verdict that neither the old nor the new ruleset
+// gives.
 func inFlight() []mutant {
 	const (
 		split, identities  = "policy/internal/transition/split.go", "policy/internal/transition/identities.go"

@@ -1,6 +1,7 @@
 package main
 
-// inGuard take out a part of the guard that holds whatever the policies are. The kernel shows that it is missed.
+// podGuardMutants returns faults that remove a part of the anti-spoofing guard or another rule that applies regardless
+// of policy.
 func inGuard() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
@@ -53,7 +54,7 @@ func inGuard() []mutant {
 	}
 }
 
-// inErrors let ICMP errors carry what policies deny.
+// icmpErrorMutants returns faults that let ICMP errors bypass policy, or that drop legitimate ones.
 func inErrors() []mutant {
 	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
@@ -90,7 +91,7 @@ func inErrors() []mutant {
 	}
 }
 
-// inMeshPorts let pods speak where nodes hear each other.
+// meshPortMutants returns faults that expose the ports of the agents' mesh protocols to pods or external hosts.
 func inMeshPorts() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
 	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
@@ -118,7 +119,8 @@ func inMeshPorts() []mutant {
 	}
 }
 
-// inBorders let pods' packets in or out beside the mesh.
+// underlayLeakMutants returns faults that let pod traffic enter or leave a node outside the tunnel, or with a false
+// source IP.
 func inBorders() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
@@ -175,7 +177,8 @@ func inBorders() []mutant {
 	}
 }
 
-// inLives are about what is there before an agent, after it, and beside it.
+// nodeHardeningMutants returns faults in the protection that must not depend on a running agent: the rules before
+// startup and after exit, the veth settings, and the WireGuard device.
 func inLives() []mutant {
 	return []mutant{
 		{

@@ -1,6 +1,7 @@
 package main
 
-// inLists make policies cost more than they say, or let what is cut or alike take another's place.
+// setSizeAndHashMutants returns faults that make a policy's sets larger than its size implies, ignore ipBlock
+// exceptions, or merge objects whose hashes collide.
 func inLists() []mutant {
 	const pkg = "./policy/compile"
 	return []mutant{
@@ -42,7 +43,8 @@ func inLists() []mutant {
 	}
 }
 
-// inOrderAndBound let what is written come too late, and what is too large be as if it were not.
+// dispatchAndLimitMutants returns faults in port dispatch, in the policy size limits, and in the queue of pending
+// changes.
 func inOrderAndBound() []mutant {
 	return []mutant{
 		{

@@ -1,14 +1,14 @@
-// Command mutants puts known mistakes into Kith, one at a time, and sees that the tests catch them. A mutant is a source file
-// with a few words replaced by others, in a copy that only the compiler sees (go test -overlay).
+// Command mutants injects known faults into Kith, one at a time, and checks that the tests catch them. A mutant is a
+// small text replacement in a copy of a source file that only the compiler sees (go test -overlay).
 //
-//	go run ./mutants [NAME...]      all of them if none is named
+//	go run ./mutants [NAME...]    without names, run all mutants
 //
-// Compiling takes much longer than most tests. So all mutants are compiled at once, and an environment variable chooses the
-// one that a test runs with. Without any, the tests must pass.
+// Compiling takes much longer than most tests, so all mutants are compiled in at once, and an environment variable
+// selects the active one. With none selected, the tests must pass.
 //
-// It fails if a test passes with its mutant, if the words to replace are not in the file exactly once (then the code has moved
-// and the mutant must follow), and if it is given a name that no mutant has. Some mutants show in the kernel only: their tests
-// need root.
+// The command fails if a test passes with its mutant, if a name is unknown, or if the text to replace does not occur
+// exactly once in its file. In the last case the code has changed, and the mutant must be updated. Mutants that only
+// kernel tests catch need root.
 package main
 
 import (
@@ -33,22 +33,22 @@ func main() {
 	}
 }
 
-// inKernel is the tag of tests that need the kernel, and root.
+// kernelTag is the build tag of tests that use the real kernel and need root.
 const inKernel = "kernel"
 
-// mutant is a known mistake, and the test that catches it.
+// mutant is a known fault, and the test that must catch it. It replaces the text right in file with the text wrong.
 type mutant struct {
-	name         string // where it was made before, if it was
-	file         string // relative to the repository
+	name         string // unique description of the fault, with its CVE if another project had it
+	file         string // relative to the repository root
 	right, wrong string
-	pkg          string // whose test must fail
-	test         string // or one of its subtests, behind a slash
-	says         string // what the failure must say, where the test looks at several things
+	pkg          string // package of the test that must fail
+	test         string // test name, or Test/subtest
+	says         string // text that the failure output must contain, if the test checks several things
 	tags         string
-	waits        bool // the test fails by waiting in vain: others run meanwhile
+	waits        bool // the test fails by timing out, so other mutants run concurrently
 }
 
-// all are the mutants that are tried, those of one package together.
+// allMutants returns every mutant.
 func all() []mutant {
 	return slices.Concat(inPolicy(), inFiles(), inGuards(), inClaims(), inOldClaims(), inSigningKeys(), inAdmissionCheck(), inNews(), inSecrets(), inGrants(), inBounds(), inMesh(), inSizes(),
 		inPlan(), inEngine(), inOrder(), inStakes(),

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestMutantsFitTheCode: each can be put in, and the test that should catch it is there. Whether it does only the stage
-// of that name says, which is much slower.
+// TestMutantsMatchSourceAndNameExistingTests checks that every mutant has a unique name, can be applied, and names a
+// test that exists. Only the much slower mutants stage checks that the test catches it.
 func TestMutantsFitTheCode(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
@@ -29,7 +29,8 @@ func TestMutantsFitTheCode(t *testing.T) {
 	}
 }
 
-// TestWithMutants: the function as it is comes last, also where several mutants are in one.
+// TestWithMutantsKeepsOriginalBodyLast checks that a function's original body follows its mutated copies, even if there
+// are several.
 func TestWithMutants(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.go")
 	text := "package a\n\nfunc (t T) size(n int) (int, error) {\n\treturn n + 1, nil\n}\n\nfunc end() { stop(now) }\n"

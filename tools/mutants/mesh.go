@@ -1,6 +1,7 @@
 package main
 
-// inGrants give a node what is another's, or nobody's to give.
+// grantConflictMutants returns faults that grant a node an IP or pod CIDR that belongs to another node, or that is
+// unconfirmed.
 func inGrants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
@@ -57,7 +58,8 @@ func inGrants() []mutant {
 	}
 }
 
-// inBounds give a node what is outside of the pods' ranges, or let what is refused have its way elsewhere.
+// reservedRangeMutants returns faults that grant a pod CIDR in a reserved range, or let a rejected CIDR or IP take
+// effect in another component.
 func inBounds() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
@@ -109,7 +111,8 @@ func inBounds() []mutant {
 	}
 }
 
-// inMesh give a node what is another's, or leave a way for pods' packets past the mesh.
+// meshComputeMutants returns faults that accept conflicting peer keys or endpoints, or that compute routes which bypass
+// or exceed the tunnel.
 func inMesh() []mutant {
 	const file, pkg = "overlay/compute.go", "./overlay"
 	return []mutant{
@@ -146,7 +149,8 @@ func inMesh() []mutant {
 	}
 }
 
-// inSizes let anybody who can send an ICMP error shrink the tunnel between two nodes.
+// forgedMTUHintMutants returns faults that let anyone who can send an ICMP error lower the MTU of the tunnel between
+// two nodes.
 func inSizes() []mutant {
 	return []mutant{
 		{
@@ -182,7 +186,8 @@ func inSizes() []mutant {
 	}
 }
 
-// inPlan do the right things in the wrong order, or too early.
+// meshPlanMutants returns faults in the order of mesh changes, in the timing of key rotation, and in the detection of
+// MTU black holes.
 func inPlan() []mutant {
 	const diff, rotation, path = "overlay/diff.go", "overlay/rotation/rotation.go", "overlay/path/mtu_search.go"
 	return []mutant{
@@ -229,7 +234,7 @@ func inPlan() []mutant {
 	}
 }
 
-// inEngine are an agent's that has all it needs and does not use it.
+// meshEngineMutants returns faults that make the mesh controller ignore an input or act in the wrong order.
 func inEngine() []mutant {
 	return []mutant{
 		{

@@ -1,6 +1,7 @@
 package main
 
-// inNames let one pod's answers take from others', or lose what is held.
+// dnsMutants returns faults that let one pod's DNS responses starve other pods, trust the wrong servers, or delay, lose
+// or duplicate held responses.
 func inNames() []mutant {
 	const folder, pkg = "policy/dns/tap/", "./policy/dns/tap"
 	return []mutant{

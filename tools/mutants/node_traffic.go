@@ -1,6 +1,6 @@
 package main
 
-// inNodeTraffic are faults that expose traffic between node addresses, or that cut a node off.
+// nodeTrafficMutants returns faults that expose traffic between node addresses, or that cut a node off.
 func inNodeTraffic() []mutant {
 	const (
 		guard, replies, routing = "policy/compile/node_guard.go", "policy/compile/reply_path.go", "overlay/routing.go"

@@ -1,6 +1,6 @@
 package main
 
-// inOrder let changes of labels overtake policies that were made before them.
+// labelBarrierMutants returns faults in the barrier that keeps label changes from overtaking earlier policy changes.
 func inOrder() []mutant {
 	const pkg = enforcing
 	return []mutant{
@@ -32,7 +32,8 @@ func inOrder() []mutant {
 	}
 }
 
-// inStakes let labels go on that open what a policy denies, or hold up those that cannot.
+// labelChangeMutants returns faults that misjudge whether a label change can widen access, and so must wait for earlier
+// policy changes.
 func inStakes() []mutant {
 	const pkg = enforcing
 	return []mutant{

@@ -1,6 +1,7 @@
 package main
 
-// inOutages prolong an outage of the mesh, or let one remove a preshared key. The mesh simulation catches them.
+// meshOutageMutants returns faults that prolong a mesh outage, or let one remove a preshared key. The mesh simulation
+// catches them.
 func inOutages() []mutant {
 	const pkg, keys, sessions = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go"
 	return []mutant{
@@ -42,7 +43,8 @@ func inOutages() []mutant {
 	}
 }
 
-// inKeyRecovery leave a pair without a working preshared key after lost state or crossing requests.
+// keyRecoveryMutants returns faults that leave two nodes without a working preshared key after lost state or crossing
+// requests.
 func inKeyRecovery() []mutant {
 	const pkg, keys, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/key_recovery.go"
 	return []mutant{

@@ -1,6 +1,7 @@
 package main
 
-// inOwner leave the table to others.
+// tableOwnerMutants returns faults that let another process change the nftables table, or that delete it when the agent
+// exits.
 func inOwner() []mutant {
 	const file, pkg = "policy/nft/owner.go", "./policy/internal/datapathtest"
 	return []mutant{

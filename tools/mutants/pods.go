@@ -2,7 +2,8 @@ package main
 
 import "slices"
 
-// inPodSurroundings let a node's routes, disk or other CNI plugins cut off its pods, or hide that they do.
+// podEnvironmentMutants returns faults that let a node's routes, disk or other CNI plugins cut off its pods, or that
+// fail to report it.
 func inPodSurroundings() []mutant {
 	return slices.Concat(inOwnPodCIDR(), inFullDisk(), inPodMAC(), inPodReports())
 }

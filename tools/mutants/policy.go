@@ -1,11 +1,14 @@
 package main
 
-// The packages whose tests replay the faults of other policy engines, and hold when the kernel is written.
+// The tests in knownBugsPkg reproduce the bugs of other policy engines. Those in enforcePkg check when rules are
+// written to the kernel.
 const (
 	replays   = "./cmd/kith-agent/internal/agent"
 	enforcing = "./policy/enforce"
 )
 
+// policySemanticsMutants returns faults in translating and compiling policies, most of them known from other policy
+// engines.
 func inPolicy() []mutant {
 	return []mutant{
 		{
@@ -66,6 +69,8 @@ func inPolicy() []mutant {
 	}
 }
 
+// policyBypassMutants returns faults in the nftables rules that let packets bypass policy or encryption, or that deny
+// allowed ones.
 func inGuards() []mutant {
 	return []mutant{
 		{
@@ -118,7 +123,7 @@ func inGuards() []mutant {
 	}
 }
 
-// inDeletions are faults in the handling of a deleted namespace's policies.
+// namespaceDeletionMutants returns faults in the handling of a deleted namespace's policies.
 func inDeletions() []mutant {
 	return []mutant{
 		{

@@ -1,6 +1,7 @@
 package main
 
-// inProofs let forged ICMP errors cut the tunnel's packets although larger ones arrive.
+// pathMTUMutants returns faults that let forged ICMP errors fragment the tunnel's packets, although probes have
+// confirmed a larger path MTU.
 func inProofs() []mutant {
 	const frame, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
@@ -27,7 +28,8 @@ func inProofs() []mutant {
 		{
 			name: "routers cut probes of the kernel's WireGuard", file: frame,
 			right: "newRule(inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
-			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set", // not every kernel shows it
+			// a kernel test would not catch it on every kernel
+			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},
 		{
 			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: inKernel,
@@ -37,7 +39,8 @@ func inProofs() []mutant {
 	}
 }
 
-// inEvidence prove what was not seen, or do not look where somebody speaks against it.
+// mtuConfirmationMutants returns faults that confirm a path MTU without evidence, or mishandle the ICMP errors that
+// dispute it.
 func inEvidence() []mutant {
 	const way = "overlay/path/path_state.go"
 	return []mutant{

@@ -1,6 +1,6 @@
 package main
 
-// inRepair give a deleted pod its route back, or meddle with operations.
+// vethRepairMutants returns faults that restore a deleted pod's route, or let a repair interfere with a CNI operation.
 func inRepair() []mutant {
 	const pkg, file = "./cni/repair", "cni/repair/repair.go"
 	return []mutant{
@@ -37,7 +37,7 @@ func inRepair() []mutant {
 	}
 }
 
-// inUndone leave what others undid of pods' interfaces and of the mesh.
+// driftWatchMutants returns faults in detecting and reverting external changes to pod interfaces and mesh devices.
 func inUndone() []mutant {
 	const veth, kernel = "./cni/veth", "cni/veth/watch.go"
 	return []mutant{

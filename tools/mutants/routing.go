@@ -1,6 +1,6 @@
 package main
 
-// inRouting are faults that hide a routing conflict, or route a connection where its peer cannot receive it.
+// routingMutants returns faults that hide a routing conflict, or route a connection where its peer cannot receive it.
 func inRouting() []mutant {
 	return []mutant{{
 		name: "a rule that selects one pod's IP goes unnoticed", file: "overlay/wireguard/route_check.go",

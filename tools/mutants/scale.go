@@ -1,6 +1,6 @@
 package main
 
-// inScale break the shortcuts for large clusters.
+// scaleMutants returns faults that break the optimizations for large clusters.
 func inScale() []mutant {
 	return []mutant{
 		{

@@ -1,6 +1,7 @@
 package main
 
-// inSelfCheck take races for disagreements of kernel and policies, or say nothing of what others do to the table.
+// selfCheckMutants returns faults that report a race as a mismatch between the kernel and the policies, misreport drift
+// in the table, or accept false denial reports.
 func inSelfCheck() []mutant {
 	const pkg, file = "./policy/selfcheck", "policy/selfcheck/selfcheck.go"
 	return []mutant{

@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// chooser is the environment variable that names the mutant that a program is. The variable that holds it in each package
-// has the same name.
+// selectorVar is the environment variable that names the active mutant. Each mutated package copies it into a Go
+// variable with the same name.
 const chooser = "KITH_MUTANT"
 
-// source is one of Kith's files, and the mutants that go into its functions.
+// sourceFile is a parsed Kith source file, and the mutants to insert into its functions.
 type source struct {
 	path, text string
 	syntax     *ast.File
@@ -34,7 +34,7 @@ func readSource(path string) (*source, error) {
 
 func (s *source) offset(p token.Pos) int { return s.files.PositionFor(p, false).Offset }
 
-// fits says whether the words that the mutant replaces are there.
+// checkMatch returns an error unless the text that m replaces occurs exactly once in the file.
 func (s *source) fits(m mutant) error {
 	if n := strings.Count(s.text, m.right); n != 1 {
 		return fmt.Errorf("%s has %q %d times: let the mutant follow the code", m.file, m.right, n)
@@ -42,7 +42,7 @@ func (s *source) fits(m mutant) error {
 	return nil
 }
 
-// function returns the function that has the mutant, or nil if it is outside of functions.
+// enclosingFunc returns the function whose body contains the text that m replaces, or nil if there is none.
 func (s *source) function(m mutant) *ast.FuncDecl {
 	at := strings.Index(s.text, m.right)
 	for _, d := range s.syntax.Decls {
@@ -54,8 +54,8 @@ func (s *source) function(m mutant) *ast.FuncDecl {
 	return nil
 }
 
-// withMutants returns the text with all mutants, of which a program runs the one that is chosen, or none. Each is a copy of
-// its function's body, before the body as it is:
+// withMutants returns the file's text with all its mutants inserted. Each is a mutated copy of its function's body,
+// which precedes the original body and runs only if it is selected:
 //
 //	func (t *Table) size() int {
 //		if KITH_MUTANT == "one too many" {
@@ -89,7 +89,8 @@ func (s *source) withMutants() string {
 	return out.String() + s.text[done:]
 }
 
-// line tells the compiler where a text comes from, for its errors and the stacks of panics.
+// lineDirective returns a line directive for position p, so that compiler errors and stack traces refer to the original
+// file. note is appended to the file name.
 func (s *source) line(p token.Pos, note string) string {
 	at := s.files.PositionFor(p, false)
 	return fmt.Sprintf("/*line %s%s:%d:%d*/", s.path, note, at.Line, at.Column)

@@ -1,6 +1,7 @@
 package main
 
-// inSupport tell too much, too often, or too early.
+// nodeReportingMutants returns faults that mark a node usable too early, leak data into a sysdump, or write Events too
+// often.
 func inSupport() []mutant {
 	const nodes, command = "overlay/kube/node_readiness.go", "cmd/kith/internal/sysdump/objects.go"
 	return []mutant{

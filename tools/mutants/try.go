@@ -12,10 +12,11 @@ import (
 	"time"
 )
 
-// patience is how long an ended test may leave others behind that hold its output.
+// outputWaitDelay is how long to wait for child processes that keep the output pipes open after a test binary has
+// exited.
 const patience = 10 * time.Second
 
-// trial tries mutants and tells what became of them.
+// mutantRunner runs the tests of mutants, prints the results and collects the failures.
 type trial struct {
 	root    string
 	waiting sync.WaitGroup
@@ -25,8 +26,8 @@ type trial struct {
 	errs []error
 }
 
-// tryAll works at two binaries at the same time: each compiles on one processor for most of its time. Those of tests in the
-// kernel come one after the other, but for those that only wait: they share what a machine has once.
+// runMutants runs all mutants with two workers, because compiling a test binary mostly uses one CPU. Kernel tests share
+// host-wide resources, so they run one at a time, except those that only wait for a timeout.
 func tryAll(ctx context.Context, out io.Writer, root string, all []mutant) error {
 	dir, err := os.MkdirTemp("", "kith-mutants-")
 	if err != nil {
@@ -63,7 +64,7 @@ func tryAll(ctx context.Context, out io.Writer, root string, all []mutant) error
 	return errors.Join(t.errs...)
 }
 
-// try compiles the tests and runs them with one mutant after the other.
+// runBinary compiles a test binary and runs it with each of its mutants.
 func (t *trial) try(ctx context.Context, b *binary) {
 	if b.tags == inKernel && os.Geteuid() != 0 {
 		t.fail(fmt.Errorf("tests of %s in the kernel need root", b.pkg))
@@ -107,7 +108,7 @@ func (t *trial) fail(err error) {
 	t.errs = append(t.errs, err)
 }
 
-// try chooses the mutant and runs its test, which must fail.
+// checkCaught runs the test of m with m selected, and returns an error unless it fails as expected.
 func (b *binary) try(ctx context.Context, root string, m mutant) error {
 	printed, err := b.run(ctx, root, m.name, pattern(m.test))
 	switch {

@@ -1,6 +1,7 @@
 package main
 
-// inUnknown let what nobody knows pass, or take those for it who are known.
+// unknownPodMutants returns faults that let an unknown or unverified IP bypass a Deny rule or match an Accept rule, or
+// that treat a known IP as unknown.
 func inUnknown() []mutant {
 	return []mutant{
 		{
