@@ -1,7 +1,7 @@
 package main
 
 // apiOutageMutants returns faults that make an API server outage interrupt traffic, or delay the recovery from it.
-func inAPIOutages() []mutant {
+func apiOutageMutants() []mutant {
 	return []mutant{
 		{
 			name: "watches back off for a minute", file: "cmd/kith-agent/internal/agent/api_reconnect.go",

@@ -1,7 +1,7 @@
 package main
 
 // auditModeMutants returns faults that enforce a policy in audit mode, or fail to enforce a policy that should be.
-func inAudit() []mutant {
+func auditModeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a policy in audit mode isolates", file: "policy/compile/compiler.go",

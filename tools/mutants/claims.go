@@ -1,7 +1,7 @@
 package main
 
 // claimForgeryMutants returns faults that let a node impersonate another node, or an earlier Node object with its name.
-func inClaims() []mutant {
+func claimForgeryMutants() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
 		{
@@ -39,7 +39,7 @@ func inClaims() []mutant {
 
 // claimReplayMutants returns faults that accept replayed claims, reuse an epoch, or let a flood of claims exhaust the
 // verifier.
-func inOldClaims() []mutant {
+func claimReplayMutants() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
 		{
@@ -76,7 +76,7 @@ func inOldClaims() []mutant {
 }
 
 // signingKeyMutants returns faults that let anyone with write access to a Node impersonate it.
-func inSigningKeys() []mutant {
+func signingKeyMutants() []mutant {
 	const file, pkg = "overlay/claim/store.go", "./overlay/claim"
 	return []mutant{
 		{
@@ -113,7 +113,7 @@ func inSigningKeys() []mutant {
 }
 
 // admissionCheckMutants returns faults that fail to report a weakened admission policy.
-func inAdmissionCheck() []mutant {
+func admissionCheckMutants() []mutant {
 	const file, pkg, test = "overlay/kube/admission_policy.go", "./overlay/kube", "TestWeakenedAdmissionPolicyIsReported"
 	return []mutant{
 		{
@@ -131,7 +131,7 @@ func inAdmissionCheck() []mutant {
 
 // untrustedInputMutants returns faults in the validation and protection of gossip, pod IP hints, probes and state
 // files.
-func inNews() []mutant {
+func untrustedInputMutants() []mutant {
 	return []mutant{
 		{
 			name: "a torn file is believed", file: "overlay/disk/disk.go",
@@ -183,7 +183,7 @@ func inNews() []mutant {
 }
 
 // presharedKeyMutants returns faults that weaken the negotiation or the use of preshared keys.
-func inSecrets() []mutant {
+func presharedKeyMutants() []mutant {
 	const file, pkg = "overlay/preshared/preshared.go", "./overlay/preshared"
 	return []mutant{
 		{

@@ -1,10 +1,10 @@
 package main
 
 // detachMutants returns faults that deliver a packet that was in flight while its pod's attachment was removed.
-func inDetach() []mutant {
+func detachMutants() []mutant {
 	const static, ipvs = "policy/compile/fixed_chains.go", "policy/compile/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: kernelTag}
 	}
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),

@@ -2,7 +2,7 @@ package main
 
 // directDigestMutants returns faults that make a ClusterNetworkPolicy's status condition wrong when
 // policy.directDigests is set.
-func inDigests() []mutant {
+func directDigestMutants() []mutant {
 	const file, pkg = "cmd/kith-agent/internal/digests/digests.go", "./cmd/kith-agent/internal/digests"
 	return []mutant{
 		{

@@ -2,10 +2,10 @@ package main
 
 // fastPathMutants returns faults that let an established connection skip rules that deny it, or that damage other
 // software's conntrack marks.
-func inFastPath() []mutant {
+func fastPathMutants() []mutant {
 	const enforcer, rules, marks = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go", "policy/conntrack/kernel/marks.go"
 	kernel := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/internal/datapathtest", test: test, tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/internal/datapathtest", test: test, tags: kernelTag}
 	}
 	unit := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/enforce", test: test}

@@ -2,7 +2,7 @@ package main
 
 // inFlightPacketMutants returns faults that give a packet in flight a verdict that neither the old nor the new ruleset
 // gives.
-func inFlight() []mutant {
+func inFlightPacketMutants() []mutant {
 	const (
 		split, identities  = "policy/internal/transition/split.go", "policy/internal/transition/identities.go"
 		planner, copies    = "policy/internal/transition/planner.go", "policy/internal/transition/copies.go"
@@ -46,7 +46,7 @@ func inFlight() []mutant {
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",
-			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: inKernel, says: "at most two",
+			pkg: "./policy/internal/datapathtest", test: "TestInterruptedUpdateKeepsVerdicts", tags: kernelTag, says: "at most two",
 		},
 	}
 }

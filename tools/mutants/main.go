@@ -34,26 +34,26 @@ func main() {
 }
 
 // kernelTag is the build tag of tests that use the real kernel and need root.
-const inKernel = "kernel"
+const kernelTag = "kernel"
 
 // mutant is a known fault, and the test that must catch it. It replaces the text right in file with the text wrong.
 type mutant struct {
-	name         string // unique description of the fault, with its CVE if another project had it
-	file         string // relative to the repository root
-	right, wrong string
-	pkg          string // package of the test that must fail
-	test         string // test name, or Test/subtest
-	says         string // text that the failure output must contain, if the test checks several things
-	tags         string
-	waits        bool // the test fails by timing out, so other mutants run concurrently
+	name           string // unique description of the fault, with its CVE if another project had it
+	file           string // relative to the repository root
+	right, wrong   string
+	pkg            string // package of the test that must fail
+	test           string // test name, or Test/subtest
+	says           string // text that the failure output must contain, if the test checks several things
+	tags           string
+	failsByTimeout bool // the test fails by timing out, so other mutants run concurrently
 }
 
 // allMutants returns every mutant.
-func all() []mutant {
-	return slices.Concat(inPolicy(), inFiles(), inGuards(), inClaims(), inOldClaims(), inSigningKeys(), inAdmissionCheck(), inNews(), inSecrets(), inGrants(), inBounds(), inMesh(), inSizes(),
-		inPlan(), inEngine(), inOrder(), inStakes(),
-		inDeletions(), inLists(), inUnknown(), inOrderAndBound(), inGuard(), inBorders(), inErrors(), inForgotten(), inOwner(), inMeshPorts(), inLives(), inNames(), inConnections(), inShares(), inProofs(), inRepair(), inUndone(), inEvidence(), inSelfCheck(), inAudit(), inDigests(), inFastPath(), inDetach(), inSupport(), inScale(),
-		inFlight(), inNodeTraffic(), inOutages(), inKeyRecovery(), inAPIOutages(), inRouting(), inPodSurroundings())
+func allMutants() []mutant {
+	return slices.Concat(policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(), claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(), presharedKeyMutants(), grantConflictMutants(), reservedRangeMutants(), meshComputeMutants(), forgedMTUHintMutants(),
+		meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
+		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), dispatchAndLimitMutants(), podGuardMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(), meshPortMutants(), nodeHardeningMutants(), dnsMutants(), conntrackLimitMutants(), fairShareMutants(), pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(), auditModeMutants(), directDigestMutants(), fastPathMutants(), detachMutants(), nodeReportingMutants(), scaleMutants(),
+		inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(), apiOutageMutants(), routingMutants(), podEnvironmentMutants())
 }
 
 func run(ctx context.Context, out io.Writer, wanted []string) error {
@@ -66,15 +66,15 @@ func run(ctx context.Context, out io.Writer, wanted []string) error {
 	}
 	var errs []error
 	for _, name := range wanted {
-		if !slices.ContainsFunc(all(), func(m mutant) bool { return m.name == name }) {
+		if !slices.ContainsFunc(allMutants(), func(m mutant) bool { return m.name == name }) {
 			errs = append(errs, fmt.Errorf("there is no mutant %q: tools/mutants lists them", name))
 		}
 	}
 	var tried []mutant
-	for _, m := range all() {
+	for _, m := range allMutants() {
 		if len(wanted) == 0 || slices.Contains(wanted, m.name) {
 			tried = append(tried, m)
 		}
 	}
-	return errors.Join(append(errs, tryAll(ctx, out, root, tried))...)
+	return errors.Join(append(errs, runMutants(ctx, out, root, tried))...)
 }

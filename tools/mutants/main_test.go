@@ -9,13 +9,13 @@ import (
 
 // TestMutantsMatchSourceAndNameExistingTests checks that every mutant has a unique name, can be applied, and names a
 // test that exists. Only the much slower mutants stage checks that the test catches it.
-func TestMutantsFitTheCode(t *testing.T) {
+func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	names := map[string]bool{}
-	for _, m := range all() {
+	for _, m := range allMutants() {
 		if names[m.name] {
 			t.Errorf("%s is there twice", m.name)
 		}
@@ -24,14 +24,14 @@ func TestMutantsFitTheCode(t *testing.T) {
 			t.Errorf("%s: there is no %s in %s", m.name, name, m.pkg)
 		}
 	}
-	if _, err := binaries(root, t.TempDir(), all()); err != nil {
+	if _, err := prepareBinaries(root, t.TempDir(), allMutants()); err != nil {
 		t.Error(err)
 	}
 }
 
 // TestWithMutantsKeepsOriginalBodyLast checks that a function's original body follows its mutated copies, even if there
 // are several.
-func TestWithMutants(t *testing.T) {
+func TestWithMutantsKeepsOriginalBodyLast(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.go")
 	text := "package a\n\nfunc (t T) size(n int) (int, error) {\n\treturn n + 1, nil\n}\n\nfunc end() { stop(now) }\n"
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

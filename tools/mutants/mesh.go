@@ -2,7 +2,7 @@ package main
 
 // grantConflictMutants returns faults that grant a node an IP or pod CIDR that belongs to another node, or that is
 // unconfirmed.
-func inGrants() []mutant {
+func grantConflictMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
 		{
@@ -60,7 +60,7 @@ func inGrants() []mutant {
 
 // reservedRangeMutants returns faults that grant a pod CIDR in a reserved range, or let a rejected CIDR or IP take
 // effect in another component.
-func inBounds() []mutant {
+func reservedRangeMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
 		{
@@ -113,7 +113,7 @@ func inBounds() []mutant {
 
 // meshComputeMutants returns faults that accept conflicting peer keys or endpoints, or that compute routes which bypass
 // or exceed the tunnel.
-func inMesh() []mutant {
+func meshComputeMutants() []mutant {
 	const file, pkg = "overlay/compute.go", "./overlay"
 	return []mutant{
 		{
@@ -151,10 +151,10 @@ func inMesh() []mutant {
 
 // forgedMTUHintMutants returns faults that let anyone who can send an ICMP error lower the MTU of the tunnel between
 // two nodes.
-func inSizes() []mutant {
+func forgedMTUHintMutants() []mutant {
 	return []mutant{
 		{
-			name: "what ICMP says is a limit", file: "overlay/wireguard/underlay.go", tags: inKernel,
+			name: "what ICMP says is a limit", file: "overlay/wireguard/underlay.go", tags: kernelTag,
 			right: "d.mode == Kernel && cachedMTU >= minTrustedPathMTU", wrong: "cachedMTU >= minTrustedPathMTU || d.mode != Kernel",
 			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "got path MTU 576",
 		},
@@ -188,7 +188,7 @@ func inSizes() []mutant {
 
 // meshPlanMutants returns faults in the order of mesh changes, in the timing of key rotation, and in the detection of
 // MTU black holes.
-func inPlan() []mutant {
+func meshPlanMutants() []mutant {
 	const diff, rotation, path = "overlay/diff.go", "overlay/rotation/rotation.go", "overlay/path/mtu_search.go"
 	return []mutant{
 		{
@@ -235,12 +235,12 @@ func inPlan() []mutant {
 }
 
 // meshEngineMutants returns faults that make the mesh controller ignore an input or act in the wrong order.
-func inEngine() []mutant {
+func meshEngineMutants() []mutant {
 	return []mutant{
 		{
 			name: "the mesh is not put right when its device changes", file: "overlay/engine/engine.go",
 			right: "e.Device.Changed(), e.Paths", wrong: "make(chan struct{}), e.Paths",
-			pkg: "./overlay/engine", test: "TestDeviceEventTriggersReconcile", waits: true,
+			pkg: "./overlay/engine", test: "TestDeviceEventTriggersReconcile", failsByTimeout: true,
 		},
 		{
 			name: "the mesh is taken down while the own Node is away", file: "overlay/engine/engine.go",

@@ -1,18 +1,18 @@
 package main
 
 // nodeTrafficMutants returns faults that expose traffic between node addresses, or that cut a node off.
-func inNodeTraffic() []mutant {
+func nodeTrafficMutants() []mutant {
 	const (
 		guard, replies, routing = "policy/compile/node_guard.go", "policy/compile/reply_path.go", "overlay/routing.go"
 
 		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesItsPeer", "TestForgedCleartextDivertsNoConnection"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent/internal/agent", test: test, tags: inKernel}
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent/internal/agent", test: test, tags: kernelTag}
 	}
 	waiting := func(name, file, right, wrong, test string) mutant {
 		m := kernel(name, file, right, wrong, test)
-		m.waits = true
+		m.failsByTimeout = true
 		return m
 	}
 	unit := func(name, file, right, wrong, test string) mutant {

@@ -4,14 +4,14 @@ import "slices"
 
 // podEnvironmentMutants returns faults that let a node's routes, disk or other CNI plugins cut off its pods, or that
 // fail to report it.
-func inPodSurroundings() []mutant {
-	return slices.Concat(inOwnPodCIDR(), inFullDisk(), inPodMAC(), inPodReports())
+func podEnvironmentMutants() []mutant {
+	return slices.Concat(ownPodCIDRMutants(), fullDiskMutants(), podMACMutants(), podReportMutants())
 }
 
-func inOwnPodCIDR() []mutant {
+func ownPodCIDRMutants() []mutant {
 	return []mutant{
 		{
-			name: "a pod counts as a gateway", file: "overlay/wireguard/reserved.go", tags: inKernel,
+			name: "a pod counts as a gateway", file: "overlay/wireguard/reserved.go", tags: kernelTag,
 			right: " && !isPodVeth(linkIndex)", wrong: "",
 			pkg: "./overlay/wireguard", test: "TestPodsAreNotGateways",
 		},
@@ -28,7 +28,7 @@ func inOwnPodCIDR() []mutant {
 	}
 }
 
-func inFullDisk() []mutant {
+func fullDiskMutants() []mutant {
 	const pkg, test = "./cni/ipam", "TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP"
 	return []mutant{
 		{
@@ -54,7 +54,7 @@ func inFullDisk() []mutant {
 	}
 }
 
-func inPodMAC() []mutant {
+func podMACMutants() []mutant {
 	return []mutant{
 		{
 			name: "the node keeps a pod's old MAC address", file: "cni/repair/podside.go",
@@ -62,14 +62,14 @@ func inPodMAC() []mutant {
 			pkg: "./cni/repair", test: "TestPodWithoutNetworkIsReportedUntilItIsRepaired",
 		},
 		{
-			name: "the node adopts the MAC address of a VM's bridge port", file: "cni/veth/podside.go", tags: inKernel,
+			name: "the node adopts the MAC address of a VM's bridge port", file: "cni/veth/podside.go", tags: kernelTag,
 			right: " || link.Attrs().MasterIndex != 0", wrong: "",
 			pkg: "./cni/veth", test: "TestReadPodSideIgnoresInterfacesThatAVMTookOver",
 		},
 	}
 }
 
-func inPodReports() []mutant {
+func podReportMutants() []mutant {
 	const starts, test = "cmd/kith-agent/internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{
@@ -103,7 +103,7 @@ func inPodReports() []mutant {
 			pkg: "./policy/why", test: "TestMulticastFromPodIsNotForwarded",
 		},
 		{
-			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/unsupported_traffic.go", tags: inKernel,
+			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/unsupported_traffic.go", tags: kernelTag,
 			right: "err == nil && pod.HostInterface == link.Attrs().Name", wrong: "err == nil && link == nil",
 			pkg: "./cmd/kith-agent/internal/inspect", test: "TestInspectReportsTrafficDroppedByDesign",
 		},

@@ -3,38 +3,38 @@ package main
 // The tests in knownBugsPkg reproduce the bugs of other policy engines. Those in enforcePkg check when rules are
 // written to the kernel.
 const (
-	replays   = "./cmd/kith-agent/internal/agent"
-	enforcing = "./policy/enforce"
+	knownBugsPkg = "./cmd/kith-agent/internal/agent"
+	enforcePkg   = "./policy/enforce"
 )
 
 // policySemanticsMutants returns faults in translating and compiling policies, most of them known from other policy
 // engines.
-func inPolicy() []mutant {
+func policySemanticsMutants() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2023-27595, filters removed on restart", file: "policy/enforce/enforcer.go",
 			right: "if !e.Completed() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
-			pkg: enforcing, test: "TestNothingIsWrittenBeforeInputIsComplete",
+			pkg: enforcePkg, test: "TestNothingIsWrittenBeforeInputIsComplete",
 		},
 		{
 			name: "CVE-2024-7598, policy gone before its pod", file: "policy/kube/deferred_deletes.go",
 			right: "n.DeletionTimestamp != nil", wrong: "false",
-			pkg: "./policy/kube", test: "TestPolicyStaysUntilTerminatingNamespaceIsGone", waits: true,
+			pkg: "./policy/kube", test: "TestPolicyStaysUntilTerminatingNamespaceIsGone", failsByTimeout: true,
 		},
 		{
 			name: "CVE-2025-64715, a selector of nobody read as everybody", file: "policy/kube/translate.go",
 			right: "AllPeers: len(from) == 0,", wrong: "AllPeers: len(from) == 0 || from[0].NamespaceSelector != nil,",
-			pkg: replays, test: "TestEmptyListIsNotAllowAll",
+			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
 		},
 		{
 			name: "an empty list of rules read as all open", file: "policy/kube/translate.go",
 			right: "p.Ingress = &in", wrong: "if len(in) == 0 {\n\t\t\tin = policy.Rules{{AllPeers: true, AllPorts: true}}\n\t\t}\n\t\tp.Ingress = &in",
-			pkg: replays, test: "TestEmptyListIsNotAllowAll",
+			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
 		},
 		{
 			name: "CVE-2023-39347, pod labels forge a namespace", file: "policy/compile/peer_index.go",
 			right: "selectorMatches(s.namespaceSelector, id.NamespaceLabels())", wrong: "(selectorMatches(s.namespaceSelector, id.NamespaceLabels()) || selectorMatches(s.namespaceSelector, id.Labels()))",
-			pkg: replays, test: "TestPodLabelsCannotForgeNamespace",
+			pkg: knownBugsPkg, test: "TestPodLabelsCannotForgeNamespace",
 		},
 		{
 			name: "a policy of which it is not clear for whom it is opens others' pods", file: "policy/kube/translate.go",
@@ -44,50 +44,50 @@ func inPolicy() []mutant {
 		{
 			name: "endPort ignored", file: "policy/kube/translate.go",
 			right: "last = *end", wrong: "_ = *end",
-			pkg: replays, test: "TestEndPortIsNotIgnored",
+			pkg: knownBugsPkg, test: "TestEndPortIsNotIgnored",
 		},
 		{
 			name: "except that leaks", file: "policy/kube/translate.go",
 			right: "out.Except = append(out.Except, except)", wrong: "out.Except = []netip.Prefix{except}",
-			pkg: replays, test: "TestExceptDoesNotLeak",
+			pkg: knownBugsPkg, test: "TestExceptDoesNotLeak",
 		},
 		{
 			name: "CVE-2026-25804, priorities wrap round", file: "policy/policy.go",
 			right: "cmp.Compare(p.Priority, q.Priority)", wrong: "cmp.Compare(int8(p.Priority), int8(q.Priority))",
-			pkg: replays, test: "TestManyPrioritiesKeepTheirOrder",
+			pkg: knownBugsPkg, test: "TestManyPrioritiesKeepTheirOrder",
 		},
 		{
 			name: "merged rules", file: "policy/compile/rule_groups.go",
 			right: "strings.Join(slices.Compact(names), \"\\n\\n\")", wrong: "\"\"",
-			pkg: replays, test: "TestRulesAreNotMerged",
+			pkg: knownBugsPkg, test: "TestRulesAreNotMerged",
 		},
 		{
 			name: "address reuse with stale identity", file: "identity/table.go",
 			right: "return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})", wrong: "return false",
-			pkg: replays, test: "TestReusedAddressHasNoOldIdentity",
+			pkg: knownBugsPkg, test: "TestReusedAddressHasNoOldIdentity",
 		},
 	}
 }
 
 // policyBypassMutants returns faults in the nftables rules that let packets bypass policy or encryption, or that deny
 // allowed ones.
-func inGuards() []mutant {
+func policyBypassMutants() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2022-0567, one side's egress undoes another's ingress", file: "policy/compile/fixed_chains.go",
 			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nacceptRule(inSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
-			pkg: replays, test: "TestEgressAllowDoesNotBypassIngress",
+			pkg: knownBugsPkg, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
 			name: "same-node path not enforced", file: "policy/compile/ipvs.go",
 			right: "append(ingressDispatcher().entryRules(),",
 			wrong: "append([]ruleset.Rule{jumpRule(ingressDispatcher().chainName, inInterface(Devices[0]))},",
-			pkg:   replays, test: "TestPolicyAppliesWithinOneNode",
+			pkg:   knownBugsPkg, test: "TestPolicyAppliesWithinOneNode",
 		},
 		{
 			name: "ICMP bypass", file: "policy/compile/fixed_chains.go",
 			right: "jumpRule(chainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tgotoRule", wrong: "acceptRule(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tgotoRule",
-			pkg: replays, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
+			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
 			name: "open connections are let be", file: "policy/compile/fixed_chains.go",
@@ -97,7 +97,7 @@ func inGuards() []mutant {
 		{
 			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/fixed_chains.go",
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
-			wrong: "", pkg: replays, test: "TestTerminatingPodSendsNoCleartext",
+			wrong: "", pkg: knownBugsPkg, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
 			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",
@@ -124,7 +124,7 @@ func inGuards() []mutant {
 }
 
 // namespaceDeletionMutants returns faults in the handling of a deleted namespace's policies.
-func inDeletions() []mutant {
+func namespaceDeletionMutants() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2024-7598, where the cluster keeps the order", file: "policy/kube/deferred_deletes.go",

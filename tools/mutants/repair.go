@@ -1,7 +1,7 @@
 package main
 
 // vethRepairMutants returns faults that restore a deleted pod's route, or let a repair interfere with a CNI operation.
-func inRepair() []mutant {
+func vethRepairMutants() []mutant {
 	const pkg, file = "./cni/repair", "cni/repair/repair.go"
 	return []mutant{
 		{
@@ -27,7 +27,7 @@ func inRepair() []mutant {
 		{
 			name: "nobody looks again when an operation has ended", file: "cni/server/locks.go",
 			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", waits: true, says: "Ended was not called",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", failsByTimeout: true, says: "Ended was not called",
 		},
 		{
 			name: "two programs undo each other as fast as they can", file: file,
@@ -38,38 +38,38 @@ func inRepair() []mutant {
 }
 
 // driftWatchMutants returns faults in detecting and reverting external changes to pod interfaces and mesh devices.
-func inUndone() []mutant {
+func driftWatchMutants() []mutant {
 	const veth, kernel = "./cni/veth", "cni/veth/watch.go"
 	return []mutant{
 		{
-			name: "a neighbour that goes is not noticed", file: kernel, tags: inKernel,
+			name: "a neighbour that goes is not noticed", file: kernel, tags: kernelTag,
 			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.isHostSideIndex(m.Index()) && mayBePodNeighbor(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
-			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "no change was signaled",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a pod has the node read all as often as it likes", file: kernel, tags: inKernel,
+			name: "a pod has the node read all as often as it likes", file: kernel, tags: kernelTag,
 			right: "return m.Header.Type == unix.RTM_DELLINK ||", wrong: "return true ||",
 			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "triggers a read of all host sides",
 		},
 		{
-			name: "a route that is replaced is not noticed", file: kernel, tags: inKernel,
+			name: "a route that is replaced is not noticed", file: kernel, tags: kernelTag,
 			right: "return m.Header.Flags&unix.NLM_F_REPLACE != 0 && isHostRoute(m.Data)", wrong: "return false",
-			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", waits: true, says: "no change was signaled",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a node that forwards no more is not noticed", file: kernel, tags: inKernel,
+			name: "a node that forwards no more is not noticed", file: kernel, tags: kernelTag,
 			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
-			pkg: veth, test: "TestDisablingForwardingSignalsWatch", waits: true, says: "no change was signaled",
+			pkg: veth, test: "TestDisablingForwardingSignalsWatch", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a removed interface is another's of its name", file: "cni/veth/restore.go", tags: inKernel,
+			name: "a removed interface is another's of its name", file: "cni/veth/restore.go", tags: kernelTag,
 			right: "if !isHostSide(link) {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"", wrong: "if false {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"",
 			pkg: veth, test: "TestRestoreRejectsNonVethWithSameName", says: "restored a bridge",
 		},
 		{
-			name: "nobody hears of the mesh's settings", file: "overlay/wireguard/watch.go", tags: inKernel,
+			name: "nobody hears of the mesh's settings", file: "overlay/wireguard/watch.go", tags: kernelTag,
 			right: "unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,", wrong: "unix.RTNLGRP_IPV6_ROUTE,",
-			pkg: "./overlay/wireguard", test: "TestExternalChangesAreReverted", waits: true, says: "Changed did not fire",
+			pkg: "./overlay/wireguard", test: "TestExternalChangesAreReverted", failsByTimeout: true, says: "Changed did not fire",
 		},
 	}
 }

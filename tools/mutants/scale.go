@@ -1,7 +1,7 @@
 package main
 
 // scaleMutants returns faults that break the optimizations for large clusters.
-func inScale() []mutant {
+func scaleMutants() []mutant {
 	return []mutant{
 		{
 			name: "only the first page is listed", file: "internal/paging/paging.go",

@@ -2,7 +2,7 @@ package main
 
 // selfCheckMutants returns faults that report a race as a mismatch between the kernel and the policies, misreport drift
 // in the table, or accept false denial reports.
-func inSelfCheck() []mutant {
+func selfCheckMutants() []mutant {
 	const pkg, file = "./policy/selfcheck", "policy/selfcheck/selfcheck.go"
 	return []mutant{
 		{

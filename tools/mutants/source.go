@@ -12,30 +12,30 @@ import (
 
 // selectorVar is the environment variable that names the active mutant. Each mutated package copies it into a Go
 // variable with the same name.
-const chooser = "KITH_MUTANT"
+const selectorVar = "KITH_MUTANT"
 
 // sourceFile is a parsed Kith source file, and the mutants to insert into its functions.
-type source struct {
+type sourceFile struct {
 	path, text string
 	syntax     *ast.File
-	files      *token.FileSet
+	fileSet    *token.FileSet
 	mutants    []mutant
 }
 
-func readSource(path string) (*source, error) {
+func readSource(path string) (*sourceFile, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	s := &source{path: path, text: string(text), files: token.NewFileSet()}
-	s.syntax, err = parser.ParseFile(s.files, path, text, parser.SkipObjectResolution)
+	s := &sourceFile{path: path, text: string(text), fileSet: token.NewFileSet()}
+	s.syntax, err = parser.ParseFile(s.fileSet, path, text, parser.SkipObjectResolution)
 	return s, err
 }
 
-func (s *source) offset(p token.Pos) int { return s.files.PositionFor(p, false).Offset }
+func (s *sourceFile) offset(p token.Pos) int { return s.fileSet.PositionFor(p, false).Offset }
 
 // checkMatch returns an error unless the text that m replaces occurs exactly once in the file.
-func (s *source) fits(m mutant) error {
+func (s *sourceFile) checkMatch(m mutant) error {
 	if n := strings.Count(s.text, m.right); n != 1 {
 		return fmt.Errorf("%s has %q %d times: let the mutant follow the code", m.file, m.right, n)
 	}
@@ -43,7 +43,7 @@ func (s *source) fits(m mutant) error {
 }
 
 // enclosingFunc returns the function whose body contains the text that m replaces, or nil if there is none.
-func (s *source) function(m mutant) *ast.FuncDecl {
+func (s *sourceFile) enclosingFunc(m mutant) *ast.FuncDecl {
 	at := strings.Index(s.text, m.right)
 	for _, d := range s.syntax.Decls {
 		fn, ok := d.(*ast.FuncDecl)
@@ -63,26 +63,26 @@ func (s *source) function(m mutant) *ast.FuncDecl {
 //		}
 //		return len(t.rows)
 //	}
-func (s *source) withMutants() string {
+func (s *sourceFile) withMutants() string {
 	before := map[*ast.FuncDecl]string{}
 	for _, m := range s.mutants {
-		fn := s.function(m)
+		fn := s.enclosingFunc(m)
 		results := s.text[s.offset(fn.Type.Params.End()):s.offset(fn.Body.Lbrace)]
 		body := strings.Replace(s.text[s.offset(fn.Body.Lbrace):s.offset(fn.Body.Rbrace)+1], m.right, m.wrong, 1)
-		call := "func()" + results + s.line(fn.Body.Lbrace, " ("+m.name+")") + body + "()"
+		call := "func()" + results + s.lineDirective(fn.Body.Lbrace, " ("+m.name+")") + body + "()"
 		if fn.Type.Results != nil {
 			call = "return " + call
 		} else {
 			call += "; return"
 		}
-		before[fn] += fmt.Sprintf("if %s == %q { %s }; ", chooser, m.name, call)
+		before[fn] += fmt.Sprintf("if %s == %q { %s }; ", selectorVar, m.name, call)
 	}
 	var out bytes.Buffer
 	done := 0
 	for _, d := range s.syntax.Decls {
 		if fn, ok := d.(*ast.FuncDecl); ok && before[fn] != "" {
 			body := fn.Body.Lbrace + 1
-			out.WriteString(s.text[done:s.offset(body)] + before[fn] + s.line(body, ""))
+			out.WriteString(s.text[done:s.offset(body)] + before[fn] + s.lineDirective(body, ""))
 			done = s.offset(body)
 		}
 	}
@@ -91,7 +91,7 @@ func (s *source) withMutants() string {
 
 // lineDirective returns a line directive for position p, so that compiler errors and stack traces refer to the original
 // file. note is appended to the file name.
-func (s *source) line(p token.Pos, note string) string {
-	at := s.files.PositionFor(p, false)
+func (s *sourceFile) lineDirective(p token.Pos, note string) string {
+	at := s.fileSet.PositionFor(p, false)
 	return fmt.Sprintf("/*line %s%s:%d:%d*/", s.path, note, at.Line, at.Column)
 }

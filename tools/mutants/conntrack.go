@@ -2,8 +2,8 @@ package main
 
 // conntrackLimitMutants returns faults that let one pod exhaust the conntrack table, or let a new pod inherit the
 // connections of a deleted pod with the same IP.
-func inConnections() []mutant {
-	const agent, keeper, keeping = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
+func conntrackLimitMutants() []mutant {
+	const agent, limiterFile, limiterPkg = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
 	return []mutant{
 		{
 			name: "a pod's connections outlive it", file: "cni/operations.go",
@@ -11,57 +11,57 @@ func inConnections() []mutant {
 			pkg: "./cni", test: "TestDelDeletesConntrackEntriesBeforeFreeingIPs",
 		},
 		{
-			name: "a pod's connections outlive it, in the kernel", file: keeper, tags: inKernel,
+			name: "a pod's connections outlive it, in the kernel", file: limiterFile, tags: kernelTag,
 			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
 			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "the next pod inherited a connection",
 		},
 		{
-			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: inKernel,
+			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "unix.NLM_F_DUMP, unix.AF_INET6)", wrong: "unix.NLM_F_DUMP, unix.AF_INET)",
 			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
-			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: inKernel,
+			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "toDelete[c.Opener] || toDelete[c.Answerer]", wrong: "true",
 			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
-			name: "a kernel without limits is asked for them", file: keeper,
+			name: "a kernel without limits is asked for them", file: limiterFile,
 			right: "if l.limitSupportErr == nil {", wrong: "if true {",
-			pkg: keeping, test: "TestEvictsWithoutKernelRateLimitSupport",
+			pkg: limiterPkg, test: "TestEvictsWithoutKernelRateLimitSupport",
 		},
 		{
-			name: "the next pod at an address is limited as the last one was", file: keeper,
+			name: "the next pod at an address is limited as the last one was", file: limiterFile,
 			right: "l.dropDeletedPodLimits()", wrong: "",
-			pkg: keeping, test: "TestLimitIsRemovedWithItsPod",
+			pkg: limiterPkg, test: "TestLimitIsRemovedWithItsPod",
 		},
 		{
-			name: "nobody is limited", file: keeper, tags: inKernel,
+			name: "nobody is limited", file: limiterFile, tags: kernelTag,
 			right: "l.rules.SetLimits(rateLimits(j.Limited, l.capacity))", wrong: "",
 			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", says: "connections in a table for",
 		},
 		{
-			name: "each packet that nobody answered counts as a connection", file: "policy/compile/fixed_chains.go", tags: inKernel,
+			name: "each packet that nobody answered counts as a connection", file: "policy/compile/fixed_chains.go", tags: kernelTag,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t\t\tjumpRule(chainFarPorts", wrong: "jumpRule(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tjumpRule(chainFarPorts",
-			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", waits: true, says: "unanswered stream",
+			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", failsByTimeout: true, says: "unanswered stream",
 		},
 		{
-			name: "what pods open to their own node has no limit", file: "policy/compile/fixed_chains.go", tags: inKernel,
+			name: "what pods open to their own node has no limit", file: "policy/compile/fixed_chains.go", tags: kernelTag,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
 			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", says: "connections opened",
 		},
 		{
-			name: "who answers pays for what pods open", file: "policy/compile/rate_limits.go", tags: inKernel,
+			name: "who answers pays for what pods open", file: "policy/compile/rate_limits.go", tags: kernelTag,
 			right: "returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
-			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", waits: true, says: "a pod's connection",
+			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
 		},
 	}
 }
 
 // fairShareMutants returns faults that penalize a pod within its fair share of the conntrack table, or that remove the
 // limiter's bounds on memory and evictions.
-func inShares() []mutant {
-	const judge = "policy/conntrack/fair_share.go"
+func fairShareMutants() []mutant {
+	const fairShareFile = "policy/conntrack/fair_share.go"
 	return []mutant{
 		{
 			name: "what the node opened is a pod's", file: "policy/conntrack/conntrack.go",
@@ -69,22 +69,22 @@ func inShares() []mutant {
 			pkg: "./policy/conntrack", test: "TestHolderAttributesConnectionToClientOrServerPod",
 		},
 		{
-			name: "pods pay for what their node holds", file: judge,
+			name: "pods pay for what their node holds", file: fairShareFile,
 			right: "max(target-(c.total-sum), target/2)", wrong: "max(target-(c.total-sum), 0)",
 			pkg: "./policy/conntrack", test: "TestNodeConnectionsDoNotEvictPods",
 		},
 		{
-			name: "a busy server is limited for what is closing", file: judge,
+			name: "a busy server is limited for what is closing", file: fairShareFile,
 			right: "if n.total-n.expendable > share ||", wrong: "if n.total > share ||",
 			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
-			name: "who was limited is free at its share", file: judge,
+			name: "who was limited is free at its share", file: fairShareFile,
 			right: "held <= share && 2*held >= was.Share", wrong: "held <= share && held > was.Share",
 			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
-			name: "any number of connections ends at once", file: judge,
+			name: "any number of connections ends at once", file: fairShareFile,
 			right: "if sum <= MostEnds {", wrong: "if true {",
 			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "evictions at once",
 		},
@@ -94,7 +94,7 @@ func inShares() []mutant {
 			pkg: "./policy/conntrack", test: "TestSelectionEvictsExpendableThenIdlest",
 		},
 		{
-			name: "a census without a bound", file: judge,
+			name: "a census without a bound", file: fairShareFile,
 			right: "if !known && len(c.counts) == maxHolders {", wrong: "if !known && false {",
 			pkg: "./policy/conntrack", test: "TestCensusAndSelectionMemoryIsBounded",
 		},

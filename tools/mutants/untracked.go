@@ -2,11 +2,11 @@ package main
 
 // untrackedPacketMutants returns faults in the handling of packets without a conntrack entry: lost connections hang,
 // valid ones are reset, or untracked packets get the wrong verdict.
-func inForgotten() []mutant {
+func untrackedPacketMutants() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
-			name: "a lost connection hangs", file: "policy/compile/no_connection.go", tags: inKernel,
+			name: "a lost connection hangs", file: "policy/compile/no_connection.go", tags: kernelTag,
 			right: "\tif !n.Resets {\n", wrong: "\tif n.Node != \"\" {\n", pkg: pkg, test: test, says: "hangs",
 		},
 		{
@@ -15,17 +15,17 @@ func inForgotten() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{
-			name: "the node does not hear its own resets", file: file, tags: inKernel,
+			name: "the node does not hear its own resets", file: file, tags: kernelTag,
 			right: `acceptRule(inInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
 			pkg: pkg, test: test, says: "the node, the",
 		},
 		{
-			name: "no name service from the node's own cache", file: "policy/compile/no_connection.go", tags: inKernel,
+			name: "no name service from the node's own cache", file: "policy/compile/no_connection.go", tags: kernelTag,
 			right: "gotoRule(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
 		},
 		{
-			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: inKernel,
+			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: kernelTag,
 			right: "untrackedDispatcher().entryRules()", wrong: "nil",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},

@@ -2,19 +2,19 @@ package main
 
 // tableOwnerMutants returns faults that let another process change the nftables table, or that delete it when the agent
 // exits.
-func inOwner() []mutant {
+func tableOwnerMutants() []mutant {
 	const file, pkg = "policy/nft/owner.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "anybody may flush the table", file: file, tags: inKernel,
+			name: "anybody may flush the table", file: file, tags: kernelTag,
 			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagPersist", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived",
 		},
 		{
-			name: "the table goes with its owner", file: file, tags: inKernel,
+			name: "the table goes with its owner", file: file, tags: kernelTag,
 			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagOwner", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived after the owner exited",
 		},
 		{
-			name: "nobody takes over what an agent left", file: file, tags: inKernel,
+			name: "nobody takes over what an agent left", file: file, tags: kernelTag,
 			right: "if !t.socket.recordTableFlags(flags & ownedTableFlags) {", wrong: "if t.socket.recordTableFlags(flags & ownedTableFlags); true {",
 			pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "flush ruleset deleted the next owner's table",
 		},

@@ -2,7 +2,7 @@ package main
 
 // meshOutageMutants returns faults that prolong a mesh outage, or let one remove a preshared key. The mesh simulation
 // catches them.
-func inOutages() []mutant {
+func meshOutageMutants() []mutant {
 	const pkg, keys, sessions = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go"
 	return []mutant{
 		{
@@ -45,7 +45,7 @@ func inOutages() []mutant {
 
 // keyRecoveryMutants returns faults that leave two nodes without a working preshared key after lost state or crossing
 // requests.
-func inKeyRecovery() []mutant {
+func keyRecoveryMutants() []mutant {
 	const pkg, keys, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/key_recovery.go"
 	return []mutant{
 		{

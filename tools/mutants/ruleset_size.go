@@ -2,7 +2,7 @@ package main
 
 // setSizeAndHashMutants returns faults that make a policy's sets larger than its size implies, ignore ipBlock
 // exceptions, or merge objects whose hashes collide.
-func inLists() []mutant {
+func setSizeAndHashMutants() []mutant {
 	const pkg = "./policy/compile"
 	return []mutant{
 		{
@@ -45,7 +45,7 @@ func inLists() []mutant {
 
 // dispatchAndLimitMutants returns faults in port dispatch, in the policy size limits, and in the queue of pending
 // changes.
-func inOrderAndBound() []mutant {
+func dispatchAndLimitMutants() []mutant {
 	return []mutant{
 		{
 			name: "all classes one after the other", file: "policy/compile/port_dispatch.go",
@@ -75,12 +75,12 @@ func inOrderAndBound() []mutant {
 		{
 			name: "every version of an object waits", file: "policy/enforce/pending_changes.go",
 			right: "if len(b.changes) > 2*len(b.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
-			pkg: enforcing, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
+			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
 		},
 		{
 			name: "a pod opens without what was handed in before its ADD went on", file: "policy/enforce/enforcer.go",
 			right: "e.pendingChanges.applyAll(e.compiler)", wrong: "",
-			pkg: enforcing, test: "TestUpdateSeesEarlierPendingChanges",
+			pkg: enforcePkg, test: "TestUpdateSeesEarlierPendingChanges",
 		},
 		{
 			name: "the bound is not asked", file: "cmd/kith-agent/internal/agent/policy.go",

@@ -1,8 +1,8 @@
 package main
 
 // labelBarrierMutants returns faults in the barrier that keeps label changes from overtaking earlier policy changes.
-func inOrder() []mutant {
-	const pkg = enforcing
+func labelBarrierMutants() []mutant {
+	const pkg = enforcePkg
 	return []mutant{
 		{
 			name: "changes of labels wait for nobody", file: "policy/enforce/label_barrier.go",
@@ -34,8 +34,8 @@ func inOrder() []mutant {
 
 // labelChangeMutants returns faults that misjudge whether a label change can widen access, and so must wait for earlier
 // policy changes.
-func inStakes() []mutant {
-	const pkg = enforcing
+func labelChangeMutants() []mutant {
+	const pkg = enforcePkg
 	return []mutant{
 		{
 			name: "a peer's new labels wait for nobody", file: "policy/compile/label_changes.go",

@@ -2,21 +2,21 @@ package main
 
 // pathMTUMutants returns faults that let forged ICMP errors fragment the tunnel's packets, although probes have
 // confirmed a larger path MTU.
-func inProofs() []mutant {
-	const frame, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
+func pathMTUMutants() []mutant {
+	const fixedChains, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
+			name: "the kernel hears of IPv4 sizes below what is proved", file: fixedChains, tags: kernelTag,
 			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
-			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
+			name: "the kernel hears of IPv6 sizes below what is proved", file: fixedChains, tags: kernelTag,
 			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
-			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: inKernel,
+			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: kernelTag,
 			right: "&expr.Cmp{Op: expr.CmpOpLt,", wrong: "&expr.Cmp{Op: expr.CmpOpLte,",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
@@ -26,13 +26,13 @@ func inProofs() []mutant {
 			pkg: "./policy/compile", test: "TestSetProvedReplacesEarlierPathMTUs",
 		},
 		{
-			name: "routers cut probes of the kernel's WireGuard", file: frame,
+			name: "routers cut probes of the kernel's WireGuard", file: fixedChains,
 			right: "newRule(inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
 			// a kernel test would not catch it on every kernel
 			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},
 		{
-			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: inKernel,
+			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: kernelTag,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
 			pkg: datapath, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
 		},
@@ -41,16 +41,16 @@ func inProofs() []mutant {
 
 // mtuConfirmationMutants returns faults that confirm a path MTU without evidence, or mishandle the ICMP errors that
 // dispute it.
-func inEvidence() []mutant {
-	const way = "overlay/path/path_state.go"
+func mtuConfirmationMutants() []mutant {
+	const pathState = "overlay/path/path_state.go"
 	return []mutant{
 		{
-			name: "pieces prove the whole", file: way,
+			name: "pieces prove the whole", file: pathState,
 			right: "return size > 0 && size <= w.target.Hint", wrong: "return size > 0",
 			pkg: "./overlay/path", test: "TestFragmentableProbesConfirmNothing",
 		},
 		{
-			name: "a proof outlives its way", file: way,
+			name: "a proof outlives its way", file: pathState,
 			right: "if w.confirmedProbe.size <= p.MTU {", wrong: "if w.confirmedProbe.size > 0 {",
 			pkg: "./overlay/path", test: "TestConfirmedMTUFollowsShrinkingPath",
 		},
@@ -70,7 +70,7 @@ func inEvidence() []mutant {
 			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
 		},
 		{
-			name: "nobody looks where a proof is doubted", file: way,
+			name: "nobody looks where a proof is doubted", file: pathState,
 			right: "w.search.recheckMTU(now)", wrong: "",
 			pkg: "./overlay/path", test: "TestDoubtedTargetIsProbedImmediately",
 		},
@@ -80,7 +80,7 @@ func inEvidence() []mutant {
 			pkg: "./overlay/engine", test: "TestDroppedICMPErrorTriggersReprobe",
 		},
 		{
-			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: inKernel,
+			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: kernelTag,
 			right: "return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, now, 0)",
 			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "is not pinned:",
 		},

@@ -2,7 +2,7 @@ package main
 
 // nodeReportingMutants returns faults that mark a node usable too early, leak data into a sysdump, or write Events too
 // often.
-func inSupport() []mutant {
+func nodeReportingMutants() []mutant {
 	const nodes, command = "overlay/kube/node_readiness.go", "cmd/kith/internal/sysdump/objects.go"
 	return []mutant{
 		{

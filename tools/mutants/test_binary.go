@@ -14,21 +14,21 @@ import (
 )
 
 // testBinary is a package's test binary, compiled once with all the mutants that its tests should catch.
-type binary struct {
-	pkg, tags string
-	fixed     bool // contains a single mutant that is always active
-	mutants   []mutant
-	overlay   string // directory with the -overlay file and the mutated sources
-	path      string
+type testBinary struct {
+	pkg, tags     string
+	alwaysMutated bool // contains a single mutant that is always active
+	mutants       []mutant
+	overlayDir    string // directory with the -overlay file and the mutated sources
+	path          string
 }
 
 // prepareBinaries writes mutated copies of the source files to dir, and groups the mutants by the test binary that
 // should catch them. A mutant outside any function, such as in a constant, cannot be selected at run time, so it gets
 // its own binary. Mutants that no longer match the source are omitted and reported in the error.
-func binaries(root, dir string, all []mutant) ([]*binary, error) {
-	var out []*binary
+func prepareBinaries(root, dir string, all []mutant) ([]*testBinary, error) {
+	var out []*testBinary
 	var errs []error
-	sources := map[string]*source{}
+	sources := map[string]*sourceFile{}
 	shared := filepath.Join(dir, "shared")
 	for i, m := range all {
 		if sources[m.file] == nil {
@@ -39,21 +39,21 @@ func binaries(root, dir string, all []mutant) ([]*binary, error) {
 			sources[m.file] = s
 		}
 		s := sources[m.file]
-		if err := s.fits(m); err != nil {
+		if err := s.checkMatch(m); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", m.name, err))
 			continue
 		}
 		path := filepath.Join(dir, strconv.Itoa(i))
-		b := &binary{pkg: m.pkg, tags: m.tags, overlay: shared, path: path + ".test"}
-		if s.function(m) != nil {
+		b := &testBinary{pkg: m.pkg, tags: m.tags, overlayDir: shared, path: path + ".test"}
+		if s.enclosingFunc(m) != nil {
 			s.mutants = append(s.mutants, m)
 		} else {
-			b.fixed, b.overlay = true, path
+			b.alwaysMutated, b.overlayDir = true, path
 			if err := writeOverlay(path, map[string]string{s.path: strings.Replace(s.text, m.right, m.wrong, 1)}); err != nil {
 				return nil, err
 			}
 		}
-		same := func(o *binary) bool { return o.pkg == b.pkg && o.tags == b.tags && o.overlay == b.overlay }
+		same := func(o *testBinary) bool { return o.pkg == b.pkg && o.tags == b.tags && o.overlayDir == b.overlayDir }
 		if known := slices.IndexFunc(out, same); known >= 0 {
 			b = out[known]
 		} else {
@@ -65,7 +65,7 @@ func binaries(root, dir string, all []mutant) ([]*binary, error) {
 	for _, s := range sources {
 		texts[s.path] = s.withMutants()
 		texts[filepath.Join(filepath.Dir(s.path), "mutant_chosen.go")] = fmt.Sprintf(
-			"package %s\n\nimport \"os\"\n\nvar %s = os.Getenv(%q)\n", s.syntax.Name, chooser, chooser)
+			"package %s\n\nimport \"os\"\n\nvar %s = os.Getenv(%q)\n", s.syntax.Name, selectorVar, selectorVar)
 	}
 	return out, errors.Join(append(errs, writeOverlay(shared, texts))...)
 }
@@ -87,41 +87,41 @@ func writeOverlay(dir string, texts map[string]string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, overlayList), data, 0o600)
+	return os.WriteFile(filepath.Join(dir, overlayFileName), data, 0o600)
 }
 
-const overlayList = "overlay.json"
+const overlayFileName = "overlay.json"
 
 // build compiles the test binary. Unless its mutant is always active, it also checks that the tests pass with no mutant
 // selected.
-func (b *binary) build(ctx context.Context, root string) error {
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", b.path, "-overlay", filepath.Join(b.overlay, overlayList),
+func (b *testBinary) build(ctx context.Context, root string) error {
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", b.path, "-overlay", filepath.Join(b.overlayDir, overlayFileName),
 		"-tags", b.tags, "-vet=off", "-ldflags=-s -w", b.pkg)
 	// Less frequent garbage collection saves the compiler about 10% of its CPU time.
 	cmd.Dir, cmd.Env = root, append(os.Environ(), "GOGC=400", "GOMEMLIMIT=1GiB")
-	if printed, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("compile: %w\n%s", err, printed)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("compile: %w\n%s", err, output)
 	}
-	if b.fixed {
+	if b.alwaysMutated {
 		return nil
 	}
 	var tests []string
 	for _, m := range b.mutants {
-		tests = append(tests, pattern(m.test))
+		tests = append(tests, testRunPattern(m.test))
 	}
-	if printed, err := b.run(ctx, root, "", strings.Join(tests, "|")); err != nil {
-		return fmt.Errorf("they fail without a mutant: %w\n%s", err, printed)
+	if output, err := b.runTests(ctx, root, "", strings.Join(tests, "|")); err != nil {
+		return fmt.Errorf("they fail without a mutant: %w\n%s", err, output)
 	}
 	return nil
 }
 
 // runTests runs the tests that match a pattern with the named mutant selected, or with none if the name is empty.
-func (b *binary) run(ctx context.Context, root, mutant, tests string) ([]byte, error) {
+func (b *testBinary) runTests(ctx context.Context, root, mutant, tests string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, b.path, "-test.run", tests, "-test.failfast", "-test.timeout=10m", "-test.paniconexit0")
-	cmd.Dir, cmd.WaitDelay = filepath.Join(root, b.pkg), patience
-	cmd.Env = append(os.Environ(), chooser+"="+mutant)
+	cmd.Dir, cmd.WaitDelay = filepath.Join(root, b.pkg), outputWaitDelay
+	cmd.Env = append(os.Environ(), selectorVar+"="+mutant)
 	return cmd.CombinedOutput()
 }
 
 // testRunPattern returns the "go test -run" pattern that matches exactly one test or subtest.
-func pattern(test string) string { return "^" + strings.ReplaceAll(test, "/", "$/^") + "$" }
+func testRunPattern(test string) string { return "^" + strings.ReplaceAll(test, "/", "$/^") + "$" }

@@ -2,41 +2,41 @@ package main
 
 // podGuardMutants returns faults that remove a part of the anti-spoofing guard or another rule that applies regardless
 // of policy.
-func inGuard() []mutant {
+func podGuardMutants() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "a pod sends under any address", file: file, tags: inKernel,
+			name: "a pod sends under any address", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
 		},
 		{
-			name: "a pod sends under another MAC", file: file, tags: inKernel,
+			name: "a pod sends under another MAC", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetOwn6, ruleset.IP6Source)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
 		},
 		{
-			name: "a pod reaches its node's loopback", file: file, tags: inKernel,
+			name: "a pod reaches its node's loopback", file: file, tags: kernelTag,
 			right: "gotoRule(chainFromPod, ruleset.ToLoopback{}, inInterface(veths)),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
-			name: "pods show themselves to nodes", file: file, tags: inKernel,
+			name: "pods show themselves to nodes", file: file, tags: kernelTag,
 			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), inSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
 			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
 		},
 		{
-			name: "router advertisements of a pod, under its own address", file: file, tags: inKernel,
+			name: "router advertisements of a pod, under its own address", file: file, tags: kernelTag,
 			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
-			name: "redirects of a pod", file: file, tags: inKernel,
+			name: "redirects of a pod", file: file, tags: kernelTag,
 			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
-			name: "neighbour messages under another pod's address", file: file, tags: inKernel,
+			name: "neighbour messages under another pod's address", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
@@ -47,7 +47,7 @@ func inGuard() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
-			name: "segments that do not fit the way", file: file, tags: inKernel,
+			name: "segments that do not fit the way", file: file, tags: kernelTag,
 			right: "newRule(ruleset.ClampMSS{}),", wrong: "",
 			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
 		},
@@ -55,11 +55,11 @@ func inGuard() []mutant {
 }
 
 // icmpErrorMutants returns faults that let ICMP errors bypass policy, or that drop legitimate ones.
-func inErrors() []mutant {
+func icmpErrorMutants() []mutant {
 	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
-			name: "a pod's error about any connection", file: file, tags: inKernel,
+			name: "a pod's error about any connection", file: file, tags: kernelTag,
 			right: "gotoRule(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
@@ -69,17 +69,17 @@ func inErrors() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
-			name: "a pod's error about no connection", file: file, tags: inKernel,
+			name: "a pod's error about no connection", file: file, tags: kernelTag,
 			right: "unknown = append(unknown, dropRule(t))", wrong: "unknown = append(unknown, acceptRule(t))",
 			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
-			name: "an error about a connection that policy has cut", file: file, tags: inKernel,
+			name: "an error about a connection that policy has cut", file: file, tags: kernelTag,
 			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "acceptRule(t)",
 			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
 		},
 		{
-			name: "an error is not asked for its connection's port", file: "policy/compile/policy_rules.go", tags: inKernel,
+			name: "an error is not asked for its connection's port", file: "policy/compile/policy_rules.go", tags: kernelTag,
 			right: "{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},", wrong: "{ruleset.Protocol{Number: 1}, ruleset.L4Proto, ruleset.SourcePort, true, false},",
 			pkg: pkg, test: "TestICMPErrorsOfAllowedConnectionsPass/IPv4",
 		},
@@ -92,27 +92,27 @@ func inErrors() []mutant {
 }
 
 // meshPortMutants returns faults that expose the ports of the agents' mesh protocols to pods or external hosts.
-func inMeshPorts() []mutant {
+func meshPortMutants() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
 	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
 	return []mutant{
 		{
-			name: "pods reach other nodes' mesh ports", file: file, tags: inKernel,
+			name: "pods reach other nodes' mesh ports", file: file, tags: kernelTag,
 			right: "jumpRule(chainFarPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
 		},
 		{
-			name: "pods reach their node's mesh ports", file: file, tags: inKernel,
+			name: "pods reach their node's mesh ports", file: file, tags: kernelTag,
 			right: "jumpRule(chainOwnPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
-			name: "a node port leads to the mesh's ports", file: file, tags: inKernel,
+			name: "a node port leads to the mesh's ports", file: file, tags: kernelTag,
 			right: "jumpRule(chainOwnPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
 		},
 		{
-			name: "remote pods reach the mesh's ports", file: file, tags: inKernel,
+			name: "remote pods reach the mesh's ports", file: file, tags: kernelTag,
 			right: "return jumpRule(chainMeshOnly, inInterface(device),", wrong: `return jumpRule(chainMeshOnly, inInterface(device+"x"),`,
 			pkg: pkg, test: test, says: "remote pod, UDP port 7947: arrives true",
 		},
@@ -121,7 +121,7 @@ func inMeshPorts() []mutant {
 
 // underlayLeakMutants returns faults that let pod traffic enter or leave a node outside the tunnel, or with a false
 // source IP.
-func inBorders() []mutant {
+func underlayLeakMutants() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
@@ -135,42 +135,42 @@ func inBorders() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
-			name: "packets in clear to the underlay, IPv6", file: file, tags: inKernel,
+			name: "packets in clear to the underlay, IPv6", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
 			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
-			name: "packets in clear while the mesh has no route", file: file, tags: inKernel,
+			name: "packets in clear while the mesh has no route", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
-			wrong: "", pkg: replays, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
+			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
 		},
 		{
-			name: "packets without translation leave the cluster", file: file, tags: inKernel,
+			name: "packets without translation leave the cluster", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
-			name: "the underlay delivers to pods", file: file, tags: inKernel,
+			name: "the underlay delivers to pods", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
-			name: "a node port launders a pod's address", file: file, tags: inKernel,
+			name: "a node port launders a pod's address", file: file, tags: kernelTag,
 			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "acceptRule(inSet(ruleset.SetOwn4, ruleset.IPSource))",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
 		},
 		{
-			name: "a node port launders a pod's address, by the order of registration", file: file, tags: inKernel,
+			name: "a node port launders a pod's address, by the order of registration", file: file, tags: kernelTag,
 			right: "prioritySourceNAT    = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
-			name: "a process of the node speaks as another node", file: file, tags: inKernel,
+			name: "a process of the node speaks as another node", file: file, tags: kernelTag,
 			right: "acceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\tacceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `acceptRule(inInterface("lo")),`,
 			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
 		},
 		{
-			name: "the mesh leads through this node to others", file: file, tags: inKernel,
+			name: "the mesh leads through this node to others", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
@@ -179,50 +179,50 @@ func inBorders() []mutant {
 
 // nodeHardeningMutants returns faults in the protection that must not depend on a running agent: the rules before
 // startup and after exit, the veth settings, and the WireGuard device.
-func inLives() []mutant {
+func nodeHardeningMutants() []mutant {
 	return []mutant{
 		{
 			name: "a node that is open until its agent knows all", file: "policy/enforce/startup.go",
 			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.startupRuleset)); err != nil {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"",
-			pkg: enforcing, test: "TestFirstStartInstallsDenyAllTableOnce",
+			pkg: enforcePkg, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
 			name: "an agent that takes the guard with it when it ends", file: "policy/enforce/enforcer.go",
 			right: "case <-ctx.Done():\n\t\t\treturn nil\n\t\tcase u := <-e.updates:", wrong: "case <-ctx.Done():\n\t\t\treturn e.table.Apply(ctx, ruleset.Diff(e.startupRuleset, ruleset.Ruleset{}))\n\t\tcase u := <-e.updates:",
-			pkg: enforcing, test: "TestFirstStartInstallsDenyAllTableOnce",
+			pkg: enforcePkg, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
-			name: "pods name the way of their packets", file: "cni/hostside.go", tags: inKernel,
+			name: "pods name the way of their packets", file: "cni/hostside.go", tags: kernelTag,
 			right: "\t\t{Family: v4, Name: \"accept_source_route\", Value: \"0\"},\n", wrong: "",
 			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", says: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
-			name: "the node remembers whom a pod invents", file: "cni/veth/veth.go", tags: inKernel,
+			name: "the node remembers whom a pod invents", file: "cni/veth/veth.go", tags: kernelTag,
 			right: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
 			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests from unused IPs: got 200 neighbor entries on the node",
 		},
 		{
-			name: "the node remembers whom an older pod invents", file: "cni/veth/sysctl.go", tags: inKernel,
+			name: "the node remembers whom an older pod invents", file: "cni/veth/sysctl.go", tags: kernelTag,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
 			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "got 200 neighbor entries on the node",
 		},
 		{
-			name: "a pod asks for neighbours by the hundred", file: "cni/veth/veth.go", tags: inKernel,
+			name: "a pod asks for neighbours by the hundred", file: "cni/veth/veth.go", tags: kernelTag,
 			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
 			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "got 400 neighbor entries in the pod",
 		},
 		{
-			name: "neighbours that pods can change", file: "cni/veth/netlink_objects.go", tags: inKernel,
+			name: "neighbours that pods can change", file: "cni/veth/netlink_objects.go", tags: kernelTag,
 			right: "netlink.NUD_PERMANENT", wrong: "netlink.NUD_REACHABLE",
-			pkg: "./cni/veth", test: "TestForgedARPAndNDPDoNotChangeNeighborEntries", waits: true,
+			pkg: "./cni/veth", test: "TestForgedARPAndNDPDoNotChangeNeighborEntries", failsByTimeout: true,
 		},
 		{
-			name: "a preshared key that the device does not get", file: "overlay/wireguard/peers.go", tags: inKernel,
+			name: "a preshared key that the device does not get", file: "overlay/wireguard/peers.go", tags: kernelTag,
 			right: "config.PresharedKey = &preshared", wrong: "_ = preshared",
 			pkg: "./overlay/wireguard", test: "TestMismatchedPresharedKeysBlockTraffic",
 		},
 		{
-			name: "a mesh device that ends with wireguard-go", file: "overlay/wireguard/userspace/tun.go", tags: inKernel,
+			name: "a mesh device that ends with wireguard-go", file: "overlay/wireguard/userspace/tun.go", tags: kernelTag,
 			right: "unix.TUNSETPERSIST, 1", wrong: "unix.TUNSETPERSIST, 0",
 			pkg: "./overlay/wireguard", test: "TestProcessRestartKeepsTheTunnel",
 		},

@@ -2,7 +2,7 @@ package main
 
 // manifestAndCNIConfigMutants returns faults in reading and interpreting policy manifests, and in the CNI configuration
 // and its delegate plugins.
-func inFiles() []mutant {
+func manifestAndCNIConfigMutants() []mutant {
 	return []mutant{
 		{
 			name: "rules of a direction that is left out hold all the same", file: "policy/kube/translate.go",

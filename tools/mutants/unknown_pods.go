@@ -2,7 +2,7 @@ package main
 
 // unknownPodMutants returns faults that let an unknown or unverified IP bypass a Deny rule or match an Accept rule, or
 // that treat a known IP as unknown.
-func inUnknown() []mutant {
+func unknownPodMutants() []mutant {
 	return []mutant{
 		{
 			name: "what is not known is nobody", file: "policy/compile/dispatch.go",
