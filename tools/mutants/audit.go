@@ -4,32 +4,32 @@ package main
 func auditModeMutants() []mutant {
 	return []mutant{
 		{
-			name: "a policy in audit mode isolates", file: "policy/compile/compiler.go",
+			name: "a policy in audit mode is enforced", file: "policy/compile/compiler.go",
 			right: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) && false {",
 			pkg: "./policy/compile", test: "TestAuditedPoliciesAreNotWritten", says: "of them audited",
 		},
 		{
-			name: "a mode that nobody knows opens", file: "policy/audit.go",
+			name: "an unknown mode is treated as audit mode", file: "policy/audit.go",
 			right: "return Enforce, false", wrong: "return Audit, false",
 			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation", says: "audti",
 		},
 		{
-			name: "a namespace's owner switches off the cluster's policies", file: "policy/audit.go",
+			name: "a namespace's audit mode applies to ClusterNetworkPolicies", file: "policy/audit.go",
 			right: "p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)", wrong: "p.Mode == Unsaid && Audits(namespace)",
 			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation",
 		},
 		{
-			name: "a policy lapses only where an agent knows of it", file: "policy/compile/schedule.go",
+			name: "a policy's expiry is not compiled into the rules", file: "policy/compile/schedule.go",
 			right: "if len(c.schedule.windows) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
 			pkg: "./policy/enforce", test: "TestScheduledPolicyExpiresWithoutAPIServer", says: "connections pass: false",
 		},
 		{
-			name: "a time that nobody can read ends a policy", file: "policy/kube/enforcement_window.go",
+			name: "a malformed timestamp makes a policy expire", file: "policy/kube/enforcement_window.go",
 			right: "if !valid {", wrong: "if !valid && false {",
 			pkg: "./policy/kube", test: "TestTranslateParsesEnforcementWindow", says: "not a time",
 		},
 		{
-			name: "a namespace's older mode comes back", file: "policy/enforce/label_barrier.go",
+			name: "a deferred namespace update restores the older policy mode", file: "policy/enforce/label_barrier.go",
 			right: "waits && !policy.Audits(newer.namespace.Mode)", wrong: "waits && newer.namespace == nil",
 			pkg: "./policy/enforce", test: "TestAuditModeIsDeferredButEnforceModeIsNot", says: "while the query was in flight",
 		},

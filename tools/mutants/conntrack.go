@@ -6,52 +6,52 @@ func conntrackLimitMutants() []mutant {
 	const agent, limiterFile, limiterPkg = "./cmd/kith-agent/internal/agent", "policy/conntrack/limiter/limiter.go", "./policy/conntrack/limiter"
 	return []mutant{
 		{
-			name: "a pod's connections outlive it", file: "cni/operations.go",
+			name: "DEL does not delete the pod's conntrack entries", file: "cni/operations.go",
 			right: "if len(a.Addresses) > 0 {\n\t\tif err := d.Connections.End", wrong: "if false {\n\t\tif err := d.Connections.End",
 			pkg: "./cni", test: "TestDelDeletesConntrackEntriesBeforeFreeingIPs",
 		},
 		{
-			name: "a pod's connections outlive it, in the kernel", file: limiterFile, tags: kernelTag,
+			name: "the limiter leaves a deleted pod's conntrack entries in the kernel", file: limiterFile, tags: kernelTag,
 			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
 			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "the next pod inherited a connection",
 		},
 		{
-			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
+			name: "conntrack deletion skips IPv6 entries", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "unix.NLM_F_DUMP, unix.AF_INET6)", wrong: "unix.NLM_F_DUMP, unix.AF_INET)",
 			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
-			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
+			name: "conntrack deletion also removes the entries of other IPs", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "toDelete[c.Opener] || toDelete[c.Answerer]", wrong: "true",
 			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
-			name: "a kernel without limits is asked for them", file: limiterFile,
+			name: "rate limits are installed on a kernel that does not support them", file: limiterFile,
 			right: "if l.limitSupportErr == nil {", wrong: "if true {",
 			pkg: limiterPkg, test: "TestEvictsWithoutKernelRateLimitSupport",
 		},
 		{
-			name: "the next pod at an address is limited as the last one was", file: limiterFile,
+			name: "a reused pod IP inherits the deleted pod's rate limit", file: limiterFile,
 			right: "l.dropDeletedPodLimits()", wrong: "",
 			pkg: limiterPkg, test: "TestLimitIsRemovedWithItsPod",
 		},
 		{
-			name: "nobody is limited", file: limiterFile, tags: kernelTag,
+			name: "conntrack rate limits are never installed", file: limiterFile, tags: kernelTag,
 			right: "l.rules.SetLimits(rateLimits(j.Limited, l.capacity))", wrong: "",
 			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", says: "connections in a table for",
 		},
 		{
-			name: "each packet that nobody answered counts as a connection", file: "policy/compile/fixed_chains.go", tags: kernelTag,
+			name: "every unanswered packet counts as a new connection", file: "policy/compile/fixed_chains.go", tags: kernelTag,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t\t\tjumpRule(chainFarPorts", wrong: "jumpRule(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tjumpRule(chainFarPorts",
 			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", failsByTimeout: true, says: "unanswered stream",
 		},
 		{
-			name: "what pods open to their own node has no limit", file: "policy/compile/fixed_chains.go", tags: kernelTag,
+			name: "connections from pods to their node are not rate limited", file: "policy/compile/fixed_chains.go", tags: kernelTag,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
 			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", says: "connections opened",
 		},
 		{
-			name: "who answers pays for what pods open", file: "policy/compile/rate_limits.go", tags: kernelTag,
+			name: "connections from pods count against the server's rate limit", file: "policy/compile/rate_limits.go", tags: kernelTag,
 			right: "returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
 			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
 		},
@@ -64,37 +64,37 @@ func fairShareMutants() []mutant {
 	const fairShareFile = "policy/conntrack/fair_share.go"
 	return []mutant{
 		{
-			name: "what the node opened is a pod's", file: "policy/conntrack/conntrack.go",
+			name: "the node's own connections are attributed to a pod", file: "policy/conntrack/conntrack.go",
 			right: "own := a.localIPs[c.Opener]; own ||", wrong: "own := a.localIPs[c.Opener]; own && false ||",
 			pkg: "./policy/conntrack", test: "TestHolderAttributesConnectionToClientOrServerPod",
 		},
 		{
-			name: "pods pay for what their node holds", file: fairShareFile,
+			name: "the node's connections can use up the pods' whole share", file: fairShareFile,
 			right: "max(target-(c.total-sum), target/2)", wrong: "max(target-(c.total-sum), 0)",
 			pkg: "./policy/conntrack", test: "TestNodeConnectionsDoNotEvictPods",
 		},
 		{
-			name: "a busy server is limited for what is closing", file: fairShareFile,
+			name: "closing connections count toward a server's rate limiting", file: fairShareFile,
 			right: "if n.total-n.expendable > share ||", wrong: "if n.total > share ||",
 			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
-			name: "who was limited is free at its share", file: fairShareFile,
+			name: "a rate limit is lifted without hysteresis", file: fairShareFile,
 			right: "held <= share && 2*held >= was.Share", wrong: "held <= share && held > was.Share",
 			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
-			name: "any number of connections ends at once", file: fairShareFile,
+			name: "the number of evictions per round is unbounded", file: fairShareFile,
 			right: "if sum <= MostEnds {", wrong: "if true {",
 			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "evictions at once",
 		},
 		{
-			name: "what is open ends before what is closing", file: "policy/conntrack/eviction.go",
+			name: "open connections are evicted before closing ones", file: "policy/conntrack/eviction.go",
 			right: "if r.expendable != other.expendable {", wrong: "if r.expendable != other.expendable && false {",
 			pkg: "./policy/conntrack", test: "TestSelectionEvictsExpendableThenIdlest",
 		},
 		{
-			name: "a census without a bound", file: fairShareFile,
+			name: "the number of tracked connection owners is unbounded", file: fairShareFile,
 			right: "if !known && len(c.counts) == maxHolders {", wrong: "if !known && false {",
 			pkg: "./policy/conntrack", test: "TestCensusAndSelectionMemoryIsBounded",
 		},

@@ -6,48 +6,48 @@ func podGuardMutants() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "a pod sends under any address", file: file, tags: kernelTag,
+			name: "a pod can spoof any source IP", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
 		},
 		{
-			name: "a pod sends under another MAC", file: file, tags: kernelTag,
+			name: "a pod can spoof its source MAC", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetOwn6, ruleset.IP6Source)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
 		},
 		{
-			name: "a pod reaches its node's loopback", file: file, tags: kernelTag,
+			name: "a pod reaches its node's loopback addresses", file: file, tags: kernelTag,
 			right: "gotoRule(chainFromPod, ruleset.ToLoopback{}, inInterface(veths)),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
-			name: "pods show themselves to nodes", file: file, tags: kernelTag,
+			name: "pod traffic to other nodes is not masqueraded", file: file, tags: kernelTag,
 			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), inSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
 			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
 		},
 		{
-			name: "router advertisements of a pod, under its own address", file: file, tags: kernelTag,
+			name: "a pod can send router advertisements from its own IP", file: file, tags: kernelTag,
 			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
-			name: "redirects of a pod", file: file, tags: kernelTag,
+			name: "a pod can send ICMPv6 redirects", file: file, tags: kernelTag,
 			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
-			name: "neighbour messages under another pod's address", file: file, tags: kernelTag,
+			name: "a pod can send neighbor solicitations from another pod's IP", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
 		},
 		{
-			name: "a closed attachment passes what is for it", file: file,
+			name: "packets to a closed veth are accepted", file: file,
 			right: "regularChain(chainToPod, []ruleset.Rule{dropRule()})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
-			name: "segments that do not fit the way", file: file, tags: kernelTag,
+			name: "the TCP MSS is not clamped to the route MTU", file: file, tags: kernelTag,
 			right: "newRule(ruleset.ClampMSS{}),", wrong: "",
 			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
 		},
@@ -59,32 +59,32 @@ func icmpErrorMutants() []mutant {
 	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
-			name: "a pod's error about any connection", file: file, tags: kernelTag,
+			name: "a pod can send ICMP errors about any connection", file: file, tags: kernelTag,
 			right: "gotoRule(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
 		{
-			name: "a stranger's error about a connection in the mesh", file: file,
+			name: "an external host can send ICMP errors about pod-to-pod connections", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
-			name: "a pod's error about no connection", file: file, tags: kernelTag,
+			name: "a pod can send ICMP errors that match no connection", file: file, tags: kernelTag,
 			right: "unknown = append(unknown, dropRule(t))", wrong: "unknown = append(unknown, acceptRule(t))",
 			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
-			name: "an error about a connection that policy has cut", file: file, tags: kernelTag,
+			name: "ICMP errors about a denied connection are accepted", file: file, tags: kernelTag,
 			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "acceptRule(t)",
 			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
 		},
 		{
-			name: "an error is not asked for its connection's port", file: "policy/compile/policy_rules.go", tags: kernelTag,
+			name: "ICMP errors are not matched by their connection's port", file: "policy/compile/policy_rules.go", tags: kernelTag,
 			right: "{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},", wrong: "{ruleset.Protocol{Number: 1}, ruleset.L4Proto, ruleset.SourcePort, true, false},",
 			pkg: pkg, test: "TestICMPErrorsOfAllowedConnectionsPass/IPv4",
 		},
 		{
-			name: "a node's error about others' connections", file: file,
+			name: "a node can send ICMP errors about other nodes' connections", file: file,
 			right: "gotoRule(chainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
@@ -107,7 +107,7 @@ func meshPortMutants() []mutant {
 			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
-			name: "a node port leads to the mesh's ports", file: file, tags: kernelTag,
+			name: "a NodePort reaches the mesh ports", file: file, tags: kernelTag,
 			right: "jumpRule(chainOwnPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
 		},
@@ -125,52 +125,52 @@ func underlayLeakMutants() []mutant {
 	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "packets in clear from the underlay", file: file,
+			name: "unencrypted pod packets from the underlay are accepted", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
-			name: "packets in clear from the underlay, IPv6", file: file,
+			name: "unencrypted IPv6 pod packets from the underlay are accepted", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
-			name: "packets in clear to the underlay, IPv6", file: file, tags: kernelTag,
+			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
 			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
-			name: "packets in clear while the mesh has no route", file: file, tags: kernelTag,
+			name: "pod packets leave unencrypted when the tunnel route is missing", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
 		},
 		{
-			name: "packets without translation leave the cluster", file: file, tags: kernelTag,
+			name: "unmasqueraded pod packets leave the cluster", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
-			name: "the underlay delivers to pods", file: file, tags: kernelTag,
+			name: "hosts on the underlay reach pod IPs directly", file: file, tags: kernelTag,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
-			name: "a node port launders a pod's address", file: file, tags: kernelTag,
+			name: "a NodePort hides a pod's source IP", file: file, tags: kernelTag,
 			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "acceptRule(inSet(ruleset.SetOwn4, ruleset.IPSource))",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
 		},
 		{
-			name: "a node port launders a pod's address, by the order of registration", file: file, tags: kernelTag,
+			name: "a NodePort hides a pod's source IP because of equal NAT priorities", file: file, tags: kernelTag,
 			right: "prioritySourceNAT    = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
-			name: "a process of the node speaks as another node", file: file, tags: kernelTag,
+			name: "a local process can spoof another node's mesh IP over loopback", file: file, tags: kernelTag,
 			right: "acceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\tacceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `acceptRule(inInterface("lo")),`,
 			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
 		},
 		{
-			name: "the mesh leads through this node to others", file: file, tags: kernelTag,
+			name: "tunnel traffic reaches destinations other than local pods", file: file, tags: kernelTag,
 			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
@@ -182,47 +182,47 @@ func underlayLeakMutants() []mutant {
 func nodeHardeningMutants() []mutant {
 	return []mutant{
 		{
-			name: "a node that is open until its agent knows all", file: "policy/enforce/startup.go",
+			name: "no deny-all table is installed at first start", file: "policy/enforce/startup.go",
 			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.startupRuleset)); err != nil {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"",
 			pkg: enforcePkg, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
-			name: "an agent that takes the guard with it when it ends", file: "policy/enforce/enforcer.go",
+			name: "the agent deletes its rules when it exits", file: "policy/enforce/enforcer.go",
 			right: "case <-ctx.Done():\n\t\t\treturn nil\n\t\tcase u := <-e.updates:", wrong: "case <-ctx.Done():\n\t\t\treturn e.table.Apply(ctx, ruleset.Diff(e.startupRuleset, ruleset.Ruleset{}))\n\t\tcase u := <-e.updates:",
 			pkg: enforcePkg, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
-			name: "pods name the way of their packets", file: "cni/hostside.go", tags: kernelTag,
+			name: "source routing stays enabled on pod veths", file: "cni/hostside.go", tags: kernelTag,
 			right: "\t\t{Family: v4, Name: \"accept_source_route\", Value: \"0\"},\n", wrong: "",
 			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", says: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
-			name: "the node remembers whom a pod invents", file: "cni/veth/veth.go", tags: kernelTag,
+			name: "a pod can fill the node's neighbor table with forged ARP requests", file: "cni/veth/veth.go", tags: kernelTag,
 			right: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
 			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests from unused IPs: got 200 neighbor entries on the node",
 		},
 		{
-			name: "the node remembers whom an older pod invents", file: "cni/veth/sysctl.go", tags: kernelTag,
+			name: "a pod with a legacy veth can fill the node's neighbor table", file: "cni/veth/sysctl.go", tags: kernelTag,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
 			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "got 200 neighbor entries on the node",
 		},
 		{
-			name: "a pod asks for neighbours by the hundred", file: "cni/veth/veth.go", tags: kernelTag,
+			name: "a pod can fill the neighbor table from its own namespace", file: "cni/veth/veth.go", tags: kernelTag,
 			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
 			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "got 400 neighbor entries in the pod",
 		},
 		{
-			name: "neighbours that pods can change", file: "cni/veth/netlink_objects.go", tags: kernelTag,
+			name: "neighbor entries for pods are not permanent", file: "cni/veth/netlink_objects.go", tags: kernelTag,
 			right: "netlink.NUD_PERMANENT", wrong: "netlink.NUD_REACHABLE",
 			pkg: "./cni/veth", test: "TestForgedARPAndNDPDoNotChangeNeighborEntries", failsByTimeout: true,
 		},
 		{
-			name: "a preshared key that the device does not get", file: "overlay/wireguard/peers.go", tags: kernelTag,
+			name: "the preshared key is not set on the WireGuard device", file: "overlay/wireguard/peers.go", tags: kernelTag,
 			right: "config.PresharedKey = &preshared", wrong: "_ = preshared",
 			pkg: "./overlay/wireguard", test: "TestMismatchedPresharedKeysBlockTraffic",
 		},
 		{
-			name: "a mesh device that ends with wireguard-go", file: "overlay/wireguard/userspace/tun.go", tags: kernelTag,
+			name: "the TUN device is deleted when wireguard-go exits", file: "overlay/wireguard/userspace/tun.go", tags: kernelTag,
 			right: "unix.TUNSETPERSIST, 1", wrong: "unix.TUNSETPERSIST, 0",
 			pkg: "./overlay/wireguard", test: "TestProcessRestartKeepsTheTunnel",
 		},

@@ -17,11 +17,11 @@ func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
 	names := map[string]bool{}
 	for _, m := range allMutants() {
 		if names[m.name] {
-			t.Errorf("%s is there twice", m.name)
+			t.Errorf("duplicate mutant name %q", m.name)
 		}
 		names[m.name] = true
 		if name, _, _ := strings.Cut(m.test, "/"); !hasTest(t, filepath.Join(root, m.pkg), name) {
-			t.Errorf("%s: there is no %s in %s", m.name, name, m.pkg)
+			t.Errorf("%s: test %s not found in %s", m.name, name, m.pkg)
 		}
 	}
 	if _, err := prepareBinaries(root, t.TempDir(), allMutants()); err != nil {

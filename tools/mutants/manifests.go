@@ -5,38 +5,38 @@ package main
 func manifestAndCNIConfigMutants() []mutant {
 	return []mutant{
 		{
-			name: "rules of a direction that is left out hold all the same", file: "policy/kube/translate.go",
+			name: "rules of a direction missing from policyTypes are enforced", file: "policy/kube/translate.go",
 			right: "\tif egress {\n\t\tp.Egress = &out", wrong: "\tif egress || len(out) > 0 {\n\t\tp.Egress = &out",
 			pkg: "./policy/kube", test: "TestRulesOutsidePolicyTypesAreValidatedButIgnored",
 		},
 		{
-			name: "a pod's own address is taken for a Service's", file: "policy/decide.go",
+			name: "direct and hairpin traffic from a pod to itself are swapped", file: "policy/decide.go",
 			right: "src.Key() == dst.Key() && !f.Hairpin {", wrong: "src.Key() == dst.Key() && f.Hairpin {",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "a policy behind a forgotten --- is lost", file: "cmd/kith/manifest/duplicate_keys.go",
+			name: "a missing document separator silently drops a policy", file: "cmd/kith/manifest/duplicate_keys.go",
 			right: "twice && key.Kind == yaml.ScalarNode {", wrong: "twice && key.Kind == yaml.ScalarNode && parent != nil {",
 			pkg: "./cmd/kith/manifest", test: "TestExactlyTheExpectedErrorsAreReported",
 		},
 		{
-			name: "a tenant's policy keeps everybody from reading the cluster", file: "cmd/kith/manifest/live.go",
+			name: "one malformed object makes reading the cluster fail", file: "cmd/kith/manifest/live.go",
 			right: `!ok || m.Object == ""`, wrong: `!ok || m.Object != ""`,
 			pkg: "./cmd/kith", test: "TestMalformedObjectsDoNotBreakCommands",
 		},
 		{
-			name: "a list of CNI 1.1.0 alone", file: "cni/conflist/conflist.go",
+			name: "the conflist offers only CNI version 1.1.0", file: "cni/conflist/conflist.go",
 			right: `oldestCNIVersion = "1.0.0"`, wrong: `oldestCNIVersion = "1.1.0"`,
 			pkg: "./cni/conflist", test: "TestRenderMatchesGoldenFiles",
 		},
 		{
-			name: "the agent is not asked where a delegate fails", file: "cmd/kith-cni/main.go",
+			name: "DEL skips the agent when a delegate plugin fails", file: "cmd/kith-cni/main.go",
 			right: "if err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
 			wrong: "if failed != nil {\n\t\treturn failed\n\t}\n\tif err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
 			pkg:   "./cmd/kith-cni", test: "TestDelegateFailureReleasesAttachment",
 		},
 		{
-			name: "all pods wait for portmap", file: "cni/delegate.go",
+			name: "portmap runs for pods without hostPorts", file: "cni/delegate.go",
 			right: "!= nil || len(ports) > 0", wrong: "!= nil || len(ports) >= 0",
 			pkg: "./cmd/kith-cni", test: "TestDelegatesRunOnlyForPodsThatNeedThem",
 		},

@@ -6,52 +6,52 @@ func grantConflictMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
 		{
-			name: "blocks decide a node by its status alone", file: file,
+			name: "grants ignore the IPs in a node's claim", file: file,
 			right: "for _, addr := range n.Reached {", wrong: "for _, addr := range n.Reached[:0] {",
 			pkg: "./overlay/engine", test: "TestClaimAddressOverridesNodeStatus",
 		},
 		{
-			name: "a status vouches for itself", file: "overlay/address.go",
+			name: "an IP in a Node's status is trusted without the agent's confirmation", file: "overlay/address.go",
 			right: "noAgent := len(n.Reached) == 0 && len(n.Own) == 0", wrong: "noAgent := true",
 			pkg: pkg, test: "TestOnlyAgentConfirmedIPsAreTrusted",
 		},
 		{
-			name: "a claim's address that is another node's", file: file,
+			name: "a claim can take another node's IP", file: file,
 			right: `if g.nodeIPProblem(addr) == "" && !refused(addr, g.ownershipConflict(i, addr)) {`, wrong: `if g.nodeIPProblem(addr) == "" {`,
 			pkg: pkg, test: "TestGrantRejectsPodServiceAndForeignIPs",
 		},
 		{
-			name: "an address that only a claim names is nobody's", file: file,
+			name: "an IP listed only in a claim is not protected", file: file,
 			right: "for _, addr := range g.nodes[i].Underlay() {", wrong: "for _, addr := range g.nodes[i].limitedInternalIPs() {",
 			pkg: pkg, test: "TestClaimOnlyAddressIsProtected",
 		},
 		{
-			name: "pod CIDRs are granted before claims are judged", file: "overlay/engine/nodes.go",
+			name: "pod CIDRs are granted before claims are verified", file: "overlay/engine/nodes.go",
 			right: "\t\tn.claims.SetNodes(nodes)\n", wrong: "",
 			pkg: "./overlay/engine", test: "TestFirstGrantHonorsClaimedAddresses",
 		},
 		{
-			name: "another's pod CIDR", file: file,
+			name: "a node is granted another node's pod CIDR", file: file,
 			right: "holder, taken := g.granted.findOverlap(cidr); taken", wrong: "holder, taken := g.granted.findOverlap(cidr); taken && false",
 			pkg: pkg, test: "TestAllowedIPsNeverOverlap",
 		},
 		{
-			name: "a pod CIDR over the nodes' addresses", file: file,
+			name: "a pod CIDR that covers other nodes' IPs is granted", file: file,
 			right: "oldest <= known.node && known.node <= i ||", wrong: "oldest == i && known.node == i ||",
 			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/172.18.0.3/32",
 		},
 		{
-			name: "a pod CIDR over this node's addresses", file: file,
+			name: "a pod CIDR that covers the local node's IP is granted", file: file,
 			right: "owner.Name == g.bounds.Self {", wrong: "false && owner == nil {",
 			pkg: pkg, test: "TestCIDRCoveringLocalNodeIPIsRejected",
 		},
 		{
-			name: "a node's address takes another's pod CIDR", file: file,
+			name: "a node's IP revokes another node's granted pod CIDR", file: file,
 			right: "g.tryGrant(i, cidr, i)", wrong: "g.tryGrant(i, cidr, 0)",
 			pkg: pkg, test: "TestNodeIPCannotRevokeGrantedCIDR",
 		},
 		{
-			name: "a newcomer takes what another holds", file: "overlay/sites.go",
+			name: "the newest node wins a contested pod CIDR", file: "overlay/sites.go",
 			right: "a.Created.Compare(b.Created)", wrong: "b.Created.Compare(a.Created)",
 			pkg: pkg, test: "TestContestedCIDRGoesToPreviousOwnerThenOldest",
 		},
@@ -64,37 +64,37 @@ func reservedRangeMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
 		{
-			name: "a pod CIDR that no node can have", file: file,
+			name: "a pod CIDR in a special-purpose range is granted", file: file,
 			right: "if cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"%s are", wrong: "if false && cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"%s are",
 			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/127.0.0.0/24",
 		},
 		{
-			name: "a pod CIDR outside of the pods' ranges", file: file,
+			name: "a pod CIDR outside the cluster's pod ranges is granted", file: file,
 			right: "len(b.Within) > 0 &&", wrong: "false &&",
 			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/8.8.8.0/24",
 		},
 		{
-			name: "a pod CIDR over the gateway", file: file,
+			name: "a pod CIDR that covers the gateway is granted", file: file,
 			right: "if cidr.Overlaps(r.Range) {\n\t\t\treturn fmt.Sprintf(\"it covers", wrong: "if false {\n\t\t\treturn fmt.Sprintf(\"it covers",
 			pkg: pkg, test: "TestGrantRejectsInvalidPodCIDRs/172.20.0.0/24",
 		},
 		{
-			name: "a pod CIDR of Services' addresses", file: file,
+			name: "a pod CIDR that overlaps the Service CIDR is granted", file: file,
 			right: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0", wrong: "i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 && false",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected/10.96.0.10/32",
 		},
 		{
-			name: "another node's address", file: file,
+			name: "a node is granted another node's IP", file: file,
 			right: "case owner.node == i:\n", wrong: "case owner.node == i || true:\n",
 			pkg: pkg, test: "TestGrantRejectsPodServiceAndForeignIPs",
 		},
 		{
-			name: "guard and addresses for pods by what Nodes ask for", file: "overlay/engine/nodes.go",
+			name: "the guard and IPAM use requested instead of granted pod CIDRs", file: "overlay/engine/nodes.go",
 			right: "return n.Grants().Nodes }", wrong: "nodes := n.watch.List(); for i := range nodes { nodes[i].PodCIDRs = nodes[i].Requested }; return nodes }",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestConflictingPodCIDRIsRejected",
 		},
 		{
-			name: "a pod has whatever address its status names", file: "identity/screen.go",
+			name: "a pod IP outside its node's pod CIDRs is accepted", file: "identity/screen.go",
 			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node]", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node]",
 			pkg: "./identity", test: "TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode",
 		},
@@ -104,7 +104,7 @@ func reservedRangeMutants() []mutant {
 			pkg: "./policy/enforce", test: "TestReleasedCIDRsSurviveRestart",
 		},
 		{
-			name: "a refused CIDR stays the cluster's", file: "policy/enforce/released_cidrs.go",
+			name: "a rejected CIDR is retained as a released pod CIDR", file: "policy/enforce/released_cidrs.go",
 			right: "|| !fits(g.cidr)", wrong: "|| false && fits(g.cidr)",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestLaterRejectedCIDRIsNotRetained",
 		},
@@ -117,32 +117,32 @@ func meshComputeMutants() []mutant {
 	const file, pkg = "overlay/compute.go", "./overlay"
 	return []mutant{
 		{
-			name: "WireGuard's packets go into the tunnel", file: "overlay/endpoint.go",
+			name: "a WireGuard endpoint inside a pod CIDR is accepted", file: "overlay/endpoint.go",
 			right: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held && false",
 			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
-			name: "another's key", file: file,
+			name: "a peer can use another peer's WireGuard key", file: file,
 			right: "holder, taken := c.keyOwners[key]; taken", wrong: "holder, taken := c.keyOwners[key]; taken && false",
 			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another",
 		},
 		{
-			name: "this node's own key", file: file,
+			name: "a peer can use the local node's WireGuard key", file: file,
 			right: "if slices.Contains(c.local.Keys[:], key) {", wrong: "if false {",
 			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/this_node's_key",
 		},
 		{
-			name: "no way into the device for a node without a key", file: file,
+			name: "a node without a key gets no tunnel route", file: file,
 			right: "for _, cidr := range n.PodCIDRs {\n\t\tc.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := c.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tc.addPodRoute",
 			pkg: pkg, test: "TestRoutesExistBeforePeerKeyIsKnown",
 		},
 		{
-			name: "own addresses without a pod take the way out", file: file,
+			name: "unused local pod IPs follow the default route", file: file,
 			right: "c.mesh.Unreachable = slices.Clone(own)", wrong: "",
 			pkg: pkg, test: "TestComputeBuildsDualStackMesh",
 		},
 		{
-			name: "routes of more than fits the underlay", file: file,
+			name: "the route MTU ignores WireGuard's overhead", file: file,
 			right: "path.Lane, c.local.routeMTU(c.outerFamily)", wrong: "path.Lane, c.local.UnderlayMTU",
 			pkg: pkg, test: "TestComputeDerivesMTUFromUnderlay",
 		},
@@ -154,32 +154,32 @@ func meshComputeMutants() []mutant {
 func forgedMTUHintMutants() []mutant {
 	return []mutant{
 		{
-			name: "what ICMP says is a limit", file: "overlay/wireguard/underlay.go", tags: kernelTag,
+			name: "an MTU reported by ICMP limits the wireguard-go tunnel", file: "overlay/wireguard/underlay.go", tags: kernelTag,
 			right: "d.mode == Kernel && cachedMTU >= minTrustedPathMTU", wrong: "cachedMTU >= minTrustedPathMTU || d.mode != Kernel",
 			pkg: "./overlay/wireguard", test: "TestForgedICMPDoesNotLowerMTU/ipv4_from_192.0.2.99", says: "got path MTU 576",
 		},
 		{
-			name: "wireguard-go believes what ICMP says", file: "overlay/wireguard/userspace/serve.go",
+			name: "wireguard-go's sockets use ICMP path MTU discovery", file: "overlay/wireguard/userspace/serve.go",
 			right: "all.Go(func() { keepFragmentationOff(ctx, log) })", wrong: "",
 			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU", says: "udp4: got MTU discovery mode",
 		},
 		{
-			name: "sockets that cut packets over IPv6", file: "overlay/wireguard/userspace/sockets.go",
+			name: "wireguard-go's IPv6 sockets fragment packets", file: "overlay/wireguard/userspace/sockets.go",
 			right: "unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE", wrong: "unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_WANT",
 			pkg: "./overlay/wireguard/userspace", test: "TestRunMakesUDPSocketsIgnorePathMTU",
 		},
 		{
-			name: "a hint is a limit", file: "overlay/path/path_state.go",
+			name: "an unconfirmed MTU hint lowers the path MTU", file: "overlay/path/path_state.go",
 			right: "w.search.setLimit(now, target.Limit)", wrong: "w.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
 			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU",
 		},
 		{
-			name: "hints without end cost probes without end", file: "overlay/path/mtu_search.go",
+			name: "probes triggered by MTU hints are not rate limited", file: "overlay/path/mtu_search.go",
 			right: "if hint == s.lastHint || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.searching || s.attempts > 0 {",
 			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU", says: "probes, at most",
 		},
 		{
-			name: "hints put off what is due", file: "overlay/path/mtu_search.go",
+			name: "MTU hints postpone the periodic check for a larger MTU", file: "overlay/path/mtu_search.go",
 			right: "if s.isRecheck && s.mtu == before {", wrong: "if false && s.isRecheck && s.mtu == before {",
 			pkg: "./overlay/path", test: "TestHintsDoNotDelayMTUIncrease",
 		},
@@ -192,42 +192,42 @@ func meshPlanMutants() []mutant {
 	const diff, rotation, path = "overlay/diff.go", "overlay/rotation/rotation.go", "overlay/path/mtu_search.go"
 	return []mutant{
 		{
-			name: "a peer is removed before its CIDR has another", file: diff,
+			name: "a peer is removed before its CIDR moves to the new peer", file: diff,
 			right: "d.setPeers(On{i})\n\t\td.removePeers(On{i})", wrong: "d.removePeers(On{i})\n\t\td.setPeers(On{i})",
 			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
 		},
 		{
-			name: "a route that changes is removed afterwards", file: diff,
+			name: "a replaced route is also removed", file: diff,
 			right: "if !replaced && ", wrong: "if (!replaced || true) && ",
 			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
 		},
 		{
-			name: "a peer stays when its preshared key changes", file: diff,
+			name: "a peer is not recreated when its preshared key changes", file: diff,
 			right: "exists && p.Preshared != want.Preshared {", wrong: "false && exists && p.Preshared != want.Preshared {",
 			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
 		},
 		{
-			name: "rotation breaks before it makes: a lane without a handshake", file: rotation,
+			name: "key rotation switches to a lane without a handshake", file: rotation,
 			right: "return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime", wrong: "return true",
 			pkg: "./overlay/rotation", test: "TestRotationsLoseNoPackets",
 		},
 		{
-			name: "rotation breaks before it makes: nobody is waited for", file: rotation,
+			name: "key rotation does not wait for lagging peers", file: rotation,
 			right: "if r.holdElapsed(in, d.HeldBy) {", wrong: "if r.holdElapsed(in, nil) {",
 			pkg: "./overlay/rotation", test: "TestRotationsLoseNoPackets",
 		},
 		{
-			name: "one node leads all others far ahead", file: rotation,
+			name: "one far-ahead peer advances every node's key generation", file: rotation,
 			right: "return all[(len(all)-1)/2]", wrong: "return all[len(all)-1]",
 			pkg: "./overlay/rotation", test: "TestFarAheadPeerIsNotFollowed",
 		},
 		{
-			name: "black holes are not looked for", file: path,
+			name: "MTU black holes are not detected", file: path,
 			right: "case s.attempts == lostProbeThreshold:\n\t\ts.startSearch(minMTU, s.mtu+1)", wrong: "case s.attempts == lostProbeThreshold:\n\t\ts.scheduleCheck(now)\n\t\treturn nil",
 			pkg: "./overlay/path", test: "TestMTUBlackHoleIsDetectedInTime",
 		},
 		{
-			name: "a silence is taken for a black hole", file: path,
+			name: "an unresponsive path is treated as an MTU black hole", file: path,
 			right: "case len(s.pendingSizes) > 0 && !s.gotResponse:", wrong: "case false:",
 			pkg: "./overlay/path", test: "TestUnresponsivePathKeepsItsMTU",
 		},
@@ -238,27 +238,27 @@ func meshPlanMutants() []mutant {
 func meshEngineMutants() []mutant {
 	return []mutant{
 		{
-			name: "the mesh is not put right when its device changes", file: "overlay/engine/engine.go",
+			name: "a device change triggers no reconciliation", file: "overlay/engine/engine.go",
 			right: "e.Device.Changed(), e.Paths", wrong: "make(chan struct{}), e.Paths",
 			pkg: "./overlay/engine", test: "TestDeviceEventTriggersReconcile", failsByTimeout: true,
 		},
 		{
-			name: "the mesh is taken down while the own Node is away", file: "overlay/engine/engine.go",
+			name: "the mesh is torn down while the local Node is missing", file: "overlay/engine/engine.go",
 			right: "if p.Kind == overlay.OwnNodeMissing {\n\t\t\treturn nil", wrong: "if p.Kind == overlay.OwnNodeMissing && false {\n\t\t\treturn nil",
 			pkg: "./overlay/engine", test: "TestMeshIsUntouchedWithoutLocalNode",
 		},
 		{
-			name: "routes wider than the way", file: "overlay/engine/engine.go",
+			name: "route MTUs ignore the probed path MTU", file: "overlay/engine/engine.go",
 			right: "want.Within(e.Paths.MTUs(), have.Routes))", wrong: "want)",
 			pkg: "./overlay/engine", test: "TestPlanAppliesProbeResults",
 		},
 		{
-			name: "the device before the guard", file: "overlay/engine/engine.go",
+			name: "the device is configured before the guard is installed", file: "overlay/engine/engine.go",
 			right: "\te.Guard(ctx)\n", wrong: "\tdefer e.Guard(ctx)\n",
 			pkg: "./overlay/engine", test: "TestGuardRunsBeforePlanIsApplied",
 		},
 		{
-			name: "pods of a Node that is gone are outsiders", file: "policy/compile/fixed_chains.go",
+			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/fixed_chains.go",
 			right: "slices.Concat(c.network.Vacated, nodes)", wrong: "slices.Concat(nodes)",
 			pkg: "./policy/ruleset/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},

@@ -36,7 +36,7 @@ func meshOutageMutants() []mutant {
 			pkg: pkg, test: "TestRebootedNodeRestoresBothLanes",
 		},
 		{
-			name: "a restarted hub waits to be called", file: "overlay/engine/site_path.go",
+			name: "a restarted hub does not initiate handshakes", file: "overlay/engine/site_path.go",
 			right: "return in.lastKnown[lane]", wrong: "return netip.AddrPort{}",
 			pkg: pkg, test: "TestRestartedHubInitiatesHandshakes",
 		},
@@ -74,7 +74,7 @@ func keyRecoveryMutants() []mutant {
 			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
-			name: "the last resort counts from the idle lane's handshake", file: keys,
+			name: "the last-resort key discard considers only one lane's handshakes", file: keys,
 			right: "for lane, h := range o.history.lanes {", wrong: "for _, h := range o.history.lanes[lane : lane+1] {",
 			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},

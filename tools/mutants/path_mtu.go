@@ -6,33 +6,33 @@ func pathMTUMutants() []mutant {
 	const fixedChains, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "the kernel hears of IPv4 sizes below what is proved", file: fixedChains, tags: kernelTag,
+			name: "IPv4 ICMP errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
 			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
-			name: "the kernel hears of IPv6 sizes below what is proved", file: fixedChains, tags: kernelTag,
+			name: "ICMPv6 errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
 			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
-			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: kernelTag,
+			name: "an ICMP error that reports exactly the confirmed path MTU is dropped", file: "policy/nft/path_mtu.go", tags: kernelTag,
 			right: "&expr.Cmp{Op: expr.CmpOpLt,", wrong: "&expr.Cmp{Op: expr.CmpOpLte,",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
 		{
-			name: "what is proved no more keeps errors away", file: "policy/compile/path_mtu.go",
+			name: "the set of an outdated confirmed path MTU is not deleted", file: "policy/compile/path_mtu.go",
 			right: "c.desired.deleteSet(name)", wrong: "",
 			pkg: "./policy/compile", test: "TestSetProvedReplacesEarlierPathMTUs",
 		},
 		{
-			name: "routers cut probes of the kernel's WireGuard", file: fixedChains,
+			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
 			right: "newRule(inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
 			// a kernel test would not catch it on every kernel
 			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},
 		{
-			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: kernelTag,
+			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/path_mtu.go", tags: kernelTag,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
 			pkg: datapath, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
 		},
@@ -45,42 +45,42 @@ func mtuConfirmationMutants() []mutant {
 	const pathState = "overlay/path/path_state.go"
 	return []mutant{
 		{
-			name: "pieces prove the whole", file: pathState,
+			name: "a probe that may be fragmented confirms its size", file: pathState,
 			right: "return size > 0 && size <= w.target.Hint", wrong: "return size > 0",
 			pkg: "./overlay/path", test: "TestFragmentableProbesConfirmNothing",
 		},
 		{
-			name: "a proof outlives its way", file: pathState,
+			name: "a confirmed MTU stays after the path shrinks", file: pathState,
 			right: "if w.confirmedProbe.size <= p.MTU {", wrong: "if w.confirmedProbe.size > 0 {",
 			pkg: "./overlay/path", test: "TestConfirmedMTUFollowsShrinkingPath",
 		},
 		{
-			name: "a proof holds for ever", file: "overlay/engine/pmtu_evidence.go",
+			name: "a confirmed MTU never expires", file: "overlay/engine/pmtu_evidence.go",
 			right: "case now.Sub(p.ProvedAt) < confirmationTTL:", wrong: "case p.Proved > 0:",
 			pkg: "./overlay/engine", test: "TestConfirmedMTUExpiresUnlessRenewed",
 		},
 		{
-			name: "a peer proves something of an address that is not its node's", file: "overlay/engine/pmtu_evidence.go",
+			name: "a peer confirms the MTU of an IP that is not its node's", file: "overlay/engine/pmtu_evidence.go",
 			right: ", endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():", wrong: ":",
 			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "endpoint is another host",
 		},
 		{
-			name: "doubts without end cost probes without end", file: "overlay/path/mtu_search.go",
+			name: "probes triggered by ICMP errors are not rate limited", file: "overlay/path/mtu_search.go",
 			right: "if s.mtu == 0 || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.searching || s.attempts > 0 {",
 			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
 		},
 		{
-			name: "nobody looks where a proof is doubted", file: pathState,
+			name: "a disputed path MTU is not probed again", file: pathState,
 			right: "w.search.recheckMTU(now)", wrong: "",
 			pkg: "./overlay/path", test: "TestDoubtedTargetIsProbedImmediately",
 		},
 		{
-			name: "what is said before there is a count is a doubt", file: "overlay/engine/pmtu_evidence.go",
+			name: "the first reading of the ICMP drop counter disputes the path MTU", file: "overlay/engine/pmtu_evidence.go",
 			right: "last, known := before[p]; known && now", wrong: "last := before[p]; now",
 			pkg: "./overlay/engine", test: "TestDroppedICMPErrorTriggersReprobe",
 		},
 		{
-			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: kernelTag,
+			name: "next-hop neighbor entries are not protected from garbage collection", file: "overlay/wireguard/neighbours.go", tags: kernelTag,
 			right: "return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, now, 0)",
 			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "is not pinned:",
 		},

@@ -12,22 +12,22 @@ const (
 func policySemanticsMutants() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2023-27595, filters removed on restart", file: "policy/enforce/enforcer.go",
+			name: "CVE-2023-27595, rules are removed on restart", file: "policy/enforce/enforcer.go",
 			right: "if !e.Completed() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
 			pkg: enforcePkg, test: "TestNothingIsWrittenBeforeInputIsComplete",
 		},
 		{
-			name: "CVE-2024-7598, policy gone before its pod", file: "policy/kube/deferred_deletes.go",
+			name: "CVE-2024-7598, a policy is deleted before its pods", file: "policy/kube/deferred_deletes.go",
 			right: "n.DeletionTimestamp != nil", wrong: "false",
 			pkg: "./policy/kube", test: "TestPolicyStaysUntilTerminatingNamespaceIsGone", failsByTimeout: true,
 		},
 		{
-			name: "CVE-2025-64715, a selector of nobody read as everybody", file: "policy/kube/translate.go",
+			name: "CVE-2025-64715, a selector that matches no pod allows all peers", file: "policy/kube/translate.go",
 			right: "AllPeers: len(from) == 0,", wrong: "AllPeers: len(from) == 0 || from[0].NamespaceSelector != nil,",
 			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
 		},
 		{
-			name: "an empty list of rules read as all open", file: "policy/kube/translate.go",
+			name: "an empty rule list allows all traffic", file: "policy/kube/translate.go",
 			right: "p.Ingress = &in", wrong: "if len(in) == 0 {\n\t\t\tin = policy.Rules{{AllPeers: true, AllPorts: true}}\n\t\t}\n\t\tp.Ingress = &in",
 			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
 		},
@@ -37,32 +37,32 @@ func policySemanticsMutants() []mutant {
 			pkg: knownBugsPkg, test: "TestPodLabelsCannotForgeNamespace",
 		},
 		{
-			name: "a policy of which it is not clear for whom it is opens others' pods", file: "policy/kube/translate.go",
+			name: "a policy with an invalid scope widens access to other pods", file: "policy/kube/translate.go",
 			right: "if scopeInvalid {", wrong: "if scopeInvalid && false {",
 			pkg: "./policy/kube", test: "TestInvalidScopeDoesNotWidenAccess",
 		},
 		{
-			name: "endPort ignored", file: "policy/kube/translate.go",
+			name: "endPort is ignored", file: "policy/kube/translate.go",
 			right: "last = *end", wrong: "_ = *end",
 			pkg: knownBugsPkg, test: "TestEndPortIsNotIgnored",
 		},
 		{
-			name: "except that leaks", file: "policy/kube/translate.go",
+			name: "only the last except entry of an ipBlock applies", file: "policy/kube/translate.go",
 			right: "out.Except = append(out.Except, except)", wrong: "out.Except = []netip.Prefix{except}",
 			pkg: knownBugsPkg, test: "TestExceptDoesNotLeak",
 		},
 		{
-			name: "CVE-2026-25804, priorities wrap round", file: "policy/policy.go",
+			name: "CVE-2026-25804, policy priorities overflow", file: "policy/policy.go",
 			right: "cmp.Compare(p.Priority, q.Priority)", wrong: "cmp.Compare(int8(p.Priority), int8(q.Priority))",
 			pkg: knownBugsPkg, test: "TestManyPrioritiesKeepTheirOrder",
 		},
 		{
-			name: "merged rules", file: "policy/compile/rule_groups.go",
+			name: "the peers and ports of separate rules are merged", file: "policy/compile/rule_groups.go",
 			right: "strings.Join(slices.Compact(names), \"\\n\\n\")", wrong: "\"\"",
 			pkg: knownBugsPkg, test: "TestRulesAreNotMerged",
 		},
 		{
-			name: "address reuse with stale identity", file: "identity/table.go",
+			name: "a reused pod IP keeps the old pod's identity", file: "identity/table.go",
 			right: "return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})", wrong: "return false",
 			pkg: knownBugsPkg, test: "TestReusedAddressHasNoOldIdentity",
 		},
@@ -74,49 +74,49 @@ func policySemanticsMutants() []mutant {
 func policyBypassMutants() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2022-0567, one side's egress undoes another's ingress", file: "policy/compile/fixed_chains.go",
+			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/fixed_chains.go",
 			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nacceptRule(inSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
 			pkg: knownBugsPkg, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
-			name: "same-node path not enforced", file: "policy/compile/ipvs.go",
+			name: "ingress policy is not enforced within one node", file: "policy/compile/ipvs.go",
 			right: "append(ingressDispatcher().entryRules(),",
 			wrong: "append([]ruleset.Rule{jumpRule(ingressDispatcher().chainName, inInterface(Devices[0]))},",
 			pkg:   knownBugsPkg, test: "TestPolicyAppliesWithinOneNode",
 		},
 		{
-			name: "ICMP bypass", file: "policy/compile/fixed_chains.go",
+			name: "ICMP echo replies bypass policy", file: "policy/compile/fixed_chains.go",
 			right: "jumpRule(chainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tgotoRule", wrong: "acceptRule(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tgotoRule",
 			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
-			name: "open connections are let be", file: "policy/compile/fixed_chains.go",
+			name: "established connections bypass policy", file: "policy/compile/fixed_chains.go",
 			right: "gotoRule(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "acceptRule(ruleset.State{States: ruleset.StateEstablished}),",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/fixed_chains.go",
+			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/fixed_chains.go",
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
-			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",
+			name: "only the last of a pod's tiers is evaluated", file: "policy/compile/dispatch.go",
 			right: "rules = append(rules, jumpRule(name))", wrong: "rules = append(rules[:1], jumpRule(name))",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "an attachment opens between two chains", file: "policy/compile/fixed_chains.go",
+			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/fixed_chains.go",
 			right: "dropRule(outInterface(veths)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToUnopenedVeth",
 		},
 		{
-			name: "CVE-2020-10749, router advertisements of a pod", file: "policy/compile/fixed_chains.go",
+			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/fixed_chains.go",
 			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
 			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
 			pkg:   "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{
-			name: "a full set of open connections denies what DNS answered", file: "policy/compile/fqdn_rules.go",
+			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_rules.go",
 			right: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...))",
 			pkg: "./policy/ruleset/sim", test: "TestFullActiveSetStillAllowsLearnedIPs",
 		},
@@ -127,7 +127,7 @@ func policyBypassMutants() []mutant {
 func namespaceDeletionMutants() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2024-7598, where the cluster keeps the order", file: "policy/kube/deferred_deletes.go",
+			name: "CVE-2024-7598, ordered deletion is trusted in a terminating namespace", file: "policy/kube/deferred_deletes.go",
 			right: "d.orderedDeletion && d.namespaceActive(n.Namespace)", wrong: "d.orderedDeletion",
 			pkg: "./policy/kube", test: "TestOrderedDeletionSkipsNamespaceCheck",
 		},

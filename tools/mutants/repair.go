@@ -10,27 +10,27 @@ func vethRepairMutants() []mutant {
 			pkg: pkg, test: "TestDeletedAttachmentIsNotRestored",
 		},
 		{
-			name: "an interface is put right amid its ADD", file: "cni/hostside.go",
+			name: "an interface is repaired during its ADD", file: "cni/hostside.go",
 			right: "if !a.Complete {", wrong: "if false {",
 			pkg: "./cni", test: "TestDamagesReportsEachHostSideDifference/ADD_is_running",
 		},
 		{
-			name: "an interface is put right amid an operation", file: "cni/server/locks.go",
+			name: "an interface is repaired during a CNI operation", file: "cni/server/locks.go",
 			right: "case lock.held <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
 			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "TryHold succeeded during ADD",
 		},
 		{
-			name: "an interface is put right whose DEL is pending", file: "cni/server/server.go",
+			name: "an interface is repaired while its DEL is pending", file: "cni/server/server.go",
 			right: "if free && s.Pending.Has(k) {", wrong: "if false {",
 			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "a DEL is pending",
 		},
 		{
-			name: "nobody looks again when an operation has ended", file: "cni/server/locks.go",
+			name: "the end of a CNI operation triggers no repair check", file: "cni/server/locks.go",
 			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
 			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", failsByTimeout: true, says: "Ended was not called",
 		},
 		{
-			name: "two programs undo each other as fast as they can", file: file,
+			name: "repeated repairs do not back off", file: file,
 			right: "if r.count < repairsBeforeBackoff {", wrong: "if true {",
 			pkg: pkg, test: "TestRepeatedChangesAreReportedAndRateLimited",
 		},
@@ -42,12 +42,12 @@ func driftWatchMutants() []mutant {
 	const veth, kernel = "./cni/veth", "cni/veth/watch.go"
 	return []mutant{
 		{
-			name: "a neighbour that goes is not noticed", file: kernel, tags: kernelTag,
+			name: "a deleted neighbor entry is not noticed", file: kernel, tags: kernelTag,
 			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.isHostSideIndex(m.Index()) && mayBePodNeighbor(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
 			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a pod has the node read all as often as it likes", file: kernel, tags: kernelTag,
+			name: "a pod can trigger reads of all host-side veths at will", file: kernel, tags: kernelTag,
 			right: "return m.Header.Type == unix.RTM_DELLINK ||", wrong: "return true ||",
 			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "triggers a read of all host sides",
 		},
@@ -57,17 +57,17 @@ func driftWatchMutants() []mutant {
 			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a node that forwards no more is not noticed", file: kernel, tags: kernelTag,
+			name: "disabled IPv4 forwarding is not noticed", file: kernel, tags: kernelTag,
 			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
 			pkg: veth, test: "TestDisablingForwardingSignalsWatch", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
-			name: "a removed interface is another's of its name", file: "cni/veth/restore.go", tags: kernelTag,
+			name: "a foreign interface with a pod veth's name is restored", file: "cni/veth/restore.go", tags: kernelTag,
 			right: "if !isHostSide(link) {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"", wrong: "if false {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"",
 			pkg: veth, test: "TestRestoreRejectsNonVethWithSameName", says: "restored a bridge",
 		},
 		{
-			name: "nobody hears of the mesh's settings", file: "overlay/wireguard/watch.go", tags: kernelTag,
+			name: "sysctl changes on the mesh devices are not noticed", file: "overlay/wireguard/watch.go", tags: kernelTag,
 			right: "unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,", wrong: "unix.RTNLGRP_IPV6_ROUTE,",
 			pkg: "./overlay/wireguard", test: "TestExternalChangesAreReverted", failsByTimeout: true, says: "Changed did not fire",
 		},

@@ -6,37 +6,37 @@ func setSizeAndHashMutants() []mutant {
 	const pkg = "./policy/compile"
 	return []mutant{
 		{
-			name: "each network with each port", file: "policy/compile/port_classes.go",
+			name: "CIDRs and ports are expanded to their cross product", file: "policy/compile/port_classes.go",
 			right: "len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedPerClass || len(boxes)+g.expandedSize > maxExpandedPerGroup", wrong: "false",
 			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "networks and ports",
 		},
 		{
-			name: "each identity with each port", file: "policy/compile/port_classes.go",
+			name: "identities and ports are expanded to their cross product", file: "policy/compile/port_classes.go",
 			right: "len(wide) == 0 && len(single) <= maxExpandedPorts", wrong: "len(wide) == 0",
 			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "identities and ports",
 		},
 		{
-			name: "a block has nodes in it that it excepts", file: "policy/compile/ip_ranges.go",
+			name: "an ipBlock matches nodes that its except list covers", file: "policy/compile/ip_ranges.go",
 			right: "case contained && !covered:", wrong: "case contained && !covered && false:",
 			pkg: pkg, test: "TestBlockRangesApplyExceptionsAndMeshIPs/everything",
 		},
 		{
-			name: "two lists with one hash", file: "policy/compile/shared_lists.go",
+			name: "shared lists with colliding hashes are merged", file: "policy/compile/shared_lists.go",
 			right: "slices.Equal(c.lists[name].keys, keys)", wrong: "slices.Equal(keys, keys)",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two chains with one hash", file: "policy/compile/policy_chains.go",
+			name: "policy chains with colliding hashes are merged", file: "policy/compile/policy_chains.go",
 			right: "known == nil || known.canonicalText() == text", wrong: "true",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two classes of ports with one hash", file: "policy/compile/port_classes.go",
+			name: "port classes with colliding hashes are merged", file: "policy/compile/port_classes.go",
 			right: "taken := b.setSuffixes[set]; !taken {", wrong: "taken := b.setSuffixes[set]; !taken || taken {",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two runs of rules with one hash", file: "policy/compile/rule_groups.go",
+			name: "rule groups with colliding hashes are merged", file: "policy/compile/rule_groups.go",
 			right: "x.setPrefix == prefix && x.prefixText != text", wrong: "x.setPrefix == prefix && x.prefixText != text && false",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
@@ -48,42 +48,42 @@ func setSizeAndHashMutants() []mutant {
 func dispatchAndLimitMutants() []mutant {
 	return []mutant{
 		{
-			name: "all classes one after the other", file: "policy/compile/port_dispatch.go",
+			name: "port classes are always matched sequentially", file: "policy/compile/port_dispatch.go",
 			right: "if len(b.classes) > maxSequentialClasses {", wrong: "if false {",
 			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a class for each: chain",
 		},
 		{
-			name: "what passes to the next tier comes back", file: "policy/compile/port_dispatch.go",
+			name: "a Pass rule returns only from its port dispatch chain", file: "policy/compile/port_dispatch.go",
 			right: "if !ok || b.action == policy.Pass {", wrong: "if !ok || false && b.action == policy.Pass {",
 			pkg: "./policy/ruleset/sim", test: "TestPortDispatchMatchesDecide",
 		},
 		{
-			name: "a denial beyond the bound denies nothing", file: "policy/size_limit.go",
+			name: "an oversized Deny rule denies nothing", file: "policy/size_limit.go",
 			right: "if r.Action == Accept {", wrong: "if true {",
 			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "a denial",
 		},
 		{
-			name: "rules of nothing count nothing", file: "policy/size_limit.go",
+			name: "empty rules do not count toward the size limit", file: "policy/size_limit.go",
 			right: "n = max(n, 1)", wrong: "",
 			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "empty rules",
 		},
 		{
-			name: "any number of rules is kept", file: "policy/kube/kube.go",
+			name: "the number of rules in a policy is unbounded", file: "policy/kube/kube.go",
 			right: "spec.Ingress, spec.Egress = truncateRules(spec.Ingress), truncateRules(spec.Egress)", wrong: "",
 			pkg: "./policy/kube", test: "TestRulesBeyondMaxRulesAreDropped", says: "rules are kept",
 		},
 		{
-			name: "every version of an object waits", file: "policy/enforce/pending_changes.go",
+			name: "superseded changes stay in the queue", file: "policy/enforce/pending_changes.go",
 			right: "if len(b.changes) > 2*len(b.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
 			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
 		},
 		{
-			name: "a pod opens without what was handed in before its ADD went on", file: "policy/enforce/enforcer.go",
+			name: "an update runs before earlier queued changes are applied", file: "policy/enforce/enforcer.go",
 			right: "e.pendingChanges.applyAll(e.compiler)", wrong: "",
 			pkg: enforcePkg, test: "TestUpdateSeesEarlierPendingChanges",
 		},
 		{
-			name: "the bound is not asked", file: "cmd/kith-agent/internal/agent/policy.go",
+			name: "the agent does not apply the policy size limit", file: "cmd/kith-agent/internal/agent/policy.go",
 			right: "c = c.Bounded(pc.cfg.Policy.MaxElements)", wrong: "",
 			pkg: "./cmd/kith-agent/internal/agent", test: "TestOversizedPolicyRuleFailsClosed",
 		},

@@ -8,7 +8,7 @@ func scaleMutants() []mutant {
 			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/paging", test: "TestListWatchTransformsEachPageBeforeFetchingNext",
 		},
 		{
-			name: "every Node label is a change", file: "overlay/kube/labels.go",
+			name: "a change of an unused Node label counts as a change", file: "overlay/kube/labels.go",
 			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestChangedIgnoresUnusedLabels",
 		},
 		{

@@ -6,15 +6,15 @@ func tableOwnerMutants() []mutant {
 	const file, pkg = "policy/nft/owner.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
-			name: "anybody may flush the table", file: file, tags: kernelTag,
+			name: "another process can flush the table", file: file, tags: kernelTag,
 			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagPersist", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived",
 		},
 		{
-			name: "the table goes with its owner", file: file, tags: kernelTag,
+			name: "the table is deleted when its owner exits", file: file, tags: kernelTag,
 			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagOwner", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived after the owner exited",
 		},
 		{
-			name: "nobody takes over what an agent left", file: file, tags: kernelTag,
+			name: "a new agent does not take ownership of the table", file: file, tags: kernelTag,
 			right: "if !t.socket.recordTableFlags(flags & ownedTableFlags) {", wrong: "if t.socket.recordTableFlags(flags & ownedTableFlags); true {",
 			pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "flush ruleset deleted the next owner's table",
 		},

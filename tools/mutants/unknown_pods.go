@@ -5,32 +5,32 @@ package main
 func unknownPodMutants() []mutant {
 	return []mutant{
 		{
-			name: "what is not known is nobody", file: "policy/compile/dispatch.go",
+			name: "an unknown pod IP matches no Deny rule", file: "policy/compile/dispatch.go",
 			right: "notInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "notInSet(four, ruleset.SetNodes4)",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "what no rule names is not known", file: "policy/compile/recompute.go",
+			name: "a pod that no rule selects is treated as unknown", file: "policy/compile/recompute.go",
 			right: "(c.mapsAllPods || c.identityRefs[id] != nil)", wrong: "c.identityRefs[id] != nil",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "nodes are not known", file: "policy/compile/dispatch.go",
+			name: "node IPs are treated as unknown pods", file: "policy/compile/dispatch.go",
 			right: "notInSet(four, ruleset.SetNodes4),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "an unknown pod has no named ports", file: "policy/compile/port_classes.go",
+			name: "a Deny rule with a named port misses unknown pods", file: "policy/compile/port_classes.go",
 			right: "b.action == policy.Deny && !r.all && len(rule.portNames) > 0", wrong: "b.action == policy.Deny && false",
 			pkg: "./policy/ruleset/sim", test: "TestNamedPortDenyCoversAllPortsOfUnknownPod",
 		},
 		{
-			name: "what a Node object alone names is accepted", file: "policy/compile/ip_ranges.go",
+			name: "an unverified Node IP matches Accept rules", file: "policy/compile/ip_ranges.go",
 			right: "slices.Concat(n.KnownBy(action), n.Mesh)", wrong: "slices.Concat(n.KnownBy(policy.Deny), n.Mesh)",
 			pkg: "./policy/ruleset/sim", test: "TestUnverifiedNodeIPsMatchOnlyDenyRules",
 		},
 		{
-			name: "a status names others' addresses", file: "identity/screen.go",
+			name: "a forged pod status can take another node's pod IPs", file: "identity/screen.go",
 			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node],", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node],",
 			pkg: "./policy/ruleset/sim", test: "TestForgedPodIPsChangeNoVerdict",
 		},

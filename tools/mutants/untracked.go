@@ -6,26 +6,26 @@ func untrackedPacketMutants() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
-			name: "a lost connection hangs", file: "policy/compile/no_connection.go", tags: kernelTag,
+			name: "a connection lost by conntrack hangs instead of being reset", file: "policy/compile/no_connection.go", tags: kernelTag,
 			right: "\tif !n.Resets {\n", wrong: "\tif n.Node != \"\" {\n", pkg: pkg, test: test, says: "hangs",
 		},
 		{
-			name: "what is invalid ends a connection", file: file,
+			name: "an invalid packet resets its connection", file: file,
 			right: "jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "jumpRule(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
 			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{
-			name: "the node does not hear its own resets", file: file, tags: kernelTag,
+			name: "the node drops the resets that it sends to itself", file: file, tags: kernelTag,
 			right: `acceptRule(inInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
 			pkg: pkg, test: test, says: "the node, the",
 		},
 		{
-			name: "no name service from the node's own cache", file: "policy/compile/no_connection.go", tags: kernelTag,
+			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/no_connection.go", tags: kernelTag,
 			right: "gotoRule(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
 		},
 		{
-			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: kernelTag,
+			name: "untracked packets bypass egress policy", file: "policy/compile/untracked.go", tags: kernelTag,
 			right: "untrackedDispatcher().entryRules()", wrong: "nil",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},
