@@ -94,7 +94,6 @@ func icmpErrorMutants() []mutant {
 // meshPortMutants returns faults that expose the ports of the agents' mesh protocols to pods or external hosts.
 func meshPortMutants() []mutant {
 	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
-	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
 	return []mutant{
 		{
 			name: "pods reach other nodes' mesh ports", file: file, tags: kernelTag,

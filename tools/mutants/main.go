@@ -50,10 +50,19 @@ type mutant struct {
 
 // allMutants returns every mutant.
 func allMutants() []mutant {
-	return slices.Concat(policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(), claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(), presharedKeyMutants(), grantConflictMutants(), reservedRangeMutants(), meshComputeMutants(), forgedMTUHintMutants(),
-		meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
-		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), dispatchAndLimitMutants(), podGuardMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(), meshPortMutants(), nodeHardeningMutants(), dnsMutants(), conntrackLimitMutants(), fairShareMutants(), pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(), auditModeMutants(), directDigestMutants(), fastPathMutants(), detachMutants(), nodeReportingMutants(), scaleMutants(),
-		inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(), apiOutageMutants(), routingMutants(), podEnvironmentMutants())
+	return slices.Concat(
+		policySemanticsMutants(), manifestAndCNIConfigMutants(), policyBypassMutants(), claimForgeryMutants(),
+		claimReplayMutants(), signingKeyMutants(), admissionCheckMutants(), untrustedInputMutants(),
+		presharedKeyMutants(), grantConflictMutants(), reservedRangeMutants(), meshComputeMutants(),
+		forgedMTUHintMutants(), meshPlanMutants(), meshEngineMutants(), labelBarrierMutants(), labelChangeMutants(),
+		namespaceDeletionMutants(), setSizeAndHashMutants(), unknownPodMutants(), dispatchAndLimitMutants(),
+		podGuardMutants(), underlayLeakMutants(), icmpErrorMutants(), untrackedPacketMutants(), tableOwnerMutants(),
+		meshPortMutants(), nodeHardeningMutants(), dnsMutants(), conntrackLimitMutants(), fairShareMutants(),
+		pathMTUMutants(), vethRepairMutants(), driftWatchMutants(), mtuConfirmationMutants(), selfCheckMutants(),
+		auditModeMutants(), directDigestMutants(), fastPathMutants(), detachMutants(), nodeReportingMutants(),
+		scaleMutants(), inFlightPacketMutants(), nodeTrafficMutants(), meshOutageMutants(), keyRecoveryMutants(),
+		apiOutageMutants(), routingMutants(), podEnvironmentMutants(),
+	)
 }
 
 func run(ctx context.Context, out io.Writer, wanted []string) error {
