@@ -1,4 +1,4 @@
-# Two namespaces' worth of the usual rules: nothing may talk unless it is named, DNS excepted.
+# Typical policies for two namespaces: all traffic except DNS is denied unless a rule allows it.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -33,7 +33,7 @@ spec:
         - {protocol: UDP, port: 53}
         - {protocol: TCP, port: 53}
 ---
-# Both ends decide: the shop may call out to the API ...
+# Both ends must allow a connection. This policy allows the shop's egress to the API.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -50,7 +50,7 @@ spec:
       ports:
         - {protocol: TCP, port: http}
 ---
-# ... and the API may be called by the shop.
+# This policy allows the API's ingress from the shop.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
