@@ -68,13 +68,13 @@ func (c *Compiler) installAttachment(a *attachmentState) {
 	if subject == nil {
 		return
 	}
-	untrackedMaps := func(at time.Time) switchover {
+	chainsAt := func(at time.Time) switchover {
 		return switchover{at, c.acquireTierChains(policy.Ingress, subject, at), c.acquireTierChains(policy.Egress, subject, at)}
 	}
-	now := untrackedMaps(c.schedule.now)
+	now := chainsAt(c.schedule.now)
 	a.ingress, a.egress = now.ingress, now.egress
 	for _, at := range c.switchoverTimes(subject) {
-		a.switchovers = append(a.switchovers, untrackedMaps(at))
+		a.switchovers = append(a.switchovers, chainsAt(at))
 	}
 	a.elements = c.attachmentElements(a)
 	for _, e := range a.elements {
