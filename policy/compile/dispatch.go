@@ -111,9 +111,7 @@ func (d dispatcher) entryRules() []ruleset.Rule {
 func (d dispatcher) lookupChain() ruleset.Chain {
 	rules := []ruleset.Rule{verdictMapRule(d.podIPFields[0], d.verdictMaps[0]), verdictMapRule(d.podIPFields[1], d.verdictMaps[1])}
 	for family, set := range d.isolatedSets {
-		noVerdict := dropRule(inSet(set, d.podIPFields[family]))
-		noVerdict.Comment = "no verdict"
-		rules = append(rules, noVerdict)
+		rules = append(rules, dropRule("no verdict", inSet(set, d.podIPFields[family])))
 	}
 	return regularChain(d.chainName, rules)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Cause is the reason for a drop that no policy decided. It is the cause label of kith_guard_dropped_packets_total.
+// Cause is the reason for a drop that no policy decided. It is the comment of the drop rule, and the cause label of
+// kith_guard_dropped_packets_total.
 type Cause string
 
 // The drop causes. Each comment describes the dropped packet.
@@ -47,6 +48,7 @@ var causeOfChain = map[string]Cause{
 }
 
 // CauseOf returns the cause of a drop rule outside the policy chains, given its chain and the sets that it looks up.
+// It does not use the rule's comment, which the tables of earlier releases lack.
 func CauseOf(chain string, sets []string) Cause {
 	looksUp := func(all ...string) bool {
 		return slices.ContainsFunc(all, func(set string) bool { return slices.Contains(sets, set) })

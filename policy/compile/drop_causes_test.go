@@ -2,66 +2,115 @@ package compile
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestEveryDropHasACause checks that each rule with a counter is either in a policy chain or has a Cause, and that
-// every Cause has a rule.
-func TestEveryDropHasACause(t *testing.T) {
+// allFeaturesCompiler returns a Compiler whose ruleset contains every kind of chain and set. edit may adjust the input.
+func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
+	t.Helper()
 	in := clusterWithNodeLabels()
-	in.Policies = tieredPolicies(t)
+	in.Network.Exceptions = allExceptions()
+	everyone := mustSelector(t, "*")
+	pods := policy.Peer{Namespaces: everyone, Pods: everyone}
+	podCIDRs := []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}}, {Block: &policy.Block{CIDR: netip.MustParsePrefix("fd00::/16")}}}
+	var manyClasses []policy.Rule
+	for i := range maxSequentialClasses + 1 {
+		manyClasses = append(manyClasses, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{nthCIDRPeer(i)}, Ports: nonAdjacentPorts(maxExpandedPorts + 1 + i)})
+	}
+	in.Policies = append(tieredPolicies(t), policy.Policy{
+		Tier: policy.Admin, Name: "classes", Priority: 1, Namespaces: everyone, Subject: everyone, Egress: isolate(manyClasses...),
+	}, policy.Policy{
+		Tier: policy.Admin, Name: "domains", Priority: 2, Namespaces: everyone, Subject: everyone,
+		Egress: isolate(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, AllPorts: true}),
+	}, policy.Policy{
+		Tier: policy.Baseline, Name: "scheduled", Namespaces: everyone, Subject: everyone, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)},
+		Ingress: isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{pods}, AllPorts: true}),
+	}, policy.Policy{
+		Namespace: "tea", Name: "ports", Subject: everyone, Egress: isolate(
+			policy.Rule{Peers: []policy.Peer{pods}, Ports: []policy.Port{tcpPorts(8000, 9000)}},
+			policy.Rule{Peers: podCIDRs, Ports: []policy.Port{{Protocol: identity.TCP, Name: "my-http"}}},
+			policy.Rule{Peers: podCIDRs, Ports: nonAdjacentPorts(maxExpandedPorts + 1)},
+		),
+	})
+	edit(&in)
 	c := CompilerOf(in)
 	c.SetRate(100)
-	c.SetLimits([]Limit{{Address: netip.MustParseAddr("10.244.2.10"), Side: Answers, PerSecond: 5}})
-	c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("172.18.0.3"), Size: 1500}})
-	seen, deciders := map[Cause]int{OtherCause: 1}, map[string]int{}
-	for name, chain := range c.Ruleset().Chains {
-		tier, direction, isPolicys := ruleset.DeciderOf(name)
-		for _, r := range chain.Rules {
-			if !slices.Contains(r.Exprs, ruleset.Expr(ruleset.Counter{})) {
-				continue
+	c.SetLimits([]Limit{
+		{Address: netip.MustParseAddr("10.244.1.10"), Side: Opens, PerSecond: 5},
+		{Address: netip.MustParseAddr("10.244.2.10"), Side: Answers, PerSecond: 5},
+	})
+	c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("172.18.0.3"), Size: 1500}, {Address: netip.MustParseAddr("fc00::3"), Size: 1400}})
+	return c
+}
+
+// TestEveryDropRuleNamesItsCause checks that each rule that drops or rejects has a counter and a comment, and that the
+// comment agrees with the metric that counts the rule: a guard's comment is its cause label, and a policy chain's names
+// policies. It also checks that every cause has a rule, whatever the kernel supports.
+func TestEveryDropRuleNamesItsCause(t *testing.T) {
+	for _, fullKernel := range []bool{true, false} {
+		policyNames := map[string]bool{"no verdict": true}
+		c := allFeaturesCompiler(t, func(in *Input) {
+			in.Network.Resets, in.Network.Reports = fullKernel, fullKernel
+			for _, p := range in.Policies {
+				policyNames[p.Key().String()] = true
 			}
-			if isPolicys {
-				deciders[fmt.Sprint(tier, " ", direction)]++
-				if r.Comment == "" {
-					t.Errorf("%s: %s names no policy", name, r)
+		})
+		causes, tiers := map[Cause]bool{OtherCause: true}, map[string]bool{}
+		for name, chain := range c.Ruleset().Chains {
+			for _, r := range chain.Rules {
+				counts := slices.Contains(r.Exprs, ruleset.Expr(ruleset.Counter{}))
+				if counts != dropsOrRejects(r) && !CountsCleartext(name) {
+					t.Errorf("%s: %s: want a counter on drop rules, and otherwise only for cleartext", name, r)
 				}
-				continue
+				if !dropsOrRejects(r) {
+					continue
+				}
+				if tier, direction, ok := ruleset.DeciderOf(name); ok {
+					tiers[fmt.Sprint(tier, " ", direction)] = true
+					if slices.ContainsFunc(strings.Split(r.Comment, ","), func(s string) bool { return !policyNames[s] }) {
+						t.Errorf("%s: %s: want the names of policies as the comment", name, r)
+					}
+					continue
+				}
+				cause := CauseOf(name, lookedUpSets(r))
+				if causes[cause] = true; cause == OtherCause || r.Comment != string(cause) {
+					t.Errorf("%s: %s: the metrics count it as %q, want a known cause that equals the comment", name, r, cause)
+				}
 			}
-			cause := CauseOf(name, lookedUpSets(r))
-			if cause == OtherCause || !slices.Contains(Causes(), cause) {
-				t.Errorf("%s: %s has the cause %q", name, r, cause)
-			}
-			seen[cause]++
+		}
+		if d := cmp.Diff(slices.Sorted(slices.Values(Causes())), slices.Sorted(maps.Keys(causes))); d != "" {
+			t.Errorf("causes with drop rules (-want +got):\n%s", d)
+		}
+		want := []string{"Admin egress", "Admin ingress", "Baseline egress", "Baseline ingress", "NetworkPolicy egress", "NetworkPolicy ingress"}
+		if d := cmp.Diff(want, slices.Sorted(maps.Keys(tiers))); d != "" {
+			t.Errorf("tiers and directions with drop rules (-want +got):\n%s", d)
 		}
 	}
-	for _, cause := range Causes() {
-		if seen[cause] == 0 {
-			t.Errorf("no rule drops for %s", cause)
-		}
-	}
-	want := []string{"Admin egress", "Admin ingress", "Baseline egress", "NetworkPolicy egress", "NetworkPolicy ingress"}
-	var got []string
-	for name := range deciders {
-		got = append(got, name)
-	}
-	slices.Sort(got)
-	if d := cmp.Diff(want, got); d != "" {
-		t.Errorf("tiers and directions with drop rules (-want +got):\n%s", d)
-	}
+}
+
+func TestDeciderOfRecognizesOnlyPolicyChains(t *testing.T) {
 	if tier, direction, ok := ruleset.DeciderOf("input"); ok {
 		t.Errorf("DeciderOf(input) = %s, %s; want no policy chain", tier, direction)
 	}
-	if tier, direction, ok := ruleset.DeciderOf(ruleset.ChainName(policy.Baseline, policy.Egress, "0") + untrackedSuffix); tier != policy.Baseline || direction != policy.Egress || !ok {
-		t.Errorf("DeciderOf = %s, %s; want Baseline, egress", tier, direction)
+	name := ruleset.ChainName(policy.Baseline, policy.Egress, "0") + untrackedSuffix
+	if tier, direction, ok := ruleset.DeciderOf(name); tier != policy.Baseline || direction != policy.Egress || !ok {
+		t.Errorf("DeciderOf(%s) = %s, %s; want Baseline, egress", name, tier, direction)
 	}
+}
+
+func dropsOrRejects(r ruleset.Rule) bool {
+	return slices.Contains(r.Exprs, ruleset.Expr(ruleset.Verdict{Kind: ruleset.Drop})) || slices.Contains(r.Exprs, ruleset.Expr(ruleset.Reset{}))
 }
 
 func lookedUpSets(r ruleset.Rule) (sets []string) {

@@ -7,12 +7,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestExceptionsMatchGoldenAndAreRemovable checks the ruleset with all exceptions against a golden file, which the
-// kernel tests also load, and checks that removing the exceptions leaves no chain or list behind.
-func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
-	in := coffeeCluster()
-	plain := in.Network
-	in.Network.Exceptions = Exceptions{
+// allExceptions returns Exceptions that enable node encryption, relays and a migration from another plugin.
+func allExceptions() Exceptions {
+	return Exceptions{
 		NodeAddresses: mustAddrs("172.18.0.2", "fc00::2"), FirstPort: 10251, LastPort: 51819, Relay: netip.MustParsePrefix("248.0.0.0/6"),
 		FirstPrivilegedPort: 512, LastPrivilegedPort: 1023,
 		NodeGuard: NodeGuard{
@@ -22,6 +19,14 @@ func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
 		},
 		PreviousInterfaces: []string{"flannel.1"}, PreviousNodes: []string{"two"},
 	}
+}
+
+// TestExceptionsMatchGoldenAndAreRemovable checks the ruleset with all exceptions against a golden file, which the
+// kernel tests also load, and checks that removing the exceptions leaves no chain or list behind.
+func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
+	in := coffeeCluster()
+	plain := in.Network
+	in.Network.Exceptions = allExceptions()
 	c := CompilerOf(in)
 	checkGolden(t, "exceptions.nft", c.Ruleset().String())
 	c.SetNetwork(plain)

@@ -114,31 +114,31 @@ func guardChains() []ruleset.Chain {
 				acceptRule(inInterface("lo"), inSet(ruleset.SetMesh6, ruleset.IP6Source)),
 				// RSTs sent by noConnectionChains
 				acceptRule(inInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),
-				dropRule(inSet(ruleset.SetCluster4, ruleset.IPSource)),
-				dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Source)),
+				dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPSource)),
+				dropRule(ComesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Source)),
 				acceptRule(inInterface("lo")),
 				// This runs before DNAT, so NodePort and Service traffic does not have a pod IP as its destination yet.
-				dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),
-				dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination), notInSet(ruleset.IP6Source, ruleset.SetNoMasq6)),
+				dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),
+				dropRule(ComesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination), notInSet(ruleset.IP6Source, ruleset.SetNoMasq6)),
 			},
 		)),
 		regularChain(chainFromPod, []ruleset.Rule{
-			dropRule(inSet(ruleset.SetLoopback, ruleset.IPDestination)),
-			dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),
-			dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),
+			dropRule(Spoofed, inSet(ruleset.SetLoopback, ruleset.IPDestination)),
+			dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),
+			dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),
 			acceptRule(inSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),
 			acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
 			acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
 			// A single drop would suffice. The first two rules count packets that are not spoofed under their own
 			// causes.
-			dropRule(notInSet(ruleset.InInterface, ruleset.SetOpened)),
-			dropRule(inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
-			dropRule(),
+			dropRule(NotOpen, notInSet(ruleset.InInterface, ruleset.SetOpened)),
+			dropRule(LinkLocal, inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
+			dropRule(Spoofed),
 		}),
 		regularChain(chainFromMesh, []ruleset.Rule{
 			acceptRule(inSet(ruleset.SetOwn4, ruleset.IPDestination)),
 			acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),
-			dropRule(),
+			dropRule(NotHere),
 		}),
 		baseChain("postrouting", ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityLast}, slices.Concat(
 			[]ruleset.Rule{acceptRule(inSet(ruleset.SetOpened, ruleset.OutInterface))},
@@ -146,14 +146,14 @@ func guardChains() []ruleset.Chain {
 			[]ruleset.Rule{
 				gotoRule(chainToPod, outInterface(veths)),
 				acceptRule(outInterface("lo")),
-				dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),
-				dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),
+				dropRule(LeavesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination)),
+				dropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),
 				// Drop pod packets that were not masqueraded, such as those without a conntrack entry.
-				dropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),
-				dropRule(inSet(ruleset.SetOwn6, ruleset.IP6Source), notInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
+				dropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),
+				dropRule(Untranslated, inSet(ruleset.SetOwn6, ruleset.IP6Source), notInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
 			},
 		)),
-		regularChain(chainToPod, []ruleset.Rule{dropRule()}),
+		regularChain(chainToPod, []ruleset.Rule{dropRule(NotOpen)}),
 	}
 }
 
@@ -170,7 +170,7 @@ func enforcementChains() []ruleset.Chain {
 			gotoRule(chainSenders, ruleset.State{States: ruleset.StateEstablished}),
 			jumpRule(chainMakers, ruleset.Unconfirmed{}),
 			jumpRule(chainFarPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-			dropRule(inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
+			dropRule(LinkLocal, inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
 			jumpRule(chainUnknownErrors, inInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			jumpRule(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
@@ -185,7 +185,7 @@ func enforcementChains() []ruleset.Chain {
 			// Otherwise a packet could find no policies while the interface is closed, and then find it open when it
 			// leaves.
 			gotoRule(chainReceivers, inSet(ruleset.SetOpened, ruleset.OutInterface)),
-			dropRule(outInterface(veths)),
+			dropRule(NotOpen, outInterface(veths)),
 			// Packets between local pods have left this chain already. They need no such check, because no node is
 			// behind a veth.
 			jumpRule(chainFarPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
@@ -205,7 +205,7 @@ func enforcementChains() []ruleset.Chain {
 		}),
 		regularChain(chainOwnNode, slices.Concat([]ruleset.Rule{
 			// The postrouting hook checks this too, but by then the pod may have been attached along with its policies.
-			dropRule(outInterface(veths), notInSet(ruleset.OutInterface, ruleset.SetOpened)),
+			dropRule(NotOpen, outInterface(veths), notInSet(ruleset.OutInterface, ruleset.SetOpened)),
 			jumpRule(chainUnjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			jumpRule(chainLostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 		}, nodeDispatcher().entryRules(), []ruleset.Rule{dropDetached()})),
@@ -218,7 +218,7 @@ func enforcementChains() []ruleset.Chain {
 // policies: one transaction closes an attachment and removes its policies, so a packet that passed the prerouting hook
 // just before it finds none. The postrouting hook does the same for packets to the pod.
 func dropDetached() ruleset.Rule {
-	return dropRule(inInterface(VethPrefix+"*"), notInSet(ruleset.InInterface, ruleset.SetOpened))
+	return dropRule(NotOpen, inInterface(VethPrefix+"*"), notInSet(ruleset.InInterface, ruleset.SetOpened))
 }
 
 // inputChain returns the base chain that protects the node itself, and that sets ArrivedBit on received packets.

@@ -43,7 +43,7 @@ func icmpErrorChains() []ruleset.Chain {
 		return regularChain(chain, []ruleset.Rule{
 			gotoRule(chainErrorKinds, inSet(set4, ruleset.IPSource, ruleset.OriginalSource)), gotoRule(chainErrorKinds, inSet(set4, ruleset.IPSource, ruleset.ReplySource)),
 			gotoRule(chainErrorKinds, inSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), gotoRule(chainErrorKinds, inSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
-			dropRule(),
+			dropRule(ICMPError),
 		})
 	}
 	known, useless := icmpErrorTypes()
@@ -52,7 +52,7 @@ func icmpErrorChains() []ruleset.Chain {
 		kinds = append(kinds, ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}})
 	}
 	for _, t := range slices.Concat(known, useless) {
-		unknown = append(unknown, dropRule(t))
+		unknown = append(unknown, dropRule(ICMPError, t))
 	}
 	var first []ruleset.Rule
 	for _, protocol := range []uint8{1, 58} {
@@ -67,11 +67,11 @@ func icmpErrorChains() []ruleset.Chain {
 		fromEndpoint(chainPodErrors, ruleset.SetSelf4, ruleset.SetSelf6),
 		fromEndpoint(chainMeshErrors, ruleset.SetHome4, ruleset.SetHome6),
 		regularChain(chainOuterErrors, []ruleset.Rule{
-			dropRule(inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),
-			dropRule(inSet(ruleset.SetCluster6, ruleset.OriginalSource6), inSet(ruleset.SetCluster6, ruleset.ReplySource6)),
+			dropRule(ICMPError, inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),
+			dropRule(ICMPError, inSet(ruleset.SetCluster6, ruleset.OriginalSource6), inSet(ruleset.SetCluster6, ruleset.ReplySource6)),
 			gotoRule(chainErrorKinds),
 		}),
-		regularChain(chainErrorKinds, append(kinds, dropRule(ruleset.Protocol{Number: 1}), dropRule(ruleset.Protocol{Number: 58}))),
+		regularChain(chainErrorKinds, append(kinds, dropRule(ICMPError, ruleset.Protocol{Number: 1}), dropRule(ICMPError, ruleset.Protocol{Number: 58}))),
 		regularChain(chainUnknownErrors, unknown),
 	}
 }

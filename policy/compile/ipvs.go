@@ -32,7 +32,7 @@ func ipvsChains() []ruleset.Chain {
 		baseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngress}, []ruleset.Rule{gotoRule(chainIPVSIngress, ruleset.Arrived{}, outInterface(VethPrefix+"*"))}),
 		regularChain(chainIPVSIngress, append([]ruleset.Rule{
 			acceptRule(ruleset.Direction{Of: ruleset.Reply}),
-			dropRule(notInSet(ruleset.OutInterface, ruleset.SetOpened)),
+			dropRule(NotOpen, notInSet(ruleset.OutInterface, ruleset.SetOpened)),
 		}, ingressPolicyRules()...)),
 		baseChain("to_node", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityAfterIPVS}, []ruleset.Rule{
 			gotoRule(chainOwnNode, inInterface(VethPrefix+"*")),
@@ -43,7 +43,7 @@ func ipvsChains() []ruleset.Chain {
 // dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. It drops packets from
 // a local pod IP that is not paired with itself in the set self, as the IP of every open attachment is.
 func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
-	return dropRule(inSet(own, source), notInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
+	return dropRule(NotOpen, inSet(own, source), notInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
 // ingressPolicyRules returns the rules that evaluate the server's ingress policies.

@@ -23,12 +23,12 @@ const (
 func meshPortChains() []ruleset.Chain {
 	reply := ruleset.Rule{Exprs: []ruleset.Expr{ruleset.Direction{Of: ruleset.Reply}, ruleset.Verdict{Kind: ruleset.Return}}}
 	return []ruleset.Chain{
-		regularChain(chainFarPorts, []ruleset.Rule{reply, dropRule(inSet(ruleset.SetNodes4, ruleset.IPDestination)), dropRule(inSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
-		regularChain(chainOwnPorts, []ruleset.Rule{reply, dropRule()}),
+		regularChain(chainFarPorts, []ruleset.Rule{reply, dropRule(MeshPort, inSet(ruleset.SetNodes4, ruleset.IPDestination)), dropRule(MeshPort, inSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
+		regularChain(chainOwnPorts, []ruleset.Rule{reply, dropRule(MeshPort)}),
 		regularChain(chainMeshOnly, []ruleset.Rule{
 			{Exprs: []ruleset.Expr{inSet(ruleset.SetMeshes4, ruleset.IPSource), ruleset.Verdict{Kind: ruleset.Return}}},
 			{Exprs: []ruleset.Expr{inSet(ruleset.SetMeshes6, ruleset.IP6Source), ruleset.Verdict{Kind: ruleset.Return}}},
-			reply, dropRule(),
+			reply, dropRule(MeshPort),
 		}),
 	}
 }

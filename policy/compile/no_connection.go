@@ -15,8 +15,8 @@ func noConnectionChains(n Network) []ruleset.Chain {
 		gotoRule(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),
 	}
 	return []ruleset.Chain{
-		regularChain(chainUnjudged, append(first, fromOrToRules(dropRule, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
-		regularChain(chainClosed, fromOrToRules(dropRule, ruleset.SetSubjects4, ruleset.SetSubjects6)),
+		regularChain(chainUnjudged, append(first, fromOrToRules(dropNoConnection, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
+		regularChain(chainClosed, fromOrToRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
 		regularChain(chainLostOwn, fromOrToRules(n.resetOrDrop, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)),
 		regularChain(chainLost, fromOrToRules(n.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
 	}
@@ -25,10 +25,13 @@ func noConnectionChains(n Network) []ruleset.Chain {
 // resetOrDrop returns a rule that rejects matching packets with a TCP RST, or drops them if the kernel cannot send one.
 func (n Network) resetOrDrop(es ...ruleset.Expr) ruleset.Rule {
 	if !n.Resets {
-		return dropRule(es...)
+		return dropNoConnection(es...)
 	}
-	return newRule(append(append([]ruleset.Expr{ruleset.Protocol{Number: 6}}, es...), ruleset.Counter{}, ruleset.Reset{})...)
+	exprs := append(append([]ruleset.Expr{ruleset.Protocol{Number: 6}}, es...), ruleset.Counter{}, ruleset.Reset{})
+	return ruleset.Rule{Exprs: exprs, Comment: string(NoConnection)}
 }
+
+func dropNoConnection(es ...ruleset.Expr) ruleset.Rule { return dropRule(NoConnection, es...) }
 
 // fromOrToRules applies action to packets whose source or destination IP is in set4 or set6.
 func fromOrToRules(action func(...ruleset.Expr) ruleset.Rule, set4, set6 string) []ruleset.Rule {

@@ -159,9 +159,9 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 		regularChain(chainNodeReroute, []ruleset.Rule{jumpRule(chainNodeExemptOut), jumpRule(chainNodeReply), acceptRule(outInterface(anyKithInterface)), newRule(rerouted)}),
 		baseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(chainNodeLeaving)),
 		regularChain(chainNodeLeaving, slices.Concat(permitted,
-			[]ruleset.Rule{dropRule(ruleset.Mark(rerouted)), dropRule(ruleset.Translated{})},
-			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(inSet(f.localSet, f.source)) }),
-			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(inSet(f.clusterSet, f.source)) }),
+			[]ruleset.Rule{dropRule(LeavesInClear, ruleset.Mark(rerouted)), dropRule(LeavesInClear, ruleset.Translated{})},
+			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(LeavesInClear, inSet(f.localSet, f.source)) }),
+			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(LeavesInClear, inSet(f.clusterSet, f.source)) }),
 		)),
 		regularChain(chainNodeExemptOut, exempt),
 	}

@@ -21,7 +21,7 @@ const chainPieces = "pieces"
 // then drop genuine ICMP errors about it.
 func fragmentedProbeChain() ruleset.Chain {
 	return baseChain(chainPieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeDefrag}, []ruleset.Rule{
-		dropRule(ruleset.NotWhole{}, inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
+		dropRule(CutProbe, ruleset.NotWhole{}, inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
 	})
 }
 
@@ -66,7 +66,7 @@ func (c *Compiler) recomputePathMTUs() {
 		c.desired.putSet(ruleset.SpecOf(name))
 		c.desired.replaceElements(name, keys)
 		first := groups[name][0]
-		c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: c.pathMTUs.mtuByIP[first]})}))
+		c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(ICMPError, ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: c.pathMTUs.mtuByIP[first]})}))
 		from := byFamily(first, ruleset.MapProved4, ruleset.MapProved6)
 		dispatch[from] = append(dispatch[from], gotoRule(name, inSet(name, byFamily(first, ruleset.QuotedDestination, ruleset.QuotedDestination6))))
 	}

@@ -177,11 +177,10 @@ func (x *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
 	return gotoRule(x.acceptChain, es...)
 }
 
-// policyDropRule returns a drop rule whose comment names the given policies.
+// policyDropRule returns a drop rule whose comment names the given policies. The comment is part of the text that is
+// hashed for the name of a port dispatch chain, so its format must not change.
 func policyDropRule(policies []policy.Name, es ...ruleset.Expr) ruleset.Rule {
-	r := dropRule(es...)
-	r.Comment = policyNamesComment(policies)
-	return r
+	return dropRule(policyNamesComment(policies), es...)
 }
 
 func policyNamesComment(policies []policy.Name) string {
@@ -222,7 +221,8 @@ func acceptRule(es ...ruleset.Expr) ruleset.Rule {
 	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Accept})}
 }
 
-// dropRule returns a rule that counts and drops matching packets. The counters feed the drop metrics.
-func dropRule(es ...ruleset.Expr) ruleset.Rule {
-	return ruleset.Rule{Exprs: append(es, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop})}
+// dropRule returns a rule that counts and drops matching packets. The counter feeds the drop metrics, and cause becomes
+// the rule's comment, for operators who list the table.
+func dropRule[S ~string](cause S, es ...ruleset.Expr) ruleset.Rule {
+	return ruleset.Rule{Exprs: append(es, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}), Comment: string(cause)}
 }

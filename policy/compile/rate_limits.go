@@ -70,7 +70,7 @@ func (c *Compiler) recomputeLimits() {
 	want := c.desiredLimitRules()
 	for name, rate := range want.rateByChain {
 		if c.limits.installed.rateByChain[name] != rate {
-			c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(ruleset.Beyond{PerSecond: rate, Burst: rate})}))
+			c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(Limited, ruleset.Beyond{PerSecond: rate, Burst: rate})}))
 		}
 	}
 	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {

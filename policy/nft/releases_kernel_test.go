@@ -45,6 +45,25 @@ func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	}
 }
 
+// TestNftToolShowsCauseOfEveryDropRule upgrades the table of the previous release, whose guards have no comments.
+// The nft tool must then list a cause for every drop and reject.
+func TestNftToolShowsCauseOfEveryDropRule(t *testing.T) {
+	ns := kithtest.NewNamespace(t)
+	nfttest.RunNft(t, ns, "", "-f", "testdata/release-c242c0ec.nft")
+	nfttest.Reconcile(t, openTable(t, ns), loadRulesetFile(t, "../compile/testdata/exceptions.nft"))
+	listing := nfttest.RunNft(t, ns, "", "list", "table", "inet", "kith")
+	for line := range strings.Lines(listing) {
+		if (strings.Contains(line, " drop") || strings.Contains(line, " reject")) && !strings.Contains(line, ` comment "`) {
+			t.Errorf("got a rule without a cause: %s", strings.TrimSpace(line))
+		}
+	}
+	for _, want := range []string{`counter packets 0 bytes 0 drop comment "spoofed"`, `reject with tcp reset comment "no-connection"`} {
+		if !strings.Contains(listing, want) {
+			t.Errorf("the listing lacks %s:\n%s", want, listing)
+		}
+	}
+}
+
 // TestOldNftToolListsTable checks that Kith's sets do not crash nft 0.9.8 (Debian 11), which parses the sets of all
 // tables for every command.
 func TestOldNftToolListsTable(t *testing.T) {

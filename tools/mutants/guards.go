@@ -27,12 +27,12 @@ func podGuardMutants() []mutant {
 		},
 		{
 			name: "a pod can send router advertisements from its own IP", file: file, tags: kernelTag,
-			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
+			right: "dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
 			name: "a pod can send ICMPv6 redirects", file: file, tags: kernelTag,
-			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
+			right: "dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
@@ -43,7 +43,7 @@ func podGuardMutants() []mutant {
 		},
 		{
 			name: "packets to a closed veth are accepted", file: file,
-			right: "regularChain(chainToPod, []ruleset.Rule{dropRule()})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
+			right: "regularChain(chainToPod, []ruleset.Rule{dropRule(NotOpen)})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
@@ -65,12 +65,12 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "an external host can send ICMP errors about pod-to-pod connections", file: file,
-			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
+			right: "dropRule(ICMPError, inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
 			name: "a pod can send ICMP errors that match no connection", file: file, tags: kernelTag,
-			right: "unknown = append(unknown, dropRule(t))", wrong: "unknown = append(unknown, acceptRule(t))",
+			right: "unknown = append(unknown, dropRule(ICMPError, t))", wrong: "unknown = append(unknown, acceptRule(t))",
 			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
@@ -125,32 +125,32 @@ func underlayLeakMutants() []mutant {
 	return []mutant{
 		{
 			name: "unencrypted pod packets from the underlay are accepted", file: file,
-			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
+			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
 			name: "unencrypted IPv6 pod packets from the underlay are accepted", file: file,
-			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
+			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,
-			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
+			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
 			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
 			name: "pod packets leave unencrypted when the tunnel route is missing", file: file, tags: kernelTag,
-			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
 		},
 		{
 			name: "unmasqueraded pod packets leave the cluster", file: file, tags: kernelTag,
-			right: "dropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
+			right: "dropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
 			name: "hosts on the underlay reach pod IPs directly", file: file, tags: kernelTag,
-			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
+			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
@@ -170,7 +170,7 @@ func underlayLeakMutants() []mutant {
 		},
 		{
 			name: "tunnel traffic reaches destinations other than local pods", file: file, tags: kernelTag,
-			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
+			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(NotHere),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
 	}

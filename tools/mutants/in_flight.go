@@ -41,7 +41,7 @@ func inFlightPacketMutants() []mutant {
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
 		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
-		simulated("an isolated pod's packet without a verdict is accepted", dispatch, "rules = append(rules, noVerdict)", "", "TestIsolatedPodWithoutVerdictIsDropped"),
+		simulated("an isolated pod's packet without a verdict is accepted", dispatch, `rules = append(rules, dropRule("no verdict", inSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodWithoutVerdictIsDropped"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesNeedNoDrain"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{

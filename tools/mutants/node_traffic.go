@@ -20,7 +20,7 @@ func nodeTrafficMutants() []mutant {
 	}
 	return []mutant{
 		kernel("node traffic has no guard", guard, "Priority: priorityNodeGuard}, toPeer(chainNodeLeaving))", "Priority: priorityNodeGuard}, nil)", foreignRule),
-		kernel("the guard misses a VPN's source address", guard, "dropRule(ruleset.Mark(rerouted)),", "", foreignRule),
+		kernel("the guard misses a VPN's source address", guard, "dropRule(LeavesInClear, ruleset.Mark(rerouted)),", "", foreignRule),
 		waiting("a foreign rule stays ahead of Kith's", routing, "r.Priority-shift", "r.Priority-0*shift", foreignRule),
 		kernel("a rule that captures node traffic is not reported", "overlay/wireguard/node_routes.go", "|| !hasEarlierForeignRule(rules)", "|| hasEarlierForeignRule(rules)", foreignRule),
 		waiting("a reply to a rebooted node enters the tunnel", replies, "newRule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),", "", rebooted),

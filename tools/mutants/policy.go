@@ -96,7 +96,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/fixed_chains.go",
-			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
@@ -106,7 +106,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/fixed_chains.go",
-			right: "dropRule(outInterface(veths)),", wrong: "",
+			right: "dropRule(NotOpen, outInterface(veths)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToUnopenedVeth",
 		},
 		{
