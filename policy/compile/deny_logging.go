@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -23,7 +24,7 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 		return []ruleset.Rule{policyDropRule(policies)}
 	}
 	report := func(when ruleset.Expr, suffix string) ruleset.Rule {
-		return newRule(when, ruleset.Report{Note: ch.direction.String() + suffix, PerSecond: denyLogRate, Burst: denyLogBurst})
+		return rule.New(when, ruleset.Report{Note: ch.direction.String() + suffix, PerSecond: denyLogRate, Burst: denyLogBurst})
 	}
 	rules := []ruleset.Rule{report(ruleset.Direction{Of: ruleset.Original}, ""), report(ruleset.Direction{Of: ruleset.Reply}, ruleset.ReplyNote)}
 	if ch.appliesToOwnNode() {
@@ -41,7 +42,7 @@ func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy
 		return nil
 	}
 	for n := 0; ; n++ {
-		c := regularChain(ch.name+"_denied_"+hash(fmt.Sprintf("%d\n%v", n, policies)), ch.denyRules(policies))
+		c := rule.RegularChain(ch.name+"_denied_"+hash(fmt.Sprintf("%d\n%v", n, policies)), ch.denyRules(policies))
 		collides := func(x *ruleGroup) bool {
 			return x.denyChain != nil && x.denyChain.Name == c.Name && !slices.Equal(x.policies, policies)
 		}

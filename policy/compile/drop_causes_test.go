@@ -13,6 +13,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -103,7 +104,7 @@ func TestDeciderOfRecognizesOnlyPolicyChains(t *testing.T) {
 	if tier, direction, ok := ruleset.DeciderOf("input"); ok {
 		t.Errorf("DeciderOf(input) = %s, %s; want no policy chain", tier, direction)
 	}
-	name := ruleset.ChainName(policy.Baseline, policy.Egress, "0") + untrackedSuffix
+	name := ruleset.ChainName(policy.Baseline, policy.Egress, "0") + base.UntrackedSuffix
 	if tier, direction, ok := ruleset.DeciderOf(name); tier != policy.Baseline || direction != policy.Egress || !ok {
 		t.Errorf("DeciderOf(%s) = %s, %s; want Baseline, egress", name, tier, direction)
 	}

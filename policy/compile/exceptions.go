@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -84,7 +86,7 @@ func (c *Compiler) putGuardChains(mesh []netip.Addr) {
 		x.addNodeTrafficRules(f)
 		x.addPreviousPluginRules(f)
 	}
-	for _, chain := range slices.Concat(guardChains(), meshPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)}) {
+	for _, chain := range base.GuardAndNATChains(mesh) {
 		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
 		c.desired.putChain(chain)
 	}
@@ -103,19 +105,19 @@ func (x *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	if !ok {
 		return
 	}
-	x.add(chainFromMesh, acceptRule(inSet(own, f.destination)))
+	x.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
 	// allows gossip between sites
-	x.add(chainMeshOnly, newRule(inSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
-	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notInSet(f.destination, f.clusterSet)
+	x.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
+	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], rule.NotInSet(f.destination, f.clusterSet)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
 	privileged := x.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
 	for _, device := range Devices {
-		x.add(chainMeshNAT, newRule(outInterface(device), inSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
+		x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
 		for _, protocol := range []ruleset.Protocol{{Number: 6}, {Number: 17}} {
-			x.add(chainMeshNAT, newRule(outInterface(device), toNode, privileged, protocol, withPrivilegedPort), newRule(outInterface(device), toNode, protocol, withPort))
+			x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort), rule.New(rule.OutInterface(device), toNode, protocol, withPort))
 		}
-		x.add(chainMeshNAT, newRule(outInterface(device), toNode, ruleset.SourceNAT{To: address}))
+		x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, ruleset.SourceNAT{To: address}))
 	}
 }
 
@@ -127,16 +129,16 @@ func (x *exceptionRules) addRelayRules() {
 		return
 	}
 	set, _ := x.prefixList(ipFamilies()[0], []netip.Prefix{prefix})
-	from, toRelay := inSet(set, ruleset.IPSource), inSet(set, ruleset.IPDestination)
+	from, toRelay := rule.InSet(set, ruleset.IPSource), rule.InSet(set, ruleset.IPDestination)
 	for _, device := range Devices {
-		x.add("prerouting", acceptRule(toRelay, inInterface(device), from, inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
-		x.add("postrouting", acceptRule(toRelay, outInterface(device), from, ruleset.Protocol{Number: 17}))
+		x.add("prerouting", rule.Accept(toRelay, rule.InInterface(device), from, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
+		x.add("postrouting", rule.Accept(toRelay, rule.OutInterface(device), from, ruleset.Protocol{Number: 17}))
 	}
 	// The node's own ICMP errors about relayed packets arrive on the loopback interface.
-	x.add("prerouting", gotoRule(chainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add("postrouting", gotoRule(chainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add(chainMeshNAT, acceptRule(toRelay))
-	x.add(chainMeshOnly, newRule(from, ruleset.Verdict{Kind: ruleset.Return}))
+	x.add("prerouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add("postrouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add(base.ChainMeshNAT, rule.Accept(toRelay))
+	x.add(base.ChainMeshOnly, rule.New(from, ruleset.Verdict{Kind: ruleset.Return}))
 }
 
 // addPreviousPluginRules accepts pod traffic of nodes that are not migrated yet, on the previous CNI plugin's
@@ -155,10 +157,10 @@ func (x *exceptionRules) addPreviousPluginRules(f ipFamily) {
 	}
 	sources, _ := x.prefixList(f, slices.Concat(pods, nodes))
 	for _, name := range network.Exceptions.PreviousInterfaces {
-		x.add("prerouting", acceptRule(inSet(sources, f.source), inInterface(name)))
-		x.add("postrouting", acceptRule(inSet(destinations, f.destination), outInterface(name)))
+		x.add("prerouting", rule.Accept(rule.InSet(sources, f.source), rule.InInterface(name)))
+		x.add("postrouting", rule.Accept(rule.InSet(destinations, f.destination), rule.OutInterface(name)))
 		for _, icmp := range []uint8{1, 58} {
-			x.add(chainErrors, gotoRule(chainMeshErrors, ruleset.Protocol{Number: icmp}, inSet(destinations, f.source), inInterface(name)))
+			x.add(base.ChainErrors, rule.Goto(base.ChainMeshErrors, ruleset.Protocol{Number: icmp}, rule.InSet(destinations, f.source), rule.InInterface(name)))
 		}
 	}
 }

@@ -4,15 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/ruleset"
 )
-
-// fastPathChains returns the fast path in its suspended state, so that every packet is evaluated until the enforcer
-// resumes it.
-func fastPathChains() []ruleset.Chain {
-	return fastpath.Mask(0).Chains(fastpath.Suspended)
-}
 
 // canUseFastPath reports whether a pod's verdicts change only when the table does. Verdicts of scheduled policies
 // change with the clock. Verdicts of FQDN rules change with DNS responses, and each packet must renew its connection's

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -162,12 +163,12 @@ func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 			dnsPrefix, activePrefix string
 			clientAndServer         []ruleset.Field
 		}{{ruleset.SetDNS4, ruleset.SetActive4, []ruleset.Field{ruleset.OriginalSource, ruleset.ReplySource}}, {ruleset.SetDNS6, ruleset.SetActive6, []ruleset.Field{ruleset.OriginalSource6, ruleset.ReplySource6}}} {
-			answered, held := inSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), inSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
+			answered, held := rule.InSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), rule.InSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
 			refresh := ruleset.Update{Fields: f.clientAndServer, Set: held.Set}
 			for _, p := range r.portMatches(f.clientAndServer[0]) {
 				rs = append(rs,
 					x.actionRule(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, held}, p, []ruleset.Expr{refresh})...),
-					newRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...),
+					rule.New(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...),
 					x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))
 			}
 		}

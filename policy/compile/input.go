@@ -3,9 +3,9 @@ package compile
 import (
 	"net/netip"
 
-	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -66,10 +66,10 @@ type Limit struct {
 }
 
 // VethPrefix is the name prefix of the host end of every pod's veth pair.
-const VethPrefix = cni.HostPrefix
+const VethPrefix = base.VethPrefix
 
 // Devices are the names of the two WireGuard devices.
-var Devices = [...]string{"kith0", "kith1"}
+var Devices = base.Devices
 
 // Compile returns the ruleset for the given input.
 func Compile(in Input) ruleset.Ruleset { return CompilerOf(in).Ruleset() }

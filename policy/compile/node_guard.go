@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -145,25 +147,27 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	// ArrivedBit, so it cannot pass for a fast path stamp if other software saves it to conntrack.
 	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
 	toPeer := func(chain string) []ruleset.Rule {
-		return perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chain, inSet(f.tunneledSet, f.destination)) })
+		return perFamily(func(f ipFamily) ruleset.Rule { return rule.Goto(chain, rule.InSet(f.tunneledSet, f.destination)) })
 	}
-	permitted := []ruleset.Rule{acceptRule(outInterface(anyKithInterface)), jumpRule(chainNodeExemptOut), jumpRule(chainNodeReply)}
+	permitted := []ruleset.Rule{rule.Accept(rule.OutInterface(anyKithInterface)), rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply)}
 	exempt := exemptRules(func(f ipFamily) ruleset.Field { return f.destination })
 	for _, f := range ipFamilies() {
 		if sources, ok := x.prefixList(f, g.ExemptSources); ok {
-			exempt = append(exempt, acceptRule(inSet(sources, f.source)))
+			exempt = append(exempt, rule.Accept(rule.InSet(sources, f.source)))
 		}
 	}
 	return []ruleset.Chain{
-		baseChain(chainNodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(chainNodeReroute)),
-		regularChain(chainNodeReroute, []ruleset.Rule{jumpRule(chainNodeExemptOut), jumpRule(chainNodeReply), acceptRule(outInterface(anyKithInterface)), newRule(rerouted)}),
-		baseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(chainNodeLeaving)),
-		regularChain(chainNodeLeaving, slices.Concat(permitted,
-			[]ruleset.Rule{dropRule(LeavesInClear, ruleset.Mark(rerouted)), dropRule(LeavesInClear, ruleset.Translated{})},
-			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(LeavesInClear, inSet(f.localSet, f.source)) }),
-			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(LeavesInClear, inSet(f.clusterSet, f.source)) }),
+		rule.BaseChain(chainNodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(chainNodeReroute)),
+		rule.RegularChain(chainNodeReroute, []ruleset.Rule{rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply), rule.Accept(rule.OutInterface(anyKithInterface)), rule.New(rerouted)}),
+		rule.BaseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(chainNodeLeaving)),
+		rule.RegularChain(chainNodeLeaving, slices.Concat(permitted,
+			[]ruleset.Rule{rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)), rule.Drop(base.LeavesInClear, ruleset.Translated{})},
+			perFamily(func(f ipFamily) ruleset.Rule { return rule.Drop(base.LeavesInClear, rule.InSet(f.localSet, f.source)) }),
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.Drop(base.LeavesInClear, rule.InSet(f.clusterSet, f.source))
+			}),
 		)),
-		regularChain(chainNodeExemptOut, exempt),
+		rule.RegularChain(chainNodeExemptOut, exempt),
 	}
 }
 
@@ -171,21 +175,16 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 // node's address.
 func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	onPort := func(port ruleset.Field) []ruleset.Rule {
-		return append([]ruleset.Rule{acceptRule(inSet(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
-			return acceptRule(inSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), inSet(f.sameSiteSet, peer(f)))
+		return append([]ruleset.Rule{rule.Accept(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
+			return rule.Accept(rule.InSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), rule.InSet(f.sameSiteSet, peer(f)))
 		})...)
 	}
-	rules := append(onPort(ruleset.DestinationPort), acceptRule(notInSet(ruleset.L4Proto, ruleset.SetTunneledProtocols)))
+	rules := append(onPort(ruleset.DestinationPort), rule.Accept(rule.NotInSet(ruleset.L4Proto, ruleset.SetTunneledProtocols)))
 	// Neighbor discovery does not use the routing tables.
-	for kind := uint8(icmp6RouterAdvertisement); kind <= icmp6Redirect; kind++ {
-		rules = append(rules, acceptRule(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
+	for kind := uint8(base.ICMP6RouterAdvertisement); kind <= base.ICMP6Redirect; kind++ {
+		rules = append(rules, rule.Accept(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
 	}
 	// For packets from pods, only the destination port can be exempt, so skip the source port rules.
-	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return returnRule(inSet(f.clusterSet, f.source)) })
+	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return rule.Return(rule.InSet(f.clusterSet, f.source)) })
 	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
-}
-
-// returnRule returns a rule that sends matching packets back to the calling chain.
-func returnRule(exprs ...ruleset.Expr) ruleset.Rule {
-	return newRule(append(exprs, ruleset.Verdict{Kind: ruleset.Return})...)
 }

@@ -3,6 +3,7 @@ package compile
 import (
 	"slices"
 
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -17,7 +18,7 @@ func (c *Compiler) Omit(unsupported []ruleset.Expr) {
 		}
 		return false
 	}
-	for _, chain := range slices.Concat(enforcementChains(), ipvsChains()) {
+	for _, chain := range base.PolicyPathChains() {
 		chain.Rules = slices.DeleteFunc(chain.Rules, func(r ruleset.Rule) bool { return slices.ContainsFunc(r.Exprs, refused) })
 		c.desired.putChain(chain)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -12,17 +14,6 @@ import (
 type pathMTUState struct {
 	mtuByIP   map[netip.Addr]uint16
 	installed []string // names of the installed sets, each of which has a chain of the same name
-}
-
-const chainPieces = "pieces"
-
-// fragmentedProbeChain drops path MTU probes that a router has fragmented, which can happen if the sender's kernel does
-// not let rules set the DF flag. A response would confirm an MTU that is too large for the path, and the sender would
-// then drop genuine ICMP errors about it.
-func fragmentedProbeChain() ruleset.Chain {
-	return baseChain(chainPieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeDefrag}, []ruleset.Rule{
-		dropRule(CutProbe, ruleset.NotWhole{}, inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
-	})
 }
 
 // SetProved replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
@@ -66,11 +57,11 @@ func (c *Compiler) recomputePathMTUs() {
 		c.desired.putSet(ruleset.SpecOf(name))
 		c.desired.replaceElements(name, keys)
 		first := groups[name][0]
-		c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(ICMPError, ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: c.pathMTUs.mtuByIP[first]})}))
+		c.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(base.ICMPError, ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: c.pathMTUs.mtuByIP[first]})}))
 		from := byFamily(first, ruleset.MapProved4, ruleset.MapProved6)
-		dispatch[from] = append(dispatch[from], gotoRule(name, inSet(name, byFamily(first, ruleset.QuotedDestination, ruleset.QuotedDestination6))))
+		dispatch[from] = append(dispatch[from], rule.Goto(name, rule.InSet(name, byFamily(first, ruleset.QuotedDestination, ruleset.QuotedDestination6))))
 	}
 	for name, rules := range dispatch {
-		c.desired.putChain(regularChain(name, rules))
+		c.desired.putChain(rule.RegularChain(name, rules))
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -126,7 +127,7 @@ func (c *Compiler) deleteChain(ch *policyChain) {
 	c.deleteGroupSets(old)
 	c.desired.deleteChain(ch.name)
 	if ch.appliesToOwnNode() {
-		c.desired.deleteChain(ch.name + untrackedSuffix)
+		c.desired.deleteChain(ch.name + base.UntrackedSuffix)
 	}
 	delete(c.chains, ch.name)
 	for _, p := range ch.policies {

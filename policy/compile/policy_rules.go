@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/base"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -23,8 +25,8 @@ func (ch *policyChain) rules() []ruleset.Rule {
 	if ch.tier == policy.NetworkPolicy {
 		// A pod may always connect to itself. That is rare, so it is checked last.
 		rs = append(rs,
-			gotoRule(ch.acceptChainName(), inSet(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
-			gotoRule(ch.acceptChainName(), inSet(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
+			rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
+			rule.Goto(ch.acceptChainName(), rule.InSet(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
 		rs = append(rs, ch.denyRules(ch.policies)...)
 	}
 	return rs
@@ -33,9 +35,9 @@ func (ch *policyChain) rules() []ruleset.Rule {
 // acceptChainName returns the fixed chain to which this chain sends accepted packets.
 func (ch *policyChain) acceptChainName() string {
 	if ch.direction == policy.Ingress {
-		return chainAdmitted
+		return base.ChainAdmitted
 	}
-	return chainAllowed
+	return base.ChainAllowed
 }
 
 // peerIPFields returns the conntrack fields with the peer's IP: the server's for egress, and the client's for ingress.
@@ -73,7 +75,7 @@ func (x *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
 		if set != "" {
-			rs = append(rs, x.actionRule(inSet(set, f)))
+			rs = append(rs, x.actionRule(rule.InSet(set, f)))
 		}
 	}
 	in(x.setName(ruleset.SetAny), ruleset.Priority)
@@ -94,7 +96,7 @@ func (x *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
 		if set != "" && v.hasField(f) {
-			rs = append(rs, x.actionRule(v.match, inSet(set, f, v.protocol, v.port)))
+			rs = append(rs, x.actionRule(v.match, rule.InSet(set, f, v.protocol, v.port)))
 		}
 	}
 	in(x.setName(ruleset.SetPort), ruleset.Priority)
@@ -106,7 +108,7 @@ func (x *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 		rs = append(rs, x.actionRule(v.matchPorts(x.anyPeerPortList)...))
 	}
 	if x.dispatch != nil {
-		return append(rs, newRule(v.match, ruleset.VerdictMap{Fields: []ruleset.Field{v.port, v.protocol}, Map: x.dispatch.mapName}))
+		return append(rs, rule.New(v.match, ruleset.VerdictMap{Fields: []ruleset.Field{v.port, v.protocol}, Map: x.dispatch.mapName}))
 	}
 	for _, c := range x.classes {
 		for _, peer := range c.peerLookups(x.setPrefix, peer4, peer6) {
@@ -120,7 +122,7 @@ func (x *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 
 // matchPorts returns the expressions that match packets of this kind whose server port is in the named list.
 func (v packetKind) matchPorts(ports string) []ruleset.Expr {
-	return []ruleset.Expr{v.match, inSet(ports, v.port, v.protocol)}
+	return []ruleset.Expr{v.match, rule.InSet(ports, v.port, v.protocol)}
 }
 
 // hasField reports whether packets of this kind can be of the field's IP family.
@@ -151,13 +153,13 @@ func (x *ruleGroup) selectsPods() bool {
 func (c portClass) peerLookups(prefix string, peer4, peer6 ruleset.Field) []ruleset.Lookup {
 	var out []ruleset.Lookup
 	if c.identitySet != "" {
-		out = append(out, inSet(prefix+c.identitySet, ruleset.Priority))
+		out = append(out, rule.InSet(prefix+c.identitySet, ruleset.Priority))
 	}
 	if c.classAddrLists.ipv4 != "" {
-		out = append(out, inSet(c.classAddrLists.ipv4, peer4))
+		out = append(out, rule.InSet(c.classAddrLists.ipv4, peer4))
 	}
 	if c.classAddrLists.ipv6 != "" {
-		out = append(out, inSet(c.classAddrLists.ipv6, peer6))
+		out = append(out, rule.InSet(c.classAddrLists.ipv6, peer6))
 	}
 	return out
 }
@@ -168,19 +170,19 @@ func (x *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
 	switch x.action {
 	case policy.Deny:
 		if x.denyChain != nil {
-			return gotoRule(x.denyChain.Name, es...)
+			return rule.Goto(x.denyChain.Name, es...)
 		}
 		return policyDropRule(x.policies, es...)
 	case policy.Pass:
-		return newRule(append(es, ruleset.Verdict{Kind: ruleset.Return})...)
+		return rule.New(append(es, ruleset.Verdict{Kind: ruleset.Return})...)
 	}
-	return gotoRule(x.acceptChain, es...)
+	return rule.Goto(x.acceptChain, es...)
 }
 
 // policyDropRule returns a drop rule whose comment names the given policies. The comment is part of the text that is
 // hashed for the name of a port dispatch chain, so its format must not change.
 func policyDropRule(policies []policy.Name, es ...ruleset.Expr) ruleset.Rule {
-	return dropRule(policyNamesComment(policies), es...)
+	return rule.Drop(policyNamesComment(policies), es...)
 }
 
 func policyNamesComment(policies []policy.Name) string {
@@ -195,34 +197,4 @@ func policyNamesComment(policies []policy.Name) string {
 		}
 	}
 	return b.String()[:min(b.Len(), maxCommentLen)]
-}
-
-// baseChain returns a chain that is attached to a netfilter hook.
-func baseChain(name string, hook ruleset.Hook, rules []ruleset.Rule) ruleset.Chain {
-	return ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: name, Hook: &hook}, Rules: rules}
-}
-
-// regularChain returns a chain that is reached only by jump or goto.
-func regularChain(name string, rules []ruleset.Rule) ruleset.Chain {
-	return ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: name}, Rules: rules}
-}
-
-func newRule(es ...ruleset.Expr) ruleset.Rule { return ruleset.Rule{Exprs: es} }
-
-func gotoRule(chain string, es ...ruleset.Expr) ruleset.Rule {
-	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Goto, Chain: chain})}
-}
-
-func jumpRule(chain string, es ...ruleset.Expr) ruleset.Rule {
-	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Jump, Chain: chain})}
-}
-
-func acceptRule(es ...ruleset.Expr) ruleset.Rule {
-	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Accept})}
-}
-
-// dropRule returns a rule that counts and drops matching packets. The counter feeds the drop metrics, and cause becomes
-// the rule's comment, for operators who list the table.
-func dropRule[S ~string](cause S, es ...ruleset.Expr) ruleset.Rule {
-	return ruleset.Rule{Exprs: append(es, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}), Comment: string(cause)}
 }

@@ -5,11 +5,9 @@ import (
 	"maps"
 	"net/netip"
 
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
-
-// chainMakers applies connection rate limits. Only the packet that creates a conntrack entry reaches it.
-const chainMakers = "makers"
 
 // Name prefixes of the chains that hold one rate limit each. IPs that share a chain share its token bucket.
 const (
@@ -29,20 +27,6 @@ type rateLimits struct {
 type limitRules struct {
 	rateByChain map[string]uint32
 	elements    map[string]map[ruleset.Key]ruleset.Value
-}
-
-// rateLimitChains returns the chain that sends new connections to their rate limit before policies evaluate them. The
-// server's limit applies only if the client is not a pod, because a pod's connections count against its own limit.
-func rateLimitChains() []ruleset.Chain {
-	returnIf := func(es ...ruleset.Expr) ruleset.Rule {
-		return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Return})}
-	}
-	return []ruleset.Chain{regularChain(chainMakers, []ruleset.Rule{
-		verdictMapRule(ruleset.IPSource, ruleset.MapOpens4), verdictMapRule(ruleset.IP6Source, ruleset.MapOpens6),
-		returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),
-		returnIf(inSet(ruleset.SetCluster6, ruleset.IP6Source), notInSet(ruleset.IP6Source, ruleset.SetMeshes6)),
-		verdictMapRule(ruleset.IPDestination, ruleset.MapAnswers4), verdictMapRule(ruleset.IP6Destination, ruleset.MapAnswers6),
-	})}
 }
 
 // SetRate limits the new connections per second of each local pod. Zero means unlimited.
@@ -70,7 +54,7 @@ func (c *Compiler) recomputeLimits() {
 	want := c.desiredLimitRules()
 	for name, rate := range want.rateByChain {
 		if c.limits.installed.rateByChain[name] != rate {
-			c.desired.putChain(regularChain(name, []ruleset.Rule{dropRule(Limited, ruleset.Beyond{PerSecond: rate, Burst: rate})}))
+			c.desired.putChain(rule.RegularChain(name, []ruleset.Rule{rule.Drop(string(Limited), ruleset.Beyond{PerSecond: rate, Burst: rate})}))
 		}
 	}
 	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -33,12 +34,12 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, admit, reply []ruleset.Rule
 	if g.Labels {
 		label := func(bit uint8, exprs ...ruleset.Expr) ruleset.Rule {
-			return newRule(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
+			return rule.New(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
 		}
-		fromTunnel = []ruleset.Rule{newRule(inInterface(anyKithInterface), ruleset.AddConnLabel{Bit: labelTunneled})}
+		fromTunnel = []ruleset.Rule{rule.New(rule.InInterface(anyKithInterface), ruleset.AddConnLabel{Bit: labelTunneled})}
 		toOtherAddress = []ruleset.Rule{label(labelClearReply)}
 		requests = []ruleset.Rule{
-			acceptRule(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
+			rule.Accept(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
 			label(labelClearReply, ruleset.Protocol{Number: protocolICMP}), label(labelClearReply, ruleset.Protocol{Number: protocolICMPv6}),
 			label(labelClearReply, x.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
 				x.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
@@ -46,38 +47,44 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 		admit, reply = underlayRules(g.UnderlayMark)
 	}
 	return []ruleset.Chain{
-		baseChain(chainNodeArrival, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeArrival},
-			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeFromPeer, inSet(f.tunneledSet, f.source)) })),
-		regularChain(chainNodeFromPeer, slices.Concat(
+		rule.BaseChain(chainNodeArrival, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeArrival},
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.Goto(chainNodeFromPeer, rule.InSet(f.tunneledSet, f.source))
+			})),
+		rule.RegularChain(chainNodeFromPeer, slices.Concat(
 			fromTunnel,
 			[]ruleset.Rule{
-				acceptRule(inInterface(anyKithInterface)), jumpRule(chainNodeExemptIn),
-				acceptRule(ruleset.State{States: ruleset.StateInvalid | ruleset.StateRelated}),
+				rule.Accept(rule.InInterface(anyKithInterface)), rule.Jump(chainNodeExemptIn),
+				rule.Accept(ruleset.State{States: ruleset.StateInvalid | ruleset.StateRelated}),
 			},
-			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeCleartext, inSet(f.localSet, f.destination)) }),
-			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeCleartext, inSet(f.clusterSet, f.destination)) }),
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.Goto(chainNodeCleartext, rule.InSet(f.localSet, f.destination))
+			}),
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.Goto(chainNodeCleartext, rule.InSet(f.clusterSet, f.destination))
+			}),
 			toOtherAddress,
 		)),
-		regularChain(chainNodeCleartext, slices.Concat(
-			[]ruleset.Rule{newRule(ruleset.Counter{})},
+		rule.RegularChain(chainNodeCleartext, slices.Concat(
+			[]ruleset.Rule{rule.New(ruleset.Counter{})},
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return newRule(ruleset.Update{Fields: []ruleset.Field{f.source}, Set: f.cleartextSet})
+				return rule.New(ruleset.Update{Fields: []ruleset.Field{f.source}, Set: f.cleartextSet})
 			}),
 			requests,
 		)),
-		regularChain(chainNodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
-		baseChain(chainNodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
+		rule.RegularChain(chainNodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
+		rule.BaseChain(chainNodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
 			// A packet that arrives with this node's address as its source is forged, and must not count as the
 			// SYN-ACK.
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return gotoRule(chainNodeReply, inSet(f.tunneledSet, f.destination), notInSet(f.source, f.localSet))
+				return rule.Goto(chainNodeReply, rule.InSet(f.tunneledSet, f.destination), rule.NotInSet(f.source, f.localSet))
 			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return gotoRule(chainNodeAdmit, inSet(f.tunneledSet, f.source), notInSet(f.destination, f.tunneledSet))
+				return rule.Goto(chainNodeAdmit, rule.InSet(f.tunneledSet, f.source), rule.NotInSet(f.destination, f.tunneledSet))
 			}),
 		)),
-		regularChain(chainNodeAdmit, admit),
-		regularChain(chainNodeReply, reply),
+		rule.RegularChain(chainNodeAdmit, admit),
+		rule.RegularChain(chainNodeReply, reply),
 	}
 }
 
@@ -86,20 +93,20 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	underlay := ruleset.SetMark{Mask: mark, Value: mark}
 	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelClearSYN}
-	admit = []ruleset.Rule{acceptRule(inInterface(anyKithInterface)), acceptRule(tunneled), jumpRule(chainNodeExemptIn), newRule(underlay)}
+	admit = []ruleset.Rule{rule.Accept(rule.InInterface(anyKithInterface)), rule.Accept(tunneled), rule.Jump(chainNodeExemptIn), rule.New(underlay)}
 	reply = []ruleset.Rule{
-		returnRule(ruleset.Direction{Of: ruleset.Original}),
-		returnRule(tunneled),
-		newRule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
-		acceptRule(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
-		acceptRule(opened, ruleset.ResetFlag{}, underlay), // connection refused
-		returnRule(ruleset.Translated{}),
+		rule.Return(ruleset.Direction{Of: ruleset.Original}),
+		rule.Return(tunneled),
+		rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
+		rule.Accept(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
+		rule.Accept(opened, ruleset.ResetFlag{}, underlay), // connection refused
+		rule.Return(ruleset.Translated{}),
 	}
 	// A connection that is older than these rules cannot get labels, because conntrack allocates them only for new
 	// entries. If its server has an address that peers do not route into the mesh, it arrived outside the tunnel, and
 	// peers would drop its replies inside.
 	fromOtherAddress := perFamily(func(f ipFamily) ruleset.Rule {
-		return acceptRule(ruleset.Direction{Of: ruleset.Reply}, notInSet(f.source, f.localSet), notInSet(f.source, f.clusterSet), underlay)
+		return rule.Accept(ruleset.Direction{Of: ruleset.Reply}, rule.NotInSet(f.source, f.localSet), rule.NotInSet(f.source, f.clusterSet), underlay)
 	})
 	return admit, append(reply, fromOtherAddress...)
 }
@@ -111,5 +118,5 @@ func (x *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, 
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(first, last), ruleset.ProtocolPart(uint8(protocol))))
 	}
 	x.lists = append(x.lists, x.compiler.acquireList(ruleset.ListPorts, keys, nil))
-	return inSet(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
+	return rule.InSet(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -144,9 +145,9 @@ func (c *Compiler) jumpTarget(a *attachmentState, pick func(ingress, egress tier
 		}
 		before := ruleset.Before{Second: t.at.Unix()}
 		if last == "" {
-			rules = append(rules, newRule(before, ruleset.Verdict{Kind: ruleset.Return}))
+			rules = append(rules, rule.New(before, ruleset.Verdict{Kind: ruleset.Return}))
 		} else {
-			rules = append(rules, gotoRule(last, before))
+			rules = append(rules, rule.Goto(last, before))
 		}
 		last = next
 	}
@@ -154,7 +155,7 @@ func (c *Compiler) jumpTarget(a *attachmentState, pick func(ingress, egress tier
 		return last
 	}
 	if last != "" {
-		rules = append(rules, gotoRule(last))
+		rules = append(rules, rule.Goto(last))
 	}
 	return c.acquireSharedChain(a, "timed_", rules)
 }
@@ -176,7 +177,7 @@ func (c *Compiler) acquireSharedChain(a *attachmentState, prefix string, rules [
 		if known == nil {
 			known = &sharedChain{rulesText: b.String()}
 			c.sharedChains[name] = known
-			c.desired.putChain(regularChain(name, rules))
+			c.desired.putChain(rule.RegularChain(name, rules))
 		}
 		known.refCount++
 		a.sharedChains = append(a.sharedChains, name)

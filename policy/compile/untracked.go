@@ -4,21 +4,9 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
-
-// chainUntracked handles packets that other software exempts from conntrack, as NodeLocal DNSCache does. An untracked
-// packet from a pod to its own node is evaluated like the first packet of a connection, by its own IPs and ports. One
-// from the node to its pods always passes. For a forwarded one it is unknown whether it is a request or a reply, so it
-// is dropped if a policy selects either pod: see noConnectionChains.
-const chainUntracked = "untracked"
-
-// untrackedSuffix is appended to a chain's name for its variant that evaluates untracked packets.
-const untrackedSuffix = "_untracked"
-
-func untrackedChain() ruleset.Chain {
-	return regularChain(chainUntracked, untrackedDispatcher().entryRules())
-}
 
 // appliesToOwnNode reports whether the chain also evaluates traffic from its pods to their own node, as
 // ClusterNetworkPolicy egress rules do.
@@ -49,7 +37,7 @@ func (w *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 	}
 	values = slices.Clone(values)
 	for i := range values {
-		values[i].Verdict.Chain += untrackedSuffix
+		values[i].Verdict.Chain += base.UntrackedSuffix
 	}
 	w.untrackedMapName = b.compiler.acquireList(ruleset.ListWays, keys, values)
 	b.lists = append(b.lists, w.untrackedMapName)
@@ -58,7 +46,7 @@ func (w *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 // untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each
 // port dispatch map.
 func untrackedVariant(c ruleset.Chain, untrackedMaps map[string]string) ruleset.Chain {
-	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + untrackedSuffix}}
+	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + base.UntrackedSuffix}}
 	for _, r := range c.Rules {
 		if es, ok := untrackedExprs(r.Exprs, untrackedMaps); ok {
 			out.Rules = append(out.Rules, ruleset.Rule{Exprs: es, Comment: r.Comment})

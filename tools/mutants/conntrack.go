@@ -41,18 +41,18 @@ func conntrackLimitMutants() []mutant {
 			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", says: "connections in a table for",
 		},
 		{
-			name: "every unanswered packet counts as a new connection", file: "policy/compile/fixed_chains.go", tags: kernelTag,
-			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t\t\tjumpRule(chainFarPorts", wrong: "jumpRule(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tjumpRule(chainFarPorts",
+			name: "every unanswered packet counts as a new connection", file: "policy/compile/internal/base/hooks.go", tags: kernelTag,
+			right: "rule.Jump(chainMakers, ruleset.Unconfirmed{}),\n\t\t\trule.Jump(chainFarPorts", wrong: "rule.Jump(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\trule.Jump(chainFarPorts",
 			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", failsByTimeout: true, says: "unanswered stream",
 		},
 		{
-			name: "connections from pods to their node are not rate limited", file: "policy/compile/fixed_chains.go", tags: kernelTag,
-			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
+			name: "connections from pods to their node are not rate limited", file: "policy/compile/internal/base/hooks.go", tags: kernelTag,
+			right: "rule.Jump(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
 			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", says: "connections opened",
 		},
 		{
-			name: "connections from pods count against the server's rate limit", file: "policy/compile/rate_limits.go", tags: kernelTag,
-			right: "returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
+			name: "connections from pods count against the server's rate limit", file: "policy/compile/internal/base/rate_limits.go", tags: kernelTag,
+			right: "rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
 			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
 		},
 	}

@@ -2,13 +2,13 @@ package main
 
 // detachMutants returns faults that deliver a packet that was in flight while its pod's attachment was removed.
 func detachMutants() []mutant {
-	const static, ipvs = "policy/compile/fixed_chains.go", "policy/compile/ipvs.go"
+	const static, ipvs = "policy/compile/internal/base/hooks.go", "policy/compile/internal/base/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: kernelTag}
 	}
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),
-		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), jumpRule(", "{jumpRule(", "→ pod2"),
+		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), rule.Jump(", "{rule.Jump(", "→ pod2"),
 		inFlight("a detached pod reaches its node", static, ", []ruleset.Rule{dropDetached()}", "", "→ router"),
 	}
 }

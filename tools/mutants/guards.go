@@ -3,52 +3,52 @@ package main
 // podGuardMutants returns faults that remove a part of the anti-spoofing guard or another rule that applies regardless
 // of policy.
 func podGuardMutants() []mutant {
-	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
+	const file, pkg = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "a pod can spoof any source IP", file: file, tags: kernelTag,
-			right: "acceptRule(inSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface)),",
+			right: "rule.Accept(rule.InSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
 		},
 		{
 			name: "a pod can spoof its source MAC", file: file, tags: kernelTag,
-			right: "acceptRule(inSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetOwn6, ruleset.IP6Source)),",
+			right: "rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetOwn6, ruleset.IP6Source)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
 		},
 		{
 			name: "a pod reaches its node's loopback addresses", file: file, tags: kernelTag,
-			right: "gotoRule(chainFromPod, ruleset.ToLoopback{}, inInterface(veths)),", wrong: "",
+			right: "rule.Goto(chainFromPod, ruleset.ToLoopback{}, rule.InInterface(veths)),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
 			name: "pod traffic to other nodes is not masqueraded", file: file, tags: kernelTag,
-			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), inSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
+			right: "rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
 			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
 		},
 		{
 			name: "a pod can send router advertisements from its own IP", file: file, tags: kernelTag,
-			right: "dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
+			right: "rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6RouterAdvertisement}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
 			name: "a pod can send ICMPv6 redirects", file: file, tags: kernelTag,
-			right: "dropRule(Spoofed, ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
+			right: "rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6Redirect}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
 			name: "a pod can send neighbor solicitations from another pod's IP", file: file, tags: kernelTag,
-			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
-			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			right: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
 		},
 		{
 			name: "packets to a closed veth are accepted", file: file,
-			right: "regularChain(chainToPod, []ruleset.Rule{dropRule(NotOpen)})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
+			right: "rule.RegularChain(chainToPod, []ruleset.Rule{rule.Drop(NotOpen)})", wrong: "rule.RegularChain(chainToPod, []ruleset.Rule{rule.Accept()})",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
 			name: "the TCP MSS is not clamped to the route MTU", file: file, tags: kernelTag,
-			right: "newRule(ruleset.ClampMSS{}),", wrong: "",
+			right: "rule.New(ruleset.ClampMSS{}),", wrong: "",
 			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
 		},
 	}
@@ -56,26 +56,26 @@ func podGuardMutants() []mutant {
 
 // icmpErrorMutants returns faults that let ICMP errors bypass policy, or that drop legitimate ones.
 func icmpErrorMutants() []mutant {
-	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
+	const file, pkg, test = "policy/compile/internal/base/icmp_errors.go", "./policy/internal/datapathtest", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
 			name: "a pod can send ICMP errors about any connection", file: file, tags: kernelTag,
-			right: "gotoRule(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
 		{
 			name: "an external host can send ICMP errors about pod-to-pod connections", file: file,
-			right: "dropRule(ICMPError, inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
+			right: "rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
 			name: "a pod can send ICMP errors that match no connection", file: file, tags: kernelTag,
-			right: "unknown = append(unknown, dropRule(ICMPError, t))", wrong: "unknown = append(unknown, acceptRule(t))",
+			right: "unknown = append(unknown, rule.Drop(ICMPError, t))", wrong: "unknown = append(unknown, rule.Accept(t))",
 			pkg: pkg, test: test, says: "a pod to an unisolated pod about an unknown connection: passes true",
 		},
 		{
 			name: "ICMP errors about a denied connection are accepted", file: file, tags: kernelTag,
-			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "acceptRule(t)",
+			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "rule.Accept(t)",
 			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
 		},
 		{
@@ -85,7 +85,7 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "a node can send ICMP errors about other nodes' connections", file: file,
-			right: "gotoRule(chainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}
@@ -93,26 +93,26 @@ func icmpErrorMutants() []mutant {
 
 // meshPortMutants returns faults that expose the ports of the agents' mesh protocols to pods or external hosts.
 func meshPortMutants() []mutant {
-	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
+	const file, pkg, test = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest", "TestPodsCannotReachMeshPorts/IPv4"
 	return []mutant{
 		{
 			name: "pods reach other nodes' mesh ports", file: file, tags: kernelTag,
-			right: "jumpRule(chainFarPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainFarPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
 		},
 		{
 			name: "pods reach their node's mesh ports", file: file, tags: kernelTag,
-			right: "jumpRule(chainOwnPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainOwnPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
 			name: "a NodePort reaches the mesh ports", file: file, tags: kernelTag,
-			right: "jumpRule(chainOwnPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainOwnPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
 		},
 		{
 			name: "remote pods reach the mesh's ports", file: file, tags: kernelTag,
-			right: "return jumpRule(chainMeshOnly, inInterface(device),", wrong: `return jumpRule(chainMeshOnly, inInterface(device+"x"),`,
+			right: "return rule.Jump(ChainMeshOnly, rule.InInterface(device),", wrong: `return rule.Jump(ChainMeshOnly, rule.InInterface(device+"x"),`,
 			pkg: pkg, test: test, says: "remote pod, UDP port 7947: arrives true",
 		},
 	}
@@ -121,56 +121,56 @@ func meshPortMutants() []mutant {
 // underlayLeakMutants returns faults that let pod traffic enter or leave a node outside the tunnel, or with a false
 // source IP.
 func underlayLeakMutants() []mutant {
-	const file, pkg = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
+	const file, pkg = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "unencrypted pod packets from the underlay are accepted", file: file,
-			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
+			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
 			name: "unencrypted IPv6 pod packets from the underlay are accepted", file: file,
-			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
+			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,
-			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
+			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
 			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
 			name: "pod packets leave unencrypted when the tunnel route is missing", file: file, tags: kernelTag,
-			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
 		},
 		{
 			name: "unmasqueraded pod packets leave the cluster", file: file, tags: kernelTag,
-			right: "dropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
+			right: "rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
 			name: "hosts on the underlay reach pod IPs directly", file: file, tags: kernelTag,
-			right: "dropRule(ComesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
+			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
 			name: "a NodePort hides a pod's source IP", file: file, tags: kernelTag,
-			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "acceptRule(inSet(ruleset.SetOwn4, ruleset.IPSource))",
+			right: "rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "rule.Accept(rule.InSet(ruleset.SetOwn4, ruleset.IPSource))",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
 		},
 		{
-			name: "a NodePort hides a pod's source IP because of equal NAT priorities", file: file, tags: kernelTag,
+			name: "a NodePort hides a pod's source IP because of equal NAT priorities", file: "policy/compile/internal/base/base.go", tags: kernelTag,
 			right: "prioritySourceNAT    = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
 			name: "a local process can spoof another node's mesh IP over loopback", file: file, tags: kernelTag,
-			right: "acceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\tacceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `acceptRule(inInterface("lo")),`,
+			right: "rule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\trule.Accept(rule.InInterface(\"lo\"), rule.InSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `rule.Accept(rule.InInterface("lo")),`,
 			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
 		},
 		{
 			name: "tunnel traffic reaches destinations other than local pods", file: file, tags: kernelTag,
-			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(NotHere),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
+			right: "rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\trule.Drop(NotHere),", wrong: "rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
 	}

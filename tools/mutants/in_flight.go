@@ -6,7 +6,7 @@ func inFlightPacketMutants() []mutant {
 	const (
 		split, identities  = "policy/internal/transition/split.go", "policy/internal/transition/identities.go"
 		planner, copies    = "policy/internal/transition/planner.go", "policy/internal/transition/copies.go"
-		dispatch, exposure = "policy/compile/dispatch.go", "policy/internal/transition/visible_changes.go"
+		dispatch, exposure = "policy/compile/entry_chains.go", "policy/internal/transition/visible_changes.go"
 	)
 	simulated := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: test}
@@ -33,15 +33,15 @@ func inFlightPacketMutants() []mutant {
 		update("an oversized update is split in place", split, "|| !p.fitsOneCommit(s.activate)", "", "RelabelAllowed"),
 		update("the originals change without a drain", copies, "{true, c.updateOriginals}", "{false, c.updateOriginals}", "NamespaceDenied"),
 		update("the copies are deleted without a drain", copies, "{true, c.deleteCopies}", "{false, c.deleteCopies}", "NamespaceAllowed"),
-		update("each tier reads the identity again", dispatch, "rules = append(rules, jumpRule(name))", "rules = append(rules, jumpRule(d.identifyChain), jumpRule(name))", "RelabelAcrossTiers"),
+		update("each tier reads the identity again", dispatch, "rules = append(rules, rule.Jump(name))", "rules = append(rules, rule.Jump(d.IdentifyChain), rule.Jump(name))", "RelabelAcrossTiers"),
 		update("old egress rules combine with new ingress rules", "policy/internal/fastpath/fastpath.go",
-			"forward.Rules = []ruleset.Rule{newRule(toPod, egress)}", "", "DenialMovesToEgress"),
+			"forward.Rules = []ruleset.Rule{rule.New(toPod, egress)}", "", "DenialMovesToEgress"),
 		update("new rules meet an identity from before they were prepared", planner, "drain := u.preparesIdentities && ", "drain := false && ", "RangeToPods"),
 		update("two sets of a chain are edited in one commit", exposure, "seen && other != o", "seen && other != o && false", "EditMovesPeerBetweenSets"),
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
 		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
-		simulated("an isolated pod's packet without a verdict is accepted", dispatch, `rules = append(rules, dropRule("no verdict", inSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodWithoutVerdictIsDropped"),
+		simulated("an isolated pod's packet without a verdict is accepted", "policy/compile/internal/base/dispatch.go", `rules = append(rules, rule.Drop("no verdict", rule.InSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodWithoutVerdictIsDropped"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesNeedNoDrain"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{

@@ -258,7 +258,7 @@ func meshEngineMutants() []mutant {
 			pkg: "./overlay/engine", test: "TestGuardRunsBeforePlanIsApplied",
 		},
 		{
-			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/fixed_chains.go",
+			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",
 			right: "slices.Concat(c.network.Vacated, nodes)", wrong: "slices.Concat(nodes)",
 			pkg: "./policy/ruleset/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},

@@ -3,16 +3,16 @@ package main
 // pathMTUMutants returns faults that let forged ICMP errors fragment the tunnel's packets, although probes have
 // confirmed a larger path MTU.
 func pathMTUMutants() []mutant {
-	const fixedChains, datapath = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest"
+	const fixedChains, datapath = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{
 			name: "IPv4 ICMP errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
-			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
+			right: "rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "ICMPv6 errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
-			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
+			right: "rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
 			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
@@ -27,12 +27,12 @@ func pathMTUMutants() []mutant {
 		},
 		{
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
-			right: "newRule(inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
+			right: "rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
 			// a kernel test would not catch it on every kernel
 			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},
 		{
-			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/path_mtu.go", tags: kernelTag,
+			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/internal/base/probes.go", tags: kernelTag,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
 			pkg: datapath, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
 		},

@@ -74,45 +74,45 @@ func policySemanticsMutants() []mutant {
 func policyBypassMutants() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/fixed_chains.go",
-			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nacceptRule(inSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
+			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/internal/base/hooks.go",
+			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nrule.Accept(rule.InSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
 			pkg: knownBugsPkg, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
-			name: "ingress policy is not enforced within one node", file: "policy/compile/ipvs.go",
+			name: "ingress policy is not enforced within one node", file: "policy/compile/internal/base/ipvs.go",
 			right: "append(ingressDispatcher().entryRules(),",
-			wrong: "append([]ruleset.Rule{jumpRule(ingressDispatcher().chainName, inInterface(Devices[0]))},",
+			wrong: "append([]ruleset.Rule{rule.Jump(ingressDispatcher().chainName, rule.InInterface(Devices[0]))},",
 			pkg:   knownBugsPkg, test: "TestPolicyAppliesWithinOneNode",
 		},
 		{
-			name: "ICMP echo replies bypass policy", file: "policy/compile/fixed_chains.go",
-			right: "jumpRule(chainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tgotoRule", wrong: "acceptRule(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tgotoRule",
+			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/hooks.go",
+			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\trule.Goto", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\trule.Goto",
 			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
-			name: "established connections bypass policy", file: "policy/compile/fixed_chains.go",
-			right: "gotoRule(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "acceptRule(ruleset.State{States: ruleset.StateEstablished}),",
+			name: "established connections bypass policy", file: "policy/compile/internal/base/hooks.go",
+			right: "rule.Goto(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "rule.Accept(ruleset.State{States: ruleset.StateEstablished}),",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/fixed_chains.go",
-			right: "dropRule(LeavesInClear, inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(LeavesInClear, inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(Untranslated, inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/internal/base/hooks.go",
+			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\trule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\trule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: knownBugsPkg, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
-			name: "only the last of a pod's tiers is evaluated", file: "policy/compile/dispatch.go",
-			right: "rules = append(rules, jumpRule(name))", wrong: "rules = append(rules[:1], jumpRule(name))",
+			name: "only the last of a pod's tiers is evaluated", file: "policy/compile/entry_chains.go",
+			right: "rules = append(rules, rule.Jump(name))", wrong: "rules = append(rules[:1], rule.Jump(name))",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/fixed_chains.go",
-			right: "dropRule(NotOpen, outInterface(veths)),", wrong: "",
+			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/hooks.go",
+			right: "rule.Drop(NotOpen, rule.OutInterface(veths)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToUnopenedVeth",
 		},
 		{
-			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/fixed_chains.go",
-			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
-			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
+			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/internal/base/hooks.go",
+			right: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
+			wrong: "rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
 			pkg:   "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{

@@ -5,8 +5,8 @@ package main
 func unknownPodMutants() []mutant {
 	return []mutant{
 		{
-			name: "an unknown pod IP matches no Deny rule", file: "policy/compile/dispatch.go",
-			right: "notInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "notInSet(four, ruleset.SetNodes4)",
+			name: "an unknown pod IP matches no Deny rule", file: "policy/compile/internal/base/dispatch.go",
+			right: "rule.NotInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "rule.NotInSet(four, ruleset.SetNodes4)",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
@@ -15,8 +15,8 @@ func unknownPodMutants() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "node IPs are treated as unknown pods", file: "policy/compile/dispatch.go",
-			right: "notInSet(four, ruleset.SetNodes4),", wrong: "",
+			name: "node IPs are treated as unknown pods", file: "policy/compile/internal/base/dispatch.go",
+			right: "rule.NotInSet(four, ruleset.SetNodes4),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{

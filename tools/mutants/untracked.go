@@ -3,29 +3,29 @@ package main
 // untrackedPacketMutants returns faults in the handling of packets without a conntrack entry: lost connections hang,
 // valid ones are reset, or untracked packets get the wrong verdict.
 func untrackedPacketMutants() []mutant {
-	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
+	const file, pkg, test = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
-			name: "a connection lost by conntrack hangs instead of being reset", file: "policy/compile/no_connection.go", tags: kernelTag,
-			right: "\tif !n.Resets {\n", wrong: "\tif n.Node != \"\" {\n", pkg: pkg, test: test, says: "hangs",
+			name: "a connection lost by conntrack hangs instead of being reset", file: "policy/compile/internal/base/no_connection.go", tags: kernelTag,
+			right: "\tif !k.Resets {\n", wrong: "\tif true {\n", pkg: pkg, test: test, says: "hangs",
 		},
 		{
 			name: "an invalid packet resets its connection", file: file,
-			right: "jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "jumpRule(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
+			right: "rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "rule.Jump(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
 			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{
 			name: "the node drops the resets that it sends to itself", file: file, tags: kernelTag,
-			right: `acceptRule(inInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
+			right: `rule.Accept(rule.InInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
 			pkg: pkg, test: test, says: "the node, the",
 		},
 		{
-			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/no_connection.go", tags: kernelTag,
-			right: "gotoRule(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
+			name: "untracked packets to the node-local DNS cache are dropped", file: "policy/compile/internal/base/no_connection.go", tags: kernelTag,
+			right: "rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
 		},
 		{
-			name: "untracked packets bypass egress policy", file: "policy/compile/untracked.go", tags: kernelTag,
+			name: "untracked packets bypass egress policy", file: "policy/compile/internal/base/untracked.go", tags: kernelTag,
 			right: "untrackedDispatcher().entryRules()", wrong: "nil",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},

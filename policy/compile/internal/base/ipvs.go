@@ -1,6 +1,9 @@
-package compile
+package base
 
-import "github.com/kithnet/kith/policy/ruleset"
+import (
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
 
 // The chains for Service traffic in IPVS mode. IPVS takes a packet from the input hook and sends it on through the
 // output hook, so the packet never passes the forward hook.
@@ -17,25 +20,25 @@ const priorityAfterIPVS = 110
 // output hook, IPVS has chosen the backend and recorded it in the conntrack entry, because kube-proxy sets
 // net.ipv4.vs.conntrack.
 func ipvsChains() []ruleset.Chain {
-	reply := gotoRule(chainOwnNode, ruleset.Direction{Of: ruleset.Reply})
+	reply := rule.Goto(chainOwnNode, ruleset.Direction{Of: ruleset.Reply})
 	return []ruleset.Chain{
-		regularChain(chainByIPVS, []ruleset.Rule{
+		rule.RegularChain(chainByIPVS, []ruleset.Rule{
 			reply,
-			newRule(ruleset.ClampMSS{}),
-			jumpRule(chainFarPorts, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-			jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-			jumpRule(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-			jumpRule(chainSenders),
+			rule.New(ruleset.ClampMSS{}),
+			rule.Jump(chainFarPorts, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+			rule.Jump(chainSenders),
 			dropDetachedSource(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
 			dropDetachedSource(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
 		}),
-		baseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngress}, []ruleset.Rule{gotoRule(chainIPVSIngress, ruleset.Arrived{}, outInterface(VethPrefix+"*"))}),
-		regularChain(chainIPVSIngress, append([]ruleset.Rule{
-			acceptRule(ruleset.Direction{Of: ruleset.Reply}),
-			dropRule(NotOpen, notInSet(ruleset.OutInterface, ruleset.SetOpened)),
+		rule.BaseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngress}, []ruleset.Rule{rule.Goto(chainIPVSIngress, ruleset.Arrived{}, rule.OutInterface(VethPrefix+"*"))}),
+		rule.RegularChain(chainIPVSIngress, append([]ruleset.Rule{
+			rule.Accept(ruleset.Direction{Of: ruleset.Reply}),
+			rule.Drop(NotOpen, rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
 		}, ingressPolicyRules()...)),
-		baseChain("to_node", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityAfterIPVS}, []ruleset.Rule{
-			gotoRule(chainOwnNode, inInterface(VethPrefix+"*")),
+		rule.BaseChain("to_node", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityAfterIPVS}, []ruleset.Rule{
+			rule.Goto(chainOwnNode, rule.InInterface(VethPrefix+"*")),
 		}),
 	}
 }
@@ -43,10 +46,10 @@ func ipvsChains() []ruleset.Chain {
 // dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. It drops packets from
 // a local pod IP that is not paired with itself in the set self, as the IP of every open attachment is.
 func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
-	return dropRule(NotOpen, inSet(own, source), notInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
+	return rule.Drop(NotOpen, rule.InSet(own, source), rule.NotInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
 // ingressPolicyRules returns the rules that evaluate the server's ingress policies.
 func ingressPolicyRules() []ruleset.Rule {
-	return append(ingressDispatcher().entryRules(), dropDetached(), gotoRule(ruleset.ChainStampIngress))
+	return append(ingressDispatcher().entryRules(), dropDetached(), rule.Goto(ruleset.ChainStampIngress))
 }

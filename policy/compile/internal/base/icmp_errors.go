@@ -1,9 +1,9 @@
-package compile
+package base
 
 import (
-	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -11,9 +11,9 @@ import (
 // ignores the sender. Without these chains, any pod could send errors about any connection, with an arbitrary payload.
 const (
 	// entry for RELATED packets; those that return continue to the connection's policies
-	chainErrors        = "errors"
+	ChainErrors        = "errors"
 	chainPodErrors     = "pod_errors"     // errors from a local pod's veth
-	chainMeshErrors    = "mesh_errors"    // errors from the WireGuard devices
+	ChainMeshErrors    = "mesh_errors"    // errors from the WireGuard devices
 	chainOuterErrors   = "outer_errors"   // errors from any other interface
 	chainErrorKinds    = "error_kinds"    // lets only useful ICMP error types pass
 	chainUnknownErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
@@ -40,10 +40,10 @@ func icmpErrorTypes() (known, useless []ruleset.ICMPType) {
 // exchange errors.
 func icmpErrorChains() []ruleset.Chain {
 	fromEndpoint := func(chain, set4, set6 string) ruleset.Chain {
-		return regularChain(chain, []ruleset.Rule{
-			gotoRule(chainErrorKinds, inSet(set4, ruleset.IPSource, ruleset.OriginalSource)), gotoRule(chainErrorKinds, inSet(set4, ruleset.IPSource, ruleset.ReplySource)),
-			gotoRule(chainErrorKinds, inSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), gotoRule(chainErrorKinds, inSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
-			dropRule(ICMPError),
+		return rule.RegularChain(chain, []ruleset.Rule{
+			rule.Goto(chainErrorKinds, rule.InSet(set4, ruleset.IPSource, ruleset.OriginalSource)), rule.Goto(chainErrorKinds, rule.InSet(set4, ruleset.IPSource, ruleset.ReplySource)),
+			rule.Goto(chainErrorKinds, rule.InSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), rule.Goto(chainErrorKinds, rule.InSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
+			rule.Drop(ICMPError),
 		})
 	}
 	known, useless := icmpErrorTypes()
@@ -52,52 +52,26 @@ func icmpErrorChains() []ruleset.Chain {
 		kinds = append(kinds, ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}})
 	}
 	for _, t := range slices.Concat(known, useless) {
-		unknown = append(unknown, dropRule(ICMPError, t))
+		unknown = append(unknown, rule.Drop(ICMPError, t))
 	}
 	var first []ruleset.Rule
 	for _, protocol := range []uint8{1, 58} {
-		first = append(first, gotoRule(chainPodErrors, ruleset.Protocol{Number: protocol}, inInterface(VethPrefix+"*")))
+		first = append(first, rule.Goto(chainPodErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(VethPrefix+"*")))
 		first = append(first, perMeshDevice(func(device string) ruleset.Rule {
-			return gotoRule(chainMeshErrors, ruleset.Protocol{Number: protocol}, inInterface(device))
+			return rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(device))
 		})...)
-		first = append(first, gotoRule(chainOuterErrors, ruleset.Protocol{Number: protocol}))
+		first = append(first, rule.Goto(chainOuterErrors, ruleset.Protocol{Number: protocol}))
 	}
 	return []ruleset.Chain{
-		regularChain(chainErrors, first),
+		rule.RegularChain(ChainErrors, first),
 		fromEndpoint(chainPodErrors, ruleset.SetSelf4, ruleset.SetSelf6),
-		fromEndpoint(chainMeshErrors, ruleset.SetHome4, ruleset.SetHome6),
-		regularChain(chainOuterErrors, []ruleset.Rule{
-			dropRule(ICMPError, inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),
-			dropRule(ICMPError, inSet(ruleset.SetCluster6, ruleset.OriginalSource6), inSet(ruleset.SetCluster6, ruleset.ReplySource6)),
-			gotoRule(chainErrorKinds),
+		fromEndpoint(ChainMeshErrors, ruleset.SetHome4, ruleset.SetHome6),
+		rule.RegularChain(chainOuterErrors, []ruleset.Rule{
+			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),
+			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster6, ruleset.OriginalSource6), rule.InSet(ruleset.SetCluster6, ruleset.ReplySource6)),
+			rule.Goto(chainErrorKinds),
 		}),
-		regularChain(chainErrorKinds, append(kinds, dropRule(ICMPError, ruleset.Protocol{Number: 1}), dropRule(ICMPError, ruleset.Protocol{Number: 58}))),
-		regularChain(chainUnknownErrors, unknown),
+		rule.RegularChain(chainErrorKinds, append(kinds, rule.Drop(ICMPError, ruleset.Protocol{Number: 1}), rule.Drop(ICMPError, ruleset.Protocol{Number: 58}))),
+		rule.RegularChain(chainUnknownErrors, unknown),
 	}
-}
-
-// sameNodeKeys returns the elements that match two IPs from the same one of the given CIDRs. Where CIDRs overlap, only
-// the larger is used, because concatenated intervals must not overlap.
-func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
-	ps := slices.Clone(nodes)
-	slices.SortFunc(ps, func(a, b netip.Prefix) int {
-		if c := a.Masked().Addr().Compare(b.Masked().Addr()); c != 0 {
-			return c
-		}
-		return a.Bits() - b.Bits()
-	})
-	var last netip.Prefix
-	for _, p := range ps {
-		if last.IsValid() && last.Overlaps(p) {
-			continue
-		}
-		last = p
-		r := prefixRange(p).keyPart()
-		if p.Addr().Is4() {
-			keys4 = append(keys4, ruleset.IntervalKey(r, r))
-		} else {
-			keys6 = append(keys6, ruleset.IntervalKey(r, r))
-		}
-	}
-	return keys4, keys6
 }

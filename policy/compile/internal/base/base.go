@@ -1,0 +1,88 @@
+package base
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// VethPrefix is the name prefix of the host end of every pod's veth pair.
+const VethPrefix = cni.HostPrefix
+
+// Devices are the names of the two WireGuard devices.
+var Devices = [...]string{"kith0", "kith1"}
+
+// Names of fixed chains.
+const (
+	ChainAllowed   = "allowed"   // final accept for packets that the egress policies allow
+	ChainAdmitted  = "admitted"  // final accept for packets that the ingress policies allow
+	chainSenders   = "senders"   // dispatches forwarded packets to the client's egress policies
+	chainReceivers = "receivers" // dispatches forwarded packets to the server's ingress policies
+	chainOwnNode   = "own_node"  // traffic between this node and its pods
+	chainUnjudged  = "unjudged"  // invalid or untracked packets between this node and its pods
+	chainClosed    = "closed"    // invalid or untracked packets that are forwarded
+	chainLost      = "lost"      // forwarded TCP segments of connections that conntrack has lost
+	chainLostOwn   = "lost_own"  // like chainLost, between this node and its pods
+	chainFromPod   = "from_pod"  // anti-spoofing checks for packets from a pod's veth
+	ChainFromMesh  = "from_mesh" // packets from the WireGuard devices
+	chainToPod     = "to_pod"    // drops packets for a veth that is not open
+	ChainMeshNAT   = "mesh_nat"
+)
+
+// The ICMPv6 types that rules match on.
+const (
+	icmp6TooBig                = 2
+	ICMP6RouterAdvertisement   = 134
+	icmp6NeighborSolicitation  = 135
+	icmp6NeighborAdvertisement = 136
+	ICMP6Redirect              = 137
+)
+
+// Hook priorities of the base chains. The guards run before conntrack and after NAT. A chain that gets another priority
+// needs another name, or an upgrade replaces the whole table and loses the addresses learned from DNS.
+const (
+	priorityBeforeDefrag = -450 // before the kernel reassembles fragments, at -400
+	priorityRaw          = -300
+	priorityBeforeDNAT   = -190 // before other tables' DNAT at -100; NAT chains must come after conntrack, at -200
+	priorityFilter       = 0
+	priorityIngress      = 1
+	prioritySourceNAT    = 99  // before other tables' SNAT at 100; a tie would depend on registration order
+	priorityMasquerade   = 140 // after administrators' SNAT rules: iptables has them at 100, firewalld at 110
+	priorityLast         = 150
+)
+
+// Chains returns all fixed chains, as they are before the node's addresses and the kernel's features are known. The
+// fast path is suspended, so that every packet is evaluated until the enforcer resumes it.
+func Chains() []ruleset.Chain {
+	return slices.Concat(
+		GuardAndNATChains(nil), PolicyPathChains(), NoConnectionChains(KernelFeatures{}),
+		dispatchChains(), reservedPortChains(), fastpath.Mask(0).Chains(fastpath.Suspended),
+		[]ruleset.Chain{
+			untrackedChain(), rateLimitChain(), fragmentedProbeChain(), masqueradeChain(),
+			rule.RegularChain(ruleset.MapProved4, nil), rule.RegularChain(ruleset.MapProved6, nil),
+		},
+	)
+}
+
+// GuardAndNATChains returns the fixed chains to which the compiler may prepend exceptions. mesh holds this node's mesh
+// IPs.
+func GuardAndNATChains(mesh []netip.Addr) []ruleset.Chain {
+	return slices.Concat(guardChains(), meshPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)})
+}
+
+// PolicyPathChains returns the fixed chains that lead routed, local and IPVS traffic to the policies. They are the only
+// ones with expressions that a kernel may not support.
+func PolicyPathChains() []ruleset.Chain { return slices.Concat(enforcementChains(), ipvsChains()) }
+
+// perMeshDevice returns one rule for each WireGuard device.
+func perMeshDevice(build func(device string) ruleset.Rule) []ruleset.Rule {
+	var rules []ruleset.Rule
+	for _, device := range Devices {
+		rules = append(rules, build(device))
+	}
+	return rules
+}

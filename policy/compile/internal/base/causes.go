@@ -1,0 +1,47 @@
+package base
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// The causes for which fixed chains drop packets. Each is a rule comment and a metric label; see compile.Cause.
+const (
+	LeavesInClear = "leaves-in-clear"
+	ComesInClear  = "comes-in-clear"
+	Untranslated  = "untranslated"
+	Spoofed       = "spoofed"
+	LinkLocal     = "link-local"
+	NotOpen       = "not-open"
+	NotHere       = "not-here"
+	MeshPort      = "mesh-port"
+	ICMPError     = "icmp-error"
+	CutProbe      = "cut-probe"
+	NoConnection  = "no-connection"
+)
+
+// causeOfChain maps the name of a fixed chain to the cause of its drops. CauseOf handles the exceptions.
+var causeOfChain = map[string]string{
+	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, chainToPod: NotOpen,
+	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,
+	chainReceivers: NotOpen, ChainAdmitted: NotOpen, chainOwnNode: NotOpen, chainByIPVS: NotOpen,
+	chainPodErrors: ICMPError, ChainMeshErrors: ICMPError, chainOuterErrors: ICMPError, chainErrorKinds: ICMPError, chainUnknownErrors: ICMPError,
+	chainFarPorts: MeshPort, chainOwnPorts: MeshPort, ChainMeshOnly: MeshPort, chainPieces: CutProbe,
+	chainUnjudged: NoConnection, chainClosed: NoConnection, chainLost: NoConnection, chainLostOwn: NoConnection,
+}
+
+// CauseOf returns the cause of a drop rule, given its chain and the sets that it looks up. It returns false unless the
+// chain is a fixed one that drops packets.
+func CauseOf(chain string, sets []string) (cause string, ok bool) {
+	switch {
+	case chain == "postrouting" && (slices.Contains(sets, ruleset.SetOwn4) || slices.Contains(sets, ruleset.SetOwn6)):
+		return Untranslated, true
+	case chain == chainFromPod && slices.Contains(sets, ruleset.SetOpened):
+		return NotOpen, true
+	case chain == chainFromPod && slices.Contains(sets, ruleset.SetLinkLocal):
+		return LinkLocal, true
+	}
+	cause, ok = causeOfChain[chain]
+	return cause, ok
+}

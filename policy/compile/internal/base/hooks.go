@@ -1,0 +1,195 @@
+package base
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// guardChains returns the chains that enforce three rules regardless of policy: pod traffic enters and leaves the node
+// only through the mesh or the pod's own veth, a pod sends only from its own addresses, and an interface that is not
+// open passes nothing. Nearly all packets belong to open pods, so the first rules accept those with one set lookup,
+// which costs no more than comparing an interface name.
+func guardChains() []ruleset.Chain {
+	veths := VethPrefix + "*"
+	return []ruleset.Chain{
+		rule.BaseChain("prerouting", ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityRaw}, slices.Concat(
+			[]ruleset.Rule{
+				// Check this before another table's DNAT can redirect the packet: services on the loopback address are
+				// only for the node.
+				rule.Goto(chainFromPod, ruleset.ToLoopback{}, rule.InInterface(veths)),
+				rule.Accept(rule.InSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),
+				rule.Goto(chainFromPod, rule.InInterface(veths)),
+			},
+			perMeshDevice(func(device string) ruleset.Rule { return rule.Goto(ChainFromMesh, rule.InInterface(device)) }),
+			[]ruleset.Rule{
+				// Traffic from the node to itself. A local process that forges another source IP is dropped like any
+				// other sender.
+				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh4, ruleset.IPSource)),
+				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh6, ruleset.IP6Source)),
+				// RSTs sent by NoConnectionChains
+				rule.Accept(rule.InInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),
+				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),
+				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),
+				rule.Accept(rule.InInterface("lo")),
+				// This runs before DNAT, so NodePort and Service traffic does not have a pod IP as its destination yet.
+				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),
+				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination), rule.NotInSet(ruleset.IP6Source, ruleset.SetNoMasq6)),
+			},
+		)),
+		rule.RegularChain(chainFromPod, []ruleset.Rule{
+			rule.Drop(Spoofed, rule.InSet(ruleset.SetLoopback, ruleset.IPDestination)),
+			rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6RouterAdvertisement}),
+			rule.Drop(Spoofed, ruleset.ICMPType{Protocol: 58, Type: ICMP6Redirect}),
+			rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),
+			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
+			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
+			// A single drop would suffice. The first two rules count packets that are not spoofed under their own
+			// causes.
+			rule.Drop(NotOpen, rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)),
+			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
+			rule.Drop(Spoofed),
+		}),
+		rule.RegularChain(ChainFromMesh, []ruleset.Rule{
+			rule.Accept(rule.InSet(ruleset.SetOwn4, ruleset.IPDestination)),
+			rule.Accept(rule.InSet(ruleset.SetOwn6, ruleset.IP6Destination)),
+			rule.Drop(NotHere),
+		}),
+		rule.BaseChain("postrouting", ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityLast}, slices.Concat(
+			[]ruleset.Rule{rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.OutInterface))},
+			perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(rule.OutInterface(device)) }),
+			[]ruleset.Rule{
+				rule.Goto(chainToPod, rule.OutInterface(veths)),
+				rule.Accept(rule.OutInterface("lo")),
+				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination)),
+				rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),
+				// Drop pod packets that were not masqueraded, such as those without a conntrack entry.
+				rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),
+				rule.Drop(Untranslated, rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6)),
+			},
+		)),
+		rule.RegularChain(chainToPod, []ruleset.Rule{rule.Drop(NotOpen)}),
+	}
+}
+
+// enforcementChains returns the chains that send every forwarded packet through the client's egress policies and then
+// the server's ingress policies. These are two base chains, so that an accept in the first does not skip the second.
+// Traffic between a pod and its own node is subject only to the pod's ClusterNetworkPolicy egress rules. Packets of
+// established connections take the shortest path, which is one lookup per direction for a pod that no policy selects.
+func enforcementChains() []ruleset.Chain {
+	veths := VethPrefix + "*"
+	return []ruleset.Chain{
+		rule.BaseChain("forward_egress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityFilter}, []ruleset.Rule{
+			rule.New(ruleset.ClampMSS{}),
+			rule.Jump(ruleset.ChainFastPath),
+			rule.Goto(chainSenders, ruleset.State{States: ruleset.StateEstablished}),
+			rule.Jump(chainMakers, ruleset.Unconfirmed{}),
+			rule.Jump(chainFarPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
+			rule.Jump(chainUnknownErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
+			rule.Goto(chainSenders),
+		}),
+		rule.RegularChain(chainSenders, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
+		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
+			rule.Jump(ruleset.ChainFastPath),
+			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
+			// The postrouting hook also checks that the interface is open, but this check must precede the policies.
+			// Otherwise a packet could find no policies while the interface is closed, and then find it open when it
+			// leaves.
+			rule.Goto(chainReceivers, rule.InSet(ruleset.SetOpened, ruleset.OutInterface)),
+			rule.Drop(NotOpen, rule.OutInterface(veths)),
+			// Packets between local pods have left this chain already. They need no such check, because no node is
+			// behind a veth.
+			rule.Jump(chainFarPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Goto(chainReceivers),
+		}),
+		rule.RegularChain(chainReceivers, ingressPolicyRules()),
+		inputChain(),
+		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{
+			rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),
+			rule.Jump(chainErrorKinds, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
+			rule.Accept(rule.OutInterface(veths), ruleset.ResetFlag{}),
+			rule.Goto(chainByIPVS, ruleset.Arrived{}),
+			// ICMP errors from the node itself always pass, because it may send them on behalf of any router.
+			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 1}),
+			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
+			rule.Goto(chainOwnNode, rule.OutInterface(veths)),
+		}),
+		rule.RegularChain(chainOwnNode, slices.Concat([]ruleset.Rule{
+			// The postrouting hook checks this too, but by then the pod may have been attached along with its policies.
+			rule.Drop(NotOpen, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
+			rule.Jump(chainUnjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainLostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+		}, nodeDispatcher().entryRules(), []ruleset.Rule{dropDetached()})),
+		rule.RegularChain(ChainAllowed, []ruleset.Rule{rule.Jump(ruleset.ChainStampEgress, ruleset.PriorityNone{}), rule.Accept()}),
+		rule.RegularChain(ChainAdmitted, []ruleset.Rule{dropDetached(), rule.Jump(ruleset.ChainStampIngress, ruleset.PriorityNone{}), rule.Accept()}),
+	}
+}
+
+// dropDetached returns the rule that drops packets from a veth that is not open. It must follow the lookups of a pod's
+// policies: one transaction closes an attachment and removes its policies, so a packet that passed the prerouting hook
+// just before it finds none. The postrouting hook does the same for packets to the pod.
+func dropDetached() ruleset.Rule {
+	return rule.Drop(NotOpen, rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened))
+}
+
+// inputChain returns the base chain that protects the node itself, and that sets ArrivedBit on received packets.
+func inputChain() ruleset.Chain {
+	veths := VethPrefix + "*"
+	return rule.BaseChain("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
+		rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.SetArrived{}),
+		rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),
+		rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
+		rule.Jump(chainOwnPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Jump(chainOwnPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+	}, perMeshDevice(func(device string) ruleset.Rule {
+		return rule.Jump(ChainMeshOnly, rule.InInterface(device), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort))
+	}), []ruleset.Rule{
+		rule.Jump(ChainErrors, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.State{States: ruleset.StateRelated}),
+		rule.Jump(chainUnknownErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+		rule.Jump(chainMakers, ruleset.Unconfirmed{}),
+	}))
+}
+
+// meshNATChain returns the chain that rewrites the source of non-pod traffic into the mesh to this node's mesh IP. Pods
+// keep their source IP, even on NodePort connections that kube-proxy would masquerade: an accept would not stop a later
+// NAT chain, but a NAT binding to the same address does. The chain uses SNAT instead of masquerade, because a
+// masqueraded connection would end when its packets move to the other WireGuard device.
+func meshNATChain(mesh []netip.Addr) ruleset.Chain {
+	rules := []ruleset.Rule{rule.Accept(rule.OutInterface(VethPrefix + "*")), rule.Accept(rule.OutInterface("lo"))}
+	for _, address := range mesh {
+		source, own := ruleset.IPSource, ruleset.SetOwn4
+		if address.Is6() {
+			source, own = ruleset.IP6Source, ruleset.SetOwn6
+		}
+		rules = append(rules, perMeshDevice(func(device string) ruleset.Rule {
+			return rule.New(rule.OutInterface(device), rule.NotInSet(source, own), ruleset.SourceNAT{To: address})
+		})...)
+	}
+	for _, keep := range []ruleset.Rule{rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource}), rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), ruleset.KeepSource{Field: ruleset.IP6Source})} {
+		rules = append(rules, perMeshDevice(func(device string) ruleset.Rule {
+			return rule.New(append([]ruleset.Expr{rule.OutInterface(device)}, keep.Exprs...)...)
+		})...)
+	}
+	return rule.BaseChain(ChainMeshNAT, ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, rules)
+}
+
+// masqueradeChain returns the chain that masquerades pod traffic leaving the cluster, unless another table has already
+// applied SNAT.
+func masqueradeChain() ruleset.Chain {
+	rules := []ruleset.Rule{rule.Accept(rule.OutInterface(VethPrefix + "*")), rule.Accept(rule.OutInterface("lo"))}
+	rules = append(rules, perMeshDevice(func(device string) ruleset.Rule { return rule.Accept(rule.OutInterface(device)) })...)
+	return rule.BaseChain("egress_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityMasquerade}, append(rules,
+		// Other nodes accept pod source IPs only through the mesh, so traffic to a node IP is masqueraded even if
+		// NoMasquerade covers it.
+		rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetOwn4, ruleset.IPSource), rule.NotInSet(ruleset.IPDestination, ruleset.SetCluster4), rule.NotInSet(ruleset.IPDestination, ruleset.SetNoMasq4), ruleset.Masquerade{}),
+		rule.New(rule.InSet(ruleset.SetOwn6, ruleset.IP6Source), rule.NotInSet(ruleset.IP6Destination, ruleset.SetCluster6), rule.NotInSet(ruleset.IP6Destination, ruleset.SetNoMasq6), ruleset.Masquerade{}),
+	))
+}

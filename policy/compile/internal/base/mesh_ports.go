@@ -1,0 +1,47 @@
+package base
+
+import (
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// The chains for packets whose destination port is one of Kith's node-to-node ports. They let replies pass, whose
+// destination port is a client's ephemeral port that only happens to have the same number.
+const (
+	chainFarPorts = "far_ports" // forwarded packets, dropped if addressed to any node
+	chainOwnPorts = "own_ports" // packets to this node from a pod or through DNAT
+	ChainMeshOnly = "mesh_only" // packets to this node from the mesh, allowed only from mesh IPs
+)
+
+// meshPortChains returns the chains that keep pods from reaching Kith's node-to-node ports, regardless of policy. After
+// masquerading, a pod's packets would appear to come from its node. The ports are also unreachable through a Service,
+// and inside the mesh only nodes may use them.
+func meshPortChains() []ruleset.Chain {
+	reply := rule.Return(ruleset.Direction{Of: ruleset.Reply})
+	return []ruleset.Chain{
+		rule.RegularChain(chainFarPorts, []ruleset.Rule{reply, rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes4, ruleset.IPDestination)), rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
+		rule.RegularChain(chainOwnPorts, []ruleset.Rule{reply, rule.Drop(MeshPort)}),
+		rule.RegularChain(ChainMeshOnly, []ruleset.Rule{
+			rule.Return(rule.InSet(ruleset.SetMeshes4, ruleset.IPSource)),
+			rule.Return(rule.InSet(ruleset.SetMeshes6, ruleset.IP6Source)),
+			reply, rule.Drop(MeshPort),
+		}),
+	}
+}
+
+// reservedPortChains keep other tables' DNAT rules, such as those of a hostPort or of a Service's external IP, from
+// capturing packets for the mesh's ports on a node's address. An accept would not stop a later NAT chain, but a NAT
+// binding does.
+//
+// The source is not checked: a new node may send before this one knows it, and its conntrack entry would stay captured.
+func reservedPortChains() []ruleset.Chain {
+	reserved := rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)
+	rules := []ruleset.Rule{
+		rule.New(rule.InSet(ruleset.SetNodes4, ruleset.IPDestination), reserved, ruleset.KeepDestination{Field: ruleset.IPDestination}),
+		rule.New(rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination), reserved, ruleset.KeepDestination{Field: ruleset.IP6Destination}),
+	}
+	return []ruleset.Chain{
+		rule.BaseChain("reserved_prerouting", ruleset.Hook{Type: "nat", Name: "prerouting", Priority: priorityBeforeDNAT}, rules),
+		rule.BaseChain("reserved_output", ruleset.Hook{Type: "nat", Name: "output", Priority: priorityBeforeDNAT}, rules),
+	}
+}

@@ -1,0 +1,50 @@
+package base
+
+import (
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// KernelFeatures lists the optional features of the kernel that the fixed chains use.
+type KernelFeatures struct {
+	Resets bool // rules can reject with a TCP RST
+}
+
+// NoConnectionChains returns the chains for packets without a usable conntrack entry. Their client is unknown, so
+// policies cannot evaluate them, and they are dropped if a policy selects the source or destination pod. chainUntracked
+// is the exception.
+//
+// A TCP segment in state new that is not a SYN belongs to a connection that conntrack has lost. If the kernel supports
+// it, the sender gets a RST so that it does not wait forever (RFC 9293 §3.10.7.1). Invalid packets get no RST: they may
+// belong to an open connection, as a late segment does, and a RST would terminate it.
+func NoConnectionChains(kernel KernelFeatures) []ruleset.Chain {
+	first := []ruleset.Rule{
+		rule.Accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}), rule.Accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
+		rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),
+	}
+	return []ruleset.Chain{
+		rule.RegularChain(chainUnjudged, append(first, fromOrToRules(dropNoConnection, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
+		rule.RegularChain(chainClosed, fromOrToRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
+		rule.RegularChain(chainLostOwn, fromOrToRules(kernel.resetOrDrop, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)),
+		rule.RegularChain(chainLost, fromOrToRules(kernel.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
+	}
+}
+
+// resetOrDrop returns a rule that rejects matching packets with a TCP RST, or drops them if the kernel cannot send one.
+func (k KernelFeatures) resetOrDrop(es ...ruleset.Expr) ruleset.Rule {
+	if !k.Resets {
+		return dropNoConnection(es...)
+	}
+	exprs := append(append([]ruleset.Expr{ruleset.Protocol{Number: 6}}, es...), ruleset.Counter{}, ruleset.Reset{})
+	return ruleset.Rule{Exprs: exprs, Comment: NoConnection}
+}
+
+func dropNoConnection(es ...ruleset.Expr) ruleset.Rule { return rule.Drop(NoConnection, es...) }
+
+// fromOrToRules applies action to packets whose source or destination IP is in set4 or set6.
+func fromOrToRules(action func(...ruleset.Expr) ruleset.Rule, set4, set6 string) []ruleset.Rule {
+	return []ruleset.Rule{
+		action(rule.InSet(set4, ruleset.IPSource)), action(rule.InSet(set4, ruleset.IPDestination)),
+		action(rule.InSet(set6, ruleset.IP6Source)), action(rule.InSet(set6, ruleset.IP6Destination)),
+	}
+}

@@ -1,0 +1,17 @@
+package base
+
+import (
+	"github.com/kithnet/kith/policy/compile/internal/rule"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+const chainPieces = "pieces"
+
+// fragmentedProbeChain drops path MTU probes that a router has fragmented, which can happen if the sender's kernel does
+// not let rules set the DF flag. A response would confirm an MTU that is too large for the path, and the sender would
+// then drop genuine ICMP errors about it.
+func fragmentedProbeChain() ruleset.Chain {
+	return rule.BaseChain(chainPieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeDefrag}, []ruleset.Rule{
+		rule.Drop(CutProbe, ruleset.NotWhole{}, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
+	})
+}
