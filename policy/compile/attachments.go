@@ -2,6 +2,7 @@ package compile
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 	"time"
 
@@ -10,112 +11,212 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// attachmentState is an Attachment together with the chains and elements that it contributes to the ruleset.
-type attachmentState struct {
-	Attachment
-	ingress, egress tierChains
-	switchovers     []switchover // upcoming changes of ingress and egress due to scheduled policies
-	sharedChains    []string     // the entry chains and timed chains that it holds a reference to
-	elements        []ruleset.ElementChange
+// attachmentManager owns the local pods' attachments. It acquires the policy chains of each one, and writes the
+// elements that open its interface and send its traffic to those chains.
+type attachmentManager struct {
+	identities    *identity.Table
+	policies      *policyStore
+	chains        *chainManager
+	entryChains   *entryChainPool
+	desired       *desiredRuleset
+	byInterface   map[string]*attachmentState // keyed by host interface name
+	addressClaims map[netip.Addr][]string     // the interfaces that claim each IP, sorted; the first one owns it
+	dirty         map[string]struct{}         // interfaces whose attachment the next update must reinstall
+	deleted       []*attachmentState          // deleted attachments that are still in the ruleset
 }
 
-// tierChains holds the policy chains for one direction of a pod's traffic. Either may be nil.
-type tierChains struct {
-	admin             *policyChain
-	networkOrBaseline *policyChain // the NetworkPolicy chain, or the Baseline chain if there is none
-}
-
-func (w tierChains) hasPolicy() bool { return w.admin != nil || w.networkOrBaseline != nil }
-
-// atAnyTime reports whether pred is true for the attachment's current chains, or for those after any scheduled
-// switchover.
-func (a *attachmentState) atAnyTime(pred func(ingress, egress tierChains) bool) bool {
-	return pred(a.ingress, a.egress) || slices.ContainsFunc(a.switchovers, func(t switchover) bool { return pred(t.ingress, t.egress) })
-}
-
-func isSubject(ingress, egress tierChains) bool { return ingress.hasPolicy() || egress.hasPolicy() }
-
-// baselineChain returns the chain of the Baseline tier, or nil if there is none or NetworkPolicies override it.
-func (w tierChains) baselineChain() *policyChain {
-	if w.networkOrBaseline == nil || w.networkOrBaseline.tier != policy.Baseline {
-		return nil
+func newAttachmentManager(identities *identity.Table, policies *policyStore, chains *chainManager, entryChains *entryChainPool, desired *desiredRuleset) *attachmentManager {
+	return &attachmentManager{
+		identities:    identities,
+		policies:      policies,
+		chains:        chains,
+		entryChains:   entryChains,
+		desired:       desired,
+		byInterface:   map[string]*attachmentState{},
+		addressClaims: map[netip.Addr][]string{},
+		dirty:         map[string]struct{}{},
 	}
-	return w.networkOrBaseline
+}
+
+// put adds an attachment, or replaces the one on its interface. The ruleset changes with the next update.
+func (m *attachmentManager) put(a Attachment) {
+	if old := m.byInterface[a.Interface]; old != nil && reflect.DeepEqual(old.Attachment, a) {
+		return
+	}
+	m.delete(a.Interface)
+	a.Addresses = slices.Clone(a.Addresses)
+	m.byInterface[a.Interface] = &attachmentState{Attachment: a}
+	for _, addr := range a.Addresses {
+		claims := append(m.addressClaims[addr], a.Interface)
+		slices.Sort(claims)
+		m.addressClaims[addr] = claims
+	}
+	m.repinAddresses(a.Addresses)
+	m.dirty[a.Interface] = struct{}{}
+}
+
+func (m *attachmentManager) delete(name string) {
+	a := m.byInterface[name]
+	if a == nil {
+		return
+	}
+	delete(m.byInterface, name)
+	for _, addr := range a.Addresses {
+		m.addressClaims[addr] = slices.DeleteFunc(m.addressClaims[addr], func(s string) bool { return s == name })
+	}
+	m.repinAddresses(a.Addresses)
+	m.deleted = append(m.deleted, a)
+}
+
+func (m *attachmentManager) replace(all []Attachment) {
+	keep := make(map[string]struct{}, len(all))
+	for _, a := range all {
+		keep[a.Interface] = struct{}{}
+	}
+	for name := range m.byInterface {
+		if _, ok := keep[name]; !ok {
+			m.delete(name)
+		}
+	}
+	for _, a := range all {
+		m.put(a)
+	}
 }
 
 // repinAddresses binds each address to the pod of the attachment that owns it, in the identity table. If several
 // attachments claim an address, the one whose interface name sorts first owns it.
-func (c *Compiler) repinAddresses(addresses []netip.Addr) {
+func (m *attachmentManager) repinAddresses(addresses []netip.Addr) {
 	for _, addr := range addresses {
-		claims := c.addressClaims[addr]
+		claims := m.addressClaims[addr]
 		if len(claims) == 0 {
-			delete(c.addressClaims, addr)
-			c.identities.Unpin(addr)
+			delete(m.addressClaims, addr)
+			m.identities.Unpin(addr)
 			continue
 		}
-		a := c.attachments[claims[0]]
-		c.identities.Pin(addr, identity.Pin{Pod: a.Pod, UID: a.UID})
+		a := m.byInterface[claims[0]]
+		m.identities.Pin(addr, identity.Pin{Pod: a.Pod, UID: a.UID})
 		for _, name := range claims {
-			c.dirty.attachments[name] = struct{}{}
+			m.dirty[name] = struct{}{}
 		}
 	}
+}
+
+func (m *attachmentManager) isLocalPod(k identity.PodKey) bool {
+	for _, a := range m.byInterface {
+		if a.Pod == k {
+			return true
+		}
+	}
+	return false
+}
+
+// ownsAddress reports whether addr, one of the attachment's IPs, belongs to it and not to another claimant.
+func (m *attachmentManager) ownsAddress(a *attachmentState, addr netip.Addr) bool {
+	return m.addressClaims[addr][0] == a.Interface
+}
+
+// hasChanges reports whether update has anything to do.
+func (m *attachmentManager) hasChanges() bool { return len(m.dirty)+len(m.deleted) > 0 }
+
+// maxPolicyChecks is the number of changed policies above which an attachment is recomputed without checking whether
+// any of them affects it.
+const maxPolicyChecks = 64
+
+// markAffected marks an attachment as dirty if its pod or one of its policies changed.
+func (m *attachmentManager) markAffected(changes identity.Changes, changedPolicies map[policy.Name]*policy.Policy) {
+	byNamespace := map[string][]policy.Name{}
+	for p := range changedPolicies {
+		byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
+	}
+	for name, a := range m.byInterface {
+		_, pod := changes.Pods[a.Pod]
+		// ClusterNetworkPolicies have no namespace, and can select any pod.
+		if pod || m.mayBeAffected(a, byNamespace[""]) || m.mayBeAffected(a, byNamespace[a.Pod.Namespace]) {
+			m.dirty[name] = struct{}{}
+		}
+	}
+}
+
+// mayBeAffected reports whether one of the changed policies applies or applied to an attachment's pod. It may return
+// false positives.
+func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.Name) bool {
+	if len(changed) > maxPolicyChecks {
+		return true
+	}
+	subject := m.identities.Match(a.Pod, a.UID)
+	for _, n := range changed {
+		for _, ch := range m.chains.byPolicy[n] {
+			if slices.Contains(a.chains(), ch) {
+				return true
+			}
+		}
+		p, ok := m.policies.enforced[n]
+		if ok && subject != nil && p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
+			return true
+		}
+	}
+	return false
+}
+
+// update removes the deleted attachments from the ruleset, and reinstalls the dirty ones. It clears all of them before
+// it installs any, because an IP may have moved from one to another.
+func (m *attachmentManager) update() {
+	for _, a := range m.deleted {
+		m.clearAttachment(a)
+	}
+	for name := range m.dirty {
+		if a := m.byInterface[name]; a != nil {
+			m.clearAttachment(a)
+		}
+	}
+	for name := range m.dirty {
+		if a := m.byInterface[name]; a != nil {
+			m.installAttachment(a)
+		}
+	}
+	m.dirty, m.deleted = map[string]struct{}{}, nil
 }
 
 // installAttachment adds the chains and elements of a cleared attachment to the ruleset. The interface stays closed
 // until its pod and the pod's namespace are known.
-func (c *Compiler) installAttachment(a *attachmentState) {
-	subject := c.identities.Match(a.Pod, a.UID)
+func (m *attachmentManager) installAttachment(a *attachmentState) {
+	subject := m.identities.Match(a.Pod, a.UID)
 	if subject == nil {
 		return
 	}
 	chainsAt := func(at time.Time) switchover {
-		return switchover{at, c.acquireTierChains(policy.Ingress, subject, at), c.acquireTierChains(policy.Egress, subject, at)}
+		return switchover{at, m.chains.acquireTierChains(policy.Ingress, subject, at), m.chains.acquireTierChains(policy.Egress, subject, at)}
 	}
-	now := chainsAt(c.schedule.now)
+	now := chainsAt(m.policies.schedule.now)
 	a.ingress, a.egress = now.ingress, now.egress
-	for _, at := range c.switchoverTimes(subject) {
+	for _, at := range m.policies.switchoverTimes(subject) {
 		a.switchovers = append(a.switchovers, chainsAt(at))
 	}
-	a.elements = c.attachmentElements(a)
+	a.elements = m.attachmentElements(a)
 	for _, e := range a.elements {
-		c.desired.putElement(e.Set, e.Key, e.Value)
+		m.desired.putElement(e.Set, e.Key, e.Value)
 	}
 }
 
 // clearAttachment removes an attachment's elements from the ruleset and releases its chains.
-func (c *Compiler) clearAttachment(a *attachmentState) {
+func (m *attachmentManager) clearAttachment(a *attachmentState) {
 	for _, e := range a.elements {
-		c.desired.deleteElement(e.Set, e.Key)
+		m.desired.deleteElement(e.Set, e.Key)
 	}
 	a.elements = nil
 	for _, ch := range a.chains() {
-		c.releaseChain(ch)
+		m.chains.releaseChain(ch)
 	}
-	c.releaseSharedChains(a)
+	m.entryChains.releaseSharedChains(a)
 	a.ingress, a.egress, a.switchovers = tierChains{}, tierChains{}, nil
 }
 
-// chains returns the attachment's current and scheduled policy chains. Entries may be nil.
-func (a *attachmentState) chains() []*policyChain {
-	all := []*policyChain{a.ingress.admin, a.ingress.networkOrBaseline, a.egress.admin, a.egress.networkOrBaseline}
-	for _, t := range a.switchovers {
-		all = append(all, t.ingress.admin, t.ingress.networkOrBaseline, t.egress.admin, t.egress.networkOrBaseline)
-	}
-	return all
-}
-
-func (c *Compiler) acquireTierChains(d policy.Direction, subject *identity.Identity, at time.Time) tierChains {
-	w := tierChains{c.acquireChain(policy.Admin, d, subject, at), c.acquireChain(policy.NetworkPolicy, d, subject, at)}
-	if w.networkOrBaseline == nil {
-		w.networkOrBaseline = c.acquireChain(policy.Baseline, d, subject, at)
-	}
-	return w
-}
-
-func (c *Compiler) attachmentElements(a *attachmentState) []ruleset.ElementChange {
+// attachmentElements returns the elements that open an attachment and send its traffic to its policies. They cover only
+// the IPs that it owns.
+func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.ElementChange {
 	var own []netip.Addr
 	for _, addr := range a.Addresses {
-		if c.addressClaims[addr][0] == a.Interface {
+		if m.ownsAddress(a, addr) {
 			own = append(own, addr)
 		}
 	}
@@ -129,7 +230,7 @@ func (c *Compiler) attachmentElements(a *attachmentState) []ruleset.ElementChang
 			Key: ruleset.ExactKey(ruleset.InterfacePart(a.Interface), ruleset.MACPart(a.MAC), ruleset.AddrPart(addr)),
 		})
 		if a.atAnyTime(isSubject) {
-			es = append(es, c.dispatchElements(a, addr)...)
+			es = append(es, m.entryChains.dispatchElements(a, addr)...)
 		}
 		for _, other := range own {
 			if other.Is4() == addr.Is4() {
@@ -140,8 +241,4 @@ func (c *Compiler) attachmentElements(a *attachmentState) []ruleset.ElementChang
 		}
 	}
 	return es
-}
-
-func jumpValue(chain string) ruleset.Value {
-	return ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: chain}}
 }

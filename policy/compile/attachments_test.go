@@ -148,8 +148,10 @@ func TestDeletingAllInputLeavesNoState(t *testing.T) {
 		if d := cmp.Diff(empty, c.Ruleset().String()); d != "" {
 			t.Fatalf("seed %d: (-new +emptied)\n%s", seed, d)
 		}
-		left := len(c.policies) + len(c.policiesByNamespace) + len(c.subjects) + len(c.attachments) + len(c.addressClaims) + len(c.chains) + len(c.chainsByPolicy) +
-			len(c.namedPortChains) + len(c.identityRefs) + c.podDenyGroups + len(c.peers.byName) + len(c.peers.byNamespace) + len(c.peers.clusterWide) + len(c.peers.setsByIdentity)
+		left := len(c.policies.enforced) + len(c.policies.byNamespace) + len(c.policies.subjects) +
+			len(c.attachments.byInterface) + len(c.attachments.addressClaims) + len(c.chains.byName) + len(c.chains.byPolicy) +
+			len(c.sets.namedPortChains) + len(c.identityMap.refs) + c.identityMap.podDenyGroups +
+			len(c.peers.byName) + len(c.peers.byNamespace) + len(c.peers.clusterWide) + len(c.peers.setsByIdentity)
 		if left > 0 {
 			t.Fatalf("seed %d: got %d index entries, want none: %+v", seed, left, c)
 		}

@@ -42,59 +42,58 @@ func (a auditState) count() (n int) {
 	return n
 }
 
-// ChangePolicy is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
-// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until SettleNamespace is called,
-// and ChangePolicy returns true.
-func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) {
-	_, enforced := c.policies[p.Key()]
-	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(c.audits.namespaceModes[p.Namespace]) {
-		c.PutPolicy(p)
+// putDeferringAudit is put, except that an enforced policy which only its namespace's mode would put in audit mode
+// stays enforced until settleNamespace. It reports whether that is the case.
+func (s *policyStore) putDeferringAudit(p policy.Policy) (waits bool) {
+	_, enforced := s.enforced[p.Key()]
+	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.audits.namespaceModes[p.Namespace]) {
+		s.put(p)
 		return false
 	}
-	c.storeEnforced(p)
-	c.audits.deferredNamespaces[p.Namespace] = true
+	s.storeEnforced(p)
+	s.audits.deferredNamespaces[p.Namespace] = true
 	return true
 }
 
-// SettleNamespace applies the namespace's current mode to the policies that ChangePolicy kept enforced.
-func (c *Compiler) SettleNamespace(name string) {
-	if c.audits.deferredNamespaces[name] {
-		c.reapplyNamespaceMode(name)
+// settleNamespace applies the namespace's mode to the policies that putDeferringAudit kept enforced.
+func (s *policyStore) settleNamespace(name string) {
+	if s.audits.deferredNamespaces[name] {
+		s.reapplyNamespaceMode(name)
 	}
 }
 
 // setNamespaceMode records the default mode that a Namespace sets for its NetworkPolicies. Policies that become
 // enforced are compiled as if they were just created, and those that become audited as if they were deleted.
-func (c *Compiler) setNamespaceMode(namespace, mode string) {
-	before := c.audits.namespaceModes[namespace]
-	c.audits.namespaceModes[namespace] = mode
+func (s *policyStore) setNamespaceMode(namespace, mode string) {
+	before := s.audits.namespaceModes[namespace]
+	s.audits.namespaceModes[namespace] = mode
 	if mode == "" {
-		delete(c.audits.namespaceModes, namespace)
+		delete(s.audits.namespaceModes, namespace)
 	}
 	if policy.Audits(before) != policy.Audits(mode) {
-		c.reapplyNamespaceMode(namespace)
+		s.reapplyNamespaceMode(namespace)
 	}
 }
 
-func (c *Compiler) reapplyNamespaceMode(namespace string) {
-	delete(c.audits.deferredNamespaces, namespace)
-	all := slices.Collect(maps.Values(c.audits.policies[namespace]))
-	for n := range c.policiesByNamespace[namespace] {
-		all = append(all, c.policies[n])
+func (s *policyStore) reapplyNamespaceMode(namespace string) {
+	delete(s.audits.deferredNamespaces, namespace)
+	all := slices.Collect(maps.Values(s.audits.policies[namespace]))
+	for n := range s.byNamespace[namespace] {
+		all = append(all, s.enforced[n])
 	}
 	for _, p := range all {
-		c.PutPolicy(p)
+		s.put(p)
 	}
 }
 
 // replaceNamespaceModes records the modes of the given Namespaces, and clears the modes of all others.
-func (c *Compiler) replaceNamespaceModes(all []identity.Namespace) {
-	deleted := maps.Clone(c.audits.namespaceModes)
+func (s *policyStore) replaceNamespaceModes(all []identity.Namespace) {
+	deleted := maps.Clone(s.audits.namespaceModes)
 	for _, n := range all {
 		delete(deleted, n.Name)
-		c.setNamespaceMode(n.Name, n.Mode)
+		s.setNamespaceMode(n.Name, n.Mode)
 	}
 	for name := range deleted {
-		c.setNamespaceMode(name, "")
+		s.setNamespaceMode(name, "")
 	}
 }

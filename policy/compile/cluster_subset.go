@@ -11,7 +11,7 @@ import (
 // IPs, their namespaces, the policies that select them, and all nodes. It contains no DNS answers. The caller must not
 // modify the result.
 func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
-	part := policy.Cluster{Nodes: c.network.Nodes}
+	part := policy.Cluster{Nodes: c.network.current.Nodes}
 	taken := map[policy.Name]struct{}{}
 	for _, a := range between {
 		p, known := c.identities.At(a)
@@ -22,17 +22,17 @@ func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
 		part.Pods = append(part.Pods, p)
 		part.Namespaces = append(part.Namespaces, identity.Namespace{Name: p.Namespace, Labels: id.NamespaceLabels().Map()})
 		for _, namespace := range []string{p.Namespace, ""} {
-			for q := range c.policiesSelecting(namespace, id) {
+			for q := range c.policies.policiesSelecting(namespace, id) {
 				if _, has := taken[q.Key()]; !has {
 					taken[q.Key()] = struct{}{}
-					if !q.Term.Covers(c.schedule.now) {
+					if !q.Term.Covers(c.policies.schedule.now) {
 						part.Audited = append(part.Audited, q)
 						continue
 					}
 					part.Policies = append(part.Policies, q)
 				}
 			}
-			for name, q := range c.audits.policies[namespace] {
+			for name, q := range c.policies.audits.policies[namespace] {
 				if _, has := taken[name]; !has && q.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) {
 					taken[name] = struct{}{}
 					part.Audited = append(part.Audited, q)

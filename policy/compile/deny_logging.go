@@ -37,7 +37,7 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 // not deny or logging is off. Logging needs a separate chain because a packet over the rate limit ends its rule, and
 // would escape a drop in the same rule. The chain's name is a hash of the policy names, so its meaning never changes,
 // and groups with the same policies share it.
-func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy.Name, hash func(string) string) *ruleset.Chain {
+func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy.Name, hash nameHash) *ruleset.Chain {
 	if groupAction != policy.Deny || !ch.logsDenials {
 		return nil
 	}

@@ -2,7 +2,9 @@ package compile
 
 import (
 	"maps"
+	"net/netip"
 
+	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -178,4 +180,42 @@ func (w *desiredRuleset) clone() ruleset.Ruleset {
 		r.Sets[name] = &ruleset.Set{SetSpec: s.SetSpec, Elements: maps.Clone(s.Elements)}
 	}
 	return r
+}
+
+// putFixedObjects adds the sets and chains that every ruleset has.
+func (w *desiredRuleset) putFixedObjects() {
+	for _, s := range ruleset.FixedSets() {
+		w.putSet(s)
+	}
+	for _, c := range base.Chains() {
+		w.putChain(c)
+	}
+	w.putElement(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).keyPart()), ruleset.Value{})
+	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("fe80::/10")).keyPart()), ruleset.Value{})
+	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(ruleset.AddrPart(netip.IPv6Unspecified())), ruleset.Value{})
+}
+
+// fillPrefixSets replaces the elements of an IPv4 and an IPv6 interval set with the prefixes of their family.
+func (w *desiredRuleset) fillPrefixSets(set4, set6 string, ps []netip.Prefix) {
+	var four, six []addrRange
+	for _, p := range ps {
+		if p.Addr().Is4() {
+			four = append(four, prefixRange(p))
+		} else {
+			six = append(six, prefixRange(p))
+		}
+	}
+	w.replaceElements(set4, rangeKeys(four))
+	w.replaceElements(set6, rangeKeys(six))
+}
+
+// fillAddressSets replaces the elements of an IPv4 and an IPv6 set with the addresses of their family.
+func (w *desiredRuleset) fillAddressSets(set4, set6 string, addrs []netip.Addr) {
+	keys := map[string][]ruleset.Key{set4: nil, set6: nil}
+	for _, addr := range addrs {
+		set := byFamily(addr, set4, set6)
+		keys[set] = append(keys[set], ruleset.ExactKey(ruleset.AddrPart(addr)))
+	}
+	w.replaceElements(set4, keys[set4])
+	w.replaceElements(set6, keys[set6])
 }

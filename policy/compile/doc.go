@@ -3,6 +3,38 @@
 // Input: pods, namespaces, policies, attachments and the nodes' address ranges, all at once (Compile) or incrementally
 // (Compiler). Output: a ruleset.Ruleset, or a ruleset.Transaction with the changes since the previous one.
 //
+// A Compiler's update methods only record changes. Commit and Ruleset then pass them through these parts:
+//
+//	attachments         policies, time     pods, namespaces
+//	     │                    │                   │
+//	     │                    ▼                   ▼
+//	     │               policyStore       identity.Table
+//	     │                    │                   │
+//	     ▼           acquires ▼                   ▼
+//	attachmentManager ─► chainManager         peerIndex: the identities that each selector matches
+//	     │                    │                   │
+//	     │                    ▼                   │
+//	     │               groupCompiler ◄──────────┤
+//	     │                │        │ rule groups  │
+//	     ▼                ▼        ▼              │
+//	entryChainPool    listPool   setFiller ◄──────┘
+//	     │                │        │   │ selected identities        Network, limits, path MTUs
+//	     │                │        │   ▼                                 │
+//	     │                │        │  identityMapper                     ▼
+//	     │                │        │   │                  networkWriter, rateLimitWriter, pathMTUWriter
+//	     ▼                ▼        ▼   ▼                                 ▼
+//	desiredRuleset, which starts with the fixed chains of package base ─────► Ruleset, Transaction
+//
+// The parts own these objects of the table, which docs/reference/nftables.md describes:
+//   - attachmentManager: the elements that open a pod's interface and select its entry chains.
+//   - entryChainPool: the entry chains (tiers_…) and timed chains (timed_…).
+//   - chainManager: the policy chains (in_…, admin_eg_…) and their subchains, from groupCompiler's rule groups.
+//   - listPool: the immutable sets of IP ranges and ports (net4_…, ports_…).
+//   - setFiller: the policy chains' sets of identities and named ports, and the sets of domains.
+//   - identityMapper: the maps from pod IP to identity number.
+//   - networkWriter: the sets of node addresses, exceptions to the guards, and the chains of node encryption.
+//   - rateLimitWriter and pathMTUWriter: the chains limit_… and proved4_…, with their elements.
+//
 // Invariants:
 //   - The ruleset does not depend on the order of events, and unchanged input yields an empty Transaction.
 //   - For every flow, the ruleset gives the same verdict as policy.Decide. The tests of policy/ruleset/sim check this.

@@ -1,13 +1,138 @@
 package compile
 
 import (
+	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/compile/internal/rule"
 	"github.com/kithnet/kith/policy/ruleset"
 )
+
+// entryChainPool owns the chains between the verdict maps and the policy chains: each pod's entry chains (tiers_…), and
+// the timed chains (timed_…) that switch between policy chains by the clock.
+type entryChainPool struct {
+	desired *desiredRuleset
+	hash    nameHash
+	byName  map[string]*sharedChain
+}
+
+// sharedChain is a reference-counted entry chain or timed chain, which attachments with the same policies share.
+type sharedChain struct {
+	rulesText string
+	refCount  int
+}
+
+func newEntryChainPool(desired *desiredRuleset, hash nameHash) *entryChainPool {
+	return &entryChainPool{desired: desired, hash: hash, byName: map[string]*sharedChain{}}
+}
+
+// dispatchElements returns the elements that send the traffic of a pod IP to its entry chains.
+func (p *entryChainPool) dispatchElements(a *attachmentState, addr netip.Addr) []ruleset.ElementChange {
+	key, family := ruleset.ExactKey(ruleset.AddrPart(addr)), byFamily(addr, 0, 1)
+	elements := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
+	for _, d := range base.Dispatchers() {
+		if name := p.entryChain(a, d); name != "" {
+			elements = append(elements,
+				ruleset.ElementChange{Set: d.IsolatedSets[family], Key: key},
+				ruleset.ElementChange{Set: d.VerdictMaps[family], Key: key, Value: jumpValue(name)})
+		}
+	}
+	return elements
+}
+
+// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same
+// policies share the chain.
+func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) string {
+	rules := []ruleset.Rule{rule.Jump(d.IdentifyChain)}
+	for tier := range 2 {
+		if name := p.jumpTarget(a, func(ingress, egress tierChains) *policyChain { return tiersFor(d, ingress, egress)[tier] }, d.ChainSuffix); name != "" {
+			rules = append(rules, rule.Jump(name))
+		}
+	}
+	if len(rules) == 1 {
+		return ""
+	}
+	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is
+	// dropped.
+	if rest := tiersFor(d, a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
+		rules = append(rules, d.DefaultAccept)
+	}
+	return p.acquireSharedChain(a, "tiers_", rules)
+}
+
+// jumpTarget returns the name of the chain that evaluates one tier for an attachment, or "" if no policy applies. That
+// is the policy chain itself or, if it changes at a switchover, a timed chain that selects it by the clock. pick
+// selects the tier's chain, and suffix is appended to its name.
+func (p *entryChainPool) jumpTarget(a *attachmentState, pick func(ingress, egress tierChains) *policyChain, suffix string) string {
+	name := func(ch *policyChain) string {
+		if ch == nil {
+			return ""
+		}
+		return ch.name + suffix
+	}
+	last := name(pick(a.ingress, a.egress))
+	var rules []ruleset.Rule
+	for _, t := range a.switchovers {
+		next := name(pick(t.ingress, t.egress))
+		if next == last {
+			continue
+		}
+		before := ruleset.Before{Second: t.at.Unix()}
+		if last == "" {
+			rules = append(rules, rule.New(before, ruleset.Verdict{Kind: ruleset.Return}))
+		} else {
+			rules = append(rules, rule.Goto(last, before))
+		}
+		last = next
+	}
+	if len(rules) == 0 {
+		return last
+	}
+	if last != "" {
+		rules = append(rules, rule.Goto(last))
+	}
+	return p.acquireSharedChain(a, "timed_", rules)
+}
+
+// acquireSharedChain takes a reference to the chain with the given rules for an attachment, creating it if necessary.
+// It returns the name: prefix followed by a hash of the rules. A hash collision with a different chain is resolved by
+// hashing again with a counter.
+func (p *entryChainPool) acquireSharedChain(a *attachmentState, prefix string, rules []ruleset.Rule) string {
+	var b strings.Builder
+	for _, r := range rules {
+		fmt.Fprintln(&b, r)
+	}
+	for n := 0; ; n++ {
+		name := prefix + p.hash(fmt.Sprintf("%d\n%s", n, b.String()))
+		known := p.byName[name]
+		if known != nil && known.rulesText != b.String() {
+			continue
+		}
+		if known == nil {
+			known = &sharedChain{rulesText: b.String()}
+			p.byName[name] = known
+			p.desired.putChain(rule.RegularChain(name, rules))
+		}
+		known.refCount++
+		a.sharedChains = append(a.sharedChains, name)
+		return name
+	}
+}
+
+// releaseSharedChains drops an attachment's references to its entry chains and timed chains, and deletes those that
+// become unused.
+func (p *entryChainPool) releaseSharedChains(a *attachmentState) {
+	for _, name := range a.sharedChains {
+		if p.byName[name].refCount--; p.byName[name].refCount == 0 {
+			delete(p.byName, name)
+			p.desired.deleteChain(name)
+		}
+	}
+	a.sharedChains = nil
+}
 
 // tiersFor returns the policy chains that apply to a dispatcher's traffic, in order of evaluation. Either may be nil.
 func tiersFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
@@ -21,36 +146,6 @@ func tiersFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
 	return [2]*policyChain{chains.admin, chains.networkOrBaseline}
 }
 
-// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same
-// policies share the chain.
-func (c *Compiler) entryChain(a *attachmentState, d base.Dispatcher) string {
-	rules := []ruleset.Rule{rule.Jump(d.IdentifyChain)}
-	for tier := range 2 {
-		if name := c.jumpTarget(a, func(ingress, egress tierChains) *policyChain { return tiersFor(d, ingress, egress)[tier] }, d.ChainSuffix); name != "" {
-			rules = append(rules, rule.Jump(name))
-		}
-	}
-	if len(rules) == 1 {
-		return ""
-	}
-	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is
-	// dropped.
-	if rest := tiersFor(d, a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
-		rules = append(rules, d.DefaultAccept)
-	}
-	return c.acquireSharedChain(a, "tiers_", rules)
-}
-
-// dispatchElements returns the elements that send the traffic of a pod IP to its entry chains.
-func (c *Compiler) dispatchElements(a *attachmentState, addr netip.Addr) []ruleset.ElementChange {
-	key, family := ruleset.ExactKey(ruleset.AddrPart(addr)), byFamily(addr, 0, 1)
-	elements := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
-	for _, d := range base.Dispatchers() {
-		if name := c.entryChain(a, d); name != "" {
-			elements = append(elements,
-				ruleset.ElementChange{Set: d.IsolatedSets[family], Key: key},
-				ruleset.ElementChange{Set: d.VerdictMaps[family], Key: key, Value: jumpValue(name)})
-		}
-	}
-	return elements
+func jumpValue(chain string) ruleset.Value {
+	return ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: chain}}
 }

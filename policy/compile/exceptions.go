@@ -53,7 +53,7 @@ func ipFamilies() []ipFamily {
 
 // exceptionRules collects the rules to prepend to each fixed chain, and the lists that they use.
 type exceptionRules struct {
-	compiler     *Compiler
+	writer       *networkWriter
 	rulesByChain map[string][]ruleset.Rule
 	lists        []string
 }
@@ -73,34 +73,15 @@ func (x *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string
 	if len(ranges) == 0 {
 		return "", false
 	}
-	x.lists = append(x.lists, x.compiler.acquireList(f.listPrefix, rangeKeys(ranges), nil))
+	x.lists = append(x.lists, x.writer.lists.acquire(f.listPrefix, rangeKeys(ranges), nil))
 	return x.lists[len(x.lists)-1], true
-}
-
-// putGuardChains writes the fixed chains that can have exceptions. mesh holds this node's mesh IPs.
-func (c *Compiler) putGuardChains(mesh []netip.Addr) {
-	x := exceptionRules{compiler: c, rulesByChain: map[string][]ruleset.Rule{}}
-	x.addRelayRules()
-	x.putNodeGuard()
-	for _, f := range ipFamilies() {
-		x.addNodeTrafficRules(f)
-		x.addPreviousPluginRules(f)
-	}
-	for _, chain := range base.GuardAndNATChains(mesh) {
-		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
-		c.desired.putChain(chain)
-	}
-	for _, name := range c.exceptionLists {
-		c.releaseList(name)
-	}
-	c.exceptionLists = x.lists
 }
 
 // addNodeTrafficRules accepts packets from the mesh to this node's IPs. Packets that this node sends through the mesh
 // to other nodes' IPs get its node IP as their source, as they would outside the tunnel. If the source were the mesh
 // IP, a UDP server bound to the wildcard address would reply from its own mesh IP.
 func (x *exceptionRules) addNodeTrafficRules(f ipFamily) {
-	e := x.compiler.network.Exceptions
+	e := x.writer.current.Exceptions
 	own, ok := x.prefixList(f, hostPrefixes(e.NodeAddresses))
 	if !ok {
 		return
@@ -124,7 +105,7 @@ func (x *exceptionRules) addNodeTrafficRules(f ipFamily) {
 // addRelayRules accepts packets for relay addresses only if they are WireGuard packets between two relay addresses
 // inside the mesh.
 func (x *exceptionRules) addRelayRules() {
-	prefix := x.compiler.network.Exceptions.Relay
+	prefix := x.writer.current.Exceptions.Relay
 	if !prefix.IsValid() {
 		return
 	}
@@ -144,7 +125,7 @@ func (x *exceptionRules) addRelayRules() {
 // addPreviousPluginRules accepts pod traffic of nodes that are not migrated yet, on the previous CNI plugin's
 // interfaces.
 func (x *exceptionRules) addPreviousPluginRules(f ipFamily) {
-	network := x.compiler.network
+	network := x.writer.current
 	var pods, nodes []netip.Prefix
 	for _, n := range network.Nodes {
 		if slices.Contains(network.Exceptions.PreviousNodes, n.Name) {

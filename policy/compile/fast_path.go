@@ -14,28 +14,28 @@ func (a *attachmentState) canUseFastPath() bool {
 	return len(a.switchovers) == 0 && len(a.domains()) == 0
 }
 
-// recomputePerPacket fills the sets of pod IPs that must not use the fast path. It runs after the chains are rebuilt,
-// because their domains may have changed.
-func (c *Compiler) recomputePerPacket() {
-	var addresses []netip.Addr
-	if len(c.domainRefs)+len(c.schedule.windows) > 0 {
-		for _, a := range c.attachments {
-			if !a.canUseFastPath() {
-				addresses = append(addresses, a.Addresses...)
-			}
-		}
-	}
-	c.fillAddressSets(ruleset.SetPerPacket4, ruleset.SetPerPacket6, addresses)
-}
-
 // Steady returns the interfaces of the pods whose connections may use the fast path, sorted.
 func (c *Compiler) Steady() []string {
 	var all []string
-	for name, a := range c.attachments {
+	for name, a := range c.attachments.byInterface {
 		if len(a.elements) > 0 && a.canUseFastPath() {
 			all = append(all, name)
 		}
 	}
 	slices.Sort(all)
 	return all
+}
+
+// recomputePerPacket fills the sets of pod IPs that must not use the fast path. It runs after the chains are rebuilt,
+// because their domains may have changed.
+func (m *attachmentManager) recomputePerPacket() {
+	var addresses []netip.Addr
+	if len(m.chains.sets.domainRefs)+len(m.policies.schedule.windows) > 0 {
+		for _, a := range m.byInterface {
+			if !a.canUseFastPath() {
+				addresses = append(addresses, a.Addresses...)
+			}
+		}
+	}
+	m.desired.fillAddressSets(ruleset.SetPerPacket4, ruleset.SetPerPacket6, addresses)
 }

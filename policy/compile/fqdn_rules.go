@@ -20,7 +20,7 @@ func AnswerElement(d policy.Domain, pod, address netip.Addr) ruleset.ElementChan
 func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	listeners := c.Listeners()
-	for _, a := range c.attachments {
+	for _, a := range c.attachments.byInterface {
 		for _, answer := range answers {
 			if answer.Pod == a.Pod && len(a.Addresses) > 0 {
 				out = append(out, listeners[a.Addresses[0]].Lessons(answer.Name, answer.Address)...)
@@ -54,16 +54,16 @@ func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.Elem
 // Listeners returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
 func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	out := map[netip.Addr]Listener{}
-	if len(c.domainRefs) == 0 {
+	if len(c.sets.domainRefs) == 0 {
 		return out
 	}
-	for _, a := range c.attachments {
+	for _, a := range c.attachments.byInterface {
 		l := Listener{Interface: a.Interface, Addresses: a.Addresses, Domains: a.domains()}
 		if len(l.Domains) == 0 {
 			continue
 		}
 		for _, address := range a.Addresses {
-			if c.addressClaims[address][0] == a.Interface {
+			if c.attachments.ownsAddress(a, address) {
 				out[address] = l
 			}
 		}
@@ -124,31 +124,6 @@ func (x *ruleGroup) domains() map[policy.Domain]struct{} {
 	return out
 }
 
-// acquireDomainSets takes a reference to the dynamic sets of each domain in the group, and creates them on first use.
-func (c *Compiler) acquireDomainSets(x *ruleGroup) {
-	for d := range x.domains() {
-		if c.domainRefs[d]++; c.domainRefs[d] > 1 {
-			continue
-		}
-		for _, name := range ruleset.DomainSets(d) {
-			c.desired.putSet(ruleset.SpecOf(name))
-		}
-	}
-}
-
-// releaseDomainSets reverts acquireDomainSets, and deletes the sets of domains that no group uses any more.
-func (c *Compiler) releaseDomainSets(x *ruleGroup) {
-	for d := range x.domains() {
-		if c.domainRefs[d]--; c.domainRefs[d] > 0 {
-			continue
-		}
-		delete(c.domainRefs, d)
-		for _, name := range ruleset.DomainSets(d) {
-			c.desired.deleteSet(name)
-		}
-	}
-}
-
 // rules returns the rules that accept connections to IPs that DNS returned to the pod, and that keep accepting open
 // connections after the TTL, as the API requires: "When the TTL for a DNS record expires, the implementor should stop
 // allowing new connections to that IP. Existing connection will still be allowed."
@@ -188,4 +163,29 @@ func (r domainRule) portMatches(f ruleset.Field) [][]ruleset.Expr {
 		}
 	}
 	return out
+}
+
+// acquireDomainSets takes a reference to the dynamic sets of each domain in the group, and creates them on first use.
+func (f *setFiller) acquireDomainSets(x *ruleGroup) {
+	for d := range x.domains() {
+		if f.domainRefs[d]++; f.domainRefs[d] > 1 {
+			continue
+		}
+		for _, name := range ruleset.DomainSets(d) {
+			f.desired.putSet(ruleset.SpecOf(name))
+		}
+	}
+}
+
+// releaseDomainSets reverts acquireDomainSets, and deletes the sets of domains that no group uses any more.
+func (f *setFiller) releaseDomainSets(x *ruleGroup) {
+	for d := range x.domains() {
+		if f.domainRefs[d]--; f.domainRefs[d] > 0 {
+			continue
+		}
+		delete(f.domainRefs, d)
+		for _, name := range ruleset.DomainSets(d) {
+			f.desired.deleteSet(name)
+		}
+	}
 }

@@ -231,3 +231,11 @@ func lastAddrOfFamily(a netip.Addr) netip.Addr {
 	p, _ := a.Prefix(0)
 	return prefixRange(p).to
 }
+
+func rangeKeys(rs []addrRange) []ruleset.Key {
+	var keys []ruleset.Key
+	for _, r := range mergeRanges(rs) {
+		keys = append(keys, ruleset.IntervalKey(r.keyPart()))
+	}
+	return keys
+}

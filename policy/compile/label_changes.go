@@ -27,17 +27,17 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	was := c.identities.Match(p.Key(), p.UID)
 	affected := c.peers.chainsThatMayWiden(was, is)
 	if len(is.NamedPorts()) > 0 {
-		maps.Copy(affected, c.namedPortChains)
+		maps.Copy(affected, c.sets.namedPortChains)
 	}
 	if was == nil {
-		maps.Copy(affected, c.chainsDenyingUnknownPods())
+		maps.Copy(affected, c.chains.chainsDenyingUnknownPods())
 	}
 	namespaces := map[string]struct{}{}
 	for ch := range affected {
 		ch.addPolicyNamespaces(namespaces)
 	}
 	mayWiden := len(affected) > 0
-	if was != nil && c.isLocalPod(p.Key()) && c.subjectMayGainAccess(was, is) {
+	if was != nil && c.attachments.isLocalPod(p.Key()) && c.policies.subjectMayGainAccess(was, is) {
 		namespaces[p.Namespace], mayWiden = struct{}{}, true
 	}
 	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
@@ -45,16 +45,16 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 
 // NamespaceStake is PodStake for a change to a namespace's labels, or for a switch of its policies to audit mode.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
-	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.audits.namespaceModes[n.Name])
+	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.policies.audits.namespaceModes[n.Name])
 	if c.identities.SameNamespace(n) && !startsAuditing {
 		return Stake{}, false
 	}
 	c.recomputeChains()
 	namespaces := map[string]struct{}{}
-	for _, ch := range c.chains {
+	for _, ch := range c.chains.byName {
 		ch.addPolicyNamespaces(namespaces)
 	}
-	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(c.chains) > 0
+	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(c.chains.byName) > 0
 }
 
 // SameLabels reports whether the pod is already known with the same labels and named ports.
@@ -66,13 +66,13 @@ func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.iden
 // KnownNamespace returns the stored labels and mode of a namespace.
 func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
 	n, known := c.identities.KnownNamespace(name)
-	n.Mode = c.audits.namespaceModes[name]
+	n.Mode = c.policies.audits.namespaceModes[name]
 	return n, known
 }
 
 // recomputeChains brings the policy chains up to date if policies or attachments have changed.
 func (c *Compiler) recomputeChains() {
-	if d := c.dirty; len(d.policies) > 0 || len(d.attachments) > 0 || len(d.deletedAttachments) > 0 {
+	if len(c.policies.changed) > 0 || c.attachments.hasChanges() {
 		c.recompute()
 	}
 }
@@ -84,70 +84,6 @@ func (ch *policyChain) addPolicyNamespaces(namespaces map[string]struct{}) {
 			namespaces[p.Namespace] = struct{}{}
 		}
 	}
-}
-
-func (c *Compiler) isLocalPod(k identity.PodKey) bool {
-	for _, a := range c.attachments {
-		if a.Pod == k {
-			return true
-		}
-	}
-	return false
-}
-
-// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from was to is. That is
-// the case if it loses a policy, gains one that may allow more, or has different named ports. A pod that no policy
-// selected already had full access.
-func (c *Compiler) subjectMayGainAccess(was, is *identity.Identity) bool {
-	before, now := c.policyNamesFor(was), c.policyNamesFor(is)
-	if len(before) == 0 {
-		return false
-	}
-	for n := range before {
-		if _, still := now[n]; !still {
-			return true
-		}
-	}
-	for n := range now {
-		if _, already := before[n]; !already && c.mayAllowMore(c.policies[n], before) {
-			return true
-		}
-	}
-	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
-}
-
-// mayAllowMore reports whether adding p to a pod's current policies, others, could allow more traffic. A NetworkPolicy
-// can, if it extends other NetworkPolicies of its direction or overrides the Baseline tier.
-func (c *Compiler) mayAllowMore(p policy.Policy, others map[policy.Name]struct{}) bool {
-	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		switch {
-		case p.In(d) == nil:
-		case p.Tier != policy.NetworkPolicy:
-			if slices.ContainsFunc(*p.In(d), func(r policy.Rule) bool { return r.Action != policy.Deny }) {
-				return true
-			}
-		default:
-			for n := range others {
-				if o := c.policies[n]; o.Tier != policy.Admin && o.In(d) != nil {
-					return true
-				}
-			}
-		}
-	}
-	return false
-}
-
-// policyNamesFor returns the names of all policies that currently apply to a pod.
-func (c *Compiler) policyNamesFor(subject *identity.Identity) map[policy.Name]struct{} {
-	out := map[policy.Name]struct{}{}
-	for _, t := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
-		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-			for _, p := range c.applicablePolicies(t, d, subject, c.schedule.now) {
-				out[p.Key()] = struct{}{}
-			}
-		}
-	}
-	return out
 }
 
 // chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from was to is.
@@ -192,6 +128,61 @@ func (x *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} {
 	for s := range x.candidateSets(id) {
 		if s.selects(id) {
 			out[s] = struct{}{}
+		}
+	}
+	return out
+}
+
+// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from was to is. That is
+// the case if it loses a policy, gains one that may allow more, or has different named ports. A pod that no policy
+// selected already had full access.
+func (s *policyStore) subjectMayGainAccess(was, is *identity.Identity) bool {
+	before, now := s.policyNamesFor(was), s.policyNamesFor(is)
+	if len(before) == 0 {
+		return false
+	}
+	for n := range before {
+		if _, still := now[n]; !still {
+			return true
+		}
+	}
+	for n := range now {
+		if _, already := before[n]; !already && s.mayAllowMore(s.enforced[n], before) {
+			return true
+		}
+	}
+	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
+}
+
+// mayAllowMore reports whether adding p to a pod's current policies, others, could allow more traffic. A NetworkPolicy
+// can, if it extends other NetworkPolicies of its direction or overrides the Baseline tier.
+func (s *policyStore) mayAllowMore(p policy.Policy, others map[policy.Name]struct{}) bool {
+	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		switch {
+		case p.In(d) == nil:
+		case p.Tier != policy.NetworkPolicy:
+			if slices.ContainsFunc(*p.In(d), func(r policy.Rule) bool { return r.Action != policy.Deny }) {
+				return true
+			}
+		default:
+			for n := range others {
+				if o := s.enforced[n]; o.Tier != policy.Admin && o.In(d) != nil {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// policyNamesFor returns the names of all policies that currently apply to a pod.
+func (s *policyStore) policyNamesFor(subject *identity.Identity) map[policy.Name]struct{} {
+	out := map[policy.Name]struct{}{}
+	for _, t := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
+		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+			for _, p := range s.applicablePolicies(t, d, subject, s.schedule.now) {
+				out[p.Key()] = struct{}{}
+			}
 		}
 	}
 	return out

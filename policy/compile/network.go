@@ -2,86 +2,65 @@ package compile
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/kithnet/kith/identity"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile/internal/base"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// putFixedObjects adds the sets and chains that every ruleset has.
-func (w *desiredRuleset) putFixedObjects() {
-	for _, s := range ruleset.FixedSets() {
-		w.putSet(s)
-	}
-	for _, c := range base.Chains() {
-		w.putChain(c)
-	}
-	w.putElement(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).keyPart()), ruleset.Value{})
-	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("fe80::/10")).keyPart()), ruleset.Value{})
-	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(ruleset.AddrPart(netip.IPv6Unspecified())), ruleset.Value{})
+// networkWriter writes the parts of the ruleset that depend only on the Network: the sets of node addresses, and the
+// guard and NAT chains with their exceptions.
+type networkWriter struct {
+	desired        *desiredRuleset
+	lists          *listPool
+	current        Network
+	dirty          bool     // current has changed since the last update
+	exceptionLists []string // lists that the guard chains hold a reference to
 }
 
-// applyNetwork updates the fixed chains and the address and port sets that depend on the Network.
-func (c *Compiler) applyNetwork() {
+// set replaces the Network. An equal one causes no work.
+func (w *networkWriter) set(n Network) {
+	if reflect.DeepEqual(w.current, n) {
+		return
+	}
+	w.current = n
+	w.dirty = true
+}
+
+// update rewrites the fixed chains and the address and port sets that depend on the Network, if it has changed.
+func (w *networkWriter) update() {
+	if !w.dirty {
+		return
+	}
+	w.dirty = false
 	var own []netip.Prefix
 	var mesh, meshes, all []netip.Addr
 	var nodes []netip.Prefix
-	for _, n := range c.network.Nodes {
+	for _, n := range w.current.Nodes {
 		nodes = append(nodes, n.PodCIDRs...)
 		meshes = append(meshes, n.Mesh...)
 		all = append(all, n.All()...)
-		if n.Name == c.network.Node {
+		if n.Name == w.current.Node {
 			own, mesh = append(own, n.PodCIDRs...), append(mesh, n.Mesh...)
 		}
 	}
-	c.putGuardChains(mesh)
-	for _, chain := range base.NoConnectionChains(base.KernelFeatures{Resets: c.network.Resets}) {
-		c.desired.putChain(chain)
+	w.putGuardChains(mesh)
+	for _, chain := range base.NoConnectionChains(base.KernelFeatures{Resets: w.current.Resets}) {
+		w.desired.putChain(chain)
 	}
-	c.fillPrefixSets(ruleset.SetCluster4, ruleset.SetCluster6, slices.Concat(c.network.Vacated, nodes))
-	home4, home6 := sameNodeKeys(c.network.icmpErrorSourceRanges())
-	c.desired.replaceElements(ruleset.SetHome4, home4)
-	c.desired.replaceElements(ruleset.SetHome6, home6)
-	c.fillPrefixSets(ruleset.SetOwn4, ruleset.SetOwn6, own)
-	c.fillAddressSets(ruleset.SetMesh4, ruleset.SetMesh6, mesh)
-	c.fillAddressSets(ruleset.SetMeshes4, ruleset.SetMeshes6, meshes)
-	c.fillAddressSets(ruleset.SetNodes4, ruleset.SetNodes6, all)
-	c.desired.replaceElements(ruleset.SetMeshPorts, c.network.Ports.setKeys())
-	c.desired.replaceElements(ruleset.SetTunnels, Ports{WireGuard: c.network.Ports.WireGuard}.setKeys())
-	c.fillPrefixSets(ruleset.SetNoMasq4, ruleset.SetNoMasq6, c.network.NoMasquerade)
-}
-
-func (c *Compiler) fillPrefixSets(set4, set6 string, ps []netip.Prefix) {
-	var four, six []addrRange
-	for _, p := range ps {
-		if p.Addr().Is4() {
-			four = append(four, prefixRange(p))
-		} else {
-			six = append(six, prefixRange(p))
-		}
-	}
-	c.desired.replaceElements(set4, rangeKeys(four))
-	c.desired.replaceElements(set6, rangeKeys(six))
-}
-
-func (c *Compiler) fillAddressSets(set4, set6 string, addrs []netip.Addr) {
-	keys := map[string][]ruleset.Key{set4: nil, set6: nil}
-	for _, addr := range addrs {
-		set := byFamily(addr, set4, set6)
-		keys[set] = append(keys[set], ruleset.ExactKey(ruleset.AddrPart(addr)))
-	}
-	c.desired.replaceElements(set4, keys[set4])
-	c.desired.replaceElements(set6, keys[set6])
-}
-
-func rangeKeys(rs []addrRange) []ruleset.Key {
-	var keys []ruleset.Key
-	for _, r := range mergeRanges(rs) {
-		keys = append(keys, ruleset.IntervalKey(r.keyPart()))
-	}
-	return keys
+	w.desired.fillPrefixSets(ruleset.SetCluster4, ruleset.SetCluster6, slices.Concat(w.current.Vacated, nodes))
+	home4, home6 := sameNodeKeys(w.current.icmpErrorSourceRanges())
+	w.desired.replaceElements(ruleset.SetHome4, home4)
+	w.desired.replaceElements(ruleset.SetHome6, home6)
+	w.desired.fillPrefixSets(ruleset.SetOwn4, ruleset.SetOwn6, own)
+	w.desired.fillAddressSets(ruleset.SetMesh4, ruleset.SetMesh6, mesh)
+	w.desired.fillAddressSets(ruleset.SetMeshes4, ruleset.SetMeshes6, meshes)
+	w.desired.fillAddressSets(ruleset.SetNodes4, ruleset.SetNodes6, all)
+	w.desired.replaceElements(ruleset.SetMeshPorts, w.current.Ports.setKeys())
+	w.desired.replaceElements(ruleset.SetTunnels, Ports{WireGuard: w.current.Ports.WireGuard}.setKeys())
+	w.desired.fillPrefixSets(ruleset.SetNoMasq4, ruleset.SetNoMasq6, w.current.NoMasquerade)
 }
 
 // sameNodeKeys returns the elements that match two IPs from the same one of the given CIDRs. Where CIDRs overlap, only
@@ -110,16 +89,6 @@ func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 	return keys4, keys6
 }
 
-// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine
-// may call it.
-func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
-	ports, nodes := c.network.Ports.setKeys(), c.network.Nodes
-	return func(protocol uint8, to netip.AddrPort) bool {
-		return slices.Contains(ports, ruleset.ExactKey(ruleset.ProtocolPart(protocol), ruleset.PortPart(to.Port(), to.Port()))) &&
-			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.All(), to.Addr()) })
-	}
-}
-
 // setKeys returns a protocol and port key for each port in use.
 func (p Ports) setKeys() []ruleset.Key {
 	var keys []ruleset.Key
@@ -135,4 +104,23 @@ func (p Ports) setKeys() []ruleset.Key {
 		}
 	}
 	return keys
+}
+
+// putGuardChains writes the fixed chains that can have exceptions. mesh holds this node's mesh IPs.
+func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
+	x := exceptionRules{writer: w, rulesByChain: map[string][]ruleset.Rule{}}
+	x.addRelayRules()
+	x.putNodeGuard()
+	for _, f := range ipFamilies() {
+		x.addNodeTrafficRules(f)
+		x.addPreviousPluginRules(f)
+	}
+	for _, chain := range base.GuardAndNATChains(mesh) {
+		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
+		w.desired.putChain(chain)
+	}
+	for _, name := range w.exceptionLists {
+		w.lists.release(name)
+	}
+	w.exceptionLists = x.lists
 }

@@ -81,7 +81,7 @@ func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
 // putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
 func (x *exceptionRules) putNodeGuard() {
-	want, e := x.compiler.desired, x.compiler.network.Exceptions
+	want, e := x.writer.desired, x.writer.current.Exceptions
 	g := e.NodeGuard
 	if len(g.Addresses) == 0 {
 		if want.ruleset.Chains[chainNodeGuard] != nil {
@@ -102,9 +102,9 @@ func (x *exceptionRules) putNodeGuard() {
 	local := slices.DeleteFunc(slices.Clone(e.NodeAddresses), func(a netip.Addr) bool {
 		return slices.ContainsFunc(g.ExemptSources, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
-	x.compiler.fillAddressSets(ruleset.SetLocal4, ruleset.SetLocal6, local)
-	x.compiler.fillAddressSets(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
-	x.compiler.fillAddressSets(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
+	want.fillAddressSets(ruleset.SetLocal4, ruleset.SetLocal6, local)
+	want.fillAddressSets(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
+	want.fillAddressSets(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
 	want.replaceElements(ruleset.SetExemptPorts, protocolPortKeys(g.ExemptPorts))
 	want.replaceElements(ruleset.SetSiteExemptPorts, protocolPortKeys(g.SiteExemptPorts))
 	var protocols []ruleset.Key

@@ -34,8 +34,8 @@ type peerIndex struct {
 	setsByIdentity map[*identity.Identity][]*peerSet
 }
 
-func newPeerIndex() peerIndex {
-	return peerIndex{
+func newPeerIndex() *peerIndex {
+	return &peerIndex{
 		byName: map[string]*peerSet{}, byNamespace: map[string]map[*peerSet]struct{}{},
 		clusterWide: map[*peerSet]struct{}{}, byLabel: newLabelIndex(), setsByIdentity: map[*identity.Identity][]*peerSet{},
 	}
@@ -208,4 +208,10 @@ func (x *peerIndex) chainsSelecting(id *identity.Identity) map[*policyChain]stru
 		}
 	}
 	return out
+}
+
+func (x *peerIndex) releaseAll(sets []*peerSet, ch *policyChain) {
+	for _, s := range sets {
+		x.release(s, ch)
+	}
 }

@@ -212,7 +212,7 @@ func (b *groupBuilder) acquireList(kind string, keys []ruleset.Key) string {
 	if len(keys) == 0 {
 		return ""
 	}
-	name := b.compiler.acquireList(kind, keys, nil)
+	name := b.compiler.lists.acquire(kind, keys, nil)
 	b.lists = append(b.lists, name)
 	return name
 }

@@ -117,6 +117,6 @@ func (x *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, 
 	for _, protocol := range protocols {
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(first, last), ruleset.ProtocolPart(uint8(protocol))))
 	}
-	x.lists = append(x.lists, x.compiler.acquireList(ruleset.ListPorts, keys, nil))
+	x.lists = append(x.lists, x.writer.lists.acquire(ruleset.ListPorts, keys, nil))
 	return rule.InSet(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
 }

@@ -25,33 +25,6 @@ func newRuleCache() ruleCache {
 	return ruleCache{map[peerSliceID]keyedRanges{}, map[string]familyLists{}}
 }
 
-// peerRanges returns the IP ranges of a rule's ipBlock and node peers. Which of a node's IPs count depends on the
-// rule's action.
-func (c *Compiler) peerRanges(peers []policy.Peer, action policy.Action) keyedRanges {
-	if len(peers) == 0 {
-		return keyedRanges{}
-	}
-	at := peerSliceID{&peers[0], len(peers)}
-	if known, ok := c.dirty.cache.ranges[at]; ok {
-		return known
-	}
-	var blocks, nodes []addrRange
-	for _, peer := range peers {
-		switch {
-		case peer.Block != nil:
-			blocks = append(blocks, blockRanges(*peer.Block)...)
-		case peer.Nodes != nil:
-			nodes = append(nodes, nodeRanges(peer, action, c.network.Nodes)...)
-		}
-	}
-	if len(blocks) > 0 {
-		blocks = alignMeshIPs(mergeRanges(blocks), action, c.network.Nodes)
-	}
-	r := newKeyedRanges(append(blocks, nodes...))
-	c.dirty.cache.ranges[at] = r
-	return r
-}
-
 func newKeyedRanges(ranges []addrRange) keyedRanges {
 	ranges = mergeRanges(ranges)
 	return keyedRanges{ranges, rangesKey(ranges)}
@@ -60,17 +33,44 @@ func newKeyedRanges(ranges []addrRange) keyedRanges {
 // cachedLists takes a reference to the lists cached under key. On a cache miss it calls build, which takes the
 // references itself.
 func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyLists {
-	known, ok := b.compiler.dirty.cache.lists[key]
+	known, ok := b.compiler.cache.lists[key]
 	if !ok {
 		known = build()
-		b.compiler.dirty.cache.lists[key] = known
+		b.compiler.cache.lists[key] = known
 		return known
 	}
 	for _, name := range []string{known.ipv4, known.ipv6} {
 		if name != "" {
-			b.compiler.lists[name].refCount++
+			b.compiler.lists.byName[name].refCount++
 			b.lists = append(b.lists, name)
 		}
 	}
 	return known
+}
+
+// peerRanges returns the IP ranges of a rule's ipBlock and node peers. Which of a node's IPs count depends on the
+// rule's action.
+func (c *groupCompiler) peerRanges(peers []policy.Peer, action policy.Action) keyedRanges {
+	if len(peers) == 0 {
+		return keyedRanges{}
+	}
+	at := peerSliceID{&peers[0], len(peers)}
+	if known, ok := c.cache.ranges[at]; ok {
+		return known
+	}
+	var blocks, nodes []addrRange
+	for _, peer := range peers {
+		switch {
+		case peer.Block != nil:
+			blocks = append(blocks, blockRanges(*peer.Block)...)
+		case peer.Nodes != nil:
+			nodes = append(nodes, nodeRanges(peer, action, c.network.current.Nodes)...)
+		}
+	}
+	if len(blocks) > 0 {
+		blocks = alignMeshIPs(mergeRanges(blocks), action, c.network.current.Nodes)
+	}
+	r := newKeyedRanges(append(blocks, nodes...))
+	c.cache.ranges[at] = r
+	return r
 }

@@ -19,34 +19,6 @@ type ruleWithPolicy struct {
 	rule   policy.Rule
 }
 
-// splitIntoRuns sorts a chain's rules into evaluation order, and splits them wherever the action changes. A
-// NetworkPolicy chain always has exactly one run, which may be empty.
-func (c *Compiler) splitIntoRuns(ch *policyChain) []ruleRun {
-	policies := make([]policy.Policy, len(ch.policies))
-	for i, name := range ch.policies {
-		policies[i] = c.policies[name]
-	}
-	slices.SortFunc(policies, policy.Policy.Compare)
-	var out []ruleRun
-	if ch.tier == policy.NetworkPolicy {
-		out = append(out, ruleRun{})
-	}
-	for _, p := range policies {
-		for _, r := range *p.In(ch.direction) {
-			if ch.tier != policy.NetworkPolicy {
-				if matchesNothing(r) {
-					continue
-				}
-				if len(out) == 0 || out[len(out)-1].action != r.Action {
-					out = append(out, ruleRun{action: r.Action})
-				}
-			}
-			out[len(out)-1].rules = append(out[len(out)-1].rules, ruleWithPolicy{p, r})
-		}
-	}
-	return out
-}
-
 // matchesNothing reports whether a rule has no peers or no ports.
 func matchesNothing(r policy.Rule) bool {
 	return !r.AllPeers && len(r.Peers) == 0 || !r.AllPorts && len(r.Ports) == 0
@@ -72,4 +44,32 @@ func (g ruleRun) canonicalText(named []namedPortBlock) string {
 		fmt.Fprintf(&b, "%x\n", rangesKey(n.ranges))
 	}
 	return b.String()
+}
+
+// splitIntoRuns sorts a chain's rules into evaluation order, and splits them wherever the action changes. A
+// NetworkPolicy chain always has exactly one run, which may be empty.
+func (s *policyStore) splitIntoRuns(ch *policyChain) []ruleRun {
+	policies := make([]policy.Policy, len(ch.policies))
+	for i, name := range ch.policies {
+		policies[i] = s.enforced[name]
+	}
+	slices.SortFunc(policies, policy.Policy.Compare)
+	var out []ruleRun
+	if ch.tier == policy.NetworkPolicy {
+		out = append(out, ruleRun{})
+	}
+	for _, p := range policies {
+		for _, r := range *p.In(ch.direction) {
+			if ch.tier != policy.NetworkPolicy {
+				if matchesNothing(r) {
+					continue
+				}
+				if len(out) == 0 || out[len(out)-1].action != r.Action {
+					out = append(out, ruleRun{action: r.Action})
+				}
+			}
+			out[len(out)-1].rules = append(out[len(out)-1].rules, ruleWithPolicy{p, r})
+		}
+	}
+	return out
 }

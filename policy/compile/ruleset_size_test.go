@@ -187,7 +187,7 @@ func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 		t.Errorf("got the lists %v for one policy, want one net4 and one ports", got)
 	}
 	c.DeletePolicy(in.Policies[1].Key())
-	if got := lists(); len(got) > 0 || len(c.lists) > 0 {
+	if got := lists(); len(got) > 0 || len(c.lists.byName) > 0 {
 		t.Errorf("got the lists %v without policies, want none", got)
 	}
 }
@@ -219,8 +219,7 @@ func TestHashCollisionsDoNotChangeRules(t *testing.T) {
 func checkSameRulesWithHash(t *testing.T, in Input, hash func(string) string) {
 	t.Helper()
 	want := expandedRulesBySubject(Compile(in))
-	c := NewCompiler()
-	c.hash = hash
+	c := newCompilerWithHash(hash)
 	c.SetNetwork(in.Network)
 	c.ReplaceNamespaces(in.Namespaces)
 	c.ReplacePods(in.Pods)

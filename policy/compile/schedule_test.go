@@ -70,7 +70,7 @@ func TestPastSchedulesLeaveNoTimedChains(t *testing.T) {
 
 // countTimedChains returns the number of chains that select policies by the clock.
 func countTimedChains(c *Compiler) (n int) {
-	for name := range c.sharedChains {
+	for name := range c.attachments.entryChains.byName {
 		if strings.HasPrefix(name, "timed_") {
 			n++
 		}
@@ -96,7 +96,7 @@ func TestPodHasAtMostTwoSwitchovers(t *testing.T) {
 	c.PutAttachment(a)
 	c.Commit()
 	var got []time.Time
-	for _, s := range c.attachments["kith-1"].switchovers {
+	for _, s := range c.attachments.byInterface["kith-1"].switchovers {
 		got = append(got, s.at)
 	}
 	if want := []time.Time{in(1), in(60)}; !slices.Equal(got, want) {

@@ -1,8 +1,6 @@
 package compile
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,16 +18,22 @@ type sharedList struct {
 // familyLists holds the names of an IPv4 list and an IPv6 list. A name is empty if that family has no elements.
 type familyLists struct{ ipv4, ipv6 string }
 
-// hash128 returns the first 128 bits of the SHA-256 of s in hex, for use in chain and set names.
-func hash128(s string) string {
-	sum := sha256.Sum256([]byte(s))
-	return hex.EncodeToString(sum[:16])
+// listPool owns the ruleset's shared lists, for both policy rules and guards.
+type listPool struct {
+	desired *desiredRuleset
+	hash    nameHash
+	byName  map[string]*sharedList
+	unused  map[string]struct{} // lists whose reference count has dropped to zero since the last deleteUnused
 }
 
-// acquireList takes a reference to the list with the given name prefix and elements, creating it if necessary, and
+func newListPool(desired *desiredRuleset, hash nameHash) *listPool {
+	return &listPool{desired: desired, hash: hash, byName: map[string]*sharedList{}, unused: map[string]struct{}{}}
+}
+
+// acquire takes a reference to the list with the given name prefix and elements, creating it if necessary, and
 // returns its name. The keys must be sorted. A hash collision with a different list is resolved by hashing again with a
 // counter.
-func (c *Compiler) acquireList(kind string, keys []ruleset.Key, values []ruleset.Value) string {
+func (p *listPool) acquire(kind string, keys []ruleset.Key, values []ruleset.Value) string {
 	var b strings.Builder
 	for _, k := range keys {
 		b.WriteString(k.Low)
@@ -38,40 +42,41 @@ func (c *Compiler) acquireList(kind string, keys []ruleset.Key, values []ruleset
 	for _, v := range values {
 		fmt.Fprintln(&b, v.Verdict)
 	}
-	name := kind + c.hash(b.String())
-	for n := 1; c.lists[name] != nil && !(slices.Equal(c.lists[name].keys, keys) && slices.Equal(c.lists[name].values, values)); n++ {
-		name = kind + c.hash(fmt.Sprintf("%d\n%s", n, b.String()))
+	name := kind + p.hash(b.String())
+	for n := 1; p.byName[name] != nil && !(slices.Equal(p.byName[name].keys, keys) && slices.Equal(p.byName[name].values, values)); n++ {
+		name = kind + p.hash(fmt.Sprintf("%d\n%s", n, b.String()))
 	}
-	if c.lists[name] == nil {
-		c.lists[name] = &sharedList{keys: keys, values: values}
-		c.desired.putSet(ruleset.SpecOf(name))
+	if p.byName[name] == nil {
+		p.byName[name] = &sharedList{keys: keys, values: values}
+		p.desired.putSet(ruleset.SpecOf(name))
 		for i, k := range keys {
 			var v ruleset.Value
 			if values != nil {
 				v = values[i]
 			}
-			c.desired.putElement(name, k, v)
+			p.desired.putElement(name, k, v)
 		}
 	}
-	c.lists[name].refCount++
+	p.byName[name].refCount++
 	return name
 }
 
-// releaseList drops a reference to a list. An unused list is kept until the end of recompute, because another rule
+// release drops a reference to a list. An unused list is kept until the end of recompute, because another rule
 // group may acquire it.
-func (c *Compiler) releaseList(name string) {
-	l := c.lists[name]
+func (p *listPool) release(name string) {
+	l := p.byName[name]
 	if l.refCount--; l.refCount == 0 {
-		c.dirty.unusedLists[name] = struct{}{}
+		p.unused[name] = struct{}{}
 	}
 }
 
-// deleteUnusedLists removes the lists without references from the ruleset.
-func (c *Compiler) deleteUnusedLists() {
-	for name := range c.dirty.unusedLists {
-		if l := c.lists[name]; l != nil && l.refCount == 0 {
-			c.desired.deleteSet(name)
-			delete(c.lists, name)
+// deleteUnused removes the lists without references from the ruleset.
+func (p *listPool) deleteUnused() {
+	for name := range p.unused {
+		if l := p.byName[name]; l != nil && l.refCount == 0 {
+			p.desired.deleteSet(name)
+			delete(p.byName, name)
 		}
 	}
+	p.unused = map[string]struct{}{}
 }

@@ -57,11 +57,11 @@ func (x subjectIndex) delete(p policy.Policy) {
 
 // policiesSelecting yields the enforced policies of a namespace that select a pod, in no particular order and
 // regardless of their enforcement windows.
-func (c *Compiler) policiesSelecting(namespace string, subject *identity.Identity) iter.Seq[policy.Policy] {
+func (s *policyStore) policiesSelecting(namespace string, subject *identity.Identity) iter.Seq[policy.Policy] {
 	return func(yield func(policy.Policy) bool) {
 		yieldIndexed := func(l subjectLabel) bool {
-			for _, name := range c.subjects[l] {
-				p := c.policies[policy.Name{Namespace: namespace, Name: name}]
+			for _, name := range s.subjects[l] {
+				p := s.enforced[policy.Name{Namespace: namespace, Name: name}]
 				if p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) && !yield(p) {
 					return false
 				}

@@ -26,10 +26,10 @@ func TestSubjectIndexFindsEachPolicyOnce(t *testing.T) {
 		for _, labels := range []map[string]string{nil, {"app": ""}, {"app": "a"}, {"app": "b", "tier": "x"}, {"app": "i"}, {"tier": "x"}} {
 			id := c.identities.Imagine(identity.Pod{Namespace: "shop", Name: "pod", Labels: labels})
 			var got, want []string
-			for p := range c.policiesSelecting("shop", id) {
+			for p := range c.policies.policiesSelecting("shop", id) {
 				got = append(got, p.Name)
 			}
-			for _, p := range c.policies {
+			for _, p := range c.policies.enforced {
 				if p.Selects("shop", id.NamespaceLabels(), id.Labels()) {
 					want = append(want, p.Name)
 				}

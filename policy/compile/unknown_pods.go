@@ -25,55 +25,38 @@ func (x *ruleGroup) unknownPodElements() []groupElement {
 }
 
 // addUnknownPodDenial makes a group that denies pods also deny identity.Unknown. It does nothing for other groups.
-func (c *Compiler) addUnknownPodDenial(x *ruleGroup) {
+func (f *setFiller) addUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return
 	}
-	c.podDenyGroups++
+	f.identityMap.podDenyGroups++
 	for _, i := range x.unknownPodElements() {
-		c.desired.putElement(x.setPrefix+i.setSuffix, i.key, ruleset.Value{})
+		f.desired.putElement(x.setPrefix+i.setSuffix, i.key, ruleset.Value{})
 	}
 }
 
 // removeUnknownPodDenial reverts addUnknownPodDenial.
-func (c *Compiler) removeUnknownPodDenial(x *ruleGroup) {
+func (f *setFiller) removeUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return
 	}
-	c.podDenyGroups--
+	f.identityMap.podDenyGroups--
 	for _, i := range x.unknownPodElements() {
-		c.desired.deleteElement(x.setPrefix+i.setSuffix, i.key)
+		f.desired.deleteElement(x.setPrefix+i.setSuffix, i.key)
 	}
 }
 
 // chainsDenyingUnknownPods returns the chains that deny IPs without an identity. They may allow a pod more once it
 // becomes known.
-func (c *Compiler) chainsDenyingUnknownPods() map[*policyChain]struct{} {
+func (m *chainManager) chainsDenyingUnknownPods() map[*policyChain]struct{} {
 	out := map[*policyChain]struct{}{}
-	if c.podDenyGroups == 0 {
+	if m.sets.identityMap.podDenyGroups == 0 {
 		return out
 	}
-	for _, ch := range c.chains {
+	for _, ch := range m.byName {
 		if slices.ContainsFunc(ch.groups, (*ruleGroup).deniesPods) {
 			out[ch] = struct{}{}
 		}
 	}
 	return out
-}
-
-// recomputeUnknown schedules all pod IPs for the identity map while any group denies pods, because an unmapped pod IP
-// would be denied as unknown. It reverts that once no such group is left.
-func (c *Compiler) recomputeUnknown(changes identity.Changes) {
-	all := c.podDenyGroups > 0
-	switch {
-	case all != c.mapsAllPods:
-		for id := range c.identities.Identities() {
-			c.dirty.remappedIdentities[id] = struct{}{}
-		}
-	case all:
-		for id := range changes.Renumbered {
-			c.dirty.remappedIdentities[id] = struct{}{}
-		}
-	}
-	c.mapsAllPods = all
 }

@@ -39,7 +39,7 @@ func (w *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 	for i := range values {
 		values[i].Verdict.Chain += base.UntrackedSuffix
 	}
-	w.untrackedMapName = b.compiler.acquireList(ruleset.ListWays, keys, values)
+	w.untrackedMapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
 	b.lists = append(b.lists, w.untrackedMapName)
 }
 

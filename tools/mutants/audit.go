@@ -4,8 +4,8 @@ package main
 func auditModeMutants() []mutant {
 	return []mutant{
 		{
-			name: "a policy in audit mode is enforced", file: "policy/compile/compiler.go",
-			right: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) && false {",
+			name: "a policy in audit mode is enforced", file: "policy/compile/policy_store.go",
+			right: "if p.InAudit(s.audits.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(s.audits.namespaceModes[p.Namespace]) && false {",
 			pkg: "./policy/compile", test: "TestAuditedPoliciesAreNotWritten", says: "of them audited",
 		},
 		{
@@ -20,7 +20,7 @@ func auditModeMutants() []mutant {
 		},
 		{
 			name: "a policy's expiry is not compiled into the rules", file: "policy/compile/schedule.go",
-			right: "if len(c.schedule.windows) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
+			right: "if len(s.schedule.windows) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
 			pkg: "./policy/enforce", test: "TestScheduledPolicyExpiresWithoutAPIServer", says: "connections pass: false",
 		},
 		{

@@ -54,7 +54,7 @@ func labelChangeMutants() []mutant {
 		},
 		{
 			name: "an additional policy is assumed never to widen access", file: "policy/compile/label_changes.go",
-			right: "!already && c.mayAllowMore(c.policies[n], before)", wrong: "!already && false && c.mayAllowMore(c.policies[n], before)",
+			right: "!already && s.mayAllowMore(s.enforced[n], before)", wrong: "!already && false && s.mayAllowMore(s.enforced[n], before)",
 			pkg: "./policy/compile", test: "TestPodStakeReportsOnlyPoliciesThatCanWidenAccess",
 		},
 		{
@@ -64,12 +64,12 @@ func labelChangeMutants() []mutant {
 		},
 		{
 			name: "a previously unknown pod does not wait for policies", file: "policy/compile/label_changes.go",
-			right: "maps.Copy(affected, c.chainsDenyingUnknownPods())", wrong: "_ = c.chainsDenyingUnknownPods()",
+			right: "maps.Copy(affected, c.chains.chainsDenyingUnknownPods())", wrong: "_ = c.chains.chainsDenyingUnknownPods()",
 			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
 		},
 		{
 			name: "a namespace's label change does not wait for policies", file: "policy/compile/label_changes.go",
-			right: "len(c.chains) > 0", wrong: "false",
+			right: "len(c.chains.byName) > 0", wrong: "false",
 			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
 		},
 	}

@@ -259,7 +259,7 @@ func meshEngineMutants() []mutant {
 		},
 		{
 			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",
-			right: "slices.Concat(c.network.Vacated, nodes)", wrong: "slices.Concat(nodes)",
+			right: "slices.Concat(w.current.Vacated, nodes)", wrong: "slices.Concat(nodes)",
 			pkg: "./policy/ruleset/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},
 	}

@@ -22,7 +22,7 @@ func pathMTUMutants() []mutant {
 		},
 		{
 			name: "the set of an outdated confirmed path MTU is not deleted", file: "policy/compile/path_mtu.go",
-			right: "c.desired.deleteSet(name)", wrong: "",
+			right: "w.desired.deleteSet(name)", wrong: "",
 			pkg: "./policy/compile", test: "TestSetProvedReplacesEarlierPathMTUs",
 		},
 		{

@@ -57,7 +57,7 @@ func policySemanticsMutants() []mutant {
 			pkg: knownBugsPkg, test: "TestManyPrioritiesKeepTheirOrder",
 		},
 		{
-			name: "the peers and ports of separate rules are merged", file: "policy/compile/rule_groups.go",
+			name: "the peers and ports of separate rules are merged", file: "policy/compile/group_compiler.go",
 			right: "strings.Join(slices.Compact(names), \"\\n\\n\")", wrong: "\"\"",
 			pkg: knownBugsPkg, test: "TestRulesAreNotMerged",
 		},

@@ -22,7 +22,7 @@ func setSizeAndHashMutants() []mutant {
 		},
 		{
 			name: "shared lists with colliding hashes are merged", file: "policy/compile/shared_lists.go",
-			right: "slices.Equal(c.lists[name].keys, keys)", wrong: "slices.Equal(keys, keys)",
+			right: "slices.Equal(p.byName[name].keys, keys)", wrong: "slices.Equal(keys, keys)",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
@@ -36,7 +36,7 @@ func setSizeAndHashMutants() []mutant {
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "rule groups with colliding hashes are merged", file: "policy/compile/rule_groups.go",
+			name: "rule groups with colliding hashes are merged", file: "policy/compile/group_compiler.go",
 			right: "x.setPrefix == prefix && x.prefixText != text", wrong: "x.setPrefix == prefix && x.prefixText != text && false",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
@@ -50,7 +50,7 @@ func dispatchAndLimitMutants() []mutant {
 		{
 			name: "port classes are always matched sequentially", file: "policy/compile/port_dispatch.go",
 			right: "if len(b.classes) > maxSequentialClasses {", wrong: "if false {",
-			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a class for each: chain",
+			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a port class per rule: chain",
 		},
 		{
 			name: "a Pass rule returns only from its port dispatch chain", file: "policy/compile/port_dispatch.go",

@@ -10,8 +10,8 @@ func unknownPodMutants() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
-			name: "a pod that no rule selects is treated as unknown", file: "policy/compile/recompute.go",
-			right: "(c.mapsAllPods || c.identityRefs[id] != nil)", wrong: "c.identityRefs[id] != nil",
+			name: "a pod that no rule selects is treated as unknown", file: "policy/compile/identity_map.go",
+			right: "(m.mapsAllPods || m.refs[id] != nil)", wrong: "m.refs[id] != nil",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{

@@ -30,7 +30,7 @@ const (
 	chainFromPod   = "from_pod"  // anti-spoofing checks for packets from a pod's veth
 	ChainFromMesh  = "from_mesh" // packets from the WireGuard devices
 	chainToPod     = "to_pod"    // drops packets for a veth that is not open
-	ChainMeshNAT   = "mesh_nat"
+	ChainMeshNAT   = "mesh_nat"  // chooses the source IP of packets that enter the tunnel
 )
 
 // The ICMPv6 types that rules match on.

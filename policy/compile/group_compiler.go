@@ -1,0 +1,186 @@
+package compile
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// groupCompiler turns runs of policy rules into rule groups. It takes references to the peer sets and lists that a
+// group needs, and leaves filling the group's own sets to the setFiller.
+type groupCompiler struct {
+	identities *identity.Table
+	peers      *peerIndex
+	lists      *listPool
+	network    *networkWriter
+	hash       nameHash
+	cache      ruleCache // must be reset after each recompute, which may delete the lists in it
+}
+
+// buildGroup compiles a run of rules into a ruleGroup, and registers the chain as a user of the peer sets.
+func (c *groupCompiler) buildGroup(ch *policyChain, g ruleRun) *ruleGroup {
+	b := groupBuilder{compiler: c, chain: ch, ruleGroup: ruleGroup{action: g.action, acceptChain: ch.acceptChainName(), setSuffixes: map[string]struct{}{}}}
+	for _, r := range g.rules {
+		b.addRule(r.policy, r.rule)
+		if n := len(b.policies); n == 0 || b.policies[n-1] != r.policy.Key() {
+			b.policies = append(b.policies, r.policy.Key())
+		}
+	}
+	b.denyChain = ch.newDenyChain(b.action, b.policies, c.hash)
+	if b.matchesAll {
+		for _, r := range b.pendingPods {
+			c.peers.releaseAll(r.peerSets, ch)
+		}
+		for _, name := range b.lists {
+			c.lists.release(name)
+		}
+		return &ruleGroup{action: g.action, acceptChain: b.acceptChain, policies: b.policies, matchesAll: true, denyChain: b.denyChain}
+	}
+	b.buildLookups()
+	b.setPrefix = ch.name
+	if ch.tier != policy.NetworkPolicy {
+		b.prefixText = g.canonicalText(b.namedPortBlocks)
+		b.setPrefix = ch.groupSetPrefix(g.action, b.prefixText, c.hash)
+	}
+	b.buildClassLookups()
+	return &b.ruleGroup
+}
+
+// releaseGroup drops the references to peer sets and lists that buildGroup took.
+func (c *groupCompiler) releaseGroup(ch *policyChain, x *ruleGroup) {
+	for _, name := range x.lists {
+		c.lists.release(name)
+	}
+	for _, r := range x.podRules {
+		c.peers.releaseAll(r.peerSets, ch)
+	}
+}
+
+// groupSetPrefix returns the name prefix for the sets of a rule group. Groups of the chain share a prefix only if they
+// have the same action and text.
+func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHash) string {
+	for n := 0; ; n++ {
+		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
+		if !slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.setPrefix == prefix && x.prefixText != text }) {
+			return prefix
+		}
+	}
+}
+
+// groupBuilder compiles rules into a ruleGroup. It first merges rules with the same peers, and then rules with the same
+// ports.
+type groupBuilder struct {
+	ruleGroup
+	compiler          *groupCompiler
+	chain             *policyChain
+	pendingPods       []pendingPodRule
+	pendingPodIndex   map[string]int // index into pendingPods, by the names of the peer sets
+	allPortsRanges    []keyedRanges
+	pendingBlocks     []pendingBlockRule
+	pendingBlockIndex map[string]int // index into pendingBlocks, by the key of the IP ranges
+	anyPeerPorts      []portRange
+}
+
+// pendingPodRule collects the ports of all rules that select the same pods.
+type pendingPodRule struct {
+	peerSets []*peerSet
+	portSpec
+}
+
+// pendingBlockRule collects the ports of all rules that match the same IP ranges.
+type pendingBlockRule struct {
+	keyedRanges
+	ports []portRange
+}
+
+func (b *groupBuilder) addRule(p policy.Policy, r policy.Rule) {
+	ports := portSpecOf(r, b.chain.resolvedPorts)
+	switch {
+	case !ports.all && len(ports.ranges)+len(ports.names) == 0:
+		return
+	case r.AllPeers && ports.all:
+		b.matchesAll = true
+	case r.AllPeers:
+		b.anyPeerPorts = append(b.anyPeerPorts, ports.ranges...)
+		if len(ports.names) > 0 {
+			everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
+			b.addPodPeers(p, []policy.Peer{everyone}, onlyNamedPorts(ports))
+		}
+	default:
+		b.addPodPeers(p, r.Peers, ports)
+		b.addBlockPeers(r.Peers, ports)
+		b.addDomainPeers(r.Peers, ports)
+	}
+}
+
+func onlyNamedPorts(p portSpec) portSpec { return portSpec{names: p.names} }
+
+// addPodPeers adds the peers of a rule that select pods.
+func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports portSpec) {
+	var sets []*peerSet
+	for _, peer := range peers {
+		if peer.OfPods() {
+			sets = append(sets, b.compiler.peers.acquire(p.Namespace, peer, b.chain, b.compiler.identities))
+		}
+	}
+	if len(sets) == 0 {
+		return
+	}
+	slices.SortFunc(sets, func(s, o *peerSet) int { return strings.Compare(s.name, o.name) })
+	names := make([]string, len(sets))
+	for i, s := range sets {
+		names[i] = s.name
+	}
+	at, known := indexOrInsert(&b.pendingPodIndex, strings.Join(slices.Compact(names), "\n\n"), len(b.pendingPods))
+	if !known {
+		b.pendingPods = append(b.pendingPods, pendingPodRule{peerSets: sets})
+	} else {
+		b.compiler.peers.releaseAll(sets, b.chain)
+	}
+	r := &b.pendingPods[at].portSpec
+	r.all, r.ranges, r.names = r.all || ports.all, append(r.ranges, ports.ranges...), append(r.names, ports.names...)
+}
+
+// indexOrInsert returns the index stored for key. If there is none, it stores next and returns it with known set to
+// false.
+func indexOrInsert(m *map[string]int, key string, next int) (index int, known bool) {
+	if *m == nil {
+		*m = map[string]int{}
+	}
+	if index, known = (*m)[key]; !known {
+		(*m)[key], index = next, next
+	}
+	return index, known
+}
+
+// addBlockPeers adds the peers of a rule that are ipBlocks or node selectors.
+func (b *groupBuilder) addBlockPeers(peers []policy.Peer, ports portSpec) {
+	b.dependsOnNodes = b.dependsOnNodes || slices.ContainsFunc(peers, func(p policy.Peer) bool { return p.Block != nil || p.Nodes != nil })
+	r := b.compiler.peerRanges(peers, b.action)
+	if len(r.ranges) == 0 {
+		return
+	}
+	if ports.all {
+		b.allPortsRanges = append(b.allPortsRanges, r)
+		return
+	}
+	if len(ports.ranges) > 0 {
+		at, known := indexOrInsert(&b.pendingBlockIndex, r.key, len(b.pendingBlocks))
+		if !known {
+			b.pendingBlocks = append(b.pendingBlocks, pendingBlockRule{keyedRanges: r})
+		}
+		b.pendingBlocks[at].ports = append(b.pendingBlocks[at].ports, ports.ranges...)
+	}
+	if len(ports.names) > 0 {
+		b.namedPortBlocks = append(b.namedPortBlocks, namedPortBlock{r.ranges, newPortNameSet(ports.names)})
+		for _, r := range r.ranges {
+			b.setSuffixes[byFamily(r.from, ruleset.SetName4, ruleset.SetName6)] = struct{}{}
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package compile
+
+import (
+	"net/netip"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// identityMapper maintains the maps from pod IP to identity number. They hold only the identities that rules select, or
+// all of them while any rule denies pods.
+type identityMapper struct {
+	identities *identity.Table
+	desired    *desiredRuleset
+	refs       map[*identity.Identity]*identityRef
+	// number of rule groups that deny pods, and therefore also unknown pod IPs
+	podDenyGroups int
+	mapsAllPods   bool                            // the maps hold all pod IPs, not only those that rules select
+	remapped      map[*identity.Identity]struct{} // identities whose IPs the next update must revisit
+}
+
+// identityRef counts the rule groups that select an identity. While there are any, the identity's IPs must be in the
+// kernel's identity map.
+type identityRef struct {
+	number     uint32
+	groupCount int
+}
+
+func newIdentityMapper(identities *identity.Table, desired *desiredRuleset) *identityMapper {
+	return &identityMapper{
+		identities: identities,
+		desired:    desired,
+		refs:       map[*identity.Identity]*identityRef{},
+		remapped:   map[*identity.Identity]struct{}{},
+	}
+}
+
+// addRef records that one more rule group has elements for an identity, under the given number.
+func (m *identityMapper) addRef(id *identity.Identity, number uint32) {
+	if m.refs[id] == nil {
+		m.refs[id] = &identityRef{number: number}
+		m.remapped[id] = struct{}{}
+	}
+	m.refs[id].groupCount++
+}
+
+// removeRef reverts addRef.
+func (m *identityMapper) removeRef(id *identity.Identity) {
+	ref := m.refs[id]
+	if ref.groupCount--; ref.groupCount == 0 {
+		delete(m.refs, id)
+		m.remapped[id] = struct{}{}
+	}
+}
+
+// numberInUse returns the number under which rule groups have elements for an identity, or false if none has. After the
+// identity was renumbered, that is the old number until all those elements are removed.
+func (m *identityMapper) numberInUse(id *identity.Identity) (uint32, bool) {
+	if ref := m.refs[id]; ref != nil {
+		return ref.number, true
+	}
+	return 0, false
+}
+
+// update rewrites the map elements of IPs whose identity changed, and of identities that rules started or stopped
+// selecting.
+func (m *identityMapper) update(changes identity.Changes) {
+	m.recomputeUnknown(changes)
+	for a := range changes.Addresses {
+		m.recomputeAddress(a)
+	}
+	for id := range m.remapped {
+		for a := range m.identities.Addresses(id) {
+			m.recomputeAddress(a)
+		}
+	}
+	m.remapped = map[*identity.Identity]struct{}{}
+}
+
+// recomputeUnknown schedules all pod IPs for the identity map while any group denies pods, because an unmapped pod IP
+// would be denied as unknown. It reverts that once no such group is left.
+func (m *identityMapper) recomputeUnknown(changes identity.Changes) {
+	all := m.podDenyGroups > 0
+	switch {
+	case all != m.mapsAllPods:
+		for id := range m.identities.Identities() {
+			m.remapped[id] = struct{}{}
+		}
+	case all:
+		for id := range changes.Renumbered {
+			m.remapped[id] = struct{}{}
+		}
+	}
+	m.mapsAllPods = all
+}
+
+func (m *identityMapper) recomputeAddress(a netip.Addr) {
+	set := byFamily(a, ruleset.MapIdentity4, ruleset.MapIdentity6)
+	id := m.identities.Lookup(a)
+	if id != nil && (m.mapsAllPods || m.refs[id] != nil) {
+		m.desired.putElement(set, ruleset.ExactKey(ruleset.AddrPart(a)), ruleset.Value{Priority: m.identities.Number(id)})
+		return
+	}
+	m.desired.deleteElement(set, ruleset.ExactKey(ruleset.AddrPart(a)))
+}

@@ -1,0 +1,83 @@
+package compile
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Opened reports whether the attachment on an interface is open in the ruleset of the last Commit.
+func (c *Compiler) Opened(name string) bool {
+	_, ok := c.desired.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
+	return ok
+}
+
+// Claimed reports whether the API server assigns any of the attachment's IPs to another pod.
+func (c *Compiler) Claimed(a Attachment) bool {
+	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.Claimed(addr, a.Pod) })
+}
+
+// Unstated returns the attachments whose pods have no IP in their status yet.
+func (c *Compiler) Unstated() []Attachment {
+	var out []Attachment
+	for _, a := range c.attachments.byInterface {
+		if !c.identities.Stated(identity.Pin{Pod: a.Pod, UID: a.UID}) {
+			out = append(out, a.Attachment)
+		}
+	}
+	return out
+}
+
+// Counts holds the number of objects in a Compiler. Audited counts the policies that are in audit mode or outside their
+// enforcement window, Opened the attachments that may pass traffic, Subjects the attachments that a policy selects, and
+// Elements the elements of all sets except dynamic ones.
+type Counts struct {
+	Pods, Namespaces, Identities, Policies, Audited int
+	Attachments, Opened, Subjects, Chains, Elements int
+}
+
+// Counts returns the object counts as of the last Commit.
+func (c *Compiler) Counts() Counts {
+	n := Counts{
+		Policies:    len(c.policies.enforced) + c.policies.audits.count(),
+		Audited:     c.policies.audits.count() + c.policies.countOutsideWindow(),
+		Attachments: len(c.attachments.byInterface),
+		Chains:      len(c.chains.byName),
+		Elements:    c.desired.elementCount,
+	}
+	n.Pods, n.Namespaces, n.Identities = c.identities.Counts()
+	n.Opened = len(c.desired.ruleset.Sets[ruleset.SetOpened].Elements)
+	for _, a := range c.attachments.byInterface {
+		if a.ingress.hasPolicy() || a.egress.hasPolicy() {
+			n.Subjects++
+		}
+	}
+	return n
+}
+
+// NextSwitchover returns the next time at which an enforcement window starts or ends, or the zero time if there is
+// none.
+func (c *Compiler) NextSwitchover() (next time.Time) { return c.policies.schedule.nextBoundary() }
+
+// Terms returns the enforcement windows of all policies that have one.
+func (c *Compiler) Terms() map[policy.Name]policy.Term {
+	return maps.Clone(c.policies.schedule.windows)
+}
+
+// TermChanges returns a counter that changes whenever the result of Terms does.
+func (c *Compiler) TermChanges() int { return c.policies.schedule.changeCount }
+
+// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine
+// may call it.
+func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
+	ports, nodes := c.network.current.Ports.setKeys(), c.network.current.Nodes
+	return func(protocol uint8, to netip.AddrPort) bool {
+		return slices.Contains(ports, ruleset.ExactKey(ruleset.ProtocolPart(protocol), ruleset.PortPart(to.Port(), to.Port()))) &&
+			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.All(), to.Addr()) })
+	}
+}

@@ -1,0 +1,88 @@
+package compile
+
+import (
+	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// PutPod adds or updates a pod.
+func (c *Compiler) PutPod(p identity.Pod) { c.identities.PutPod(p) }
+
+// DeletePod removes a pod.
+func (c *Compiler) DeletePod(k identity.PodKey) { c.identities.DeletePod(k) }
+
+// ReplacePods replaces all pods with the given ones.
+func (c *Compiler) ReplacePods(pods []identity.Pod) { c.identities.ReplacePods(pods) }
+
+// Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
+func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }
+
+// DropHints removes the announcements that have expired.
+func (c *Compiler) DropHints(now time.Time) { c.identities.DropHints(now) }
+
+// PutNamespace adds a namespace, or updates its labels and its audit mode.
+func (c *Compiler) PutNamespace(n identity.Namespace) {
+	c.identities.PutNamespace(n)
+	c.policies.setNamespaceMode(n.Name, n.Mode)
+}
+
+// DeleteNamespace removes a namespace.
+func (c *Compiler) DeleteNamespace(name string) {
+	c.identities.DeleteNamespace(name)
+	c.policies.setNamespaceMode(name, "")
+}
+
+// ReplaceNamespaces replaces all namespaces with the given ones.
+func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
+	c.identities.ReplaceNamespaces(all)
+	c.policies.replaceNamespaceModes(all)
+}
+
+// PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is visible only through
+// Part. A policy whose enforcement window has ended is treated likewise, but only from the next SetTime on, because the
+// time from the last call may be stale.
+func (c *Compiler) PutPolicy(p policy.Policy) { c.policies.put(p) }
+
+// DeletePolicy removes a policy, whether it is enforced or audited.
+func (c *Compiler) DeletePolicy(n policy.Name) { c.policies.delete(n) }
+
+// ReplacePolicies replaces all policies with the given ones.
+func (c *Compiler) ReplacePolicies(all []policy.Policy) { c.policies.replace(all) }
+
+// ChangePolicy is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
+// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until SettleNamespace is called,
+// and ChangePolicy returns true.
+func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) { return c.policies.putDeferringAudit(p) }
+
+// SettleNamespace applies the namespace's current mode to the policies that ChangePolicy kept enforced.
+func (c *Compiler) SettleNamespace(name string) { c.policies.settleNamespace(name) }
+
+// SetTime sets the current time. A policy whose enforcement window has ended is then treated as audited. It stays so
+// until it is put again, even if the clock goes back.
+func (c *Compiler) SetTime(now time.Time) { c.policies.setTime(now) }
+
+// PutAttachment adds an attachment, or replaces the one on its interface.
+func (c *Compiler) PutAttachment(a Attachment) { c.attachments.put(a) }
+
+// DeleteAttachment removes the attachment on the named host interface, which closes the interface to traffic.
+func (c *Compiler) DeleteAttachment(name string) { c.attachments.delete(name) }
+
+// ReplaceAttachments replaces all attachments with the given ones.
+func (c *Compiler) ReplaceAttachments(all []Attachment) { c.attachments.replace(all) }
+
+// SetNetwork replaces the node addresses and settings from which the guard and NAT chains are built.
+func (c *Compiler) SetNetwork(n Network) { c.network.set(n) }
+
+// SetRate limits the new connections per second of each local pod. Zero means unlimited.
+func (c *Compiler) SetRate(perPod uint32) { c.limits.setPerPod(perPod) }
+
+// SetLimits replaces all rate limits for individual IPs.
+func (c *Compiler) SetLimits(all []Limit) { c.limits.setPerAddress(all) }
+
+// SetProved replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
+// because the kernel would otherwise fragment the tunnel's packets for ten minutes. Other errors reach the kernel as
+// usual. If an IP occurs twice, the smaller MTU is used.
+func (c *Compiler) SetProved(all []ruleset.Proof) { c.pathMTUs.set(all) }
