@@ -67,7 +67,10 @@ type Attachment struct {
 // NewAttachment returns the attachment for a request, without IPs.
 func NewAttachment(r Request, mtu int) Attachment {
 	a := attachmentForKey(r.Key)
-	a.Network, a.Netns, a.Pod, a.MTU = r.Config.Name, r.Netns, r.Pod, mtu
+	a.Network = r.Config.Name
+	a.Netns = r.Netns
+	a.Pod = r.Pod
+	a.MTU = mtu
 	return a
 }
 

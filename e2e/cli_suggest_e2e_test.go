@@ -137,7 +137,9 @@ func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
 		return reach.Connection(workloadOf[w.From.Name], workloadOf[w.To.Name], w.At)
 	}
 	for _, w := range a.regularPaths {
-		used[key(w)], used[workloadOf[w.From.Name]], used[workloadOf[w.To.Name]] = true, true, true
+		used[key(w)] = true
+		used[workloadOf[w.From.Name]] = true
+		used[workloadOf[w.To.Name]] = true
 		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.At)
 	}
 	used[a.outside.Name] = false

@@ -259,7 +259,9 @@ func (w *whyComparison) randomCase(kind string, victim int) whyCase {
 	case "node":
 		c.to, c.port = node(), pick(hostProcessPort, hostProcessPort, "icmp", "18181")
 	case "external":
-		c.from, c.to, c.port = pick(from, from, from, node()), w.outsideIP(), "8080"
+		c.from = pick(from, from, from, node())
+		c.to = w.outsideIP()
+		c.port = "8080"
 	}
 	return c
 }

@@ -54,7 +54,9 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 		// Nodes probe the path MTU again when they reconnect.
 		{nothing, nothing, whyScenario{name: "all faults repaired", wantText: "listens on 8080/TCP", forbiddenText: "drops larger packets"}},
 	} {
-		h.from, h.to, h.wantText = "front", "back:8080", s.placeholders.Replace(h.wantText)
+		h.from = "front"
+		h.to = "back:8080"
+		h.wantText = s.placeholders.Replace(h.wantText)
 		t.Run(h.name, func(t *testing.T) { s.checkNodeFault(t, h) })
 	}
 }

@@ -160,7 +160,10 @@ func (s *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func
 	var group sync.WaitGroup
 	slots := make(chan struct{}, concurrency)
 	for _, one := range all {
-		one.from, one.to, one.realTarget, one.wantText = s.placeholders.Replace(one.from), s.placeholders.Replace(one.to), s.placeholders.Replace(one.realTarget), s.placeholders.Replace(one.wantText)
+		one.from = s.placeholders.Replace(one.from)
+		one.to = s.placeholders.Replace(one.to)
+		one.realTarget = s.placeholders.Replace(one.realTarget)
+		one.wantText = s.placeholders.Replace(one.wantText)
 		group.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()

@@ -158,7 +158,9 @@ func (r *rotationFixture) lossDuring(name string) window.Loss {
 		}
 		for _, s := range r.streams {
 			l := s.Loss(p.from, p.to)
-			all.Sent, all.Lost, all.Runs = all.Sent+l.Sent, all.Lost+l.Lost, append(all.Runs, l.Runs...)
+			all.Sent = all.Sent + l.Sent
+			all.Lost = all.Lost + l.Lost
+			all.Runs = append(all.Runs, l.Runs...)
 		}
 	}
 	return all

@@ -39,7 +39,9 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 	announce := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
 	put := func(p Pod) do { return func(t *Table) { t.PutPod(p) } }
 	ended, other, moved := podOnN1("x", 1), podOnN1("x", 1), podOnN1("x", 1)
-	ended.Node, other.UID, moved.Node = "", "uid-other", "n2"
+	ended.Node = ""
+	other.UID = "uid-other"
+	moved.Node = "n2"
 	tests := []struct {
 		name  string
 		steps []do
@@ -99,7 +101,9 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 		var sequences [][]func(*Table)
 		for i := range 5 {
 			p := samplePod(r)
-			p.Name, p.UID, p.Addresses = fmt.Sprint("pod", i), fmt.Sprint(i), nil
+			p.Name = fmt.Sprint("pod", i)
+			p.UID = fmt.Sprint(i)
+			p.Addresses = nil
 			events := []func(*Table){func(t *Table) { t.PutPod(p) }}
 			for range r.IntN(3) {
 				p.Node = fmt.Sprint("n", r.IntN(2))

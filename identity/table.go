@@ -216,7 +216,9 @@ func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 	for e := range old {
 		delete(t.entries, e.id.Key())
 	}
-	s.entries, s.labels, s.known = map[*identityEntry]struct{}{}, labels, len(labels) > 0
+	s.entries = map[*identityEntry]struct{}{}
+	s.labels = labels
+	s.known = len(labels) > 0
 	for e := range old {
 		n := t.ensureEntry(s, e.id.labels, e.id.ports)
 		n.pods = e.pods

@@ -64,7 +64,9 @@ func newMeshBuilder(local Local, nodes []Node, claims []claim.Claim) *meshBuilde
 		c.claims[claim.Node] = claim
 	}
 	if self, ok := c.localNode(); ok {
-		c.localIPs, c.confirmedIPs, c.advertisedTraffic = self.Underlay(), self.Vouched(), self.NodeTraffic
+		c.localIPs = self.Underlay()
+		c.confirmedIPs = self.Vouched()
+		c.advertisedTraffic = self.NodeTraffic
 	}
 	if local.Routing != nil {
 		c.routing = *local.Routing

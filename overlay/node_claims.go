@@ -37,7 +37,9 @@ func Reached(nodes []Node, claims *claim.Store) []Node {
 func Published(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range claims.Published(Claimants(nodes)) {
-		out[i].SigningKey, out[i].Claim, out[i].KeyHeld = n.SigningKey, n.Claim, n.KeyHeld
+		out[i].SigningKey = n.SigningKey
+		out[i].Claim = n.Claim
+		out[i].KeyHeld = n.KeyHeld
 	}
 	return out
 }

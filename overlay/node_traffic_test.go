@@ -17,7 +17,9 @@ import (
 func encryptingCluster() []Node {
 	nodes := testCluster()
 	for i := range nodes {
-		nodes[i].Own, nodes[i].SigningKey, nodes[i].NodeTraffic = nodes[i].InternalIPs, "key", FromAllNodes
+		nodes[i].Own = nodes[i].InternalIPs
+		nodes[i].SigningKey = "key"
+		nodes[i].NodeTraffic = FromAllNodes
 	}
 	return nodes
 }

@@ -22,7 +22,10 @@ func TestDiffMatchesGoldenPlans(t *testing.T) {
 		{name: "process-restarted", have: func(m *Mesh) {
 			for i := range m.Lanes {
 				l := &m.Lanes[i]
-				l.Device, l.Key, l.ListenPort, l.Peers = "", claim.Key{}, 0, nil
+				l.Device = ""
+				l.Key = claim.Key{}
+				l.ListenPort = 0
+				l.Peers = nil
 			}
 		}},
 		{name: "set-down", have: func(m *Mesh) { m.Lanes[0].Up, m.Routes = false, nil }},

@@ -131,7 +131,9 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Dec
 		for n, rule := range *p.In(e.direction) {
 			matches := c.matchRule(p, rule, e, f)
 			if !matches && c.deniesUnknownPod(rule, e, f) {
-				d.Tier, d.Policy, d.Rule = t.String(), p.Key(), n
+				d.Tier = t.String()
+				d.Policy = p.Key()
+				d.Rule = n
 				d.Reason += describeRule(p, n, rule, e.direction) + unknownPodReason(e)
 				return d
 			}
@@ -148,7 +150,10 @@ func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Dec
 				d.Reason += ruleText + " passes it on, "
 				return d
 			}
-			d.Tier, d.Policy, d.Rule, d.Allowed = t.String(), p.Key(), n, rule.Action == Accept
+			d.Tier = t.String()
+			d.Policy = p.Key()
+			d.Rule = n
+			d.Allowed = rule.Action == Accept
 			d.Reason += ruleText + map[Action]string{Accept: " accepts it", Deny: " denies it"}[rule.Action]
 			return d
 		}

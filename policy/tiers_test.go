@@ -14,7 +14,10 @@ import (
 // barClusterPolicy returns a ClusterNetworkPolicy that selects the pod coffee/bar in direction d.
 func barClusterPolicy(t *testing.T, tier policy.Tier, name string, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := barPolicy(t, d, rules...)
-	p.Tier, p.Namespace, p.Name, p.Namespaces = tier, "", name, labels.Everything()
+	p.Tier = tier
+	p.Namespace = ""
+	p.Name = name
+	p.Namespaces = labels.Everything()
 	return p
 }
 

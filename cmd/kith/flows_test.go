@@ -157,7 +157,9 @@ func TestFlowsTopSortsByCountAndGroupsWorkloads(t *testing.T) {
 		all = append(all, r)
 	}
 	often, allowed := deniedRecord(9, "n1"), deniedRecord(9, "n1")
-	often.Count, often.Source, often.Why = 7, flow.Party{Address: netip.MustParseAddr("fd00::1")}, &flow.Why{Policy: "no-db"}
+	often.Count = 7
+	often.Source = flow.Party{Address: netip.MustParseAddr("fd00::1")}
+	often.Why = &flow.Why{Policy: "no-db"}
 	allowed.Verdict, allowed.Count = flow.Allowed, 100
 	socket := agentSocket(t, flowStreamHandler(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
 	for args, want := range map[string]string{

@@ -58,7 +58,9 @@ func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, back
 	if err != nil {
 		return fmt.Errorf("start the web UI: %w", err)
 	}
-	backend.Client, backend.Name, backend.DefaultNamespace = k, name, namespace
+	backend.Client = k
+	backend.Name = name
+	backend.DefaultNamespace = namespace
 	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)}
 	server := ui.New(backend)
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))

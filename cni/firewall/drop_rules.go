@@ -69,7 +69,9 @@ func (r *ruleAnalyzer) matchExpr(e expr.Any) podMatch {
 			return matchSome
 		}
 	case *expr.Meta, *expr.Payload, *expr.Ct:
-		r.hasCondition, r.lastLoad, r.mask = true, e, nil
+		r.hasCondition = true
+		r.lastLoad = e
+		r.mask = nil
 		return matchSome
 	case *expr.Bitwise:
 		r.mask = e.Mask

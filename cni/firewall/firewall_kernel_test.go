@@ -54,7 +54,9 @@ func newTestNode(t testing.TB) *testNode {
 			route := &netlink.Route{LinkIndex: found.Attrs().Index, Dst: dst, Scope: netlink.SCOPE_LINK}
 			must(t, netlink.NeighSet(&netlink.Neigh{LinkIndex: found.Attrs().Index, State: netlink.NUD_PERMANENT, IP: ip, HardwareAddr: mac}))
 			if to == "0.0.0.0/0" {
-				route.Gw, route.Flags, route.Scope = ip, int(netlink.FLAG_ONLINK), netlink.SCOPE_UNIVERSE
+				route.Gw = ip
+				route.Flags = int(netlink.FLAG_ONLINK)
+				route.Scope = netlink.SCOPE_UNIVERSE
 			}
 			must(t, netlink.RouteReplace(route))
 		}

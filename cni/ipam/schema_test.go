@@ -57,7 +57,9 @@ func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 		for id, last := range map[string]string{"a": "2", "c": "4", "d": "5", "f": "7"} {
 			a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: id, IfName: "eth0"}, Netns: "/run/netns/" + id}, 1420)
 			a.Pod = cni.Pod{Namespace: "shop", Name: id, UID: "uid-" + id}
-			a.Network, a.Addresses, a.Complete = network, addresses(last), id == "a" || id == "d"
+			a.Network = network
+			a.Addresses = addresses(last)
+			a.Complete = id == "a" || id == "d"
 			want[a.Key] = a
 		}
 		if !reflect.DeepEqual(st.records, want) || !reflect.DeepEqual(st.freed.order, append(addresses("3"), addresses("6")...)) {

@@ -255,7 +255,9 @@ func (s *Store) rewriteJournal() error {
 		s.needsRewrite, s.writeErr = true, fmt.Errorf("rewrite address store: %w", err)
 		return s.writeErr
 	}
-	s.needsRewrite, s.writeErr, s.appendedLines = false, nil, 0
+	s.needsRewrite = false
+	s.writeErr = nil
+	s.appendedLines = 0
 	return nil
 }
 

@@ -251,7 +251,10 @@ func (r *Repairer) recordRepair(name string, key cni.Key, change string, err err
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.history[name]
-	n.attachment, n.count, n.lastRepair, n.problem = key, n.count+1, time.Now(), ""
+	n.attachment = key
+	n.count = n.count + 1
+	n.lastRepair = time.Now()
+	n.problem = ""
 	if err != nil {
 		n.problem = fmt.Sprintf("%s, and the repair failed: %v", change, err)
 	}
@@ -305,7 +308,9 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 		case n.problem != "":
 			p := problems.WithDefaults(agentapi.Problem{Code: agentapi.CodePodNetworkDamaged, Object: name, Detail: n.problem})
 			if n.attachment == (cni.Key{}) {
-				p.Object, p.Effect, p.Remedy = "sysctl "+name, "The node does not forward pod traffic.", "Set it to 1 on the node."
+				p.Object = "sysctl " + name
+				p.Effect = "The node does not forward pod traffic."
+				p.Remedy = "Set it to 1 on the node."
 			}
 			out = append(out, p)
 		case n.count > repairsBeforeBackoff && time.Since(n.lastRepair) < historyTTL:

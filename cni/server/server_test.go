@@ -304,7 +304,9 @@ func TestSlowAddDoesNotBlockOtherContainers(t *testing.T) {
 func TestPendingDelsAreFinishedFirst(t *testing.T) {
 	n := newFakeNode()
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "a", IfName: "eth0"}}, 1420)
-	n.records[a.Key], n.links[a.HostInterface], n.pending[a.Key] = a, true, true
+	n.records[a.Key] = a
+	n.links[a.HostInterface] = true
+	n.pending[a.Key] = true
 	socket := startServer(t, n.newServer(0))
 	// Any reply implies that the pending DELs are complete.
 	if _, err := post(t.Context(), socket, "/cni/del", newCall(cni.CommandDel, "other")); err != nil {

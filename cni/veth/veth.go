@@ -117,7 +117,9 @@ func openSandbox(path string) (ns.NetNS, error) {
 
 func addVethPair(a cni.Attachment, sandbox ns.NetNS) error {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = a.HostInterface, a.MTU, a.HostMAC[:]
+	attrs.Name = a.HostInterface
+	attrs.MTU = a.MTU
+	attrs.HardwareAddr = a.HostMAC[:]
 	pair := netlink.NewVeth(attrs)
 	pair.PeerName, pair.PeerHardwareAddr = a.IfName, a.PodMAC[:]
 	pair.PeerMTU, pair.PeerNamespace = uint32(a.MTU), netlink.NsFd(sandbox.Fd())

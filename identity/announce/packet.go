@@ -58,7 +58,9 @@ func parseHint(b []byte) (identity.Hint, error) {
 	if err != nil {
 		return identity.Hint{}, err
 	}
-	h.Pod.Namespace, h.Pod.Name, h.UID = string(parts[0]), string(parts[1]), string(parts[2])
+	h.Pod.Namespace = string(parts[0])
+	h.Pod.Name = string(parts[1])
+	h.UID = string(parts[2])
 	for _, part := range parts[3:] {
 		a, ok := netip.AddrFromSlice(part)
 		if !ok || a.Is4In6() {

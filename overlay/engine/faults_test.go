@@ -116,7 +116,9 @@ func TestLanesErrorDoesNotBlockReconcile(t *testing.T) {
 // although the prober reports that peer only once.
 func TestPeerRecreationIsRetried(t *testing.T) {
 	f := newFakeInputs()
-	f.nodes, f.stalledPeers, f.applyErr = testNodes, []string{"n2"}, errors.New("no memory")
+	f.nodes = testNodes
+	f.stalledPeers = []string{"n2"}
+	f.applyErr = errors.New("no memory")
 	e := newTestEngine(f)
 	if err := e.reconcile(t.Context()); !errors.Is(err, f.applyErr) {
 		t.Fatalf("got error %v, want the device's", err)

@@ -291,7 +291,11 @@ func (l *Lanes) applyKeyAction(in rotation.Input, d rotation.Decision) error {
 		}
 	}
 	keys, generation := l.keys.Public()
-	return l.updateClaim(func(c *claim.Claim) { c.Keys, c.Generation, c.Settled = keys, generation, d.Settled })
+	return l.updateClaim(func(c *claim.Claim) {
+		c.Keys = keys
+		c.Generation = generation
+		c.Settled = d.Settled
+	})
 }
 
 func (l *Lanes) updateStatus(in rotation.Input, d rotation.Decision, peerViews []peerView) {

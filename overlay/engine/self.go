@@ -90,7 +90,10 @@ func (s *Self) Introduce(keys Keyring, address netip.Addr) error {
 	}
 	public, generation := keys.Public()
 	return s.Claim.Update(func(c *claim.Claim) {
-		c.UID, c.Keys, c.Generation, c.Settled = self.UID, public, generation, min(c.Settled, generation)
+		c.UID = self.UID
+		c.Keys = public
+		c.Generation = generation
+		c.Settled = min(c.Settled, generation)
 		c.Endpoints = []netip.AddrPort{netip.AddrPortFrom(address, s.Port)}
 	})
 }
@@ -145,10 +148,14 @@ func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 	}
 	self.Reached = s.claimedAddresses()
 	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(local)}
-	p.NodeTraffic, p.Hub, p.NATEndpoints = self.NodeTraffic, self.Hub, self.NATEndpoints
+	p.NodeTraffic = self.NodeTraffic
+	p.Hub = self.Hub
+	p.NATEndpoints = self.NATEndpoints
 	if s.Advertisement != nil {
 		if a, known := s.Advertisement(); known {
-			p.NodeTraffic, p.Hub, p.NATEndpoints = a.NodeTraffic, self.NextHub(s.Port), a.NATEndpoints
+			p.NodeTraffic = a.NodeTraffic
+			p.Hub = self.NextHub(s.Port)
+			p.NATEndpoints = a.NATEndpoints
 		}
 	}
 	if before := self.SigningKey; before != "" && before != p.SigningKey.String() {

@@ -108,14 +108,18 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 			h.lastInitiation = now
 		}
 	}
-	h.observedAt, h.received, h.handshake = now, received, handshake
+	h.observedAt = now
+	h.received = received
+	h.handshake = handshake
 }
 
 // requestReset marks the WireGuard peer to be recreated in this step, unless it was reset less than minResetInterval
 // ago.
 func (h *laneHistory) requestReset(now time.Time) {
 	if now.Sub(h.resetAt) >= minResetInterval {
-		h.resetAt, h.received, h.unansweredSince = now, 0, time.Time{}
+		h.resetAt = now
+		h.received = 0
+		h.unansweredSince = time.Time{}
 	}
 }
 

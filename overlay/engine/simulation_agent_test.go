@@ -130,8 +130,12 @@ func (n *simNode) startAgent() {
 		Carrier: func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }, Prober: &a.prober, Rules: simRules{},
 	}
 	_ = a.updateClaim(func(c *claim.Claim) {
-		c.Node, c.UID, c.Signing = n.name, n.name, claim.SigningKey(n.disk.signingKey.Public().(ed25519.PublicKey))
-		c.Keys, c.Generation, c.Endpoints = n.disk.keys, n.disk.generation, []netip.AddrPort{netip.AddrPortFrom(n.address, simWireGuardPort)}
+		c.Node = n.name
+		c.UID = n.name
+		c.Signing = claim.SigningKey(n.disk.signingKey.Public().(ed25519.PublicKey))
+		c.Keys = n.disk.keys
+		c.Generation = n.disk.generation
+		c.Endpoints = []netip.AddrPort{netip.AddrPortFrom(n.address, simWireGuardPort)}
 	})
 	a.tickTimer.set(n.sim.randomDuration(0, simTick))
 	a.gossipTimer.set(2 * simTick)
@@ -186,12 +190,16 @@ func (a *simAgent) publishToAPI() {
 	}
 	api, node := &a.sim.api, &a.sim.api.nodes[a.index]
 	if own := a.disk.claims[a.index]; own.Epoch != api.claims[a.index].Epoch {
-		api.claims[a.index], node.SigningKey, node.Reached = own, own.Signing.String(), []netip.Addr{a.address}
+		api.claims[a.index] = own
+		node.SigningKey = own.Signing.String()
+		node.Reached = []netip.Addr{a.address}
 		api.version++
 	}
 	state := a.engine.State()
 	if ad := state.Advertisement; state.Up && a.sim.now >= a.sim.advertiseFrom && ad != (Advertisement{node.NodeTraffic, node.NATEndpoints}) {
-		node.NodeTraffic, node.NATEndpoints, node.Hub = ad.NodeTraffic, ad.NATEndpoints, node.NextHub(simWireGuardPort)
+		node.Hub = node.NextHub(simWireGuardPort)
+		node.NodeTraffic = ad.NodeTraffic
+		node.NATEndpoints = ad.NATEndpoints
 		api.version++
 		a.sim.logf("%s advertises %q", a.name, ad)
 	}

@@ -260,7 +260,9 @@ func (s *simulation) resolveReceiver(from *simNode, p *simPacket) *simNode {
 	for _, n := range s.nodes {
 		if to == nil && n.site != from.site && n.site.public == p.dst.Addr() {
 			if m := n.site.findMapping(s.now, p.dst.Port(), p.src); m != nil {
-				to, p.dst, m.lastUsed = m.node, m.inside, s.now
+				to = m.node
+				p.dst = m.inside
+				m.lastUsed = s.now
 			}
 		}
 	}

@@ -237,7 +237,9 @@ func (p *wgPeer) onAuthenticated(from netip.AddrPort, size int64) {
 }
 
 func (p *wgPeer) completeHandshake(session *wgSession) {
-	p.previous, p.current, p.next = p.current, session, nil
+	p.previous = p.current
+	p.current = session
+	p.next = nil
 	p.lastHandshake, p.attempts = p.now(), 0
 	p.retransmit.stop()
 	p.logf("handshake complete")
@@ -256,7 +258,9 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 			return
 		}
 		p.onAuthenticated(from, 148)
-		p.lastConsumed, p.lastSent, p.initiation = p.now(), p.now(), nil
+		p.lastConsumed = p.now()
+		p.lastSent = p.now()
+		p.initiation = nil
 		p.previous, p.next = nil, &wgSession{created: p.now(), initiator: m.from, responder: d.key, preshared: p.Preshared}
 		p.send(&wgMessage{kind: wgResponse, initiation: m, session: p.next})
 	case wgResponse:

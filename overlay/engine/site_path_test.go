@@ -152,7 +152,9 @@ func TestSelectPathKeepsWorkingEndpoint(t *testing.T) {
 		// Only the peer's agent is down: probes fail, but its kernel still sends packets.
 		var s pairState
 		for second := range int64(120) {
-			in.now, in.lanes, in.unresponsive = time.Unix(1e9+second, 0), working, true
+			in.now = time.Unix(1e9+second, 0)
+			in.lanes = working
+			in.unresponsive = true
 			in.lanes[0].receivedBytes += second / 15
 			var out pairPath
 			if s, out = selectPath(s, in); out.endpoints[0] != working[0].endpoint || out.sendKeepalive != [claim.Lanes]bool{} {

@@ -45,12 +45,16 @@ type siteView struct {
 func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, keys rotation.Input) map[string]pairPath {
 	before := s.pairs
 	if !slices.ContainsFunc(peerViews, func(o peerView) bool { return o.remoteSite }) {
-		s.pairs, s.natEndpoints, s.nextStepIn = nil, nil, 0
+		s.pairs = nil
+		s.natEndpoints = nil
+		s.nextStepIn = 0
 		return nil
 	}
 	v := s.buildView(self, seen, peerViews)
 	paths := map[string]pairPath{}
-	s.pairs, s.natEndpoints, s.nextStepIn = map[string]pairState{}, overlay.NATEndpoints{}, sitePollInterval
+	s.pairs = map[string]pairState{}
+	s.natEndpoints = overlay.NATEndpoints{}
+	s.nextStepIn = sitePollInterval
 	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
 	for i, o := range peerViews {
 		if !o.remoteSite || len(o.PodCIDRs) == 0 {

@@ -118,7 +118,10 @@ func (c *testCluster) startMaliciousMember(name string, number int, record []byt
 	c.t.Helper()
 	l := &maliciousMember{record: &delegate{meta: record}}
 	config := memberlist.DefaultLANConfig()
-	config.Name, config.BindAddr, config.BindPort, config.AdvertisePort = name, c.addr(number), testPort, testPort
+	config.Name = name
+	config.BindAddr = c.addr(number)
+	config.BindPort = testPort
+	config.AdvertisePort = testPort
 	config.SecretKey = testKey('s')
 	config.GossipInterval, config.EnableCompression = 20*time.Millisecond, false
 	config.LogOutput = discardWriter{}
@@ -209,7 +212,9 @@ func TestNotifyAliveRejectsInvalidMembers(t *testing.T) {
 		{PMin: 1, PMax: 5, PCur: 2, DMin: 1}, {PMin: 1, PMax: 5, PCur: 2, DCur: 1}, {Name: strings.Repeat("v", maxNodeNameLength+1)},
 	} {
 		n.Name = cmp.Or(n.Name, "v")
-		n.Addr, n.Port, n.Meta = net.IPv4(127, 0, 0, 1).To4(), testPort, newTestSigner("v").signedRecord(1, "127.0.0.1")
+		n.Addr = net.IPv4(127, 0, 0, 1).To4()
+		n.Port = testPort
+		n.Meta = newTestSigner("v").signedRecord(1, "127.0.0.1")
 		if err := r.NotifyAlive(&n); err == nil {
 			t.Errorf("NotifyAlive accepted %+v", n)
 		}

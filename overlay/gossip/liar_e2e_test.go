@@ -96,9 +96,13 @@ func (j attackPlan) signClaim(c claim.Claim) []byte {
 func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record []byte) {
 	t.Helper()
 	config := memberlist.DefaultLANConfig()
-	config.Name, config.BindAddr, config.BindPort = name, "0.0.0.0", 0
+	config.Name = name
+	config.BindAddr = "0.0.0.0"
+	config.BindPort = 0
 	config.AdvertiseAddr, config.AdvertisePort = address.String(), int(j.Targets[0].Port())
-	config.SecretKey, config.LogOutput, config.EnableCompression = j.GossipKey, discardWriter{}, false
+	config.SecretKey = j.GossipKey
+	config.LogOutput = discardWriter{}
+	config.EnableCompression = false
 	config.Delegate = &delegate{meta: record}
 	l, err := memberlist.Create(config)
 	if err != nil {

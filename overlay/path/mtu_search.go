@@ -65,7 +65,10 @@ func (s *mtuSearch) startRecheck(now time.Time, floor int) {
 	planned := s.nextCheck
 	s.startSearch(minMTU, s.mtu+1)
 	s.recheckAllowedAt = now.Add(s.config.Interval)
-	s.isRecheck, s.earlyAcceptSize, s.savedNextCheck, s.nextCheck = true, floor, planned, now
+	s.isRecheck = true
+	s.earlyAcceptSize = floor
+	s.savedNextCheck = planned
+	s.nextCheck = now
 	s.pendingSizes = []int{s.mtu}
 }
 
@@ -86,7 +89,9 @@ func (s *mtuSearch) setLimit(now time.Time, limit int) {
 // restartSearch abandons any running search and schedules an immediate check, because the known MTU may be too high or
 // too low.
 func (s *mtuSearch) restartSearch(now time.Time) {
-	s.searching, s.attempts, s.nextRaise = false, 0, now
+	s.searching = false
+	s.attempts = 0
+	s.nextRaise = now
 	if s.mtu > 0 {
 		s.nextCheck = now
 	}
@@ -153,7 +158,9 @@ func (s *mtuSearch) nextAttempt(now time.Time) []int {
 }
 
 func (s *mtuSearch) startSearch(low, high int) {
-	s.searching, s.isRecheck, s.attempts = true, false, 0
+	s.searching = true
+	s.isRecheck = false
+	s.attempts = 0
 	s.low, s.high = low, high
 	s.pendingSizes = s.candidateSizes()
 }

@@ -222,7 +222,9 @@ func (w *pathState) tryMarkForRecreation(now time.Time) bool {
 
 func (w *pathState) snapshot(name string) Path {
 	p := Path{Node: name, MTU: w.search.mtu, RoundTrip: w.roundTrip, Silent: w.unresponsiveSince, Remade: w.lastRecreated}
-	p.Responsive, p.Probed, p.Unreachable = w.responsiveSince, w.lastProbeReceived, w.isUnreachable()
+	p.Responsive = w.responsiveSince
+	p.Probed = w.lastProbeReceived
+	p.Unreachable = w.isUnreachable()
 	p.Withheld = w.shouldWithhold(sentProbe{sentAt: w.nextSmallProbe})
 	// A confirmation above the current MTU is obsolete.
 	if w.confirmedProbe.size <= p.MTU {

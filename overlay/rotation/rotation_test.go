@@ -381,7 +381,11 @@ func TestFarAheadPeerIsNotFollowed(t *testing.T) {
 func TestHeldByListsLaggingNodes(t *testing.T) {
 	in := Input{Now: testEpoch, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {
-		p.Alive, p.Generation, p.Lane, p.Handshake, p.Agreed = true, 5, 1, handshakesAgo(0, 0), bothLanes(true)
+		p.Alive = true
+		p.Generation = 5
+		p.Lane = 1
+		p.Handshake = handshakesAgo(0, 0)
+		p.Agreed = bothLanes(true)
 		in.Peers = append(in.Peers, p)
 	}
 	in.Peers[1].Generation = 0
@@ -390,7 +394,10 @@ func TestHeldByListsLaggingNodes(t *testing.T) {
 		t.Errorf("got unexpected decision %+v", d)
 	}
 	// HeldBy lists both lagging nodes, and also b, whose settled generation is lower than their lag explains.
-	in.Peers[1].Generation, in.Peers[1].Settled, in.Peers[2].Generation, in.Peers[2].Settled = 3, 3, 4, 3
+	in.Peers[1].Generation = 3
+	in.Peers[1].Settled = 3
+	in.Peers[2].Generation = 4
+	in.Peers[2].Settled = 3
 	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d", "b"}) || d.Action != Stay {
 		t.Errorf("got unexpected decision %+v", d)
 	}

@@ -34,7 +34,9 @@ func netlinkFamily(f overlay.Family) int {
 
 func toNetlinkRule(r overlay.Rule) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Family, rule.Priority, rule.Protocol = netlinkFamily(r.Family), r.Priority, uint8(routeProtocol)
+	rule.Family = netlinkFamily(r.Family)
+	rule.Priority = r.Priority
+	rule.Protocol = uint8(routeProtocol)
 	rule.IPProto, rule.Table = int(r.Protocol), r.Table
 	if r.Table == 0 {
 		rule.Goto = r.Target()

@@ -23,11 +23,15 @@ type siteNetwork struct {
 
 func newSiteNetwork(tb testing.TB) siteNetwork {
 	l := siteNetwork{testNetwork: newTestNetwork(tb, 1500)}
-	l.hub, l.a, l.b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
+	l.hub = l.addNode(overlay.IPv4)
+	l.a = l.addNode(overlay.IPv4)
+	l.b = l.addNode(overlay.IPv4)
 	l.hub.object.Hub = netip.AddrPortFrom(l.hub.object.InternalIPs[0], 51820).String()
 	var all []overlay.Node
 	for _, n := range l.nodes {
-		n.object.Labels, n.object.NodeTraffic, n.object.Own = map[string]string{overlay.SiteLabel: n.object.Name}, overlay.FromOtherSites, n.object.InternalIPs
+		n.object.Labels = map[string]string{overlay.SiteLabel: n.object.Name}
+		n.object.NodeTraffic = overlay.FromOtherSites
+		n.object.Own = n.object.InternalIPs
 		all = append(all, n.object)
 	}
 	l.sites = overlay.NewSites(l.hub.object.Name, all)

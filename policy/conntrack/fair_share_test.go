@@ -292,7 +292,9 @@ func TestSelectionTreatsOffloadedConnectionsAsActive(t *testing.T) {
 	}
 	census := NewCensus(testAddresses())
 	for name, c := range all {
-		c.Opener, c.Answerer, c.Answered = podIP(0), podIP(1), true
+		c.Opener = podIP(0)
+		c.Answerer = podIP(1)
+		c.Answered = true
 		all[name] = c
 		census.Count(c)
 	}

@@ -207,7 +207,9 @@ func (d *differ) collectPods() (added []*End) {
 			d.recordUnpaired(0, "pod "+old.Name)
 			continue
 		}
-		e.classIDs[0], e.nodeIDs[0], e.pods[0] = old.classIDs[0], old.nodeIDs[0], old.pods[0]
+		e.classIDs[0] = old.classIDs[0]
+		e.nodeIDs[0] = old.nodeIDs[0]
+		e.pods[0] = old.pods[0]
 		d.endpoints = append(d.endpoints, e)
 	}
 	for key, e := range all[1] {
@@ -234,7 +236,9 @@ func (d *differ) addWorkloads(added []*End) {
 			d.recordUnpaired(1, "pod "+e.Name)
 			continue
 		}
-		e.added, e.classIDs[0], e.nodeIDs[0] = true, e.classIDs[1], e.nodeIDs[1]
+		e.added = true
+		e.classIDs[0] = e.classIDs[1]
+		e.nodeIDs[0] = e.nodeIDs[1]
 		d.endpoints = append(d.endpoints, e)
 	}
 }

@@ -50,7 +50,9 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 		s.countByDirection[r.End] += max(r.Count, 1)
 		s.Count = max(s.Count, s.countByDirection[r.End]) // both directions record the same connection
 		if !r.Time.Before(s.Last) {
-			s.Last, s.Source, s.Destination = r.Time, r.Source, r.Destination
+			s.Last = r.Time
+			s.Source = r.Source
+			s.Destination = r.Destination
 			s.lastVerdicts[r.End] = r.Verdict
 		}
 	}

@@ -134,7 +134,9 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 	for seed := range uint64(40) {
 		before, after := policy.Cluster{Policies: random.Cluster(random.New(seed)).Policies}, policy.Cluster{}
 		for _, p := range before.Policies {
-			p.Name, p.Ingress, p.Egress = "new-"+p.Name, split(p.Ingress), split(p.Egress)
+			p.Name = "new-" + p.Name
+			p.Ingress = split(p.Ingress)
+			p.Egress = split(p.Egress)
 			after.Policies = append(after.Policies, p)
 		}
 		if r := Compare(before, after); len(r.Selectors) > 0 || r.TooComplex {

@@ -229,7 +229,9 @@ func (e *Enforcer) applyUpdates(u queuedUpdate) {
 		e.pendingChanges.applyAll(e.compiler)
 		u.change(e.compiler)
 		if u.completesInput {
-			e.needResync, e.externalChange, e.startupRuleset = true, false, ruleset.Ruleset{}
+			e.needResync = true
+			e.externalChange = false
+			e.startupRuleset = ruleset.Ruleset{}
 			close(e.inputComplete)
 		}
 		if u.done != nil {

@@ -114,7 +114,9 @@ func (o FastPath) prepare(p resumePreparation) resumePreparation {
 // resumeFastPath writes the next generation, unless the table changed during the preparation.
 func (e *Enforcer) resumeFastPath(ctx context.Context, p resumePreparation) {
 	f := &e.fastPath
-	f.prepared, f.unusedGenerations, f.nextClear = nil, p.unusedGenerations, p.nextClear
+	f.prepared = nil
+	f.unusedGenerations = p.unusedGenerations
+	f.nextClear = p.nextClear
 	if p.err != nil {
 		e.fastPathFailed(p.err)
 		return

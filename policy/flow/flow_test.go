@@ -81,10 +81,15 @@ func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 
 func TestRecordStringAndWideFormats(t *testing.T) {
 	outside, changed := deniedRecord(), deniedRecord()
-	outside.Source, outside.Count, outside.Destination.Who = Party{Address: netip.MustParseAddr("2001:db8::1")}, 1234, &Who{Node: "two"}
+	outside.Source = Party{Address: netip.MustParseAddr("2001:db8::1")}
+	outside.Count = 1234
+	outside.Destination.Who = &Who{Node: "two"}
 	changed.Specified, changed.Why = Allowed, nil
 	withDomain := deniedRecord()
-	withDomain.End, withDomain.Why, withDomain.Service, withDomain.Destination = Egress, nil, netip.AddrPort{}, Party{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
+	withDomain.End = Egress
+	withDomain.Why = nil
+	withDomain.Service = netip.AddrPort{}
+	withDomain.Destination = Party{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
 	at := testTime.Local().Format(Clock) + "  "
 	for _, tt := range []struct{ got, want string }{
 		{allowedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db"},

@@ -76,7 +76,9 @@ func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 	s := newScenario(t, webAndDB+"shop/db > shop/web:80 40")
 	for i := range s.records {
 		if r := &s.records[i]; r.Destination.Port == 80 && r.End == flow.Ingress {
-			r.Verdict, r.Why, r.Ending = flow.Denied, &flow.Why{Reason: "no rule"}, nil
+			r.Verdict = flow.Denied
+			r.Why = &flow.Why{Reason: "no rule"}
+			r.Ending = nil
 		}
 	}
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "shop/db → shop/web 80/TCP, 40 times: it was denied: no rule") {

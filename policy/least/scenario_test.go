@@ -78,7 +78,9 @@ func (s *scenario) addWorkload(t *testing.T, words []string) {
 			p.Labels[jobLabel], p.Labels["batch.kubernetes.io/controller-uid"] = name, "u1"
 		case "CronJob":
 			job := fmt.Sprintf("%s-2839123%d", name, i)
-			p.Name, p.Labels[jobLabel], p.Labels["batch.kubernetes.io/controller-uid"] = job+"-abcde", job, fmt.Sprint("u", i)
+			p.Name = job + "-abcde"
+			p.Labels[jobLabel] = job
+			p.Labels["batch.kubernetes.io/controller-uid"] = fmt.Sprint("u", i)
 		}
 		p.Addresses = kithtest.Addrs(fmt.Sprintf("10.244.%d.%d", len(s.Pods)%3, 2+len(s.Pods)/3))
 		s.Pods = append(s.Pods, p)

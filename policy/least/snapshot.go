@@ -100,7 +100,9 @@ type flowSample struct {
 // decide evaluates a sample against the given policies.
 func (w *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
 	c := w.Cluster
-	c.Pods, c.Policies, c.Answers = s.pods, with, slices.Concat(w.Answers, s.dnsAnswers)
+	c.Pods = s.pods
+	c.Policies = with
+	c.Answers = slices.Concat(w.Answers, s.dnsAnswers)
 	return policy.Decide(c, s.Flow)
 }
 

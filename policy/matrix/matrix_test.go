@@ -126,7 +126,9 @@ func TestTwinIsUsedOnlyForTrafficToSelf(t *testing.T) {
 		Policies: []policy.Policy{{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}}},
 	}
 	one, other := web, web
-	one.Twin, other.Addresses, other.Twin = nil, web.Twin, nil
+	one.Twin = nil
+	other.Addresses = web.Twin
+	other.Twin = nil
 	for _, tt := range []struct {
 		from, to matrix.End
 		flow     string

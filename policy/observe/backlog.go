@@ -67,7 +67,9 @@ type eventBatch struct {
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
 	t := eventBatch{b.pending, b.counts, b.connectionEnds}
-	b.pending, b.counts, b.connectionEnds = nil, map[flow.Sight]uint64{}, make([]connectionEnd, 0, len(b.connectionEnds))
+	b.pending = nil
+	b.counts = map[flow.Sight]uint64{}
+	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
 	return t
 }
 

@@ -16,7 +16,9 @@ const minLogInterval = 10 * time.Second
 
 // reportMismatch records a mismatch with the inputs of its decision, and logs it if it is the first for its flow.
 func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agentapi.Disagreement) {
-	found.Source, found.Destination, found.Protocol = whyArgument(d.Source), whyArgument(d.Destination), d.Protocol
+	found.Source = whyArgument(d.Source)
+	found.Destination = whyArgument(d.Destination)
+	found.Protocol = d.Protocol
 	if d.Destination.Port > 0 {
 		found.Destination = fmt.Sprintf("%s:%d", found.Destination, d.Destination.Port)
 	}

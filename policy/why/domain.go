@@ -46,7 +46,10 @@ func (c connectionPath) inferDNSAnswer(p *agentapi.Passage) *connectionPath {
 				for _, d := range peer.Domains {
 					cluster := c.withDNSAnswer(c.cluster, policy.Domain(strings.Replace(string(d), "*", "any", 1)))
 					if v := policy.Decide(cluster, c.egressFlow); v.Egress.Allowed {
-						c.cluster, c.Egress, c.Allowed, c.resolvedDomain = cluster, v.Egress, c.Ingress.Allowed, d
+						c.cluster = cluster
+						c.Egress = v.Egress
+						c.Allowed = c.Ingress.Allowed
+						c.resolvedDomain = d
 						return &c
 					}
 				}

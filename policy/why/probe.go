@@ -71,14 +71,18 @@ func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 		p.Detail += ", but possibly from another endpoint of the Service"
 	case p.Outcome == agentapi.ProbeConnected:
 		p.Differs = r.Verdict == Stops
-		r.Verdict, r.At, r.Cause = Passes, "", ""
+		r.Verdict = Passes
+		r.At = ""
+		r.Cause = ""
 	case p.Outcome != agentapi.ProbeFailed || r.Verdict == Stops:
 	case unresolved:
 		p.Outcome = agentapi.ProbeInconclusive
 		p.Detail += ", but the policy requires a DNS lookup first, which a probe does not make"
 	default:
 		p.Differs = r.Verdict == Passes
-		r.Verdict, r.At, r.Cause = Stops, Probing, "a real connection failed: "+p.Detail
+		r.Verdict = Stops
+		r.At = Probing
+		r.Cause = "a real connection failed: " + p.Detail
 	}
 	return r
 }

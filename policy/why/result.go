@@ -160,7 +160,9 @@ func (s *Station) markUnclear(reason string) {
 
 // markDiverted records that the connection may take another path from this hop on, which makes all later hops unclear.
 func (s *Station) markDiverted(reason string) {
-	s.Verdict, s.cause, s.diverted = Unclear, reason, true
+	s.Verdict = Unclear
+	s.cause = reason
+	s.diverted = true
 }
 
 // addNote appends a line to the hop's notes, and returns it.

@@ -218,7 +218,9 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry stri
 	}
 	c.sendingNode = c.dnatNode
 	if from.node != "" {
-		c.egressFlow.Destination, c.egressFlow.Port, c.egressFlow.Hairpin = c.dialed.Addr(), c.dialed.Port(), false
+		c.egressFlow.Destination = c.dialed.Addr()
+		c.egressFlow.Port = c.dialed.Port()
+		c.egressFlow.Hairpin = false
 		c.ingressFlow.Source, c.ingressFlow.Hairpin = w.nodeAddress(from.node, from.address), false
 	}
 	if c.to.node != c.dnatNode {

@@ -56,7 +56,9 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 		s.Block = netip.PrefixFrom(other, other.BitLen())
 		// After SNAT, the policy sees a node's IP, so the peer cannot be selected by label.
 		if end.peer != nil && !end.peer.HostNetwork && slices.Contains(end.peer.Addresses, other) && len(identity.WorkloadLabels(end.peer.Labels)) > 0 {
-			s.Peer, s.PeerLabels, s.Block = end.peer.PodKey, identity.WorkloadLabels(end.peer.Labels), netip.Prefix{}
+			s.Peer = end.peer.PodKey
+			s.PeerLabels = identity.WorkloadLabels(end.peer.Labels)
+			s.Block = netip.Prefix{}
 		}
 		all = append(all, s)
 	}

@@ -70,14 +70,20 @@ func ParseTarget(text, namespace string) (Target, error) {
 		t.Name = text
 		// In cluster DNS, a Service is NAME.NS.svc, optionally followed by the cluster domain.
 		if parts := strings.SplitN(text, ".", 4); len(parts) > 2 && parts[2] == "svc" {
-			t.Name, t.Namespace, t.Kind = parts[0], parts[1], kindService
+			t.Name = parts[0]
+			t.Namespace = parts[1]
+			t.Kind = kindService
 		}
 	case len(words) == 2 && canonicalKind(words[0]) != "":
 		t.Kind, t.Name = canonicalKind(words[0]), words[1]
 	case len(words) == 2:
-		t.Namespace, t.Kind, t.Name = words[0], kindPod, words[1]
+		t.Namespace = words[0]
+		t.Kind = kindPod
+		t.Name = words[1]
 	case len(words) == 3 && canonicalKind(words[1]) != "":
-		t.Namespace, t.Kind, t.Name = words[0], canonicalKind(words[1]), words[2]
+		t.Namespace = words[0]
+		t.Kind = canonicalKind(words[1])
+		t.Name = words[2]
 	default:
 		return t, fmt.Errorf("invalid endpoint %q: the kind must be pod, svc, deploy, sts, ds, rs, job, cronjob or node", text)
 	}

@@ -74,7 +74,9 @@ type command struct {
 func (r runner) run(ctx context.Context, c command) error {
 	fmt.Fprintf(r.out, "$ %s\n", strings.Join(append(slices.Clone(c.env), c.args...), " "))
 	cmd := exec.CommandContext(ctx, c.args[0], c.args[1:]...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.root, c.dir), r.out, r.out
+	cmd.Dir = filepath.Join(r.root, c.dir)
+	cmd.Stdout = r.out
+	cmd.Stderr = r.out
 	// Compilers, linters, tests and kubectl use less CPU time if they collect garbage less often.
 	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), c.env)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }

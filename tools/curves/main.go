@@ -83,7 +83,9 @@ func runBenchmarks(ctx context.Context, root string) ([]byte, error) {
 	for _, dir := range order {
 		cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-tags", tags[dir], "-benchtime", "300ms", "-timeout", "30m",
 			"-bench", "^Benchmark("+strings.Join(names[dir], "|")+")$", "./"+dir)
-		cmd.Dir, cmd.Stdout, cmd.Stderr = root, io.MultiWriter(&out, os.Stdout), os.Stderr
+		cmd.Dir = root
+		cmd.Stdout = io.MultiWriter(&out, os.Stdout)
+		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return nil, fmt.Errorf("benchmarks of %s: %w", dir, err)
 		}

@@ -85,7 +85,9 @@ func measureOverhead(ctx context.Context, root string, out io.Writer) error {
 	program := filepath.Join(dir, "way")
 	run := func(args ...string) error {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Dir, cmd.Stdout, cmd.Stderr = root, io.MultiWriter(out, os.Stdout), os.Stderr
+		cmd.Dir = root
+		cmd.Stdout = io.MultiWriter(out, os.Stdout)
+		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%s: %w", strings.Join(args, " "), err)
 		}

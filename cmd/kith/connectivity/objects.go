@@ -44,7 +44,9 @@ func newServiceAccount() *corev1.ServiceAccount {
 
 func newNodePortService() *corev1.Service {
 	s := newLocalService()
-	s.Name, s.Spec.Type, s.Spec.InternalTrafficPolicy = serviceName, corev1.ServiceTypeNodePort, nil
+	s.Name = serviceName
+	s.Spec.Type = corev1.ServiceTypeNodePort
+	s.Spec.InternalTrafficPolicy = nil
 	s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "udp", Protocol: corev1.ProtocolUDP, Port: servicePort, TargetPort: intstr.FromInt32(echo.Port)})
 	return s
 }

@@ -41,7 +41,9 @@ func (p *jsonParser) parseValue() *yaml.Node {
 	node := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null", Line: p.line}
 	switch t := token.(type) {
 	case string:
-		node.Tag, node.Value, node.Style = "!!str", t, yaml.DoubleQuotedStyle
+		node.Tag = "!!str"
+		node.Value = t
+		node.Style = yaml.DoubleQuotedStyle
 	case bool:
 		node.Tag, node.Value = "!!bool", fmt.Sprint(t)
 	case json.Number:
@@ -49,7 +51,11 @@ func (p *jsonParser) parseValue() *yaml.Node {
 			node.Tag = "!!float"
 		}
 	case json.Delim:
-		if node.Kind, node.Tag, node.Value, node.Style = yaml.SequenceNode, "!!seq", "", yaml.FlowStyle; t == '{' {
+		node.Kind = yaml.SequenceNode
+		node.Tag = "!!seq"
+		node.Value = ""
+		node.Style = yaml.FlowStyle
+		if t == '{' {
 			node.Kind, node.Tag = yaml.MappingNode, "!!map"
 		}
 		for p.More() {

@@ -138,6 +138,8 @@ func (l labCLI) captureUnderlay(ctx context.Context, c *cluster.Cluster) error {
 }
 
 func runWithStdio(cmd *exec.Cmd) error {
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Stdin = os.Stdin
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }

@@ -79,7 +79,9 @@ func run(ctx context.Context, args []string) error {
 	if os.Geteuid() != 0 {
 		return errors.New("namespaces and mounts need root")
 	}
-	l.spec.CNI, l.spec.Stack, l.spec.Proxy = cluster.CNI(*cni), cluster.Stack(*stack), cluster.Proxy(*proxy)
+	l.spec.CNI = cluster.CNI(*cni)
+	l.spec.Stack = cluster.Stack(*stack)
+	l.spec.Proxy = cluster.Proxy(*proxy)
 	l.spec.Topology = cluster.Topology(*topology)
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {

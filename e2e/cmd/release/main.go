@@ -87,7 +87,9 @@ func (r release) runTool(ctx context.Context, env []string, name string, args ..
 		return err
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = r.root, os.Stderr, os.Stderr
+	cmd.Dir = r.root
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	cmd.Env = append(append(os.Environ(), "SYFT_CHECK_FOR_APP_UPDATE=false"), env...)
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %w", name, args[0], err)

@@ -56,7 +56,9 @@ type node struct {
 
 func newNode(index int, name string, kind nodeKind) *node {
 	n := &node{index: index, name: name, kind: kind}
-	n.hostNetwork, n.trustedPod, n.untrustedPod = &endpoint{node: n, role: roleHost}, &endpoint{node: n, role: roleTrusted}, &endpoint{node: n, role: roleUntrusted}
+	n.hostNetwork = &endpoint{node: n, role: roleHost}
+	n.trustedPod = &endpoint{node: n, role: roleTrusted}
+	n.untrustedPod = &endpoint{node: n, role: roleUntrusted}
 	return n
 }
 

@@ -143,7 +143,10 @@ const (
 func setStatus(pod *corev1.Pod, stage podStage, hostIP, address string) {
 	now, s := metav1.Now(), &pod.Status
 	s.Phase = [...]corev1.PodPhase{corev1.PodPending, corev1.PodRunning, corev1.PodRunning, corev1.PodRunning, corev1.PodSucceeded}[stage]
-	s.HostIP, s.HostIPs, s.StartTime, s.Conditions = hostIP, []corev1.HostIP{{IP: hostIP}}, &pod.CreationTimestamp, nil
+	s.HostIP = hostIP
+	s.HostIPs = []corev1.HostIP{{IP: hostIP}}
+	s.StartTime = &pod.CreationTimestamp
+	s.Conditions = nil
 	isTrue := map[corev1.PodConditionType]bool{
 		corev1.PodScheduled: true, corev1.PodInitialized: true, corev1.PodReadyToStartContainers: s.Phase == corev1.PodRunning,
 		corev1.ContainersReady: stage == stageReady, corev1.PodReady: stage == stageReady,

@@ -137,7 +137,10 @@ func (b *bench) addPolicies(ctx context.Context, s *etcdWriter) error {
 
 // copyServerMetadata sets a new UID, and copies the other metadata that the API server would set from template.
 func copyServerMetadata(meta *metav1.ObjectMeta, template metav1.ObjectMeta) {
-	meta.UID, meta.CreationTimestamp, meta.Generation, meta.ManagedFields = uuid.NewUUID(), template.CreationTimestamp, template.Generation, template.ManagedFields
+	meta.UID = uuid.NewUUID()
+	meta.CreationTimestamp = template.CreationTimestamp
+	meta.Generation = template.Generation
+	meta.ManagedFields = template.ManagedFields
 }
 
 // etcdWriter writes objects to etcd in batches, in the API server's storage format.

@@ -310,7 +310,9 @@ func (l *testCluster) openStream(r connPath) *echoStream {
 				}
 			}
 			s.mu.Lock()
-			s.longestGap, s.lastReply, s.err = max(s.longestGap, time.Since(s.lastReply)), time.Now(), err
+			s.longestGap = max(s.longestGap, time.Since(s.lastReply))
+			s.lastReply = time.Now()
+			s.err = err
 			s.mu.Unlock()
 		}
 	}()

@@ -150,7 +150,9 @@ func startInBackground(t *testing.T, dir, program string, args ...string) {
 	t.Helper()
 	var out strings.Builder
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &out, &out
+	cmd.Dir = dir
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	fixture.Must(t, cmd.Start())
 	t.Cleanup(func() {

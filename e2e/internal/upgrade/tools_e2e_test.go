@@ -70,7 +70,9 @@ func (c clusterTool) tryRun(t *testing.T, stdin string, args ...string) (string,
 	fixture.Must(t, err)
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), c.path, args...)
-	cmd.Dir, cmd.Stdin, cmd.Stderr = root, strings.NewReader(stdin), &stderr
+	cmd.Dir = root
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stderr = &stderr
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig, "KUBECACHEDIR="+c.kubeconfig+".cache")
 	out, err := cmd.Output()
 	if err != nil {

@@ -61,7 +61,9 @@ func (t *captureTable) addRules() {
 	add := func(chain string, rules ...[]expr.Any) {
 		c := &nftables.Chain{Table: t.nftTable, Name: chain}
 		if chain == chainResponses {
-			c.Type, c.Hooknum, c.Priority = nftables.ChainTypeFilter, hook, &priority
+			c.Type = nftables.ChainTypeFilter
+			c.Hooknum = hook
+			c.Priority = &priority
 		}
 		t.nft.AddChain(c)
 		for _, r := range rules {

@@ -66,7 +66,10 @@ func TestRepliesOfDeniedConnectionAreAttributedToIt(t *testing.T) {
 // Service, and that the flow record names the policy even though the kernel's log entry omits the Service.
 func TestDeniedHairpinIsExplained(t *testing.T) {
 	deny := isolatingPolicy("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
-	deny.Tier, deny.Name, deny.Namespace, deny.Namespaces = policy.Admin, "closed", "", labels.Everything()
+	deny.Tier = policy.Admin
+	deny.Name = "closed"
+	deny.Namespace = ""
+	deny.Namespaces = labels.Everything()
 	a := newObservedLab(t, []policy.Policy{deny})
 	f := a.newFlow(a.pods[0].endpoint, a.pods[0].endpoint, 0, identity.TCP, 80)
 	f.via = netip.MustParseAddrPort("10.96.0.10:80")

@@ -39,7 +39,9 @@ func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 		must(t, "make service", a.conn.Flush())
 		allowAll := policy.Rule{AllPeers: true, AllPorts: true}
 		bound := isolatingPolicy("pod2", policy.Egress, policy.Rule{Action: policy.Accept, AllPeers: true, AllPorts: true})
-		bound.Tier, bound.Namespace, bound.Namespaces = policy.Admin, "", labels.Everything()
+		bound.Tier = policy.Admin
+		bound.Namespace = ""
+		bound.Namespaces = labels.Everything()
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress, allowAll), isolatingPolicy("pod1", policy.Egress, allowAll), bound)
 		byService := l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 90)
 		byService.via = service

@@ -79,7 +79,10 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		enforce()
 		open := l.openTCP(l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 4321))
 		over := isolatingPolicy("pod2", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
-		over.Tier, over.Name, over.Namespace, over.Namespaces = policy.Admin, "closed", "", labels.Everything()
+		over.Tier = policy.Admin
+		over.Name = "closed"
+		over.Namespace = ""
+		over.Namespaces = labels.Everything()
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at egress\n")
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at ingress\n")
 		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)

@@ -73,7 +73,9 @@ func TestPodAddressesNeverOnTheUnderlay(t *testing.T) {
 		if l.capturesMarker(l.outside.endpoint, marker, shortTimeout, func() { l.inject(from, l.frameToRouter(from, udpPacket(f, 1234, marker))) }) {
 			t.Error("a pod's packet to a remote pod left by the underlay")
 		}
-		f.from, f.Source, marker = l.router.endpoint, localNodeIPs[family], newMarker()
+		f.from = l.router.endpoint
+		f.Source = localNodeIPs[family]
+		marker = newMarker()
 		if l.capturesMarker(l.outside.endpoint, marker, shortTimeout, func() { l.sendRaw(f, udpPacket(f, 1234, marker).payload) }) {
 			t.Error("the node's packet to a remote pod left by the underlay")
 		}
@@ -433,7 +435,9 @@ func TestPodReachesItselfThroughAService(t *testing.T) {
 			t.Error("another pod reaches the isolated pod through the Service")
 		}
 		deny := isolatingPolicy("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
-		deny.Tier, deny.Namespace, deny.Namespaces = policy.Admin, "", labels.Everything()
+		deny.Tier = policy.Admin
+		deny.Namespace = ""
+		deny.Namespaces = labels.Everything()
 		l.enforcePolicies(deny)
 		if l.connects(itself, shortTimeout) {
 			t.Error("a pod reaches itself by a Service, though a ClusterNetworkPolicy denies it")

@@ -204,7 +204,9 @@ func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
 		deny := isolatingPolicy("pod0", policy.Egress, policy.Rule{
 			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(f.via.Addr())}}}, AllPorts: true,
 		})
-		deny.Tier, deny.Namespace, deny.Namespaces = policy.Admin, "", labels.Everything()
+		deny.Tier = policy.Admin
+		deny.Namespace = ""
+		deny.Namespaces = labels.Everything()
 		l.enforcePolicies(deny)
 		if !l.connects(f, longTimeout) {
 			t.Error("a Deny of the Service IP blocked traffic to the backend")

@@ -162,7 +162,9 @@ func (l *lab) enableForwarding() {
 // connectToRouter joins a host to the router with a veth pair.
 func (l *lab) connectToRouter(p *labHost, routerEnd, hostEnd string, n byte) {
 	l.Helper()
-	p.linkName, p.routerVeth, p.mac = hostEnd, routerEnd, net.HardwareAddr{2, 0, 0, 0, 1, n}
+	p.linkName = hostEnd
+	p.routerVeth = routerEnd
+	p.mac = net.HardwareAddr{2, 0, 0, 0, 1, n}
 	must(l, "add "+routerEnd, l.router.handle.LinkAdd(&netlink.Veth{
 		LinkAttrs: netlink.LinkAttrs{Name: routerEnd, HardwareAddr: routerMAC(n)}, PeerName: hostEnd,
 		PeerHardwareAddr: p.mac, PeerNamespace: netlink.NsFd(p.ns),
@@ -200,7 +202,9 @@ func (l *lab) addRoute(p *labHost, link string, to netip.Prefix, via netip.Addr)
 	l.Helper()
 	r := &netlink.Route{LinkIndex: l.linkByName(p, link).Attrs().Index, Dst: ipNet(to), Scope: netlink.SCOPE_LINK}
 	if via.IsValid() {
-		r.Gw, r.Flags, r.Scope = via.AsSlice(), int(netlink.FLAG_ONLINK), netlink.SCOPE_UNIVERSE
+		r.Gw = via.AsSlice()
+		r.Flags = int(netlink.FLAG_ONLINK)
+		r.Scope = netlink.SCOPE_UNIVERSE
 	}
 	must(l, fmt.Sprintf("route %s by %s", to, link), p.handle.RouteReplace(r))
 }

@@ -143,7 +143,9 @@ func TestSourceRoutedPacketsAreDropped(t *testing.T) {
 		marker := newMarker()
 		p := udpPacket(l.newFlow(pod.endpoint, to, 1, identity.UDP, 80), 1234, marker)
 		header := append([]byte{p.protocol, 2, typ, 1, 0, 0, 0, 0}, to.addresses[1].AsSlice()...)
-		p.destination, p.protocol, p.payload = localNodeIPs[1], 43, append(header, p.payload...)
+		p.destination = localNodeIPs[1]
+		p.protocol = 43
+		p.payload = append(header, p.payload...)
 		if l.capturesMarker(to, marker, shortTimeout, func() { l.inject(pod, l.frameToRouter(pod, p)) }) {
 			t.Errorf("routing header of type %d: arrives", typ)
 		}

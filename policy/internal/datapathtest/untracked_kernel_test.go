@@ -92,7 +92,10 @@ func TestPodToNodeVerdictsWithAndWithoutConntrack(t *testing.T) {
 			c := r.cluster(l)
 			for range 3 {
 				p := r.policy("out")
-				p.Tier, p.Namespace, p.Namespaces, p.Egress = pickRandom(r, policy.Admin, policy.Baseline), "", labels.Everything(), r.rules(policy.Admin, policy.Egress)
+				p.Tier = pickRandom(r, policy.Admin, policy.Baseline)
+				p.Namespace = ""
+				p.Namespaces = labels.Everything()
+				p.Egress = r.rules(policy.Admin, policy.Egress)
 				p.Name += string(rune('a' + len(c.Policies)))
 				c.Policies = append(c.Policies, p)
 			}
@@ -132,7 +135,9 @@ func TestEgressPolicyAppliesToNodeLocalDNS(t *testing.T) {
 	} {
 		for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
 			p := isolatingPolicy("pod0", policy.Egress, tt.rules...)
-			p.Tier, p.Namespace, p.Namespaces = tier, "", labels.Everything()
+			p.Tier = tier
+			p.Namespace = ""
+			p.Namespaces = labels.Everything()
 			l.enforcePolicies(p)
 			for _, protocol := range []identity.Protocol{identity.UDP, identity.TCP} {
 				f := l.newFlow(l.pods[0].endpoint, l.router.endpoint, 0, protocol, echoPorts[0])

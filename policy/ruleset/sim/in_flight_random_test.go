@@ -47,7 +47,10 @@ func clusterChanges() []clusterChange {
 		{"edit policies", func(r *rand.Rand, c *policy.Cluster, donor policy.Cluster) {
 			for _, from := range donor.Policies {
 				if p := pickFrom(r, c.Policies); p.Tier == from.Tier {
-					p.Ingress, p.Egress, p.Priority, p.Subject = from.Ingress, from.Egress, from.Priority, from.Subject
+					p.Ingress = from.Ingress
+					p.Egress = from.Egress
+					p.Priority = from.Priority
+					p.Subject = from.Subject
 				}
 			}
 		}},
@@ -81,7 +84,9 @@ func clusterChanges() []clusterChange {
 		{"stop a pod", func(r *rand.Rand, c *policy.Cluster, _ policy.Cluster) { pickFrom(r, c.Pods[1:]).Addresses = nil }},
 		{"start a pod", func(r *rand.Rand, c *policy.Cluster, donor policy.Cluster) {
 			p := *pickFrom(r, donor.Pods)
-			p.Namespace, p.Name, p.UID = pickFrom(r, c.Namespaces).Name, fmt.Sprint("new", len(c.Pods)), fmt.Sprint("new", len(c.Pods))
+			p.Namespace = pickFrom(r, c.Namespaces).Name
+			p.Name = fmt.Sprint("new", len(c.Pods))
+			p.UID = fmt.Sprint("new", len(c.Pods))
 			p.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{10, 244, byte(1 + r.IntN(2)), byte(100 + len(c.Pods))})}
 			c.Pods = append(c.Pods, p)
 		}},
@@ -92,7 +97,10 @@ func clusterChanges() []clusterChange {
 }
 
 func cloneCluster(c policy.Cluster) policy.Cluster {
-	c.Nodes, c.Namespaces, c.Pods, c.Policies = slices.Clone(c.Nodes), slices.Clone(c.Namespaces), slices.Clone(c.Pods), slices.Clone(c.Policies)
+	c.Nodes = slices.Clone(c.Nodes)
+	c.Namespaces = slices.Clone(c.Namespaces)
+	c.Pods = slices.Clone(c.Pods)
+	c.Policies = slices.Clone(c.Policies)
 	return c
 }
 

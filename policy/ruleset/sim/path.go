@@ -257,7 +257,10 @@ func addrOfSameFamily(as []netip.Addr, like netip.Addr) netip.Addr {
 // traverse passes a packet through the hooks of a node. A masqueraded packet continues with its new source, which the
 // next node's conntrack takes for the original one.
 func (h nodeHop) traverse(p *Packet) (string, error) {
-	p.In, p.Out, p.EtherSource, p.Address = h.in, h.out, h.mac, h.nodeIP
+	p.In = h.in
+	p.Out = h.out
+	p.EtherSource = h.mac
+	p.Address = h.nodeIP
 	var hooks []string
 	switch {
 	case h.in != "" && h.out != "":

@@ -28,7 +28,9 @@ func TestTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 		"no way, IPv6":            {Packet{Protocol: 58, ICMPType: 1, Quoted: six}, false},
 		"more than two bytes say": {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1 << 20}, false},
 	} {
-		p.In, p.Source, p.Destination = underlayInterface, netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("192.0.2.1")
+		p.In = underlayInterface
+		p.Source = netip.MustParseAddr("192.0.2.9")
+		p.Destination = netip.MustParseAddr("192.0.2.1")
 		if p.Protocol == 58 {
 			p.Source, p.Destination = netip.MustParseAddr("2001:db8::9"), netip.MustParseAddr("2001:db8::1")
 		}

@@ -39,7 +39,11 @@ func (l nodeLab) changeVPNRules(change func(*netlink.Rule) error, priority int) 
 			return err
 		}
 		rule := netlink.NewRule()
-		rule.Family, rule.Priority, rule.Table, rule.Mark, rule.Invert = unix.AF_INET, priority, vpnRoutingTable, vpnRoutingTable, true
+		rule.Family = unix.AF_INET
+		rule.Priority = priority
+		rule.Table = vpnRoutingTable
+		rule.Mark = vpnRoutingTable
+		rule.Invert = true
 		if all.Addr().Is6() {
 			rule.Family = unix.AF_INET6
 		}

@@ -47,7 +47,9 @@ func newNodeLab(t *testing.T) nodeLab {
 	tunnel := newTunnelLab(t, wireGuardMode(t))
 	l := nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}
 	for i, n := range l.nodes {
-		n.apiNode.Own, n.apiNode.Addresses, n.apiNode.NodeTraffic = underlayAddrs(i+1), underlayAddrs(i+1), overlay.FromAllNodes
+		n.apiNode.Own = underlayAddrs(i + 1)
+		n.apiNode.Addresses = underlayAddrs(i + 1)
+		n.apiNode.NodeTraffic = overlay.FromAllNodes
 		mustDo(t, "enable rp_filter", n.do(func() error {
 			lo, err := netlink.LinkByName("lo")
 			if err != nil {

@@ -60,7 +60,9 @@ func (a *agent) propagateNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
-	n.Resets, n.Reports, n.Exceptions = a.policy.conntrackLimiter.CanReset(), a.policy.flows.Reports(), a.mesh.guardExceptions(nodes)
+	n.Resets = a.policy.conntrackLimiter.CanReset()
+	n.Reports = a.policy.flows.Reports()
+	n.Exceptions = a.mesh.guardExceptions(nodes)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}

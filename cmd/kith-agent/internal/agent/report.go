@@ -53,7 +53,9 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
 		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.policy.selfCheck.State(),
 	}
-	r.Ready, r.SelfCheck.Undone, r.Audit.Policies = len(r.Reasons) == 0, e.Undone.Count, e.Counts.Audited
+	r.Ready = len(r.Reasons) == 0
+	r.SelfCheck.Undone = e.Undone.Count
+	r.Audit.Policies = e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.policy.flows.Audited()
 	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
 	r.Sampled = a.policy.flows.Sampled()

@@ -159,7 +159,11 @@ func (f *fakeCluster) waitForConvergence() { time.Sleep(30 * time.Second); synct
 // editPolicy applies a policy generation on all running agents, and counts the Node writes and messages of the next
 // four seconds.
 func (f *fakeCluster) editPolicy(generation int64) (nodeWrites, messages int) {
-	f.withLock(func() { f.generation, f.nodeWrites, f.messages = generation, 0, 0 })
+	f.withLock(func() {
+		f.generation = generation
+		f.nodeWrites = 0
+		f.messages = 0
+	})
 	for _, a := range f.agents {
 		a.applyGeneration(generation)
 	}

@@ -136,7 +136,9 @@ func deleteRoutingRules() error {
 	return deleteMatching("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
 		// The kernel deletes the first rule that matches these fields, and each such rule is Kith's.
 		key := netlink.NewRule()
-		key.Family, key.Priority, key.Protocol = r.Family, r.Priority, routeProtocol
+		key.Family = r.Family
+		key.Priority = r.Priority
+		key.Protocol = routeProtocol
 		return netlink.RuleDel(key)
 	})
 }

@@ -45,7 +45,9 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	}
 	maps.DeleteFunc(t.pods, func(_ cni.Pod, a addHistory) bool { return !a.active(now) })
 	a := t.pods[pod]
-	a.firstStart, a.lastStart, a.running = cmp.Or(a.firstStart, now), now, a.running+1
+	a.firstStart = cmp.Or(a.firstStart, now)
+	a.lastStart = now
+	a.running = a.running + 1
 	t.pods[pod] = a
 }
 
@@ -55,7 +57,9 @@ func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	a := t.pods[pod]
 	a.running, a.lastErr = a.running-1, nil
 	if err != nil && !reportedElsewhere(err) {
-		a.failures, a.lastFailure, a.lastErr = a.failures+1, now, err
+		a.failures = a.failures + 1
+		a.lastFailure = now
+		a.lastErr = err
 	}
 	t.pods[pod] = a
 }

@@ -79,7 +79,9 @@ func (w *walk) send(p packet, from, to Side) (err error) {
 		if err := w.runHooks(unix.NF_INET_POST_ROUTING); err != nil {
 			return err
 		}
-		w.packet.in, w.packet.out, w.packet.looped = w.packet.out, link{}, true
+		w.packet.in = w.packet.out
+		w.packet.out = link{}
+		w.packet.looped = true
 		return w.runHooks(unix.NF_INET_PRE_ROUTING, unix.NF_INET_LOCAL_IN)
 	case r.isLocal():
 		w.packet.out = link{}

@@ -12,7 +12,9 @@ import (
 
 func agentPod(name, node string, created int64, state corev1.ContainerState) corev1.Pod {
 	p := corev1.Pod{}
-	p.Name, p.Spec.NodeName, p.CreationTimestamp = name, node, metav1.Unix(created, 0)
+	p.Name = name
+	p.Spec.NodeName = node
+	p.CreationTimestamp = metav1.Unix(created, 0)
 	p.Status.Phase = corev1.PodRunning
 	p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "agent", State: state}}
 	return p

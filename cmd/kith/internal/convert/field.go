@@ -95,7 +95,9 @@ func (f field) child(step string, node *yaml.Node, line int) field {
 	if node != nil && node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
-	f.path, f.node, f.line = strings.TrimPrefix(f.path+step, "."), node, line
+	f.path = strings.TrimPrefix(f.path+step, ".")
+	f.node = node
+	f.line = line
 	return f
 }
 

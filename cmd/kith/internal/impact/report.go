@@ -86,7 +86,9 @@ func (r DiffReport) changes() []Change {
 	out = append(out, r.hostNetworkChanges...)
 	for _, s := range r.result.Selectors {
 		c := newChange(diff.Line{Allowed: s.New.Allowed, Direction: s.Direction, Ports: s.Ports, Turns: []diff.Turn{s.Turn}}, []string{s.Subject}, s.Peers)
-		c.BySelector, c.PortNames, c.Partial = true, s.PortNames, s.Partial
+		c.BySelector = true
+		c.PortNames = s.PortNames
+		c.Partial = s.Partial
 		if len(s.PortNames) > 0 {
 			c.Ports = fmt.Sprintf("the port named %s (%s)", strings.Join(s.PortNames, " and "), strings.TrimPrefix(c.Ports, "all "))
 		}

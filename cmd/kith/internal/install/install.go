@@ -64,7 +64,9 @@ func Read(ctx context.Context, k *cluster.Client) (c Current, err error) {
 
 func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	pod := set.Spec.Template
-	c.Installed, c.Migrating, c.unversioned = true, pod.Spec.NodeSelector[MigratedLabel] != "", pod.Labels["app.kubernetes.io/version"] == ""
+	c.Installed = true
+	c.Migrating = pod.Spec.NodeSelector[MigratedLabel] != ""
+	c.unversioned = pod.Labels["app.kubernetes.io/version"] == ""
 	for _, container := range pod.Spec.Containers {
 		if container.Name == cluster.AgentContainer {
 			c.Image.Name = container.Image

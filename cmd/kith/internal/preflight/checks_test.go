@@ -66,7 +66,10 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 		{"error MTU", "underlay.mtu is 9000", func(s *clusterFacts, _ *node) { s.cfg.Underlay.MTU = 9000 }},
 		{"warning PodsNotAttached", "default/web", func(_ *clusterFacts, n *node) { n.pods = []string{"default/web"} }},
 		{"", "", func(s *clusterFacts, n *node) { // Kith is already installed: an upgrade
-			n.hasAgent, n.pods, n.facts.KithConfig, n.facts.CNIConfigs = true, []string{"default/web"}, true, []string{"10-old.conf"}
+			n.hasAgent = true
+			n.pods = []string{"default/web"}
+			n.facts.KithConfig = true
+			n.facts.CNIConfigs = []string{"10-old.conf"}
 			s.policies[policies] = []string{"default/deny"}
 		}},
 		{"error MigrationRequired, warning PoliciesWillBeEnforced", "flannel", func(s *clusterFacts, _ *node) {
@@ -77,7 +80,9 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 		{"error OutageRequired", "n0 has no route", func(s *clusterFacts, n *node) { withFlannel(s); n.facts.Routes = nil }},
 		{"error OutageRequired", "single node", func(s *clusterFacts, _ *node) { s.nodes, s.pluginDaemonSets = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
 		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *clusterFacts, n *node) {
-			s.pluginDaemonSets, n.foreignIPs, s.policies[policies] = []Daemon{{Plugin: cilium}}, 1, []string{"default/deny"}
+			s.pluginDaemonSets = []Daemon{{Plugin: cilium}}
+			n.foreignIPs = 1
+			s.policies[policies] = []string{"default/deny"}
 		}},
 	} {
 		s := cleanCluster()

@@ -32,7 +32,11 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 			diagnose(r, agentapi.CodeGossipPortBlocked, agentapi.SeverityError)
 		}},
 		{"blocked gossip, older agent", "error GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Unknown }},
-		{"joining", "warning GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State, r.Started, r.Peers = agentapi.Unknown, now, nil }},
+		{"joining", "warning GossipMemberDown", func(r *agentapi.Report) {
+			r.Members[0].State = agentapi.Unknown
+			r.Started = now
+			r.Peers = nil
+		}},
 		{"suspect", "warning GossipMemberDown", func(r *agentapi.Report) { r.Members[0].State = agentapi.Suspect }},
 		{"no tunnel", "error TunnelMissing", func(r *agentapi.Report) { r.Peers = nil }},
 		{"partition", "error PeersSilent", func(r *agentapi.Report) {
@@ -46,7 +50,9 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 		nodes := []cluster.NodeStatus{{Node: "n3", Report: new(healthyReport("n3"))}}
 		for _, name := range []string{"n1", "n2"} {
 			r := healthyReport(name)
-			r.Members, r.Peers, r.Ways = []agentapi.Member{{Node: "n3", State: agentapi.Alive}}, []agentapi.Peer{{Node: "n3"}}, []agentapi.Way{{Node: "n3"}}
+			r.Members = []agentapi.Member{{Node: "n3", State: agentapi.Alive}}
+			r.Peers = []agentapi.Peer{{Node: "n3"}}
+			r.Ways = []agentapi.Way{{Node: "n3"}}
 			tt.change(&r)
 			nodes = append(nodes, cluster.NodeStatus{Node: name, Report: &r})
 		}
@@ -67,7 +73,10 @@ func TestRuntimeWithoutThePluginIsAnError(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for age, wantHealthy := range map[time.Duration]bool{time.Hour: false, time.Second: true} {
 		r := healthyReport("n1")
-		r.Started, r.Members, r.Peers, r.Ways = now.Add(-age), nil, nil, nil
+		r.Started = now.Add(-age)
+		r.Members = nil
+		r.Peers = nil
+		r.Ways = nil
 		c := New([]cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}, now)
 		if c.Healthy != wantHealthy {
 			t.Errorf("agent started %s ago: got healthy %t with %v, want %t", age, c.Healthy, c.Problems, wantHealthy)

@@ -56,7 +56,9 @@ func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 		w.Loss = 0.1
 	}
 	if f&faultRelayed != 0 {
-		p.Via, p.NodeTrafficEncrypted, w.MTU = "n000", true, 1360
+		p.Via = "n000"
+		p.NodeTrafficEncrypted = true
+		w.MTU = 1360
 	}
 	if f&faultDiagnosed != 0 {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + to})

@@ -67,7 +67,9 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	j.problems, j.keepIfQuiet, j.report = t.watchProblems(watching, j.readyBefore, j.plan.start), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
+	j.problems = t.watchProblems(watching, j.readyBefore, j.plan.start)
+	j.keepIfQuiet = o.KeepIfQuiet
+	j.report = func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input
 		j.verify = t.verifier(watching, j.plan)
 	} else {

@@ -93,7 +93,9 @@ func toCacheEntry(object any) (any, error) {
 		return object, nil
 	}
 	e := &cacheEntry{pod: toLocalPod(p)}
-	e.Namespace, e.Name, e.ResourceVersion = p.Namespace, p.Name, p.ResourceVersion
+	e.Namespace = p.Namespace
+	e.Name = p.Name
+	e.ResourceVersion = p.ResourceVersion
 	return e, nil
 }
 
