@@ -61,7 +61,19 @@ func isAcceptRule(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 	compare, isCompare := r.Exprs[1].(*expr.Cmp)
 	verdict, isVerdict := r.Exprs[len(r.Exprs)-1].(*expr.Verdict)
 	return isLoad && load.Key == key && isCompare && compare.Op == expr.CmpOpEq && string(compare.Data) == prefix &&
-		isVerdict && verdict.Kind == expr.VerdictAccept
+		isVerdict && verdict.Kind == expr.VerdictAccept && !slices.ContainsFunc(r.Exprs[2:len(r.Exprs)-1], canRestrictRule)
+}
+
+// canRestrictRule reports whether e is anything but a counter or a comment. iptables-restore may turn a rule's comment
+// into a match of that name.
+func canRestrictRule(e expr.Any) bool {
+	switch e := e.(type) {
+	case *expr.Counter:
+		return false
+	case *expr.Match:
+		return e.Name != "comment"
+	}
+	return true
 }
 
 // missingAcceptRules returns the interface keys (input, output) for which rules has no rule from acceptRules.

@@ -196,6 +196,23 @@ func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 	}
 }
 
+// TestNarrowerAcceptRulesAreNotKiths checks that an administrator's rules for Kith's interfaces, which accept only some
+// traffic, neither satisfy the Keeper nor are deleted by it.
+func TestNarrowerAcceptRulesAreNotKiths(t *testing.T) {
+	l := newTestNode(t)
+	rules := []string{"-A FORWARD -i kith+ -p icmp -j ACCEPT", "-A FORWARD -o kith+ -p icmp -j ACCEPT"}
+	l.run("iptables -P FORWARD DROP; iptables " + strings.Join(rules, "; iptables "))
+	k := l.newKeeper()
+	for _, change := range []string{"true", "iptables -I FORWARD -j REJECT"} {
+		l.run(change)
+		must(t, k.Keep())
+		saved := l.run("iptables-save -t filter")
+		if got := strings.Count(saved, "kith+"); got != 4 || !strings.Contains(saved, rules[0]) || !strings.Contains(saved, rules[1]) {
+			t.Errorf("after %q: got\n%s\nwant Kith's two rules and the administrator's two", change, saved)
+		}
+	}
+}
+
 // TestKeepWritesNothingWhenPodTrafficIsAllowed checks that Keep does not modify a chain that accepts by default or
 // already has the accept rules.
 func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
