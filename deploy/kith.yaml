@@ -2850,7 +2850,7 @@ spec:
       expression: "has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"
     - name: newLabels
       expression: "has(object.metadata.labels) ? object.metadata.labels : {}"
-    # As maps, these have their fields of later versions, too.
+    # Converted to maps, so that the comparison includes fields that later Kubernetes versions add.
     - name: oldSpec
       expression: "has(oldObject.spec) ? dyn(oldObject.spec) : dyn({})"
     - name: newSpec
@@ -3260,7 +3260,7 @@ spec:
         checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
     spec:
       serviceAccountName: kith
-      # Only the agent gets a token, see its mounts.
+      # Only the agent container mounts a service account token.
       automountServiceAccountToken: false
       hostNetwork: true
       dnsPolicy: Default
@@ -3355,7 +3355,7 @@ spec:
         checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
     spec:
       serviceAccountName: kith
-      # Only the agent gets a token, see its mounts.
+      # Only the agent container mounts a service account token.
       automountServiceAccountToken: false
       hostNetwork: true
       dnsPolicy: Default
@@ -3441,12 +3441,12 @@ spec:
             - {name: state, mountPath: "/var/lib/kith" }
             - {name: run, mountPath: "/run/kith" }
             - {name: wireguard, mountPath: /var/run/wireguard}
-            # Pods' network namespaces appear here after the agent started, under either name.
+            # The runtime mounts pods' network namespaces here after the agent has started, and may use either path.
             - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
             - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
-            # /proc/sys is read-only in a container; this is its part that belongs to a network namespace.
+            # /proc/sys is read-only in a container, so its per-network-namespace part is mounted writable.
             - {name: sysctl, mountPath: /host/proc/sys/net}
-        # A process of its own, so that a restart of the agent does not cut the tunnel.
+        # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         - name: wireguard
           image: docker.io/kithnet/kith:v0.3.0
           imagePullPolicy: IfNotPresent

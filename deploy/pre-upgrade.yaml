@@ -20,7 +20,7 @@ spec:
         app.kubernetes.io/name: kith-pre-upgrade
     spec:
       serviceAccountName: kith
-      # Only the agent gets a token, see its mounts.
+      # Only the agent container mounts a service account token.
       automountServiceAccountToken: false
       hostNetwork: true
       dnsPolicy: Default

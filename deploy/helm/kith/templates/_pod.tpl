@@ -2,7 +2,7 @@
 
 {{- define "kith.podSettings" -}}
 serviceAccountName: kith
-# Only the agent gets a token, see its mounts.
+# Only the agent container mounts a service account token.
 automountServiceAccountToken: false
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:

@@ -32,7 +32,7 @@ spec:
       expression: "has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"
     - name: newLabels
       expression: "has(object.metadata.labels) ? object.metadata.labels : {}"
-    # As maps, these have their fields of later versions, too.
+    # Converted to maps, so that the comparison includes fields that later Kubernetes versions add.
     - name: oldSpec
       expression: "has(oldObject.spec) ? dyn(oldObject.spec) : dyn({})"
     - name: newSpec

@@ -78,12 +78,12 @@ spec:
             - {name: state, mountPath: {{ include "kith.stateDir" . | quote }} }
             - {name: run, mountPath: {{ include "kith.runDir" . | quote }} }
             - {name: wireguard, mountPath: /var/run/wireguard}
-            # Pods' network namespaces appear here after the agent started, under either name.
+            # The runtime mounts pods' network namespaces here after the agent has started, and may use either path.
             - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
             - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
-            # /proc/sys is read-only in a container; this is its part that belongs to a network namespace.
+            # /proc/sys is read-only in a container, so its per-network-namespace part is mounted writable.
             - {name: sysctl, mountPath: /host/proc/sys/net}
-        # A process of its own, so that a restart of the agent does not cut the tunnel.
+        # wireguard-go runs in a separate container, so that an agent restart does not interrupt the tunnel.
         {{- include "kith.wireguardContainer" . | nindent 8 }}
       volumes:
         - name: config
