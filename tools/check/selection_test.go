@@ -1,0 +1,56 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestSelectedTestsExist checks every test that a stage selects by name. go test succeeds if -run matches nothing, so a
+// renamed or moved test would otherwise leave its stage unnoticed.
+func TestSelectedTestsExist(t *testing.T) {
+	guestPackages := []string{"overlay/wireguard", "policy/nft", "policy/internal/datapathtest", "cmd/kith-agent/internal/agent"}
+	checkPattern(t, guestTests, guestPackages...)
+	checkPattern(t, soakTests, "e2e")
+	checkPattern(t, meshSimulations, "overlay/engine")
+
+	selections := regexp.MustCompile(`"-run", "([^"]+)", "(\.[^"]*)"`).FindAllStringSubmatch(readSource(t, "tools/check/plan.go"), -1)
+	if len(selections) < 10 {
+		t.Fatalf("got %d literal -run patterns in plan.go, want at least 10", len(selections))
+	}
+	for _, s := range selections {
+		checkPattern(t, s[1], s[2], filepath.Join("e2e", s[2]))
+	}
+}
+
+// checkPattern requires that each alternative of a -run pattern matches a test in one of the directories.
+func checkPattern(t *testing.T, pattern string, dirs ...string) {
+	t.Helper()
+	var source strings.Builder
+	for _, dir := range dirs {
+		files, err := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			source.WriteString(readSource(t, strings.TrimPrefix(file, "../../")))
+		}
+	}
+	for name := range strings.SplitSeq(strings.Trim(pattern, "^()$"), "|") {
+		if !regexp.MustCompile(`(?m)^func ` + name + `\(`).MatchString(source.String()) {
+			t.Errorf("%s matches no test in %v", name, dirs)
+		}
+	}
+}
+
+// readSource returns a file, given its path from the repository's root.
+func readSource(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("../..", name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
