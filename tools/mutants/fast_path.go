@@ -25,7 +25,7 @@ func fastPathMutants() []mutant {
 		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestForeignMarksArePreservedAndAdmitNothing"),
 		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestForeignMarksArePreservedAndAdmitNothing"),
 		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestForeignMarksArePreservedAndAdmitNothing"),
-		kernel("the ingress verdict alone stamps a connection", rules, "rule.New(connMarkEquals(egressAccepted),", "rule.New(", "TestStampNeedsOneGeneration"),
+		kernel("the ingress verdict alone stamps a connection", rules, "newRule(connMarkEquals(egressAccepted),", "newRule(", "TestStampNeedsOneGeneration"),
 		kernel("a reply stamps a connection to a mesh port", rules,
 			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsWithVariableVerdictAreNotStamped"),
 		kernel("stamps outlast a policy's term", "policy/compile/fast_path.go", "len(a.switchovers) == 0 &&", "", "TestConnectionsWithVariableVerdictAreNotStamped"),

@@ -35,7 +35,7 @@ func inFlightPacketMutants() []mutant {
 		update("the copies are deleted without a drain", copies, "{true, c.deleteCopies}", "{false, c.deleteCopies}", "NamespaceAllowed"),
 		update("each tier reads the identity again", dispatch, "rules = append(rules, rule.Jump(name))", "rules = append(rules, rule.Jump(d.IdentifyChain), rule.Jump(name))", "RelabelAcrossTiers"),
 		update("old egress rules combine with new ingress rules", "policy/internal/fastpath/fastpath.go",
-			"forward.Rules = []ruleset.Rule{rule.New(toPod, egress)}", "", "DenialMovesToEgress"),
+			"forward.Rules = []ruleset.Rule{newRule(toPod, egress)}", "", "DenialMovesToEgress"),
 		update("new rules meet an identity from before they were prepared", planner, "drain := u.preparesIdentities && ", "drain := false && ", "RangeToPods"),
 		update("two sets of a chain are edited in one commit", exposure, "seen && other != o", "seen && other != o && false", "EditMovesPeerBetweenSets"),
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
