@@ -208,7 +208,9 @@ func (m *attachmentManager) clearAttachment(a *attachmentState) {
 		m.chains.releaseChain(ch)
 	}
 	m.entryChains.releaseSharedChains(a)
-	a.ingress, a.egress, a.switchovers = tierChains{}, tierChains{}, nil
+	a.ingress = tierChains{}
+	a.egress = tierChains{}
+	a.switchovers = nil
 }
 
 // attachmentElements returns the elements that open an attachment and send its traffic to its policies. They cover only

@@ -90,7 +90,9 @@ func bigClusterCompiler(b *testing.B) *Compiler {
 func BenchmarkRemotePod(b *testing.B) {
 	c := bigClusterCompiler(b)
 	p := bigClusterPod(7)
-	p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.101.0.250")
+	p.Name = "new"
+	p.UID = "new"
+	p.Addresses = mustAddrs("10.101.0.250")
 	for b.Loop() {
 		c.PutPod(p)
 		if c.Commit().Empty() {
@@ -106,7 +108,9 @@ func BenchmarkNewIdentity(b *testing.B) {
 	c := bigClusterCompiler(b)
 	for n := 0; b.Loop(); n++ {
 		p := bigClusterPod(7)
-		p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.101.0.250")
+		p.Name = "new"
+		p.UID = "new"
+		p.Addresses = mustAddrs("10.101.0.250")
 		p.Labels["unique"] = fmt.Sprint(n)
 		c.PutPod(p)
 		c.Commit()
@@ -119,7 +123,9 @@ func BenchmarkNewIdentity(b *testing.B) {
 func BenchmarkLocalPod(b *testing.B) {
 	c := bigClusterCompiler(b)
 	p := bigClusterPod(7)
-	p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.100.0.250")
+	p.Name = "new"
+	p.UID = "new"
+	p.Addresses = mustAddrs("10.100.0.250")
 	a := Attachment{Pod: p.Key(), UID: p.UID, Interface: "kith-new", Addresses: p.Addresses}
 	for b.Loop() {
 		c.PutPod(p)
@@ -178,7 +184,10 @@ func BenchmarkSoleUser(b *testing.B) {
 	c.ReplacePolicies(in.Policies)
 	c.Commit()
 	p := bigClusterPod(7)
-	p.Namespace, p.Name, p.UID, p.Addresses = "ns0", "new", "new", mustAddrs("10.100.0.250")
+	p.Namespace = "ns0"
+	p.Name = "new"
+	p.UID = "new"
+	p.Addresses = mustAddrs("10.100.0.250")
 	p.Labels["alone"] = ""
 	a := Attachment{Pod: p.Key(), UID: p.UID, Interface: "kith-new", Addresses: p.Addresses}
 	for b.Loop() {

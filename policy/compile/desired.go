@@ -33,7 +33,9 @@ func emptySet(s ruleset.SetSpec) *ruleset.Set {
 }
 
 func (w *desiredRuleset) resetChanges() {
-	w.oldSets, w.oldChains, w.oldElements = map[string]*ruleset.SetSpec{}, map[string]*ruleset.Chain{}, map[string]map[ruleset.Key]*ruleset.Value{}
+	w.oldSets = map[string]*ruleset.SetSpec{}
+	w.oldChains = map[string]*ruleset.Chain{}
+	w.oldElements = map[string]map[ruleset.Key]*ruleset.Value{}
 }
 
 // putSet creates a set unless it exists.

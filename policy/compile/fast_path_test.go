@@ -27,7 +27,9 @@ func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
 		"a scheduled policy": {policy.Policy{Ingress: &policy.Rules{}, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
 		"an FQDN rule":       {policy.Policy{Egress: &domain}, all[1:]},
 	} {
-		c.policy.Namespace, c.policy.Name, c.policy.Subject = "coffee", "one", labels.Everything()
+		c.policy.Namespace = "coffee"
+		c.policy.Name = "one"
+		c.policy.Subject = labels.Everything()
 		in.Policies = []policy.Policy{c.policy}
 		compiler := CompilerOf(in)
 		compiler.Commit()

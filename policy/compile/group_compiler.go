@@ -144,7 +144,9 @@ func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports p
 		b.compiler.peers.releaseAll(sets, b.chain)
 	}
 	r := &b.pendingPods[at].portSpec
-	r.all, r.ranges, r.names = r.all || ports.all, append(r.ranges, ports.ranges...), append(r.names, ports.names...)
+	r.all = r.all || ports.all
+	r.ranges = append(r.ranges, ports.ranges...)
+	r.names = append(r.names, ports.names...)
 }
 
 // indexOrInsert returns the index stored for key. If there is none, it stores next and returns it with known set to

@@ -139,7 +139,9 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 		for _, tier := range []policy.Tier{policy.NetworkPolicy, policy.Admin} {
 			in := clusterWithEgressRules(nil, change[0])
 			p := &in.Policies[0]
-			p.Tier, p.Subject, p.Namespaces = tier, mustSelector(t, "*"), mustSelector(t, "*")
+			p.Tier = tier
+			p.Subject = mustSelector(t, "*")
+			p.Namespaces = mustSelector(t, "*")
 			if tier == policy.Admin {
 				p.Namespace = ""
 			}

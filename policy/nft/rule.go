@@ -326,7 +326,10 @@ func sourceNATExprs(e ruleset.SourceNAT) []expr.Any {
 	if e.FirstPort == 0 {
 		return []expr.Any{address, nat}
 	}
-	nat.RegProtoMin, nat.RegProtoMax, nat.Specified, nat.FullyRandom = unix.NFT_REG_2, unix.NFT_REG_3, true, true
+	nat.RegProtoMin = unix.NFT_REG_2
+	nat.RegProtoMax = unix.NFT_REG_3
+	nat.Specified = true
+	nat.FullyRandom = true
 	return []expr.Any{
 		address, &expr.Immediate{Register: nat.RegProtoMin, Data: binary.BigEndian.AppendUint16(nil, e.FirstPort)},
 		&expr.Immediate{Register: nat.RegProtoMax, Data: binary.BigEndian.AppendUint16(nil, e.LastPort)}, nat,

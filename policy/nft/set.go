@@ -69,7 +69,10 @@ func encodeSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 		IsMap: s.Data != ruleset.TypeNone, KeyType: nftDatatype(s.Key[0]), DataType: nftDatatype(s.Data),
 	}
 	if s.Learned {
-		set.HasTimeout, set.Timeout, set.Dynamic, set.Size = true, ruleset.ActiveFor, true, ruleset.LearnedSize
+		set.HasTimeout = true
+		set.Timeout = ruleset.ActiveFor
+		set.Dynamic = true
+		set.Size = ruleset.LearnedSize
 	}
 	switch {
 	case len(s.Key) > 1:
