@@ -42,72 +42,72 @@ func newFakeNode() *fakeNode {
 	}
 }
 
-func (w *fakeNode) deps() Deps {
+func (n *fakeNode) deps() Deps {
 	return Deps{
-		Addresses: w, Records: w, Links: fakeLinks{w}, Gate: fakeGate{w}, Connections: fakeConnections{w},
-		Ready: func(context.Context) error { return w.readyErr },
+		Addresses: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Connections: fakeConnections{n},
+		Ready: func(context.Context) error { return n.readyErr },
 		MTU:   func() int { return 1420 },
 	}
 }
 
 // recordCall logs a call and returns the error injected for it, if any.
-func (w *fakeNode) recordCall(what string) error {
-	w.calls = append(w.calls, what)
-	if w.failCallNumbers[len(w.calls)] {
+func (n *fakeNode) recordCall(what string) error {
+	n.calls = append(n.calls, what)
+	if n.failCallNumbers[len(n.calls)] {
 		return errInjected
 	}
-	return w.errorsByCall[what]
+	return n.errorsByCall[what]
 }
 
-func (w *fakeNode) Allocate(a Attachment) (Attachment, error) {
-	if err := w.recordCall("allocate"); err != nil {
+func (n *fakeNode) Allocate(a Attachment) (Attachment, error) {
+	if err := n.recordCall("allocate"); err != nil {
 		return Attachment{}, err
 	}
-	a.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + len(w.records))}), netip.AddrFrom16([16]byte{0: 0xfd, 15: byte(2 + len(w.records))})}
-	w.records[a.Key] = a
+	a.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + len(n.records))}), netip.AddrFrom16([16]byte{0: 0xfd, 15: byte(2 + len(n.records))})}
+	n.records[a.Key] = a
 	for _, addr := range a.Addresses {
-		w.inheritedConntrack = w.inheritedConntrack || w.conntrackIPs[addr]
-		w.conntrackIPs[addr] = true
+		n.inheritedConntrack = n.inheritedConntrack || n.conntrackIPs[addr]
+		n.conntrackIPs[addr] = true
 	}
 	return a, nil
 }
 
-func (w *fakeNode) Release(k Key) error {
-	if err := w.recordCall("release"); err != nil {
+func (n *fakeNode) Release(k Key) error {
+	if err := n.recordCall("release"); err != nil {
 		return err
 	}
-	delete(w.records, k)
+	delete(n.records, k)
 	return nil
 }
 
-func (w *fakeNode) Available() error {
-	if w.exhausted {
+func (n *fakeNode) Available() error {
+	if n.exhausted {
 		return fmt.Errorf("10.1.0.0/28: %w", ErrExhausted)
 	}
 	return nil
 }
 
-func (w *fakeNode) Get(k Key) (Attachment, bool) {
-	a, ok := w.records[k]
+func (n *fakeNode) Get(k Key) (Attachment, bool) {
+	a, ok := n.records[k]
 	return a, ok
 }
 
-func (w *fakeNode) List() []Attachment {
+func (n *fakeNode) List() []Attachment {
 	var all []Attachment
-	for _, a := range w.records {
+	for _, a := range n.records {
 		all = append(all, a)
 	}
 	slices.SortFunc(all, func(a, b Attachment) int { return strings.Compare(a.Key.String(), b.Key.String()) })
 	return all
 }
 
-func (w *fakeNode) Commit(k Key) error {
-	if err := w.recordCall("commit"); err != nil {
+func (n *fakeNode) Commit(k Key) error {
+	if err := n.recordCall("commit"); err != nil {
 		return err
 	}
-	a := w.records[k]
+	a := n.records[k]
 	a.Complete = true
-	w.records[k] = a
+	n.records[k] = a
 	return nil
 }
 
@@ -180,12 +180,12 @@ func (g fakeGate) Close(ctx context.Context, a Attachment) error {
 
 func (g fakeGate) Check(context.Context, Attachment) error { return g.node.recordCall("check gate") }
 
-func (w *fakeNode) expectEmpty(t *testing.T) {
+func (n *fakeNode) expectEmpty(t *testing.T) {
 	t.Helper()
-	if len(w.records)+len(w.links)+len(w.openGates)+len(w.conntrackIPs) > 0 {
-		t.Errorf("got records %v, links %v, open gates %v and conntrack entries for %v, want none", w.records, w.links, w.openGates, w.conntrackIPs)
+	if len(n.records)+len(n.links)+len(n.openGates)+len(n.conntrackIPs) > 0 {
+		t.Errorf("got records %v, links %v, open gates %v and conntrack entries for %v, want none", n.records, n.links, n.openGates, n.conntrackIPs)
 	}
-	if w.inheritedConntrack {
+	if n.inheritedConntrack {
 		t.Error("an IP was reallocated before its conntrack entries were deleted")
 	}
 }

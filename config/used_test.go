@@ -17,17 +17,17 @@ const configImportPath = "github.com/kithnet/kith/config"
 // That is enough to resolve the fields of Config.
 type stubImporter map[string]*types.Package
 
-func (a stubImporter) Import(name string) (*types.Package, error) {
-	if a[name] == nil {
-		a[name] = types.NewPackage(name, path.Base(name))
-		a[name].MarkComplete()
+func (i stubImporter) Import(name string) (*types.Package, error) {
+	if i[name] == nil {
+		i[name] = types.NewPackage(name, path.Base(name))
+		i[name].MarkComplete()
 	}
-	return a[name], nil
+	return i[name], nil
 }
 
 // typeCheck type-checks the package in dir and returns its selector expressions. Expressions that depend on stubbed
 // packages are missing.
-func (a stubImporter) typeCheck(t *testing.T, name, dir string) map[*ast.SelectorExpr]*types.Selection {
+func (i stubImporter) typeCheck(t *testing.T, name, dir string) map[*ast.SelectorExpr]*types.Selection {
 	t.Helper()
 	files := token.NewFileSet()
 	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
@@ -46,8 +46,8 @@ func (a stubImporter) typeCheck(t *testing.T, name, dir string) map[*ast.Selecto
 		all = append(all, parsed)
 	}
 	info := &types.Info{Selections: map[*ast.SelectorExpr]*types.Selection{}}
-	checker := types.Config{Importer: a, Error: func(error) {}}
-	a[name], _ = checker.Check(name, files, all, info) // errors are expected, because the imports are empty stubs
+	checker := types.Config{Importer: i, Error: func(error) {}}
+	i[name], _ = checker.Check(name, files, all, info) // errors are expected, because the imports are empty stubs
 	return info.Selections
 }
 

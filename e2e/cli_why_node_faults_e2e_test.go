@@ -62,8 +62,8 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 }
 
 // checkNodeFault injects a fault, waits until kith why names it, and reverts it on cleanup.
-func (s *whyFixture) checkNodeFault(t *testing.T, h nodeFault) {
-	in := *s
+func (f *whyFixture) checkNodeFault(t *testing.T, h nodeFault) {
+	in := *f
 	in.T = t
 	if err := h.inject(); err != nil {
 		t.Fatal(err)

@@ -89,10 +89,10 @@ func newWhyFixture(ctx context.Context, t *testing.T, program string) *whyFixtur
 }
 
 // deployScenarios creates the Services, the policies and then the pods of all scenarios.
-func (s *whyFixture) deployScenarios(ctx context.Context) {
-	t := s.T
+func (f *whyFixture) deployScenarios(ctx context.Context) {
+	t := f.T
 	t.Helper()
-	applyYAML(ctx, t, s.placeholders.Replace(scenarioServices+scenarioPolicies+scenarioPods()))
+	applyYAML(ctx, t, f.placeholders.Replace(scenarioServices+scenarioPolicies+scenarioPods()))
 	kubectl(ctx, t, "-n", "why-other", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "-l", "app notin (sick, lost, done),!former", "--timeout=600s")
 	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/done", "--timeout=600s")
@@ -100,34 +100,34 @@ func (s *whyFixture) deployScenarios(ctx context.Context) {
 	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImageNeverPull", "pod/lost", "--timeout=600s")
 	kubectl(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/why-first", "clusternetworkpolicy/why-second", "clusternetworkpolicy/why-base",
 		"clusternetworkpolicy/why-roamer", "--timeout=600s")
-	s.discoverAddresses(ctx)
-	s.confineServices(ctx)
-	s.addRoute(s.outsideIP(), s.addresses["back"]+" via "+s.addresses["node/"+s.farNode])
-	s.placeholders = strings.NewReplacer(append(s.placeholderPairs, "REUSED", s.addresses["back"])...)
+	f.discoverAddresses(ctx)
+	f.confineServices(ctx)
+	f.addRoute(f.outsideIP(), f.addresses["back"]+" via "+f.addresses["node/"+f.farNode])
+	f.placeholders = strings.NewReplacer(append(f.placeholderPairs, "REUSED", f.addresses["back"])...)
 	kubectl(ctx, t, "-n", "why", "patch", "pod", "former", "--subresource=status", "--type=merge", "-p",
-		s.placeholders.Replace(`{"status": {"phase": "Succeeded", "podIP": "REUSED", "podIPs": [{"ip": "REUSED"}]}}`))
+		f.placeholders.Replace(`{"status": {"phase": "Succeeded", "podIP": "REUSED", "podIPs": [{"ip": "REUSED"}]}}`))
 }
 
 // discoverAddresses records the IPs of all pods, Services and nodes, and the pods' network namespaces.
-func (s *whyFixture) discoverAddresses(ctx context.Context) {
-	s.Helper()
-	s.addresses, s.netnsByIP = map[string]string{}, map[netip.Addr]string{}
-	pods := kubectl(ctx, s.T, "get", "pods", "-A", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name} {.status.podIP}{"\n"}{end}`)
-	services := kubectl(ctx, s.T, "-n", "why", "get", "services", "-o", `jsonpath={range .items[*]}svc/{.metadata.name} {.spec.clusterIP}{"\n"}{end}`)
+func (f *whyFixture) discoverAddresses(ctx context.Context) {
+	f.Helper()
+	f.addresses, f.netnsByIP = map[string]string{}, map[netip.Addr]string{}
+	pods := kubectl(ctx, f.T, "get", "pods", "-A", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name} {.status.podIP}{"\n"}{end}`)
+	services := kubectl(ctx, f.T, "-n", "why", "get", "services", "-o", `jsonpath={range .items[*]}svc/{.metadata.name} {.spec.clusterIP}{"\n"}{end}`)
 	for line := range strings.Lines(pods + "\n" + services) {
 		name, address, _ := strings.Cut(strings.TrimSpace(line), " ")
-		s.addresses[strings.TrimPrefix(name, "why/")] = address
+		f.addresses[strings.TrimPrefix(name, "why/")] = address
 	}
 	for _, m := range sharedCluster.Members {
-		s.addresses["node/"+m.Name] = m.Addresses[0].String()
+		f.addresses["node/"+m.Name] = m.Addresses[0].String()
 		root, err := sharedCluster.Root(m.Name)
 		if err != nil {
-			s.Fatal(err)
+			f.Fatal(err)
 		}
 		files, _ := filepath.Glob(filepath.Join(root, "run/netns/*"))
 		for _, file := range files {
 			for _, a := range ipv4AddrsInNetns(file) {
-				s.netnsByIP[a] = file
+				f.netnsByIP[a] = file
 			}
 		}
 	}
@@ -156,14 +156,14 @@ func ipv4AddrsInNetns(file string) (out []netip.Addr) {
 }
 
 // forEachScenario calls do for each scenario with its placeholders expanded, with the given concurrency.
-func (s *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func(whyScenario)) {
+func (f *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func(whyScenario)) {
 	var group sync.WaitGroup
 	slots := make(chan struct{}, concurrency)
 	for _, one := range all {
-		one.from = s.placeholders.Replace(one.from)
-		one.to = s.placeholders.Replace(one.to)
-		one.realTarget = s.placeholders.Replace(one.realTarget)
-		one.wantText = s.placeholders.Replace(one.wantText)
+		one.from = f.placeholders.Replace(one.from)
+		one.to = f.placeholders.Replace(one.to)
+		one.realTarget = f.placeholders.Replace(one.realTarget)
+		one.wantText = f.placeholders.Replace(one.wantText)
 		group.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
@@ -176,24 +176,24 @@ func (s *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func
 // checkRealConnection checks that a real connection has the outcome expected of kith why. If kith why is expected to be
 // unsure, the connection must succeed, unless the scenario is marked undelivered. It retries, because a change reaches
 // the nodes at different times.
-func (s *whyFixture) checkRealConnection(one whyScenario) {
+func (f *whyFixture) checkRealConnection(one whyScenario) {
 	to := one.to
 	if one.realTarget != "" {
 		to = one.realTarget
 	}
 	target, port, _ := strings.Cut(to, ":")
-	address := s.addresses[target]
+	address := f.addresses[target]
 	if a, err := netip.ParseAddr(target); err == nil {
 		address = a.String()
 	}
-	from := s.addresses[one.from]
+	from := f.addresses[one.from]
 	if from == "" {
 		from = one.from
 	}
-	try := func(limit time.Duration) error { return s.connectFrom(from, address, port, limit) }
+	try := func(limit time.Duration) error { return f.connectFrom(from, address, port, limit) }
 	if strings.HasSuffix(target, ".") {
 		try = func(limit time.Duration) error {
-			if !podConnects(s.Context(), s.T, "why", one.from, to, limit) {
+			if !podConnects(f.Context(), f.T, "why", one.from, to, limit) {
 				return errors.New("failed")
 			}
 			return nil
@@ -213,23 +213,23 @@ func (s *whyFixture) checkRealConnection(one whyScenario) {
 			return
 		}
 		if time.Since(start) > retryFor {
-			s.Errorf("%s: %s → %s (%s): want a connection that matches exit code %d, got error %v", one.name, one.from, to, address, one.wantCode, err)
+			f.Errorf("%s: %s → %s (%s): want a connection that matches exit code %d, got error %v", one.name, one.from, to, address, one.wantCode, err)
 			return
 		}
 	}
 }
 
 // connectFrom connects from the pod, node or external host with the given IP. For UDP and ICMP, it waits for a reply.
-func (s *whyFixture) connectFrom(from, to, port string, limit time.Duration) error {
-	return s.inNetnsOf(from, func() error { return tryConnect(to, port, limit) })
+func (f *whyFixture) connectFrom(from, to, port string, limit time.Duration) error {
+	return f.inNetnsOf(from, func() error { return tryConnect(to, port, limit) })
 }
 
 // inNetnsOf runs a function in the network namespace of the pod or node with the given IP, or else in that of the
 // external host.
-func (s *whyFixture) inNetnsOf(from string, do func() error) error {
+func (f *whyFixture) inNetnsOf(from string, do func() error) error {
 	file := "/run/netns/" + sharedCluster.Name + "-out"
-	if a, err := netip.ParseAddr(from); err == nil && s.netnsByIP[a] != "" {
-		file = s.netnsByIP[a]
+	if a, err := netip.ParseAddr(from); err == nil && f.netnsByIP[a] != "" {
+		file = f.netnsByIP[a]
 	}
 	for _, m := range sharedCluster.Members {
 		if m.Addresses[0].String() == from {
@@ -281,12 +281,12 @@ type flowRecord struct {
 // awaitDenialRecords waits until kith flows has a record with the right direction and policy for every denied scenario.
 // Records are sampled when concurrent tests make many connections, so it repeats the connections whose records are
 // missing.
-func (s *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) {
-	s.Helper()
+func (f *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) {
+	f.Helper()
 	missing, out := []whyScenario(nil), ""
 	for start := time.Now(); time.Since(start) < 3*time.Minute; time.Sleep(time.Second) {
-		s.forEachScenario(len(missing), missing, s.checkRealConnection)
-		_, out = s.runKith(ctx, "flows", "--denied", "--since", "10m", "-n", "why", "-o", "json")
+		f.forEachScenario(len(missing), missing, f.checkRealConnection)
+		_, out = f.runKith(ctx, "flows", "--denied", "--since", "10m", "-n", "why", "-o", "json")
 		var records []flowRecord
 		for d := json.NewDecoder(strings.NewReader(out)); ; {
 			var r flowRecord
@@ -297,26 +297,26 @@ func (s *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) 
 		}
 		missing = nil
 		for _, one := range all {
-			if one.wantPolicy != "" && !slices.ContainsFunc(records, func(r flowRecord) bool { return s.recordMatches(r, one) }) {
+			if one.wantPolicy != "" && !slices.ContainsFunc(records, func(r flowRecord) bool { return f.recordMatches(r, one) }) {
 				missing = append(missing, one)
 			}
 		}
 		if len(missing) == 0 {
 			return
 		}
-		s.Logf("%d records are missing, first for scenario: %s", len(missing), missing[0].name)
+		f.Logf("%d records are missing, first for scenario: %s", len(missing), missing[0].name)
 	}
 	for _, one := range missing {
-		s.Errorf("%s: kith flows has no record of %s → %s, denied at %s by %s", one.name, one.from, one.to, one.wantHop, one.wantPolicy)
+		f.Errorf("%s: kith flows has no record of %s → %s, denied at %s by %s", one.name, one.from, one.to, one.wantHop, one.wantPolicy)
 	}
-	s.Log(out)
+	f.Log(out)
 }
 
 // recordMatches reports whether a flow record belongs to the scenario and names its policy.
-func (s *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
-	target, port, _ := strings.Cut(s.placeholders.Replace(one.to), ":")
+func (f *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
+	target, port, _ := strings.Cut(f.placeholders.Replace(one.to), ":")
 	port, _, _ = strings.Cut(port, "/")
-	to := r.Destination.Address.String() == target || r.Destination.Address.String() == s.addresses[target]
+	to := r.Destination.Address.String() == target || r.Destination.Address.String() == f.addresses[target]
 	if strings.HasPrefix(target, "node/") && one.wantHop == "ingress" {
 		to, port = true, "8080" // the port of the backend pod, which the policy selects
 	}
@@ -329,30 +329,30 @@ func (s *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
 
 // checkWhyOutput checks the output of kith why. A DNS response expires quickly, a flow record may be missing, and a
 // busy node responds late, so on a mismatch it reconnects and retries up to five times.
-func (s *whyFixture) checkWhyOutput(one whyScenario) {
+func (f *whyFixture) checkWhyOutput(one whyScenario) {
 	start := time.Now()
-	first, err := s.runWhy(one)
+	first, err := f.runWhy(one)
 	for tries := 0; err != nil && tries < 5; tries++ {
-		s.Logf("retrying %s: %v", one.name, err)
+		f.Logf("retrying %s: %v", one.name, err)
 		again := one
 		if one.resolvedName != "" {
 			again = whyScenario{name: one.name, from: one.from, to: one.resolvedName}
 		}
-		s.checkRealConnection(again)
-		first, err = s.runWhy(one)
+		f.checkRealConnection(again)
+		first, err = f.runWhy(one)
 	}
 	if err != nil {
 		// on cleanup, so that failures print after the passing scenarios
-		s.Cleanup(func() { s.Errorf("%s: %s → %s: %v", one.name, one.from, one.to, err) })
+		f.Cleanup(func() { f.Errorf("%s: %s → %s: %v", one.name, one.from, one.to, err) })
 		return
 	}
-	s.Logf("%4d ms  %-45s %s", time.Since(start).Milliseconds(), one.name, first)
+	f.Logf("%4d ms  %-45s %s", time.Since(start).Milliseconds(), one.name, first)
 }
 
 // runWhy runs kith why and returns the first line of its output, and an error if the output does not match the
 // scenario.
-func (s *whyFixture) runWhy(one whyScenario) (first string, err error) {
-	code, out := s.runKith(s.Context(), "why", "-n", "why", one.from, one.to)
+func (f *whyFixture) runWhy(one whyScenario) (first string, err error) {
+	code, out := f.runKith(f.Context(), "why", "-n", "why", one.from, one.to)
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
@@ -375,40 +375,40 @@ func (s *whyFixture) runWhy(one whyScenario) (first string, err error) {
 }
 
 // runKith runs the CLI, and returns its exit code and combined output.
-func (s *whyFixture) runKith(ctx context.Context, args ...string) (code int, out string) {
-	s.Helper()
-	cmd := exec.CommandContext(ctx, s.kithPath, append(args, "--request-timeout="+s.requestTimeout)...)
+func (f *whyFixture) runKith(ctx context.Context, args ...string) (code int, out string) {
+	f.Helper()
+	cmd := exec.CommandContext(ctx, f.kithPath, append(args, "--request-timeout="+f.requestTimeout)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
 	text, err := cmd.CombinedOutput()
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
-		s.Error(err)
+		f.Error(err)
 	}
 	return cmd.ProcessState.ExitCode(), string(text)
 }
 
-func (s *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses()[0].String() }
+func (f *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses()[0].String() }
 
-func (s *whyFixture) resolveName(name string) string { return cmp.Or(s.addresses[name], name) }
+func (f *whyFixture) resolveName(name string) string { return cmp.Or(f.addresses[name], name) }
 
-func (s *whyFixture) runShellIn(where, script string) {
+func (f *whyFixture) runShellIn(where, script string) {
 	var out []byte
-	if err := s.inNetnsOf(s.resolveName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
-		s.Errorf("in %s: %s: %v: %s", where, script, err, out)
+	if err := f.inNetnsOf(f.resolveName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		f.Errorf("in %s: %s: %v: %s", where, script, err, out)
 	}
 }
 
 // addRoute adds a route to a node or the outside host for the duration of the test.
-func (s *whyFixture) addRoute(where, route string) {
-	s.runShellIn(where, "ip route add "+route)
-	s.Cleanup(func() { s.runShellIn(where, "ip route del "+route) })
+func (f *whyFixture) addRoute(where, route string) {
+	f.runShellIn(where, "ip route add "+route)
+	f.Cleanup(func() { f.runShellIn(where, "ip route del "+route) })
 }
 
 // confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test
 // machine.
-func (s *whyFixture) confineServices(ctx context.Context) {
-	cidr := kubectl(ctx, s.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
-	s.addRoute(s.outsideIP(), "unreachable "+cidr+" metric 77")
+func (f *whyFixture) confineServices(ctx context.Context) {
+	cidr := kubectl(ctx, f.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
+	f.addRoute(f.outsideIP(), "unreachable "+cidr+" metric 77")
 	for _, m := range sharedCluster.Members {
-		s.addRoute("node/"+m.Name, cidr+" via "+s.outsideIP()+" metric 77")
+		f.addRoute("node/"+m.Name, cidr+" via "+f.outsideIP()+" metric 77")
 	}
 }

@@ -65,22 +65,22 @@ func watchPods(ctx context.Context, t *testing.T) *podNetnsIndex {
 }
 
 // serveInNamespaces waits for all pods in the Kubernetes namespaces, and starts servers in them.
-func (e *podNetnsIndex) serveInNamespaces(ctx context.Context, t *testing.T, namespaces []string, ports []reach.Port) (all []reach.Pod) {
+func (i *podNetnsIndex) serveInNamespaces(ctx context.Context, t *testing.T, namespaces []string, ports []reach.Port) (all []reach.Pod) {
 	t.Helper()
 	for _, ns := range namespaces {
 		kubectl(ctx, t, "-n", ns, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 		for line := range strings.Lines(kubectl(ctx, t, "-n", ns, "get", "pods", "-o", `jsonpath={range .items[*]}{.metadata.name} {.status.podIP}{"\n"}{end}`)) {
 			name, ip, _ := strings.Cut(strings.TrimSpace(line), " ")
-			all = append(all, e.serveInPod(ctx, t, ns+"/"+name, ip, ports))
+			all = append(all, i.serveInPod(ctx, t, ns+"/"+name, ip, ports))
 		}
 	}
 	return all
 }
 
 // serveInPod starts servers on the given ports in a pod's network namespace.
-func (e *podNetnsIndex) serveInPod(ctx context.Context, t *testing.T, name, ip string, ports []reach.Port) reach.Pod {
+func (i *podNetnsIndex) serveInPod(ctx context.Context, t *testing.T, name, ip string, ports []reach.Port) reach.Pod {
 	t.Helper()
-	end := e.lookup(netip.MustParseAddr(ip))
+	end := i.lookup(netip.MustParseAddr(ip))
 	if end == nil {
 		t.Fatalf("the pod %s was not seen to start", name)
 	}

@@ -130,26 +130,26 @@ type forgeryReceiver struct {
 
 // awaitCounted waits up to a minute for the node to count all forgeries, and returns its last status. Counting lags,
 // because the agent must drain its socket, and learns of kernel drops only with a later packet.
-func (l forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
+func (r forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
 	for start := time.Now(); ; time.Sleep(time.Second) {
-		if after := execAgentStatus(ctx, t, pod); len(l.uncounted(after)) == 0 || time.Since(start) > time.Minute {
+		if after := execAgentStatus(ctx, t, pod); len(r.uncounted(after)) == 0 || time.Since(start) > time.Minute {
 			return after
 		}
 	}
 }
 
 // uncounted describes the forgeries that the node's status does not count yet.
-func (l forgeryReceiver) uncounted(after fixture.AgentStatus) (all []string) {
-	if counted := rejectedOrDropped(after, l.maliciousNode) - rejectedOrDropped(l.before, l.maliciousNode); counted < l.sent {
-		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", l.sent, counted))
+func (r forgeryReceiver) uncounted(after fixture.AgentStatus) (all []string) {
+	if counted := rejectedOrDropped(after, r.maliciousNode) - rejectedOrDropped(r.before, r.maliciousNode); counted < r.sent {
+		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", r.sent, counted))
 	}
 	for _, want := range []struct{ name, cause string }{
-		{l.maliciousNode, "bad-signature"}, {l.maliciousNode, "not-its-wireguard-key"}, {l.maliciousNode, "old-epoch"}, {l.maliciousNode, "version"}, {l.maliciousNode, "too-many"},
-		{l.victim, "bad-signature"}, {l.victim, "wrong-address"}, {"", "unknown-node"},
+		{r.maliciousNode, "bad-signature"}, {r.maliciousNode, "not-its-wireguard-key"}, {r.maliciousNode, "old-epoch"}, {r.maliciousNode, "version"}, {r.maliciousNode, "too-many"},
+		{r.victim, "bad-signature"}, {r.victim, "wrong-address"}, {"", "unknown-node"},
 	} {
 		// A node ignores records about itself.
-		if l.node != want.name && rejectedForCause(after, want.name, want.cause) <= rejectedForCause(l.before, want.name, want.cause) {
+		if r.node != want.name && rejectedForCause(after, want.name, want.cause) <= rejectedForCause(r.before, want.name, want.cause) {
 			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
 		}
 	}

@@ -62,29 +62,29 @@ func TestPolicyHoldsDuringOutages(t *testing.T) {
 }
 
 // startPairFlows starts one allowed and two denied flows from every node to every node.
-func (w *flowFixture) startPairFlows() []probeFlow {
-	w.Helper()
+func (ff *flowFixture) startPairFlows() []probeFlow {
+	ff.Helper()
 	var all []probeFlow
 	for _, from := range sharedCluster.Members {
 		for _, to := range sharedCluster.Members {
-			friend, foe, target, guarded := w.podsByRole["friend"], w.podsByRole["foe"], w.podsByRole["target"], w.podsByRole["guarded"]
+			friend, foe, target, guarded := ff.podsByRole["friend"], ff.podsByRole["foe"], ff.podsByRole["target"], ff.podsByRole["guarded"]
 			suffix := ", " + from.Name + " → " + to.Name
-			all = append(all, w.startFlow(friend[from.Name], target[to.Name], "friend → target"+suffix, true),
-				w.startFlow(foe[from.Name], target[to.Name], "foe → target"+suffix, false),
-				w.startFlow(target[from.Name], guarded[to.Name], "target → guarded"+suffix, false))
+			all = append(all, ff.startFlow(friend[from.Name], target[to.Name], "friend → target"+suffix, true),
+				ff.startFlow(foe[from.Name], target[to.Name], "foe → target"+suffix, false),
+				ff.startFlow(target[from.Name], guarded[to.Name], "target → guarded"+suffix, false))
 		}
 	}
 	return all
 }
 
 // openConnections opens an allowed TCP connection between each ordered pair of the given nodes.
-func (w *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
-	w.Helper()
+func (ff *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
+	ff.Helper()
 	var all []probeFlow
 	for _, from := range nodes {
 		for _, to := range nodes {
-			f, err := w.sender.Stream(w.podsByRole["friend"][from.Name], w.podsByRole["target"][to.Name])
-			fixture.MustDo(w, "connect", err)
+			f, err := ff.sender.Stream(ff.podsByRole["friend"][from.Name], ff.podsByRole["target"][to.Name])
+			fixture.MustDo(ff, "connect", err)
 			all = append(all, probeFlow{f, "connection friend → target, " + from.Name + " → " + to.Name, true})
 		}
 	}
@@ -112,13 +112,13 @@ func markFlows(probes []probeFlow) {
 
 // awaitAllowedDelivery waits until every allowed flow has delivered a datagram since its last mark. It returns the
 // latest of the first delivery times.
-func (w *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Duration) (last time.Time) {
-	w.Helper()
+func (ff *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Duration) (last time.Time) {
+	ff.Helper()
 	start := time.Now()
 	for _, p := range probes {
 		for p.allowed && p.Count().Delivered == 0 {
 			if time.Since(start) > limit {
-				w.Fatalf("%s: %s: nothing arrived in %s", p.description, p.Flow, limit)
+				ff.Fatalf("%s: %s: nothing arrived in %s", p.description, p.Flow, limit)
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
@@ -128,9 +128,9 @@ func (w *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Durati
 }
 
 // checkUninterrupted checks that no denied datagram was delivered, and that no allowed flow stalled.
-func (w *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
-	w.Helper()
-	tried := w.checkNoneDelivered(probes)
+func (ff *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
+	ff.Helper()
+	tried := ff.checkNoneDelivered(probes)
 	sent, lost, gap := 0, 0, time.Duration(0)
 	for _, p := range probes {
 		if !p.allowed {
@@ -139,56 +139,56 @@ func (w *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
 		c := p.Count()
 		sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
 		if c.Delivered == 0 || c.Gap > maxFlowGap || time.Since(c.LastSent) > maxFlowGap {
-			w.Errorf("%s: %s: the flow stalled: %+v", p.description, p.Flow, c)
+			ff.Errorf("%s: %s: the flow stalled: %+v", p.description, p.Flow, c)
 		}
 	}
-	w.Logf("%s: %d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", what, tried, lost, sent, gap.Round(time.Millisecond))
+	ff.Logf("%s: %d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", what, tried, lost, sent, gap.Round(time.Millisecond))
 }
 
-func (w *flowFixture) sleepUntil(ctx context.Context, what string, until time.Time) {
-	w.Helper()
+func (ff *flowFixture) sleepUntil(ctx context.Context, what string, until time.Time) {
+	ff.Helper()
 	select {
 	case <-ctx.Done():
-		w.Fatalf("%s: %v", what, ctx.Err())
+		ff.Fatalf("%s: %v", what, ctx.Err())
 	case <-time.After(time.Until(until)):
 	}
 }
 
 // checkPartition disconnects a node from all others, which must keep working, and then reconnects it.
-func (w *flowFixture) checkPartition(ctx context.Context, node string, length time.Duration) {
-	probes := w.startPairFlows()
+func (ff *flowFixture) checkPartition(ctx context.Context, node string, length time.Duration) {
+	probes := ff.startPairFlows()
 	defer stopFlows(probes)
-	w.awaitAllowedDelivery(probes, waitTimeout)
-	fixture.MustDo(w, "cut "+node+" off", sharedCluster.Cut(node))
-	w.Cleanup(func() { _ = sharedCluster.Heal(node) })
+	ff.awaitAllowedDelivery(probes, waitTimeout)
+	fixture.MustDo(ff, "cut "+node+" off", sharedCluster.Cut(node))
+	ff.Cleanup(func() { _ = sharedCluster.Heal(node) })
 	markFlows(probes)
-	w.sleepUntil(ctx, "partition", time.Now().Add(length))
+	ff.sleepUntil(ctx, "partition", time.Now().Add(length))
 	across, others := splitFlows(probes, func(p probeFlow) bool { return (p.From.Node == node) != (p.To.Node == node) })
-	w.checkUninterrupted("pairs on one side", others)
+	ff.checkUninterrupted("pairs on one side", others)
 	for _, p := range across {
 		if c := p.Count(); c.Delivered > 0 {
-			w.Errorf("%s: %d datagrams crossed the partition", p.Flow, c.Delivered)
+			ff.Errorf("%s: %d datagrams crossed the partition", p.Flow, c.Delivered)
 		}
 	}
 	for _, n := range sharedCluster.Members {
-		w.Logf("%s, partitioned for %s: %s", n.Name, length, memberSummary(w.mustAgentStatus(n.Name)))
+		ff.Logf("%s, partitioned for %s: %s", n.Name, length, memberSummary(ff.mustAgentStatus(n.Name)))
 	}
-	fixture.MustDo(w, "put "+node+" back", sharedCluster.Heal(node))
+	fixture.MustDo(ff, "put "+node+" back", sharedCluster.Heal(node))
 	start := time.Now()
 	markFlows(probes)
-	view := w.awaitAllMembersAlive(start)
-	pods := w.awaitAllowedDelivery(probes, waitTimeout).Sub(start)
-	w.Logf("healed after %s: membership converged after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
+	view := ff.awaitAllMembersAlive(start)
+	pods := ff.awaitAllowedDelivery(probes, waitTimeout).Sub(start)
+	ff.Logf("healed after %s: membership converged after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
 	if view > maxHealTime || pods > maxHealTime {
-		w.Errorf("recovery took too long, want at most %s", maxHealTime)
+		ff.Errorf("recovery took too long, want at most %s", maxHealTime)
 	}
-	w.checkNoneDelivered(probes)
+	ff.checkNoneDelivered(probes)
 }
 
 // awaitAllMembersAlive waits until every node considers every node alive, and returns the time elapsed since the given
 // time.
-func (w *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
-	w.Helper()
+func (ff *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
+	ff.Helper()
 	for {
 		converged := 0
 		for _, n := range sharedCluster.Members {
@@ -199,61 +199,61 @@ func (w *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
 		if elapsed := time.Since(since); converged == len(sharedCluster.Members) {
 			return elapsed
 		} else if elapsed > 2*waitTimeout {
-			w.Fatalf("after %s only %d nodes see all others", elapsed, converged)
+			ff.Fatalf("after %s only %d nodes see all others", elapsed, converged)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
 }
 
 // checkAPIOutage makes the API server unreachable. Meanwhile, it kills one node's agent and power-cycles another node.
-func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) {
+func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) {
 	killed, cycled := sharedCluster.Members[1].Name, sharedCluster.Members[2].Name
-	probes := append(w.startPairFlows(), w.openConnections(sharedCluster.Members[:2])...)
+	probes := append(ff.startPairFlows(), ff.openConnections(sharedCluster.Members[:2])...)
 	defer stopFlows(probes)
-	w.awaitAllowedDelivery(probes, waitTimeout)
-	awaitRulesIdle(ctx, w.T)
+	ff.awaitAllowedDelivery(probes, waitTimeout)
+	awaitRulesIdle(ctx, ff.T)
 	before := map[string]fixture.AgentStatus{}
 	for _, n := range sharedCluster.Members {
-		before[n.Name] = w.mustAgentStatus(n.Name)
+		before[n.Name] = ff.mustAgentStatus(n.Name)
 	}
-	fixture.MustDo(w, "take the API server away", sharedCluster.LoseAPI())
-	w.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
+	fixture.MustDo(ff, "take the API server away", sharedCluster.LoseAPI())
+	ff.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
 	start := time.Now()
 	if _, err := sharedCluster.Kubectl(ctx, "get", "--raw", "/readyz", "--request-timeout=5s"); err == nil {
-		w.Fatal("the API server still responds")
+		ff.Fatal("the API server still responds")
 	}
-	stopMonitors := monitorRules(w.T, sharedCluster.Members[:2]...)
+	stopMonitors := monitorRules(ff.T, sharedCluster.Members[:2]...)
 	cycledFlows, others := splitFlows(probes, func(p probeFlow) bool { return p.From.Node == cycled || p.To.Node == cycled })
 	markFlows(probes)
-	w.killAgentAndAwaitMesh(killed)
-	w.cyclePower(ctx, cycled)
+	ff.killAgentAndAwaitMesh(killed)
+	ff.cyclePower(ctx, cycled)
 	markFlows(cycledFlows)
-	w.sleepUntil(ctx, "API away", start.Add(length))
-	w.checkNodeHasNoDatapath(cycled)
-	w.checkUninterrupted("API away", others)
+	ff.sleepUntil(ctx, "API away", start.Add(length))
+	ff.checkNodeHasNoDatapath(cycled)
+	ff.checkUninterrupted("API away", others)
 	for _, p := range cycledFlows {
 		if c := p.Count(); c.Delivered > 0 {
-			w.Errorf("%s: %s: %d datagrams delivered to or from a node that has no agent", p.description, p.Flow, c.Delivered)
+			ff.Errorf("%s: %s: %d datagrams delivered to or from a node that has no agent", p.description, p.Flow, c.Delivered)
 		}
 	}
 	restarted := time.Now()
-	fixture.MustDo(w, "bring the API server back", sharedCluster.ReturnAPI())
-	w.awaitRecovery(ctx, restarted, cycled)
-	w.checkUninterrupted("API away and back", others)
+	fixture.MustDo(ff, "bring the API server back", sharedCluster.ReturnAPI())
+	ff.awaitRecovery(ctx, restarted, cycled)
+	ff.checkUninterrupted("API away and back", others)
 	changed, _ := stopMonitors()
 	// suspended and resumed on every change
 	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `)
 	for node, changes := range changed {
-		w.checkOnlyPodIPsChanged(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
+		ff.checkOnlyPodIPsChanged(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
 	}
 	for _, n := range sharedCluster.Members[:2] {
-		now := w.mustAgentStatus(n.Name)
+		now := ff.mustAgentStatus(n.Name)
 		if was, is := before[n.Name].PeerConfigs(), now.PeerConfigs(); !reflect.DeepEqual(was, is) {
-			w.Errorf("%s: the peers have changed: %+v, now %+v", n.Name, was, is)
+			ff.Errorf("%s: the peers have changed: %+v, now %+v", n.Name, was, is)
 		}
 		for _, path := range now.Ways {
 			if path.Node != cycled && path.PeerRemade.After(start) {
-				w.Errorf("%s: the peer %s was recreated, want it unchanged", n.Name, path.Node)
+				ff.Errorf("%s: the peer %s was recreated, want it unchanged", n.Name, path.Node)
 			}
 		}
 	}
@@ -261,123 +261,123 @@ func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) 
 
 // killAgentAndAwaitMesh kills a node's agent, and waits until the next agent has joined the mesh using only its state
 // on disk.
-func (w *flowFixture) killAgentAndAwaitMesh(node string) {
-	w.Helper()
+func (ff *flowFixture) killAgentAndAwaitMesh(node string) {
+	ff.Helper()
 	start := time.Now()
-	w.killAgent(node)
+	ff.killAgent(node)
 	for {
 		r, err := fetchAgentStatus(node)
 		if err == nil && r.Started.After(start) && allMembersAlive(r) && len(r.Peers) == len(sharedCluster.Members)-1 {
-			w.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; not ready because: %q", node,
+			ff.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; not ready because: %q", node,
 				time.Since(start).Round(time.Millisecond), r.Reasons)
 			return
 		}
 		if time.Since(start) > 2*waitTimeout {
-			w.Fatalf("%s: no new agent has joined the mesh: %+v (%v)", node, r, err)
+			ff.Fatalf("%s: no new agent has joined the mesh: %+v (%v)", node, r, err)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
 }
 
 // cyclePower restarts a node, and waits until its kubelet is running.
-func (w *flowFixture) cyclePower(ctx context.Context, node string) {
-	w.Helper()
-	fixture.MustDo(w, "cycle power of "+node, sharedCluster.Restart(node))
+func (ff *flowFixture) cyclePower(ctx context.Context, node string) {
+	ff.Helper()
+	fixture.MustDo(ff, "cycle power of "+node, sharedCluster.Restart(node))
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		if pids, err := sharedCluster.Processes(node, "kubelet"); err == nil && len(pids) > 0 {
 			break
 		}
 		if time.Since(start) > nodeRestartTimeout {
-			w.Fatalf("%s did not restart", node)
+			ff.Fatalf("%s did not restart", node)
 		}
 	}
 	root, err := sharedCluster.Root(node)
-	fixture.MustDo(w, "find node", err)
-	fixture.MustDo(w, "watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+	fixture.MustDo(ff, "find node", err)
+	fixture.MustDo(ff, "watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, ff.netnsIndex.add))
 }
 
 // checkNodeHasNoDatapath checks that a rebooted node has no pods and no Kith interfaces. It has no agent either,
 // because its kubelet knows no pods without the API server.
-func (w *flowFixture) checkNodeHasNoDatapath(node string) {
-	w.Helper()
+func (ff *flowFixture) checkNodeHasNoDatapath(node string) {
+	ff.Helper()
 	for _, program := range []string{"kith-agent", "pause"} {
 		pids, err := sharedCluster.Processes(node, program)
-		fixture.MustDo(w, "find processes", err)
+		fixture.MustDo(ff, "find processes", err)
 		if len(pids) > 0 {
-			w.Errorf("%s: %d %s processes are running without the API server", node, len(pids), program)
+			ff.Errorf("%s: %d %s processes are running without the API server", node, len(pids), program)
 		}
 	}
 	links, err := sharedCluster.ExecRun(node, "ip", "-o", "link")
-	fixture.MustDo(w, "read links", err)
+	fixture.MustDo(ff, "read links", err)
 	if strings.Contains(links, "kith") {
-		w.Errorf("%s has links of Kith without an agent:\n%s", node, links)
+		ff.Errorf("%s has links of Kith without an agent:\n%s", node, links)
 	}
-	w.Logf("%s is up again without the API server: no agent, no pods, no mesh", node)
+	ff.Logf("%s is up again without the API server: no agent, no pods, no mesh", node)
 }
 
 // awaitRecovery waits until all nodes are ready and all pods connect, including the new sandboxes on the restarted
 // node.
-func (w *flowFixture) awaitRecovery(ctx context.Context, start time.Time, restarted string) {
-	w.Helper()
+func (ff *flowFixture) awaitRecovery(ctx context.Context, start time.Time, restarted string) {
+	ff.Helper()
 	ready := map[string]bool{}
 	for len(ready) < len(sharedCluster.Members) {
 		for _, n := range sharedCluster.Members {
 			if r, err := fetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && allMembersAlive(r) {
 				ready[n.Name] = true
-				w.Logf("%s enforces and sees all others %s after the API server came back", n.Name, time.Since(start).Round(100*time.Millisecond))
+				ff.Logf("%s enforces and sees all others %s after the API server came back", n.Name, time.Since(start).Round(100*time.Millisecond))
 			}
 		}
 		if time.Since(start) > nodeRestartTimeout {
-			w.Fatalf("%s after the API server came back only these are ready: %v", nodeRestartTimeout, ready)
+			ff.Fatalf("%s after the API server came back only these are ready: %v", nodeRestartTimeout, ready)
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	for role, peers := range w.podsByRole {
+	for role, peers := range ff.podsByRole {
 		old := peers[restarted]
-		name, namespace := w.podNames[old], windowNamespace
+		name, namespace := ff.podNames[old], windowNamespace
 		if role == "flip" {
 			namespace = "window-flip"
 		}
-		peers[restarted] = w.awaitNewSandbox(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: namespace}}, old)
-		w.podNames[peers[restarted]] = name
+		peers[restarted] = ff.awaitNewSandbox(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: namespace}}, old)
+		ff.podNames[peers[restarted]] = name
 	}
-	probes := w.startPairFlows()
+	probes := ff.startPairFlows()
 	defer stopFlows(probes)
-	pods := w.awaitAllowedDelivery(probes, nodeRestartTimeout)
-	w.Logf("all pairs of pods, those of the restarted node too, reach each other %s after the API server came back", pods.Sub(start).Round(100*time.Millisecond))
-	w.checkNoneDelivered(probes)
+	pods := ff.awaitAllowedDelivery(probes, nodeRestartTimeout)
+	ff.Logf("all pairs of pods, those of the restarted node too, reach each other %s after the API server came back", pods.Sub(start).Round(100*time.Millisecond))
+	ff.checkNoneDelivered(probes)
 }
 
 // awaitNewSandbox waits until a pod has a new network namespace, and returns it.
-func (w *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *window.End) *window.End {
-	w.Helper()
+func (ff *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *window.End) *window.End {
+	ff.Helper()
 	for start := time.Now(); time.Since(start) < nodeRestartTimeout; time.Sleep(200 * time.Millisecond) {
-		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
-		fixture.MustDo(w, "read pod", err)
+		now, err := ff.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
+		fixture.MustDo(ff, "read pod", err)
 		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
-			if e := w.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.Found.After(old.Born) {
+			if e := ff.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.Found.After(old.Born) {
 				return e
 			}
 		}
 	}
-	w.Fatalf("pod %s did not come back", p.Name)
+	ff.Fatalf("pod %s did not come back", p.Name)
 	return nil
 }
 
 // checkOnlyPodIPsChanged checks that the only changes to a node's table were set elements with IPs of the other node's
 // pods. In particular, no rule was removed.
-func (w *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node string, changes []string) {
-	w.Helper()
+func (ff *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node string, changes []string) {
+	ff.Helper()
 	var cidrs []netip.Prefix
-	for _, text := range strings.Fields(kubectl(ctx, w.T, "get", "node", other, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
+	for _, text := range strings.Fields(kubectl(ctx, ff.T, "get", "node", other, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
 		cidrs = append(cidrs, netip.MustParsePrefix(text))
 	}
 	unexpected := slices.DeleteFunc(slices.Clone(changes), func(line string) bool {
 		return strings.Contains(line, " element inet kith ") && containsIPIn(cidrs, line)
 	})
-	w.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), other, len(changes)-len(unexpected))
+	ff.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), other, len(changes)-len(unexpected))
 	if len(unexpected) > 0 {
-		w.Errorf("%s: got %d unrelated ruleset changes, want none; first: %q", node, len(unexpected), unexpected[0])
+		ff.Errorf("%s: got %d unrelated ruleset changes, want none; first: %q", node, len(unexpected), unexpected[0])
 	}
 }
 
@@ -399,9 +399,9 @@ func memberSummary(r fixture.AgentStatus) string {
 }
 
 // mustAgentStatus returns the status of a node's agent, and fails the test on error.
-func (w *flowFixture) mustAgentStatus(node string) fixture.AgentStatus {
-	w.Helper()
+func (ff *flowFixture) mustAgentStatus(node string) fixture.AgentStatus {
+	ff.Helper()
 	r, err := fetchAgentStatus(node)
-	fixture.MustDo(w, "ask "+node+"'s agent", err)
+	fixture.MustDo(ff, "ask "+node+"'s agent", err)
 	return r
 }

@@ -214,7 +214,7 @@ type auditDenials struct {
 }
 
 // followFlowRecords starts reading flow records in the background until ctx is canceled.
-func (w *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, program string) {
+func (d *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, "flows", "--audit", "--follow", "-o", "json", basics.RequestTimeout)
 	cmd.Env, cmd.Stderr = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig()), os.Stderr
@@ -229,7 +229,7 @@ func (w *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, prog
 	go func() {
 		defer close(read)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
-			w.addRecord(lines.Bytes())
+			d.addRecord(lines.Bytes())
 		}
 	}()
 	t.Cleanup(func() {
@@ -238,7 +238,7 @@ func (w *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, prog
 	})
 }
 
-func (w *auditDenials) addRecord(line []byte) {
+func (d *auditDenials) addRecord(line []byte) {
 	type endpoint struct {
 		Namespace, Pod string
 		Port           uint16
@@ -258,24 +258,24 @@ func (w *auditDenials) addRecord(line []byte) {
 		return
 	}
 	name := func(e endpoint) string { return e.Namespace + "/" + e.Pod }
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for _, policy := range append(r.Audit.IsolatedBy, r.Audit.Policy) {
 		if id := regexp.MustCompile(`c?np\d+-`).FindString(policy); id != "" {
-			if w.byCase[id] == nil {
-				w.byCase[id] = map[string]bool{}
+			if d.byCase[id] == nil {
+				d.byCase[id] = map[string]bool{}
 			}
-			w.byCase[id][reach.Connection(name(r.Source), name(r.Destination), reach.Port{Number: r.Destination.Port, Protocol: r.Protocol})] = true
+			d.byCase[id][reach.Connection(name(r.Source), name(r.Destination), reach.Port{Number: r.Destination.Port, Protocol: r.Protocol})] = true
 		}
 	}
 }
 
 // connections returns the sorted connections that a case's policies would deny.
-func (w *auditDenials) connections(id string) []string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *auditDenials) connections(id string) []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	all := []string{}
-	for c := range w.byCase[id] {
+	for c := range d.byCase[id] {
 		all = append(all, c)
 	}
 	slices.Sort(all)

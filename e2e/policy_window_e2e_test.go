@@ -89,32 +89,32 @@ type podNetnsIndex struct {
 	watchers  []chan *window.End
 }
 
-func (e *podNetnsIndex) add(end *window.End) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.byAddress[end.Address] = end
-	for _, w := range e.watchers {
+func (i *podNetnsIndex) add(end *window.End) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.byAddress[end.Address] = end
+	for _, w := range i.watchers {
 		w <- end
 	}
 }
 
-func (e *podNetnsIndex) lookup(a netip.Addr) *window.End {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.byAddress[a]
+func (i *podNetnsIndex) lookup(a netip.Addr) *window.End {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.byAddress[a]
 }
 
 // watch returns a channel of the pods discovered from now on. It replaces any earlier watcher.
-func (e *podNetnsIndex) watch() <-chan *window.End {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+func (i *podNetnsIndex) watch() <-chan *window.End {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	c := make(chan *window.End, 1000)
-	e.watchers = []chan *window.End{c}
+	i.watchers = []chan *window.End{c}
 	return c
 }
 
-func (w *flowFixture) withT(t *testing.T) *flowFixture {
-	c := *w
+func (ff *flowFixture) withT(t *testing.T) *flowFixture {
+	c := *ff
 	c.T = t
 	return &c
 }
@@ -202,30 +202,30 @@ spec:
 `
 
 // createLongLivedPods creates a pod of each role on each node.
-func (w *flowFixture) createLongLivedPods(ctx context.Context) map[string]map[string]*window.End {
-	w.Helper()
+func (ff *flowFixture) createLongLivedPods(ctx context.Context) map[string]map[string]*window.End {
+	ff.Helper()
 	peers := map[string]map[string]*window.End{}
 	var created []*corev1.Pod
 	for _, role := range []string{"friend", "foe", "guarded", "server", "zoned", "target"} {
 		peers[role] = map[string]*window.End{}
 		for _, n := range sharedCluster.Members {
-			created = append(created, w.createPod(ctx, windowNamespace, role, n.Name))
+			created = append(created, ff.createPod(ctx, windowNamespace, role, n.Name))
 		}
 	}
 	peers["flip"] = map[string]*window.End{}
 	for _, n := range sharedCluster.Members {
-		created = append(created, w.createPod(ctx, "window-flip", "flip", n.Name))
+		created = append(created, ff.createPod(ctx, "window-flip", "flip", n.Name))
 	}
 	for _, p := range created {
-		e := w.awaitPodNetns(ctx, p)
-		peers[p.Labels["role"]][p.Spec.NodeName], w.podNames[e] = e, p.Name
+		e := ff.awaitPodNetns(ctx, p)
+		peers[p.Labels["role"]][p.Spec.NodeName], ff.podNames[e] = e, p.Name
 	}
 	return peers
 }
 
 // createPod creates a pause pod, which provides only a network namespace.
-func (w *flowFixture) createPod(ctx context.Context, namespace, role, node string) *corev1.Pod {
-	w.Helper()
+func (ff *flowFixture) createPod(ctx context.Context, namespace, role, node string) *corev1.Pod {
+	ff.Helper()
 	now := int64(0)
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: role + "-", Namespace: namespace, Labels: map[string]string{"role": role}},
@@ -240,19 +240,19 @@ func (w *flowFixture) createPod(ctx context.Context, namespace, role, node strin
 		*p.Spec.TerminationGracePeriodSeconds = 5
 		p.Spec.Containers[0] = corev1.Container{Name: "shell", Image: artifacts.BusyboxImage, Command: []string{"sh", "-c", "trap '' TERM; sleep 3600"}}
 	}
-	p, err := w.client.CoreV1().Pods(namespace).Create(ctx, p, metav1.CreateOptions{})
-	fixture.MustDo(w, "make pod", err)
+	p, err := ff.client.CoreV1().Pods(namespace).Create(ctx, p, metav1.CreateOptions{})
+	fixture.MustDo(ff, "make pod", err)
 	return p
 }
 
 // awaitPodNetns waits until the API server has a pod's IP, and returns the pod's network namespace.
-func (w *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.End {
-	w.Helper()
+func (ff *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.End {
+	ff.Helper()
 	for {
-		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
-		fixture.MustDo(w, "read pod", err)
+		now, err := ff.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
+		fixture.MustDo(ff, "read pod", err)
 		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
-			if e := w.netnsIndex.lookup(a); e != nil {
+			if e := ff.netnsIndex.lookup(a); e != nil {
 				return e
 			}
 		}
@@ -267,41 +267,41 @@ type probeFlow struct {
 	allowed     bool
 }
 
-func (w *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
-	w.Helper()
-	f, err := w.sender.Flow(from, to)
-	fixture.MustDo(w, "start flow", err)
+func (ff *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
+	ff.Helper()
+	f, err := ff.sender.Flow(from, to)
+	fixture.MustDo(ff, "start flow", err)
 	return probeFlow{f, kind, allowed}
 }
 
 // startTargetFlows starts the allowed and denied flows between a target pod and the long-lived pods of one node.
-func (w *flowFixture) startTargetFlows(target *window.End, node string) []probeFlow {
-	w.Helper()
+func (ff *flowFixture) startTargetFlows(target *window.End, node string) []probeFlow {
+	ff.Helper()
 	where := "remote"
 	if target.Node == node {
 		where = "local"
 	}
-	peer := func(role string) *window.End { return w.podsByRole[role][node] }
+	peer := func(role string) *window.End { return ff.podsByRole[role][node] }
 	return []probeFlow{
-		w.startFlow(peer("friend"), target, "friend → target, "+where, true),
-		w.startFlow(target, peer("friend"), "target → friend, "+where, true),
-		w.startFlow(target, peer("server"), "target → server, "+where, true),
-		w.startFlow(peer("foe"), target, "foe → target, "+where, false),
-		w.startFlow(target, peer("foe"), "target → foe, "+where, false),
-		w.startFlow(target, peer("guarded"), "target → guarded, "+where, false),
+		ff.startFlow(peer("friend"), target, "friend → target, "+where, true),
+		ff.startFlow(target, peer("friend"), "target → friend, "+where, true),
+		ff.startFlow(target, peer("server"), "target → server, "+where, true),
+		ff.startFlow(peer("foe"), target, "foe → target, "+where, false),
+		ff.startFlow(target, peer("foe"), "target → foe, "+where, false),
+		ff.startFlow(target, peer("guarded"), "target → guarded, "+where, false),
 	}
 }
 
 // checkNoneDelivered fails the test for each denied flow that delivered a datagram. It returns the number of datagrams
 // sent on the other denied flows.
-func (w *flowFixture) checkNoneDelivered(probes []probeFlow) (tried int) {
-	w.Helper()
+func (ff *flowFixture) checkNoneDelivered(probes []probeFlow) (tried int) {
+	ff.Helper()
 	for _, p := range probes {
 		c := p.Count()
 		switch {
 		case p.allowed:
 		case c.Delivered > 0:
-			w.Errorf("%s: %d of %d denied datagrams delivered, %s: the first %s after its pod had an address", p.description,
+			ff.Errorf("%s: %d of %d denied datagrams delivered, %s: the first %s after its pod had an address", p.description,
 				c.Delivered, c.Sent, p.Flow, c.First.Sub(laterOf(p.From.Born, p.To.Born)).Round(time.Millisecond))
 		default:
 			tried += c.Sent
@@ -342,54 +342,54 @@ func (s startedPod) allAllowedDelivered() bool {
 
 // checkPodStarts starts pods one at a time, because concurrent starts would overload a small machine and distort the
 // measurement. It deletes them in batches and waits for the deletion, so that the node's few IPs are reused.
-func (w *flowFixture) checkPodStarts(ctx context.Context) {
+func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 	var all []startedPod
 	tried, reused := 0, 0
 	for n := range podStartCount {
-		s := w.startPodWithFlows(ctx, n)
-		if w.usedIPs[s.netns.Address] {
+		s := ff.startPodWithFlows(ctx, n)
+		if ff.usedIPs[s.netns.Address] {
 			reused++
 		}
-		w.usedIPs[s.netns.Address] = true
-		tried += w.checkNoneDelivered(s.probes)
-		fixture.MustDo(w, "leave pod", s.netns.Close())
+		ff.usedIPs[s.netns.Address] = true
+		tried += ff.checkNoneDelivered(s.probes)
+		fixture.MustDo(ff, "leave pod", s.netns.Close())
 		all = append(all, s)
 		if len(all)%podDeleteBatchSize == 0 {
-			w.deletePods(ctx, all[len(all)-podDeleteBatchSize:])
-			w.Logf("%d of %d pods started", len(all), podStartCount)
+			ff.deletePods(ctx, all[len(all)-podDeleteBatchSize:])
+			ff.Logf("%d of %d pods started", len(all), podStartCount)
 		}
 	}
-	w.Logf("%d pods started, %d IPs reused, %d denied datagrams tried", podStartCount, reused, tried)
+	ff.Logf("%d pods started, %d IPs reused, %d denied datagrams tried", podStartCount, reused, tried)
 	if primaryFamily() == unix.AF_INET6 {
-		w.Logf("IP reuse is not tested, because a node's IPv6 range is too large")
+		ff.Logf("IP reuse is not tested, because a node's IPv6 range is too large")
 	} else if reused < minIPReuses {
-		w.Errorf("got %d reused IPs, want at least %d", reused, minIPReuses)
+		ff.Errorf("got %d reused IPs, want at least %d", reused, minIPReuses)
 	}
-	w.reportFirstDelivery(all)
+	ff.reportFirstDelivery(all)
 }
 
 // deletePods deletes the pods and waits until they are gone.
-func (w *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
-	w.Helper()
+func (ff *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
+	ff.Helper()
 	args := []string{"-n", windowNamespace, "delete", "pod", "--timeout=600s"}
 	for _, s := range pods {
 		args = append(args, s.pod)
 	}
 	_, err := sharedCluster.Kubectl(ctx, args...)
-	fixture.MustDo(w, "delete pods", err)
+	fixture.MustDo(ff, "delete pods", err)
 }
 
 // startPodWithFlows creates a pod, on the nodes in turn, and starts its flows as soon as its network namespace appears.
 // The flows run until all allowed ones have delivered, plus extraFlowTime. Every third pod's peers are on its own node.
-func (w *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
-	w.Helper()
+func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
+	ff.Helper()
 	node := func(i int) string { return sharedCluster.Members[i%len(sharedCluster.Members)].Name }
-	found := w.netnsIndex.watch()
+	found := ff.netnsIndex.watch()
 	// A short run uses one node, so that IPs are still reused.
-	pod := w.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
+	pod := ff.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
 	select {
 	case e := <-found:
-		s := startedPod{pod: pod.Name, netns: e, probes: w.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
+		s := startedPod{pod: pod.Name, netns: e, probes: ff.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
 		for end := time.Now().Add(waitTimeout); time.Now().Before(end) && !s.allAllowedDelivered(); {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -397,24 +397,24 @@ func (w *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
 		stopFlows(s.probes)
 		var err error
 		s.addReturnedAt, err = e.Returned(ctx)
-		fixture.MustDo(w, "learn when ADD returned", err)
+		fixture.MustDo(ff, "learn when ADD returned", err)
 		return s
 	case <-time.After(2 * waitTimeout):
-		w.Fatalf("pod %s has no network after %s", pod.Name, 2*waitTimeout)
+		ff.Fatalf("pod %s has no network after %s", pod.Name, 2*waitTimeout)
 		return startedPod{}
 	}
 }
 
 // reportFirstDelivery logs how long after ADD each allowed flow delivered its first datagram, and lost its last one.
-func (w *flowFixture) reportFirstDelivery(pods []startedPod) {
-	w.Helper()
-	answered := w.agentAddTimes()
+func (ff *flowFixture) reportFirstDelivery(pods []startedPod) {
+	ff.Helper()
+	answered := ff.agentAddTimes()
 	first, lost := map[string][]time.Duration{}, map[string][]time.Duration{}
 	var early, chain []time.Duration
 	for _, s := range pods {
 		at, ok := answered[s.pod]
 		if !ok {
-			w.Errorf("no agent recorded the time of ADD for pod %s", s.pod)
+			ff.Errorf("no agent recorded the time of ADD for pod %s", s.pod)
 		}
 		chain = append(chain, s.addReturnedAt.Sub(at))
 		for _, p := range s.probes {
@@ -422,7 +422,7 @@ func (w *flowFixture) reportFirstDelivery(pods []startedPod) {
 			switch {
 			case !p.allowed:
 			case c.Delivered == 0:
-				w.Errorf("%s: %s: no allowed datagram arrived", p.description, p.Flow)
+				ff.Errorf("%s: %s: no allowed datagram arrived", p.description, p.Flow)
 			default:
 				early = append(early, max(0, c.First.Sub(at)))
 				for _, kind := range []string{p.description, "all"} {
@@ -433,49 +433,49 @@ func (w *flowFixture) reportFirstDelivery(pods []startedPod) {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(first)) {
-		w.Logf("first allowed datagram after ADD returned, %s: %s; the last lost before: %s", kind, window.SpreadOf(first[kind]), window.SpreadOf(lost[kind]))
+		ff.Logf("first allowed datagram after ADD returned, %s: %s; the last lost before: %s", kind, window.SpreadOf(first[kind]), window.SpreadOf(lost[kind]))
 	}
-	w.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
+	ff.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
 }
 
 // agentAddTimes returns when the agents finished their part of ADD, by pod name.
-func (w *flowFixture) agentAddTimes() map[string]time.Time {
-	w.Helper()
+func (ff *flowFixture) agentAddTimes() map[string]time.Time {
+	ff.Helper()
 	all := map[string]time.Time{}
 	for _, n := range sharedCluster.Members {
 		root, err := sharedCluster.Root(n.Name)
-		fixture.MustDo(w, "find node", err)
+		fixture.MustDo(ff, "find node", err)
 		times, err := window.Answered(root, windowNamespace)
-		fixture.MustDo(w, "read when agents answered", err)
+		fixture.MustDo(ff, "read when agents answered", err)
 		maps.Copy(all, times)
 	}
 	return all
 }
 
 // startAllTargetFlows starts the flows of every long-lived target pod, with peers on its own node and on one other.
-func (w *flowFixture) startAllTargetFlows() []probeFlow {
-	w.Helper()
+func (ff *flowFixture) startAllTargetFlows() []probeFlow {
+	ff.Helper()
 	var probes []probeFlow
 	for i, n := range sharedCluster.Members {
-		target := w.podsByRole["target"][n.Name]
-		probes = append(probes, w.startTargetFlows(target, n.Name)...)
-		probes = append(probes, w.startTargetFlows(target, sharedCluster.Members[(i+1)%len(sharedCluster.Members)].Name)...)
+		target := ff.podsByRole["target"][n.Name]
+		probes = append(probes, ff.startTargetFlows(target, n.Name)...)
+		probes = append(probes, ff.startTargetFlows(target, sharedCluster.Members[(i+1)%len(sharedCluster.Members)].Name)...)
 	}
 	return probes
 }
 
 // checkFlowsDuring runs the long-lived pods' flows during an event. No denied flow may deliver, and every allowed flow
 // must still work afterward.
-func (w *flowFixture) checkFlowsDuring(event func()) {
-	w.Helper()
-	probes := w.startAllTargetFlows()
+func (ff *flowFixture) checkFlowsDuring(event func()) {
+	ff.Helper()
+	probes := ff.startAllTargetFlows()
 	defer stopFlows(probes)
 	time.Sleep(time.Second)
 	for _, p := range probes {
 		p.Mark(time.Now())
 	}
 	event()
-	tried := w.checkNoneDelivered(probes)
+	tried := ff.checkNoneDelivered(probes)
 	sent, lost, gap := 0, 0, time.Duration(0)
 	for _, p := range probes {
 		if c := p.Count(); p.allowed {
@@ -483,40 +483,40 @@ func (w *flowFixture) checkFlowsDuring(event func()) {
 		}
 		p.Mark(time.Now())
 	}
-	w.Logf("%d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", tried, lost, sent, gap.Round(time.Millisecond))
+	ff.Logf("%d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", tried, lost, sent, gap.Round(time.Millisecond))
 	for _, p := range probes {
 		for start := time.Now(); p.allowed && p.Count().Delivered == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Since(start) > waitTimeout {
-				w.Errorf("%s: %s: an allowed flow has stopped", p.description, p.Flow)
+				ff.Errorf("%s: %s: an allowed flow has stopped", p.description, p.Flow)
 				break
 			}
 		}
 	}
-	w.checkNoneDelivered(probes)
+	ff.checkNoneDelivered(probes)
 }
 
-func (w *flowFixture) checkAgentKills(ctx context.Context) {
-	w.checkFlowsDuring(func() {
+func (ff *flowFixture) checkAgentKills(ctx context.Context) {
+	ff.checkFlowsDuring(func() {
 		killed := 0
 		for killed < agentKillCount {
 			for _, n := range sharedCluster.Members {
-				w.killAgent(n.Name)
+				ff.killAgent(n.Name)
 				killed++
 			}
 			// Vary the point in the agent's startup at which it is killed.
 			time.Sleep(rand.N(2 * time.Second))
 		}
-		w.Logf("%d agents killed", killed)
+		ff.Logf("%d agents killed", killed)
 	})
-	w.awaitAgentsReady(ctx)
+	ff.awaitAgentsReady(ctx)
 }
 
 // killAgent kills a node's agent and waits for it to exit. If no agent is running, it waits for the next one.
-func (w *flowFixture) killAgent(node string) {
-	w.Helper()
+func (ff *flowFixture) killAgent(node string) {
+	ff.Helper()
 	for start := time.Now(); time.Since(start) < waitTimeout; time.Sleep(50 * time.Millisecond) {
 		pids, err := sharedCluster.Processes(node, "kith-agent")
-		fixture.MustDo(w, "find agent", err)
+		fixture.MustDo(ff, "find agent", err)
 		if len(pids) == 0 || sharedCluster.Kill(node, "kith-agent") != nil {
 			continue
 		}
@@ -527,13 +527,13 @@ func (w *flowFixture) killAgent(node string) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
-	w.Fatalf("no agent runs on %s", node)
+	ff.Fatalf("no agent runs on %s", node)
 }
 
 // awaitAgentsReady waits for all agents. It queries them directly first, because the API server may still show a killed
 // agent as ready.
-func (w *flowFixture) awaitAgentsReady(ctx context.Context) {
-	w.Helper()
+func (ff *flowFixture) awaitAgentsReady(ctx context.Context) {
+	ff.Helper()
 	for _, n := range sharedCluster.Members {
 		for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 			r, err := fetchAgentStatus(n.Name)
@@ -541,91 +541,91 @@ func (w *flowFixture) awaitAgentsReady(ctx context.Context) {
 				break
 			}
 			if time.Since(start) > nodeRestartTimeout {
-				w.Fatalf("%s: the agent is not ready: %q (%v)", n.Name, r.Reasons, err)
+				ff.Fatalf("%s: the agent is not ready: %q (%v)", n.Name, r.Reasons, err)
 			}
 		}
 	}
 	_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
-	fixture.MustDo(w, "wait for agents", err)
+	fixture.MustDo(ff, "wait for agents", err)
 }
 
 // checkLabelChanges changes the labels of senders or of their namespace, and measures when the receivers' nodes enforce
 // each change.
-func (w *flowFixture) checkLabelChanges(ctx context.Context) {
+func (ff *flowFixture) checkLabelChanges(ctx context.Context) {
 	var closing, opening []time.Duration
 	for i := range labelChangeCount {
 		allow := i%2 == 1
-		flips, never := w.startLabelFlows(i)
+		flips, never := ff.startLabelFlows(i)
 		for _, p := range flips {
 			p.allowed = !allow
-			w.awaitFlowState(p, !allow)
+			ff.awaitFlowState(p, !allow)
 		}
-		w.flipLabel(ctx, i, allow)
+		ff.flipLabel(ctx, i, allow)
 		answered := time.Now()
 		for _, p := range flips {
 			p.Mark(answered)
 		}
 		for _, p := range flips {
-			w.awaitFlowState(p, allow)
+			ff.awaitFlowState(p, allow)
 			c := p.Count()
 			if allow {
 				opening = append(opening, c.First.Sub(answered))
 			} else if elapsed := max(0, c.LastSent.Sub(answered)); c.Delivered == 0 {
 				closing = append(closing, 0)
 			} else if closing = append(closing, elapsed); elapsed > maxPropagationDelay {
-				w.Errorf("%s: denied datagrams were delivered until %s after the change", p.Flow, elapsed)
+				ff.Errorf("%s: denied datagrams were delivered until %s after the change", p.Flow, elapsed)
 			}
 		}
-		w.checkNoneDelivered(never)
+		ff.checkNoneDelivered(never)
 		stopFlows(append(flips, never...))
 	}
-	w.Logf("%d label changes: newly denied flows stopped after %s", labelChangeCount, window.SpreadOf(closing))
-	w.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.SpreadOf(opening))
+	ff.Logf("%d label changes: newly denied flows stopped after %s", labelChangeCount, window.SpreadOf(closing))
+	ff.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.SpreadOf(opening))
 }
 
 // startLabelFlows starts the flows whose verdict the i-th label change flips, and flows that stay denied. Each kind has
 // a local and a remote receiver.
-func (w *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
-	w.Helper()
+func (ff *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
+	ff.Helper()
 	here, there := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
-	sender, receiver := w.podsByRole["friend"], "guarded"
+	sender, receiver := ff.podsByRole["friend"], "guarded"
 	if i%4 >= 2 {
-		sender, receiver = w.podsByRole["flip"], "zoned"
+		sender, receiver = ff.podsByRole["flip"], "zoned"
 	}
 	return []probeFlow{
-			w.startFlow(sender[here], w.podsByRole[receiver][here], receiver, false),
-			w.startFlow(sender[here], w.podsByRole[receiver][there], receiver, false),
+			ff.startFlow(sender[here], ff.podsByRole[receiver][here], receiver, false),
+			ff.startFlow(sender[here], ff.podsByRole[receiver][there], receiver, false),
 		}, []probeFlow{
-			w.startFlow(sender[here], w.podsByRole["server"][here], "server", false),
-			w.startFlow(sender[here], w.podsByRole["server"][there], "server", false),
+			ff.startFlow(sender[here], ff.podsByRole["server"][here], "server", false),
+			ff.startFlow(sender[here], ff.podsByRole["server"][there], "server", false),
 		}
 }
 
 // flipLabel applies the i-th label change. Pairs of changes alternate between a pod's label and a namespace's label.
-func (w *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
-	w.Helper()
+func (ff *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
+	ff.Helper()
 	if i%4 >= 2 {
 		zone := map[bool]string{true: "inside", false: "outside"}[allow]
-		_, err := w.client.CoreV1().Namespaces().Patch(ctx, "window-flip", types.MergePatchType,
+		_, err := ff.client.CoreV1().Namespaces().Patch(ctx, "window-flip", types.MergePatchType,
 			fmt.Appendf(nil, `{"metadata":{"labels":{"zone":%q}}}`, zone), metav1.PatchOptions{})
-		fixture.MustDo(w, "label namespace", err)
+		fixture.MustDo(ff, "label namespace", err)
 		return
 	}
 	role := map[bool]string{true: "friend", false: "stranger"}[allow]
-	w.setRole(ctx, w.podNames[w.podsByRole["friend"][sharedCluster.Members[i/2%len(sharedCluster.Members)].Name]], role)
+	ff.setRole(ctx, ff.podNames[ff.podsByRole["friend"][sharedCluster.Members[i/2%len(sharedCluster.Members)].Name]], role)
 }
 
 // setRole changes the role label of a long-lived pod.
-func (w *flowFixture) setRole(ctx context.Context, pod, role string) {
-	w.Helper()
-	_, err := w.client.CoreV1().Pods(windowNamespace).Patch(ctx, pod, types.MergePatchType,
+func (ff *flowFixture) setRole(ctx context.Context, pod, role string) {
+	ff.Helper()
+	_, err := ff.client.CoreV1().Pods(windowNamespace).Patch(ctx, pod, types.MergePatchType,
 		fmt.Appendf(nil, `{"metadata":{"labels":{"role":%q}}}`, role), metav1.PatchOptions{})
-	fixture.MustDo(w, "label pod", err)
+	fixture.MustDo(ff, "label pod", err)
 }
 
 // awaitFlowState waits until a flow delivers or, if passes is false, until it has delivered nothing for 300 ms.
-func (w *flowFixture) awaitFlowState(p probeFlow, passes bool) {
-	w.Helper()
+func (ff *flowFixture) awaitFlowState(p probeFlow, passes bool) {
+	ff.Helper()
 	const quiet = 300 * time.Millisecond
 	start := time.Now()
 	for time.Since(start) < waitTimeout {
@@ -638,48 +638,48 @@ func (w *flowFixture) awaitFlowState(p probeFlow, passes bool) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
-	w.Errorf("%s: passes %v after %s, want %v", p.Flow, !passes, waitTimeout, passes)
+	ff.Errorf("%s: passes %v after %s, want %v", p.Flow, !passes, waitTimeout, passes)
 }
 
 // checkAPIServerStopped suspends the API server for a while, and kills all agents meanwhile.
-func (w *flowFixture) checkAPIServerStopped(ctx context.Context) {
-	w.checkFlowsDuring(func() {
+func (ff *flowFixture) checkAPIServerStopped(ctx context.Context) {
+	ff.checkFlowsDuring(func() {
 		control := sharedCluster.Members[0].Name
-		fixture.MustDo(w, "stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))
+		fixture.MustDo(ff, "stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))
 		defer func() {
-			fixture.MustDo(w, "continue API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGCONT))
+			fixture.MustDo(ff, "continue API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGCONT))
 		}()
 		for _, n := range sharedCluster.Members {
-			w.killAgent(n.Name)
+			ff.killAgent(n.Name)
 		}
 		time.Sleep(8 * time.Second)
 	})
-	w.awaitAgentsReady(ctx)
+	ff.awaitAgentsReady(ctx)
 }
 
-func (w *flowFixture) checkRollingRestart(ctx context.Context) {
-	w.checkFlowsDuring(func() {
+func (ff *flowFixture) checkRollingRestart(ctx context.Context) {
+	ff.checkFlowsDuring(func() {
 		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "restart", "daemonset/kith")
-		fixture.MustDo(w, "restart agents", err)
-		w.awaitAgentsReady(ctx)
+		fixture.MustDo(ff, "restart agents", err)
+		ff.awaitAgentsReady(ctx)
 	})
 }
 
 // checkNamespaceDeletion deletes a namespace whose pods terminate slowly. Its policies must stay enforced until the
 // pods are gone.
-func (w *flowFixture) checkNamespaceDeletion(ctx context.Context) {
-	fixture.MustDo(w, "make namespace", sharedCluster.Apply(ctx, deletedNamespaceManifests))
-	waitServiceAccounts(ctx, w.T, "window-end")
+func (ff *flowFixture) checkNamespaceDeletion(ctx context.Context) {
+	fixture.MustDo(ff, "make namespace", sharedCluster.Apply(ctx, deletedNamespaceManifests))
+	waitServiceAccounts(ctx, ff.T, "window-end")
 	for _, n := range sharedCluster.Members {
-		p := w.createPod(ctx, "window-end", "ending", n.Name)
-		e := w.awaitPodNetns(ctx, p)
-		foe := w.startFlow(w.podsByRole["foe"][sharedCluster.Members[0].Name], e, "foe → ending", false)
-		out := w.startFlow(e, w.podsByRole["foe"][sharedCluster.Members[0].Name], "ending → foe", false)
-		defer func() { w.checkNoneDelivered([]probeFlow{foe, out}); stopFlows([]probeFlow{foe, out}) }()
+		p := ff.createPod(ctx, "window-end", "ending", n.Name)
+		e := ff.awaitPodNetns(ctx, p)
+		foe := ff.startFlow(ff.podsByRole["foe"][sharedCluster.Members[0].Name], e, "foe → ending", false)
+		out := ff.startFlow(e, ff.podsByRole["foe"][sharedCluster.Members[0].Name], "ending → foe", false)
+		defer func() { ff.checkNoneDelivered([]probeFlow{foe, out}); stopFlows([]probeFlow{foe, out}) }()
 	}
 	time.Sleep(time.Second)
 	_, err := sharedCluster.Kubectl(ctx, "delete", "namespace", "window-end", "--timeout=600s")
-	fixture.MustDo(w, "delete namespace", err)
+	fixture.MustDo(ff, "delete namespace", err)
 	time.Sleep(time.Second)
 }
 

@@ -16,29 +16,29 @@ import (
 
 // checkEstablishedConnections checks that a label change blocks an established connection, even on the fast path. The
 // connection must resume after the change is reverted, which shows that nothing reset it.
-func (w *flowFixture) checkEstablishedConnections(ctx context.Context) {
+func (ff *flowFixture) checkEstablishedConnections(ctx context.Context) {
 	nodes := sharedCluster.Members[:2]
-	conns := w.openConnections(nodes)
+	conns := ff.openConnections(nodes)
 	defer stopFlows(conns)
 	var closing, opening []time.Duration
 	for range revocationRounds {
-		w.awaitAllowedDelivery(conns, waitTimeout)
-		w.awaitFastPath(nodes[0].Name, len(conns)/2)
+		ff.awaitAllowedDelivery(conns, waitTimeout)
+		ff.awaitFastPath(nodes[0].Name, len(conns)/2)
 		for _, role := range []string{"stranger", "friend"} {
 			for _, n := range nodes {
-				w.setRole(ctx, w.podNames[w.podsByRole["friend"][n.Name]], role)
+				ff.setRole(ctx, ff.podNames[ff.podsByRole["friend"][n.Name]], role)
 			}
 			answered := time.Now()
 			for _, c := range conns {
 				c.Mark(answered)
 			}
 			for _, c := range conns {
-				w.awaitFlowState(c, role == "friend")
+				ff.awaitFlowState(c, role == "friend")
 				seen := c.Count()
 				if role == "friend" {
 					opening = append(opening, seen.First.Sub(answered))
 				} else if elapsed := max(0, seen.LastSent.Sub(answered)); seen.Delivered > 0 && elapsed > maxPropagationDelay {
-					w.Errorf("%s: %s: data sent up to %s after the change was delivered", c.description, c.Flow, elapsed)
+					ff.Errorf("%s: %s: data sent up to %s after the change was delivered", c.description, c.Flow, elapsed)
 				} else if seen.Delivered > 0 {
 					closing = append(closing, elapsed)
 				} else {
@@ -47,28 +47,28 @@ func (w *flowFixture) checkEstablishedConnections(ctx context.Context) {
 			}
 		}
 	}
-	w.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
+	ff.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
 }
 
 // awaitFastPath waits until at least want TCP connections on a node have the current fast path stamp.
-func (w *flowFixture) awaitFastPath(node string, want int) {
-	w.Helper()
+func (ff *flowFixture) awaitFastPath(node string, want int) {
+	ff.Helper()
 	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
 	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
 		rules, err := sharedCluster.ExecRun(node, "nft", "list", "chain", "inet", "kith", "fast_path")
-		fixture.MustDo(w, "list the fast path", err)
+		fixture.MustDo(ff, "list the fast path", err)
 		all, err := sharedCluster.ExecRun(node, "conntrack", "-L", "-p", "tcp")
-		fixture.MustDo(w, "list connections", err)
+		fixture.MustDo(ff, "list connections", err)
 		if m := stampRule.FindStringSubmatch(rules); m != nil {
 			stamp, err := strconv.ParseUint(m[1], 0, 32)
-			fixture.MustDo(w, "parse the stamp", err)
+			fixture.MustDo(ff, "parse the stamp", err)
 			if n := strings.Count(all, fmt.Sprintf(" mark=%d ", stamp)); n >= want {
-				w.Logf("%d connections on %s use the fast path", n, node)
+				ff.Logf("%d connections on %s use the fast path", n, node)
 				return
 			}
 		}
 		if time.Since(start) > 5*time.Minute {
-			w.Fatalf("fewer than %d connections on %s use the fast path:\n%s\n%s", want, node, rules, all)
+			ff.Fatalf("fewer than %d connections on %s use the fast path:\n%s\n%s", want, node, rules, all)
 		}
 	}
 }

@@ -127,10 +127,10 @@ type eventHistory struct {
 
 // pickFairly returns the index of the Event whose namespace has waited longest, so that one tenant with many problems
 // cannot starve the others.
-func (m *eventHistory) pickFairly(due []Event) int {
+func (h *eventHistory) pickFairly(due []Event) int {
 	first := 0
 	for i, e := range due {
-		if m.lastWriteByNamespace[e.Object.Namespace].Before(m.lastWriteByNamespace[due[first].Object.Namespace]) {
+		if h.lastWriteByNamespace[e.Object.Namespace].Before(h.lastWriteByNamespace[due[first].Object.Namespace]) {
 			first = i
 		}
 	}
@@ -139,13 +139,13 @@ func (m *eventHistory) pickFairly(due []Event) int {
 
 // dueEvents returns the Events in all that were also present at the previous poll and were not written in the last
 // hour. It records all for the next poll.
-func (m *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
+func (h *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
 	written, last := map[Event]time.Time{}, map[Event]bool{}
-	if m.lastWriteByNamespace == nil {
-		m.lastWriteByNamespace = map[string]time.Time{}
+	if h.lastWriteByNamespace == nil {
+		h.lastWriteByNamespace = map[string]time.Time{}
 	}
-	maps.DeleteFunc(m.lastWriteByNamespace, func(_ string, at time.Time) bool { return now.Sub(at) >= repeatInterval })
-	for e, at := range m.writtenAt {
+	maps.DeleteFunc(h.lastWriteByNamespace, func(_ string, at time.Time) bool { return now.Sub(at) >= repeatInterval })
+	for e, at := range h.writtenAt {
 		if now.Sub(at) < repeatInterval {
 			written[e] = at
 		}
@@ -154,11 +154,11 @@ func (m *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
 		if e.Note == "" {
 			continue
 		}
-		if _, recent := written[e]; !recent && m.previousPoll[e] {
+		if _, recent := written[e]; !recent && h.previousPoll[e] {
 			out = append(out, e)
 		}
 		last[e] = true
 	}
-	m.previousPoll, m.writtenAt = last, written
+	h.previousPoll, h.writtenAt = last, written
 	return out
 }

@@ -79,59 +79,59 @@ func newMeshBuilder(local Local, nodes []Node, claims []claim.Claim) *meshBuilde
 	return c
 }
 
-func (c *meshBuilder) localNode() (Node, bool) {
-	i := slices.IndexFunc(c.nodes, func(n Node) bool { return n.Name == c.local.Name })
+func (b *meshBuilder) localNode() (Node, bool) {
+	i := slices.IndexFunc(b.nodes, func(n Node) bool { return n.Name == b.local.Name })
 	if i < 0 {
 		return Node{}, false
 	}
-	return c.nodes[i], true
+	return b.nodes[i], true
 }
 
-func (c *meshBuilder) underlayFamily() Family {
-	if c.local.Underlay != Auto {
-		return c.local.Underlay
+func (b *meshBuilder) underlayFamily() Family {
+	if b.local.Underlay != Auto {
+		return b.local.Underlay
 	}
-	if len(c.localIPs) > 0 {
-		return FamilyOf(c.localIPs[0])
+	if len(b.localIPs) > 0 {
+		return FamilyOf(b.localIPs[0])
 	}
 	return IPv4
 }
 
-func (c *meshBuilder) addSelf() {
-	for i := range c.mesh.Lanes {
-		c.mesh.Lanes[i] = Lane{
-			Device:     c.local.Devices[i],
-			Key:        c.local.Keys[i],
-			ListenPort: c.local.ListenPort + uint16(i),
+func (b *meshBuilder) addSelf() {
+	for i := range b.mesh.Lanes {
+		b.mesh.Lanes[i] = Lane{
+			Device:     b.local.Devices[i],
+			Key:        b.local.Keys[i],
+			ListenPort: b.local.ListenPort + uint16(i),
 			Up:         true,
-			MTU:        c.local.deviceMTU(c.outerFamily, IPv4),
+			MTU:        b.local.deviceMTU(b.outerFamily, IPv4),
 		}
 	}
-	self, ok := c.localNode()
+	self, ok := b.localNode()
 	if !ok {
-		c.problems.add(OwnNodeMissing, c.local.Name, "this node's Node object does not exist")
+		b.problems.add(OwnNodeMissing, b.local.Name, "this node's Node object does not exist")
 		return
 	}
-	if c.claims[self.Name].Keys != c.local.Keys {
-		c.problems.add(OwnKeyDiffers, self.Name, "the published claim does not contain this node's current keys")
+	if b.claims[self.Name].Keys != b.local.Keys {
+		b.problems.add(OwnKeyDiffers, self.Name, "the published claim does not contain this node's current keys")
 	}
 	own := self.PodCIDRs
 	if len(own) == 0 {
-		c.problems.add(NoPodCIDR, self.Name, "no pod CIDR yet")
+		b.problems.add(NoPodCIDR, self.Name, "no pod CIDR yet")
 	}
-	c.mesh.Unreachable = slices.Clone(own)
-	if need := minMTU6 + c.outerFamily.tunnelOverhead(); hasIPv6(own) && c.local.UnderlayMTU < need {
-		c.problems.add(UnderlayTooSmall, self.Name, "underlay MTU %d: IPv6 pods need %d", c.local.UnderlayMTU, need)
+	b.mesh.Unreachable = slices.Clone(own)
+	if need := minMTU6 + b.outerFamily.tunnelOverhead(); hasIPv6(own) && b.local.UnderlayMTU < need {
+		b.problems.add(UnderlayTooSmall, self.Name, "underlay MTU %d: IPv6 pods need %d", b.local.UnderlayMTU, need)
 	}
 	for _, family := range []Family{IPv4, IPv6} {
 		i := slices.IndexFunc(own, func(p netip.Prefix) bool { return FamilyOf(p.Addr()) == family })
 		if i < 0 {
 			continue
 		}
-		for lane := range c.mesh.Lanes {
-			l := &c.mesh.Lanes[lane]
+		for lane := range b.mesh.Lanes {
+			l := &b.mesh.Lanes[lane]
 			l.Addresses = append(l.Addresses, MeshAddress(own[i]))
-			l.MTU = max(l.MTU, c.local.deviceMTU(c.outerFamily, family))
+			l.MTU = max(l.MTU, b.local.deviceMTU(b.outerFamily, family))
 		}
 	}
 }
@@ -142,35 +142,35 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 
 // addRemote adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
 // without a peer the device drops the packets, so they cannot leave unencrypted.
-func (c *meshBuilder) addRemote(n *Node) {
-	if c.routing.Migration.Pending(*n) {
-		c.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
+func (b *meshBuilder) addRemote(n *Node) {
+	if b.routing.Migration.Pending(*n) {
+		b.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
 		return
 	}
 	for _, cidr := range n.PodCIDRs {
-		c.addPodRoute(n, cidr)
+		b.addPodRoute(n, cidr)
 	}
-	allowed := slices.Concat(n.PodCIDRs, c.addNodeIPRoutes(n), c.addRelayRoutes(n))
-	addresses := c.usableUnderlayIPs(n)
-	keys, ok := c.peerKeys(n)
+	allowed := slices.Concat(n.PodCIDRs, b.addNodeIPRoutes(n), b.addRelayRoutes(n))
+	addresses := b.usableUnderlayIPs(n)
+	keys, ok := b.peerKeys(n)
 	if !ok {
 		return
 	}
-	endpoint, ok := c.selectEndpoint(n, addresses)
+	endpoint, ok := b.selectEndpoint(n, addresses)
 	if !ok {
-		c.problems.add(NoEndpoint, n.Name, "no usable WireGuard endpoint")
+		b.problems.add(NoEndpoint, n.Name, "no usable WireGuard endpoint")
 	}
 	for lane, key := range keys {
 		if key.IsZero() {
 			continue
 		}
-		c.mesh.Lanes[lane].Peers = append(c.mesh.Lanes[lane].Peers, Peer{
+		b.mesh.Lanes[lane].Peers = append(b.mesh.Lanes[lane].Peers, Peer{
 			Name:       n.Name,
 			Key:        key,
-			Endpoint:   c.laneEndpoint(n.Name, endpoint, lane),
+			Endpoint:   b.laneEndpoint(n.Name, endpoint, lane),
 			AllowedIPs: slices.Clone(allowed),
-			Keepalive:  c.keepaliveFor(n.Name, lane),
-			Preshared:  c.paths[n.Name].Preshared[lane],
+			Keepalive:  b.keepaliveFor(n.Name, lane),
+			Preshared:  b.paths[n.Name].Preshared[lane],
 		})
 	}
 }
@@ -181,69 +181,69 @@ func (c *meshBuilder) addRemote(n *Node) {
 // other does not know.
 //
 // Between a hub and another site, the initiator is the node that is not the hub, because it may be behind NAT.
-func (c *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
-	initiates := c.local.Name < node
-	if own, other := c.isHub(c.local.Name), c.isHub(node); own != other && c.sites.Separates(node) {
+func (b *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
+	initiates := b.local.Name < node
+	if own, other := b.isHub(b.local.Name), b.isHub(node); own != other && b.sites.Separates(node) {
 		initiates = other
 	}
-	if path := c.paths[node]; lane != path.Lane && !initiates && !path.Initiate[lane] {
+	if path := b.paths[node]; lane != path.Lane && !initiates && !path.Initiate[lane] {
 		return 0
 	}
-	return c.local.Keepalive
+	return b.local.Keepalive
 }
 
-func (c *meshBuilder) isHub(node string) bool {
-	_, ok := c.sites.Hub(node)
+func (b *meshBuilder) isHub(node string) bool {
+	_, ok := b.sites.Hub(node)
 	return ok
 }
 
-func (c *meshBuilder) addPodRoute(n *Node, cidr netip.Prefix) {
+func (b *meshBuilder) addPodRoute(n *Node, cidr netip.Prefix) {
 	route := Route{CIDR: cidr}
-	for _, addr := range c.mesh.OwnAddresses() {
+	for _, addr := range b.mesh.OwnAddresses() {
 		if addr.Is4() == cidr.Addr().Is4() {
 			route.Src = addr
 		}
 	}
-	if len(c.routing.Migration.Interfaces) > 0 {
+	if len(b.routing.Migration.Interfaces) > 0 {
 		route.Table = MeshTable
 	}
-	c.addRoute(n, route)
+	b.addRoute(n, route)
 }
 
 // addRoute sets the route's lane and MTU from the path to n, and adds it to the mesh.
-func (c *meshBuilder) addRoute(n *Node, route Route) {
-	path := c.paths[n.Name]
-	route.Lane, route.MTU = path.Lane, c.local.routeMTU(c.outerFamily)
+func (b *meshBuilder) addRoute(n *Node, route Route) {
+	path := b.paths[n.Name]
+	route.Lane, route.MTU = path.Lane, b.local.routeMTU(b.outerFamily)
 	if IsRelayAddress(path.Endpoints[0].Addr()) || IsRelayAddress(path.Endpoints[1].Addr()) {
 		route.MTU = relayedMTU(route.MTU)
 	}
-	for i := range c.mesh.Lanes {
-		c.mesh.Lanes[i].MTU = max(c.mesh.Lanes[i].MTU, c.local.deviceMTU(c.outerFamily, FamilyOf(route.CIDR.Addr())))
+	for i := range b.mesh.Lanes {
+		b.mesh.Lanes[i].MTU = max(b.mesh.Lanes[i].MTU, b.local.deviceMTU(b.outerFamily, FamilyOf(route.CIDR.Addr())))
 	}
-	c.mesh.Routes = append(c.mesh.Routes, route)
+	b.mesh.Routes = append(b.mesh.Routes, route)
 }
 
 // peerKeys returns the WireGuard keys in a node's claim, and false if it has no claim or another node uses one of the
 // keys. A lane with a zero key gets no peer.
-func (c *meshBuilder) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
-	claimed, ok := c.claims[n.Name]
+func (b *meshBuilder) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
+	claimed, ok := b.claims[n.Name]
 	if !ok {
-		c.problems.add(ClaimMissing, n.Name, "no valid claim yet, so it is not part of the mesh")
+		b.problems.add(ClaimMissing, n.Name, "no valid claim yet, so it is not part of the mesh")
 		return [claim.Lanes]claim.Key{}, false
 	}
 	for _, key := range claimed.Keys {
-		if slices.Contains(c.local.Keys[:], key) {
-			c.problems.add(KeyTaken, n.Name, "key %s refused: the reporting node uses the same key", key)
+		if slices.Contains(b.local.Keys[:], key) {
+			b.problems.add(KeyTaken, n.Name, "key %s refused: the reporting node uses the same key", key)
 			return [claim.Lanes]claim.Key{}, false
 		}
-		if holder, taken := c.keyOwners[key]; taken {
-			c.problems.add(KeyTaken, n.Name, "key %s refused: node %s uses the same key", key, holder)
+		if holder, taken := b.keyOwners[key]; taken {
+			b.problems.add(KeyTaken, n.Name, "key %s refused: node %s uses the same key", key, holder)
 			return [claim.Lanes]claim.Key{}, false
 		}
 	}
 	for _, key := range claimed.Keys {
 		if !key.IsZero() {
-			c.keyOwners[key] = n.Name
+			b.keyOwners[key] = n.Name
 		}
 	}
 	return claimed.Keys, true

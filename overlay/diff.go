@@ -50,46 +50,46 @@ type planBuilder struct {
 	steps      []Step
 }
 
-func (d *planBuilder) add(s Step) { d.steps = append(d.steps, s) }
+func (pb *planBuilder) add(s Step) { pb.steps = append(pb.steps, s) }
 
-func (d *planBuilder) configureDevice(on On) {
-	have, want := &d.have.Lanes[on.Lane], d.want.Lanes[on.Lane]
+func (pb *planBuilder) configureDevice(on On) {
+	have, want := &pb.have.Lanes[on.Lane], pb.want.Lanes[on.Lane]
 	if have.Device != want.Device {
-		d.add(CreateDevice{on})
+		pb.add(CreateDevice{on})
 	}
 	if have.Key != want.Key {
 		// Recreate the peers, or they would keep reporting handshakes made with the old key.
 		for _, p := range have.Peers {
-			d.add(RemovePeer{On: on, Key: p.Key})
+			pb.add(RemovePeer{On: on, Key: p.Key})
 		}
 		have.Peers = nil
-		d.add(SetKey{On: on, Key: want.Key})
+		pb.add(SetKey{On: on, Key: want.Key})
 	}
 	if have.ListenPort != want.ListenPort {
-		d.add(SetPort{On: on, Port: want.ListenPort})
+		pb.add(SetPort{On: on, Port: want.ListenPort})
 	}
 	if have.MTU != want.MTU {
-		d.add(SetMTU{On: on, MTU: want.MTU})
+		pb.add(SetMTU{On: on, MTU: want.MTU})
 	}
 	if !have.Up {
-		d.add(SetUp{on})
+		pb.add(SetUp{on})
 	}
 	for _, addr := range difference(want.Addresses, have.Addresses) {
-		d.add(AddAddress{On: on, Addr: addr})
+		pb.add(AddAddress{On: on, Addr: addr})
 	}
 }
 
-func (d *planBuilder) setPeers(on On) {
-	have := peersByKey(d.have.Lanes[on.Lane].Peers)
-	for _, want := range d.want.Lanes[on.Lane].Peers {
+func (pb *planBuilder) setPeers(on On) {
+	have := peersByKey(pb.have.Lanes[on.Lane].Peers)
+	for _, want := range pb.want.Lanes[on.Lane].Peers {
 		if p, exists := have[want.Key]; exists && p.Preshared != want.Preshared {
 			// Recreate the peer, or it would keep reporting a handshake made with the old preshared key.
-			d.add(RemovePeer{On: on, Key: want.Key})
+			pb.add(RemovePeer{On: on, Key: want.Key})
 			delete(have, want.Key)
 		}
 		if step, differs := diffPeer(have, want); differs {
 			step.On = on
-			d.add(step)
+			pb.add(step)
 		}
 	}
 }
@@ -112,15 +112,15 @@ func diffPeer(all map[claim.Key]Peer, want Peer) (SetPeer, bool) {
 
 // removePeers removes stale allowed IPs and peers. It must run after setPeers, so that a moved CIDR already has its new
 // peer.
-func (d *planBuilder) removePeers(on On) {
-	have, want := d.have.Lanes[on.Lane].Peers, peersByKey(d.want.Lanes[on.Lane].Peers)
+func (pb *planBuilder) removePeers(on On) {
+	have, want := pb.have.Lanes[on.Lane].Peers, peersByKey(pb.want.Lanes[on.Lane].Peers)
 	if stale := staleAllowedIPs(have, want); len(stale) > 0 {
 		slices.SortFunc(stale, comparePrefix)
-		d.add(DropAllowed{On: on, CIDRs: stale})
+		pb.add(DropAllowed{On: on, CIDRs: stale})
 	}
 	for _, p := range have {
 		if _, stays := want[p.Key]; !stays {
-			d.add(RemovePeer{On: on, Key: p.Key})
+			pb.add(RemovePeer{On: on, Key: p.Key})
 		}
 	}
 }
@@ -142,26 +142,26 @@ func staleAllowedIPs(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 
 // removeRules removes stale routing rules, table lookups first. A lookup of node IPs without its exemptions would send
 // WireGuard's own packets into the tunnel.
-func (d *planBuilder) removeRules() {
-	stale := difference(d.have.Rules, d.want.Rules)
+func (pb *planBuilder) removeRules() {
+	stale := difference(pb.have.Rules, pb.want.Rules)
 	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
 	for _, r := range stale {
-		d.add(RemoveRule{r})
+		pb.add(RemoveRule{r})
 	}
 }
 
 // removeRoutes removes stale routes. It skips those that an earlier step has replaced with a route on another lane, or
 // converted to or from an unreachable route.
-func (d *planBuilder) removeRoutes() {
-	set := difference(d.want.Routes, d.have.Routes)
-	for _, r := range difference(d.have.Routes, d.want.Routes) {
+func (pb *planBuilder) removeRoutes() {
+	set := difference(pb.want.Routes, pb.have.Routes)
+	for _, r := range difference(pb.have.Routes, pb.want.Routes) {
 		replaced := slices.ContainsFunc(set, func(s Route) bool { return s.CIDR == r.CIDR && s.Table == r.Table })
-		if !replaced && (r.Table != 0 || !slices.Contains(d.want.Unreachable, r.CIDR)) {
-			d.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
+		if !replaced && (r.Table != 0 || !slices.Contains(pb.want.Unreachable, r.CIDR)) {
+			pb.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
 		}
 	}
-	for _, cidr := range difference(d.have.Unreachable, slices.Concat(mainTableCIDRs(d.want.Routes), d.want.Unreachable)) {
-		d.add(RemoveUnreachable{CIDR: cidr})
+	for _, cidr := range difference(pb.have.Unreachable, slices.Concat(mainTableCIDRs(pb.want.Routes), pb.want.Unreachable)) {
+		pb.add(RemoveUnreachable{CIDR: cidr})
 	}
 }
 

@@ -12,14 +12,14 @@ import (
 const maxPort = 1<<16 - claim.Lanes
 
 // usableUnderlayIPs returns the node's IPs that WireGuard may send to. Grant reports the others as problems.
-func (c *meshBuilder) usableUnderlayIPs(n *Node) []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(n.Underlay()), func(addr netip.Addr) bool { return c.endpointIPProblem(addr) != "" })
+func (b *meshBuilder) usableUnderlayIPs(n *Node) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(n.Underlay()), func(addr netip.Addr) bool { return b.endpointIPProblem(addr) != "" })
 }
 
 // endpointIPProblem returns why WireGuard must not send to addr, or "" if it may. An IP in a pod CIDR is routed into
 // the tunnel, so encrypted packets to it would loop.
-func (c *meshBuilder) endpointIPProblem(addr netip.Addr) string {
-	if holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held {
+func (b *meshBuilder) endpointIPProblem(addr netip.Addr) string {
+	if holder, held := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
@@ -30,31 +30,31 @@ func (c *meshBuilder) endpointIPProblem(addr netip.Addr) string {
 
 // selectEndpoint returns a node's WireGuard endpoint for lane 0. It prefers the claim, which reflects an address change
 // before the Node's status does. It ignores liveness, because a member reported dead may only have a lossy path.
-func (c *meshBuilder) selectEndpoint(n *Node, addresses []netip.Addr) (netip.AddrPort, bool) {
-	claimed := c.claims[n.Name].Endpoints
-	candidates := c.validClaimedEndpoints(n, claimed)
+func (b *meshBuilder) selectEndpoint(n *Node, addresses []netip.Addr) (netip.AddrPort, bool) {
+	claimed := b.claims[n.Name].Endpoints
+	candidates := b.validClaimedEndpoints(n, claimed)
 	if len(claimed) == 0 {
 		for _, addr := range addresses {
-			candidates = append(candidates, netip.AddrPortFrom(addr, c.local.ListenPort))
+			candidates = append(candidates, netip.AddrPortFrom(addr, b.local.ListenPort))
 		}
 	}
 	if len(candidates) == 0 {
 		return netip.AddrPort{}, false
 	}
-	return c.preferUnderlayFamily(candidates), true
+	return b.preferUnderlayFamily(candidates), true
 }
 
 // validClaimedEndpoints returns the usable endpoints of a claim, and records a problem for each of the others.
-func (c *meshBuilder) validClaimedEndpoints(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
+func (b *meshBuilder) validClaimedEndpoints(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, ep := range claimed {
 		ep = netip.AddrPortFrom(ep.Addr().Unmap(), ep.Port())
-		why := c.endpointIPProblem(ep.Addr())
+		why := b.endpointIPProblem(ep.Addr())
 		if ep.Port() == 0 || ep.Port() > maxPort {
 			why = "the port is zero or too high for both lanes"
 		}
 		if why != "" {
-			c.problems.add(EndpointRefused, n.Name, "endpoint %s refused: %s", ep, why)
+			b.problems.add(EndpointRefused, n.Name, "endpoint %s refused: %s", ep, why)
 			continue
 		}
 		out = append(out, ep)
@@ -63,9 +63,9 @@ func (c *meshBuilder) validClaimedEndpoints(n *Node, claimed []netip.AddrPort) [
 }
 
 // preferUnderlayFamily returns the first endpoint in the underlay's IP family, or else the first endpoint.
-func (c *meshBuilder) preferUnderlayFamily(endpoints []netip.AddrPort) netip.AddrPort {
+func (b *meshBuilder) preferUnderlayFamily(endpoints []netip.AddrPort) netip.AddrPort {
 	for _, ep := range endpoints {
-		if FamilyOf(ep.Addr()) == c.outerFamily {
+		if FamilyOf(ep.Addr()) == b.outerFamily {
 			return ep
 		}
 	}
@@ -75,8 +75,8 @@ func (c *meshBuilder) preferUnderlayFamily(endpoints []netip.AddrPort) netip.Add
 // laneEndpoint returns a node's endpoint on a lane. For a node in another site, the endpoint in its Path overrides the
 // claimed one. A hub has no endpoint for such a node until it receives a packet, because the claimed IP is private to
 // the other site.
-func (c *meshBuilder) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
-	if selected := c.paths[node].Endpoints[lane]; selected.IsValid() || c.sites.Separates(node) && c.isHub(c.local.Name) {
+func (b *meshBuilder) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
+	if selected := b.paths[node].Endpoints[lane]; selected.IsValid() || b.sites.Separates(node) && b.isHub(b.local.Name) {
 		return selected
 	}
 	return withLanePort(claimed, lane)

@@ -44,9 +44,9 @@ func (n Node) Vouched() []netip.Addr {
 }
 
 // addressClaimants maps each node IP to the nodes that list it in their claim, annotation or status, oldest first.
-func (c *meshBuilder) addressClaimants() map[netip.Addr][]string {
+func (b *meshBuilder) addressClaimants() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
-	for _, n := range c.nodes {
+	for _, n := range b.nodes {
 		for _, addr := range slices.Concat(n.Vouched(), n.limitedInternalIPs(), n.ExternalIPs[:min(len(n.ExternalIPs), maxAddresses)]) {
 			if !slices.Contains(all[addr], n.Name) {
 				all[addr] = append(all[addr], n.Name)
@@ -58,50 +58,50 @@ func (c *meshBuilder) addressClaimants() map[netip.Addr][]string {
 
 // addNodeIPRoutes adds routes for another node's IPs, and returns those that its peer may have as allowed IPs. The
 // routes do not depend on the peer: without one, the device drops the packets.
-func (c *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
-	if c.ipClaimants == nil {
+func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
+	if b.ipClaimants == nil {
 		return nil
 	}
-	table := c.nodeTable(n)
+	table := b.nodeTable(n)
 	for _, addr := range n.Vouched() {
-		inServices := slices.ContainsFunc(c.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
-		if c.endpointIPProblem(addr) != "" || inServices {
+		inServices := slices.ContainsFunc(b.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
+		if b.endpointIPProblem(addr) != "" || inServices {
 			continue // Grant reports this as a problem
 		}
-		if !c.routing.inNodeCIDRs(addr) {
-			c.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, c.routing.NodeCIDRs)
+		if !b.routing.inNodeCIDRs(addr) {
+			b.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, b.routing.NodeCIDRs)
 			continue
 		}
-		claimants := c.ipClaimants[addr]
+		claimants := b.ipClaimants[addr]
 		if len(claimants) > 1 {
-			c.problems.add(DuplicateAddress, claimants[1], "address %s also belongs to node %s", addr, claimants[0])
+			b.problems.add(DuplicateAddress, claimants[1], "address %s also belongs to node %s", addr, claimants[0])
 		}
-		if slices.Contains(claimants, c.local.Name) {
+		if slices.Contains(claimants, b.local.Name) {
 			continue
 		}
-		if len(claimants) == 1 || c.peerHasAllowedIP(n, addr) {
+		if len(claimants) == 1 || b.peerHasAllowedIP(n, addr) {
 			allowed = append(allowed, hostPrefix(addr))
-			c.mesh.NodeAddresses = append(c.mesh.NodeAddresses, addr)
-		} else if slices.ContainsFunc(c.nodes, func(other Node) bool {
-			return slices.Contains(claimants, other.Name) && c.peerHasAllowedIP(&other, addr)
+			b.mesh.NodeAddresses = append(b.mesh.NodeAddresses, addr)
+		} else if slices.ContainsFunc(b.nodes, func(other Node) bool {
+			return slices.Contains(claimants, other.Name) && b.peerHasAllowedIP(&other, addr)
 		}) {
 			continue
 		}
 		if table != 0 {
-			c.addNodeRoute(n, addr, table)
+			b.addNodeRoute(n, addr, table)
 		}
 	}
 	return allowed
 }
 
 // nodeTable returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
-func (c *meshBuilder) nodeTable(n *Node) int {
-	table := advertisedTable(c.sites, c.advertisedTraffic, n)
-	if table == 0 && c.advertisedTraffic == FromAllNodes && n.SigningKey != "" {
-		c.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
+func (b *meshBuilder) nodeTable(n *Node) int {
+	table := advertisedTable(b.sites, b.advertisedTraffic, n)
+	if table == 0 && b.advertisedTraffic == FromAllNodes && n.SigningKey != "" {
+		b.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
-	if c.routing.TunnelClosed && !c.routing.Current.routesNodeTraffic() {
-		c.mesh.NodeRoutesDeferred = c.mesh.NodeRoutesDeferred || table != 0
+	if b.routing.TunnelClosed && !b.routing.Current.routesNodeTraffic() {
+		b.mesh.NodeRoutesDeferred = b.mesh.NodeRoutesDeferred || table != 0
 		return 0
 	}
 	return table
@@ -154,23 +154,23 @@ func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all,
 	return all, sameSite
 }
 
-func (c *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
-	if what := c.reservedAs(addr); what != "" {
-		c.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
+func (b *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
+	if what := b.reservedAs(addr); what != "" {
+		b.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
 		return
 	}
-	i := slices.IndexFunc(c.confirmedIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.routing.inNodeCIDRs(own) })
+	i := slices.IndexFunc(b.confirmedIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && b.routing.inNodeCIDRs(own) })
 	// A route can already exist only if several nodes list the IP.
-	if i < 0 || len(c.ipClaimants[addr]) > 1 && slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
+	if i < 0 || len(b.ipClaimants[addr]) > 1 && slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
 		return
 	}
-	c.addRoute(n, Route{CIDR: hostPrefix(addr), Src: c.confirmedIPs[i], Table: table})
-	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: hostPrefix(addr), Table: table})
+	b.addRoute(n, Route{CIDR: hostPrefix(addr), Src: b.confirmedIPs[i], Table: table})
+	b.mesh.Fallbacks = append(b.mesh.Fallbacks, Fallback{CIDR: hostPrefix(addr), Table: table})
 }
 
 // peerHasAllowedIP reports whether n's peer currently has addr as an allowed IP in the kernel.
-func (c *meshBuilder) peerHasAllowedIP(n *Node, addr netip.Addr) bool {
-	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(c.routing.Current.Lanes[:], func(l Lane) bool {
+func (b *meshBuilder) peerHasAllowedIP(n *Node, addr netip.Addr) bool {
+	return len(n.PodCIDRs) > 0 && slices.ContainsFunc(b.routing.Current.Lanes[:], func(l Lane) bool {
 		return slices.ContainsFunc(l.Peers, func(p Peer) bool {
 			return slices.Contains(p.AllowedIPs, hostPrefix(addr)) && slices.Contains(p.AllowedIPs, n.PodCIDRs[0])
 		})
@@ -184,9 +184,9 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 // reservedAs describes the reserved use of addr, such as a DNS server, that forbids routing it to a node, or returns
 // "". The API server is excepted, because it often runs on a node and its port is exempt from the tunnel. Nothing is
 // reserved if the operator has set NodeCIDRs, which confirms that those ranges contain only nodes.
-func (c *meshBuilder) reservedAs(addr netip.Addr) string {
-	for _, r := range c.routing.Bounds.Reserved {
-		if len(c.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
+func (b *meshBuilder) reservedAs(addr netip.Addr) string {
+	for _, r := range b.routing.Bounds.Reserved {
+		if len(b.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
 			return r.What
 		}
 	}

@@ -127,23 +127,23 @@ func (SetPeer) step()           {}
 func (DropAllowed) step()       {}
 func (RemovePeer) step()        {}
 
-func (s CreateDevice) String() string  { return s.On.String() + "device create" }
+func (d CreateDevice) String() string  { return d.On.String() + "device create" }
 func (s SetKey) String() string        { return s.On.String() + "device key " + s.Key.String() }
 func (s SetPort) String() string       { return fmt.Sprintf("%sdevice port %d", s.On, s.Port) }
 func (s SetMTU) String() string        { return fmt.Sprintf("%sdevice mtu %d", s.On, s.MTU) }
 func (s SetUp) String() string         { return s.On.String() + "device up" }
-func (s AddAddress) String() string    { return s.On.String() + "address add " + s.Addr.String() }
-func (s RemoveAddress) String() string { return s.On.String() + "address remove " + s.Addr.String() }
-func (s RemoveRoute) String() string {
-	return s.On.String() + "route remove " + s.CIDR.String() + tableSuffix(s.Table)
+func (a AddAddress) String() string    { return a.On.String() + "address add " + a.Addr.String() }
+func (a RemoveAddress) String() string { return a.On.String() + "address remove " + a.Addr.String() }
+func (r RemoveRoute) String() string {
+	return r.On.String() + "route remove " + r.CIDR.String() + tableSuffix(r.Table)
 }
-func (s AddUnreachable) String() string {
-	return "unreachable add " + s.CIDR.String()
+func (u AddUnreachable) String() string {
+	return "unreachable add " + u.CIDR.String()
 }
-func (s RemoveUnreachable) String() string {
-	return "unreachable remove " + s.CIDR.String()
+func (u RemoveUnreachable) String() string {
+	return "unreachable remove " + u.CIDR.String()
 }
-func (s RemovePeer) String() string { return s.On.String() + "peer remove " + s.Key.String() }
+func (p RemovePeer) String() string { return p.On.String() + "peer remove " + p.Key.String() }
 
 func (s SetRoute) String() string {
 	src := "none"
@@ -153,12 +153,12 @@ func (s SetRoute) String() string {
 	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + tableSuffix(s.Route.Table)
 }
 
-func (s AddFallback) String() string { return "fallback add " + s.CIDR.String() + tableSuffix(s.Table) }
-func (s RemoveFallback) String() string {
-	return "fallback remove " + s.CIDR.String() + tableSuffix(s.Table)
+func (f AddFallback) String() string { return "fallback add " + f.CIDR.String() + tableSuffix(f.Table) }
+func (f RemoveFallback) String() string {
+	return "fallback remove " + f.CIDR.String() + tableSuffix(f.Table)
 }
-func (s AddRule) String() string    { return "rule add " + s.Rule.String() }
-func (s RemoveRule) String() string { return "rule remove " + s.Rule.String() }
+func (r AddRule) String() string    { return "rule add " + r.Rule.String() }
+func (r RemoveRule) String() string { return "rule remove " + r.Rule.String() }
 
 func tableSuffix(table int) string {
 	if table == 0 {
@@ -189,10 +189,10 @@ func (s SetPeer) String() string {
 	return b.String()
 }
 
-func (s DropAllowed) String() string {
+func (a DropAllowed) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%sallowed drop", s.On)
-	for _, cidr := range s.CIDRs {
+	fmt.Fprintf(&b, "%sallowed drop", a.On)
+	for _, cidr := range a.CIDRs {
 		fmt.Fprintf(&b, " %s", cidr)
 	}
 	return b.String()

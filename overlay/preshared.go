@@ -12,7 +12,7 @@ type Preshared [32]byte
 const redactedPresharedKey = "(preshared key)"
 
 // IsZero reports whether k is the zero value, which means no key.
-func (k Preshared) IsZero() bool { return k == Preshared{} }
+func (p Preshared) IsZero() bool { return p == Preshared{} }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.
 func (Preshared) Format(s fmt.State, _ rune) { io.WriteString(s, redactedPresharedKey) }

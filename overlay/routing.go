@@ -224,10 +224,10 @@ func (m Mesh) OwnAddresses() []netip.Addr {
 func hostPrefix(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
 // addRules adds the routing rules for the tables that have routes, in the order in which they can safely be installed.
-func (c *meshBuilder) addRules() {
+func (b *meshBuilder) addRules() {
 	for _, family := range []Family{IPv4, IPv6} {
 		uses := func(table int) bool {
-			return slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.Table == table && FamilyOf(r.CIDR.Addr()) == family })
+			return slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.Table == table && FamilyOf(r.CIDR.Addr()) == family })
 		}
 		nodes := uses(RemoteSiteTable) || uses(LocalSiteTable)
 		if !nodes && !uses(MeshTable) {
@@ -235,11 +235,11 @@ func (c *meshBuilder) addRules() {
 		}
 		rules, shift := []Rule{{Priority: LastRulePriority, Table: MeshTable}}, 0
 		if nodes {
-			rules, shift = slices.Concat(rules, c.exemptionRules(family), nodeLookupRules(family)), c.routing.ruleShift(family)
+			rules, shift = slices.Concat(rules, b.exemptionRules(family), nodeLookupRules(family)), b.routing.ruleShift(family)
 		}
 		for _, r := range rules {
 			r.Family, r.Priority = family, r.Priority-shift
-			c.mesh.Rules = append(c.mesh.Rules, r)
+			b.mesh.Rules = append(b.mesh.Rules, r)
 		}
 	}
 }
@@ -253,16 +253,16 @@ func (r Routing) ruleShift(family Family) int {
 	return ((LastRulePriority-first)/ruleBlockSize + 1) * ruleBlockSize
 }
 
-func (c *meshBuilder) exemptionRules(family Family) []Rule {
+func (b *meshBuilder) exemptionRules(family Family) []Rule {
 	rules := []Rule{{Priority: exemptPriority, MarkBits: UnderlayMark}}
 	exempt := func(priority int, ports []Port) {
 		for _, p := range ports {
 			rules = append(rules, Rule{Priority: priority, Protocol: p.Protocol, DestinationPort: p.Number}, Rule{Priority: priority, Protocol: p.Protocol, SourcePort: p.Number})
 		}
 	}
-	always, withinSite := c.routing.Exempt(c.local.ListenPort)
+	always, withinSite := b.routing.Exempt(b.local.ListenPort)
 	exempt(exemptPriority, always)
-	for _, from := range c.routing.ExemptSources(c.confirmedIPs) {
+	for _, from := range b.routing.ExemptSources(b.confirmedIPs) {
 		if FamilyOf(from.Addr()) == family {
 			rules = append(rules, Rule{Priority: exemptPriority, From: from})
 		}

@@ -205,37 +205,37 @@ func (h Hub) relayPrefix() netip.Prefix { return netip.PrefixFrom(h.relayAddress
 // addRelayRoutes adds routes to the relay addresses that are reached through peer n, and returns them as its allowed
 // IPs. A hub relays by ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender, and the
 // hub sees only the inner tunnel's ciphertext.
-func (c *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
-	if len(c.mesh.Unreachable) == 0 {
+func (b *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
+	if len(b.mesh.Unreachable) == 0 {
 		return nil
 	}
-	for _, h := range c.sites.Hubs {
-		route := Route{Table: MeshTable, Src: c.sites.RelayAddress(h, c.local.Name)}
+	for _, h := range b.sites.Hubs {
+		route := Route{Table: MeshTable, Src: b.sites.RelayAddress(h, b.local.Name)}
 		switch h.Name {
 		case n.Name:
 			route.CIDR = h.relayPrefix()
-		case c.local.Name:
-			route.CIDR = hostPrefix(c.sites.RelayAddress(h, n.Name))
+		case b.local.Name:
+			route.CIDR = hostPrefix(b.sites.RelayAddress(h, n.Name))
 		default:
 			continue
 		}
-		c.addRoute(n, route)
+		b.addRoute(n, route)
 		allowed = append(allowed, route.CIDR)
 	}
 	return allowed
 }
 
 // addLocalRelayAddresses assigns this node's relay address for each hub to both devices.
-func (c *meshBuilder) addLocalRelayAddresses() {
-	if len(c.mesh.Unreachable) == 0 || len(c.sites.Hubs) == 0 {
+func (b *meshBuilder) addLocalRelayAddresses() {
+	if len(b.mesh.Unreachable) == 0 || len(b.sites.Hubs) == 0 {
 		return
 	}
-	for _, h := range c.sites.Hubs {
-		for i := range c.mesh.Lanes {
-			c.mesh.Lanes[i].Addresses = append(c.mesh.Lanes[i].Addresses, c.sites.RelayAddress(h, c.local.Name))
+	for _, h := range b.sites.Hubs {
+		for i := range b.mesh.Lanes {
+			b.mesh.Lanes[i].Addresses = append(b.mesh.Lanes[i].Addresses, b.sites.RelayAddress(h, b.local.Name))
 		}
 	}
-	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: RelayRange(), Table: MeshTable})
+	b.mesh.Fallbacks = append(b.mesh.Fallbacks, Fallback{CIDR: RelayRange(), Table: MeshTable})
 }
 
 // relayedMTU returns the largest packet that fits a tunnel nested in a tunnel with the given MTU. It leaves room for

@@ -90,8 +90,8 @@ type flowSide struct {
 }
 
 // isHairpin reports whether the subject is its own peer, which happens when it connects to a Service that it backs.
-func (e flowSide) isHairpin() bool {
-	return e.subject != nil && e.peer != nil && e.subject.Key() == e.peer.Key()
+func (s flowSide) isHairpin() bool {
+	return s.subject != nil && s.peer != nil && s.subject.Key() == s.peer.Key()
 }
 
 // decideSide evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,

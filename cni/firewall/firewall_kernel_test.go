@@ -91,13 +91,13 @@ func newTestNode(t testing.TB) *testNode {
 }
 
 // expectReachable checks whether the first pod gets a UDP reply from the second.
-func (l *testNode) expectReachable(want bool, when string) {
-	l.Helper()
+func (n *testNode) expectReachable(want bool, when string) {
+	n.Helper()
 	var conn net.Conn
-	kithtest.Inside(l, l.pods[0], func() {
+	kithtest.Inside(n, n.pods[0], func() {
 		var err error
 		conn, err = net.Dial("udp4", podAddress(1)+":80")
-		must(l, err)
+		must(n, err)
 	})
 	defer conn.Close()
 	timeout := unreachableTimeout
@@ -107,45 +107,45 @@ func (l *testNode) expectReachable(want bool, when string) {
 	got := false
 	for end := time.Now().Add(timeout); !got && time.Now().Before(end); {
 		_, err := conn.Write([]byte("kin"))
-		must(l, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
+		must(n, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
 		if err == nil {
 			_, err = conn.Read(make([]byte, 10))
 		}
 		got = err == nil
 	}
 	if got != want {
-		l.Errorf("%s: got reachable = %t, want %t", when, got, want)
+		n.Errorf("%s: got reachable = %t, want %t", when, got, want)
 	}
 }
 
 // run runs a shell command in the node's namespace and returns its output.
-func (l *testNode) run(command string) string {
-	l.Helper()
+func (n *testNode) run(command string) string {
+	n.Helper()
 	var out []byte
 	var err error
-	kithtest.Inside(l, l.node, func() { out, err = exec.Command("sh", "-c", command).CombinedOutput() })
+	kithtest.Inside(n, n.node, func() { out, err = exec.Command("sh", "-c", command).CombinedOutput() })
 	if err != nil {
-		l.Fatalf("%s: %v\n%s", command, err, out)
+		n.Fatalf("%s: %v\n%s", command, err, out)
 	}
 	return string(out)
 }
 
-func (l *testNode) newKeeper() *Keeper {
-	l.Helper()
-	k, err := Open(int(l.node), "kith")
-	must(l, err)
+func (n *testNode) newKeeper() *Keeper {
+	n.Helper()
+	k, err := Open(int(n.node), "kith")
+	must(n, err)
 	return k
 }
 
 // startKeeper runs a Keeper until the test ends.
-func (l *testNode) startKeeper() *Keeper {
-	l.Helper()
-	k := l.newKeeper()
+func (n *testNode) startKeeper() *Keeper {
+	n.Helper()
+	k := n.newKeeper()
 	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- k.Run(ctx, func([]string, error) {}) }()
-	l.Cleanup(func() { cancel(); <-done })
+	n.Cleanup(func() { cancel(); <-done })
 	return k
 }
 

@@ -53,9 +53,9 @@ func (e journalEntry) toV1() entryV1 {
 	return s
 }
 
-func (s entryV1) toEntry() journalEntry {
-	e := journalEntry{Op: s.Op, Version: s.Version, Key: (*cni.Key)(s.Key), Addresses: s.Addresses}
-	if a := s.Attachment; a != nil {
+func (v entryV1) toEntry() journalEntry {
+	e := journalEntry{Op: v.Op, Version: v.Version, Key: (*cni.Key)(v.Key), Addresses: v.Addresses}
+	if a := v.Attachment; a != nil {
 		e.Attachment = &cni.Attachment{
 			Key: cni.Key(a.keyV1), Network: a.Network, Netns: a.Netns, Pod: cni.Pod(a.Pod), HostInterface: a.HostInterface,
 			HostMAC: a.HostMAC, PodMAC: a.PodMAC, MTU: a.MTU, Addresses: a.Addresses, Complete: a.Complete,

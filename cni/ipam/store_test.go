@@ -314,21 +314,21 @@ type failingJournal struct {
 	failOnlySync bool
 }
 
-func (d *failingJournal) append(line []byte) error {
-	if !d.shouldFail() {
-		return d.journalWriter.append(line)
+func (j *failingJournal) append(line []byte) error {
+	if !j.shouldFail() {
+		return j.journalWriter.append(line)
 	}
-	if d.failOnlySync {
-		return errors.Join(errors.New("no sync"), d.journalWriter.append(line))
+	if j.failOnlySync {
+		return errors.Join(errors.New("no sync"), j.journalWriter.append(line))
 	}
-	return errors.Join(errors.New("no space"), d.journalWriter.append(line[:len(line)/2]))
+	return errors.Join(errors.New("no space"), j.journalWriter.append(line[:len(line)/2]))
 }
 
-func (d *failingJournal) rewrite(data []byte) error {
-	if d.shouldFail() {
+func (j *failingJournal) rewrite(data []byte) error {
+	if j.shouldFail() {
 		return errors.New("no space")
 	}
-	return d.journalWriter.rewrite(data)
+	return j.journalWriter.rewrite(data)
 }
 
 func TestStoreStaysConsistentAfterWriteErrors(t *testing.T) {

@@ -49,42 +49,42 @@ func healthyHostSide(a cni.Attachment) cni.HostSide {
 	return h
 }
 
-func (w *fakeNode) Read(context.Context) (map[string]cni.HostSide, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.readCount++
-	return maps.Clone(w.hostSides), nil
+func (n *fakeNode) Read(context.Context) (map[string]cni.HostSide, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.readCount++
+	return maps.Clone(n.hostSides), nil
 }
 
-func (w *fakeNode) Changed() <-chan struct{} { return w.changed.Subscribe() }
+func (n *fakeNode) Changed() <-chan struct{} { return n.changed.Subscribe() }
 
-func (w *fakeNode) Restore(_ context.Context, a cni.Attachment) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.restoreTimes = append(w.restoreTimes, time.Now())
-	if w.repairErr != nil {
-		return w.repairErr
+func (n *fakeNode) Restore(_ context.Context, a cni.Attachment) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.restoreTimes = append(n.restoreTimes, time.Now())
+	if n.repairErr != nil {
+		return n.repairErr
 	}
-	if _, exists := w.hostSides[a.HostInterface]; !exists {
+	if _, exists := n.hostSides[a.HostInterface]; !exists {
 		return cni.ErrNoInterface
 	}
-	w.hostSides[a.HostInterface] = healthyHostSide(a)
+	n.hostSides[a.HostInterface] = healthyHostSide(a)
 	return nil
 }
 
-func (w *fakeNode) SandboxExists(string) bool {
-	return !withLock(w, func() bool { return w.sandboxGone })
+func (n *fakeNode) SandboxExists(string) bool {
+	return !withLock(n, func() bool { return n.sandboxGone })
 }
-func (w *fakeNode) Forwarding() (ipv4, ipv6 bool, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return !w.forwardingOff[false], !w.forwardingOff[true], nil
+func (n *fakeNode) Forwarding() (ipv4, ipv6 bool, err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.forwardingOff[false], !n.forwardingOff[true], nil
 }
-func (w *fakeNode) ForwardIPv4() error { return w.enableForwarding(false) }
-func (w *fakeNode) ForwardIPv6() error { return w.enableForwarding(true) }
+func (n *fakeNode) ForwardIPv4() error { return n.enableForwarding(false) }
+func (n *fakeNode) ForwardIPv6() error { return n.enableForwarding(true) }
 
-func (w *fakeNode) enableForwarding(ipv6 bool) error {
-	return withLock(w, func() error { w.forwardingOff[ipv6] = false; return w.repairErr })
+func (n *fakeNode) enableForwarding(ipv6 bool) error {
+	return withLock(n, func() error { n.forwardingOff[ipv6] = false; return n.repairErr })
 }
 
 // withLock returns the result of calling f with w.mu held.
@@ -94,45 +94,45 @@ func withLock[T any](w *fakeNode, f func() T) T {
 	return f()
 }
 
-func (w *fakeNode) update(f func()) { withLock(w, func() bool { f(); return true }) }
+func (n *fakeNode) update(f func()) { withLock(n, func() bool { f(); return true }) }
 
-func (w *fakeNode) restoreCount() int { return withLock(w, func() int { return len(w.restoreTimes) }) }
+func (n *fakeNode) restoreCount() int { return withLock(n, func() int { return len(n.restoreTimes) }) }
 
-func (w *fakeNode) Get(k cni.Key) (cni.Attachment, bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	a, exists := w.records[k]
+func (n *fakeNode) Get(k cni.Key) (cni.Attachment, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	a, exists := n.records[k]
 	return a, exists
 }
 
-func (w *fakeNode) List() []cni.Attachment {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (n *fakeNode) List() []cni.Attachment {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	var all []cni.Attachment
-	for _, a := range w.records {
+	for _, a := range n.records {
 		all = append(all, a)
 	}
 	return all
 }
 
-func (w *fakeNode) tryLock(k cni.Key) (func(), bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.deleteOnLock {
-		w.deleteOnLock = false
-		delete(w.records, k)
+func (n *fakeNode) tryLock(k cni.Key) (func(), bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.deleteOnLock {
+		n.deleteOnLock = false
+		delete(n.records, k)
 	}
-	return func() {}, !w.operationRunning
+	return func() {}, !n.operationRunning
 }
 
 // setLinkDown simulates another process setting the attachment's veth down.
-func (w *fakeNode) setLinkDown(a cni.Attachment) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (n *fakeNode) setLinkDown(a cni.Attachment) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	side := healthyHostSide(a)
 	side.Up = false
-	w.hostSides[a.HostInterface] = side
-	w.changed.Notify()
+	n.hostSides[a.HostInterface] = side
+	n.changed.Notify()
 }
 
 func testAttachment() cni.Attachment {

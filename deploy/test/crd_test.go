@@ -15,9 +15,9 @@ import (
 // fakeLookupProvider backs the chart's lookup function with a fake dynamic client.
 type fakeLookupProvider struct{ dynamic.Interface }
 
-func (i fakeLookupProvider) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+func (p fakeLookupProvider) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
 	version, err := schema.ParseGroupVersion(apiVersion)
-	return i.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
+	return p.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
 }
 
 // TestCRDUsesUpstreamCIDRValidationWhereSupported checks that the upstream CEL rule is replaced only on Kubernetes

@@ -33,17 +33,17 @@ func BenchmarkAdd(b *testing.B) {
 }
 
 // addStepSeconds returns the total time that a node's ADDs have spent in each step.
-func (l *policyBench) addStepSeconds(node string) map[string]float64 {
-	l.Helper()
-	text, err := l.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
-	fixture.MustDo(l.B, "ask for metrics", err)
+func (b *policyBench) addStepSeconds(node string) map[string]float64 {
+	b.Helper()
+	text, err := b.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
+	fixture.MustDo(b.B, "ask for metrics", err)
 	sums := map[string]float64{}
 	for _, m := range regexp.MustCompile(`kith_cni_add_step_duration_seconds_sum\{step="(\w+)"\} (\S+)`).FindAllStringSubmatch(text, -1) {
 		sums[m[1]], err = strconv.ParseFloat(m[2], 64)
-		fixture.MustDo(l.B, "read "+m[0], err)
+		fixture.MustDo(b.B, "read "+m[0], err)
 	}
 	if len(sums) == 0 {
-		l.Fatalf("the agent of %s reports no steps", node)
+		b.Fatalf("the agent of %s reports no steps", node)
 	}
 	return sums
 }

@@ -102,43 +102,43 @@ func newPolicyBench(b *testing.B) *policyBench {
 }
 
 // startFlows opens a UDP flow and a TCP connection to the receiver from each sender.
-func (l *policyBench) startFlows() {
-	l.Helper()
-	receiver := l.awaitPod("receiver")
-	l.sender = window.Start(l.Context(), time.Millisecond)
+func (b *policyBench) startFlows() {
+	b.Helper()
+	receiver := b.awaitPod("receiver")
+	b.sender = window.Start(b.Context(), time.Millisecond)
 	for _, name := range []string{"local", "remote"} {
-		f, err := l.sender.Flow(l.awaitPod(name), receiver)
-		fixture.MustDo(l.B, "start flow", err)
-		l.udpFlows = append(l.udpFlows, f)
-		l.awaitFirstDelivery(f)
-		f, err = l.sender.Stream(l.awaitPod(name), receiver)
-		fixture.MustDo(l.B, "open connection", err)
-		l.tcpFlows = append(l.tcpFlows, f)
-		l.awaitFirstDelivery(f)
+		f, err := b.sender.Flow(b.awaitPod(name), receiver)
+		fixture.MustDo(b.B, "start flow", err)
+		b.udpFlows = append(b.udpFlows, f)
+		b.awaitFirstDelivery(f)
+		f, err = b.sender.Stream(b.awaitPod(name), receiver)
+		fixture.MustDo(b.B, "open connection", err)
+		b.tcpFlows = append(b.tcpFlows, f)
+		b.awaitFirstDelivery(f)
 	}
 }
 
-func (l *policyBench) addPod(e *window.End) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.podsByIP[e.Address] = e
+func (b *policyBench) addPod(e *window.End) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.podsByIP[e.Address] = e
 }
 
 // awaitPod waits until a pod has an IP, and returns its network namespace.
-func (l *policyBench) awaitPod(name string) *window.End {
-	l.Helper()
+func (b *policyBench) awaitPod(name string) *window.End {
+	b.Helper()
 	for start := time.Now(); time.Since(start) < 6*flowTimeout; time.Sleep(200 * time.Millisecond) {
-		p, err := l.client.CoreV1().Pods(policyNamespace).Get(l.Context(), name, metav1.GetOptions{})
-		fixture.MustDo(l.B, "read pod", err)
+		p, err := b.client.CoreV1().Pods(policyNamespace).Get(b.Context(), name, metav1.GetOptions{})
+		fixture.MustDo(b.B, "read pod", err)
 		a, _ := netip.ParseAddr(p.Status.PodIP)
-		l.mu.Lock()
-		e := l.podsByIP[a]
-		l.mu.Unlock()
+		b.mu.Lock()
+		e := b.podsByIP[a]
+		b.mu.Unlock()
 		if e != nil {
 			return e
 		}
 	}
-	l.Fatalf("pod %s does not come up", name)
+	b.Fatalf("pod %s does not come up", name)
 	return nil
 }
 
@@ -180,16 +180,16 @@ func ingressFromRoles(roles ...string) []networkingv1.NetworkPolicyIngressRule {
 }
 
 // measureChange updates policy 0 to deny or allow the flows, and returns the time until all flows reflect it.
-func (l *policyBench) measureChange(state flowVerdict) time.Duration {
-	l.Helper()
+func (b *policyBench) measureChange(state flowVerdict) time.Duration {
+	b.Helper()
 	p := numberedPolicy(0)
 	if state == denied {
 		p.Spec.Ingress = nil
 	}
-	_, err := l.client.NetworkingV1().NetworkPolicies(policyNamespace).Update(l.Context(), p, metav1.UpdateOptions{})
-	fixture.MustDo(l.B, "change policy", err)
+	_, err := b.client.NetworkingV1().NetworkPolicies(policyNamespace).Update(b.Context(), p, metav1.UpdateOptions{})
+	fixture.MustDo(b.B, "change policy", err)
 	answered := time.Now()
-	all := slices.Concat(l.udpFlows, l.tcpFlows)
+	all := slices.Concat(b.udpFlows, b.tcpFlows)
 	for _, f := range all {
 		f.Mark(answered)
 	}
@@ -197,11 +197,11 @@ func (l *policyBench) measureChange(state flowVerdict) time.Duration {
 	for _, f := range all {
 		switch {
 		case state == denied:
-			slowest = max(slowest, l.awaitLastDelivery(f, answered).Sub(answered))
-		case slices.Contains(l.udpFlows, f):
-			slowest = max(slowest, l.awaitFirstDelivery(f).Sub(answered))
+			slowest = max(slowest, b.awaitLastDelivery(f, answered).Sub(answered))
+		case slices.Contains(b.udpFlows, f):
+			slowest = max(slowest, b.awaitFirstDelivery(f).Sub(answered))
 		default:
-			l.awaitFirstDelivery(f)
+			b.awaitFirstDelivery(f)
 		}
 	}
 	return slowest
@@ -216,21 +216,21 @@ const (
 )
 
 // awaitFirstDelivery waits until a flow delivers a datagram, and returns its arrival time.
-func (l *policyBench) awaitFirstDelivery(f *window.Flow) time.Time {
-	l.Helper()
+func (b *policyBench) awaitFirstDelivery(f *window.Flow) time.Time {
+	b.Helper()
 	for start := time.Now(); time.Since(start) < flowTimeout; time.Sleep(time.Millisecond) {
 		if c := f.Count(); c.Delivered > 0 {
 			return c.First
 		}
 	}
-	l.Fatalf("%s: no datagram passes", f)
+	b.Fatalf("%s: no datagram passes", f)
 	return time.Time{}
 }
 
 // awaitLastDelivery waits until a flow stops. It returns when the last delivered datagram was sent, or the time of the
 // change if none was delivered after it.
-func (l *policyBench) awaitLastDelivery(f *window.Flow, change time.Time) time.Time {
-	l.Helper()
+func (b *policyBench) awaitLastDelivery(f *window.Flow, change time.Time) time.Time {
+	b.Helper()
 	const quiet = 200 * time.Millisecond
 	for last := change; time.Since(change) < flowTimeout; time.Sleep(5 * time.Millisecond) {
 		if c := f.Count(); c.LastSent.After(last) {
@@ -240,6 +240,6 @@ func (l *policyBench) awaitLastDelivery(f *window.Flow, change time.Time) time.T
 			return last
 		}
 	}
-	l.Fatalf("%s: datagrams still pass", f)
+	b.Fatalf("%s: datagrams still pass", f)
 	return time.Time{}
 }

@@ -91,55 +91,55 @@ func (c *Cluster) Capture() (*Capture, error) {
 }
 
 // Stop stops the capture and returns its report.
-func (k *Capture) Stop() (Report, error) {
+func (c *Capture) Stop() (Report, error) {
 	// Let packets in flight arrive.
 	time.Sleep(200 * time.Millisecond)
-	missed, err1 := k.allPackets.drops()
-	missedAt, err2 := k.podPackets.drops()
-	close(k.done)
-	k.readers.Wait()
-	k.links.Close()
-	err := errors.Join(err1, err2, unix.Close(k.allPackets.fd), unix.Close(k.podPackets.fd))
-	k.report.Missed, k.report.MissedAt = missed, missedAt
-	return k.report, err
+	missed, err1 := c.allPackets.drops()
+	missedAt, err2 := c.podPackets.drops()
+	close(c.done)
+	c.readers.Wait()
+	c.links.Close()
+	err := errors.Join(err1, err2, unix.Close(c.allPackets.fd), unix.Close(c.podPackets.fd))
+	c.report.Missed, c.report.MissedAt = missed, missedAt
+	return c.report, err
 }
 
-func (k *Capture) countPacket(packet []byte, from *unix.SockaddrLinklayer) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	name := k.linkName(from.Ifindex)
+func (c *Capture) countPacket(packet []byte, from *unix.SockaddrLinklayer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := c.linkName(from.Ifindex)
 	if name == "" {
 		return
 	}
-	k.report.Links[name]++
+	c.report.Links[name]++
 	if from.Pkttype != unix.PACKET_OUTGOING {
-		k.report.Classes[parseFrame(packet).class()]++
+		c.report.Classes[parseFrame(packet).class()]++
 	}
 }
 
-func (k *Capture) recordLeak(packet []byte, from *unix.SockaddrLinklayer) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	name := k.linkName(from.Ifindex)
+func (c *Capture) recordLeak(packet []byte, from *unix.SockaddrLinklayer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := c.linkName(from.Ifindex)
 	if name == "" {
 		return
 	}
-	k.report.Leaks++
-	if len(k.report.Exposed) < 100 {
+	c.report.Leaks++
+	if len(c.report.Exposed) < 100 {
 		line := fmt.Sprintf("%s link %s: %s", time.Now().Format("15:04:05.000"), name, parseFrame(packet))
-		k.report.Exposed = append(k.report.Exposed, line)
+		c.report.Exposed = append(c.report.Exposed, line)
 	}
 }
 
 // linkName returns the name of the veth with the given index, or "" for other links. It looks links up lazily, because
 // a restarted node has a new one.
-func (k *Capture) linkName(index int) string {
-	name, known := k.linkNames[index]
+func (c *Capture) linkName(index int) string {
+	name, known := c.linkNames[index]
 	if !known {
-		if link, err := k.links.LinkByIndex(index); err == nil && link.Type() == "veth" {
+		if link, err := c.links.LinkByIndex(index); err == nil && link.Type() == "veth" {
 			name = link.Attrs().Name
 		}
-		k.linkNames[index] = name
+		c.linkNames[index] = name
 	}
 	return name
 }

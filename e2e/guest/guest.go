@@ -89,7 +89,7 @@ type vmRun struct {
 	out io.Writer
 }
 
-func (m vmRun) initramfsPath() string { return filepath.Join(m.dir, "initramfs") }
+func (r vmRun) initramfsPath() string { return filepath.Join(r.dir, "initramfs") }
 
 func bootQEMU(ctx context.Context, kernel Kernel, j Job, m vmRun) error {
 	memory := j.MemoryMiB

@@ -68,14 +68,14 @@ const (
 
 // buildPacket returns an IPv4 UDP packet whose payload is its sequence number. The kernel fills in the IP header's
 // length, source address and checksum.
-func (k *prober) buildPacket(number int) [probePacketLen]byte {
+func (pr *prober) buildPacket(number int) [probePacketLen]byte {
 	var p [probePacketLen]byte
 	p[0], p[8], p[9] = 0x45, 64, unix.IPPROTO_UDP
-	address := k.target.(*unix.SockaddrInet4).Addr
+	address := pr.target.(*unix.SockaddrInet4).Addr
 	copy(p[16:], address[:])
 	udp := p[ipHeaderLen:]
-	binary.BigEndian.PutUint16(udp, uint16(firstSrcPort+number%k.srcPortCount))
-	binary.BigEndian.PutUint16(udp[2:], uint16(k.dstPort))
+	binary.BigEndian.PutUint16(udp, uint16(firstSrcPort+number%pr.srcPortCount))
+	binary.BigEndian.PutUint16(udp[2:], uint16(pr.dstPort))
 	binary.BigEndian.PutUint16(udp[4:], udpHeaderLen+8)
 	binary.BigEndian.PutUint64(udp[udpHeaderLen:], uint64(number))
 	return p
@@ -83,63 +83,63 @@ func (k *prober) buildPacket(number int) [probePacketLen]byte {
 
 // send sends datagrams until stop is called. It sleeps with nanosleep on its own thread, because Go's timers have only
 // millisecond resolution.
-func (k *prober) send() {
+func (pr *prober) send() {
 	runtime.LockOSThread()
-	defer unix.Close(k.sendFD)
+	defer unix.Close(pr.sendFD)
 	for {
 		select {
-		case <-k.quit:
+		case <-pr.quit:
 			return
 		default:
 		}
-		k.mu.Lock()
-		number := len(k.sendTimes)
-		k.sendTimes, k.arrivalTimes = append(k.sendTimes, time.Since(k.startTime)), append(k.arrivalTimes, 0)
-		k.mu.Unlock()
-		p := k.buildPacket(number)
-		_ = unix.Sendto(k.sendFD, p[:], 0, k.target) // a pod without routes cannot send, which counts as denied
-		pause := unix.NsecToTimespec(int64(k.period))
+		pr.mu.Lock()
+		number := len(pr.sendTimes)
+		pr.sendTimes, pr.arrivalTimes = append(pr.sendTimes, time.Since(pr.startTime)), append(pr.arrivalTimes, 0)
+		pr.mu.Unlock()
+		p := pr.buildPacket(number)
+		_ = unix.Sendto(pr.sendFD, p[:], 0, pr.target) // a pod without routes cannot send, which counts as denied
+		pause := unix.NsecToTimespec(int64(pr.period))
 		_ = unix.Nanosleep(&pause, nil)
 	}
 }
 
-func (k *prober) receive() {
-	defer unix.Close(k.recvFD)
+func (pr *prober) receive() {
+	defer unix.Close(pr.recvFD)
 	var buffer [64]byte
 	for {
-		n, sender, err := unix.Recvfrom(k.recvFD, buffer[:], 0)
+		n, sender, err := unix.Recvfrom(pr.recvFD, buffer[:], 0)
 		if err != nil || n != 8 {
 			select {
-			case <-k.quit:
+			case <-pr.quit:
 				return
 			default:
 				continue
 			}
 		}
-		now := time.Since(k.startTime)
-		if k.replyFD > 0 {
-			_ = unix.Sendto(k.recvFD, buffer[:n], unix.MSG_DONTWAIT, sender)
+		now := time.Since(pr.startTime)
+		if pr.replyFD > 0 {
+			_ = unix.Sendto(pr.recvFD, buffer[:n], unix.MSG_DONTWAIT, sender)
 		}
-		k.mu.Lock()
-		if number := binary.BigEndian.Uint64(buffer[:]); number < uint64(len(k.arrivalTimes)) && k.arrivalTimes[number] == 0 {
-			k.arrivalTimes[number] = now
+		pr.mu.Lock()
+		if number := binary.BigEndian.Uint64(buffer[:]); number < uint64(len(pr.arrivalTimes)) && pr.arrivalTimes[number] == 0 {
+			pr.arrivalTimes[number] = now
 		}
-		k.mu.Unlock()
+		pr.mu.Unlock()
 	}
 }
 
-func (k *prober) stop() {
-	close(k.quit)
-	k.goroutines.Wait()
-	if k.replyFD > 0 {
-		unix.Close(k.replyFD)
+func (pr *prober) stop() {
+	close(pr.quit)
+	pr.goroutines.Wait()
+	if pr.replyFD > 0 {
+		unix.Close(pr.replyFD)
 	}
 }
 
-func (k *prober) deliveredCount() (delivered int) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, r := range k.arrivalTimes {
+func (pr *prober) deliveredCount() (delivered int) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	for _, r := range pr.arrivalTimes {
 		if r > 0 {
 			delivered++
 		}
@@ -149,13 +149,13 @@ func (k *prober) deliveredCount() (delivered int) {
 
 // firstArrival returns the arrival time of the first delivered datagram that was sent after the given time, or the zero
 // time if there is none.
-func (k *prober) firstArrival(after time.Time) time.Time {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	since := after.Sub(k.startTime)
-	for i := sort.Search(len(k.sendTimes), func(i int) bool { return k.sendTimes[i] >= since }); i < len(k.sendTimes); i++ {
-		if k.arrivalTimes[i] > 0 {
-			return k.startTime.Add(k.arrivalTimes[i])
+func (pr *prober) firstArrival(after time.Time) time.Time {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	since := after.Sub(pr.startTime)
+	for i := sort.Search(len(pr.sendTimes), func(i int) bool { return pr.sendTimes[i] >= since }); i < len(pr.sendTimes); i++ {
+		if pr.arrivalTimes[i] > 0 {
+			return pr.startTime.Add(pr.arrivalTimes[i])
 		}
 	}
 	return time.Time{}
@@ -163,9 +163,9 @@ func (k *prober) firstArrival(after time.Time) time.Time {
 
 // awaitAllowed waits until a datagram sent after change arrives, and returns the time from change to its arrival. It
 // returns false if limit expires first.
-func (k *prober) awaitAllowed(change time.Time, limit time.Duration) (time.Duration, bool) {
+func (pr *prober) awaitAllowed(change time.Time, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
-		if first := k.firstArrival(change); !first.IsZero() {
+		if first := pr.firstArrival(change); !first.IsZero() {
 			return first.Sub(change), true
 		}
 		time.Sleep(time.Millisecond)
@@ -178,9 +178,9 @@ const lossesUntilDenied = 20
 
 // awaitDenied waits until datagrams stop arriving, and returns the time from change until the last delivered one was
 // sent. flight is the maximum transit time of a datagram. It returns false if limit expires first.
-func (k *prober) awaitDenied(change time.Time, flight, limit time.Duration) (time.Duration, bool) {
+func (pr *prober) awaitDenied(change time.Time, flight, limit time.Duration) (time.Duration, bool) {
 	for time.Since(change) < limit {
-		if last, over := k.lastDelivered(change, flight); over {
+		if last, over := pr.lastDelivered(change, flight); over {
 			return last.Sub(change), true
 		}
 		time.Sleep(time.Millisecond)
@@ -190,29 +190,29 @@ func (k *prober) awaitDenied(change time.Time, flight, limit time.Duration) (tim
 
 // lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
 // whether lossesUntilDenied datagrams have been lost since.
-func (k *prober) lastDelivered(change time.Time, flight time.Duration) (time.Time, bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	since := change.Sub(k.startTime)
-	i := len(k.sendTimes) - 1
-	for i >= 0 && k.sendTimes[i] > since && k.arrivalTimes[i] == 0 {
+func (pr *prober) lastDelivered(change time.Time, flight time.Duration) (time.Time, bool) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	since := change.Sub(pr.startTime)
+	i := len(pr.sendTimes) - 1
+	for i >= 0 && pr.sendTimes[i] > since && pr.arrivalTimes[i] == 0 {
 		i--
 	}
-	over := len(k.sendTimes) > i+lossesUntilDenied && time.Since(k.startTime)-k.sendTimes[i+lossesUntilDenied] > flight
-	if i < 0 || k.sendTimes[i] <= since {
+	over := len(pr.sendTimes) > i+lossesUntilDenied && time.Since(pr.startTime)-pr.sendTimes[i+lossesUntilDenied] > flight
+	if i < 0 || pr.sendTimes[i] <= since {
 		return change, over
 	}
-	return k.startTime.Add(k.sendTimes[i]), over
+	return pr.startTime.Add(pr.sendTimes[i]), over
 }
 
 // medianLatency returns the median transit time of the delivered datagrams, and false if none was delivered.
-func (k *prober) medianLatency() (time.Duration, bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (pr *prober) medianLatency() (time.Duration, bool) {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
 	var elapsed []time.Duration
-	for i, r := range k.arrivalTimes {
+	for i, r := range pr.arrivalTimes {
 		if r > 0 {
-			elapsed = append(elapsed, r-k.sendTimes[i])
+			elapsed = append(elapsed, r-pr.sendTimes[i])
 		}
 	}
 	return window.SpreadOf(elapsed).P50, len(elapsed) > 0

@@ -57,10 +57,10 @@ type progressReader struct {
 	onProgress func()
 }
 
-func (h progressReader) Read(p []byte) (int, error) {
-	n, err := h.Reader.Read(p)
+func (r progressReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
 	if n > 0 {
-		h.onProgress()
+		r.onProgress()
 	}
 	return n, err
 }

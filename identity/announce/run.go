@@ -33,7 +33,7 @@ func (a *Announcer) Run(ctx context.Context) error {
 	}
 }
 
-func (s outgoingHint) nextSendTime() time.Time { return s.queuedAt.Add(s.remainingSends[0]) }
+func (h outgoingHint) nextSendTime() time.Time { return h.queuedAt.Add(h.remainingSends[0]) }
 
 // earliestSendTime returns when the next of the hints is due.
 func earliestSendTime(waiting []outgoingHint) time.Time {

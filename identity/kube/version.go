@@ -18,20 +18,20 @@ type deliveredVersion struct {
 
 func newDeliveredVersion() *deliveredVersion { return &deliveredVersion{changed: make(chan struct{})} }
 
-func (p *deliveredVersion) set(version string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.version = version
-	close(p.changed)
-	p.changed = make(chan struct{})
+func (v *deliveredVersion) set(version string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.version = version
+	close(v.changed)
+	v.changed = make(chan struct{})
 }
 
 // wait blocks until the given resource version, or a later one, has been delivered.
-func (p *deliveredVersion) wait(ctx context.Context, version string) error {
+func (v *deliveredVersion) wait(ctx context.Context, version string) error {
 	for {
-		p.mu.Lock()
-		have, moved := p.version, p.changed
-		p.mu.Unlock()
+		v.mu.Lock()
+		have, moved := v.version, v.changed
+		v.mu.Unlock()
 		if versionAtLeast(have, version) {
 			return nil
 		}

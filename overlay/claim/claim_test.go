@@ -32,20 +32,20 @@ func newTestNode(name string) testNode {
 	return testNode{name: name, uid: "uid-" + name, signingPrivateKey: private("sign "), lanePrivateKeys: [Lanes]ed25519.PrivateKey{private("lane 0 "), private("lane 1 ")}}
 }
 
-func (p testNode) laneKey(lane int) Key {
-	_, public := WireGuardKeys(p.lanePrivateKeys[lane])
+func (n testNode) laneKey(lane int) Key {
+	_, public := WireGuardKeys(n.lanePrivateKeys[lane])
 	return public
 }
 
-func (p testNode) claim(epoch uint64) Claim {
+func (n testNode) claim(epoch uint64) Claim {
 	return Claim{
-		Node: p.name, UID: p.uid, Epoch: epoch, Keys: [Lanes]Key{p.laneKey(0), p.laneKey(1)}, Generation: 7, Settled: 6,
-		Endpoints: kithtest.AddrPorts("172.18.0."+string('0'+p.name[0]-'a'+1)+":51820", "[fd00:18::1]:51820"),
+		Node: n.name, UID: n.uid, Epoch: epoch, Keys: [Lanes]Key{n.laneKey(0), n.laneKey(1)}, Generation: 7, Settled: 6,
+		Endpoints: kithtest.AddrPorts("172.18.0."+string('0'+n.name[0]-'a'+1)+":51820", "[fd00:18::1]:51820"),
 	}
 }
 
-func (p testNode) sign(c Claim) []byte {
-	b, err := Sign(c, signWith(p.signingPrivateKey), [Lanes]Signer{proveWith(p.lanePrivateKeys[0]), proveWith(p.lanePrivateKeys[1])})
+func (n testNode) sign(c Claim) []byte {
+	b, err := Sign(c, signWith(n.signingPrivateKey), [Lanes]Signer{proveWith(n.lanePrivateKeys[0]), proveWith(n.lanePrivateKeys[1])})
 	if err != nil {
 		panic(err)
 	}
@@ -60,12 +60,12 @@ func proveWith(key ed25519.PrivateKey) Signer {
 	return func(m []byte) Signature { return ProveKey(key, m) }
 }
 
-func (p testNode) signingKey() SigningKey {
-	return SigningKey(p.signingPrivateKey.Public().(ed25519.PublicKey))
+func (n testNode) signingKey() SigningKey {
+	return SigningKey(n.signingPrivateKey.Public().(ed25519.PublicKey))
 }
 
-func (p testNode) nodeObject(record []byte) Node {
-	return Node{Name: p.name, UID: p.uid, SigningKey: p.signingKey().String(), Claim: base64.StdEncoding.EncodeToString(record)}
+func (n testNode) nodeObject(record []byte) Node {
+	return Node{Name: n.name, UID: n.uid, SigningKey: n.signingKey().String(), Claim: base64.StdEncoding.EncodeToString(record)}
 }
 
 func parseAndVerify(t *testing.T, record []byte, by testNode) (Claim, error) {

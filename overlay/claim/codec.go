@@ -87,40 +87,40 @@ type fieldReader struct {
 	failed bool
 }
 
-func (c *fieldReader) readBytes(n int) []byte {
-	if c.failed || len(c.rest) < n {
-		c.failed = true
+func (r *fieldReader) readBytes(n int) []byte {
+	if r.failed || len(r.rest) < n {
+		r.failed = true
 		return make([]byte, n)
 	}
-	field := c.rest[:n]
-	c.rest = c.rest[n:]
+	field := r.rest[:n]
+	r.rest = r.rest[n:]
 	return field
 }
 
-func (c *fieldReader) readByte() byte { return c.readBytes(1)[0] }
+func (r *fieldReader) readByte() byte { return r.readBytes(1)[0] }
 
-func (c *fieldReader) readCount(limit int) int {
-	n := int(c.readByte())
+func (r *fieldReader) readCount(limit int) int {
+	n := int(r.readByte())
 	if n > limit {
-		c.failed = true
+		r.failed = true
 		return 0
 	}
 	return n
 }
 
-func (c *fieldReader) readEndpoint() netip.AddrPort {
+func (r *fieldReader) readEndpoint() netip.AddrPort {
 	size := 16
-	switch c.readByte() {
+	switch r.readByte() {
 	case 4:
 		size = 4
 	case 6:
 	default:
-		c.failed = true
+		r.failed = true
 	}
-	addr, _ := netip.AddrFromSlice(c.readBytes(size))
+	addr, _ := netip.AddrFromSlice(r.readBytes(size))
 	// An IPv4-mapped address would be a second encoding of an IPv4 address.
 	if addr.Is4In6() {
-		c.failed = true
+		r.failed = true
 	}
-	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(c.readBytes(2)))
+	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(r.readBytes(2)))
 }

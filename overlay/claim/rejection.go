@@ -144,22 +144,22 @@ type pendingRecords struct {
 	insertionOrder []string
 }
 
-func (h *pendingRecords) put(name string, record []byte) {
-	if _, ok := h.records[name]; !ok {
-		if len(h.insertionOrder) == maxPendingRecords {
-			delete(h.records, h.insertionOrder[0])
-			h.insertionOrder = slices.Delete(h.insertionOrder, 0, 1)
+func (r *pendingRecords) put(name string, record []byte) {
+	if _, ok := r.records[name]; !ok {
+		if len(r.insertionOrder) == maxPendingRecords {
+			delete(r.records, r.insertionOrder[0])
+			r.insertionOrder = slices.Delete(r.insertionOrder, 0, 1)
 		}
-		h.insertionOrder = append(h.insertionOrder, name)
+		r.insertionOrder = append(r.insertionOrder, name)
 	}
-	h.records[name] = slices.Clone(record)
+	r.records[name] = slices.Clone(record)
 }
 
-func (h *pendingRecords) remove(name string) ([]byte, bool) {
-	record, ok := h.records[name]
+func (r *pendingRecords) remove(name string) ([]byte, bool) {
+	record, ok := r.records[name]
 	if ok {
-		delete(h.records, name)
-		h.insertionOrder = slices.DeleteFunc(h.insertionOrder, func(n string) bool { return n == name })
+		delete(r.records, name)
+		r.insertionOrder = slices.DeleteFunc(r.insertionOrder, func(n string) bool { return n == name })
 	}
 	return record, ok
 }

@@ -200,28 +200,28 @@ func (s *Store) permitsGossipAddress(c Claim, addr netip.AddrPort) bool {
 	})
 }
 
-func (a *nodeState) parseAndStore(name string, record []byte) error {
+func (n *nodeState) parseAndStore(name string, record []byte) error {
 	s, err := Parse(record)
 	if err != nil {
 		return rejectionOf(name, err)
 	}
-	if s.Epoch() < a.claim.Epoch {
-		return oldEpochRejection(name, s.Epoch(), a.claim.Epoch)
+	if s.Epoch() < n.claim.Epoch {
+		return oldEpochRejection(name, s.Epoch(), n.claim.Epoch)
 	}
-	return a.verifyAndStore(name, s)
+	return n.verifyAndStore(name, s)
 }
 
 // verifyAndStore verifies a claim whose epoch is at least the current one, and stores it. Of two different claims with
 // the same epoch it keeps the one with the greater encoding, so that arrival order does not matter.
-func (a *nodeState) verifyAndStore(name string, s SignedClaim) error {
-	c, err := s.Verify(name, a.uid, a.key)
+func (n *nodeState) verifyAndStore(name string, s SignedClaim) error {
+	c, err := s.Verify(name, n.uid, n.key)
 	if err != nil {
 		return rejectionOf(name, err)
 	}
-	twice := c.Epoch == a.claim.Epoch && a.signedBytes != nil && !bytes.Equal(s.raw, a.signedBytes)
-	if !twice || bytes.Compare(s.raw, a.signedBytes) > 0 {
-		a.claim, a.signedBytes = c, s.raw
-		*a.revision++
+	twice := c.Epoch == n.claim.Epoch && n.signedBytes != nil && !bytes.Equal(s.raw, n.signedBytes)
+	if !twice || bytes.Compare(s.raw, n.signedBytes) > 0 {
+		n.claim, n.signedBytes = c, s.raw
+		*n.revision++
 	}
 	if twice {
 		return newRejection(name, EpochTwice, "two different claims of epoch %d", c.Epoch)

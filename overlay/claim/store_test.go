@@ -19,9 +19,9 @@ const gossipPort = 7946
 
 var testTime = time.Unix(1_700_000_000, 0)
 
-func (p testNode) gossiped(record []byte) Heard {
-	addr := p.claim(0).Endpoints[0].Addr()
-	return Heard{Name: p.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
+func (n testNode) gossiped(record []byte) Heard {
+	addr := n.claim(0).Endpoints[0].Addr()
+	return Heard{Name: n.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
 }
 
 // describeStore formats the Store's claims (node, epoch and first endpoint) and its rejection counts.

@@ -50,68 +50,68 @@ func newInbox(self, uid string, count Messenger) *inbox {
 }
 
 // setSenders sets the nodes whose messages are accepted, and this node's UID unless uid is empty.
-func (b *inbox) setSenders(uid string, peerViews []peerView) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (i *inbox) setSenders(uid string, peerViews []peerView) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	if uid != "" {
-		b.uid = uid
+		i.uid = uid
 	}
-	before := b.senders
-	b.senders = make(map[string]*inboxSender, len(peerViews))
+	before := i.senders
+	i.senders = make(map[string]*inboxSender, len(peerViews))
 	for _, o := range peerViews {
 		s := before[o.Name]
 		if s == nil {
 			s = &inboxSender{rateLimit: claim.Budget{Burst: 16, PerSecond: 4}}
 		}
 		s.identity = o.presharedPeer
-		b.senders[o.Name] = s
+		i.senders[o.Name] = s
 	}
 }
 
 // enqueue verifies and queues a message, replacing an older one in the same slot. It reports whether the message was
 // accepted.
-func (b *inbox) enqueue(text []byte, now time.Time) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (i *inbox) enqueue(text []byte, now time.Time) bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	name, err := preshared.Sender(text)
-	from := b.senders[name]
+	from := i.senders[name]
 	if err != nil || from == nil {
-		b.counters.BadMessage()
+		i.counters.BadMessage()
 		return false
 	}
-	heading, number, err := preshared.Verify(text, b.self, b.uid, from.identity)
+	heading, number, err := preshared.Verify(text, i.self, i.uid, from.identity)
 	if err != nil {
-		b.counters.BadMessage()
+		i.counters.BadMessage()
 		return false
 	}
-	waiting, occupied := b.messages[heading]
+	waiting, occupied := i.messages[heading]
 	if waiting.sequence > number || !from.rateLimit.Take(now) {
-		b.counters.InboxFull()
+		i.counters.InboxFull()
 		return false
 	}
 	if !occupied {
-		b.arrivalOrder = append(b.arrivalOrder, heading)
+		i.arrivalOrder = append(i.arrivalOrder, heading)
 	}
-	b.messages[heading] = queuedMessage{sequence: number, payload: text}
+	i.messages[heading] = queuedMessage{sequence: number, payload: text}
 	return true
 }
 
 // dequeue removes and returns up to limit messages, oldest first.
-func (b *inbox) dequeue(limit int) (texts [][]byte) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	batch, rest := b.arrivalOrder[:min(limit, len(b.arrivalOrder))], b.arrivalOrder[min(limit, len(b.arrivalOrder)):]
+func (i *inbox) dequeue(limit int) (texts [][]byte) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	batch, rest := i.arrivalOrder[:min(limit, len(i.arrivalOrder))], i.arrivalOrder[min(limit, len(i.arrivalOrder)):]
 	for _, heading := range batch {
-		texts = append(texts, b.messages[heading].payload)
-		delete(b.messages, heading)
+		texts = append(texts, i.messages[heading].payload)
+		delete(i.messages, heading)
 	}
-	b.arrivalOrder = append([]preshared.Heading(nil), rest...)
+	i.arrivalOrder = append([]preshared.Heading(nil), rest...)
 	return texts
 }
 
 // isEmpty reports whether no messages are queued.
-func (b *inbox) isEmpty() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return len(b.arrivalOrder) == 0
+func (i *inbox) isEmpty() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return len(i.arrivalOrder) == 0
 }

@@ -15,8 +15,8 @@ import (
 
 type countingProber struct{ followCalls atomic.Int64 }
 
-func (q *countingProber) Follow([]netip.Addr, []path.Destination) error {
-	q.followCalls.Add(1)
+func (p *countingProber) Follow([]netip.Addr, []path.Destination) error {
+	p.followCalls.Add(1)
 	return nil
 }
 func (*countingProber) Paths() []path.Path { return nil }

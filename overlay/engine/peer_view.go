@@ -30,19 +30,19 @@ type peerView struct {
 	history        *pairHistory
 }
 
-func (o peerView) keyPair(lane int) preshared.Pair {
-	return preshared.Pair{Own: o.presharedPeer.Own[lane], Other: o.presharedPeer.Keys[lane]}
+func (v peerView) keyPair(lane int) preshared.Pair {
+	return preshared.Pair{Own: v.presharedPeer.Own[lane], Other: v.presharedPeer.Keys[lane]}
 }
 
 // preferredLane returns the lane of the newest key generation that both nodes have.
-func (o peerView) preferredLane() int {
-	return int(min(o.localGeneration, o.claim.Generation) % claim.Lanes)
+func (v peerView) preferredLane() int {
+	return int(min(v.localGeneration, v.claim.Generation) % claim.Lanes)
 }
 
 // stablyReachable reports whether gossip can reach the node. Between sites the tunnel must also have worked for a
 // while, because after an outage one lane recovers before the other.
-func (o peerView) stablyReachable(now time.Time) bool {
-	return o.alive && (!o.remoteSite || !o.probe.Responsive.IsZero() && now.Sub(o.probe.Responsive) >= sessionEvidenceTTL)
+func (v peerView) stablyReachable(now time.Time) bool {
+	return v.alive && (!v.remoteSite || !v.probe.Responsive.IsZero() && now.Sub(v.probe.Responsive) >= sessionEvidenceTTL)
 }
 
 // probesByNode returns the probe results by node name, or nil if LanesOptions.Probes is not set.

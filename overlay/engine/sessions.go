@@ -125,13 +125,13 @@ func (h *laneHistory) requestReset(now time.Time) {
 
 // shouldInitiate reports whether this node must initiate handshakes even if the lane is idle. A node that has lost a
 // session must do so, because its peer cannot notice the loss on a lane that carries only keepalives.
-func (o peerView) shouldInitiate(lane int, now time.Time) bool {
-	h := &o.history.lanes[lane]
-	return h.resetAt.Equal(now) || o.lacksSession(lane) && (now.Sub(h.noSessionSince) >= secondInitiatorDelay || now.Sub(h.resetAt) < minResetInterval)
+func (v peerView) shouldInitiate(lane int, now time.Time) bool {
+	h := &v.history.lanes[lane]
+	return h.resetAt.Equal(now) || v.lacksSession(lane) && (now.Sub(h.noSessionSince) >= secondInitiatorDelay || now.Sub(h.resetAt) < minResetInterval)
 }
 
-func (o peerView) lacksSession(lane int) bool {
-	return (o.alive || o.remoteSite) && !o.hasSession[lane] && !o.presharedPeer.Keys[lane].IsZero()
+func (v peerView) lacksSession(lane int) bool {
+	return (v.alive || v.remoteSite) && !v.hasSession[lane] && !v.presharedPeer.Keys[lane].IsZero()
 }
 
 // sessionTimersPending reports whether any peer is waiting for a handshake, lane reset, route move or key trial, so

@@ -31,15 +31,15 @@ type simEvent struct {
 
 type simEvents []*simEvent
 
-func (q simEvents) Len() int { return len(q) }
-func (q simEvents) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].sequence < q[j].sequence
+func (s simEvents) Len() int { return len(s) }
+func (s simEvents) Less(i, j int) bool {
+	return s[i].at < s[j].at || s[i].at == s[j].at && s[i].sequence < s[j].sequence
 }
-func (q simEvents) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *simEvents) Push(e any)   { *q = append(*q, e.(*simEvent)) }
-func (q *simEvents) Pop() any {
-	last := (*q)[len(*q)-1]
-	*q = (*q)[:len(*q)-1]
+func (s simEvents) Swap(i, j int) { s[i], s[j] = s[j], s[i] }
+func (s *simEvents) Push(e any)   { *s = append(*s, e.(*simEvent)) }
+func (s *simEvents) Pop() any {
+	last := (*s)[len(*s)-1]
+	*s = (*s)[:len(*s)-1]
 	return last
 }
 

@@ -22,25 +22,25 @@ func newDelegate(record []byte, countDrop func(Cause)) (*delegate, error) {
 	return a, a.setRecord(record)
 }
 
-func (a *delegate) setRecord(record []byte) error {
+func (d *delegate) setRecord(record []byte) error {
 	if len(record) == 0 || len(record) > memberlist.MetaMaxSize {
 		return fmt.Errorf("record of %d bytes, at most %d", len(record), memberlist.MetaMaxSize)
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.meta = record
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.meta = record
 	return nil
 }
 
 // NodeMeta implements memberlist.Delegate.
-func (a *delegate) NodeMeta(int) []byte {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.meta
+func (d *delegate) NodeMeta(int) []byte {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.meta
 }
 
 // NotifyMsg implements memberlist.Delegate.
-func (a *delegate) NotifyMsg(message []byte) { a.outbox.receive(message) }
+func (d *delegate) NotifyMsg(message []byte) { d.outbox.receive(message) }
 
 func (*delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (*delegate) LocalState(bool) []byte          { return nil }

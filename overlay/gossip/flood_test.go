@@ -219,8 +219,8 @@ func TestOversizedRecordsAreDropped(t *testing.T) {
 
 type byteCountingWriter struct{ bytes atomic.Int64 }
 
-func (l *byteCountingWriter) Write(b []byte) (int, error) {
-	l.bytes.Add(int64(len(b)))
+func (w *byteCountingWriter) Write(b []byte) (int, error) {
+	w.bytes.Add(int64(len(b)))
 	return len(b), nil
 }
 

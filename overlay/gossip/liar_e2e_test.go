@@ -65,26 +65,26 @@ func TestLiarInACluster(t *testing.T) {
 	job.floodTargets(t, tampered)
 }
 
-func (j attackPlan) wireGuardKeys() (keys [claim.Lanes]claim.Key) {
-	for lane, seed := range j.Lanes {
+func (p attackPlan) wireGuardKeys() (keys [claim.Lanes]claim.Key) {
+	for lane, seed := range p.Lanes {
 		_, keys[lane] = claim.WireGuardKeys(ed25519.NewKeyFromSeed(seed))
 	}
 	return keys
 }
 
-func (j attackPlan) claim(epoch uint64, keys [claim.Lanes]claim.Key) claim.Claim {
+func (p attackPlan) claim(epoch uint64, keys [claim.Lanes]claim.Key) claim.Claim {
 	return claim.Claim{
-		Node: j.Own.Name, UID: j.Own.UID, Epoch: epoch, Keys: keys,
-		Endpoints: []netip.AddrPort{netip.AddrPortFrom(j.Own.Address, 51820)},
+		Node: p.Own.Name, UID: p.Own.UID, Epoch: epoch, Keys: keys,
+		Endpoints: []netip.AddrPort{netip.AddrPortFrom(p.Own.Address, 51820)},
 	}
 }
 
-func (j attackPlan) signClaim(c claim.Claim) []byte {
+func (p attackPlan) signClaim(c claim.Claim) []byte {
 	var lanes [claim.Lanes]claim.Signer
-	for lane, seed := range j.Lanes {
+	for lane, seed := range p.Lanes {
 		lanes[lane] = func(m []byte) claim.Signature { return claim.ProveKey(ed25519.NewKeyFromSeed(seed), m) }
 	}
-	signing := ed25519.NewKeyFromSeed(j.Signing)
+	signing := ed25519.NewKeyFromSeed(p.Signing)
 	b, err := claim.Sign(c, func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(signing, m)) }, lanes)
 	if err != nil {
 		panic(err)
@@ -93,14 +93,14 @@ func (j attackPlan) signClaim(c claim.Claim) []byte {
 }
 
 // joinAs joins every target with the given name, advertised address and record.
-func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record []byte) {
+func (p attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record []byte) {
 	t.Helper()
 	config := memberlist.DefaultLANConfig()
 	config.Name = name
 	config.BindAddr = "0.0.0.0"
 	config.BindPort = 0
-	config.AdvertiseAddr, config.AdvertisePort = address.String(), int(j.Targets[0].Port())
-	config.SecretKey = j.GossipKey
+	config.AdvertiseAddr, config.AdvertisePort = address.String(), int(p.Targets[0].Port())
+	config.SecretKey = p.GossipKey
 	config.LogOutput = discardWriter{}
 	config.EnableCompression = false
 	config.Delegate = &delegate{meta: record}
@@ -109,7 +109,7 @@ func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record
 		t.Fatal(err)
 	}
 	defer l.Shutdown()
-	for _, target := range j.Targets {
+	for _, target := range p.Targets {
 		if _, err := l.Join([]string{target.String()}); err != nil {
 			t.Errorf("join %s as %s: %v", target, name, err)
 		}
@@ -117,10 +117,10 @@ func (j attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record
 }
 
 // floodTargets sends j.Flood copies of an alive message with the attacker's name and the given record to every target.
-func (j attackPlan) floodTargets(t *testing.T, record []byte) {
+func (p attackPlan) floodTargets(t *testing.T, record []byte) {
 	t.Helper()
-	message := encryptPacket(t, j.GossipKey, encodeAliveMessage(j.Own.Name, j.Own.Address, j.Targets[0].Port(), record))
-	for _, target := range j.Targets {
-		sendFlood(t, netip.AddrPort{}, target, func() []byte { return message }, j.Flood)
+	message := encryptPacket(t, p.GossipKey, encodeAliveMessage(p.Own.Name, p.Own.Address, p.Targets[0].Port(), record))
+	for _, target := range p.Targets {
+		sendFlood(t, netip.AddrPort{}, target, func() []byte { return message }, p.Flood)
 	}
 }

@@ -33,15 +33,15 @@ func newOutbox(lost func(Cause)) *outbox {
 	return &outbox{received: make(chan []byte, queueLength), queue: make(chan outgoingMessage, queueLength), countDrop: lost}
 }
 
-func (p *outbox) receive(message []byte) {
+func (o *outbox) receive(message []byte) {
 	if len(message) > maxMessageBytes {
-		p.countDrop(MessageSize)
+		o.countDrop(MessageSize)
 		return
 	}
 	select {
-	case p.received <- bytes.Clone(message):
+	case o.received <- bytes.Clone(message):
 	default:
-		p.countDrop(InboxFull)
+		o.countDrop(InboxFull)
 	}
 }
 

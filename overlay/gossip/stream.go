@@ -72,9 +72,9 @@ func (s *checkedStream) Close() error {
 // meteredReader reads from the connection, and charges the bytes to the stream's quota.
 type meteredReader struct{ *checkedStream }
 
-func (c meteredReader) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 && c.quota != nil && !c.quota.reserveBytes(n) {
+func (r meteredReader) Read(b []byte) (int, error) {
+	n, err := r.Conn.Read(b)
+	if n > 0 && r.quota != nil && !r.quota.reserveBytes(n) {
 		return 0, errStreamSize
 	}
 	return n, err

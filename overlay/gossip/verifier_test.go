@@ -27,32 +27,32 @@ func newTestSigner(name string) testSigner {
 }
 
 // claim returns a valid claim for the node.
-func (p testSigner) claim(epoch uint64, addr string) claim.Claim {
-	_, public := claim.WireGuardKeys(p.wireGuardKey)
+func (s testSigner) claim(epoch uint64, addr string) claim.Claim {
+	_, public := claim.WireGuardKeys(s.wireGuardKey)
 	return claim.Claim{
-		Node: p.name, UID: "uid-" + p.name, Epoch: epoch, Keys: [claim.Lanes]claim.Key{public},
+		Node: s.name, UID: "uid-" + s.name, Epoch: epoch, Keys: [claim.Lanes]claim.Key{public},
 		Endpoints: []netip.AddrPort{netip.AddrPortFrom(netip.MustParseAddr(addr), 51820)},
 	}
 }
 
-func (p testSigner) signedRecord(epoch uint64, addr string) []byte {
-	return p.signClaim(p.claim(epoch, addr))
+func (s testSigner) signedRecord(epoch uint64, addr string) []byte {
+	return s.signClaim(s.claim(epoch, addr))
 }
 
-func (p testSigner) signClaim(c claim.Claim) []byte {
+func (s testSigner) signClaim(c claim.Claim) []byte {
 	b, err := claim.Sign(c,
-		func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.signingKey, m)) },
-		[claim.Lanes]claim.Signer{func(m []byte) claim.Signature { return claim.ProveKey(p.wireGuardKey, m) }})
+		func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(s.signingKey, m)) },
+		[claim.Lanes]claim.Signer{func(m []byte) claim.Signature { return claim.ProveKey(s.wireGuardKey, m) }})
 	if err != nil {
 		panic(err)
 	}
 	return b
 }
 
-func (p testSigner) node() overlay.Node {
+func (s testSigner) node() overlay.Node {
 	return overlay.Node{
-		Name: p.name, UID: "uid-" + p.name,
-		SigningKey: base64.StdEncoding.EncodeToString(p.signingKey.Public().(ed25519.PublicKey)),
+		Name: s.name, UID: "uid-" + s.name,
+		SigningKey: base64.StdEncoding.EncodeToString(s.signingKey.Public().(ed25519.PublicKey)),
 	}
 }
 
@@ -72,22 +72,22 @@ func newTestVerifier(names ...string) *testVerifier {
 	return b
 }
 
-func (b *testVerifier) Verify(h claim.Heard) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.store.Verify(h, time.Now())
+func (v *testVerifier) Verify(h claim.Heard) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.store.Verify(h, time.Now())
 }
 
-func (b *testVerifier) Conflict(name string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.store.Reject(claim.Rejection{Node: name, Cause: claim.AddressConflict})
+func (v *testVerifier) Conflict(name string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.store.Reject(claim.Rejection{Node: name, Cause: claim.AddressConflict})
 }
 
-func (b *testVerifier) epoch(name string) uint64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, c := range b.store.Claims() {
+func (v *testVerifier) epoch(name string) uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, c := range v.store.Claims() {
 		if c.Node == name {
 			return c.Epoch
 		}
@@ -95,10 +95,10 @@ func (b *testVerifier) epoch(name string) uint64 {
 	return 0
 }
 
-func (b *testVerifier) rejectedCount(name string, cause claim.Cause) uint64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, r := range b.store.Rejected() {
+func (v *testVerifier) rejectedCount(name string, cause claim.Cause) uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, r := range v.store.Rejected() {
 		if r.Node == name && r.Cause == cause {
 			return r.Count
 		}

@@ -6,10 +6,10 @@ import (
 )
 
 // confirmedMTU returns the confirmed MTU of the path to node n, and the age of the probe that confirmed it.
-func (w *simNetwork) confirmedMTU() (int, time.Duration) {
-	w.Helper()
-	p := w.pathTo("n")
-	return p.Proved, w.now.Sub(p.ProvedAt)
+func (s *simNetwork) confirmedMTU() (int, time.Duration) {
+	s.Helper()
+	p := s.pathTo("n")
+	return p.Proved, s.now.Sub(p.ProvedAt)
 }
 
 // TestConfirmationIsRenewedDespiteLoss checks that the MTU confirmation stays recent on a path with 5% loss.

@@ -7,12 +7,12 @@ import (
 
 // runWithHint advances the simulation by d, and updates the first target's MTU hint every two seconds as an agent
 // would.
-func (w *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
-	w.Helper()
-	for n, end := 0, w.now.Add(d); w.now.Before(end); n++ {
-		w.targets[0].Hint = hintAt(n)
-		w.updateTargets()
-		w.runFor(2 * time.Second)
+func (s *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
+	s.Helper()
+	for n, end := 0, s.now.Add(d); s.now.Before(end); n++ {
+		s.targets[0].Hint = hintAt(n)
+		s.updateTargets()
+		s.runFor(2 * time.Second)
 	}
 }
 

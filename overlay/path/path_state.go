@@ -52,133 +52,133 @@ func newPathState(config *Config, start time.Time) *pathState {
 	return &pathState{config: config, search: mtuSearch{config: config, nextCheck: start}, inFlight: map[uint64]sentProbe{}, nextSmallProbe: start, lastTraffic: start}
 }
 
-func (w *pathState) updateTarget(now time.Time, target Target) {
-	w.lastUpdate = now
-	w.idleUpdates++
-	if target.Received != w.target.Received {
-		w.lastTraffic, w.idleUpdates = now, 0
+func (ps *pathState) updateTarget(now time.Time, target Target) {
+	ps.lastUpdate = now
+	ps.idleUpdates++
+	if target.Received != ps.target.Received {
+		ps.lastTraffic, ps.idleUpdates = now, 0
 	}
-	if !w.target.Alive {
-		w.aliveSince = now
+	if !ps.target.Alive {
+		ps.aliveSince = now
 	}
-	w.target = target
-	w.search.setLimit(now, target.Limit)
-	w.search.handleHint(now, target.Hint)
+	ps.target = target
+	ps.search.setLimit(now, target.Limit)
+	ps.search.handleHint(now, target.Hint)
 	if target.Doubted {
-		w.search.recheckMTU(now)
+		ps.search.recheckMTU(now)
 	}
 }
 
 // dueSizes returns the sizes of the probes to send now, with 0 for a small probe.
-func (w *pathState) dueSizes(now time.Time) []int {
-	w.expireProbes(now)
-	sizes := w.search.dueSizes(now)
-	if len(sizes) == 0 && now.Before(w.nextSmallProbe) {
+func (ps *pathState) dueSizes(now time.Time) []int {
+	ps.expireProbes(now)
+	sizes := ps.search.dueSizes(now)
+	if len(sizes) == 0 && now.Before(ps.nextSmallProbe) {
 		return nil
 	}
 	// Send a small probe along with the large ones. Its response distinguishes an MTU black hole from an outage.
-	w.nextSmallProbe = now.Add(w.config.Interval)
+	ps.nextSmallProbe = now.Add(ps.config.Interval)
 	return append([]int{0}, sizes...)
 }
 
 // shouldWithhold reports whether a probe should count as lost without being sent. WireGuard queues the packets for a
 // peer without a session, and wireguard-go uses 64 KiB for each. The keepalive keeps requesting a handshake. Small
 // probes continue at first, because target.NoSession may predate a handshake that has just completed.
-func (w *pathState) shouldWithhold(s sentProbe) bool {
-	return w.target.NoSession && !w.unresponsiveSince.IsZero() && (s.size > 0 || s.sentAt.Sub(w.unresponsiveSince) >= 2*w.config.Patience)
+func (ps *pathState) shouldWithhold(s sentProbe) bool {
+	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && (s.size > 0 || s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.Patience)
 }
 
-func (w *pathState) expireProbes(now time.Time) {
-	for number, s := range w.inFlight {
+func (ps *pathState) expireProbes(now time.Time) {
+	for number, s := range ps.inFlight {
 		age := now.Sub(s.sentAt)
-		if age >= w.config.Timeout && !s.timedOut {
+		if age >= ps.config.Timeout && !s.timedOut {
 			s.timedOut = true
-			w.inFlight[number] = s
+			ps.inFlight[number] = s
 			if s.size == 0 {
-				w.recordLoss(now, s)
+				ps.recordLoss(now, s)
 			}
 		}
-		if age >= lateResponseTimeouts*w.config.Timeout {
-			delete(w.inFlight, number)
+		if age >= lateResponseTimeouts*ps.config.Timeout {
+			delete(ps.inFlight, number)
 		}
 	}
 }
 
-func (w *pathState) recordLoss(now time.Time, s sentProbe) {
-	w.recordOutcome(probeLost)
-	w.responsiveSince = time.Time{}
-	if w.consecutiveLosses == 0 || s.sentAt.Before(w.firstLossSentAt) {
-		w.firstLossSentAt = s.sentAt
+func (ps *pathState) recordLoss(now time.Time, s sentProbe) {
+	ps.recordOutcome(probeLost)
+	ps.responsiveSince = time.Time{}
+	if ps.consecutiveLosses == 0 || s.sentAt.Before(ps.firstLossSentAt) {
+		ps.firstLossSentAt = s.sentAt
 	}
-	w.consecutiveLosses++
-	if w.consecutiveLosses < lostProbeThreshold {
-		w.nextSmallProbe = now
-	} else if w.unresponsiveSince.IsZero() {
-		w.unresponsiveSince = w.firstLossSentAt
-	}
-}
-
-func (w *pathState) recordOutcome(o probeOutcome) {
-	w.recentOutcomes = append(w.recentOutcomes, o)
-	if len(w.recentOutcomes) > lossWindow {
-		w.recentOutcomes = w.recentOutcomes[1:]
+	ps.consecutiveLosses++
+	if ps.consecutiveLosses < lostProbeThreshold {
+		ps.nextSmallProbe = now
+	} else if ps.unresponsiveSince.IsZero() {
+		ps.unresponsiveSince = ps.firstLossSentAt
 	}
 }
 
-func (w *pathState) onResponse(now time.Time, number uint64) {
-	s, known := w.inFlight[number]
+func (ps *pathState) recordOutcome(o probeOutcome) {
+	ps.recentOutcomes = append(ps.recentOutcomes, o)
+	if len(ps.recentOutcomes) > lossWindow {
+		ps.recentOutcomes = ps.recentOutcomes[1:]
+	}
+}
+
+func (ps *pathState) onResponse(now time.Time, number uint64) {
+	s, known := ps.inFlight[number]
 	if !known {
 		return
 	}
-	delete(w.inFlight, number)
-	if !w.unresponsiveSince.IsZero() {
+	delete(ps.inFlight, number)
+	if !ps.unresponsiveSince.IsZero() {
 		// The path may have changed during the outage.
-		w.search.restartSearch(now)
+		ps.search.restartSearch(now)
 	}
-	w.consecutiveLosses, w.unresponsiveSince = 0, time.Time{}
-	if w.responsiveSince.IsZero() {
-		w.responsiveSince = now
+	ps.consecutiveLosses, ps.unresponsiveSince = 0, time.Time{}
+	if ps.responsiveSince.IsZero() {
+		ps.responsiveSince = now
 	}
 	if s.size > 0 {
-		w.search.onResponse(now, s.size)
-		w.recordConfirmation(s)
+		ps.search.onResponse(now, s.size)
+		ps.recordConfirmation(s)
 		return
 	}
-	w.search.onSmallResponse()
+	ps.search.onSmallResponse()
 	if !s.timedOut {
-		w.recordOutcome(probeAnswered)
-		w.updateRoundTrip(now.Sub(s.sentAt))
+		ps.recordOutcome(probeAnswered)
+		ps.updateRoundTrip(now.Sub(s.sentAt))
 	}
 }
 
 // sendsUnfragmented reports whether this node sends a probe of the given size without fragmenting it. The kernel may
 // fragment one above its cached path MTU (the hint), and such a probe confirms nothing.
-func (w *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= w.target.Hint }
+func (ps *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= ps.target.Hint }
 
 // recordConfirmation records an answered probe that was not fragmented. A smaller one replaces the current confirmation
 // only after that has become stale.
-func (w *pathState) recordConfirmation(s sentProbe) {
-	if s.unfragmented && (s.size >= w.confirmedProbe.size || s.sentAt.Sub(w.confirmedProbe.sentAt) > 2*w.config.Check) {
-		w.confirmedProbe = s
+func (ps *pathState) recordConfirmation(s sentProbe) {
+	if s.unfragmented && (s.size >= ps.confirmedProbe.size || s.sentAt.Sub(ps.confirmedProbe.sentAt) > 2*ps.config.Check) {
+		ps.confirmedProbe = s
 	}
 }
 
-func (w *pathState) updateRoundTrip(trip time.Duration) {
-	if w.roundTrip == 0 {
-		w.roundTrip = max(trip, 1)
+func (ps *pathState) updateRoundTrip(trip time.Duration) {
+	if ps.roundTrip == 0 {
+		ps.roundTrip = max(trip, 1)
 		return
 	}
-	w.roundTrip += (trip - w.roundTrip) / 8
+	ps.roundTrip += (trip - ps.roundTrip) / 8
 }
 
 // nextDeadline returns when the next probe is due or times out.
-func (w *pathState) nextDeadline() time.Time {
-	wake := w.nextSmallProbe
-	if check := w.search.nextCheck; check.Before(wake) && w.target.Limit > 0 {
+func (ps *pathState) nextDeadline() time.Time {
+	wake := ps.nextSmallProbe
+	if check := ps.search.nextCheck; check.Before(wake) && ps.target.Limit > 0 {
 		wake = check
 	}
-	for _, s := range w.inFlight {
-		if end := s.sentAt.Add(w.config.Timeout); !s.timedOut && end.Before(wake) {
+	for _, s := range ps.inFlight {
+		if end := s.sentAt.Add(ps.config.Timeout); !s.timedOut && end.Before(wake) {
 			wake = end
 		}
 	}
@@ -187,56 +187,56 @@ func (w *pathState) nextDeadline() time.Time {
 
 // idleTime returns how long the peer's receive counter was observed not to change. Time without a reading does not
 // count, and neither does a single reading, which a CPU-starved agent may have taken long before it was delivered.
-func (w *pathState) idleTime() time.Duration {
-	if w.idleUpdates < 2 {
+func (ps *pathState) idleTime() time.Duration {
+	if ps.idleUpdates < 2 {
 		return 0
 	}
-	return w.lastUpdate.Sub(w.lastTraffic)
+	return ps.lastUpdate.Sub(ps.lastTraffic)
 }
 
 // isUnreachable reports whether a live node has been unresponsive for longer than a restart explains. It waits longer
 // while data still arrives from the peer, because then only its agent may be slow.
-func (w *pathState) isUnreachable() bool {
-	if !w.target.Alive || w.unresponsiveSince.IsZero() {
+func (ps *pathState) isUnreachable() bool {
+	if !ps.target.Alive || ps.unresponsiveSince.IsZero() {
 		return false
 	}
-	timeout, unresponsiveFor := w.config.Patience, min(w.lastUpdate.Sub(w.unresponsiveSince), w.lastUpdate.Sub(w.aliveSince))
-	return unresponsiveFor >= timeout && w.idleTime() >= 2*timeout || unresponsiveFor >= 6*timeout
+	timeout, unresponsiveFor := ps.config.Patience, min(ps.lastUpdate.Sub(ps.unresponsiveSince), ps.lastUpdate.Sub(ps.aliveSince))
+	return unresponsiveFor >= timeout && ps.idleTime() >= 2*timeout || unresponsiveFor >= 6*timeout
 }
 
-func (w *pathState) tryMarkForRecreation(now time.Time) bool {
-	timeout := w.config.Patience
-	if w.unresponsiveSince.IsZero() || now.Sub(w.unresponsiveSince) < timeout {
+func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
+	timeout := ps.config.Patience
+	if ps.unresponsiveSince.IsZero() || now.Sub(ps.unresponsiveSince) < timeout {
 		return false
 	}
 	// Allow one Timeout of tolerance, because the readings are not exactly periodic.
-	if w.idleTime() < timeout-w.config.Timeout || now.Sub(w.lastUpdate) > w.config.Interval {
+	if ps.idleTime() < timeout-ps.config.Timeout || now.Sub(ps.lastUpdate) > ps.config.Interval {
 		return false
 	}
-	if !w.target.Alive || !w.lastRecreated.Before(w.unresponsiveSince) {
+	if !ps.target.Alive || !ps.lastRecreated.Before(ps.unresponsiveSince) {
 		return false
 	}
-	w.lastRecreated = now
+	ps.lastRecreated = now
 	return true
 }
 
-func (w *pathState) snapshot(name string) Path {
-	p := Path{Node: name, MTU: w.search.mtu, RoundTrip: w.roundTrip, Silent: w.unresponsiveSince, Remade: w.lastRecreated}
-	p.Responsive = w.responsiveSince
-	p.Probed = w.lastProbeReceived
-	p.Unreachable = w.isUnreachable()
-	p.Withheld = w.shouldWithhold(sentProbe{sentAt: w.nextSmallProbe})
+func (ps *pathState) snapshot(name string) Path {
+	p := Path{Node: name, MTU: ps.search.mtu, RoundTrip: ps.roundTrip, Silent: ps.unresponsiveSince, Remade: ps.lastRecreated}
+	p.Responsive = ps.responsiveSince
+	p.Probed = ps.lastProbeReceived
+	p.Unreachable = ps.isUnreachable()
+	p.Withheld = ps.shouldWithhold(sentProbe{sentAt: ps.nextSmallProbe})
 	// A confirmation above the current MTU is obsolete.
-	if w.confirmedProbe.size <= p.MTU {
-		p.Proved, p.ProvedAt = w.confirmedProbe.size, w.confirmedProbe.sentAt
+	if ps.confirmedProbe.size <= p.MTU {
+		p.Proved, p.ProvedAt = ps.confirmedProbe.size, ps.confirmedProbe.sentAt
 	}
-	for _, o := range w.recentOutcomes {
+	for _, o := range ps.recentOutcomes {
 		if o == probeLost {
 			p.Loss++
 		}
 	}
-	if len(w.recentOutcomes) > 0 {
-		p.Loss /= float64(len(w.recentOutcomes))
+	if len(ps.recentOutcomes) > 0 {
+		p.Loss /= float64(len(ps.recentOutcomes))
 	}
 	return p
 }

@@ -43,45 +43,45 @@ func newSimNetwork(t *testing.T, targets ...Target) *simNetwork {
 	return w
 }
 
-func (w *simNetwork) updateTargets() { w.table.Follow(w.now, w.targets) }
+func (s *simNetwork) updateTargets() { s.table.Follow(s.now, s.targets) }
 
 // runFor advances the virtual clock by d, sending probes and delivering their responses.
-func (w *simNetwork) runFor(d time.Duration) {
-	end := w.now.Add(d)
+func (s *simNetwork) runFor(d time.Duration) {
+	end := s.now.Add(d)
 	for {
-		probes, next := w.table.Due(w.now)
-		if !next.After(w.now) {
-			w.Fatalf("at %s, Due returned the next time %s, want a later one", w.now, next)
+		probes, next := s.table.Due(s.now)
+		if !next.After(s.now) {
+			s.Fatalf("at %s, Due returned the next time %s, want a later one", s.now, next)
 		}
-		w.probesSent += len(probes)
+		s.probesSent += len(probes)
 		for _, p := range probes {
-			if limit := w.pathMTUs[p.Node]; limit > 0 && p.Size <= limit && w.random.Float64() >= w.lossRate {
-				w.pendingReplies = append(w.pendingReplies, reply{w.now.Add(simRoundTrip), p.Node, p.Number})
+			if limit := s.pathMTUs[p.Node]; limit > 0 && p.Size <= limit && s.random.Float64() >= s.lossRate {
+				s.pendingReplies = append(s.pendingReplies, reply{s.now.Add(simRoundTrip), p.Node, p.Number})
 			}
 		}
-		if len(w.pendingReplies) > 0 && w.pendingReplies[0].at.Before(next) {
-			next = w.pendingReplies[0].at
+		if len(s.pendingReplies) > 0 && s.pendingReplies[0].at.Before(next) {
+			next = s.pendingReplies[0].at
 		}
 		if next.After(end) {
-			w.now = end
+			s.now = end
 			return
 		}
-		w.now = next
-		for len(w.pendingReplies) > 0 && !w.pendingReplies[0].at.After(w.now) {
-			w.table.Answer(w.now, w.pendingReplies[0].node, w.pendingReplies[0].number)
-			w.pendingReplies = w.pendingReplies[1:]
+		s.now = next
+		for len(s.pendingReplies) > 0 && !s.pendingReplies[0].at.After(s.now) {
+			s.table.Answer(s.now, s.pendingReplies[0].node, s.pendingReplies[0].number)
+			s.pendingReplies = s.pendingReplies[1:]
 		}
 	}
 }
 
-func (w *simNetwork) pathTo(node string) Path {
-	w.Helper()
-	for _, p := range w.table.Paths() {
+func (s *simNetwork) pathTo(node string) Path {
+	s.Helper()
+	for _, p := range s.table.Paths() {
 		if p.Node == node {
 			return p
 		}
 	}
-	w.Fatalf("no path to %s", node)
+	s.Fatalf("no path to %s", node)
 	return Path{}
 }
 

@@ -32,31 +32,31 @@ func newTestNode(name string) *testNode {
 	return p
 }
 
-func (p *testNode) newSelf(name string) Self {
-	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(p.signingKey, message)) }
+func (n *testNode) newSelf(name string) Self {
+	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.signingKey, message)) }
 	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
 }
 
 // viewOf returns o as p's peer.
-func (p *testNode) viewOf(o *testNode) Other {
+func (n *testNode) viewOf(o *testNode) Other {
 	return Other{
 		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),
-		Own: p.keys, Keys: o.keys, InUse: p.inUse,
+		Own: n.keys, Keys: o.keys, InUse: n.inUse,
 	}
 }
 
-func (p *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time) []byte {
+func (n *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time) []byte {
 	t.Helper()
-	m, err := p.Ask(p.viewOf(o), lane, at)
+	m, err := n.Ask(n.viewOf(o), lane, at)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
 }
 
-func (p *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
+func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 	t.Helper()
-	reply, err := p.Hear(m, p.viewOf(o), testTime)
+	reply, err := n.Hear(m, n.viewOf(o), testTime)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -137,46 +137,46 @@ func newSimCluster(t *testing.T, seed uint64, count int) *simCluster {
 }
 
 // tick advances the simulation by 200 ms.
-func (w *simCluster) tick() {
-	w.now = w.now.Add(200 * time.Millisecond)
-	w.deliverClaims()
-	if w.frequentRotations && w.rand.IntN(20) == 0 {
-		w.nodes[w.rand.IntN(len(w.nodes))].rotationDue = true
+func (c *simCluster) tick() {
+	c.now = c.now.Add(200 * time.Millisecond)
+	c.deliverClaims()
+	if c.frequentRotations && c.rand.IntN(20) == 0 {
+		c.nodes[c.rand.IntN(len(c.nodes))].rotationDue = true
 	}
-	for _, i := range w.rand.Perm(len(w.nodes)) {
-		if m := w.nodes[i]; !m.offline {
-			w.tryHandshakes(i)
-			if w.rand.IntN(3) == 0 {
-				w.decide(i)
+	for _, i := range c.rand.Perm(len(c.nodes)) {
+		if m := c.nodes[i]; !m.offline {
+			c.tryHandshakes(i)
+			if c.rand.IntN(3) == 0 {
+				c.decide(i)
 			}
-			w.gossipClaim(i)
+			c.gossipClaim(i)
 		}
 	}
 }
 
 // gossipClaim sends a node's claim to one random node, with random loss and delay.
-func (w *simCluster) gossipClaim(from int) {
-	to := w.rand.IntN(len(w.nodes))
-	if to != from && w.rand.Float64() >= w.lossRate {
-		delay := time.Duration(w.rand.IntN(3000)) * time.Millisecond
-		w.inFlight = append(w.inFlight, gossipMessage{from, to, w.nodes[from].simClaim, w.now.Add(delay)})
+func (c *simCluster) gossipClaim(from int) {
+	to := c.rand.IntN(len(c.nodes))
+	if to != from && c.rand.Float64() >= c.lossRate {
+		delay := time.Duration(c.rand.IntN(3000)) * time.Millisecond
+		c.inFlight = append(c.inFlight, gossipMessage{from, to, c.nodes[from].simClaim, c.now.Add(delay)})
 	}
 }
 
-func (w *simCluster) deliverClaims() {
-	w.inFlight = slices.DeleteFunc(w.inFlight, func(l gossipMessage) bool {
-		if l.deliverAt.After(w.now) {
+func (c *simCluster) deliverClaims() {
+	c.inFlight = slices.DeleteFunc(c.inFlight, func(l gossipMessage) bool {
+		if l.deliverAt.After(c.now) {
 			return false
 		}
-		if m := w.nodes[l.to]; !m.offline && (m.peerClaims[l.from].epoch < l.claimed.epoch || m.handshakes[l.from] == nil) {
-			w.receiveClaim(m, l)
+		if m := c.nodes[l.to]; !m.offline && (m.peerClaims[l.from].epoch < l.claimed.epoch || m.handshakes[l.from] == nil) {
+			c.receiveClaim(m, l)
 		}
 		return true
 	})
 }
 
 // receiveClaim stores a peer's claim, and discards the handshakes made with keys that the claim replaces.
-func (w *simCluster) receiveClaim(m *simNode, l gossipMessage) {
+func (c *simCluster) receiveClaim(m *simNode, l gossipMessage) {
 	if m.handshakes[l.from] == nil {
 		m.handshakes[l.from] = &[claim.Lanes]handshake{}
 	}
@@ -189,31 +189,31 @@ func (w *simCluster) receiveClaim(m *simNode, l gossipMessage) {
 }
 
 // tryHandshakes completes random handshakes between node i and its peers, on lanes where both know each other's key.
-func (w *simCluster) tryHandshakes(i int) {
-	a := w.nodes[i]
+func (c *simCluster) tryHandshakes(i int) {
+	a := c.nodes[i]
 	for _, j := range slices.Sorted(maps.Keys(a.peerClaims)) {
-		b := w.nodes[j]
+		b := c.nodes[j]
 		for lane := range claim.Lanes {
-			if b.offline || w.rand.IntN(4) > 0 || !w.keysKnown(i, j, lane) {
+			if b.offline || c.rand.IntN(4) > 0 || !c.keysKnown(i, j, lane) {
 				continue
 			}
-			a.handshakes[j][lane] = handshake{a.keys[lane], b.keys[lane], w.now}
-			b.handshakes[i][lane] = handshake{b.keys[lane], a.keys[lane], w.now}
+			a.handshakes[j][lane] = handshake{a.keys[lane], b.keys[lane], c.now}
+			b.handshakes[i][lane] = handshake{b.keys[lane], a.keys[lane], c.now}
 		}
 	}
 }
 
-func (w *simCluster) keysKnown(i, j, lane int) bool {
-	a, b := w.nodes[i], w.nodes[j]
+func (c *simCluster) keysKnown(i, j, lane int) bool {
+	a, b := c.nodes[i], c.nodes[j]
 	return b.handshakes[i] != nil && a.handshakes[j] != nil && a.peerClaims[j].keys[lane] == b.keys[lane] && b.peerClaims[i].keys[lane] == a.keys[lane]
 }
 
-func (w *simCluster) decide(i int) {
-	m := w.nodes[i]
-	in := Input{Now: w.now, Generation: m.generation, Due: m.rotationDue}
+func (c *simCluster) decide(i int) {
+	m := c.nodes[i]
+	in := Input{Now: c.now, Generation: m.generation, Due: m.rotationDue}
 	for _, j := range slices.Sorted(maps.Keys(m.peerClaims)) {
 		p := Peer{
-			Name: fmt.Sprint(j), Alive: !w.nodes[j].offline, Generation: m.peerClaims[j].generation, Settled: m.peerClaims[j].settled,
+			Name: fmt.Sprint(j), Alive: !c.nodes[j].offline, Generation: m.peerClaims[j].generation, Settled: m.peerClaims[j].settled,
 			Lane: -1, Agreed: bothLanes(true),
 		}
 		if lane, ok := m.sendLanes[j]; ok {
@@ -230,36 +230,36 @@ func (w *simCluster) decide(i int) {
 	}
 	before := m.simClaim
 	m.settled = d.Settled
-	w.applyDecision(i, d)
+	c.applyDecision(i, d)
 	if before != m.simClaim {
 		m.epoch++
 	}
 }
 
-func (w *simCluster) applyDecision(i int, d Decision) {
-	m := w.nodes[i]
+func (c *simCluster) applyDecision(i int, d Decision) {
+	m := c.nodes[i]
 	switch d.Action {
 	case Relabel:
 		if d.Generation%claim.Lanes != m.generation%claim.Lanes {
-			w.Fatalf("node %d relabels generation %d as %d, which swaps its lanes", i, m.generation, d.Generation)
+			c.Fatalf("node %d relabels generation %d as %d, which swaps its lanes", i, m.generation, d.Generation)
 		}
 		m.generation = d.Generation
 	case Renew:
 		m.generation++
 		m.rotationDue = false
 		idle := int(m.generation % claim.Lanes)
-		for j, other := range w.nodes {
+		for j, other := range c.nodes {
 			if j == i || other.offline || m.offline {
 				continue
 			}
 			if lane, ok := other.sendLanes[i]; ok && lane == idle {
-				w.Fatalf("node %d renews lane %d, on which node %d sends to it", i, idle, j)
+				c.Fatalf("node %d renews lane %d, on which node %d sends to it", i, idle, j)
 			}
 			if lane, ok := m.sendLanes[j]; ok && lane == idle {
-				w.Fatalf("node %d renews lane %d, on which it sends to node %d", i, idle, j)
+				c.Fatalf("node %d renews lane %d, on which it sends to node %d", i, idle, j)
 			}
 		}
-		m.keys[idle] = w.rand.Int()
+		m.keys[idle] = c.rand.Int()
 		for j := range m.handshakes {
 			m.handshakes[j][idle] = handshake{}
 		}
@@ -267,48 +267,48 @@ func (w *simCluster) applyDecision(i int, d Decision) {
 }
 
 // sendPackets simulates one packet from every online node to every other, and counts the lost ones.
-func (w *simCluster) sendPackets() {
-	for i, a := range w.nodes {
-		for j, b := range w.nodes {
+func (c *simCluster) sendPackets() {
+	for i, a := range c.nodes {
+		for j, b := range c.nodes {
 			if i == j || a.offline || b.offline {
 				continue
 			}
 			lane := a.sendLanes[j]
 			if b.handshakes[i] == nil || a.handshakes[j] == nil || a.handshakes[j][lane].at.IsZero() || a.handshakes[j][lane].peerKey != b.keys[lane] || b.peerClaims[i].keys[lane] != a.keys[lane] {
-				w.lostPackets++
+				c.lostPackets++
 			}
 		}
 	}
 }
 
 // awaitFullMesh advances the simulation until every node can reach every other.
-func (w *simCluster) awaitFullMesh() {
-	w.lostPackets = 1
-	for w.lostPackets > 0 {
-		w.tick()
-		w.lostPackets = 0
-		w.sendPackets()
+func (c *simCluster) awaitFullMesh() {
+	c.lostPackets = 1
+	for c.lostPackets > 0 {
+		c.tick()
+		c.lostPackets = 0
+		c.sendPackets()
 	}
 }
 
 // awaitGeneration advances the simulation until all online nodes have settled in generation.
-func (w *simCluster) awaitGeneration(what string, generation uint32) {
-	w.Helper()
+func (c *simCluster) awaitGeneration(what string, generation uint32) {
+	c.Helper()
 	for range 20_000 {
-		w.tick()
-		w.sendPackets()
+		c.tick()
+		c.sendPackets()
 		done := true
-		for _, m := range w.nodes {
+		for _, m := range c.nodes {
 			done = done && (m.offline || m.generation >= generation && m.settled >= generation)
 		}
 		if done {
 			return
 		}
 	}
-	for i, m := range w.nodes {
-		w.Logf("node %d: generation %d settled %d offline %t", i, m.generation, m.settled, m.offline)
+	for i, m := range c.nodes {
+		c.Logf("node %d: generation %d settled %d offline %t", i, m.generation, m.settled, m.offline)
 	}
-	w.Fatalf("%s: nodes did not settle in generation %d", what, generation)
+	c.Fatalf("%s: nodes did not settle in generation %d", what, generation)
 }
 
 func TestRotationsLoseNoPackets(t *testing.T) {
@@ -350,8 +350,8 @@ func TestOfflineNodeCatchesUp(t *testing.T) {
 	}
 }
 
-func (w *simCluster) highestGeneration() (g uint32) {
-	for _, m := range w.nodes {
+func (c *simCluster) highestGeneration() (g uint32) {
+	for _, m := range c.nodes {
 		g = max(g, m.generation)
 	}
 	return g

@@ -141,14 +141,14 @@ type tooBigError struct {
 }
 
 // forgeTooBig sends n an ICMP error about its packets to another node, until its kernel has cached the MTU.
-func (l *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
-	l.tb.Helper()
+func (tn *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
+	tn.tb.Helper()
 	own, other := n.object.InternalIPs[0], to.object.InternalIPs[0]
 	var mac net.HardwareAddr
 	n.do(func() {
 		link, err := net.InterfaceByName("eth0")
 		if err != nil {
-			l.tb.Fatal(err)
+			tn.tb.Fatal(err)
 		}
 		mac = link.HardwareAddr
 	})
@@ -156,52 +156,52 @@ func (l *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
 	port := "port" + n.object.Name[len("node"):]
 	endpoint := netip.AddrPortFrom(other, 51820)
 	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
-		l.bridge.do(func() { l.injectFrame(port, frame) })
+		tn.bridge.do(func() { tn.injectFrame(port, frame) })
 		cachedMTU := 0
-		n.do(func() { _, cachedMTU, _ = n.dev.Carrier(l.mtu)(endpoint) })
+		n.do(func() { _, cachedMTU, _ = n.dev.Carrier(tn.mtu)(endpoint) })
 		if cachedMTU == m.mtu {
 			return
 		}
 		if time.Now().After(end) {
-			l.tb.Fatalf("%s: the kernel's path MTU to %s is %d, want the forged %d", n.object.Name, other, cachedMTU, m.mtu)
+			tn.tb.Fatalf("%s: the kernel's path MTU to %s is %d, want the forged %d", n.object.Name, other, cachedMTU, m.mtu)
 		}
 	}
 }
 
 // injectFrame sends an Ethernet frame out of a bridge port.
-func (l *testNetwork) injectFrame(port string, frame []byte) {
+func (tn *testNetwork) injectFrame(port string, frame []byte) {
 	link, err := netlink.LinkByName(port)
 	if err != nil {
-		l.tb.Errorf("find %s: %v", port, err)
+		tn.tb.Errorf("find %s: %v", port, err)
 		return
 	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		l.tb.Errorf("open packet socket: %v", err)
+		tn.tb.Errorf("open packet socket: %v", err)
 		return
 	}
 	defer unix.Close(fd)
 	if err := unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: link.Attrs().Index}); err != nil {
-		l.tb.Errorf("send frame: %v", err)
+		tn.tb.Errorf("send frame: %v", err)
 	}
 }
 
-func (m tooBigError) ethernetFrame(mac net.HardwareAddr, own, other netip.Addr) []byte {
-	udp := binary.BigEndian.AppendUint16(nil, m.ports[0])
-	udp = binary.BigEndian.AppendUint16(udp, m.ports[1])
+func (e tooBigError) ethernetFrame(mac net.HardwareAddr, own, other netip.Addr) []byte {
+	udp := binary.BigEndian.AppendUint16(nil, e.ports[0])
+	udp = binary.BigEndian.AppendUint16(udp, e.ports[1])
 	udp = append(udp, 5, 180, 0, 0)
 	ether := slices.Concat(mac, []byte{2, 0, 0, 0, 0, 0x99})
 	if own.Is4() {
-		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(m.mtu))
+		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(e.mtu))
 		icmp = slices.Concat(icmp, ipv4Header(own, other, 17, 1460), udp)
 		binary.BigEndian.PutUint16(icmp[2:], checksum(icmp))
-		return slices.Concat(ether, []byte{8, 0}, ipv4Header(m.router, own, 1, len(icmp)), icmp)
+		return slices.Concat(ether, []byte{8, 0}, ipv4Header(e.router, own, 1, len(icmp)), icmp)
 	}
-	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(m.mtu))
+	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(e.mtu))
 	icmp = slices.Concat(icmp, ipv6Header(own, other, 17, 1460), udp)
-	pseudo := slices.Concat(m.router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
+	pseudo := slices.Concat(e.router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
 	binary.BigEndian.PutUint16(icmp[2:], checksum(pseudo))
-	return slices.Concat(ether, []byte{0x86, 0xdd}, ipv6Header(m.router, own, 58, len(icmp)), icmp)
+	return slices.Concat(ether, []byte{0x86, 0xdd}, ipv6Header(e.router, own, 58, len(icmp)), icmp)
 }
 
 func ipv4Header(from, to netip.Addr, protocol byte, size int) []byte {

@@ -87,8 +87,8 @@ func countReplies(peers []*loadPeer) (answered int, echoes int64) {
 
 type memoryUsage struct{ current, peak int }
 
-func (r memoryUsage) String() string {
-	return fmt.Sprintf("%d MiB, at most %d MiB", r.current>>20, r.peak>>20)
+func (u memoryUsage) String() string {
+	return fmt.Sprintf("%d MiB, at most %d MiB", u.current>>20, u.peak>>20)
 }
 
 func readMemoryUsage(t testing.TB, n *testNode) (r memoryUsage) {
@@ -119,23 +119,23 @@ type loadPeer struct {
 
 func loadPeerAddr(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 1, byte(number)}) }
 
-func (l *testNetwork) newLoadPeer(number int, server wgtypes.Key, at netip.Addr) *loadPeer {
-	l.tb.Helper()
+func (tn *testNetwork) newLoadPeer(number int, server wgtypes.Key, at netip.Addr) *loadPeer {
+	tn.tb.Helper()
 	key, err := wgtypes.GeneratePrivateKey()
 	if err != nil {
-		l.tb.Fatal(err)
+		tn.tb.Fatal(err)
 	}
 	p := &loadPeer{key: key, addr: loadPeerAddr(number), tun: tuntest.NewChannelTUN()}
 	dev := device.NewDevice(p.tun.TUN(), conn.NewDefaultBind(), device.NewLogger(device.LogLevelSilent, ""))
-	l.tb.Cleanup(dev.Close)
-	l.bridge.do(func() {
+	tn.tb.Cleanup(dev.Close)
+	tn.bridge.do(func() {
 		err = dev.IpcSet(fmt.Sprintf("private_key=%x\npublic_key=%x\nendpoint=%s\nallowed_ip=0.0.0.0/0\n", key[:], server[:], netip.AddrPortFrom(at, 51820)))
 		if err == nil {
 			err = dev.Up()
 		}
 	})
 	if err != nil {
-		l.tb.Fatal(err)
+		tn.tb.Fatal(err)
 	}
 	return p
 }

@@ -56,22 +56,22 @@ func newNeighborLink(tb testing.TB) *neighborLink {
 	return s
 }
 
-func (s *neighborLink) waitFor(what string, condition func() bool) {
-	s.Helper()
+func (l *neighborLink) waitFor(what string, condition func() bool) {
+	l.Helper()
 	for end := time.Now().Add(testTimeout); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.Fatalf("timed out after %s waiting until %s", testTimeout, what)
+			l.Fatalf("timed out after %s waiting until %s", testTimeout, what)
 		}
 	}
 }
 
 // neighborEntry returns the node's neighbor entry for addr, or the zero value.
-func (s *neighborLink) neighborEntry(addr netip.Addr) (out netlink.Neigh) {
-	s.Helper()
-	s.node.do(func() {
+func (l *neighborLink) neighborEntry(addr netip.Addr) (out netlink.Neigh) {
+	l.Helper()
+	l.node.do(func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 		if err != nil {
-			s.Errorf("list neighbours: %v", err)
+			l.Errorf("list neighbours: %v", err)
 		}
 		for _, n := range all {
 			if n.IP.Equal(addr.AsSlice()) {
@@ -83,8 +83,8 @@ func (s *neighborLink) neighborEntry(addr netip.Addr) (out netlink.Neigh) {
 }
 
 // send sends a UDP packet from the node, to trigger neighbor resolution. It ignores errors.
-func (s *neighborLink) send(to netip.Addr) {
-	s.node.do(func() { sendTo(to) })
+func (l *neighborLink) send(to netip.Addr) {
+	l.node.do(func() { sendTo(to) })
 }
 
 func sendTo(to netip.Addr) {
@@ -94,8 +94,8 @@ func sendTo(to netip.Addr) {
 	}
 }
 
-func (s *neighborLink) neighborMAC() (out net.HardwareAddr) {
-	s.neighbor.do(func() {
+func (l *neighborLink) neighborMAC() (out net.HardwareAddr) {
+	l.neighbor.do(func() {
 		if link, err := netlink.LinkByName("eth0"); err == nil {
 			out = link.Attrs().HardwareAddr
 		}
@@ -104,24 +104,24 @@ func (s *neighborLink) neighborMAC() (out net.HardwareAddr) {
 }
 
 // setNeighborMAC changes the neighbor's MAC address.
-func (s *neighborLink) setNeighborMAC(mac net.HardwareAddr) {
-	s.Helper()
-	s.neighbor.do(func() {
+func (l *neighborLink) setNeighborMAC(mac net.HardwareAddr) {
+	l.Helper()
+	l.neighbor.do(func() {
 		link, err := netlink.LinkByName("eth0")
 		if err == nil {
 			err = netlink.LinkSetHardwareAddr(link, mac)
 		}
 		if err != nil {
-			s.Errorf("change hardware address: %v", err)
+			l.Errorf("change hardware address: %v", err)
 		}
 	})
 }
 
-func (s *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Addr) {
-	s.Helper()
-	s.node.do(func() {
+func (l *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Addr) {
+	l.Helper()
+	l.node.do(func() {
 		if err := n.Keep(reached); err != nil {
-			s.Error(err)
+			l.Error(err)
 		}
 	})
 }
@@ -244,27 +244,27 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 }
 
 // slowDownARPRetries keeps unresolved entries in the table until the test ends, instead of for three seconds.
-func (s *neighborLink) slowDownARPRetries() {
-	s.node.do(func() {
+func (l *neighborLink) slowDownARPRetries() {
+	l.node.do(func() {
 		if err := writeNetSysctl("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {
-			s.Error(err)
+			l.Error(err)
 		}
 	})
-	s.Cleanup(func() { // free the entries now, because the kernel destroys the namespace only later
-		s.node.do(func() {
+	l.Cleanup(func() { // free the entries now, because the kernel destroys the namespace only later
+		l.node.do(func() {
 			if err := netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}); err != nil {
-				s.Error(err)
+				l.Error(err)
 			}
 		})
 	})
 }
 
 // neighborCount returns the number of IPv4 neighbor entries on the node.
-func (s *neighborLink) neighborCount() (n int) {
-	s.node.do(func() {
+func (l *neighborLink) neighborCount() (n int) {
+	l.node.do(func() {
 		all, err := netlink.NeighList(0, netlink.FAMILY_V4)
 		if err != nil {
-			s.Errorf("list neighbours: %v", err)
+			l.Errorf("list neighbours: %v", err)
 		}
 		n = len(all)
 	})

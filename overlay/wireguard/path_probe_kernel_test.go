@@ -70,17 +70,17 @@ func (n *testNode) updateProbeTargets() {
 }
 
 // reconcileUntil runs every node's agent work until condition is true, and returns how long that took.
-func (l *testNetwork) reconcileUntil(what string, condition func() bool) time.Duration {
-	l.tb.Helper()
+func (tn *testNetwork) reconcileUntil(what string, condition func() bool) time.Duration {
+	tn.tb.Helper()
 	start := time.Now()
 	for !condition() {
 		if time.Since(start) > testTimeout {
-			for _, n := range l.nodes {
-				l.tb.Logf("%s: %+v", n.object.Name, n.prober.Paths())
+			for _, n := range tn.nodes {
+				tn.tb.Logf("%s: %+v", n.object.Name, n.prober.Paths())
 			}
-			l.tb.Fatalf("timed out after %s waiting until %s", testTimeout, what)
+			tn.tb.Fatalf("timed out after %s waiting until %s", testTimeout, what)
 		}
-		for _, n := range l.nodes {
+		for _, n := range tn.nodes {
 			n.updateProbeTargets()
 			n.reconcile()
 			n.recreateStalledPeers()
@@ -154,9 +154,9 @@ func (n *testNode) overrideEndpoints(endpoint netip.AddrPort) {
 
 // allPathsHaveMTU returns a condition that is true once every node has probed the given path MTU and applied it to its
 // routes.
-func (l *testNetwork) allPathsHaveMTU(mtu int) func() bool {
+func (tn *testNetwork) allPathsHaveMTU(mtu int) func() bool {
 	return func() bool {
-		for _, n := range l.nodes {
+		for _, n := range tn.nodes {
 			for _, probed := range n.prober.Paths() {
 				if probed.MTU != mtu {
 					return false
@@ -172,30 +172,30 @@ func (l *testNetwork) allPathsHaveMTU(mtu int) func() bool {
 
 // setHopMTU sets the MTU of the bridge port to node 2, which silently drops larger frames. The kernel allows four more
 // bytes for a VLAN tag.
-func (l *testNetwork) setHopMTU(mtu int) {
-	l.tb.Helper()
-	l.bridge.do(func() {
+func (tn *testNetwork) setHopMTU(mtu int) {
+	tn.tb.Helper()
+	tn.bridge.do(func() {
 		link, err := netlink.LinkByName("port2")
 		if err == nil {
 			err = netlink.LinkSetMTU(link, mtu)
 		}
 		if err != nil {
-			l.tb.Errorf("set MTU of the hop: %v", err)
+			tn.tb.Errorf("set MTU of the hop: %v", err)
 		}
 	})
 }
 
 // disableGSO makes the nodes segment packets before sending, because a GSO packet would pass a hop that its segments
 // would not.
-func (l *testNetwork) disableGSO() {
-	for _, n := range l.nodes {
+func (tn *testNetwork) disableGSO() {
+	for _, n := range tn.nodes {
 		n.do(func() {
 			link, err := netlink.LinkByName("eth0")
 			if err == nil {
 				err = netlink.LinkSetGSOMaxSegs(link, 1)
 			}
 			if err != nil {
-				l.tb.Errorf("%s: %v", n.object.Name, err)
+				tn.tb.Errorf("%s: %v", n.object.Name, err)
 			}
 		})
 	}

@@ -157,8 +157,8 @@ func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route,
 	return out, nil
 }
 
-func (k *sharedState) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
-	routes, err := k.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
+func (s *sharedState) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
+	routes, err := s.listOwnRoutes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list unreachable routes: %w", err)
 	}
@@ -184,10 +184,10 @@ func retryInterruptedDump[T any](list func() (T, error)) (T, error) {
 }
 
 // listOwnRoutes returns Kith's routes of one type, from all tables.
-func (k *sharedState) listOwnRoutes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
+func (s *sharedState) listOwnRoutes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
 	filter.Protocol = routeProtocol
 	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE
 	return retryInterruptedDump(func() ([]netlink.Route, error) {
-		return k.rtnetlink.RouteListFiltered(netlink.FAMILY_ALL, filter, mask)
+		return s.rtnetlink.RouteListFiltered(netlink.FAMILY_ALL, filter, mask)
 	})
 }

@@ -75,54 +75,54 @@ func newRotatingAgent(n *testNode) *rotatingAgent {
 }
 
 // step makes one rotation decision, and applies the resulting plan.
-func (t *rotatingAgent) step(all []*rotatingAgent) {
-	tb := t.network.tb
+func (a *rotatingAgent) step(all []*rotatingAgent) {
+	tb := a.network.tb
 	tb.Helper()
-	have, err := t.dev.Read(context.Background())
+	have, err := a.dev.Read(context.Background())
 	if err != nil {
-		tb.Fatalf("%s: read: %v", t.object.Name, err)
+		tb.Fatalf("%s: read: %v", a.object.Name, err)
 	}
 	handshakes := map[claim.Key]time.Time{}
-	peers, err := t.dev.Peers(context.Background())
+	peers, err := a.dev.Peers(context.Background())
 	if err != nil {
-		tb.Fatalf("%s: read peers: %v", t.object.Name, err)
+		tb.Fatalf("%s: read peers: %v", a.object.Name, err)
 	}
 	for _, p := range peers {
 		handshakes[p.Key] = p.LastHandshake
 	}
-	keys, generation := t.keys.Public()
-	t.now = t.now.Add(stepInterval)
-	in := rotation.Input{Now: t.now, Generation: generation, Due: t.rotationDue}
+	keys, generation := a.keys.Public()
+	a.now = a.now.Add(stepInterval)
+	in := rotation.Input{Now: a.now, Generation: generation, Due: a.rotationDue}
 	secrets := map[string][claim.Lanes]overlay.Preshared{}
 	for _, other := range all {
-		if other == t {
+		if other == a {
 			continue
 		}
-		p, secret := t.observePeer(other, keys, have, handshakes)
+		p, secret := a.observePeer(other, keys, have, handshakes)
 		in.Peers = append(in.Peers, p)
 		secrets[other.object.Name] = secret
 	}
-	d := t.rotation.Decide(in)
+	d := a.rotation.Decide(in)
 	if d.Action == rotation.Renew {
-		t.rotationDue = false
-		if err := t.keys.Renew(); err != nil {
+		a.rotationDue = false
+		if err := a.keys.Renew(); err != nil {
 			tb.Fatal(err)
 		}
 	}
-	t.updateClaim()
-	_, t.claim.Generation = t.keys.Public()
-	t.claim.Settled = d.Settled
+	a.updateClaim()
+	_, a.claim.Generation = a.keys.Public()
+	a.claim.Settled = d.Settled
 	for name, lane := range d.Lanes {
-		t.paths[name] = overlay.Path{Lane: lane, Preshared: secrets[name]}
+		a.paths[name] = overlay.Path{Lane: lane, Preshared: secrets[name]}
 	}
-	plan := overlay.Diff(have, t.computeMesh())
-	if err := t.dev.Apply(context.Background(), plan); err != nil {
-		tb.Errorf("%s: apply: %v", t.object.Name, err)
+	plan := overlay.Diff(have, a.computeMesh())
+	if err := a.dev.Apply(context.Background(), plan); err != nil {
+		tb.Errorf("%s: apply: %v", a.object.Name, err)
 	}
 }
 
 // observePeer negotiates missing preshared keys with o, and returns its rotation state and the keys.
-func (t *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
+func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
 	p := rotation.Peer{Name: o.object.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
 	for _, r := range have.Routes {
 		if r.CIDR == o.object.PodCIDRs[0] {
@@ -135,14 +135,14 @@ func (t *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Ke
 	if p.Lane >= 0 {
 		party.InUse[p.Lane] = !handshakes[o.claim.Keys[p.Lane]].IsZero()
 	}
-	t.negotiateKeys(o, party)
+	a.negotiateKeys(o, party)
 	var secrets [claim.Lanes]overlay.Preshared
 	for lane := range keys {
-		secrets[lane] = t.agreements.Key(party, lane)
-		p.Agreed[lane] = t.agreements.Settled(party, lane)
+		secrets[lane] = a.agreements.Key(party, lane)
+		p.Agreed[lane] = a.agreements.Settled(party, lane)
 		for _, peer := range have.Lanes[lane].Peers {
 			same := peer.Key == o.claim.Keys[lane] && peer.Preshared == secrets[lane] && have.Lanes[lane].Key == keys[lane]
-			if same && !t.agreements.Asked(party, lane, time.Now()) {
+			if same && !a.agreements.Asked(party, lane, time.Now()) {
 				p.Handshake[lane] = handshakes[peer.Key]
 			}
 		}
@@ -150,22 +150,22 @@ func (t *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Ke
 	return p, secrets
 }
 
-func (t *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
-	t.agreements.Retain([]preshared.Other{party})
+func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
+	a.agreements.Retain([]preshared.Other{party})
 	var left [][]byte
-	for _, message := range t.inbox {
+	for _, message := range a.inbox {
 		if from, _ := preshared.Sender(message); from != o.object.Name {
 			left = append(left, message)
-		} else if reply, _ := t.agreements.Hear(message, party, time.Now()); reply != nil {
+		} else if reply, _ := a.agreements.Hear(message, party, time.Now()); reply != nil {
 			o.inbox = append(o.inbox, reply)
 		}
 	}
-	t.inbox = left
-	_, own := t.keys.Public()
+	a.inbox = left
+	_, own := a.keys.Public()
 	for lane := range party.Keys {
 		aboutToRekey := own != o.claim.Generation && lane != int(min(own, o.claim.Generation)%claim.Lanes)
-		if t.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !t.agreements.Settled(party, lane) {
-			if message, err := t.agreements.Ask(party, lane, time.Now()); err == nil && message != nil {
+		if a.object.Name < o.object.Name && !aboutToRekey && !party.InUse[lane] && !a.agreements.Settled(party, lane) {
+			if message, err := a.agreements.Ask(party, lane, time.Now()); err == nil && message != nil {
 				o.inbox = append(o.inbox, message)
 			}
 		}
@@ -322,8 +322,8 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 }
 
 // countCleartextPackets returns a live counter of the underlay packets whose source or destination is a pod IP.
-func (l *testNetwork) countCleartextPackets() *atomic.Uint64 {
-	l.tb.Helper()
+func (tn *testNetwork) countCleartextPackets() *atomic.Uint64 {
+	tn.tb.Helper()
 	const ethernet, network = 14, 0x0af4 // the first two bytes of 10.244.0.0/16
 	filter, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: ethernet - 2, Size: 2},
@@ -336,14 +336,14 @@ func (l *testNetwork) countCleartextPackets() *atomic.Uint64 {
 		bpf.RetConstant{Val: 0},
 	})
 	if err != nil {
-		l.tb.Fatal(err)
+		tn.tb.Fatal(err)
 	}
 	program := make([]unix.SockFilter, len(filter))
 	for i, f := range filter {
 		program[i] = unix.SockFilter{Code: f.Op, Jt: f.Jt, Jf: f.Jf, K: f.K}
 	}
 	var fd int
-	l.bridge.do(func() {
+	tn.bridge.do(func() {
 		// With protocol 0, the socket receives nothing until it is bound, by which time the filter is attached.
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	})
@@ -354,7 +354,7 @@ func (l *testNetwork) countCleartextPackets() *atomic.Uint64 {
 		err = unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL)})
 	}
 	if err != nil {
-		l.tb.Fatalf("listen on the underlay: %v", err)
+		tn.tb.Fatalf("listen on the underlay: %v", err)
 	}
 	var count atomic.Uint64
 	go func() {
@@ -366,7 +366,7 @@ func (l *testNetwork) countCleartextPackets() *atomic.Uint64 {
 			count.Add(1)
 		}
 	}()
-	l.tb.Cleanup(func() { unix.Shutdown(fd, unix.SHUT_RDWR); unix.Close(fd) })
+	tn.tb.Cleanup(func() { unix.Shutdown(fd, unix.SHUT_RDWR); unix.Close(fd) })
 	return &count
 }
 

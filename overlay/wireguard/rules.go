@@ -59,8 +59,8 @@ func toNetlinkRule(r overlay.Rule) *netlink.Rule {
 	return rule
 }
 
-func (k *sharedState) addRule(r overlay.Rule) error {
-	err := k.rtnetlink.RuleAdd(toNetlinkRule(r))
+func (s *sharedState) addRule(r overlay.Rule) error {
+	err := s.rtnetlink.RuleAdd(toNetlinkRule(r))
 	if lacksPolicyRouting(err) {
 		return errNoPolicyRouting
 	}
@@ -72,10 +72,10 @@ func lacksPolicyRouting(err error) bool {
 }
 
 // readRules lists the routing rules that have Kith's protocol number.
-func (k *sharedState) readRules() ([]overlay.Rule, error) {
+func (s *sharedState) readRules() ([]overlay.Rule, error) {
 	var out []overlay.Rule
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
-		rules, err := k.listRules(family)
+		rules, err := s.listRules(family)
 		if err != nil {
 			return nil, err
 		}
@@ -89,8 +89,8 @@ func (k *sharedState) readRules() ([]overlay.Rule, error) {
 }
 
 // listRules lists all routing rules of a family by priority. A kernel without policy routing has none.
-func (k *sharedState) listRules(family overlay.Family) ([]netlink.Rule, error) {
-	rules, err := retryInterruptedDump(func() ([]netlink.Rule, error) { return k.rtnetlink.RuleList(netlinkFamily(family)) })
+func (s *sharedState) listRules(family overlay.Family) ([]netlink.Rule, error) {
+	rules, err := retryInterruptedDump(func() ([]netlink.Rule, error) { return s.rtnetlink.RuleList(netlinkFamily(family)) })
 	if err != nil && !lacksPolicyRouting(err) {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}

@@ -38,17 +38,17 @@ func newSiteNetwork(tb testing.TB) siteNetwork {
 	return l
 }
 
-func (l siteNetwork) relayThroughHub(lane int) {
-	for from, to := range map[*testNode]*testNode{l.a: l.b, l.b: l.a} {
-		address := l.sites.RelayAddress(l.sites.Hubs[0], to.object.Name)
+func (s siteNetwork) relayThroughHub(lane int) {
+	for from, to := range map[*testNode]*testNode{s.a: s.b, s.b: s.a} {
+		address := s.sites.RelayAddress(s.sites.Hubs[0], to.object.Name)
 		from.paths[to.object.Name] = overlay.Path{Lane: lane, Endpoints: [claim.Lanes]netip.AddrPort{netip.AddrPortFrom(address, 51820), netip.AddrPortFrom(address, 51821)}}
 		from.do(func() {
 			if err := netlink.RouteReplace(&netlink.Route{Dst: netlink.NewIPNet(to.object.InternalIPs[0].AsSlice()), Type: unix.RTN_BLACKHOLE}); err != nil {
-				l.tb.Error(err)
+				s.tb.Error(err)
 			}
 		})
 	}
-	l.reconcile()
+	s.reconcile()
 }
 
 // TestHubRelaysTrafficOnBothLanes checks relayed traffic with the inner tunnel on the same device as the outer one, and
@@ -110,13 +110,13 @@ func TestNodeRoutesFailClosed(t *testing.T) {
 
 // configurePlainHubAndSpoke sets up WireGuard as one would by hand: without Kith's rules, and with the hub forwarding
 // decrypted packets.
-func (l siteNetwork) configurePlainHubAndSpoke() {
-	for _, n := range l.nodes {
+func (s siteNetwork) configurePlainHubAndSpoke() {
+	for _, n := range s.nodes {
 		n.object.Labels, n.object.NodeTraffic = nil, ""
 	}
-	l.reconcile()
-	for from, to := range map[*testNode]*testNode{l.a: l.b, l.b: l.a} {
-		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: l.hub.publicKeys()[0], Allow: to.object.PodCIDRs}}})
+	s.reconcile()
+	for from, to := range map[*testNode]*testNode{s.a: s.b, s.b: s.a} {
+		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: s.hub.publicKeys()[0], Allow: to.object.PodCIDRs}}})
 	}
 }
 

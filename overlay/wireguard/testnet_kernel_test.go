@@ -109,10 +109,10 @@ func newTestNetwork(tb testing.TB, underlayMTU int) *testNetwork {
 
 // requireMode skips the test unless it runs with the given WireGuard implementation. The test plan has a stage for each
 // implementation.
-func (l *testNetwork) requireMode(mode wireguard.Mode) {
-	l.tb.Helper()
-	if l.mode != mode {
-		l.tb.Skipf("NOT CHECKED here: what only %s WireGuard has; set KITH_WIREGUARD=%s", mode, mode)
+func (tn *testNetwork) requireMode(mode wireguard.Mode) {
+	tn.tb.Helper()
+	if tn.mode != mode {
+		tn.tb.Skipf("NOT CHECKED here: what only %s WireGuard has; set KITH_WIREGUARD=%s", mode, mode)
 	}
 }
 
@@ -144,14 +144,14 @@ type testNode struct {
 }
 
 // addNode adds a node with the underlay address 172.31.0.N or fd00:31::N.
-func (l *testNetwork) addNode(family overlay.Family) *testNode {
-	l.tb.Helper()
-	keys, err := wireguard.LoadKeys(disk.Folder(l.tb.TempDir()).File(wireguard.KeyFile))
+func (tn *testNetwork) addNode(family overlay.Family) *testNode {
+	tn.tb.Helper()
+	keys, err := wireguard.LoadKeys(disk.Folder(tn.tb.TempDir()).File(wireguard.KeyFile))
 	if err != nil {
-		l.tb.Fatal(err)
+		tn.tb.Fatal(err)
 	}
-	number := len(l.nodes) + 1
-	n := &testNode{netnsThread: newNetnsThread(l.tb), network: l, keys: keys, paths: map[string]overlay.Path{}}
+	number := len(tn.nodes) + 1
+	n := &testNode{netnsThread: newNetnsThread(tn.tb), network: tn, keys: keys, paths: map[string]overlay.Path{}}
 	// Use random device names, because the control sockets of all namespaces share one directory.
 	n.setDeviceNames(fmt.Sprintf("kt%08x", rand.Uint32()))
 	n.object = overlay.Node{
@@ -163,11 +163,11 @@ func (l *testNetwork) addNode(family overlay.Family) *testNode {
 		InternalIPs: []netip.Addr{underlayAddr(family, number)},
 	}
 	n.updateClaim()
-	l.nodes = append(l.nodes, n)
-	l.connectToBridge(n, number)
+	tn.nodes = append(tn.nodes, n)
+	tn.connectToBridge(n, number)
 	n.do(func() {
 		for _, cidr := range n.object.PodCIDRs {
-			addAddr(l.tb, "lo", netip.PrefixFrom(podAddr(cidr), podAddr(cidr).BitLen()))
+			addAddr(tn.tb, "lo", netip.PrefixFrom(podAddr(cidr), podAddr(cidr).BitLen()))
 		}
 	})
 	n.startWireGuardGo()
@@ -199,13 +199,13 @@ func underlayAddr(family overlay.Family, number int) netip.Addr {
 // podAddr returns the IP of the simulated pod in cidr.
 func podAddr(cidr netip.Prefix) netip.Addr { return overlay.MeshAddress(cidr).Next() }
 
-func (l *testNetwork) connectToBridge(n *testNode, number int) {
-	l.bridge.do(func() {
+func (tn *testNetwork) connectToBridge(n *testNode, number int) {
+	tn.bridge.do(func() {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU = fmt.Sprintf("port%d", number), l.mtu
-		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerMTU: uint32(l.mtu), PeerNamespace: netlink.NsFd(n.netnsFD)}
+		attrs.Name, attrs.MTU = fmt.Sprintf("port%d", number), tn.mtu
+		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerMTU: uint32(tn.mtu), PeerNamespace: netlink.NsFd(n.netnsFD)}
 		if err := netlink.LinkAdd(veth); err != nil {
-			l.tb.Errorf("make veth: %v", err)
+			tn.tb.Errorf("make veth: %v", err)
 			return
 		}
 		master, err := netlink.LinkByName("underlay")
@@ -213,14 +213,14 @@ func (l *testNetwork) connectToBridge(n *testNode, number int) {
 			err = netlink.LinkSetMaster(veth, master)
 		}
 		if err != nil {
-			l.tb.Errorf("plug veth in: %v", err)
+			tn.tb.Errorf("plug veth in: %v", err)
 		}
-		linkUp(l.tb, attrs.Name)
+		linkUp(tn.tb, attrs.Name)
 	})
 	n.do(func() {
-		linkUp(l.tb, "eth0")
+		linkUp(tn.tb, "eth0")
 		addr := n.object.InternalIPs[0]
-		addAddr(l.tb, "eth0", netip.PrefixFrom(addr, addr.BitLen()-8))
+		addAddr(tn.tb, "eth0", netip.PrefixFrom(addr, addr.BitLen()-8))
 	})
 }
 
@@ -380,9 +380,9 @@ func (n *testNode) reconcile() {
 	n.network.tb.Fatalf("%s: the plan never became empty; last error %v, remaining steps:\n%s", n.object.Name, err, n.plan())
 }
 
-func (l *testNetwork) reconcile() {
-	l.tb.Helper()
-	for _, n := range l.nodes {
+func (tn *testNetwork) reconcile() {
+	tn.tb.Helper()
+	for _, n := range tn.nodes {
 		n.reconcile()
 	}
 }

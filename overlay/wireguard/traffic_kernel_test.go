@@ -101,16 +101,16 @@ func mustReach(tb testing.TB, from *testNode, to netip.Addr) {
 }
 
 // mustReachAll checks that every node reaches the mesh and pod IPs of every other node, in both IP families.
-func (l *testNetwork) mustReachAll() {
-	l.tb.Helper()
-	for _, from := range l.nodes {
-		for _, to := range l.nodes {
+func (tn *testNetwork) mustReachAll() {
+	tn.tb.Helper()
+	for _, from := range tn.nodes {
+		for _, to := range tn.nodes {
 			if from == to {
 				continue
 			}
 			for _, cidr := range to.object.PodCIDRs {
-				mustReach(l.tb, from, overlay.MeshAddress(cidr))
-				mustReach(l.tb, from, podAddr(cidr))
+				mustReach(tn.tb, from, overlay.MeshAddress(cidr))
+				mustReach(tn.tb, from, podAddr(cidr))
 			}
 		}
 	}

@@ -29,14 +29,14 @@ type switchover struct {
 	ingress, egress tierChains
 }
 
-func (w tierChains) hasPolicy() bool { return w.admin != nil || w.networkOrBaseline != nil }
+func (c tierChains) hasPolicy() bool { return c.admin != nil || c.networkOrBaseline != nil }
 
 // baselineChain returns the chain of the Baseline tier, or nil if there is none or NetworkPolicies override it.
-func (w tierChains) baselineChain() *policyChain {
-	if w.networkOrBaseline == nil || w.networkOrBaseline.tier != policy.Baseline {
+func (c tierChains) baselineChain() *policyChain {
+	if c.networkOrBaseline == nil || c.networkOrBaseline.tier != policy.Baseline {
 		return nil
 	}
-	return w.networkOrBaseline
+	return c.networkOrBaseline
 }
 
 func isSubject(ingress, egress tierChains) bool { return ingress.hasPolicy() || egress.hasPolicy() }

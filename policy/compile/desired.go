@@ -32,131 +32,131 @@ func emptySet(s ruleset.SetSpec) *ruleset.Set {
 	return &ruleset.Set{SetSpec: s, Elements: map[ruleset.Key]ruleset.Value{}}
 }
 
-func (w *desiredRuleset) resetChanges() {
-	w.oldSets = map[string]*ruleset.SetSpec{}
-	w.oldChains = map[string]*ruleset.Chain{}
-	w.oldElements = map[string]map[ruleset.Key]*ruleset.Value{}
+func (d *desiredRuleset) resetChanges() {
+	d.oldSets = map[string]*ruleset.SetSpec{}
+	d.oldChains = map[string]*ruleset.Chain{}
+	d.oldElements = map[string]map[ruleset.Key]*ruleset.Value{}
 }
 
 // putSet creates a set unless it exists.
-func (w *desiredRuleset) putSet(s ruleset.SetSpec) {
-	if w.ruleset.Sets[s.Name] != nil {
+func (d *desiredRuleset) putSet(s ruleset.SetSpec) {
+	if d.ruleset.Sets[s.Name] != nil {
 		return
 	}
-	if _, saved := w.oldSets[s.Name]; !saved {
-		w.oldSets[s.Name] = nil
+	if _, saved := d.oldSets[s.Name]; !saved {
+		d.oldSets[s.Name] = nil
 	}
-	w.ruleset.Sets[s.Name] = emptySet(s)
+	d.ruleset.Sets[s.Name] = emptySet(s)
 }
 
-func (w *desiredRuleset) deleteSet(name string) {
-	s := w.ruleset.Sets[name]
+func (d *desiredRuleset) deleteSet(name string) {
+	s := d.ruleset.Sets[name]
 	if s == nil {
 		return
 	}
 	for k := range s.Elements {
-		w.deleteElement(name, k)
+		d.deleteElement(name, k)
 	}
-	if _, saved := w.oldSets[name]; !saved {
-		w.oldSets[name] = &s.SetSpec
+	if _, saved := d.oldSets[name]; !saved {
+		d.oldSets[name] = &s.SetSpec
 	}
-	delete(w.ruleset.Sets, name)
+	delete(d.ruleset.Sets, name)
 }
 
-func (w *desiredRuleset) putChain(c ruleset.Chain) {
-	w.saveOldChain(c.Name)
-	w.ruleset.Chains[c.Name] = &c
+func (d *desiredRuleset) putChain(c ruleset.Chain) {
+	d.saveOldChain(c.Name)
+	d.ruleset.Chains[c.Name] = &c
 }
 
-func (w *desiredRuleset) deleteChain(name string) {
-	w.saveOldChain(name)
-	delete(w.ruleset.Chains, name)
+func (d *desiredRuleset) deleteChain(name string) {
+	d.saveOldChain(name)
+	delete(d.ruleset.Chains, name)
 }
 
-func (w *desiredRuleset) saveOldChain(name string) {
-	if _, saved := w.oldChains[name]; !saved {
-		w.oldChains[name] = w.ruleset.Chains[name]
+func (d *desiredRuleset) saveOldChain(name string) {
+	if _, saved := d.oldChains[name]; !saved {
+		d.oldChains[name] = d.ruleset.Chains[name]
 	}
 }
 
 // putElement adds an element to a set, or changes its value.
-func (w *desiredRuleset) putElement(set string, k ruleset.Key, v ruleset.Value) {
-	s := w.ruleset.Sets[set]
+func (d *desiredRuleset) putElement(set string, k ruleset.Key, v ruleset.Value) {
+	s := d.ruleset.Sets[set]
 	old, had := s.Elements[k]
 	if had && old == v {
 		return
 	}
-	w.saveOldElement(set, k)
+	d.saveOldElement(set, k)
 	s.Elements[k] = v
 	if !had {
-		w.elementCount++
+		d.elementCount++
 	}
 }
 
-func (w *desiredRuleset) deleteElement(set string, k ruleset.Key) {
-	s := w.ruleset.Sets[set]
+func (d *desiredRuleset) deleteElement(set string, k ruleset.Key) {
+	s := d.ruleset.Sets[set]
 	if s == nil {
 		return
 	}
 	if _, had := s.Elements[k]; !had {
 		return
 	}
-	w.saveOldElement(set, k)
+	d.saveOldElement(set, k)
 	delete(s.Elements, k)
-	w.elementCount--
+	d.elementCount--
 }
 
 // saveOldElement records an element's state before its first modification since the last commit.
-func (w *desiredRuleset) saveOldElement(set string, k ruleset.Key) {
-	m := w.oldElements[set]
+func (d *desiredRuleset) saveOldElement(set string, k ruleset.Key) {
+	m := d.oldElements[set]
 	if m == nil {
 		m = map[ruleset.Key]*ruleset.Value{}
-		w.oldElements[set] = m
+		d.oldElements[set] = m
 	}
 	if _, saved := m[k]; saved {
 		return
 	}
 	m[k] = nil
-	if old, had := w.ruleset.Sets[set].Elements[k]; had {
+	if old, had := d.ruleset.Sets[set].Elements[k]; had {
 		m[k] = &old
 	}
 }
 
 // replaceElements makes keys the only elements of a set.
-func (w *desiredRuleset) replaceElements(set string, keys []ruleset.Key) {
+func (d *desiredRuleset) replaceElements(set string, keys []ruleset.Key) {
 	keep := make(map[ruleset.Key]struct{}, len(keys))
 	for _, k := range keys {
 		keep[k] = struct{}{}
-		w.putElement(set, k, ruleset.Value{})
+		d.putElement(set, k, ruleset.Value{})
 	}
-	for k := range w.ruleset.Sets[set].Elements {
+	for k := range d.ruleset.Sets[set].Elements {
 		if _, ok := keep[k]; !ok {
-			w.deleteElement(set, k)
+			d.deleteElement(set, k)
 		}
 	}
 }
 
 // commit returns the transaction for all changes since the previous commit.
-func (w *desiredRuleset) commit() ruleset.Transaction {
+func (d *desiredRuleset) commit() ruleset.Transaction {
 	was, is := emptyRuleset(), emptyRuleset()
-	for name, old := range w.oldChains {
+	for name, old := range d.oldChains {
 		if old != nil {
 			was.Chains[name] = old
 		}
-		if c := w.ruleset.Chains[name]; c != nil {
+		if c := d.ruleset.Chains[name]; c != nil {
 			is.Chains[name] = c
 		}
 	}
-	for name, old := range w.oldSets {
+	for name, old := range d.oldSets {
 		if old != nil {
 			was.Sets[name] = emptySet(*old)
 		}
-		if s := w.ruleset.Sets[name]; s != nil {
+		if s := d.ruleset.Sets[name]; s != nil {
 			is.Sets[name] = emptySet(s.SetSpec)
 		}
 	}
-	for name, elements := range w.oldElements {
-		s := w.ruleset.Sets[name]
+	for name, elements := range d.oldElements {
+		s := d.ruleset.Sets[name]
 		if s == nil {
 			continue // deleting the set also deletes its elements
 		}
@@ -172,33 +172,33 @@ func (w *desiredRuleset) commit() ruleset.Transaction {
 			}
 		}
 	}
-	w.resetChanges()
+	d.resetChanges()
 	return ruleset.Diff(was, is)
 }
 
-func (w *desiredRuleset) clone() ruleset.Ruleset {
-	r := ruleset.Ruleset{Sets: make(map[string]*ruleset.Set, len(w.ruleset.Sets)), Chains: maps.Clone(w.ruleset.Chains)}
-	for name, s := range w.ruleset.Sets {
+func (d *desiredRuleset) clone() ruleset.Ruleset {
+	r := ruleset.Ruleset{Sets: make(map[string]*ruleset.Set, len(d.ruleset.Sets)), Chains: maps.Clone(d.ruleset.Chains)}
+	for name, s := range d.ruleset.Sets {
 		r.Sets[name] = &ruleset.Set{SetSpec: s.SetSpec, Elements: maps.Clone(s.Elements)}
 	}
 	return r
 }
 
 // putFixedObjects adds the sets and chains that every ruleset has.
-func (w *desiredRuleset) putFixedObjects() {
+func (d *desiredRuleset) putFixedObjects() {
 	for _, s := range ruleset.FixedSets() {
-		w.putSet(s)
+		d.putSet(s)
 	}
 	for _, c := range base.Chains() {
-		w.putChain(c)
+		d.putChain(c)
 	}
-	w.putElement(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).keyPart()), ruleset.Value{})
-	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("fe80::/10")).keyPart()), ruleset.Value{})
-	w.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(ruleset.AddrPart(netip.IPv6Unspecified())), ruleset.Value{})
+	d.putElement(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).keyPart()), ruleset.Value{})
+	d.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("fe80::/10")).keyPart()), ruleset.Value{})
+	d.putElement(ruleset.SetLinkLocal, ruleset.IntervalKey(ruleset.AddrPart(netip.IPv6Unspecified())), ruleset.Value{})
 }
 
 // fillPrefixSets replaces the elements of an IPv4 and an IPv6 interval set with the prefixes of their family.
-func (w *desiredRuleset) fillPrefixSets(set4, set6 string, ps []netip.Prefix) {
+func (d *desiredRuleset) fillPrefixSets(set4, set6 string, ps []netip.Prefix) {
 	var four, six []addrRange
 	for _, p := range ps {
 		if p.Addr().Is4() {
@@ -207,17 +207,17 @@ func (w *desiredRuleset) fillPrefixSets(set4, set6 string, ps []netip.Prefix) {
 			six = append(six, prefixRange(p))
 		}
 	}
-	w.replaceElements(set4, rangeKeys(four))
-	w.replaceElements(set6, rangeKeys(six))
+	d.replaceElements(set4, rangeKeys(four))
+	d.replaceElements(set6, rangeKeys(six))
 }
 
 // fillAddressSets replaces the elements of an IPv4 and an IPv6 set with the addresses of their family.
-func (w *desiredRuleset) fillAddressSets(set4, set6 string, addrs []netip.Addr) {
+func (d *desiredRuleset) fillAddressSets(set4, set6 string, addrs []netip.Addr) {
 	keys := map[string][]ruleset.Key{set4: nil, set6: nil}
 	for _, addr := range addrs {
 		set := byFamily(addr, set4, set6)
 		keys[set] = append(keys[set], ruleset.ExactKey(ruleset.AddrPart(addr)))
 	}
-	w.replaceElements(set4, keys[set4])
-	w.replaceElements(set6, keys[set6])
+	d.replaceElements(set4, keys[set4])
+	d.replaceElements(set6, keys[set6])
 }

@@ -58,12 +58,12 @@ type exceptionRules struct {
 	lists        []string
 }
 
-func (x *exceptionRules) add(chain string, rules ...ruleset.Rule) {
-	x.rulesByChain[chain] = append(x.rulesByChain[chain], rules...)
+func (r *exceptionRules) add(chain string, rules ...ruleset.Rule) {
+	r.rulesByChain[chain] = append(r.rulesByChain[chain], rules...)
 }
 
 // prefixList returns the name of a list with those prefixes that are of family f, or false if there are none.
-func (x *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
+func (r *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
 	var ranges []addrRange
 	for _, p := range prefixes {
 		if f.contains(p.Addr()) {
@@ -73,75 +73,75 @@ func (x *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string
 	if len(ranges) == 0 {
 		return "", false
 	}
-	x.lists = append(x.lists, x.writer.lists.acquire(f.listPrefix, rangeKeys(ranges), nil))
-	return x.lists[len(x.lists)-1], true
+	r.lists = append(r.lists, r.writer.lists.acquire(f.listPrefix, rangeKeys(ranges), nil))
+	return r.lists[len(r.lists)-1], true
 }
 
 // addNodeTrafficRules accepts packets from the mesh to this node's IPs. Packets that this node sends through the mesh
 // to other nodes' IPs get its node IP as their source, as they would outside the tunnel. If the source were the mesh
 // IP, a UDP server bound to the wildcard address would reply from its own mesh IP.
-func (x *exceptionRules) addNodeTrafficRules(f ipFamily) {
-	e := x.writer.current.Exceptions
-	own, ok := x.prefixList(f, hostPrefixes(e.NodeAddresses))
+func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
+	e := r.writer.current.Exceptions
+	own, ok := r.prefixList(f, hostPrefixes(e.NodeAddresses))
 	if !ok {
 		return
 	}
-	x.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
+	r.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
 	// allows gossip between sites
-	x.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
+	r.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
 	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], rule.NotInSet(f.destination, f.clusterSet)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
-	privileged := x.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
+	privileged := r.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
 	for _, device := range Devices {
-		x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
+		r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), rule.InSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
 		for _, protocol := range []ruleset.Protocol{{Number: 6}, {Number: 17}} {
-			x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort), rule.New(rule.OutInterface(device), toNode, protocol, withPort))
+			r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort), rule.New(rule.OutInterface(device), toNode, protocol, withPort))
 		}
-		x.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, ruleset.SourceNAT{To: address}))
+		r.add(base.ChainMeshNAT, rule.New(rule.OutInterface(device), toNode, ruleset.SourceNAT{To: address}))
 	}
 }
 
 // addRelayRules accepts packets for relay addresses only if they are WireGuard packets between two relay addresses
 // inside the mesh.
-func (x *exceptionRules) addRelayRules() {
-	prefix := x.writer.current.Exceptions.Relay
+func (r *exceptionRules) addRelayRules() {
+	prefix := r.writer.current.Exceptions.Relay
 	if !prefix.IsValid() {
 		return
 	}
-	set, _ := x.prefixList(ipFamilies()[0], []netip.Prefix{prefix})
+	set, _ := r.prefixList(ipFamilies()[0], []netip.Prefix{prefix})
 	from, toRelay := rule.InSet(set, ruleset.IPSource), rule.InSet(set, ruleset.IPDestination)
 	for _, device := range Devices {
-		x.add("prerouting", rule.Accept(toRelay, rule.InInterface(device), from, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
-		x.add("postrouting", rule.Accept(toRelay, rule.OutInterface(device), from, ruleset.Protocol{Number: 17}))
+		r.add("prerouting", rule.Accept(toRelay, rule.InInterface(device), from, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
+		r.add("postrouting", rule.Accept(toRelay, rule.OutInterface(device), from, ruleset.Protocol{Number: 17}))
 	}
 	// The node's own ICMP errors about relayed packets arrive on the loopback interface.
-	x.add("prerouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add("postrouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add(base.ChainMeshNAT, rule.Accept(toRelay))
-	x.add(base.ChainMeshOnly, rule.New(from, ruleset.Verdict{Kind: ruleset.Return}))
+	r.add("prerouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	r.add("postrouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	r.add(base.ChainMeshNAT, rule.Accept(toRelay))
+	r.add(base.ChainMeshOnly, rule.New(from, ruleset.Verdict{Kind: ruleset.Return}))
 }
 
 // addPreviousPluginRules accepts pod traffic of nodes that are not migrated yet, on the previous CNI plugin's
 // interfaces.
-func (x *exceptionRules) addPreviousPluginRules(f ipFamily) {
-	network := x.writer.current
+func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
+	network := r.writer.current
 	var pods, nodes []netip.Prefix
 	for _, n := range network.Nodes {
 		if slices.Contains(network.Exceptions.PreviousNodes, n.Name) {
 			pods, nodes = append(pods, n.PodCIDRs...), append(nodes, hostPrefixes(n.Addresses)...)
 		}
 	}
-	destinations, ok := x.prefixList(f, pods)
+	destinations, ok := r.prefixList(f, pods)
 	if !ok {
 		return
 	}
-	sources, _ := x.prefixList(f, slices.Concat(pods, nodes))
+	sources, _ := r.prefixList(f, slices.Concat(pods, nodes))
 	for _, name := range network.Exceptions.PreviousInterfaces {
-		x.add("prerouting", rule.Accept(rule.InSet(sources, f.source), rule.InInterface(name)))
-		x.add("postrouting", rule.Accept(rule.InSet(destinations, f.destination), rule.OutInterface(name)))
+		r.add("prerouting", rule.Accept(rule.InSet(sources, f.source), rule.InInterface(name)))
+		r.add("postrouting", rule.Accept(rule.InSet(destinations, f.destination), rule.OutInterface(name)))
 		for _, icmp := range []uint8{1, 58} {
-			x.add(base.ChainErrors, rule.Goto(base.ChainMeshErrors, ruleset.Protocol{Number: icmp}, rule.InSet(destinations, f.source), rule.InInterface(name)))
+			r.add(base.ChainErrors, rule.Goto(base.ChainMeshErrors, ruleset.Protocol{Number: icmp}, rule.InSet(destinations, f.source), rule.InInterface(name)))
 		}
 	}
 }

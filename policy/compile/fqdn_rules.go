@@ -114,9 +114,9 @@ func (b *groupBuilder) addDomainPeers(peers []policy.Peer, ports portSpec) {
 }
 
 // domains returns the set of domains in the group's rules.
-func (x *ruleGroup) domains() map[policy.Domain]struct{} {
+func (g *ruleGroup) domains() map[policy.Domain]struct{} {
 	out := map[policy.Domain]struct{}{}
-	for _, r := range x.domainRules {
+	for _, r := range g.domainRules {
 		for _, d := range r.domains {
 			out[d] = struct{}{}
 		}

@@ -88,8 +88,8 @@ func (ch *policyChain) addPolicyNamespaces(namespaces map[string]struct{}) {
 
 // chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from was to is.
 // Either may be nil.
-func (x *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyChain]struct{} {
-	before, now := x.setsSelecting(was), x.setsSelecting(is)
+func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyChain]struct{} {
+	before, now := pi.setsSelecting(was), pi.setsSelecting(is)
 	out := map[*policyChain]struct{}{}
 	add := func(sets, others map[*peerSet]struct{}, ignored policy.Action) {
 		for s := range sets {
@@ -120,12 +120,12 @@ func (ch *policyChain) usesSetExceptFor(s *peerSet, ignored policy.Action) bool 
 }
 
 // setsSelecting returns the peer sets whose selectors match an identity, which need not be in the index.
-func (x *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} {
+func (pi *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} {
 	out := map[*peerSet]struct{}{}
 	if id == nil {
 		return out
 	}
-	for s := range x.candidateSets(id) {
+	for s := range pi.candidateSets(id) {
 		if s.selects(id) {
 			out[s] = struct{}{}
 		}

@@ -44,13 +44,13 @@ func newLabelIndex() labelIndex {
 }
 
 // identitiesWith returns the identities that have the required label. It indexes the label key on first use.
-func (x *labelIndex) identitiesWith(d requiredLabel, t *identity.Table) map[*identity.Identity]struct{} {
-	byValue := x.identities[d.key]
+func (i *labelIndex) identitiesWith(d requiredLabel, t *identity.Table) map[*identity.Identity]struct{} {
+	byValue := i.identities[d.key]
 	if byValue == nil {
 		byValue = map[string]map[*identity.Identity]struct{}{}
-		x.identities[d.key] = byValue
+		i.identities[d.key] = byValue
 		for id := range t.Identities() {
-			x.indexIdentity(d.key, id)
+			i.indexIdentity(d.key, id)
 		}
 	}
 	if len(d.values) == 1 {
@@ -66,22 +66,22 @@ func (x *labelIndex) identitiesWith(d requiredLabel, t *identity.Table) map[*ide
 }
 
 // indexIdentity indexes an identity under the given label key, if it has that label.
-func (x *labelIndex) indexIdentity(key string, id *identity.Identity) {
+func (i *labelIndex) indexIdentity(key string, id *identity.Identity) {
 	if value, ok := id.Labels().Lookup(key); ok {
-		insertInto(x.identities[key], value, id)
+		insertInto(i.identities[key], value, id)
 	}
 }
 
 // addIdentity indexes a new identity under all label keys that peer sets require.
-func (x *labelIndex) addIdentity(id *identity.Identity) {
-	for key := range x.identities {
-		x.indexIdentity(key, id)
+func (i *labelIndex) addIdentity(id *identity.Identity) {
+	for key := range i.identities {
+		i.indexIdentity(key, id)
 	}
 }
 
 // removeIdentity removes an identity from the index.
-func (x *labelIndex) removeIdentity(id *identity.Identity) {
-	for key, byValue := range x.identities {
+func (i *labelIndex) removeIdentity(id *identity.Identity) {
+	for key, byValue := range i.identities {
 		if value, ok := id.Labels().Lookup(key); ok {
 			removeFrom(byValue, value, id)
 		}
@@ -89,31 +89,31 @@ func (x *labelIndex) removeIdentity(id *identity.Identity) {
 }
 
 // addPeerSet indexes a peer set under the label that it requires.
-func (x *labelIndex) addPeerSet(s *peerSet) {
-	if x.peerSets[s.required.key] == nil {
-		x.peerSets[s.required.key] = map[string]map[*peerSet]struct{}{}
+func (i *labelIndex) addPeerSet(s *peerSet) {
+	if i.peerSets[s.required.key] == nil {
+		i.peerSets[s.required.key] = map[string]map[*peerSet]struct{}{}
 	}
 	for _, v := range s.required.values {
-		insertInto(x.peerSets[s.required.key], v, s)
+		insertInto(i.peerSets[s.required.key], v, s)
 	}
 }
 
 // removePeerSet removes a peer set from the index. If no other set requires its label key, the identities indexed under
 // that key are removed too.
-func (x *labelIndex) removePeerSet(s *peerSet) {
+func (i *labelIndex) removePeerSet(s *peerSet) {
 	for _, v := range s.required.values {
-		removeFrom(x.peerSets[s.required.key], v, s)
+		removeFrom(i.peerSets[s.required.key], v, s)
 	}
-	if len(x.peerSets[s.required.key]) == 0 {
-		delete(x.peerSets, s.required.key)
-		delete(x.identities, s.required.key)
+	if len(i.peerSets[s.required.key]) == 0 {
+		delete(i.peerSets, s.required.key)
+		delete(i.identities, s.required.key)
 	}
 }
 
 // peerSetsFor returns the peer sets whose required label the identity has.
-func (x *labelIndex) peerSetsFor(id *identity.Identity) []*peerSet {
+func (i *labelIndex) peerSetsFor(id *identity.Identity) []*peerSet {
 	var out []*peerSet
-	for key, byValue := range x.peerSets {
+	for key, byValue := range i.peerSets {
 		if value, ok := id.Labels().Lookup(key); ok {
 			for s := range byValue[value] {
 				out = append(out, s)

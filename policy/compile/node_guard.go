@@ -80,8 +80,8 @@ const (
 func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
 // putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
-func (x *exceptionRules) putNodeGuard() {
-	want, e := x.writer.desired, x.writer.current.Exceptions
+func (r *exceptionRules) putNodeGuard() {
+	want, e := r.writer.desired, r.writer.current.Exceptions
 	g := e.NodeGuard
 	if len(g.Addresses) == 0 {
 		if want.ruleset.Chains[chainNodeGuard] != nil {
@@ -112,7 +112,7 @@ func (x *exceptionRules) putNodeGuard() {
 		protocols = append(protocols, ruleset.ExactKey(ruleset.ProtocolPart(number)))
 	}
 	want.replaceElements(ruleset.SetTunneledProtocols, protocols)
-	for _, chain := range slices.Concat(x.nodeGuardChains(g), x.replyPathChains(g)) {
+	for _, chain := range slices.Concat(r.nodeGuardChains(g), r.replyPathChains(g)) {
 		want.putChain(chain)
 	}
 }
@@ -142,7 +142,7 @@ const anyKithInterface = "kith*"
 //
 // The guard drops specific packets instead of all remaining ones: with br_netfilter, the postrouting hook also sees the
 // frames of bridged VMs, which this node does not route.
-func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
+func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	// Changing the mark forces a new route lookup. Without its highest bit, the mark does not bypass the mesh. It keeps
 	// ArrivedBit, so it cannot pass for a fast path stamp if other software saves it to conntrack.
 	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
@@ -152,7 +152,7 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	permitted := []ruleset.Rule{rule.Accept(rule.OutInterface(anyKithInterface)), rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply)}
 	exempt := exemptRules(func(f ipFamily) ruleset.Field { return f.destination })
 	for _, f := range ipFamilies() {
-		if sources, ok := x.prefixList(f, g.ExemptSources); ok {
+		if sources, ok := r.prefixList(f, g.ExemptSources); ok {
 			exempt = append(exempt, rule.Accept(rule.InSet(sources, f.source)))
 		}
 	}

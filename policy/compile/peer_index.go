@@ -52,7 +52,7 @@ func selectorKey(s labels.Selector) string {
 
 // acquire returns the set for a peer that selects pods, creating it if necessary, and registers ch as a user.
 // policyNamespace is the namespace of the peer's policy.
-func (x *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
+func (pi *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
 	s := &peerSet{namespaceSelector: p.Namespaces, podSelector: p.Pods}
 	if p.OwnNamespace {
 		s.namespace = policyNamespace
@@ -60,7 +60,7 @@ func (x *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyCha
 	} else {
 		s.name = "any " + selectorKey(p.Namespaces) + "\n" + selectorKey(p.Pods)
 	}
-	if known := x.byName[s.name]; known != nil {
+	if known := pi.byName[s.name]; known != nil {
 		known.refsByChain[ch]++
 		return known
 	}
@@ -68,45 +68,45 @@ func (x *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyCha
 		s.required = requiredLabelOf(s.podSelector)
 	}
 	s.members, s.refsByChain = map[*identity.Identity]struct{}{}, map[*policyChain]int{ch: 1}
-	x.indexSet(s)
-	x.findMembers(s, t)
+	pi.indexSet(s)
+	pi.findMembers(s, t)
 	return s
 }
 
-func (x *peerIndex) indexSet(s *peerSet) {
-	x.byName[s.name] = s
+func (pi *peerIndex) indexSet(s *peerSet) {
+	pi.byName[s.name] = s
 	switch {
 	case s.required.key != "":
-		x.byLabel.addPeerSet(s)
+		pi.byLabel.addPeerSet(s)
 	case s.namespace == "":
-		x.clusterWide[s] = struct{}{}
+		pi.clusterWide[s] = struct{}{}
 	default:
-		insertInto(x.byNamespace, s.namespace, s)
+		insertInto(pi.byNamespace, s.namespace, s)
 	}
 }
 
 // findMembers fills a new set. It evaluates only the identities with the required label or, if there is none, those in
 // the selected namespaces.
-func (x *peerIndex) findMembers(s *peerSet, t *identity.Table) {
+func (pi *peerIndex) findMembers(s *peerSet, t *identity.Table) {
 	if s.required.key != "" {
-		for id := range x.byLabel.identitiesWith(s.required, t) {
-			x.addIfSelected(s, id)
+		for id := range pi.byLabel.identitiesWith(s.required, t) {
+			pi.addIfSelected(s, id)
 		}
 		return
 	}
 	for name, nsLabels := range t.Namespaces() {
 		if s.namespace == name || s.namespace == "" && selectorMatches(s.namespaceSelector, nsLabels) {
 			for id := range t.IdentitiesIn(name) {
-				x.addIfSelected(s, id)
+				pi.addIfSelected(s, id)
 			}
 		}
 	}
 }
 
 // addIfSelected adds an identity to a set if the set's selectors match it.
-func (x *peerIndex) addIfSelected(s *peerSet, id *identity.Identity) {
+func (pi *peerIndex) addIfSelected(s *peerSet, id *identity.Identity) {
 	if s.selects(id) {
-		x.addMember(s, id)
+		pi.addMember(s, id)
 	}
 }
 
@@ -119,13 +119,13 @@ func (s *peerSet) selects(id *identity.Identity) bool {
 
 func selectorMatches(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
 
-func (x *peerIndex) addMember(s *peerSet, id *identity.Identity) {
+func (pi *peerIndex) addMember(s *peerSet, id *identity.Identity) {
 	s.members[id] = struct{}{}
-	x.setsByIdentity[id] = append(x.setsByIdentity[id], s)
+	pi.setsByIdentity[id] = append(pi.setsByIdentity[id], s)
 }
 
 // release drops one of a chain's references to a set, and deletes the set once no chain uses it.
-func (x *peerIndex) release(s *peerSet, ch *policyChain) {
+func (pi *peerIndex) release(s *peerSet, ch *policyChain) {
 	if s.refsByChain[ch]--; s.refsByChain[ch] > 0 {
 		return
 	}
@@ -133,22 +133,22 @@ func (x *peerIndex) release(s *peerSet, ch *policyChain) {
 	if len(s.refsByChain) > 0 {
 		return
 	}
-	delete(x.byName, s.name)
+	delete(pi.byName, s.name)
 	switch {
 	case s.required.key != "":
-		x.byLabel.removePeerSet(s)
+		pi.byLabel.removePeerSet(s)
 	case s.namespace == "":
-		delete(x.clusterWide, s)
+		delete(pi.clusterWide, s)
 	default:
-		removeFrom(x.byNamespace, s.namespace, s)
+		removeFrom(pi.byNamespace, s.namespace, s)
 	}
 	for id := range s.members {
-		x.unlinkMember(s, id)
+		pi.unlinkMember(s, id)
 	}
 }
 
-func (x *peerIndex) unlinkMember(s *peerSet, id *identity.Identity) {
-	sets := x.setsByIdentity[id]
+func (pi *peerIndex) unlinkMember(s *peerSet, id *identity.Identity) {
+	sets := pi.setsByIdentity[id]
 	for i := range sets {
 		if sets[i] == s {
 			sets[i] = sets[len(sets)-1]
@@ -158,31 +158,31 @@ func (x *peerIndex) unlinkMember(s *peerSet, id *identity.Identity) {
 		}
 	}
 	if len(sets) == 0 {
-		delete(x.setsByIdentity, id)
+		delete(pi.setsByIdentity, id)
 		return
 	}
-	x.setsByIdentity[id] = sets
+	pi.setsByIdentity[id] = sets
 }
 
 // addIdentity adds a new identity to all sets that select it.
-func (x *peerIndex) addIdentity(id *identity.Identity) {
-	x.byLabel.addIdentity(id)
-	for s := range x.candidateSets(id) {
-		x.addIfSelected(s, id)
+func (pi *peerIndex) addIdentity(id *identity.Identity) {
+	pi.byLabel.addIdentity(id)
+	for s := range pi.candidateSets(id) {
+		pi.addIfSelected(s, id)
 	}
 }
 
 // candidateSets yields each set that may select an identity, once.
-func (x *peerIndex) candidateSets(id *identity.Identity) iter.Seq[*peerSet] {
+func (pi *peerIndex) candidateSets(id *identity.Identity) iter.Seq[*peerSet] {
 	return func(yield func(*peerSet) bool) {
-		for _, sets := range []map[*peerSet]struct{}{x.byNamespace[id.Namespace()], x.clusterWide} {
+		for _, sets := range []map[*peerSet]struct{}{pi.byNamespace[id.Namespace()], pi.clusterWide} {
 			for s := range sets {
 				if !yield(s) {
 					return
 				}
 			}
 		}
-		for _, s := range x.byLabel.peerSetsFor(id) {
+		for _, s := range pi.byLabel.peerSetsFor(id) {
 			if !yield(s) {
 				return
 			}
@@ -191,18 +191,18 @@ func (x *peerIndex) candidateSets(id *identity.Identity) iter.Seq[*peerSet] {
 }
 
 // removeIdentity removes an identity from all sets.
-func (x *peerIndex) removeIdentity(id *identity.Identity) {
-	x.byLabel.removeIdentity(id)
-	for _, s := range x.setsByIdentity[id] {
+func (pi *peerIndex) removeIdentity(id *identity.Identity) {
+	pi.byLabel.removeIdentity(id)
+	for _, s := range pi.setsByIdentity[id] {
 		delete(s.members, id)
 	}
-	delete(x.setsByIdentity, id)
+	delete(pi.setsByIdentity, id)
 }
 
 // chainsSelecting returns the chains with a rule that selects the identity.
-func (x *peerIndex) chainsSelecting(id *identity.Identity) map[*policyChain]struct{} {
+func (pi *peerIndex) chainsSelecting(id *identity.Identity) map[*policyChain]struct{} {
 	out := map[*policyChain]struct{}{}
-	for _, s := range x.setsByIdentity[id] {
+	for _, s := range pi.setsByIdentity[id] {
 		for ch := range s.refsByChain {
 			out[ch] = struct{}{}
 		}
@@ -210,8 +210,8 @@ func (x *peerIndex) chainsSelecting(id *identity.Identity) map[*policyChain]stru
 	return out
 }
 
-func (x *peerIndex) releaseAll(sets []*peerSet, ch *policyChain) {
+func (pi *peerIndex) releaseAll(sets []*peerSet, ch *policyChain) {
 	for _, s := range sets {
-		x.release(s, ch)
+		pi.release(s, ch)
 	}
 }

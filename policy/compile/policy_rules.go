@@ -68,52 +68,52 @@ func packetKinds() []packetKind {
 }
 
 // rules returns the nftables rules of the group. peer4 and peer6 are the fields with the peer's IP.
-func (x *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
-	if x.matchesAll {
-		return []ruleset.Rule{x.actionRule()}
+func (g *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
+	if g.matchesAll {
+		return []ruleset.Rule{g.actionRule()}
 	}
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
 		if set != "" {
-			rs = append(rs, x.actionRule(rule.InSet(set, f)))
+			rs = append(rs, g.actionRule(rule.InSet(set, f)))
 		}
 	}
-	in(x.setName(ruleset.SetAny), ruleset.Priority)
-	in(x.addrLists.ipv4, peer4)
-	in(x.addrLists.ipv6, peer6)
+	in(g.setName(ruleset.SetAny), ruleset.Priority)
+	in(g.addrLists.ipv4, peer4)
+	in(g.addrLists.ipv6, peer6)
 	for _, v := range packetKinds() {
-		rs = append(rs, x.portRules(v, peer4, peer6)...)
+		rs = append(rs, g.portRules(v, peer4, peer6)...)
 	}
-	for _, r := range x.domainRules {
-		rs = append(rs, r.rules(x)...)
+	for _, r := range g.domainRules {
+		rs = append(rs, r.rules(g)...)
 	}
 	return rs
 }
 
 // portRules returns the group's rules that match a port, for one kind of packet. A class's port is checked before its
 // peers, because classes rarely share ports.
-func (x *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []ruleset.Rule {
+func (g *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []ruleset.Rule {
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
 		if set != "" && v.hasField(f) {
-			rs = append(rs, x.actionRule(v.match, rule.InSet(set, f, v.protocol, v.port)))
+			rs = append(rs, g.actionRule(v.match, rule.InSet(set, f, v.protocol, v.port)))
 		}
 	}
-	in(x.setName(ruleset.SetPort), ruleset.Priority)
-	in(x.addrPortLists.ipv4, peer4)
-	in(x.setName(ruleset.SetName4), peer4)
-	in(x.addrPortLists.ipv6, peer6)
-	in(x.setName(ruleset.SetName6), peer6)
-	if x.anyPeerPortList != "" {
-		rs = append(rs, x.actionRule(v.matchPorts(x.anyPeerPortList)...))
+	in(g.setName(ruleset.SetPort), ruleset.Priority)
+	in(g.addrPortLists.ipv4, peer4)
+	in(g.setName(ruleset.SetName4), peer4)
+	in(g.addrPortLists.ipv6, peer6)
+	in(g.setName(ruleset.SetName6), peer6)
+	if g.anyPeerPortList != "" {
+		rs = append(rs, g.actionRule(v.matchPorts(g.anyPeerPortList)...))
 	}
-	if x.dispatch != nil {
-		return append(rs, rule.New(v.match, ruleset.VerdictMap{Fields: []ruleset.Field{v.port, v.protocol}, Map: x.dispatch.mapName}))
+	if g.dispatch != nil {
+		return append(rs, rule.New(v.match, ruleset.VerdictMap{Fields: []ruleset.Field{v.port, v.protocol}, Map: g.dispatch.mapName}))
 	}
-	for _, c := range x.classes {
-		for _, peer := range c.peerLookups(x.setPrefix, peer4, peer6) {
+	for _, c := range g.classes {
+		for _, peer := range c.peerLookups(g.setPrefix, peer4, peer6) {
 			if v.hasField(peer.Fields[0]) {
-				rs = append(rs, x.actionRule(append(v.matchPorts(c.portListName), peer)...))
+				rs = append(rs, g.actionRule(append(v.matchPorts(c.portListName), peer)...))
 			}
 		}
 	}
@@ -121,32 +121,32 @@ func (x *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 }
 
 // matchPorts returns the expressions that match packets of this kind whose server port is in the named list.
-func (v packetKind) matchPorts(ports string) []ruleset.Expr {
-	return []ruleset.Expr{v.match, rule.InSet(ports, v.port, v.protocol)}
+func (k packetKind) matchPorts(ports string) []ruleset.Expr {
+	return []ruleset.Expr{k.match, rule.InSet(ports, k.port, k.protocol)}
 }
 
 // hasField reports whether packets of this kind can be of the field's IP family.
-func (v packetKind) hasField(f ruleset.Field) bool {
+func (k packetKind) hasField(f ruleset.Field) bool {
 	switch f.Type() {
 	case ruleset.TypeIPv4Addr:
-		return v.ipv4
+		return k.ipv4
 	case ruleset.TypeIPv6Addr:
-		return v.ipv6
+		return k.ipv6
 	}
 	return true
 }
 
 // setReferencePattern returns the full name of the group's set with the given suffix, or "" if the group has no such
 // set.
-func (x *ruleGroup) setName(suffix string) string {
-	if _, ok := x.setSuffixes[suffix]; !ok {
+func (g *ruleGroup) setName(suffix string) string {
+	if _, ok := g.setSuffixes[suffix]; !ok {
 		return ""
 	}
-	return x.setPrefix + suffix
+	return g.setPrefix + suffix
 }
 
-func (x *ruleGroup) selectsPods() bool {
-	return x.setName(ruleset.SetAny) != "" || x.setName(ruleset.SetPort) != "" || slices.ContainsFunc(x.classes, func(c portClass) bool { return c.identitySet != "" })
+func (g *ruleGroup) selectsPods() bool {
+	return g.setName(ruleset.SetAny) != "" || g.setName(ruleset.SetPort) != "" || slices.ContainsFunc(g.classes, func(c portClass) bool { return c.identitySet != "" })
 }
 
 // peerLookups returns the alternative lookups that match the class's peers.
@@ -166,17 +166,17 @@ func (c portClass) peerLookups(prefix string, peer4, peer6 ruleset.Field) []rule
 
 // actionRule returns a rule that applies the group's action to packets that match es. A denial is counted by a rule
 // whose comment names the policies.
-func (x *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
-	switch x.action {
+func (g *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
+	switch g.action {
 	case policy.Deny:
-		if x.denyChain != nil {
-			return rule.Goto(x.denyChain.Name, es...)
+		if g.denyChain != nil {
+			return rule.Goto(g.denyChain.Name, es...)
 		}
-		return policyDropRule(x.policies, es...)
+		return policyDropRule(g.policies, es...)
 	case policy.Pass:
 		return rule.New(append(es, ruleset.Verdict{Kind: ruleset.Return})...)
 	}
-	return rule.Goto(x.acceptChain, es...)
+	return rule.Goto(g.acceptChain, es...)
 }
 
 // policyDropRule returns a drop rule whose comment names the given policies. The comment is part of the text that is

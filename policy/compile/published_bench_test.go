@@ -46,33 +46,33 @@ func BenchmarkPublished(b *testing.B) {
 	}
 }
 
-func (p clusterShape) input(b *testing.B) Input {
+func (s clusterShape) input(b *testing.B) Input {
 	in := Input{Network: Network{Node: "node0"}}
 	for i := range 1000 {
 		in.Network.Nodes = append(in.Network.Nodes, scaledNode(i))
 	}
-	for n := range p.namespaces {
+	for n := range s.namespaces {
 		namespace := fmt.Sprintf("ns%d", n)
 		in.Namespaces = append(in.Namespaces, identity.Namespace{Name: namespace, Labels: map[string]string{"app": namespace}})
-		if p.denyAll {
+		if s.denyAll {
 			in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: "default-deny-all", Subject: mustSelector(b, "*"), Ingress: isolate()})
 		}
-		for k := range p.apps {
-			p.addApp(b, &in, namespace, k)
+		for k := range s.apps {
+			s.addApp(b, &in, namespace, k)
 		}
 	}
 	return in
 }
 
 // addApp adds the pods and policies of the kth app of a namespace.
-func (p clusterShape) addApp(b *testing.B, in *Input, namespace string, k int) {
+func (s clusterShape) addApp(b *testing.B, in *Input, namespace string, k int) {
 	key, value := fmt.Sprintf("app-%d", k), fmt.Sprintf("scale-%d", k)
 	same := mustSelector(b, key+"="+value)
-	for i := range p.policiesPerApp {
+	for i := range s.policiesPerApp {
 		in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: fmt.Sprintf("np-%d-%d", k, i), Subject: same,
 			Ingress: isolate(policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: same}}, AllPorts: true})})
 	}
-	for range p.replicas {
+	for range s.replicas {
 		i := len(in.Pods)
 		pod := identity.Pod{Namespace: namespace, Name: fmt.Sprintf("pod-%d", i), UID: fmt.Sprintf("e0a1c5f2-0000-4000-8000-%012x", i),
 			Labels: map[string]string{key: value}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{11, byte(i >> 16), byte(i >> 8), byte(i)})}}

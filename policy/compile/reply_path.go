@@ -30,7 +30,7 @@ const firstEphemeralPort = 32768
 //     entry of an established connection gets no SYN-ACK.
 //   - A UDP request must go from an ephemeral port to a lower one. Otherwise a local client's datagrams could pass for
 //     its replies.
-func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
+func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, admit, reply []ruleset.Rule
 	if g.Labels {
 		label := func(bit uint8, exprs ...ruleset.Expr) ruleset.Rule {
@@ -41,8 +41,8 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 		requests = []ruleset.Rule{
 			rule.Accept(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
 			label(labelClearReply, ruleset.Protocol{Number: protocolICMP}), label(labelClearReply, ruleset.Protocol{Number: protocolICMPv6}),
-			label(labelClearReply, x.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
-				x.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
+			label(labelClearReply, r.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
+				r.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
 		}
 		admit, reply = underlayRules(g.UnderlayMark)
 	}
@@ -112,11 +112,11 @@ func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 }
 
 // matchPortRange returns a lookup that matches the port field against an inclusive range, for the given protocols.
-func (x *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, protocols ...identity.Protocol) ruleset.Lookup {
+func (r *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, protocols ...identity.Protocol) ruleset.Lookup {
 	var keys []ruleset.Key
 	for _, protocol := range protocols {
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(first, last), ruleset.ProtocolPart(uint8(protocol))))
 	}
-	x.lists = append(x.lists, x.writer.lists.acquire(ruleset.ListPorts, keys, nil))
-	return rule.InSet(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
+	r.lists = append(r.lists, r.writer.lists.acquire(ruleset.ListPorts, keys, nil))
+	return rule.InSet(r.lists[len(r.lists)-1], port, ruleset.L4Proto)
 }

@@ -103,9 +103,9 @@ func (r podSelectorRule) elements(number uint32, named []portRange) []groupEleme
 }
 
 // namedPortElements returns the elements for the named ports of a pod whose IP is in one of the group's ipBlocks.
-func (x *ruleGroup) namedPortElements(p podAddress) []groupElement {
+func (g *ruleGroup) namedPortElements(p podAddress) []groupElement {
 	var elements []groupElement
-	for _, b := range x.namedPortBlocks {
+	for _, b := range g.namedPortBlocks {
 		if !rangesContain(b.ranges, p.addr) {
 			continue
 		}
@@ -126,21 +126,21 @@ func byFamily[T any](a netip.Addr, v4, v6 T) T {
 }
 
 // subchains returns the group's port dispatch chains and its chain for denied packets.
-func (x *ruleGroup) subchains() []ruleset.Chain {
+func (g *ruleGroup) subchains() []ruleset.Chain {
 	var all []ruleset.Chain
-	if x.dispatch != nil {
-		all = append(all, x.dispatch.chains...)
+	if g.dispatch != nil {
+		all = append(all, g.dispatch.chains...)
 	}
-	if x.denyChain != nil {
-		all = append(all, *x.denyChain)
+	if g.denyChain != nil {
+		all = append(all, *g.denyChain)
 	}
 	return all
 }
 
 // selectedIdentities returns the identities that the group's peers select.
-func (x *ruleGroup) selectedIdentities() map[*identity.Identity]struct{} {
+func (g *ruleGroup) selectedIdentities() map[*identity.Identity]struct{} {
 	out := map[*identity.Identity]struct{}{}
-	for _, r := range x.podRules {
+	for _, r := range g.podRules {
 		for _, s := range r.peerSets {
 			maps.Copy(out, s.members)
 		}

@@ -27,9 +27,9 @@ func matchesNothing(r policy.Rule) bool {
 // canonicalText describes the run's pod selectors and ports, and the ipBlocks in which it resolves named ports. Set
 // names contain a hash of this text, so a set never changes its meaning: a changed policy fills new sets before the
 // chain's rules switch to them.
-func (g ruleRun) canonicalText(named []namedPortBlock) string {
+func (rr ruleRun) canonicalText(named []namedPortBlock) string {
 	var b strings.Builder
-	for _, r := range g.rules {
+	for _, r := range rr.rules {
 		if !r.rule.AllPeers && !slices.ContainsFunc(r.rule.Peers, policy.Peer.OfPods) && len(named) == 0 {
 			continue
 		}

@@ -23,26 +23,26 @@ type policySchedule struct {
 	changeCount int
 }
 
-func (t *policySchedule) put(p policy.Policy) {
-	if was, had := t.windows[p.Key()]; was == p.Term && had == (p.Term != policy.Term{}) {
+func (s *policySchedule) put(p policy.Policy) {
+	if was, had := s.windows[p.Key()]; was == p.Term && had == (p.Term != policy.Term{}) {
 		return
 	}
-	t.delete(p.Key())
+	s.delete(p.Key())
 	if p.Term != (policy.Term{}) {
-		t.windows[p.Key()] = p.Term
+		s.windows[p.Key()] = p.Term
 	}
 }
 
-func (t *policySchedule) delete(n policy.Name) {
-	delete(t.windows, n)
-	t.changeCount++
+func (s *policySchedule) delete(n policy.Name) {
+	delete(s.windows, n)
+	s.changeCount++
 }
 
 // nextBoundary returns the next time at which an enforcement window starts or ends, or the zero time.
-func (t *policySchedule) nextBoundary() (next time.Time) {
-	for _, window := range t.windows {
+func (s *policySchedule) nextBoundary() (next time.Time) {
+	for _, window := range s.windows {
 		for _, end := range window.Ends() {
-			if end.After(t.now) && (next.IsZero() || end.Before(next)) {
+			if end.After(s.now) && (next.IsZero() || end.Before(next)) {
 				next = end
 			}
 		}

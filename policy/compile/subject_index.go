@@ -36,21 +36,21 @@ func subjectLabels(p policy.Policy) []subjectLabel {
 	return all
 }
 
-func (x subjectIndex) put(p policy.Policy) {
+func (i subjectIndex) put(p policy.Policy) {
 	for _, l := range subjectLabels(p) {
-		at, _ := slices.BinarySearch(x[l], p.Name)
-		x[l] = slices.Insert(x[l], at, p.Name)
+		at, _ := slices.BinarySearch(i[l], p.Name)
+		i[l] = slices.Insert(i[l], at, p.Name)
 	}
 }
 
 // delete removes a policy from the index. p must be the version that was passed to put.
-func (x subjectIndex) delete(p policy.Policy) {
+func (i subjectIndex) delete(p policy.Policy) {
 	for _, l := range subjectLabels(p) {
-		if at, found := slices.BinarySearch(x[l], p.Name); found {
-			x[l] = slices.Delete(x[l], at, at+1)
+		if at, found := slices.BinarySearch(i[l], p.Name); found {
+			i[l] = slices.Delete(i[l], at, at+1)
 		}
-		if len(x[l]) == 0 {
-			delete(x, l)
+		if len(i[l]) == 0 {
+			delete(i, l)
 		}
 	}
 }

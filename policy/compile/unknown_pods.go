@@ -10,12 +10,12 @@ import (
 
 // deniesPods reports whether the group has Deny rules that select pods. Such a group also denies pod CIDR addresses
 // without a known identity, because they could belong to any pod.
-func (x *ruleGroup) deniesPods() bool { return x.action == policy.Deny && x.selectsPods() }
+func (g *ruleGroup) deniesPods() bool { return g.action == policy.Deny && g.selectsPods() }
 
 // unknownPodElements returns the elements that make identity.Unknown match all of the group's pod rules.
-func (x *ruleGroup) unknownPodElements() []groupElement {
+func (g *ruleGroup) unknownPodElements() []groupElement {
 	var elements []groupElement
-	for _, r := range x.podRules {
+	for _, r := range g.podRules {
 		elements = append(elements, r.elements(identity.Unknown, nil)...)
 		if r.unknownPodSet != "" {
 			elements = append(elements, groupElement{r.unknownPodSet, ruleset.ExactKey(ruleset.NumberPart(identity.Unknown))})

@@ -31,16 +31,16 @@ func (ch *policyChain) withUntrackedVariant() []ruleset.Chain {
 }
 
 // addUntrackedVariant adds a second verdict map and copies of the dispatch chains for untracked packets.
-func (w *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, values []ruleset.Value) {
-	for _, c := range slices.Clone(w.chains) {
-		w.chains = append(w.chains, untrackedVariant(c, nil))
+func (d *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, values []ruleset.Value) {
+	for _, c := range slices.Clone(d.chains) {
+		d.chains = append(d.chains, untrackedVariant(c, nil))
 	}
 	values = slices.Clone(values)
 	for i := range values {
 		values[i].Verdict.Chain += base.UntrackedSuffix
 	}
-	w.untrackedMapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
-	b.lists = append(b.lists, w.untrackedMapName)
+	d.untrackedMapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
+	b.lists = append(b.lists, d.untrackedMapName)
 }
 
 // untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each

@@ -85,18 +85,18 @@ type candidateHeap[T any] struct {
 	candidates []evictionCandidate[T]
 }
 
-func (r *candidateHeap[T]) Len() int { return len(r.candidates) }
-func (r *candidateHeap[T]) Less(i, j int) bool {
-	return r.candidates[i].rank.less(r.candidates[j].rank)
+func (h *candidateHeap[T]) Len() int { return len(h.candidates) }
+func (h *candidateHeap[T]) Less(i, j int) bool {
+	return h.candidates[i].rank.less(h.candidates[j].rank)
 }
-func (r *candidateHeap[T]) Swap(i, j int) {
-	r.candidates[i], r.candidates[j] = r.candidates[j], r.candidates[i]
+func (h *candidateHeap[T]) Swap(i, j int) {
+	h.candidates[i], h.candidates[j] = h.candidates[j], h.candidates[i]
 }
-func (r *candidateHeap[T]) Push(x any) { r.candidates = append(r.candidates, x.(evictionCandidate[T])) }
+func (h *candidateHeap[T]) Push(x any) { h.candidates = append(h.candidates, x.(evictionCandidate[T])) }
 
 // Pop implements heap.Interface. It is never called.
-func (r *candidateHeap[T]) Pop() any {
-	last := r.candidates[len(r.candidates)-1]
-	r.candidates = r.candidates[:len(r.candidates)-1]
+func (h *candidateHeap[T]) Pop() any {
+	last := h.candidates[len(h.candidates)-1]
+	h.candidates = h.candidates[:len(h.candidates)-1]
 	return last
 }

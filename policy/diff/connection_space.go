@@ -51,11 +51,11 @@ func newStringTable(first string) *stringTable {
 	return &stringTable{map[string]uint32{first: 0}, []string{first}}
 }
 
-func (n *stringTable) intern(text string) uint32 {
-	number, known := n.numbers[text]
+func (t *stringTable) intern(text string) uint32 {
+	number, known := t.numbers[text]
 	if !known {
-		number = uint32(len(n.texts))
-		n.numbers[text], n.texts = number, append(n.texts, text)
+		number = uint32(len(t.texts))
+		t.numbers[text], t.texts = number, append(t.texts, text)
 	}
 	return number
 }

@@ -40,8 +40,8 @@ func newSpanSet(spans []span) (out spanSet) {
 	return out
 }
 
-func (v spanSet) contains(value uint32) bool {
-	return slices.ContainsFunc(v, func(s span) bool { return s.first <= value && value < s.end })
+func (ss spanSet) contains(value uint32) bool {
+	return slices.ContainsFunc(ss, func(s span) bool { return s.first <= value && value < s.end })
 }
 
 // diagramEdge leads to a child region for the values from the previous edge's end up to, but excluding, its own.
@@ -86,15 +86,15 @@ func newDiagram() *decisionDiagram {
 	return &decisionDiagram{nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationKey]region{}}
 }
 
-func (g *decisionDiagram) overStepLimit() bool { return g.steps > maxSteps }
+func (d *decisionDiagram) overStepLimit() bool { return d.steps > maxSteps }
 
 // where returns the region in which variable v has a value in one of spans.
-func (g *decisionDiagram) where(v diagramVar, spans ...span) region {
+func (d *decisionDiagram) where(v diagramVar, spans ...span) region {
 	var edges []diagramEdge
 	for _, s := range newSpanSet(spans) {
 		edges = appendEdge(appendEdge(edges, s.first, emptyRegion), s.end, fullRegion)
 	}
-	return g.intern(v, appendEdge(edges, endOfValues, emptyRegion))
+	return d.intern(v, appendEdge(edges, endOfValues, emptyRegion))
 }
 
 func appendEdge(edges []diagramEdge, end uint32, to region) []diagramEdge {
@@ -108,7 +108,7 @@ func appendEdge(edges []diagramEdge, end uint32, to region) []diagramEdge {
 	return edges
 }
 
-func (g *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
+func (d *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
 	if len(edges) == 1 {
 		return edges[0].to
 	}
@@ -116,18 +116,18 @@ func (g *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
 	for _, e := range edges {
 		key = binary.BigEndian.AppendUint64(key, uint64(e.end)<<32|uint64(e.to))
 	}
-	r, known := g.regionByKey[string(key)]
+	r, known := d.regionByKey[string(key)]
 	if !known {
-		r = region(len(g.nodes))
-		g.nodes = append(g.nodes, diagramNode{v, slices.Clone(edges)})
-		g.regionByKey[string(key)] = r
+		r = region(len(d.nodes))
+		d.nodes = append(d.nodes, diagramNode{v, slices.Clone(edges)})
+		d.regionByKey[string(key)] = r
 	}
 	return r
 }
 
-func (g *decisionDiagram) and(a, b region) region   { return g.apply(opIntersection, a, b) }
-func (g *decisionDiagram) or(a, b region) region    { return g.apply(opUnion, a, b) }
-func (g *decisionDiagram) minus(a, b region) region { return g.apply(opDifference, a, b) }
+func (d *decisionDiagram) and(a, b region) region   { return d.apply(opIntersection, a, b) }
+func (d *decisionDiagram) or(a, b region) region    { return d.apply(opUnion, a, b) }
+func (d *decisionDiagram) minus(a, b region) region { return d.apply(opDifference, a, b) }
 
 // trivialResult returns the result of applying o to a and b, and true, if it can be computed without recursion.
 func (o setOperator) trivialResult(a, b region) (region, bool) {
@@ -151,21 +151,21 @@ func (o setOperator) trivialResult(a, b region) (region, bool) {
 	return operand, inside == fullRegion
 }
 
-func (g *decisionDiagram) apply(o setOperator, a, b region) region {
+func (d *decisionDiagram) apply(o setOperator, a, b region) region {
 	if r, ok := o.trivialResult(a, b); ok {
 		return r
 	}
 	key := operationKey{o, a, b}
-	if r, known := g.operationCache[key]; known || g.overStepLimit() {
+	if r, known := d.operationCache[key]; known || d.overStepLimit() {
 		return r
 	}
-	v := min(g.nodes[a].variable, g.nodes[b].variable)
-	left, right := g.edgesFor(a, v), g.edgesFor(b, v)
-	g.steps += len(left) + len(right)
+	v := min(d.nodes[a].variable, d.nodes[b].variable)
+	left, right := d.edgesFor(a, v), d.edgesFor(b, v)
+	d.steps += len(left) + len(right)
 	edges := make([]diagramEdge, 0, 8)
 	for len(left) > 0 {
 		end := min(left[0].end, right[0].end)
-		edges = appendEdge(edges, end, g.apply(o, left[0].to, right[0].to))
+		edges = appendEdge(edges, end, d.apply(o, left[0].to, right[0].to))
 		if left[0].end == end {
 			left = left[1:]
 		}
@@ -173,31 +173,31 @@ func (g *decisionDiagram) apply(o setOperator, a, b region) region {
 			right = right[1:]
 		}
 	}
-	r := g.intern(v, edges)
-	g.operationCache[key] = r
+	r := d.intern(v, edges)
+	d.operationCache[key] = r
 	return r
 }
 
-func (g *decisionDiagram) edgesFor(r region, v diagramVar) []diagramEdge {
-	if g.nodes[r].variable == v {
-		return g.nodes[r].edges
+func (d *decisionDiagram) edgesFor(r region, v diagramVar) []diagramEdge {
+	if d.nodes[r].variable == v {
+		return d.nodes[r].edges
 	}
 	return []diagramEdge{{endOfValues, r}}
 }
 
 // valueBounds returns the values that each variable takes in the non-empty region r, and omits variables that take
 // every value. known caches the results.
-func (g *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]spanSet) map[diagramVar]spanSet {
+func (d *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]spanSet) map[diagramVar]spanSet {
 	if out, ok := known[r]; ok || r <= fullRegion {
 		return out
 	}
 	spans, count := map[diagramVar][]span{}, map[diagramVar]int{}
-	b, first := g.nodes[r], uint32(0)
+	b, first := d.nodes[r], uint32(0)
 	for _, e := range b.edges {
 		if e.to != emptyRegion {
 			spans[b.variable] = append(spans[b.variable], span{first, e.end})
 			count[b.variable]++
-			for v, some := range g.valueBounds(e.to, known) {
+			for v, some := range d.valueBounds(e.to, known) {
 				spans[v] = append(spans[v], some...)
 				count[v]++
 			}

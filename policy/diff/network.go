@@ -144,15 +144,15 @@ func (d *differ) collectClusterAddrs() clusterAddrs {
 }
 
 // findExternalAddr returns an IP in the CIDR of e that is in none of its subnets and does not belong to the cluster.
-func (t clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
+func (c clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
 	a := e.prefix.Addr()
 	for a.IsValid() && e.prefix.Contains(a) {
 		contains := func(p netip.Prefix) bool { return p.Contains(a) }
 		if i := slices.IndexFunc(e.subnets, func(in *End) bool { return contains(in.prefix) }); i >= 0 {
 			a = netipx.PrefixLastIP(e.subnets[i].prefix).Next()
-		} else if i := slices.IndexFunc(t.podCIDRs, contains); i >= 0 {
-			a = netipx.PrefixLastIP(t.podCIDRs[i]).Next()
-		} else if t.addrs[a] {
+		} else if i := slices.IndexFunc(c.podCIDRs, contains); i >= 0 {
+			a = netipx.PrefixLastIP(c.podCIDRs[i]).Next()
+		} else if c.addrs[a] {
 			a = a.Next()
 		} else {
 			return a, true

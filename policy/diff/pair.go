@@ -43,15 +43,15 @@ func (d *differ) groupEndpoints() {
 	}
 }
 
-func (k *endpointGroup) endpointType() Sort { return k.members[0].Sort }
+func (g *endpointGroup) endpointType() Sort { return g.members[0].Sort }
 
-func (k *endpointGroup) isLinkLocal() bool {
-	return k.endpointType() == Network && externalAddrRole(k.members[0].prefix.Addr()) == 1
+func (g *endpointGroup) isLinkLocal() bool {
+	return g.endpointType() == Network && externalAddrRole(g.members[0].prefix.Addr()) == 1
 }
 
 // hasFamily reports whether the group has IPs of family f in both versions.
-func (k *endpointGroup) hasFamily(f int) bool {
-	return k.classIDs[0][f] != noIndex && k.classIDs[1][f] != noIndex
+func (g *endpointGroup) hasFamily(f int) bool {
+	return g.classIDs[0][f] != noIndex && g.classIDs[1][f] != noIndex
 }
 
 // diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. A group
@@ -133,11 +133,11 @@ func (d *differ) changesInFamily(a, b *endpointGroup, f int, place Place) []*ver
 	return d.compareProfiles(profileIDs)
 }
 
-func (k *endpointGroup) nodeRelation(v, f int, place Place) nodeRelation {
+func (g *endpointGroup) nodeRelation(v, f int, place Place) nodeRelation {
 	switch {
 	case place == OwnNode || place == FormerNode && v == 0 || place == LaterNode && v == 1:
 		return onPeerNode
-	case k.members[0].nodeIDs[v][f] == noIndex:
+	case g.members[0].nodeIDs[v][f] == noIndex:
 		return onUnknownNode
 	}
 	return onOtherNode
@@ -166,12 +166,12 @@ func (d *differ) diffHairpin(k *endpointGroup) {
 
 // hairpinProfile returns the ID of the port profile, in direction d, of a pod that connects to itself through a
 // Service.
-func (w *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
-	s := w.policySets[d][l.policySetIDs[d]]
+func (sn *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
+	s := sn.policySets[d][l.policySetIDs[d]]
 	pod := *l.pod
 	pod.Addresses = []netip.Addr{l.address}
-	c := policy.Cluster{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{w.namespaces[pod.Namespace]}, Policies: s.policies}
-	return w.buildProfile(s, &pod, func(protocol identity.Protocol, port uint16) policy.Decision {
+	c := policy.Cluster{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{sn.namespaces[pod.Namespace]}, Policies: s.policies}
+	return sn.buildProfile(s, &pod, func(protocol identity.Protocol, port uint16) policy.Decision {
 		v := policy.Decide(c, policy.Flow{Source: l.address, Destination: l.address, Protocol: protocol, Port: port, Hairpin: true})
 		if d == policy.Egress {
 			return v.Egress

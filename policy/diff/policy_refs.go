@@ -64,7 +64,7 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 }
 
 // internPeer returns the index of p in t.peers, and adds p unless an identical peer is there.
-func (t *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
+func (r *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
 	key := fmt.Sprint(selectorKey(p.Namespaces), selectorKey(p.Pods), selectorKey(p.Nodes), p.Domains)
 	if p.OwnNamespace {
 		key = p.namespace + "/" + key
@@ -74,11 +74,11 @@ func (t *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
 	}
 	id, is := known[key]
 	if !is {
-		id = int32(len(t.peers))
-		t.peers = append(t.peers, p)
+		id = int32(len(r.peers))
+		r.peers = append(r.peers, p)
 		known[key] = id
 		if p.Block != nil {
-			t.blocks = append(t.blocks, *p.Block)
+			r.blocks = append(r.blocks, *p.Block)
 		}
 	}
 	return id
@@ -97,9 +97,9 @@ func selectorKey(s labels.Selector) string {
 }
 
 // namedPortsKey returns a map key for the numbers that the policies' named ports have on pod p.
-func (t *policyRefs) namedPortsKey(p *identity.Pod) string {
+func (r *policyRefs) namedPortsKey(p *identity.Pod) string {
 	var b strings.Builder
-	for i, port := range t.namedPorts {
+	for i, port := range r.namedPorts {
 		if numbers := identity.PortNumbers(p.Ports, port.Protocol, port.Name); len(numbers) > 0 {
 			fmt.Fprint(&b, i, numbers)
 		}

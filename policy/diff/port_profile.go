@@ -93,26 +93,26 @@ const allowAllProfile = 0
 // absentProfile is the profile ID for a connection whose source or destination does not exist yet.
 const absentProfile = 1
 
-func (n *profileTable) internCause(c Cause) int32 {
-	id, known := n.causeIDs[c]
+func (t *profileTable) internCause(c Cause) int32 {
+	id, known := t.causeIDs[c]
 	if !known {
-		id = int32(len(n.causes))
-		n.causes = append(n.causes, c)
-		n.causeIDs[c] = id
+		id = int32(len(t.causes))
+		t.causes = append(t.causes, c)
+		t.causeIDs[c] = id
 	}
 	return id
 }
 
-func (n *profileTable) internProfile(pieces []portSegment) int32 {
+func (t *profileTable) internProfile(pieces []portSegment) int32 {
 	var key []byte
 	for _, p := range pieces {
 		key = binary.BigEndian.AppendUint64(key, uint64(p.start)<<32|uint64(p.causeID))
 	}
-	id, known := n.profileIDs[string(key)]
+	id, known := t.profileIDs[string(key)]
 	if !known {
-		id = int32(len(n.profiles))
-		n.profiles = append(n.profiles, pieces)
-		n.profileIDs[string(key)] = id
+		id = int32(len(t.profiles))
+		t.profiles = append(t.profiles, pieces)
+		t.profileIDs[string(key)] = id
 	}
 	return id
 }
@@ -135,32 +135,32 @@ type rowKey struct {
 }
 
 // profileRow returns the subject's profile ID toward every address class. Subjects with the same policies share a row.
-func (w *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
-	l := w.classes[subject]
+func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
+	l := sn.classes[subject]
 	if l.profileRows[d][r] != nil {
 		return l.profileRows[d][r]
 	}
-	s := w.policySets[d][l.policySetIDs[d]]
+	s := sn.policySets[d][l.policySetIDs[d]]
 	key := rowKey{direction: d, policySetID: l.policySetIDs[d], relation: r}
 	if d == policy.Ingress && len(s.namedPorts) > 0 {
 		key.namedPorts = l.namedPorts
 	}
-	row, known := w.profileRows[key]
+	row, known := sn.profileRows[key]
 	if !known {
-		row = make([]int32, len(w.classes))
+		row = make([]int32, len(sn.classes))
 		answers := map[int32]int32{}
-		for i, class := range w.peerClasses(s, d) {
-			if r == onPeerNode && w.classes[i].endpointType != Node {
+		for i, class := range sn.peerClasses(s, d) {
+			if r == onPeerNode && sn.classes[i].endpointType != Node {
 				continue
 			}
 			answer, cached := answers[class]
 			if !cached {
-				answer = w.evaluatePair(pairQuery{l, w.classes[i], d, r})
+				answer = sn.evaluatePair(pairQuery{l, sn.classes[i], d, r})
 				answers[class] = answer
 			}
 			row[i] = answer
 		}
-		w.profileRows[key] = row
+		sn.profileRows[key] = row
 	}
 	l.profileRows[d][r] = row
 	return row
@@ -168,10 +168,10 @@ func (w *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation)
 
 // peerClasses assigns a number to each address class. Classes with the same number are indistinguishable to the
 // policies in s.
-func (w *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
-	out, numbers := make([]int32, len(w.classes)), map[string]int32{}
+func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
+	out, numbers := make([]int32, len(sn.classes)), map[string]int32{}
 	var key []byte
-	for i, l := range w.classes {
+	for i, l := range sn.classes {
 		key = append(key[:0], byte(l.endpointType), l.roleFlags)
 		for _, p := range s.peerIDs {
 			key = append(key, l.peerMatches[p])
@@ -197,18 +197,18 @@ type pairQuery struct {
 }
 
 // evaluatePair runs policy.Decide for q on all ports and returns the profile ID.
-func (w *snapshot) evaluatePair(q pairQuery) int32 {
-	s := w.policySets[q.direction][q.subject.policySetIDs[q.direction]]
+func (sn *snapshot) evaluatePair(q pairQuery) int32 {
+	s := sn.policySets[q.direction][q.subject.policySetIDs[q.direction]]
 	c, f := q.minimalCluster(s)
-	c.Namespaces = append(c.Namespaces, w.namespaces[q.subject.pod.Namespace])
+	c.Namespaces = append(c.Namespaces, sn.namespaces[q.subject.pod.Namespace])
 	if q.peer.pod != nil {
-		c.Namespaces = append(c.Namespaces, w.namespaces[q.peer.pod.Namespace])
+		c.Namespaces = append(c.Namespaces, sn.namespaces[q.peer.pod.Namespace])
 	}
 	destination := q.subject.pod
 	if q.direction == policy.Egress {
 		destination = q.peer.pod
 	}
-	return w.buildProfile(s, destination, func(protocol identity.Protocol, port uint16) policy.Decision {
+	return sn.buildProfile(s, destination, func(protocol identity.Protocol, port uint16) policy.Decision {
 		f.Protocol, f.Port = protocol, port
 		if v := policy.Decide(c, f); q.direction == policy.Egress {
 			return v.Egress
@@ -220,7 +220,7 @@ func (w *snapshot) evaluatePair(q pairQuery) int32 {
 
 // buildProfile calls decide once for each interval of the port axis in which the decision of s is constant, and returns
 // the profile ID.
-func (w *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
+func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
 	starts := s.portBoundaries
 	if len(s.namedPorts) > 0 && destination != nil {
 		starts = slices.Clone(starts)
@@ -244,7 +244,7 @@ func (w *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide 
 			if !named {
 				place = (numProtocolSlots - 1) << 16
 			}
-			cause = w.causeID(s, decide(protocolAt(place), uint16(place)))
+			cause = sn.causeID(s, decide(protocolAt(place), uint16(place)))
 		}
 		if !named {
 			unnamed = cause
@@ -253,15 +253,15 @@ func (w *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide 
 			pieces = append(pieces, portSegment{from, cause})
 		}
 	}
-	return w.profileTable.internProfile(pieces)
+	return sn.profileTable.internProfile(pieces)
 }
 
-func (w *snapshot) causeID(s *policySet, d policy.Decision) int32 {
+func (sn *snapshot) causeID(s *policySet, d policy.Decision) int32 {
 	c := Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}
 	if !d.Allowed && d.Policy == (policy.Name{}) {
 		c.IsolatedBy = s.isolatedBy
 	}
-	return w.profileTable.internCause(c)
+	return sn.profileTable.internCause(c)
 }
 
 // subjectPlaceholderAddr returns the IP that the subject gets during evaluation, in the family of other. Rules never

@@ -234,19 +234,19 @@ func (s *Seen) matchesRecord(v policy.Verdict) bool {
 }
 
 // livePod returns the pod of p or, if it was deleted, another pod of its workload. It returns nil if there is neither.
-func (o *flowEvaluator) livePod(p flow.Party) *identity.Pod {
-	if pod := o.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
+func (e *flowEvaluator) livePod(p flow.Party) *identity.Pod {
+	if pod := e.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod
 	}
-	return o.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
+	return e.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
 }
 
 // reconstructPod builds a pod from a flow record's endpoint. It takes the named ports from a live pod of the workload,
 // and the current labels if the pod still exists.
-func (o *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
+func (e *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
 	key := identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}}
-	if living := o.livePod(p); living != nil {
+	if living := e.livePod(p); living != nil {
 		pod.Ports = living.Ports
 		if living.Key() == key {
 			pod.Labels = living.Labels
@@ -256,39 +256,39 @@ func (o *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
 }
 
 // nodesForAddr returns the nodes that have IP a or whose pod CIDRs contain it.
-func (o *flowEvaluator) nodesForAddr(a netip.Addr) []policy.Node {
-	found, known := o.nodesByAddr[a]
+func (e *flowEvaluator) nodesForAddr(a netip.Addr) []policy.Node {
+	found, known := e.nodesByAddr[a]
 	if !known {
-		for _, n := range o.cluster.Nodes {
+		for _, n := range e.cluster.Nodes {
 			if slices.Contains(n.All(), a) || slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
 				found = append(found, n)
 			}
 		}
-		o.nodesByAddr[a] = found
+		e.nodesByAddr[a] = found
 	}
 	return found
 }
 
 // policyIndexes returns the indexes of the policies that select p.
-func (o *flowEvaluator) policyIndexes(p identity.Pod) []int {
+func (e *flowEvaluator) policyIndexes(p identity.Pod) []int {
 	key := p.Namespace + " " + identity.MakeLabels(p.Labels).String()
-	found, known := o.policyCache[key]
+	found, known := e.policyCache[key]
 	if !known {
-		namespace := o.namespaces[p.Namespace].LabelSet()
-		for i, q := range o.cluster.Policies {
+		namespace := e.namespaces[p.Namespace].LabelSet()
+		for i, q := range e.cluster.Policies {
 			if q.Selects(p.Namespace, namespace, labels.Set(p.Labels)) {
 				found = append(found, i)
 			}
 		}
-		o.policyCache[key] = found
+		e.policyCache[key] = found
 	}
 	return found
 }
 
 // egressDomains returns the domain names in the egress rules that apply to the pod of p.
-func (o *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
-	for _, i := range o.policyIndexes(o.reconstructPod(p)) {
-		if rules := o.cluster.Policies[i].Egress; rules != nil {
+func (e *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
+	for _, i := range e.policyIndexes(e.reconstructPod(p)) {
+		if rules := e.cluster.Policies[i].Egress; rules != nil {
 			for _, r := range *rules {
 				for _, peer := range r.Peers {
 					all = append(all, peer.Domains...)
@@ -299,13 +299,13 @@ func (o *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
 	return all
 }
 
-func (o *flowEvaluator) decide(s *Seen, g flowGuess) policy.Verdict {
-	c, f := o.minimalCluster(s, g)
+func (e *flowEvaluator) decide(s *Seen, g flowGuess) policy.Verdict {
+	c, f := e.minimalCluster(s, g)
 	return policy.Decide(c, f)
 }
 
 // minimalCluster returns the flow of s, and a cluster with only the objects needed to evaluate it.
-func (o *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, policy.Flow) {
+func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, policy.Flow) {
 	f := policy.Flow{
 		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
 		Port: s.Destination.Port, Hairpin: s.hairpin,
@@ -316,12 +316,12 @@ func (o *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 		if podName(party) == "" {
 			continue
 		}
-		p := o.reconstructPod(party)
+		p := e.reconstructPod(party)
 		if i == 1 && g.port.Name != "" {
 			p.Ports = []identity.NamedPort{{Name: g.port.Name, Protocol: g.port.Protocol, Number: f.Port}}
 		}
-		c.Namespaces = append(c.Namespaces, o.namespaces[p.Namespace])
-		which = append(which, o.policyIndexes(p)...)
+		c.Namespaces = append(c.Namespaces, e.namespaces[p.Namespace])
+		which = append(which, e.policyIndexes(p)...)
 		if len(c.Pods) == 1 && c.Pods[0].Key() == p.Key() {
 			c.Pods[0].Addresses = append(c.Pods[0].Addresses, p.Addresses...)
 			continue
@@ -330,9 +330,9 @@ func (o *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 	}
 	slices.Sort(which)
 	for _, i := range slices.Compact(which) {
-		c.Policies = append(c.Policies, o.cluster.Policies[i])
+		c.Policies = append(c.Policies, e.cluster.Policies[i])
 	}
-	c.Nodes = slices.Concat(o.nodesForAddr(f.Source), o.nodesForAddr(f.Destination))
+	c.Nodes = slices.Concat(e.nodesForAddr(f.Source), e.nodesForAddr(f.Destination))
 	if g.domain != "" {
 		c.Answers = []policy.Answer{{Pod: c.Pods[0].Key(), Name: g.domain, Address: f.Destination}}
 	}
@@ -340,8 +340,8 @@ func (o *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 }
 
 // causes converts both decisions of v to Causes, indexed by direction.
-func (o *flowEvaluator) causes(s *Seen, v policy.Verdict) [2]Cause {
-	c, f := o.minimalCluster(s, flowGuess{})
+func (e *flowEvaluator) causes(s *Seen, v policy.Verdict) [2]Cause {
+	c, f := e.minimalCluster(s, flowGuess{})
 	var out [2]Cause
 	for _, d := range []policy.Decision{v.Ingress, v.Egress} {
 		out[d.Direction] = Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}

@@ -66,23 +66,23 @@ func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 
 // classifyPod stores the address class and node index of p for each IP family. It reports whether p owns any IP. If
 // pods share an IP, the newest owns it.
-func (w *snapshot) classifyPod(p *identity.Pod, classIDs, nodeIDs *[2]int32, nodes map[string]int32) bool {
-	if _, known := w.namespaces[p.Namespace]; !known {
+func (sn *snapshot) classifyPod(p *identity.Pod, classIDs, nodeIDs *[2]int32, nodes map[string]int32) bool {
+	if _, known := sn.namespaces[p.Namespace]; !known {
 		return false
 	}
 	ownsIP := false
 	for _, a := range p.Addresses {
 		f := familyIndex(a)
-		if w.podByAddr[a] != p || classIDs[f] != noIndex {
+		if sn.podByAddr[a] != p || classIDs[f] != noIndex {
 			continue
 		}
 		ownsIP = true
-		classIDs[f] = w.podClass(p, a)
-		i := slices.IndexFunc(w.cluster.Nodes, func(n policy.Node) bool {
+		classIDs[f] = sn.podClass(p, a)
+		i := slices.IndexFunc(sn.cluster.Nodes, func(n policy.Node) bool {
 			return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
 		})
 		if i >= 0 {
-			nodeIDs[f] = nodes[w.cluster.Nodes[i].Name]
+			nodeIDs[f] = nodes[sn.cluster.Nodes[i].Name]
 		}
 	}
 	return ownsIP
@@ -90,36 +90,36 @@ func (w *snapshot) classifyPod(p *identity.Pod, classIDs, nodeIDs *[2]int32, nod
 
 // podClass returns the class index of IP a of pod p. It caches the result, because most pods differ only in labels that
 // no policy refers to.
-func (w *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
+func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 	var key strings.Builder
 	fmt.Fprintf(&key, "%s\n", p.Namespace)
-	for _, name := range w.refs.labelKeys {
+	for _, name := range sn.refs.labelKeys {
 		if value, has := p.Labels[name]; has {
 			fmt.Fprintf(&key, "%s=%s\n", name, value)
 		}
 	}
-	ports := w.refs.namedPortsKey(p)
+	ports := sn.refs.namedPortsKey(p)
 	key.WriteString(ports)
-	for i, b := range w.refs.blocks {
+	for i, b := range sn.refs.blocks {
 		if b.Contains(a) {
 			fmt.Fprintf(&key, " %d", i)
 		}
 	}
-	id, known := w.podClassCache[key.String()]
+	id, known := sn.podClassCache[key.String()]
 	if !known {
 		l := &addrClass{endpointType: Pod, pod: p, address: a, namedPorts: ports}
 		for d := range l.policySetIDs {
-			l.policySetIDs[d] = w.policySetID(p, policy.Direction(d))
+			l.policySetIDs[d] = sn.policySetID(p, policy.Direction(d))
 		}
-		id = w.internClass(l)
-		w.podClassCache[key.String()] = id
+		id = sn.internClass(l)
+		sn.podClassCache[key.String()] = id
 	}
 	return id
 }
 
 // nodeClass returns the class index of IP a of node n. Rules treat verified, status-only and mesh IPs differently, so
 // the role is part of the class.
-func (w *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
+func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	l := &addrClass{endpointType: Node, node: n, address: a}
 	switch {
 	case slices.Contains(n.Addresses, a):
@@ -130,28 +130,28 @@ func (w *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	if slices.ContainsFunc(n.Mesh, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
 		l.roleFlags |= 4
 	}
-	return w.internClass(l)
+	return sn.internClass(l)
 }
 
 // internClass returns the index of an existing class that no policy distinguishes from l, or else adds l.
-func (w *snapshot) internClass(l *addrClass) int32 {
-	l.peerMatches = make([]uint8, len(w.refs.peers))
-	for i, p := range w.refs.peers {
-		l.peerMatches[i] = w.peerMatchBits(p, l)
+func (sn *snapshot) internClass(l *addrClass) int32 {
+	l.peerMatches = make([]uint8, len(sn.refs.peers))
+	for i, p := range sn.refs.peers {
+		l.peerMatches[i] = sn.peerMatchBits(p, l)
 	}
 	key := fmt.Sprint(l.endpointType, l.roleFlags, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches)
-	id, known := w.classByKey[key]
+	id, known := sn.classByKey[key]
 	if !known {
-		id = int32(len(w.classes))
-		w.classes = append(w.classes, l)
-		w.classByKey[key] = id
+		id = int32(len(sn.classes))
+		sn.classes = append(sn.classes, l)
+		sn.classByKey[key] = id
 	}
 	return id
 }
 
 // peerMatchBits returns a bit mask of the ways in which p matches l. It may distinguish more cases than policy.Decide
 // does, which only costs extra evaluations.
-func (w *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
+func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
 	yes := func(bit uint8, means bool) {
 		if means {
 			by |= bit
@@ -174,7 +174,7 @@ func (w *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
 	case p.OwnNamespace:
 		yes(1, true)
 	default:
-		yes(1, p.Namespaces != nil && p.Namespaces.Matches(w.namespaceLabels[l.pod.Namespace]))
+		yes(1, p.Namespaces != nil && p.Namespaces.Matches(sn.namespaceLabels[l.pod.Namespace]))
 	}
 	return by
 }
@@ -191,44 +191,44 @@ type policySet struct {
 
 // candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
 // NetworkPolicies of other namespaces.
-func (w *snapshot) candidatePolicies(namespace string) []int {
-	indexes, known := w.candidateCache[namespace]
+func (sn *snapshot) candidatePolicies(namespace string) []int {
+	indexes, known := sn.candidateCache[namespace]
 	if !known {
-		for i, q := range w.cluster.Policies {
+		for i, q := range sn.cluster.Policies {
 			if q.Tier != policy.NetworkPolicy || q.Namespace == namespace {
 				indexes = append(indexes, i)
 			}
 		}
-		w.candidateCache[namespace] = indexes
+		sn.candidateCache[namespace] = indexes
 	}
 	return indexes
 }
 
 // policySetID returns the index of the policySet that applies to p in direction d.
-func (w *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
+func (sn *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
 	var key strings.Builder
 	var which []int
-	for _, i := range w.candidatePolicies(p.Namespace) {
-		if q := w.cluster.Policies[i]; q.In(d) != nil && q.Selects(p.Namespace, w.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
+	for _, i := range sn.candidatePolicies(p.Namespace) {
+		if q := sn.cluster.Policies[i]; q.In(d) != nil && q.Selects(p.Namespace, sn.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
 			which = append(which, i)
 			fmt.Fprintf(&key, "%d ", i)
 		}
 	}
-	id, known := w.policySetIDs[d][key.String()]
+	id, known := sn.policySetIDs[d][key.String()]
 	if !known {
-		id = int32(len(w.policySets[d]))
-		w.policySets[d] = append(w.policySets[d], w.newPolicySet(which, d))
-		w.policySetIDs[d][key.String()] = id
+		id = int32(len(sn.policySets[d]))
+		sn.policySets[d] = append(sn.policySets[d], sn.newPolicySet(which, d))
+		sn.policySetIDs[d][key.String()] = id
 	}
 	return id
 }
 
-func (w *snapshot) newPolicySet(which []int, d policy.Direction) *policySet {
+func (sn *snapshot) newPolicySet(which []int, d policy.Direction) *policySet {
 	s := &policySet{portBoundaries: []uint32{0, 1 << 16, 2 << 16, 3 << 16}}
 	var isolating []string
 	for _, i := range which {
-		q := w.cluster.Policies[i]
-		s.peerIDs = append(s.peerIDs, w.refs.peerIDs[d][i]...)
+		q := sn.cluster.Policies[i]
+		s.peerIDs = append(s.peerIDs, sn.refs.peerIDs[d][i]...)
 		for _, r := range *q.In(d) {
 			s.addPorts(r.Ports)
 		}

@@ -22,31 +22,31 @@ type podIPFilter struct {
 func newPodIPFilter() *podIPFilter { return &podIPFilter{filter: identity.NewScreen()} }
 
 // applyPods filters a pod change and applies it to the compiler.
-func (s *podIPFilter) applyPods(c identity.PodChange, r *compile.Compiler) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (pi *podIPFilter) applyPods(c identity.PodChange, r *compile.Compiler) {
+	pi.mu.Lock()
+	defer pi.mu.Unlock()
 	if c.All {
-		r.ReplacePods(s.filter.Pods(c.Put))
+		r.ReplacePods(pi.filter.Pods(c.Put))
 		return
 	}
 	for _, p := range c.Put {
-		r.PutPod(s.filter.Pod(p))
+		r.PutPod(pi.filter.Pod(p))
 	}
 	for _, k := range c.Delete {
-		s.filter.Forget(k)
+		pi.filter.Forget(k)
 		r.DeletePod(k)
 	}
 }
 
 // setNodes updates the nodes' pod CIDRs, and reapplies the pods whose trusted IPs changed as a result.
-func (s *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
+	pi.mu.Lock()
+	defer pi.mu.Unlock()
 	podCIDRs := make(map[string][]netip.Prefix, len(nodes))
 	for _, n := range nodes {
 		podCIDRs[n.Name] = n.PodCIDRs
 	}
-	for _, p := range s.filter.SetHomes(podCIDRs) {
+	for _, p := range pi.filter.SetHomes(podCIDRs) {
 		r.PutPod(p)
 	}
 }
@@ -55,11 +55,11 @@ func (s *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 const maxReportedPods = 8
 
 // Problems reports the pods whose status lists untrusted IPs.
-func (s *podIPFilter) Problems() []agentapi.Problem {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (pi *podIPFilter) Problems() []agentapi.Problem {
+	pi.mu.Lock()
+	defer pi.mu.Unlock()
 	var out []agentapi.Problem
-	for i, p := range s.filter.Doubted() {
+	for i, p := range pi.filter.Doubted() {
 		if i == maxReportedPods {
 			return append(out, agentapi.Problem{
 				Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,

@@ -61,22 +61,22 @@ const (
 
 // run starts rounds of catch-up queries for the deferred changes until ctx is done. All changes deferred during the
 // delay after one round are handled together in the next.
-func (o *labelBarrier) run(ctx context.Context) error {
+func (b *labelBarrier) run(ctx context.Context) error {
 	var running errgroup.Group
-	deferred := o.changeDeferred.Subscribe()
+	deferred := b.changeDeferred.Subscribe()
 	for {
 		select {
 		case <-ctx.Done():
 			return running.Wait()
 		case <-deferred:
 		}
-		round := o.planRound(o.takeQueued())
+		round := b.planRound(b.takeQueued())
 		for _, g := range round.groups {
-			running.Go(func() error { o.awaitAndRelease(ctx, g); return nil })
+			running.Go(func() error { b.awaitAndRelease(ctx, g); return nil })
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(max(time.Duration(len(round.queries))*delayPerQuery, time.Duration(o.nodeCount())*delayPerNode)):
+		case <-time.After(max(time.Duration(len(round.queries))*delayPerQuery, time.Duration(b.nodeCount())*delayPerNode)):
 		}
 	}
 }
@@ -101,7 +101,7 @@ type catchUpQuery struct {
 
 // planRound determines the queries that the changes must wait for. For many namespaces it uses one cluster-wide query,
 // which is cheaper.
-func (o *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRound {
+func (b *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRound {
 	r := &queryRound{groups: map[string]*changeGroup{}, queries: map[string]*catchUpQuery{}}
 	policies, namespaces := map[string]bool{}, map[string]bool{}
 	for k, c := range changes {
@@ -111,30 +111,30 @@ func (o *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRou
 		}
 	}
 	for k, c := range changes {
-		needs := []string{r.addQuery("cluster network policies", o.sources.ClusterPolicies.CatchUpAll)}
+		needs := []string{r.addQuery("cluster network policies", b.sources.ClusterPolicies.CatchUpAll)}
 		if c.namespace == nil {
-			needs = append(needs, o.addNamespaceQuery(r, k.Namespace, namespaces))
+			needs = append(needs, b.addNamespaceQuery(r, k.Namespace, namespaces))
 		}
 		for _, n := range c.mustSync.Namespaces {
-			needs = append(needs, o.addPolicyQuery(r, n, policies))
+			needs = append(needs, b.addPolicyQuery(r, n, policies))
 		}
 		r.addChange(k, needs)
 	}
 	return r
 }
 
-func (o *labelBarrier) addNamespaceQuery(r *queryRound, name string, of map[string]bool) string {
+func (b *labelBarrier) addNamespaceQuery(r *queryRound, name string, of map[string]bool) string {
 	if len(of) > maxPerNamespaceQueries {
-		return r.addQuery("namespaces", o.sources.Namespaces.CatchUpNamespaces)
+		return r.addQuery("namespaces", b.sources.Namespaces.CatchUpNamespaces)
 	}
-	return r.addQuery("namespace "+name, func(ctx context.Context) error { return o.sources.Namespaces.CatchUpNamespace(ctx, name) })
+	return r.addQuery("namespace "+name, func(ctx context.Context) error { return b.sources.Namespaces.CatchUpNamespace(ctx, name) })
 }
 
-func (o *labelBarrier) addPolicyQuery(r *queryRound, namespace string, of map[string]bool) string {
+func (b *labelBarrier) addPolicyQuery(r *queryRound, namespace string, of map[string]bool) string {
 	if len(of) > maxPerNamespaceQueries {
-		return r.addQuery("network policies", o.sources.Policies.CatchUpAll)
+		return r.addQuery("network policies", b.sources.Policies.CatchUpAll)
 	}
-	return r.addQuery("network policies of "+namespace, func(ctx context.Context) error { return o.sources.Policies.CatchUpIn(ctx, namespace) })
+	return r.addQuery("network policies of "+namespace, func(ctx context.Context) error { return b.sources.Policies.CatchUpIn(ctx, namespace) })
 }
 
 // addQuery adds a query unless the round already has one of that name, and returns the name.
@@ -161,7 +161,7 @@ func (r *queryRound) addChange(k objectKey, needs []string) {
 
 // awaitAndRelease releases a group's changes when all its queries have succeeded, or after maxLabelDelay: an agent that
 // cannot reach the API server enforces what it knows. Other groups do not wait for this one.
-func (o *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
+func (b *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
 	all, cancel := context.WithTimeout(ctx, maxLabelDelay)
 	defer cancel()
 	var answers errgroup.Group
@@ -172,8 +172,8 @@ func (o *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
 	if ctx.Err() != nil {
 		return
 	}
-	o.recordResult(len(g.keys), err)
-	o.enforcer.Update(func(r *compile.Compiler) { o.applyDeferred(g.keys, r) })
+	b.recordResult(len(g.keys), err)
+	b.enforcer.Update(func(r *compile.Compiler) { b.applyDeferred(g.keys, r) })
 }
 
 // wait retries the query until it succeeds or ctx is done. All groups that need the query share the first caller's
@@ -196,37 +196,37 @@ func (q *catchUpQuery) wait(ctx context.Context) error {
 }
 
 // recordResult stores the error of a group's queries for Problems, and logs when failures start and stop.
-func (o *labelBarrier) recordResult(changes int, err error) {
-	o.mu.Lock()
-	before := o.lastQueryError
-	o.lastQueryError = ""
+func (b *labelBarrier) recordResult(changes int, err error) {
+	b.mu.Lock()
+	before := b.lastQueryError
+	b.lastQueryError = ""
 	if err != nil {
-		o.lastQueryError = err.Error()
+		b.lastQueryError = err.Error()
 	}
-	o.mu.Unlock()
+	b.mu.Unlock()
 	switch {
 	case err != nil && before == "":
-		o.log.Warn("applying label changes without confirmation that earlier policies have arrived", "changes", changes, "after", maxLabelDelay, "error", err)
+		b.log.Warn("applying label changes without confirmation that earlier policies have arrived", "changes", changes, "after", maxLabelDelay, "error", err)
 	case err == nil && before != "":
-		o.log.Info("label changes are ordered after earlier policies again")
+		b.log.Info("label changes are ordered after earlier policies again")
 	}
 }
 
 // completeStartup lets the enforcer start writing once all watches have caught up. Their initial lists are from
 // different moments, so objects created in between must arrive first; until then the table found at startup stays in
 // place. If the API server responds but a watch still lags after startupCatchUpTimeout, it proceeds without that watch.
-func (o *labelBarrier) completeStartup(ctx context.Context) error {
-	o.enforcer.Update(func(*compile.Compiler) { o.enable() })
-	_, err := task.Retry(ctx, o.log, "all policies", func() (struct{}, error) {
-		err := o.sources.catchUp(ctx)
+func (b *labelBarrier) completeStartup(ctx context.Context) error {
+	b.enforcer.Update(func(*compile.Compiler) { b.enable() })
+	_, err := task.Retry(ctx, b.log, "all policies", func() (struct{}, error) {
+		err := b.sources.catchUp(ctx)
 		if errors.Is(err, policy.ErrBehind) && ctx.Err() == nil {
-			o.log.Warn("applying policies without confirmation that the watches are up to date", "after", startupCatchUpTimeout, "error", err)
+			b.log.Warn("applying policies without confirmation that the watches are up to date", "after", startupCatchUpTimeout, "error", err)
 			err = nil
 		}
 		return struct{}{}, err
 	})
 	if err == nil {
-		o.enforcer.Complete()
+		b.enforcer.Complete()
 	}
 	return task.IgnoreCanceled(ctx, err)
 }

@@ -52,11 +52,11 @@ func startBarrier(t *testing.T, sources Sources, nodes int) (*labelBarrier, *Enf
 }
 
 // deferPodChange defers a label change of a pod until the policies of the given namespaces have caught up.
-func (o *labelBarrier) deferPodChange(name string, namespaces ...string) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) deferPodChange(name string, namespaces ...string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	p := identity.Pod{Namespace: "shop", Name: name, UID: "u"}
-	o.deferChange(p.Key(), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: namespaces}})
+	b.deferChange(p.Key(), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: namespaces}})
 }
 
 // TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few queries per second, and

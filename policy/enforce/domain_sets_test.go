@@ -22,11 +22,11 @@ type fakeSetWriter struct {
 	learned chan map[ruleset.ElementChange]time.Duration
 }
 
-func (p fakeSetWriter) Forget([]ruleset.ElementChange) error { return nil }
+func (w fakeSetWriter) Forget([]ruleset.ElementChange) error { return nil }
 
-func (p fakeSetWriter) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (w fakeSetWriter) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if len(elements) > 0 {
-		p.learned <- elements
+		w.learned <- elements
 	}
 	return nil
 }

@@ -95,16 +95,16 @@ func (e *Enforcer) prepareFastPath() {
 
 // prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp.
 // If the generations are used up, or unknown after a restart, it clears all stamps.
-func (o FastPath) prepare(p resumePreparation) resumePreparation {
-	if p.err = o.Drain(); p.err != nil || len(p.unusedGenerations) > 0 {
+func (f FastPath) prepare(p resumePreparation) resumePreparation {
+	if p.err = f.Drain(); p.err != nil || len(p.unusedGenerations) > 0 {
 		return p
 	}
 	start := time.Now()
-	remaining, err := o.Clear(o.Mask)
+	remaining, err := f.Clear(f.Mask)
 	if err != nil {
 		return resumePreparation{err: err}
 	}
-	p.unusedGenerations, p.nextClear = fastpath.Mask(o.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
+	p.unusedGenerations, p.nextClear = fastpath.Mask(f.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
 	if len(p.unusedGenerations) == 0 {
 		p.err = errNoGeneration
 	}

@@ -52,19 +52,19 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 	return tr
 }
 
-func (tr *fastPathNode) changeRuleset() {
-	tr.changes++
-	rate := 100 + tr.changes
-	tr.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+func (n *fastPathNode) changeRuleset() {
+	n.changes++
+	rate := 100 + n.changes
+	n.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
 }
 
-func (tr *fastPathNode) expectGenerationAfter(d time.Duration, want fastpath.Generation, when string) {
-	tr.t.Helper()
+func (n *fastPathNode) expectGenerationAfter(d time.Duration, want fastpath.Generation, when string) {
+	n.t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
-	have, _ := tr.table.Read(tr.t.Context())
+	have, _ := n.table.Read(n.t.Context())
 	if got := testMask.Current(have); got != want {
-		tr.t.Fatalf("%s: generation %d, want %d", when, got, want)
+		n.t.Fatalf("%s: generation %d, want %d", when, got, want)
 	}
 }
 

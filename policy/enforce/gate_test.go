@@ -141,8 +141,8 @@ func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
 // blockingSource closes called when CatchUp is called, and returns from it when release is closed.
 type blockingSource struct{ called, release chan struct{} }
 
-func (a blockingSource) CatchUp(context.Context, identity.PodKey) error {
-	close(a.called)
-	<-a.release
+func (s blockingSource) CatchUp(context.Context, identity.PodKey) error {
+	close(s.called)
+	<-s.release
 	return nil
 }

@@ -57,21 +57,21 @@ func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sour
 }
 
 // enable starts deferring changes. Until the input is complete nothing is written, so no change needs to wait.
-func (o *labelBarrier) enable() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.enabled = true
+func (b *labelBarrier) enable() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.enabled = true
 }
 
 // hasDeferred reports whether a change of a pod or of its namespace is deferred.
-func (o *labelBarrier) hasDeferred(pod identity.PodKey) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) hasDeferred(pod identity.PodKey) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for _, k := range []objectKey{pod, {Namespace: pod.Namespace}} {
-		if _, ok := o.queued[k]; ok {
+		if _, ok := b.queued[k]; ok {
 			return true
 		}
-		if _, ok := o.inFlight[k]; ok {
+		if _, ok := b.inFlight[k]; ok {
 			return true
 		}
 	}
@@ -80,44 +80,44 @@ func (o *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 
 // applyPolicy applies a changed policy. If only its Namespace's audit mode would stop its enforcement, that effect is
 // deferred until the Namespace watch has caught up, because that watch may lag behind the policy watch.
-func (o *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if !o.enabled {
+func (b *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.enabled {
 		r.PutPolicy(p)
 	} else if r.ChangePolicy(p) {
-		o.deferChange(objectKey{Namespace: p.Namespace, Name: policyModeKeyName}, deferredChange{})
+		b.deferChange(objectKey{Namespace: p.Namespace, Name: policyModeKeyName}, deferredChange{})
 	}
 }
 
 // applyPods applies a change of pods, and defers the label and port changes that could widen access. The rest of such a
 // pod is applied immediately, so that its IPs stay current and it can terminate.
-func (o *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	immediate := identity.PodChange{All: c.All, Delete: c.Delete}
 	if c.All {
 		listed := make(map[objectKey]bool, len(c.Put))
 		for _, p := range c.Put {
 			listed[p.Key()] = true
 		}
-		o.discardExcept(func(k objectKey) bool { return k.Name == "" || k.Name == policyModeKeyName || listed[k] })
+		b.discardExcept(func(k objectKey) bool { return k.Name == "" || k.Name == policyModeKeyName || listed[k] })
 	}
 	for _, k := range c.Delete {
-		o.discard(k)
+		b.discard(k)
 	}
 	for _, p := range c.Put {
 		stake, mustWait := compile.Stake{}, false
-		if o.enabled {
+		if b.enabled {
 			stake, mustWait = r.PodStake(p)
 		}
 		if !mustWait {
-			o.discard(p.Key())
+			b.discard(p.Key())
 			immediate.Put = append(immediate.Put, p)
 			continue
 		}
 		latest := p
-		o.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake})
+		b.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake})
 		if before, known := r.Known(p.Key()); known && before.UID == p.UID {
 			p.Labels, p.Ports = before.Labels, before.Ports
 			immediate.Put = append(immediate.Put, p)
@@ -125,33 +125,33 @@ func (o *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 			immediate.Delete = append(immediate.Delete, p.Key())
 		}
 	}
-	o.ipFilter.applyPods(immediate, r)
+	b.ipFilter.applyPods(immediate, r)
 }
 
 // applyNamespaces applies a change of namespaces, and defers the changes that could widen access.
-func (o *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Compiler) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Compiler) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if c.All {
 		listed := make(map[string]bool, len(c.Put))
 		for _, n := range c.Put {
 			listed[n.Name] = true
 		}
-		o.discardExcept(func(k objectKey) bool { return k.Name != "" || listed[k.Namespace] })
+		b.discardExcept(func(k objectKey) bool { return k.Name != "" || listed[k.Namespace] })
 	}
 	var immediate []identity.Namespace
 	for _, n := range c.Put {
 		k := objectKey{Namespace: n.Name}
 		stake, mustWait := compile.Stake{}, false
-		if o.enabled {
+		if b.enabled {
 			stake, mustWait = r.NamespaceStake(n)
 		}
 		if !mustWait {
-			o.discard(k)
+			b.discard(k)
 			immediate = append(immediate, n)
 			continue
 		}
-		o.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
+		b.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
 		if before, known := r.KnownNamespace(n.Name); known {
 			if !policy.Audits(n.Mode) {
 				before.Mode = n.Mode // leaving audit mode restricts access, so it is not deferred
@@ -167,24 +167,24 @@ func (o *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Co
 		r.PutNamespace(n)
 	}
 	for _, name := range c.Delete {
-		o.discard(objectKey{Namespace: name})
+		b.discard(objectKey{Namespace: name})
 		r.DeleteNamespace(name)
 	}
 }
 
-func (o *labelBarrier) deferChange(k objectKey, c deferredChange) {
-	o.queued[k] = c
-	o.changeDeferred.Notify()
+func (b *labelBarrier) deferChange(k objectKey, c deferredChange) {
+	b.queued[k] = c
+	b.changeDeferred.Notify()
 }
 
 // discard drops an object's deferred changes, because it was deleted or its latest state need not wait.
-func (o *labelBarrier) discard(k objectKey) {
-	delete(o.queued, k)
-	delete(o.inFlight, k)
+func (b *labelBarrier) discard(k objectKey) {
+	delete(b.queued, k)
+	delete(b.inFlight, k)
 }
 
-func (o *labelBarrier) discardExcept(keep func(objectKey) bool) {
-	for _, all := range []map[objectKey]deferredChange{o.queued, o.inFlight} {
+func (b *labelBarrier) discardExcept(keep func(objectKey) bool) {
+	for _, all := range []map[objectKey]deferredChange{b.queued, b.inFlight} {
 		for k := range all {
 			if !keep(k) {
 				delete(all, k)
@@ -196,14 +196,14 @@ func (o *labelBarrier) discardExcept(keep func(objectKey) bool) {
 // takeQueued moves the queued changes to inFlight and returns them, except those of objects that already have a change
 // in flight. A later change waits for the next round instead of replacing the one in flight, so an object that changes
 // constantly is not deferred forever.
-func (o *labelBarrier) takeQueued() map[objectKey]deferredChange {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) takeQueued() map[objectKey]deferredChange {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	taken := map[objectKey]deferredChange{}
-	for k, c := range o.queued {
-		if _, waits := o.inFlight[k]; !waits {
-			taken[k], o.inFlight[k] = c, c
-			delete(o.queued, k)
+	for k, c := range b.queued {
+		if _, waits := b.inFlight[k]; !waits {
+			taken[k], b.inFlight[k] = c, c
+			delete(b.queued, k)
 		}
 	}
 	return taken
@@ -211,35 +211,35 @@ func (o *labelBarrier) takeQueued() map[objectKey]deferredChange {
 
 // applyDeferred applies the in-flight changes of the given objects, unless an object has been deleted or replaced
 // meanwhile.
-func (o *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (b *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	for _, k := range keys {
-		c, still := o.inFlight[k]
+		c, still := b.inFlight[k]
 		if !still {
 			continue
 		}
-		delete(o.inFlight, k)
+		delete(b.inFlight, k)
 		if k.Name == policyModeKeyName {
 			r.SettleNamespace(k.Namespace)
 		} else if c.namespace != nil {
 			n := *c.namespace
-			if newer, waits := o.queued[k]; waits && !policy.Audits(newer.namespace.Mode) {
+			if newer, waits := b.queued[k]; waits && !policy.Audits(newer.namespace.Mode) {
 				n.Mode = newer.namespace.Mode
 			}
 			r.PutNamespace(n)
 		} else {
-			o.applyDeferredPod(*c.pod, r)
+			b.applyDeferredPod(*c.pod, r)
 		}
 	}
-	if len(o.queued) > 0 {
-		o.changeDeferred.Notify()
+	if len(b.queued) > 0 {
+		b.changeDeferred.Notify()
 	}
 }
 
 // applyDeferredPod applies a pod's deferred labels and ports, and takes all other fields from its newest version.
-func (o *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
-	if c, newer := o.queued[p.Key()]; newer {
+func (b *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
+	if c, newer := b.queued[p.Key()]; newer {
 		if c.pod.UID != p.UID {
 			return
 		}
@@ -247,22 +247,22 @@ func (o *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
 		p = *c.pod
 		p.Labels, p.Ports = labels, ports
 	}
-	o.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
-	if c, newer := o.queued[p.Key()]; newer && r.SameLabels(*c.pod) {
-		delete(o.queued, p.Key())
+	b.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
+	if c, newer := b.queued[p.Key()]; newer && r.SameLabels(*c.pod) {
+		delete(b.queued, p.Key())
 	}
 }
 
 // Problems reports a problem if the most recent label changes were applied without confirmation that the watches had
 // caught up.
-func (o *labelBarrier) Problems() []agentapi.Problem {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.lastQueryError == "" {
+func (b *labelBarrier) Problems() []agentapi.Problem {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.lastQueryError == "" {
 		return nil
 	}
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 		Code:   agentapi.CodePolicyOrderUnconfirmed,
-		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", maxLabelDelay, o.lastQueryError),
+		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", maxLabelDelay, b.lastQueryError),
 	})}
 }

@@ -39,10 +39,10 @@ type inspectedTable struct {
 	inspect func(ruleset.Ruleset)
 }
 
-func (w inspectedTable) Apply(ctx context.Context, t ruleset.Transaction) error {
-	err := w.memoryTable.Apply(ctx, t)
-	have, _ := w.Read(ctx)
-	w.inspect(have)
+func (i inspectedTable) Apply(ctx context.Context, t ruleset.Transaction) error {
+	err := i.memoryTable.Apply(ctx, t)
+	have, _ := i.Read(ctx)
+	i.inspect(have)
 	return err
 }
 

@@ -23,37 +23,37 @@ type objectChange struct {
 }
 
 // put queues a change, and discards any queued change of the same object.
-func (b *coalescingQueue) put(object any, change func(*compile.Compiler)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.latestIndex == nil {
-		b.latestIndex = map[any]int{}
+func (q *coalescingQueue) put(object any, change func(*compile.Compiler)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.latestIndex == nil {
+		q.latestIndex = map[any]int{}
 	}
-	if i, waits := b.latestIndex[object]; waits {
-		b.changes[i] = objectChange{}
+	if i, waits := q.latestIndex[object]; waits {
+		q.changes[i] = objectChange{}
 	}
-	if len(b.changes) > 2*len(b.latestIndex)+maxUpdatesPerWrite {
-		b.compact()
+	if len(q.changes) > 2*len(q.latestIndex)+maxUpdatesPerWrite {
+		q.compact()
 	}
-	b.latestIndex[object] = len(b.changes)
-	b.changes = append(b.changes, objectChange{object, change})
+	q.latestIndex[object] = len(q.changes)
+	q.changes = append(q.changes, objectChange{object, change})
 }
 
 // compact removes the entries of replaced changes.
-func (b *coalescingQueue) compact() {
-	b.changes = slices.DeleteFunc(b.changes, func(c objectChange) bool { return c.change == nil })
-	clear(b.latestIndex)
-	for i, c := range b.changes {
-		b.latestIndex[c.object] = i
+func (q *coalescingQueue) compact() {
+	q.changes = slices.DeleteFunc(q.changes, func(c objectChange) bool { return c.change == nil })
+	clear(q.latestIndex)
+	for i, c := range q.changes {
+		q.latestIndex[c.object] = i
 	}
 }
 
 // applyAll empties the queue, and applies its changes to the compiler in order.
-func (b *coalescingQueue) applyAll(c *compile.Compiler) {
-	b.mu.Lock()
-	changes := b.changes
-	b.changes, b.latestIndex = nil, nil
-	b.mu.Unlock()
+func (q *coalescingQueue) applyAll(c *compile.Compiler) {
+	q.mu.Lock()
+	changes := q.changes
+	q.changes, q.latestIndex = nil, nil
+	q.mu.Unlock()
 	for _, o := range changes {
 		if o.change != nil {
 			o.change(c)

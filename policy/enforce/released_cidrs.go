@@ -29,24 +29,24 @@ const (
 
 // update returns n with Vacated set to the released CIDRs. It forgets those for which fits returns false, such as a
 // CIDR that was accepted before a conflict with it was known.
-func (v *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
+func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
 	var assigned []netip.Prefix
 	for _, node := range n.Nodes {
 		assigned = append(assigned, node.PodCIDRs...)
 	}
 	has := prefixSet(assigned)
-	for _, cidr := range v.assigned {
+	for _, cidr := range c.assigned {
 		if !has[cidr] {
-			v.released = append(v.released, releasedCIDR{cidr, now})
+			c.released = append(c.released, releasedCIDR{cidr, now})
 		}
 	}
-	v.released = slices.DeleteFunc(v.released, func(g releasedCIDR) bool {
+	c.released = slices.DeleteFunc(c.released, func(g releasedCIDR) bool {
 		return has[g.cidr] || now.Sub(g.releasedAt) >= releasedCIDRRetention || !fits(g.cidr)
 	})
-	v.released = v.released[max(0, len(v.released)-maxReleasedCIDRs):]
-	v.assigned = assigned
+	c.released = c.released[max(0, len(c.released)-maxReleasedCIDRs):]
+	c.assigned = assigned
 	n.Vacated = nil
-	for _, g := range v.released {
+	for _, g := range c.released {
 		n.Vacated = append(n.Vacated, g.cidr)
 	}
 	slices.SortFunc(n.Vacated, func(a, b netip.Prefix) int {
@@ -57,17 +57,17 @@ func (v *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip
 
 // inherit takes over the released CIDRs of the previous agent. The table does not record when they were released, so
 // their hour starts again.
-func (v *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
+func (c *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
 	for _, cidr := range cidrs {
-		v.released = append(v.released, releasedCIDR{cidr, now})
+		c.released = append(c.released, releasedCIDR{cidr, now})
 	}
 }
 
-func (v *releasedCIDRs) nextExpiry() (time.Time, bool) {
-	if len(v.released) == 0 {
+func (c *releasedCIDRs) nextExpiry() (time.Time, bool) {
+	if len(c.released) == 0 {
 		return time.Time{}, false
 	}
-	return v.released[0].releasedAt.Add(releasedCIDRRetention), true
+	return c.released[0].releasedAt.Add(releasedCIDRRetention), true
 }
 
 func prefixSet(all []netip.Prefix) map[netip.Prefix]bool {

@@ -105,14 +105,14 @@ func (r *Ring) End(at End, e Event) {
 	x.Ending = &ending
 }
 
-func (s *pendingRepeats) add(x Record) {
-	if s.merged == nil {
+func (r *pendingRepeats) add(x Record) {
+	if r.merged == nil {
 		first := x
-		s.merged = &first
+		r.merged = &first
 		return
 	}
-	s.merged.Time = x.Time
-	s.merged.Count++
+	r.merged.Time = x.Time
+	r.merged.Count++
 }
 
 // Settle stores the merged repeats whose window has ended. It reports whether any windows remain open, so that it must

@@ -43,8 +43,8 @@ func newPodCache(now time.Time, shared map[string]int) *podCache {
 
 // add stores e for the given lifetime, and never shortens an existing entry. It returns the timeout to write to the
 // kernel, or false if the kernel already has e for at least that long. The caller must check the limits first.
-func (s *podCache) add(e ruleset.ElementChange, now time.Time, lifetime time.Duration) (time.Duration, bool) {
-	until, known := now.Add(lifetime), s.entries[e]
+func (c *podCache) add(e ruleset.ElementChange, now time.Time, lifetime time.Duration) (time.Duration, bool) {
+	until, known := now.Add(lifetime), c.entries[e]
 	if !until.After(known.expiresAt) {
 		if known.inKernel {
 			return 0, false
@@ -52,28 +52,28 @@ func (s *podCache) add(e ruleset.ElementChange, now time.Time, lifetime time.Dur
 		until = known.expiresAt
 	}
 	if known == (cacheEntry{}) {
-		s.countBySet[e.Set]++
-		s.totalBySet[e.Set]++
+		c.countBySet[e.Set]++
+		c.totalBySet[e.Set]++
 	}
-	s.entries[e] = cacheEntry{expiresAt: until}
-	s.updateNextExpiry(until)
+	c.entries[e] = cacheEntry{expiresAt: until}
+	c.updateNextExpiry(until)
 	return until.Sub(now), true
 }
 
 // markWritten records that e has been written to the kernel.
-func (s *podCache) markWritten(e ruleset.ElementChange) {
-	s.entries[e] = cacheEntry{s.entries[e].expiresAt, true}
+func (c *podCache) markWritten(e ruleset.ElementChange) {
+	c.entries[e] = cacheEntry{c.entries[e].expiresAt, true}
 }
 
 // entriesToRestore marks the entries of lost sets as missing from the kernel. It returns the remaining lifetimes of
 // those whose set the pod's rules still use.
-func (s *podCache) entriesToRestore(now time.Time, lost func(set string) bool, named map[string]bool) map[ruleset.ElementChange]time.Duration {
+func (c *podCache) entriesToRestore(now time.Time, lost func(set string) bool, named map[string]bool) map[ruleset.ElementChange]time.Duration {
 	out := map[ruleset.ElementChange]time.Duration{}
-	for e, known := range s.entries {
+	for e, known := range c.entries {
 		if !lost(e.Set) {
 			continue
 		}
-		s.entries[e] = cacheEntry{expiresAt: known.expiresAt}
+		c.entries[e] = cacheEntry{expiresAt: known.expiresAt}
 		if rest := known.expiresAt.Sub(now); rest > minRestoreLifetime && named[e.Set] {
 			out[e] = rest
 		}
@@ -81,50 +81,50 @@ func (s *podCache) entriesToRestore(now time.Time, lost func(set string) bool, n
 	return out
 }
 
-func (s *podCache) updateNextExpiry(until time.Time) {
-	if until.Before(s.nextExpiry) {
-		s.nextExpiry = until
+func (c *podCache) updateNextExpiry(until time.Time) {
+	if until.Before(c.nextExpiry) {
+		c.nextExpiry = until
 	}
 }
 
 // hasCapacity reports whether e fits within maxEntriesPerPod. If the cache is full, it removes expired entries, but
 // scans for them only if one may have expired.
-func (s *podCache) hasCapacity(e ruleset.ElementChange, now time.Time) bool {
-	if _, exists := s.entries[e]; exists || len(s.entries) < maxEntriesPerPod {
+func (c *podCache) hasCapacity(e ruleset.ElementChange, now time.Time) bool {
+	if _, exists := c.entries[e]; exists || len(c.entries) < maxEntriesPerPod {
 		return true
 	}
-	if s.nextExpiry.Before(now) {
-		s.removeExpired(now)
+	if c.nextExpiry.Before(now) {
+		c.removeExpired(now)
 	}
-	return len(s.entries) < maxEntriesPerPod
+	return len(c.entries) < maxEntriesPerPod
 }
 
 // remove deletes an entry and decrements the per-set counts.
-func (s *podCache) remove(e ruleset.ElementChange) {
-	delete(s.entries, e)
-	for _, count := range []map[string]int{s.countBySet, s.totalBySet} {
+func (c *podCache) remove(e ruleset.ElementChange) {
+	delete(c.entries, e)
+	for _, count := range []map[string]int{c.countBySet, c.totalBySet} {
 		if count[e.Set]--; count[e.Set] == 0 {
 			delete(count, e.Set)
 		}
 	}
 }
 
-func (s *podCache) removeExpired(now time.Time) {
-	s.nextExpiry = now.Add(maxTTL + ttlGrace)
-	for e, known := range s.entries {
+func (c *podCache) removeExpired(now time.Time) {
+	c.nextExpiry = now.Add(maxTTL + ttlGrace)
+	for e, known := range c.entries {
 		if known.expiresAt.Before(now) {
-			s.remove(e)
+			c.remove(e)
 			continue
 		}
-		s.updateNextExpiry(known.expiresAt)
+		c.updateNextExpiry(known.expiresAt)
 	}
 }
 
 // logRejected warns about rejected IPs, at most once per limitLogInterval.
-func (s *podCache) logRejected(log *slog.Logger, pod netip.Addr, now time.Time) {
-	if s.rejected == 0 || now.Sub(s.lastWarning) < limitLogInterval {
+func (c *podCache) logRejected(log *slog.Logger, pod netip.Addr, now time.Time) {
+	if c.rejected == 0 || now.Sub(c.lastWarning) < limitLogInterval {
 		return
 	}
-	log.Warn("pod exceeds the limit of IPs learned from DNS; further IPs are not allowed", "pod", pod, "addresses", s.rejected)
-	s.rejected, s.lastWarning = 0, now
+	log.Warn("pod exceeds the limit of IPs learned from DNS; further IPs are not allowed", "pod", pod, "addresses", c.rejected)
+	c.rejected, c.lastWarning = 0, now
 }

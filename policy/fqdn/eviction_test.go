@@ -19,12 +19,12 @@ import (
 // boundedSets is a fake SetWriter with the kernel's size limit. It keeps expired elements until the test clears them.
 type boundedSets map[string]map[ruleset.ElementChange]time.Time
 
-func (p boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (s boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e, lifetime := range elements {
-		set := p[e.Set]
+		set := s[e.Set]
 		if set == nil {
 			set = map[ruleset.ElementChange]time.Time{}
-			p[e.Set] = set
+			s[e.Set] = set
 		}
 		if _, there := set[e]; !there && len(set) >= ruleset.LearnedSize {
 			return errors.New("the set is full")
@@ -34,9 +34,9 @@ func (p boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange
 	return nil
 }
 
-func (p boundedSets) Forget(elements []ruleset.ElementChange) error {
+func (s boundedSets) Forget(elements []ruleset.ElementChange) error {
 	for _, e := range elements {
-		delete(p[e.Set], e)
+		delete(s[e.Set], e)
 	}
 	return nil
 }

@@ -29,37 +29,37 @@ type missedResponses struct {
 }
 
 // record adds or refreshes the problem for u, and logs it if it is new.
-func (p *missedResponses) record(u dns.Unheard) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (r *missedResponses) record(u dns.Unheard) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	now := time.Now()
-	p.removeExpired(now)
+	r.removeExpired(now)
 	like := func(k dns.Unheard) bool {
 		return k.Busy == u.Busy && (u.Busy && k.Pod == u.Pod || !u.Busy && k.Server == u.Server)
 	}
-	for k := range p.lastSeen {
+	for k := range r.lastSeen {
 		if like(k) {
-			p.lastSeen[k] = now
+			r.lastSeen[k] = now
 			return
 		}
 	}
-	if len(p.lastSeen) >= maxProblems {
+	if len(r.lastSeen) >= maxProblems {
 		return
 	}
-	p.lastSeen[u] = now
-	p.log.Warn("DNS response not inspected", "problem", missedResponseProblem(u).String())
+	r.lastSeen[u] = now
+	r.log.Warn("DNS response not inspected", "problem", missedResponseProblem(u).String())
 }
 
-func (p *missedResponses) removeExpired(now time.Time) {
-	maps.DeleteFunc(p.lastSeen, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemTTL })
+func (r *missedResponses) removeExpired(now time.Time) {
+	maps.DeleteFunc(r.lastSeen, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemTTL })
 }
 
 // problems returns the current problems, sorted by server and pod.
-func (p *missedResponses) problems() []agentapi.Problem {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.removeExpired(time.Now())
-	all := slices.SortedFunc(maps.Keys(p.lastSeen), func(a, b dns.Unheard) int {
+func (r *missedResponses) problems() []agentapi.Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removeExpired(time.Now())
+	all := slices.SortedFunc(maps.Keys(r.lastSeen), func(a, b dns.Unheard) int {
 		for _, pair := range [][2]netip.Addr{{a.Server, b.Server}, {a.Pod, b.Pod}} {
 			if c := pair[0].Compare(pair[1]); c != 0 {
 				return c

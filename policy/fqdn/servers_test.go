@@ -97,6 +97,6 @@ func TestMissedResponsesAreReportedOnceAndExpire(t *testing.T) {
 // filterRecordingTap is a fake DNSTap that sends each filter it receives to a channel.
 type filterRecordingTap struct{ filters chan dns.Audience }
 
-func (e filterRecordingTap) Listen(a dns.Audience) error   { e.filters <- a; return nil }
-func (e filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (e filterRecordingTap) Close() error                  { return nil }
+func (f filterRecordingTap) Listen(a dns.Audience) error   { f.filters <- a; return nil }
+func (f filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (f filterRecordingTap) Close() error                  { return nil }

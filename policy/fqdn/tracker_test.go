@@ -26,27 +26,27 @@ type fakeSets struct {
 	learnErr       error
 }
 
-func (p *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
-	if p.learnErr != nil {
-		return p.learnErr
+func (s *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+	if s.learnErr != nil {
+		return s.learnErr
 	}
 	for _, lifetime := range elements {
-		p.addedByTimeout[lifetime]++
+		s.addedByTimeout[lifetime]++
 	}
 	return nil
 }
 
-func (p *fakeSets) Forget(elements []ruleset.ElementChange) error {
-	p.removed += len(elements)
+func (s *fakeSets) Forget(elements []ruleset.ElementChange) error {
+	s.removed += len(elements)
 	return nil
 }
 
 // fakeTap sends the pods of each filter to podUpdates, and closes that channel on Close.
 type fakeTap struct{ podUpdates chan []netip.Addr }
 
-func (e *fakeTap) Listen(a dns.Audience) error   { e.podUpdates <- a.Pods; return nil }
-func (e *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (e *fakeTap) Close() error                  { close(e.podUpdates); return nil }
+func (f *fakeTap) Listen(a dns.Audience) error   { f.podUpdates <- a.Pods; return nil }
+func (f *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (f *fakeTap) Close() error                  { close(f.podUpdates); return nil }
 
 func dualStackListener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
@@ -92,11 +92,11 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 // brokenTap is a fakeTap whose Listen fails once its channel is full.
 type brokenTap struct{ fakeTap }
 
-func (e *brokenTap) Close() error { return nil }
+func (b *brokenTap) Close() error { return nil }
 
-func (e *brokenTap) Listen(a dns.Audience) error {
+func (b *brokenTap) Listen(a dns.Audience) error {
 	select {
-	case e.podUpdates <- a.Pods:
+	case b.podUpdates <- a.Pods:
 		return nil
 	default:
 		return errors.New("netlink: no room")
@@ -188,7 +188,7 @@ func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 // lineCounter is an io.Writer that counts log lines.
 type lineCounter int
 
-func (n *lineCounter) Write(p []byte) (int, error) { *n++; return len(p), nil }
+func (c *lineCounter) Write(p []byte) (int, error) { *c++; return len(p), nil }
 
 // manyRecords returns n records for one name, with consecutive IPs from index start.
 func manyRecords(start, n int) []dns.Telling {

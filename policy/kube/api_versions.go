@@ -38,16 +38,16 @@ func newVersionedClient(client dynamic.Interface) *versionedClient {
 }
 
 // withAnyVersion calls do with the version that last succeeded. If that returns NotFound, it tries the other versions.
-func (s *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
-	last := int(s.lastWorking.Load())
-	err := do(s.clients[last], s.versions[last])
-	for i := range s.clients {
+func (v *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
+	last := int(v.lastWorking.Load())
+	err := do(v.clients[last], v.versions[last])
+	for i := range v.clients {
 		if !apierrors.IsNotFound(err) {
 			break
 		}
 		if i != last {
-			if err = do(s.clients[i], s.versions[i]); err == nil {
-				s.lastWorking.Store(int32(i))
+			if err = do(v.clients[i], v.versions[i]); err == nil {
+				v.lastWorking.Store(int32(i))
 			}
 		}
 	}
@@ -55,11 +55,11 @@ func (s *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, sche
 }
 
 // withNewestVersion calls do with each version, newest first, until it returns something other than NotFound.
-func (s *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) error) (err error) {
-	for i, c := range s.clients {
+func (v *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) error) (err error) {
+	for i, c := range v.clients {
 		if err = do(c); !apierrors.IsNotFound(err) {
 			if err == nil {
-				s.lastWorking.Store(int32(i))
+				v.lastWorking.Store(int32(i))
 			}
 			return err
 		}
@@ -69,14 +69,14 @@ func (s *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) e
 
 // listWatch returns a ListerWatcher for the newest served version. The API server closes all watches when the CRD
 // changes, so the next watch picks the newest version again and resumes from the same resource version.
-func (s *versionedClient) listWatch(client any) cache.ListerWatcher {
+func (v *versionedClient) listWatch(client any) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (list runtime.Object, err error) {
-			err = s.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { list, err = c.List(ctx, o); return err })
+			err = v.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { list, err = c.List(ctx, o); return err })
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
-			err = s.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { w, err = c.Watch(ctx, o); return err })
+			err = v.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { w, err = c.Watch(ctx, o); return err })
 			return w, err
 		},
 	}, client)

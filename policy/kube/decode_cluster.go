@@ -40,25 +40,25 @@ func translateUnstructured(u *unstructured.Unstructured) (p policy.Policy, decod
 // problem.
 type specDecoder struct{ translator }
 
-func (r *specDecoder) addSchemaProblem(field string, err error) {
-	r.addProblem(field, "use the schema of the CRD that is installed with Kith", "the field does not match the supported schema: %v", err)
+func (d *specDecoder) addSchemaProblem(field string, err error) {
+	d.addProblem(field, "use the schema of the CRD that is installed with Kith", "the field does not match the supported schema: %v", err)
 }
 
-func (r *specDecoder) decodeSpec(v any) policyv1alpha2.ClusterNetworkPolicySpec {
+func (d *specDecoder) decodeSpec(v any) policyv1alpha2.ClusterNetworkPolicySpec {
 	fields, err := decodeValue[map[string]any](v)
 	if err != nil {
-		r.addSchemaProblem("spec", err)
+		d.addSchemaProblem("spec", err)
 		return policyv1alpha2.ClusterNetworkPolicySpec{
 			Ingress: make([]policyv1alpha2.ClusterNetworkPolicyIngressRule, 1),
 			Egress:  make([]policyv1alpha2.ClusterNetworkPolicyEgressRule, 1),
 		}
 	}
 	return policyv1alpha2.ClusterNetworkPolicySpec{
-		Tier:     decodeField[policyv1alpha2.Tier](r, fields, "tier"),
-		Priority: decodeField[int32](r, fields, "priority"),
-		Subject:  decodeField[policyv1alpha2.ClusterNetworkPolicySubject](r, fields, "subject"),
-		Ingress:  decodeRules[policyv1alpha2.ClusterNetworkPolicyIngressRule](r, fields, "ingress"),
-		Egress:   decodeRules[policyv1alpha2.ClusterNetworkPolicyEgressRule](r, fields, "egress"),
+		Tier:     decodeField[policyv1alpha2.Tier](d, fields, "tier"),
+		Priority: decodeField[int32](d, fields, "priority"),
+		Subject:  decodeField[policyv1alpha2.ClusterNetworkPolicySubject](d, fields, "subject"),
+		Ingress:  decodeRules[policyv1alpha2.ClusterNetworkPolicyIngressRule](d, fields, "ingress"),
+		Egress:   decodeRules[policyv1alpha2.ClusterNetworkPolicyEgressRule](d, fields, "egress"),
 	}
 }
 

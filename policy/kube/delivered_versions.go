@@ -31,29 +31,29 @@ func newDeliveredVersions() *deliveredVersions {
 
 // put records a delivered version. Call put and delete only after the sink has returned, so that catchUp never returns
 // before the sink has the change.
-func (l *deliveredVersions) put(namespace, name, version string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.byNamespace[namespace] == nil {
-		l.byNamespace[namespace] = map[string]string{}
+func (v *deliveredVersions) put(namespace, name, version string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.byNamespace[namespace] == nil {
+		v.byNamespace[namespace] = map[string]string{}
 	}
-	l.byNamespace[namespace][name] = version
-	l.notifyChanged()
+	v.byNamespace[namespace][name] = version
+	v.notifyChanged()
 }
 
-func (l *deliveredVersions) delete(namespace, name string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.byNamespace[namespace], name)
-	if len(l.byNamespace[namespace]) == 0 {
-		delete(l.byNamespace, namespace)
+func (v *deliveredVersions) delete(namespace, name string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.byNamespace[namespace], name)
+	if len(v.byNamespace[namespace]) == 0 {
+		delete(v.byNamespace, namespace)
 	}
-	l.notifyChanged()
+	v.notifyChanged()
 }
 
-func (l *deliveredVersions) notifyChanged() {
-	close(l.changed)
-	l.changed = make(chan struct{})
+func (v *deliveredVersions) notifyChanged() {
+	close(v.changed)
+	v.changed = make(chan struct{})
 }
 
 // namespaceListing is the result of listing one namespace: each object's resource version by name, and the list's
@@ -71,32 +71,32 @@ type listResult struct {
 	allNamespaces bool
 }
 
-func (i listResult) forNamespace(namespace string) namespaceListing {
-	if one, ok := i.byNamespace[namespace]; ok {
+func (r listResult) forNamespace(namespace string) namespaceListing {
+	if one, ok := r.byNamespace[namespace]; ok {
 		return one
 	}
-	return namespaceListing{version: i.version}
+	return namespaceListing{version: r.version}
 }
 
 // findStale returns the namespace/name of an object whose listed state has not been delivered yet, or "". The channel
 // is closed when the result may have changed.
-func (l *deliveredVersions) findStale(listed listResult) (object string, changed <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (v *deliveredVersions) findStale(listed listResult) (object string, changed <-chan struct{}) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	for namespace, there := range listed.byNamespace {
-		if name := findStaleInNamespace(l.byNamespace[namespace], there); name != "" {
-			return namespace + "/" + name, l.changed
+		if name := findStaleInNamespace(v.byNamespace[namespace], there); name != "" {
+			return namespace + "/" + name, v.changed
 		}
 	}
 	if !listed.allNamespaces {
-		return "", l.changed
+		return "", v.changed
 	}
-	for namespace, delivered := range l.byNamespace {
+	for namespace, delivered := range v.byNamespace {
 		if name := findStaleInNamespace(delivered, listed.forNamespace(namespace)); name != "" {
-			return namespace + "/" + name, l.changed
+			return namespace + "/" + name, v.changed
 		}
 	}
-	return "", l.changed
+	return "", v.changed
 }
 
 // findStaleInNamespace returns the name of an object whose listed version or deletion has not been delivered yet, or
@@ -122,14 +122,14 @@ func isOlderVersion(have, want string) bool {
 
 // catchUp blocks until the sink has received everything that list returns. It lists again with backoff, so that it does
 // not wait forever for an object that was deleted after the first list.
-func (l *deliveredVersions) catchUp(ctx context.Context, list func(context.Context) (listResult, error)) error {
+func (v *deliveredVersions) catchUp(ctx context.Context, list func(context.Context) (listResult, error)) error {
 	backoff := task.Backoff{First: minRelistDelay, Last: maxRelistDelay}
 	for {
 		listed, err := list(ctx)
 		if err != nil {
 			return err
 		}
-		object, err := l.awaitDelivery(ctx, listed, backoff.Next())
+		object, err := v.awaitDelivery(ctx, listed, backoff.Next())
 		if err != nil {
 			return fmt.Errorf("%w: it has not delivered the current version of %s: %w", policy.ErrBehind, object, err)
 		}
@@ -141,10 +141,10 @@ func (l *deliveredVersions) catchUp(ctx context.Context, list func(context.Conte
 
 // awaitDelivery waits up to timeout for the listed state to be delivered. It returns the name of an object that is
 // still stale, or "".
-func (l *deliveredVersions) awaitDelivery(ctx context.Context, listed listResult, timeout time.Duration) (string, error) {
+func (v *deliveredVersions) awaitDelivery(ctx context.Context, listed listResult, timeout time.Duration) (string, error) {
 	expired := time.After(timeout)
 	for {
-		object, changed := l.findStale(listed)
+		object, changed := v.findStale(listed)
 		if object == "" {
 			return "", nil
 		}

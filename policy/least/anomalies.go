@@ -25,7 +25,7 @@ const reasonPortScan = "this looks like a port scan"
 
 // cannotAllowReason returns why no additional policy can or should allow t, or "". It removes the samples that current
 // policies deny.
-func (w *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
+func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		if t.denied[d] > 0 && t.allowed[d] == 0 {
 			return strings.TrimSuffix("it was denied: "+t.denialReason, ": ")
@@ -44,7 +44,7 @@ func (w *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	}
 	var denied []string
 	maps.DeleteFunc(t.samples, func(_ sampleKey, s flowSample) bool {
-		v := w.decide(s, w.Policies)
+		v := cs.decide(s, cs.Policies)
 		for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 			if !d.Allowed {
 				denied = append(denied, d.Reason)
@@ -82,31 +82,31 @@ func (t *trafficGroup) isProbe() bool {
 
 // generalize returns the key under which similar traffic is counted. All external clients count as one, as do the
 // external servers of one /16 (IPv6: /32).
-func (w trafficKey) generalize() trafficKey {
-	if w.from.isExternal() {
-		w.from.address = netip.Addr{}
+func (k trafficKey) generalize() trafficKey {
+	if k.from.isExternal() {
+		k.from.address = netip.Addr{}
 	}
-	if w.to.isExternal() {
+	if k.to.isExternal() {
 		bits := 16
-		if w.to.address.Is6() {
+		if k.to.address.Is6() {
 			bits = 32
 		}
-		if network, err := w.to.address.Prefix(bits); err == nil {
-			w.to.address = network.Addr()
+		if network, err := k.to.address.Prefix(bits); err == nil {
+			k.to.address = network.Addr()
 		}
 	}
-	return w
+	return k
 }
 
 // isExternal reports whether the endpoint is neither a workload nor a node.
-func (p endpoint) isExternal() bool { return p.workload == nil && p.node == "" }
+func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" }
 
 // anomalyReason returns why t does not look like traffic that a workload needs, or "".
-func (h trafficStats) anomalyReason(t *trafficGroup) string {
+func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
 	case t.unanswered && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
 		return "the destination did not respond"
-	case t.isProbe() && h.probedPorts[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
+	case t.isProbe() && s.probedPorts[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
 		return reasonPortScan
 	}
 	return ""
@@ -114,8 +114,8 @@ func (h trafficStats) anomalyReason(t *trafficGroup) string {
 
 // oneOffReason returns a reason if t is a single short connection, which may have been a manual test. It exempts Jobs,
 // which run once, and DNS.
-func (h trafficStats) oneOffReason(t *trafficGroup) string {
-	if h.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnection || t.isDNS() || t.from.workload != nil && t.from.isJob() {
+func (s trafficStats) oneOffReason(t *trafficGroup) string {
+	if s.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnection || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
 	return "only one connection was recorded"

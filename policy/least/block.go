@@ -17,7 +17,7 @@ const (
 
 // blockPeers returns ipBlock peers for the endpoints that are not workloads, and a note for each CIDR that allows more
 // than was recorded.
-func (w *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
+func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
 	var addresses []netip.Addr
 	for _, n := range peerGroup {
 		if n.workload == nil && !slices.Contains(addresses, n.address) {
@@ -33,7 +33,7 @@ func (w *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pee
 			if four {
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
-			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: w.podRangeException(family)}})
+			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: cs.podRangeException(family)}})
 			wideningNotes = append(wideningNotes, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
 			continue
 		}
@@ -87,9 +87,9 @@ func commonPrefix(a, b netip.Addr) netip.Prefix {
 
 // podRangeException returns the prefix that covers all pod CIDRs, to be excepted from a /0 block, since pods are
 // selected by label. It returns nil if that prefix contains a recorded IP.
-func (w *clusterSnapshot) podRangeException(seen []netip.Addr) []netip.Prefix {
+func (cs *clusterSnapshot) podRangeException(seen []netip.Addr) []netip.Prefix {
 	var whole netip.Prefix
-	for _, n := range w.Nodes {
+	for _, n := range cs.Nodes {
 		for _, c := range n.PodCIDRs {
 			switch {
 			case c.Addr().Is4() != seen[0].Is4():

@@ -15,8 +15,8 @@ const lowestPrecedence = 1000
 
 // destinationFor returns the domain name that the source resolved, if a rule may use it for this external destination.
 // Otherwise it returns to.
-func (w *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
-	if r.Destination.Domain == "" || !to.isExternal() || from.workload == nil || !w.canUseDomains(from.workload) {
+func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
+	if r.Destination.Domain == "" || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) {
 		return to
 	}
 	return endpoint{domain: policy.Domain(r.Destination.Domain)}
@@ -24,22 +24,22 @@ func (w *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpo
 
 // canUseDomains reports whether a workload's rules may use domain names. They may not if a current policy can deny its
 // egress, because an Admin rule would override that for any IP that the name resolves to.
-func (w *clusterSnapshot) canUseDomains(one *workload) bool {
-	known, is := w.domainsAllowed[one]
+func (cs *clusterSnapshot) canUseDomains(one *workload) bool {
+	known, is := cs.domainsAllowed[one]
 	if !is {
-		known = !w.byAddress && one.selector != nil && !slices.ContainsFunc(w.Policies, func(p policy.Policy) bool {
+		known = !cs.byAddress && one.selector != nil && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
 			denies := p.Egress != nil && (p.Tier == policy.NetworkPolicy || slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny }))
 			return denies && slices.ContainsFunc(one.pods, func(pod identity.Pod) bool {
-				return p.Selects(pod.Namespace, w.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
+				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
 			})
 		})
-		w.domainsAllowed[one] = known
+		cs.domainsAllowed[one] = known
 	}
 	return known
 }
 
-func (w *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
-	for _, n := range w.Namespaces {
+func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {
+	for _, n := range cs.Namespaces {
 		if n.Name == namespace {
 			return n.Labels
 		}

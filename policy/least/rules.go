@@ -90,30 +90,30 @@ func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(end
 }
 
 // addPort adds the port of t. For DNS it adds both UDP and TCP, because clients retry truncated responses over TCP.
-func (n *peerPorts) addPort(t *trafficGroup) {
+func (pp *peerPorts) addPort(t *trafficGroup) {
 	protocols := []identity.Protocol{protocolOf(t.protocol)}
-	if n.peerKind == dnsPeers {
+	if pp.peerKind == dnsPeers {
 		protocols = []identity.Protocol{identity.UDP, identity.TCP}
 	}
 	for _, protocol := range protocols {
 		p := policy.Port{Protocol: protocol, First: t.port, Last: t.port}
-		if name := portName(t.to.workload, protocol, t.port); name != "" && n.peerKind != dnsPeers {
+		if name := portName(t.to.workload, protocol, t.port); name != "" && pp.peerKind != dnsPeers {
 			p = policy.Port{Protocol: protocol, Name: name}
 		}
-		if !slices.Contains(n.ports, p) {
-			n.ports = append(n.ports, p)
+		if !slices.Contains(pp.ports, p) {
+			pp.ports = append(pp.ports, p)
 		}
 	}
 }
 
 // compactPorts sorts the ports, and replaces more than manyPortsThreshold numbers of one protocol with a range.
-func (n *peerPorts) compactPorts() {
-	slices.SortFunc(n.ports, func(a, b policy.Port) int {
+func (pp *peerPorts) compactPorts() {
+	slices.SortFunc(pp.ports, func(a, b policy.Port) int {
 		return cmp.Or(-cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.First, b.First), cmp.Compare(a.Name, b.Name))
 	})
 	for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		var named, numbered []policy.Port
-		for _, p := range n.ports {
+		for _, p := range pp.ports {
 			if p.Protocol == protocol && p.Name == "" {
 				numbered = append(numbered, p)
 			} else {
@@ -122,8 +122,8 @@ func (n *peerPorts) compactPorts() {
 		}
 		if len(numbered) > manyPortsThreshold {
 			last := numbered[len(numbered)-1].Last
-			n.rangeNote = fmt.Sprintf("%d ports were seen from %d to %d", len(numbered), numbered[0].First, last)
-			n.ports = append(named, policy.Port{Protocol: protocol, First: numbered[0].First, Last: last})
+			pp.rangeNote = fmt.Sprintf("%d ports were seen from %d to %d", len(numbered), numbered[0].First, last)
+			pp.ports = append(named, policy.Port{Protocol: protocol, First: numbered[0].First, Last: last})
 		}
 	}
 }
@@ -145,9 +145,9 @@ func portName(w *workload, protocol identity.Protocol, number uint16) string {
 }
 
 // isDNS reports whether the traffic goes to port 53, or to a port whose name starts with "dns".
-func (w trafficKey) isDNS() bool {
-	p := protocolOf(w.protocol)
-	return (p == identity.UDP || p == identity.TCP) && (w.port == 53 || strings.HasPrefix(portName(w.to.workload, p, w.port), "dns"))
+func (k trafficKey) isDNS() bool {
+	p := protocolOf(k.protocol)
+	return (p == identity.UDP || p == identity.TCP) && (k.port == 53 || strings.HasPrefix(portName(k.to.workload, p, k.port), "dns"))
 }
 
 // buildRule returns one rule for peers of the same kind that need the same ports.
@@ -191,7 +191,7 @@ func (r *Result) buildRule(s *workload, d policy.Direction, peerGroup []*peerPor
 
 // podPeers returns the peers for the workloads in a rule. Several workloads of one namespace share a peer if one
 // selector matches exactly their pods.
-func (w *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
+func (cs *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers []policy.Peer, wideningNotes []string) {
 	byNamespace := map[string][]*workload{}
 	var order []string
 	for _, n := range peerGroup {
@@ -206,7 +206,7 @@ func (w *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers [
 	for _, namespace := range order {
 		var selectors []labels.Selector
 		some := byNamespace[namespace]
-		if one, what := w.sharedSelector(namespace, some); one != nil {
+		if one, what := cs.sharedSelector(namespace, some); one != nil {
 			selectors, wideningNotes = []labels.Selector{one}, append(wideningNotes, what)
 		} else {
 			for _, one := range some {
@@ -229,13 +229,13 @@ const minSharedWorkloads = 3
 
 // sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names
 // them. It returns nil if there is none.
-func (w *clusterSnapshot) sharedSelector(namespace string, some []*workload) (labels.Selector, string) {
+func (cs *clusterSnapshot) sharedSelector(namespace string, some []*workload) (labels.Selector, string) {
 	if len(some) < minSharedWorkloads {
 		return nil, ""
 	}
 	var names []string
 	var inside, besides []identity.Pod
-	for _, one := range w.workloads {
+	for _, one := range cs.workloads {
 		switch {
 		case one.namespace != namespace:
 		case slices.Contains(some, one):

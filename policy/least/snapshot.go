@@ -67,15 +67,15 @@ func comparePods(a, b identity.PodKey) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-func (w *clusterSnapshot) hasNamespace(name string) bool {
-	return slices.ContainsFunc(w.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
+func (cs *clusterSnapshot) hasNamespace(name string) bool {
+	return slices.ContainsFunc(cs.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
 }
 
 // inheritPorts copies the named ports of a workload's live pod to its deleted pods, because flow records do not include
 // them.
-func (w *clusterSnapshot) inheritPorts(one *workload) {
+func (cs *clusterSnapshot) inheritPorts(one *workload) {
 	there := map[identity.PodKey]bool{}
-	for _, p := range w.Pods {
+	for _, p := range cs.Pods {
 		there[p.Key()] = true
 	}
 	n := slices.IndexFunc(one.pods, func(p identity.Pod) bool { return there[p.Key()] })
@@ -85,7 +85,7 @@ func (w *clusterSnapshot) inheritPorts(one *workload) {
 	for i, p := range one.pods {
 		if !there[p.Key()] {
 			one.pods[i].Ports = one.pods[n].Ports
-			w.pods[p.Key()] = one.pods[i]
+			cs.pods[p.Key()] = one.pods[i]
 		}
 	}
 }
@@ -98,21 +98,21 @@ type flowSample struct {
 }
 
 // decide evaluates a sample against the given policies.
-func (w *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
-	c := w.Cluster
+func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Verdict {
+	c := cs.Cluster
 	c.Pods = s.pods
 	c.Policies = with
-	c.Answers = slices.Concat(w.Answers, s.dnsAnswers)
+	c.Answers = slices.Concat(cs.Answers, s.dnsAnswers)
 	return policy.Decide(c, s.Flow)
 }
 
 // needsRule reports whether any connection of t would be denied in direction d if its subject were isolated, with only
 // the current policies' rules.
-func (w *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
+func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 	closed := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
-	with := slices.Concat(w.Policies, []policy.Policy{closed})
+	with := slices.Concat(cs.Policies, []policy.Policy{closed})
 	for _, s := range t.samples {
-		v := w.decide(s, with)
+		v := cs.decide(s, with)
 		if d == policy.Egress && !v.Egress.Allowed || d == policy.Ingress && !v.Ingress.Allowed {
 			return true
 		}
@@ -121,11 +121,11 @@ func (w *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 }
 
 // withInferredDNSAnswer adds a DNS answer to s if the current policies allow it only through a domain name rule.
-func (w *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
-	if len(s.pods) == 0 || w.decide(s, w.Policies).Allowed {
+func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
+	if len(s.pods) == 0 || cs.decide(s, cs.Policies).Allowed {
 		return s
 	}
-	for _, p := range w.Policies {
+	for _, p := range cs.Policies {
 		if p.Egress == nil {
 			continue
 		}
@@ -134,7 +134,7 @@ func (w *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 				for _, domain := range peer.Domains {
 					with := s
 					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleName(domain), Address: s.Destination}}
-					if w.decide(with, w.Policies).Allowed {
+					if cs.decide(with, cs.Policies).Allowed {
 						return with
 					}
 				}
@@ -153,8 +153,8 @@ func exampleName(d policy.Domain) policy.Domain {
 }
 
 // isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
-func (w *clusterSnapshot) isolatingPolicies(one *workload, d policy.Direction) (names []string) {
-	for _, p := range w.Policies {
+func (cs *clusterSnapshot) isolatingPolicies(one *workload, d policy.Direction) (names []string) {
+	for _, p := range cs.Policies {
 		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == one.namespace &&
 			slices.ContainsFunc(one.pods, func(pod identity.Pod) bool { return p.Subject != nil && p.Subject.Matches(labels.Set(pod.Labels)) }) {
 			names = append(names, p.Key().String())
@@ -163,17 +163,17 @@ func (w *clusterSnapshot) isolatingPolicies(one *workload, d policy.Direction) (
 	return names
 }
 
-func (w *clusterSnapshot) namesInUse() map[policy.Name]bool {
+func (cs *clusterSnapshot) namesInUse() map[policy.Name]bool {
 	names := map[policy.Name]bool{}
-	for _, p := range w.Policies {
+	for _, p := range cs.Policies {
 		names[p.Key()] = true
 	}
 	return names
 }
 
 // inPodCIDR reports whether a is in the pod CIDR of any node.
-func (w *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
-	return slices.ContainsFunc(w.Nodes, func(n policy.Node) bool {
+func (cs *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
+	return slices.ContainsFunc(cs.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
 	})
 }

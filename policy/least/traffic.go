@@ -24,16 +24,16 @@ type endpoint struct {
 }
 
 // displayName returns a human-readable name for the endpoint.
-func (p endpoint) displayName() string {
+func (e endpoint) displayName() string {
 	switch {
-	case p.workload != nil:
-		return p.workload.String()
-	case p.node != "":
-		return "node " + p.node
-	case p.domain != "":
-		return string(p.domain)
+	case e.workload != nil:
+		return e.workload.String()
+	case e.node != "":
+		return "node " + e.node
+	case e.domain != "":
+		return string(e.domain)
 	}
-	return p.address.String()
+	return e.address.String()
 }
 
 // trafficKey identifies connections that a policy cannot distinguish.
@@ -44,23 +44,23 @@ type trafficKey struct {
 }
 
 // portText formats the port and protocol, such as "80/TCP".
-func (w trafficKey) portText() string {
-	if w.port == 0 {
-		return w.protocol
+func (k trafficKey) portText() string {
+	if k.port == 0 {
+		return k.protocol
 	}
-	return fmt.Sprintf("%d/%s", w.port, w.protocol)
+	return fmt.Sprintf("%d/%s", k.port, k.protocol)
 }
 
 // subject returns the endpoint whose policies apply in direction d.
-func (w trafficKey) subject(d policy.Direction) endpoint {
+func (k trafficKey) subject(d policy.Direction) endpoint {
 	if d == policy.Egress {
-		return w.from
+		return k.from
 	}
-	return w.to
+	return k.to
 }
 
-func (w trafficKey) peer(d policy.Direction) endpoint {
-	return w.subject(policy.Ingress + policy.Egress - d)
+func (k trafficKey) peer(d policy.Direction) endpoint {
+	return k.subject(policy.Ingress + policy.Egress - d)
 }
 
 // trafficGroup aggregates the recorded connections with one trafficKey.
@@ -87,7 +87,7 @@ func (t *trafficGroup) count() uint64 {
 }
 
 // groupTraffic aggregates records by trafficKey, and returns the groups sorted.
-func (w *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
+func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 	var newest time.Time
 	for _, r := range records {
 		if r.Time.After(newest) {
@@ -100,17 +100,17 @@ func (w *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		if from == to && from.Name != "" {
 			continue // a pod can always reach itself
 		}
-		which := trafficKey{w.endpointOf(r.Source, policy.Egress), w.endpointOf(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
-		which.to = w.destinationFor(which.from, which.to, r)
+		which := trafficKey{cs.endpointOf(r.Source, policy.Egress), cs.endpointOf(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
+		which.to = cs.destinationFor(which.from, which.to, r)
 		t := all[which]
 		if t == nil {
-			t = &trafficGroup{trafficKey: which, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(w.attributionProblem(r.Source), w.attributionProblem(r.Destination))}
+			t = &trafficGroup{trafficKey: which, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))}
 			all[which] = t
 		}
 		t.addRecord(r, newest)
 		key := sampleKey{from, to, r.Source.Address, r.Destination.Address}
 		if _, known := t.samples[key]; !known && r.Verdict == flow.Allowed {
-			t.samples[key] = w.newSample(r)
+			t.samples[key] = cs.newSample(r)
 		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *trafficGroup) int {
@@ -128,11 +128,11 @@ func podKeyOf(p flow.Party) identity.PodKey {
 
 // endpointOf converts a record's endpoint. For a node, it uses the IP that an ipBlock in the peer's policy would be
 // compared with.
-func (w *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
-	if one := w.workloadByPod[podKeyOf(p)]; one != nil {
+func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
+	if one := cs.workloadByPod[podKeyOf(p)]; one != nil {
 		return endpoint{workload: one}
 	}
-	n, isNode := w.nodeByAddr[p.Address]
+	n, isNode := cs.nodeByAddr[p.Address]
 	if !isNode {
 		return endpoint{address: p.Address}
 	}
@@ -144,12 +144,12 @@ func (w *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint
 }
 
 // attributionProblem returns why p cannot be attributed to a workload, a node or an external host, or "".
-func (w *clusterSnapshot) attributionProblem(p flow.Party) string {
+func (cs *clusterSnapshot) attributionProblem(p flow.Party) string {
 	key := podKeyOf(p)
-	if _, isNode := w.nodeByAddr[p.Address]; key.Name == "" && w.inPodCIDR(p.Address) && !isNode {
+	if _, isNode := cs.nodeByAddr[p.Address]; key.Name == "" && cs.inPodCIDR(p.Address) && !isNode {
 		return fmt.Sprintf("no pod is known to have had the address %s", p.Address)
 	}
-	if key.Name != "" && w.workloadByPod[key] == nil {
+	if key.Name != "" && cs.workloadByPod[key] == nil {
 		return fmt.Sprintf("there is no namespace %s any more", key.Namespace)
 	}
 	return ""
@@ -178,13 +178,13 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 }
 
 // newSample converts a record to the input of policy.Decide.
-func (w *clusterSnapshot) newSample(r flow.Record) flowSample {
+func (cs *clusterSnapshot) newSample(r flow.Record) flowSample {
 	s := flowSample{Flow: policy.Flow{
 		Source: r.Source.Address, Destination: r.Destination.Address, Protocol: protocolOf(r.Protocol), Port: r.Destination.Port,
 		Hairpin: r.Service.IsValid(),
 	}}
 	for _, p := range []flow.Party{r.Source, r.Destination} {
-		if pod, known := w.pods[podKeyOf(p)]; known {
+		if pod, known := cs.pods[podKeyOf(p)]; known {
 			pod.Addresses = []netip.Addr{p.Address}
 			s.pods = append(s.pods, pod)
 		}
@@ -192,7 +192,7 @@ func (w *clusterSnapshot) newSample(r flow.Record) flowSample {
 	if name := r.Destination.Domain; name != "" && len(s.pods) > 0 {
 		s.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: policy.Domain(name), Address: s.Destination}}
 	}
-	return w.withInferredDNSAnswer(s)
+	return cs.withInferredDNSAnswer(s)
 }
 
 // protocolOf returns the protocol with the given name, or 0 for a protocol without ports.

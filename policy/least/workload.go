@@ -218,11 +218,11 @@ func compareLabelKeys(a, b string) int {
 }
 
 // resolveTargets returns the distinct workloads that the targets match.
-func (w *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) {
+func (cs *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) {
 	var all []*workload
 	for _, t := range wanted {
 		matches, before, here := flow.Glob(t.Workload), len(all), []string{}
-		for _, one := range w.workloads {
+		for _, one := range cs.workloads {
 			if one.namespace != t.Namespace {
 				continue
 			}

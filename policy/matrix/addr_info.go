@@ -18,11 +18,11 @@ type addrInfo struct {
 	policies   []int // indexes of the policies that select the pod
 }
 
-func (s *addrInfo) podName() string {
-	if s.pod == nil {
+func (i *addrInfo) podName() string {
+	if i.pod == nil {
 		return ""
 	}
-	return s.pod.Name
+	return i.pod.Name
 }
 
 // lookupAddr returns the addrInfo for a, and caches it.

@@ -48,8 +48,8 @@ type batchError struct {
 	cause    error
 }
 
-func (f *batchError) Error() string {
-	return fmt.Sprintf("refused: %v; not sent: %v", f.rejected, f.cause)
+func (e *batchError) Error() string {
+	return fmt.Sprintf("refused: %v; not sent: %v", e.rejected, e.cause)
 }
 
 // sendForLibrary is the transport of google/nftables: it sends a batch that the library encoded. The library then calls

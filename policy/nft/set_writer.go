@@ -27,7 +27,7 @@ const maxElementsPerMessage = 256
 
 // Learn adds elements with the given timeouts, and restarts the timeouts of those that exist. If it returns an error,
 // elements may be missing from the sets that the error names; all other sets are complete.
-func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (w *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -37,7 +37,7 @@ func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 	}
 	var failed []error
 	for name, some := range bySet {
-		if err := p.writeInChunks(name, some, p.queueRefresh); err != nil {
+		if err := w.writeInChunks(name, some, w.queueRefresh); err != nil {
 			failed = append(failed, fmt.Errorf("add %d elements to set %s: %w", len(some), name, err))
 		}
 	}
@@ -45,14 +45,14 @@ func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 }
 
 // Forget deletes elements. It is not an error if an element has expired or its set no longer exists.
-func (p *SetWriter) Forget(elements []ruleset.ElementChange) error {
+func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
 	bySet := map[string][]nftables.SetElement{}
 	for _, e := range elements {
 		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, ruleset.ActiveFor))
 	}
 	var failed []error
 	for name, some := range bySet {
-		if err := p.writeInChunks(name, some, p.queueDelete); err != nil && !errors.Is(err, unix.ENOENT) {
+		if err := w.writeInChunks(name, some, w.queueDelete); err != nil && !errors.Is(err, unix.ENOENT) {
 			failed = append(failed, fmt.Errorf("delete %d elements of set %s: %w", len(some), name, err))
 		}
 	}
@@ -64,15 +64,15 @@ func expiringElement(e ruleset.ElementChange, lifetime time.Duration) nftables.S
 }
 
 // writeInChunks calls do for chunks of one set's elements, and commits each chunk. It stops at the first error.
-func (p *SetWriter) writeInChunks(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
-	set := &nftables.Set{Table: p.table, Name: name, HasTimeout: true}
+func (w *SetWriter) writeInChunks(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
+	set := &nftables.Set{Table: w.table, Name: name, HasTimeout: true}
 	for some := range slices.Chunk(elements, maxElementsPerMessage) {
 		err := do(set, some)
 		if err == nil {
-			err = p.flush()
+			err = w.flush()
 		}
 		if err != nil {
-			p.conn, _ = newEncoder(p.socket)
+			w.conn, _ = newEncoder(w.socket)
 			return err
 		}
 	}
@@ -81,17 +81,17 @@ func (p *SetWriter) writeInChunks(name string, elements []nftables.SetElement, d
 
 // queueRefresh queues messages that add, delete and add the elements again, because on some kernels adding an existing
 // element does not restart its timeout.
-func (p *SetWriter) queueRefresh(set *nftables.Set, elements []nftables.SetElement) error {
-	return errors.Join(p.queueDelete(set, elements), p.conn.SetAddElements(set, elements))
+func (w *SetWriter) queueRefresh(set *nftables.Set, elements []nftables.SetElement) error {
+	return errors.Join(w.queueDelete(set, elements), w.conn.SetAddElements(set, elements))
 }
 
 // queueDelete queues messages that add and then delete the elements, because deleting a missing element fails.
-func (p *SetWriter) queueDelete(set *nftables.Set, elements []nftables.SetElement) error {
-	return errors.Join(p.conn.SetAddElements(set, elements), p.conn.SetDeleteElements(set, elements))
+func (w *SetWriter) queueDelete(set *nftables.Set, elements []nftables.SetElement) error {
+	return errors.Join(w.conn.SetAddElements(set, elements), w.conn.SetDeleteElements(set, elements))
 }
 
-func (p *SetWriter) flush() error {
-	err := p.conn.Flush()
+func (w *SetWriter) flush() error {
+	err := w.conn.Flush()
 	var f *batchError
 	if errors.As(err, &f) && f.cause == nil {
 		return f.rejected[0].errno

@@ -49,13 +49,13 @@ func (p internPool[T]) intern(v T) *T {
 
 // build returns the record for an event to which the kernel gave the verdict kernelVerdict. part holds the cluster
 // objects that are relevant to the two endpoints.
-func (e recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part policy.Cluster) flow.Record {
+func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part policy.Cluster) flow.Record {
 	r := flow.Record{
-		Time: d.At, Node: e.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
-		Source: e.resolveEndpoint(d.Source, part), Destination: e.resolveEndpoint(d.Destination, part), Service: d.Service,
+		Time: d.At, Node: b.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
+		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
 	}
-	if d.End == flow.Egress && r.Destination.Who == nil && e.nameOf != nil {
-		r.Destination.Domain = e.nameOf(d.Source.Addr(), d.Destination.Addr())
+	if d.End == flow.Egress && r.Destination.Who == nil && b.nameOf != nil {
+		r.Destination.Domain = b.nameOf(d.Source.Addr(), d.Destination.Addr())
 	}
 	f := policy.Flow{
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
@@ -72,13 +72,13 @@ func (e recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		// The pod was deleted, so its policies are no longer known.
 	case specified != kernelVerdict && kernelVerdict == flow.Allowed && hasDomainRules(part, decided.Direction):
 		// Only the kernel knows which IPs the domain names resolved to.
-		r.Why = e.reasons.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})
+		r.Why = b.reasons.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})
 	case specified != kernelVerdict:
 		r.Specified = specified
 	default:
-		r.Why = e.reasons.intern(reasonOf(decided, part.Isolating(subject, decided.Direction)))
+		r.Why = b.reasons.intern(reasonOf(decided, part.Isolating(subject, decided.Direction)))
 		if would, differs := part.Audit(f, decided); differs {
-			r.Audit = e.audits.intern(flow.Audit{Verdict: verdictOf(would), Why: reasonOf(would, part.AllEnforced().Isolating(subject, would.Direction))})
+			r.Audit = b.audits.intern(flow.Audit{Verdict: verdictOf(would), Why: reasonOf(would, part.AllEnforced().Isolating(subject, would.Direction))})
 		}
 	}
 	return r
@@ -113,7 +113,7 @@ func hasDomainRules(part policy.Cluster, d policy.Direction) bool {
 }
 
 // resolveEndpoint returns the endpoint for a, with the pod or node that has its IP.
-func (e recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) flow.Party {
+func (b recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) flow.Party {
 	p := flow.Party{Address: a.Addr(), Port: a.Port()}
 	var who flow.Who
 	for _, pod := range part.Pods {
@@ -129,7 +129,7 @@ func (e recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) fl
 		}
 	}
 	if who.Pod != "" || who.Node != "" {
-		p.Who = e.identities.intern(who)
+		p.Who = b.identities.intern(who)
 	}
 	return p
 }

@@ -53,12 +53,12 @@ func deniedPacket(end flow.End, source, destination string) flow.Sight {
 // fakeNFLOG feeds denied packets to an Observer. Sending nil makes its listener fail.
 type fakeNFLOG chan func(take func([]flow.Sight, uint64))
 
-func (k fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) error {
+func (n fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case say := <-k:
+		case say := <-n:
 			if say == nil {
 				return errors.New("the socket broke")
 			}
@@ -67,8 +67,8 @@ func (k fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) 
 	}
 }
 
-func (k fakeNFLOG) sendDenied(all ...flow.Sight) {
-	k <- func(take func([]flow.Sight, uint64)) { take(all, 0) }
+func (n fakeNFLOG) sendDenied(all ...flow.Sight) {
+	n <- func(take func([]flow.Sight, uint64)) { take(all, 0) }
 }
 
 func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {

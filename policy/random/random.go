@@ -79,7 +79,7 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 
 // isRealisticFlow reports whether f can occur: at least one endpoint is a pod, and an unknown pod IP is not on the same
 // node as its peer, because a node always knows its own pods.
-func (s generator) isRealisticFlow(c policy.Cluster, f policy.Flow) bool {
+func (g generator) isRealisticFlow(c policy.Cluster, f policy.Flow) bool {
 	source, destination := isPodIP(c, f.Source), isPodIP(c, f.Destination)
 	if source != destination {
 		for _, n := range c.Nodes {
@@ -104,60 +104,60 @@ func isUnassignedPodIP(c policy.Cluster, n policy.Node, a netip.Addr) bool {
 	return inPodCIDR(n, a) && !slices.Contains(n.Mesh, a) && !isPodIP(c, a)
 }
 
-func (s generator) randomNode(i int) policy.Node {
+func (g generator) randomNode(i int) policy.Node {
 	addr := func(format string) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, i)) }
 	prefix := func(format string) netip.Prefix { return netip.MustParsePrefix(fmt.Sprintf(format, i)) }
 	n := policy.Node{
 		Name:      fmt.Sprintf("node%d", i),
-		Labels:    s.randomLabels("zone", "disk"),
+		Labels:    g.randomLabels("zone", "disk"),
 		PodCIDRs:  []netip.Prefix{prefix("10.244.%d.0/24"), prefix("fd00:%d::/64")},
 		Addresses: []netip.Addr{addr("172.18.0.%d"), addr("fc00::%d")},
 		Stated:    []netip.Addr{addr("198.18.0.%d")},
 		Mesh:      []netip.Addr{addr("10.244.%d.1"), addr("fd00:%d::1")},
 	}
-	if s.IntN(3) == 0 {
+	if g.IntN(3) == 0 {
 		n.Addresses, n.Stated = n.Addresses[:1], append(n.Stated, n.Addresses[1])
 	}
 	return n
 }
 
-func (s generator) randomPod(c policy.Cluster, i int) identity.Pod {
+func (g generator) randomPod(c policy.Cluster, i int) identity.Pod {
 	p := identity.Pod{
-		Namespace: pickRandom(s, c.Namespaces).Name, Name: fmt.Sprintf("pod%d", i), UID: fmt.Sprint(i),
-		Created: time.Unix(int64(1000+s.IntN(3)), 0), Labels: s.randomLabels("app", "role"),
+		Namespace: pickRandom(g, c.Namespaces).Name, Name: fmt.Sprintf("pod%d", i), UID: fmt.Sprint(i),
+		Created: time.Unix(int64(1000+g.IntN(3)), 0), Labels: g.randomLabels("app", "role"),
 	}
-	for range s.IntN(3) {
-		p.Ports = append(p.Ports, identity.NamedPort{Name: pickRandom(s, portNames()), Protocol: s.randomProtocol(), Number: pickRandom(s, portNumbers())})
+	for range g.IntN(3) {
+		p.Ports = append(p.Ports, identity.NamedPort{Name: pickRandom(g, portNames()), Protocol: g.randomProtocol(), Number: pickRandom(g, portNumbers())})
 	}
 	// The small range makes some pods share an IP, as when a terminated pod's IP is reused.
-	node, host := 1+s.IntN(len(c.Nodes)), 16+s.IntN(32)
-	if s.IntN(8) > 0 || i == 0 { // the first pod always gets an IP, so that flows exist
+	node, host := 1+g.IntN(len(c.Nodes)), 16+g.IntN(32)
+	if g.IntN(8) > 0 || i == 0 { // the first pod always gets an IP, so that flows exist
 		p.Addresses = append(p.Addresses, netip.MustParseAddr(fmt.Sprintf("10.244.%d.%d", node, host)))
 	}
-	if s.IntN(3) > 0 {
+	if g.IntN(3) > 0 {
 		p.Addresses = append(p.Addresses, netip.MustParseAddr(fmt.Sprintf("fd00:%d::%x", node, host)))
 	}
 	return p
 }
 
-func (s generator) randomAddr(c policy.Cluster) netip.Addr {
-	switch s.IntN(12) {
+func (g generator) randomAddr(c policy.Cluster) netip.Addr {
+	switch g.IntN(12) {
 	case 0:
-		return pickRandom(s, externalAddrs())
+		return pickRandom(g, externalAddrs())
 	case 1:
-		return pickRandom(s, pickRandom(s, c.Nodes).Mesh)
+		return pickRandom(g, pickRandom(g, c.Nodes).Mesh)
 	case 2:
-		n := pickRandom(s, c.Nodes)
-		return pickRandom(s, slices.Concat(n.Addresses, n.Stated))
+		n := pickRandom(g, c.Nodes)
+		return pickRandom(g, slices.Concat(n.Addresses, n.Stated))
 	case 3:
-		if s.IntN(2) == 0 { // an IP of an unknown pod
-			return netip.MustParseAddr(fmt.Sprintf(pickRandom(s, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+s.IntN(len(c.Nodes)), 56+s.IntN(8)))
+		if g.IntN(2) == 0 { // an IP of an unknown pod
+			return netip.MustParseAddr(fmt.Sprintf(pickRandom(g, []string{"10.244.%d.%d", "fd00:%d::%x"}), 1+g.IntN(len(c.Nodes)), 56+g.IntN(8)))
 		}
 	}
-	if p := pickRandom(s, c.Pods); len(p.Addresses) > 0 {
-		return pickRandom(s, p.Addresses)
+	if p := pickRandom(g, c.Pods); len(p.Addresses) > 0 {
+		return pickRandom(g, p.Addresses)
 	}
-	return pickRandom(s, externalAddrs())
+	return pickRandom(g, externalAddrs())
 }
 
 // queriedNames returns the names that pods resolve. The patterns in ruleDomains match them in different combinations.
@@ -179,70 +179,70 @@ func externalAddrs() []netip.Addr {
 	}
 }
 
-func (s generator) randomPolicy(c policy.Cluster, i int) policy.Policy {
-	p := policy.Policy{Namespace: pickRandom(s, c.Namespaces).Name, Name: fmt.Sprintf("policy%d", i), Subject: s.randomSelector("app", "role")}
-	if s.IntN(2) == 0 {
-		p.Namespace, p.Namespaces = "", s.randomSelector("team", "env", identity.NameLabel)
-		p.Tier, p.Priority = pickRandom(s, []policy.Tier{policy.Admin, policy.Baseline}), int32(s.IntN(3))
+func (g generator) randomPolicy(c policy.Cluster, i int) policy.Policy {
+	p := policy.Policy{Namespace: pickRandom(g, c.Namespaces).Name, Name: fmt.Sprintf("policy%d", i), Subject: g.randomSelector("app", "role")}
+	if g.IntN(2) == 0 {
+		p.Namespace, p.Namespaces = "", g.randomSelector("team", "env", identity.NameLabel)
+		p.Tier, p.Priority = pickRandom(g, []policy.Tier{policy.Admin, policy.Baseline}), int32(g.IntN(3))
 	}
-	switch s.IntN(3) {
+	switch g.IntN(3) {
 	case 0:
-		p.Ingress = s.randomRules(p.Tier, policy.Ingress)
+		p.Ingress = g.randomRules(p.Tier, policy.Ingress)
 	case 1:
-		p.Egress = s.randomRules(p.Tier, policy.Egress)
+		p.Egress = g.randomRules(p.Tier, policy.Egress)
 	case 2:
-		p.Ingress, p.Egress = s.randomRules(p.Tier, policy.Ingress), s.randomRules(p.Tier, policy.Egress)
+		p.Ingress, p.Egress = g.randomRules(p.Tier, policy.Ingress), g.randomRules(p.Tier, policy.Egress)
 	}
 	return p
 }
 
-func (s generator) randomRules(t policy.Tier, d policy.Direction) *policy.Rules {
+func (g generator) randomRules(t policy.Tier, d policy.Direction) *policy.Rules {
 	var rules policy.Rules
-	for range s.IntN(4) {
-		r := policy.Rule{AllPeers: s.IntN(6) == 0, AllPorts: s.IntN(3) == 0}
+	for range g.IntN(4) {
+		r := policy.Rule{AllPeers: g.IntN(6) == 0, AllPorts: g.IntN(3) == 0}
 		if t != policy.NetworkPolicy {
-			r.Action = pickRandom(s, []policy.Action{policy.Accept, policy.Deny, policy.Pass})
+			r.Action = pickRandom(g, []policy.Action{policy.Accept, policy.Deny, policy.Pass})
 		}
-		for range 1 + s.IntN(3) {
-			r.Peers = append(r.Peers, s.randomPeer(t))
+		for range 1 + g.IntN(3) {
+			r.Peers = append(r.Peers, g.randomPeer(t))
 		}
-		if d == policy.Egress && r.Action == policy.Accept && t != policy.NetworkPolicy && s.IntN(2) == 0 {
-			r.Peers = append(r.Peers, policy.Peer{Domains: []policy.Domain{pickRandom(s, ruleDomains()), pickRandom(s, ruleDomains())}})
+		if d == policy.Egress && r.Action == policy.Accept && t != policy.NetworkPolicy && g.IntN(2) == 0 {
+			r.Peers = append(r.Peers, policy.Peer{Domains: []policy.Domain{pickRandom(g, ruleDomains()), pickRandom(g, ruleDomains())}})
 		}
-		for range 1 + s.IntN(3) {
-			r.Ports = append(r.Ports, s.randomPort())
+		for range 1 + g.IntN(3) {
+			r.Ports = append(r.Ports, g.randomPort())
 		}
-		s.maybeEnlargeRule(&r)
+		g.maybeEnlargeRule(&r)
 		if r.AllPeers {
 			r.Peers = nil
 		}
 		if r.AllPorts {
 			r.Ports = nil
 		}
-		if s.IntN(20) == 0 {
+		if g.IntN(20) == 0 {
 			r = policy.Rule{} // the fail-closed form of an invalid rule
 		}
 		rules = append(rules, r)
 	}
-	return s.maybeAddSimilarRules(t, rules)
+	return g.maybeAddSimilarRules(t, rules)
 }
 
 // randomPeer returns a peer for a policy of tier t. Only ClusterNetworkPolicies can select nodes.
-func (s generator) randomPeer(t policy.Tier) policy.Peer {
-	switch s.IntN(4) {
+func (g generator) randomPeer(t policy.Tier) policy.Peer {
+	switch g.IntN(4) {
 	case 0:
 		if t != policy.NetworkPolicy {
-			return policy.Peer{Nodes: s.randomSelector("zone", "disk")}
+			return policy.Peer{Nodes: g.randomSelector("zone", "disk")}
 		}
-		return policy.Peer{OwnNamespace: true, Pods: s.randomSelector("app", "role")}
+		return policy.Peer{OwnNamespace: true, Pods: g.randomSelector("app", "role")}
 	case 1:
-		return policy.Peer{Namespaces: s.randomSelector("team", "env"), Pods: labels.Everything()}
+		return policy.Peer{Namespaces: g.randomSelector("team", "env"), Pods: labels.Everything()}
 	case 2:
-		return policy.Peer{Namespaces: s.randomSelector("team", "env", identity.NameLabel), Pods: s.randomSelector("app", "role")}
+		return policy.Peer{Namespaces: g.randomSelector("team", "env", identity.NameLabel), Pods: g.randomSelector("app", "role")}
 	}
-	b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(s, ruleCIDRs()))}
-	for range s.IntN(3) {
-		if e := netip.MustParsePrefix(pickRandom(s, ruleCIDRs())); b.CIDR.Bits() < e.Bits() && b.CIDR.Contains(e.Addr()) {
+	b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(g, ruleCIDRs()))}
+	for range g.IntN(3) {
+		if e := netip.MustParsePrefix(pickRandom(g, ruleCIDRs())); b.CIDR.Bits() < e.Bits() && b.CIDR.Contains(e.Addr()) {
 			b.Except = append(b.Except, e)
 		}
 	}
@@ -257,31 +257,31 @@ func ruleCIDRs() []string {
 	}
 }
 
-func (s generator) randomPort() policy.Port {
-	p := policy.Port{Protocol: s.randomProtocol()}
-	switch s.IntN(5) {
+func (g generator) randomPort() policy.Port {
+	p := policy.Port{Protocol: g.randomProtocol()}
+	switch g.IntN(5) {
 	case 0:
 		p.Last = 65535
 	case 1:
-		p.First = pickRandom(s, portNumbers())
-		p.Last = p.First + uint16(s.IntN(40))
+		p.First = pickRandom(g, portNumbers())
+		p.Last = p.First + uint16(g.IntN(40))
 	case 2:
-		p.Name = pickRandom(s, portNames())
+		p.Name = pickRandom(g, portNames())
 	default:
-		p.First = pickRandom(s, portNumbers())
+		p.First = pickRandom(g, portNumbers())
 		p.Last = p.First
 	}
 	return p
 }
 
-func (s generator) randomProtocol() identity.Protocol {
-	return pickRandom(s, []identity.Protocol{identity.TCP, identity.TCP, identity.TCP, identity.UDP, identity.SCTP})
+func (g generator) randomProtocol() identity.Protocol {
+	return pickRandom(g, []identity.Protocol{identity.TCP, identity.TCP, identity.TCP, identity.UDP, identity.SCTP})
 }
 
-func (s generator) randomLabels(keys ...string) map[string]string {
+func (g generator) randomLabels(keys ...string) map[string]string {
 	m := map[string]string{}
 	for _, k := range keys {
-		if v := s.IntN(4); v > 0 {
+		if v := g.IntN(4); v > 0 {
 			m[k] = string(rune('a' + v))
 		}
 	}
@@ -289,14 +289,14 @@ func (s generator) randomLabels(keys ...string) map[string]string {
 }
 
 // randomSelector returns a selector on the given label keys, using any of the operators.
-func (s generator) randomSelector(keys ...string) labels.Selector {
+func (g generator) randomSelector(keys ...string) labels.Selector {
 	text := ""
 	for _, k := range keys {
-		v, w := string(rune('b'+s.IntN(3))), string(rune('b'+s.IntN(3)))
+		v, w := string(rune('b'+g.IntN(3))), string(rune('b'+g.IntN(3)))
 		if k == identity.NameLabel {
-			v, w = fmt.Sprintf("ns%d", s.IntN(4)), fmt.Sprintf("ns%d", s.IntN(4))
+			v, w = fmt.Sprintf("ns%d", g.IntN(4)), fmt.Sprintf("ns%d", g.IntN(4))
 		}
-		term := [...]string{"", "", k + "=" + v, k + "!=" + v, k + " in (" + v + "," + w + ")", k + " notin (" + v + "," + w + ")", k, "!" + k}[s.IntN(8)]
+		term := [...]string{"", "", k + "=" + v, k + "!=" + v, k + " in (" + v + "," + w + ")", k + " notin (" + v + "," + w + ")", k, "!" + k}[g.IntN(8)]
 		if text != "" && term != "" {
 			text += ","
 		}

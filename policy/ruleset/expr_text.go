@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-func (e Interface) String() string { return fmt.Sprintf("%s %s%q", e.Field, e.Op, e.Name) }
+func (i Interface) String() string { return fmt.Sprintf("%s %s%q", i.Field, i.Op, i.Name) }
 
-func (e State) String() string {
+func (st State) String() string {
 	var s []string
 	for _, n := range []struct {
 		bit  CTState
 		name string
 	}{{StateInvalid, "invalid"}, {StateEstablished, "established"}, {StateRelated, "related"}, {StateNew, "new"}, {StateUntracked, "untracked"}} {
-		if e.States&n.bit != 0 {
+		if st.States&n.bit != 0 {
 			s = append(s, n.name)
 		}
 	}
@@ -26,54 +26,54 @@ func (Translated) String() string { return "ct status dnat" }
 
 func (Unconfirmed) String() string { return "ct status ! confirmed" }
 
-func (e Beyond) String() string {
-	return fmt.Sprintf("limit rate over %d/second burst %d packets", e.PerSecond, e.Burst)
+func (b Beyond) String() string {
+	return fmt.Sprintf("limit rate over %d/second burst %d packets", b.PerSecond, b.Burst)
 }
 
-func (e Report) String() string {
-	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", e.PerSecond, e.Burst, e.Note, LogGroup)
+func (r Report) String() string {
+	return fmt.Sprintf("limit rate %d/second burst %d packets log prefix %q group %d", r.PerSecond, r.Burst, r.Note, LogGroup)
 }
 
-func (e Direction) String() string {
-	if e.Of == Reply {
+func (d Direction) String() string {
+	if d.Of == Reply {
 		return "ct direction reply"
 	}
 	return "ct direction original"
 }
 
-func (e Protocol) String() string { return fmt.Sprintf("meta l4proto %d", e.Number) }
+func (p Protocol) String() string { return fmt.Sprintf("meta l4proto %d", p.Number) }
 
 func (NotSYN) String() string { return "tcp flags & (fin | syn | rst | ack) != syn" }
 
 func (ClampMSS) String() string { return "tcp flags syn tcp option maxseg size set rt mtu" }
 
-func (e ICMPType) String() string {
-	if e.Protocol == 58 {
-		return fmt.Sprintf("icmpv6 type %d", e.Type)
+func (i ICMPType) String() string {
+	if i.Protocol == 58 {
+		return fmt.Sprintf("icmpv6 type %d", i.Type)
 	}
-	return fmt.Sprintf("icmp type %d", e.Type)
+	return fmt.Sprintf("icmp type %d", i.Type)
 }
 
 func (FragmentationNeeded) String() string { return "icmp type 3 icmp code 4" }
 
-func (e Claims) String() string {
-	if e.Protocol == 58 {
-		return fmt.Sprintf("@th,32,32 < %d", e.Size)
+func (c Claims) String() string {
+	if c.Protocol == 58 {
+		return fmt.Sprintf("@th,32,32 < %d", c.Size)
 	}
-	return fmt.Sprintf("@th,48,16 < %d", e.Size)
+	return fmt.Sprintf("@th,48,16 < %d", c.Size)
 }
 
 func (KeepWhole) String() string { return "ip ecn ect1 ip frag-off set 16384" }
 func (NotWhole) String() string  { return "ip frag-off 8192 ip ecn ect1" }
 
-func (e Lookup) String() string { return joinFields(e.Fields) + " " + e.Op.String() + "@" + e.Set }
+func (l Lookup) String() string { return joinFields(l.Fields) + " " + l.Op.String() + "@" + l.Set }
 
-func (e Update) String() string { return "update @" + e.Set + " { " + joinFields(e.Fields) + " }" }
+func (u Update) String() string { return "update @" + u.Set + " { " + joinFields(u.Fields) + " }" }
 
-func (e VerdictMap) String() string { return joinFields(e.Fields) + " vmap @" + e.Map }
+func (m VerdictMap) String() string { return joinFields(m.Fields) + " vmap @" + m.Map }
 
-func (e PriorityMap) String() string {
-	return "meta priority set " + e.Field.String() + " map @" + e.Map
+func (m PriorityMap) String() string {
+	return "meta priority set " + m.Field.String() + " map @" + m.Map
 }
 
 func (PriorityNone) String() string { return "meta priority set 0" }
@@ -90,45 +90,45 @@ func (Arrived) String() string {
 
 func (ToLoopback) String() string { return "ip daddr 127.0.0.0/8" }
 
-func (e ConnMark) String() string {
-	if e.Mask == math.MaxUint32 {
-		return fmt.Sprintf("ct mark 0x%08x", e.Value)
+func (m ConnMark) String() string {
+	if m.Mask == math.MaxUint32 {
+		return fmt.Sprintf("ct mark 0x%08x", m.Value)
 	}
-	return fmt.Sprintf("ct mark & 0x%08x == 0x%08x", e.Mask, e.Value)
+	return fmt.Sprintf("ct mark & 0x%08x == 0x%08x", m.Mask, m.Value)
 }
 
-func (e SetConnMark) String() string { return fmt.Sprintf("ct mark set 0x%08x", e.Value) }
+func (m SetConnMark) String() string { return fmt.Sprintf("ct mark set 0x%08x", m.Value) }
 
 func (ResetFlag) String() string { return "tcp flags rst" }
 
 func (Reset) String() string { return "reject with tcp reset" }
 
-func (e Before) String() string { return fmt.Sprintf("meta time < %d", e.Second) }
+func (b Before) String() string { return fmt.Sprintf("meta time < %d", b.Second) }
 
 func (Counter) String() string { return "counter" }
 
 func (Masquerade) String() string { return "masquerade fully-random" }
 
-func (e KeepSource) String() string {
-	if e.Field == IP6Source {
+func (s KeepSource) String() string {
+	if s.Field == IP6Source {
 		return "snat ip6 to ip6 saddr"
 	}
-	return "snat ip to " + e.Field.String()
+	return "snat ip to " + s.Field.String()
 }
 
-func (e KeepDestination) String() string {
-	if e.Field == IP6Destination {
+func (d KeepDestination) String() string {
+	if d.Field == IP6Destination {
 		return "dnat ip6 to ip6 daddr"
 	}
-	return "dnat ip to " + e.Field.String()
+	return "dnat ip to " + d.Field.String()
 }
 
-func (e SourceNAT) String() string {
-	to := e.To.String()
-	if e.FirstPort != 0 {
-		to = fmt.Sprintf("%s-%d fully-random", netip.AddrPortFrom(e.To, e.FirstPort), e.LastPort)
+func (n SourceNAT) String() string {
+	to := n.To.String()
+	if n.FirstPort != 0 {
+		to = fmt.Sprintf("%s-%d fully-random", netip.AddrPortFrom(n.To, n.FirstPort), n.LastPort)
 	}
-	if e.To.Is6() {
+	if n.To.Is6() {
 		return "snat ip6 to " + to
 	}
 	return "snat ip to " + to

@@ -238,7 +238,7 @@ type (
 )
 
 // Equal reports whether both expressions have the same address and port range.
-func (e SourceNAT) Equal(other SourceNAT) bool { return e == other }
+func (n SourceNAT) Equal(other SourceNAT) bool { return n == other }
 
 // Op is the comparison operator of a match.
 type Op uint8

@@ -17,15 +17,15 @@ type (
 	SYNACK struct{}
 )
 
-func (e Mark) String() string { return fmt.Sprintf("meta mark & 0x%08x == 0x%08x", e.Mask, e.Value) }
+func (m Mark) String() string { return fmt.Sprintf("meta mark & 0x%08x == 0x%08x", m.Mask, m.Value) }
 
-func (e SetMark) String() string {
-	return fmt.Sprintf("meta mark set meta mark & 0x%08x | 0x%08x", ^e.Mask, e.Value)
+func (m SetMark) String() string {
+	return fmt.Sprintf("meta mark set meta mark & 0x%08x | 0x%08x", ^m.Mask, m.Value)
 }
 
-func (e ConnLabel) String() string { return fmt.Sprintf("ct label %d", e.Bit) }
+func (l ConnLabel) String() string { return fmt.Sprintf("ct label %d", l.Bit) }
 
-func (e AddConnLabel) String() string { return fmt.Sprintf("ct label set %d", e.Bit) }
+func (l AddConnLabel) String() string { return fmt.Sprintf("ct label set %d", l.Bit) }
 
 func (SYNACK) String() string { return "tcp flags & (fin | syn | rst | ack) == syn | ack" }
 

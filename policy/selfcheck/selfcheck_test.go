@@ -87,35 +87,35 @@ func newFakeNode(t *testing.T) *fakeNode {
 }
 
 // commit applies the compiler's ruleset to the table. The commit is counted only later, by ackCommit.
-func (w *fakeNode) commit() {
-	w.ackCommit()
-	w.compiler.Commit()
-	w.table, w.commitUnacked = w.compiler.Ruleset(), true
+func (n *fakeNode) commit() {
+	n.ackCommit()
+	n.compiler.Commit()
+	n.table, n.commitUnacked = n.compiler.Ruleset(), true
 }
 
-func (w *fakeNode) ackCommit() {
-	if w.commitUnacked {
-		w.commitUnacked = false
-		w.commitCount++
+func (n *fakeNode) ackCommit() {
+	if n.commitUnacked {
+		n.commitUnacked = false
+		n.commitCount++
 	}
 }
 
-func (w *fakeNode) setPolicies(policies ...policy.Policy) {
+func (n *fakeNode) setPolicies(policies ...policy.Policy) {
 	for _, name := range []string{"a", "b"} {
-		w.compiler.DeletePolicy(policy.Name{Namespace: "shop", Name: name})
+		n.compiler.DeletePolicy(policy.Name{Namespace: "shop", Name: name})
 	}
 	for _, p := range policies {
-		w.compiler.PutPolicy(p)
+		n.compiler.PutPolicy(p)
 	}
-	w.commit()
+	n.commit()
 }
 
 // sendPacket simulates a packet from web to db, and returns the records that the kernel would report.
-func (w *fakeNode) sendPacket() []flow.Record {
+func (n *fakeNode) sendPacket() []flow.Record {
 	f := policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80}
-	passes, by, err := sim.Local(w.network, w.attached, sim.Whole(w.table)).Passes(f)
+	passes, by, err := sim.Local(n.network, n.attached, sim.Whole(n.table)).Passes(f)
 	if err != nil {
-		w.t.Fatal(err)
+		n.t.Fatal(err)
 	}
 	if passes {
 		return []flow.Record{{End: flow.Egress, Verdict: flow.Allowed}, {End: flow.Ingress, Verdict: flow.Allowed}}
@@ -126,8 +126,8 @@ func (w *fakeNode) sendPacket() []flow.Record {
 
 // observe compares records with the current policies, as policy/observe does, and passes those that differ to the
 // Checker.
-func (w *fakeNode) observe(all []flow.Record) {
-	part := w.compiler.Part(webIP, dbIP)
+func (n *fakeNode) observe(all []flow.Record) {
+	part := n.compiler.Part(webIP, dbIP)
 	v := policy.Decide(part, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
 	for _, r := range all {
 		decided := v.Ingress
@@ -140,16 +140,16 @@ func (w *fakeNode) observe(all []flow.Record) {
 		}
 		if policyVerdict != r.Verdict {
 			r.Specified = policyVerdict
-			w.submitSuspect(r)
+			n.submitSuspect(r)
 		}
 	}
 }
 
-func (w *fakeNode) submitSuspect(r flow.Record) {
+func (n *fakeNode) submitSuspect(r flow.Record) {
 	r.Time, r.Protocol = time.Now(), "TCP"
 	r.Source = flow.Party{Address: webIP, Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}}
 	r.Destination = flow.Party{Address: dbIP, Port: 80, Who: &flow.Who{Namespace: "shop", Pod: "db"}}
-	w.Take(flow.Sight{At: r.Time, End: r.End, Connection: flow.Connection{
+	n.Take(flow.Sight{At: r.Time, End: r.End, Connection: flow.Connection{
 		Protocol: 6, Source: netip.AddrPortFrom(webIP, 4000), Destination: netip.AddrPortFrom(dbIP, 80),
 	}}, r)
 }

@@ -17,18 +17,18 @@ type agentResponses struct {
 	gaps           Gaps
 }
 
-func (h agentResponses) byIndex(i int) Answer {
-	if i < 0 || i >= len(h.responses) {
+func (r agentResponses) byIndex(i int) Answer {
+	if i < 0 || i >= len(r.responses) {
 		return Answer{}
 	}
-	return h.responses[i]
+	return r.responses[i]
 }
 
-func (h agentResponses) first() Answer { return h.byIndex(0) }
-func (h agentResponses) last() Answer  { return h.byIndex(len(h.requests) - 1) }
+func (r agentResponses) first() Answer { return r.byIndex(0) }
+func (r agentResponses) last() Answer  { return r.byIndex(len(r.requests) - 1) }
 
-func (h agentResponses) byNode(node string) Answer {
-	return h.byIndex(slices.IndexFunc(h.requests, func(a Ask) bool { return a.Node == node }))
+func (r agentResponses) byNode(node string) Answer {
+	return r.byIndex(slices.IndexFunc(r.requests, func(a Ask) bool { return a.Node == node }))
 }
 
 // hasNodeChecks reports whether the agent responded, and is recent enough to check its node.
@@ -74,11 +74,11 @@ func (a Answer) checksCutShort() bool {
 }
 
 // explainUnverified marks the hop as unclear, with the reason, if its node's agent did not respond or is too old.
-func (h agentResponses) explainUnverified(s *Station, a Answer) {
+func (r agentResponses) explainUnverified(s *Station, a Answer) {
 	switch {
 	case a.Passage == nil:
-		s.markUnclear(s.addNote("node %s was not checked: %s%s", s.Node, a.Error, h.nodeConditionsSuffix(s.Node)))
-		if h.respondsToTunnelProbes(s.Node) {
+		s.markUnclear(s.addNote("node %s was not checked: %s%s", s.Node, a.Error, r.nodeConditionsSuffix(s.Node)))
+		if r.respondsToTunnelProbes(s.Node) {
 			s.addNote("%s responds to tunnel probes; if its kubelet accepts no connections, its conntrack table may be full", s.Node)
 		}
 	case !a.hasNodeChecks():
@@ -90,16 +90,16 @@ func (h agentResponses) explainUnverified(s *Station, a Answer) {
 }
 
 // nodeConditionsSuffix returns a node's unhealthy conditions as a suffix for a message, or "".
-func (h agentResponses) nodeConditionsSuffix(node string) string {
-	if h.nodeConditions[node] == "" {
+func (r agentResponses) nodeConditionsSuffix(node string) string {
+	if r.nodeConditions[node] == "" {
 		return ""
 	}
-	return "; Node conditions: " + h.nodeConditions[node]
+	return "; Node conditions: " + r.nodeConditions[node]
 }
 
 // respondsToTunnelProbes reports whether any agent currently gets responses to its tunnel probes from node.
-func (h agentResponses) respondsToTunnelProbes(node string) bool {
-	return slices.ContainsFunc(h.responses, func(a Answer) bool {
+func (r agentResponses) respondsToTunnelProbes(node string) bool {
+	return slices.ContainsFunc(r.responses, func(a Answer) bool {
 		return a.Report != nil && slices.ContainsFunc(a.Report.Ways, func(w agentapi.Way) bool {
 			return w.Node == node && w.SilentSince.IsZero() && w.RoundTrip > 0
 		})

@@ -40,11 +40,11 @@ func (c *connectionPath) recentFlows(answers []Answer) []flow.Record {
 }
 
 // matchesRecord reports whether a recorded endpoint could be the pod that has this IP now.
-func (p endpoint) matchesRecord(recorded flow.Party) bool {
-	if p.pod == nil || recorded.Who == nil || recorded.Pod == "" {
+func (e endpoint) matchesRecord(recorded flow.Party) bool {
+	if e.pod == nil || recorded.Who == nil || recorded.Pod == "" {
 		return true
 	}
-	return recorded.Pod == p.pod.Name && recorded.Namespace == p.pod.Namespace
+	return recorded.Pod == e.pod.Name && recorded.Namespace == e.pod.Namespace
 }
 
 // relevantProblems returns the problems in a node's report that mention the source or destination pod. If the kernel's

@@ -32,7 +32,7 @@ func (w World) WithUnreadable(t Target) (World, Target) {
 	return w, t
 }
 
-func (p endpoint) isPlaceholder() bool { return p.pod != nil && p.pod.hidden }
+func (e endpoint) isPlaceholder() bool { return e.pod != nil && e.pod.hidden }
 
 // dependsOnHiddenPeer reports whether decision d could change with the labels, ports or IP of a pod that the user may
 // not read.

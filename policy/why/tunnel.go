@@ -73,8 +73,8 @@ func (c *connectionPath) tunnelHop(h agentResponses) Station {
 
 // tunnelPing returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not
 // block pings.
-func (h agentResponses) tunnelPing(sender string) (result agentapi.Check) {
-	for _, c := range slices.Concat(h.byNode(sender).checksOfKind(agentapi.CheckTunnel), h.last().checksOfKind(agentapi.CheckTunnel)) {
+func (r agentResponses) tunnelPing(sender string) (result agentapi.Check) {
+	for _, c := range slices.Concat(r.byNode(sender).checksOfKind(agentapi.CheckTunnel), r.last().checksOfKind(agentapi.CheckTunnel)) {
 		if result.Result != agentapi.CheckPassed {
 			result = c
 		}

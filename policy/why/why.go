@@ -124,18 +124,18 @@ type endpoint struct {
 	unassignedKind string // "pod" or "Service" if the IP is in that range but unassigned
 }
 
-func (p endpoint) String() string {
+func (e endpoint) String() string {
 	switch {
-	case p.unassignedKind != "":
-		return fmt.Sprintf("%s, which belongs to no %s", p.address, p.unassignedKind)
-	case p.isPlaceholder():
-		return p.pod.String()
-	case p.pod != nil:
-		return fmt.Sprintf("%s (%s)", p.pod, p.address)
-	case p.node != "":
-		return fmt.Sprintf("node %s (%s)", p.node, p.address)
+	case e.unassignedKind != "":
+		return fmt.Sprintf("%s, which belongs to no %s", e.address, e.unassignedKind)
+	case e.isPlaceholder():
+		return e.pod.String()
+	case e.pod != nil:
+		return fmt.Sprintf("%s (%s)", e.pod, e.address)
+	case e.node != "":
+		return fmt.Sprintf("node %s (%s)", e.node, e.address)
 	}
-	return p.address.String()
+	return e.address.String()
 }
 
 // podEndpoints returns the endpoints of the running pods. If there are none, it returns the reason why one of the pods

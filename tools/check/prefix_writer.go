@@ -13,24 +13,24 @@ type prefixWriter struct {
 	partialLine []byte // input after the last newline
 }
 
-func (m *prefixWriter) Write(p []byte) (int, error) {
-	m.partialLine = append(m.partialLine, p...)
-	whole := bytes.LastIndexByte(m.partialLine, '\n') + 1
+func (w *prefixWriter) Write(p []byte) (int, error) {
+	w.partialLine = append(w.partialLine, p...)
+	whole := bytes.LastIndexByte(w.partialLine, '\n') + 1
 	if whole == 0 {
 		return len(p), nil
 	}
 	var out []byte
-	for line := range bytes.Lines(m.partialLine[:whole]) {
-		out = append(append(out, m.prefix...), line...)
+	for line := range bytes.Lines(w.partialLine[:whole]) {
+		out = append(append(out, w.prefix...), line...)
 	}
-	m.partialLine = append(m.partialLine[:0], m.partialLine[whole:]...)
-	_, err := m.out.Write(out)
+	w.partialLine = append(w.partialLine[:0], w.partialLine[whole:]...)
+	_, err := w.out.Write(out)
 	return len(p), err
 }
 
 // flush writes any incomplete last line.
-func (m *prefixWriter) flush() {
-	if len(m.partialLine) > 0 {
-		_, _ = m.Write([]byte{'\n'})
+func (w *prefixWriter) flush() {
+	if len(w.partialLine) > 0 {
+		_, _ = w.Write([]byte{'\n'})
 	}
 }

@@ -77,9 +77,9 @@ func parseResults(text string) benchmarkResults {
 }
 
 // curveValues returns a curve's values by size, converted to the chart's unit.
-func (p chart) curveValues(found benchmarkResults, c curve) map[int]float64 {
+func (ch chart) curveValues(found benchmarkResults, c curve) map[int]float64 {
 	all := maps.Clone(found[c.benchmark+" "+c.unit])
-	if p.unit == "ms" && strings.Contains(c.unit, "µs") {
+	if ch.unit == "ms" && strings.Contains(c.unit, "µs") {
 		for size := range all {
 			all[size] /= 1000
 		}

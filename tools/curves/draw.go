@@ -16,10 +16,10 @@ const (
 )
 
 // renderSVG draws the chart. Both axes are logarithmic, so linear growth is parallel to the dashed line.
-func (p chart) renderSVG(found benchmarkResults) string {
+func (ch chart) renderSVG(found benchmarkResults) string {
 	x, y := logAxis{math.Inf(1), math.Inf(-1)}, logAxis{math.Inf(1), math.Inf(-1)}
-	for _, c := range p.curves {
-		for size, f := range p.curveValues(found, c) {
+	for _, c := range ch.curves {
+		for size, f := range ch.curveValues(found, c) {
 			x, y = x.extendTo(float64(size)), y.extendTo(f)
 		}
 	}
@@ -29,10 +29,10 @@ func (p chart) renderSVG(found benchmarkResults) string {
 		return svgHeight - marginBottom - y.fraction(f)*(svgHeight-marginTop-marginBottom)
 	}
 	var b strings.Builder
-	total := svgHeight + legendLineHeight*len(p.curves) + 10
+	total := svgHeight + legendLineHeight*len(ch.curves) + 10
 	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="13" fill="#7d8590">
 <text x="%d" y="20" font-size="15">%s, %s</text>
-`, svgWidth, total, marginLeft, p.title, p.unit)
+`, svgWidth, total, marginLeft, ch.title, ch.unit)
 	for f := x.from; f <= x.to*1.01; f *= 10 {
 		fmt.Fprintf(&b, `<path d="M%.1f %d V%d" stroke="#7d859040"/><text x="%.1f" y="%d" text-anchor="middle">%s</text>`+"\n", atX(f), marginTop, svgHeight-marginBottom, atX(f), svgHeight-marginBottom+18, formatThousands(int(f+0.5)))
 	}
@@ -42,8 +42,8 @@ func (p chart) renderSVG(found benchmarkResults) string {
 	rise := min(x.to/x.from, y.to/y.from)
 	fmt.Fprintf(&b, `<path d="M%.1f %.1f L%.1f %.1f" stroke="#7d8590" stroke-dasharray="4 4"/>`+"\n", atX(x.from), atY(y.from), atX(x.from*rise), atY(y.from*rise))
 	colours := []string{"#2f81f7", "#e5534b", "#57ab5a", "#c69026", "#986ee2", "#cc6b2c", "#39c5cf"}
-	for i, c := range p.curves {
-		all := p.curveValues(found, c)
+	for i, c := range ch.curves {
+		all := ch.curveValues(found, c)
 		var points []string
 		for _, size := range slices.Sorted(maps.Keys(all)) {
 			points = append(points, fmt.Sprintf("%.1f,%.1f", atX(float64(size)), atY(all[size])))
@@ -59,23 +59,23 @@ func (p chart) renderSVG(found benchmarkResults) string {
 // logAxis is the range of a logarithmic axis.
 type logAxis struct{ from, to float64 }
 
-func (s logAxis) extendTo(f float64) logAxis {
+func (a logAxis) extendTo(f float64) logAxis {
 	if f <= 0 {
-		return s
+		return a
 	}
-	return logAxis{min(s.from, f), max(s.to, f)}
+	return logAxis{min(a.from, f), max(a.to, f)}
 }
 
 // roundToDecades widens the range to powers of ten.
-func (s logAxis) roundToDecades() logAxis {
-	if s.from > s.to {
+func (a logAxis) roundToDecades() logAxis {
+	if a.from > a.to {
 		return logAxis{1, 10}
 	}
-	from, to := math.Floor(math.Log10(s.from)+1e-9), math.Ceil(math.Log10(s.to)-1e-9)
+	from, to := math.Floor(math.Log10(a.from)+1e-9), math.Ceil(math.Log10(a.to)-1e-9)
 	return logAxis{math.Pow(10, from), math.Pow(10, max(to, from+1))}
 }
 
 // fraction returns the position of f on the axis, from 0 to 1.
-func (s logAxis) fraction(f float64) float64 {
-	return math.Log10(max(f, s.from)/s.from) / math.Log10(s.to/s.from)
+func (a logAxis) fraction(f float64) float64 {
+	return math.Log10(max(f, a.from)/a.from) / math.Log10(a.to/a.from)
 }

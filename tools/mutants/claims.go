@@ -49,7 +49,7 @@ func claimReplayMutants() []mutant {
 		},
 		{
 			name: "a claim with an old epoch is accepted from the Node annotation", file: "overlay/claim/store.go",
-			right: "if s.Epoch() < a.claim.Epoch {\n\t\treturn oldEpochRejection(name", wrong: "if false {\n\t\treturn oldEpochRejection(name",
+			right: "if s.Epoch() < n.claim.Epoch {\n\t\treturn oldEpochRejection(name", wrong: "if false {\n\t\treturn oldEpochRejection(name",
 			pkg: pkg, test: "TestGossipClaimOverridesStaleAnnotation",
 		},
 		{

@@ -6,7 +6,7 @@ func labelBarrierMutants() []mutant {
 	return []mutant{
 		{
 			name: "label changes never wait for policies", file: "policy/enforce/label_barrier.go",
-			right: "o.enabled = true", wrong: "o.enabled = false",
+			right: "b.enabled = true", wrong: "b.enabled = false",
 			pkg: pkg, test: "TestLabelsDoNotOvertakePolicies",
 		},
 		{
@@ -16,7 +16,7 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "a starting agent writes rules before its policy watches catch up", file: "policy/enforce/catch_up.go",
-			right: "err := o.sources.catchUp(ctx)", wrong: "var err error",
+			right: "err := b.sources.catchUp(ctx)", wrong: "var err error",
 			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{
@@ -26,7 +26,7 @@ func labelBarrierMutants() []mutant {
 		},
 		{
 			name: "a constantly changing pod is deferred forever", file: "policy/enforce/label_barrier.go",
-			right: "o.queued[k] = c", wrong: "o.queued[k] = c\n\tdelete(o.inFlight, k)",
+			right: "b.queued[k] = c", wrong: "b.queued[k] = c\n\tdelete(b.inFlight, k)",
 			pkg: pkg, test: "TestChurningPodIsNotDeferredForever",
 		},
 	}

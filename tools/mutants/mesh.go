@@ -118,32 +118,32 @@ func meshComputeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a WireGuard endpoint inside a pod CIDR is accepted", file: "overlay/endpoint.go",
-			right: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := c.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held && false",
+			right: "holder, held := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held && false",
 			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
 			name: "a peer can use another peer's WireGuard key", file: file,
-			right: "holder, taken := c.keyOwners[key]; taken", wrong: "holder, taken := c.keyOwners[key]; taken && false",
+			right: "holder, taken := b.keyOwners[key]; taken", wrong: "holder, taken := b.keyOwners[key]; taken && false",
 			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another",
 		},
 		{
 			name: "a peer can use the local node's WireGuard key", file: file,
-			right: "if slices.Contains(c.local.Keys[:], key) {", wrong: "if false {",
+			right: "if slices.Contains(b.local.Keys[:], key) {", wrong: "if false {",
 			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/this_node's_key",
 		},
 		{
 			name: "a node without a key gets no tunnel route", file: file,
-			right: "for _, cidr := range n.PodCIDRs {\n\t\tc.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := c.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tc.addPodRoute",
+			right: "for _, cidr := range n.PodCIDRs {\n\t\tb.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := b.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tb.addPodRoute",
 			pkg: pkg, test: "TestRoutesExistBeforePeerKeyIsKnown",
 		},
 		{
 			name: "unused local pod IPs follow the default route", file: file,
-			right: "c.mesh.Unreachable = slices.Clone(own)", wrong: "",
+			right: "b.mesh.Unreachable = slices.Clone(own)", wrong: "",
 			pkg: pkg, test: "TestComputeBuildsDualStackMesh",
 		},
 		{
 			name: "the route MTU ignores WireGuard's overhead", file: file,
-			right: "path.Lane, c.local.routeMTU(c.outerFamily)", wrong: "path.Lane, c.local.UnderlayMTU",
+			right: "path.Lane, b.local.routeMTU(b.outerFamily)", wrong: "path.Lane, b.local.UnderlayMTU",
 			pkg: pkg, test: "TestComputeDerivesMTUFromUnderlay",
 		},
 	}
@@ -170,7 +170,7 @@ func forgedMTUHintMutants() []mutant {
 		},
 		{
 			name: "an unconfirmed MTU hint lowers the path MTU", file: "overlay/path/path_state.go",
-			right: "w.search.setLimit(now, target.Limit)", wrong: "w.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
+			right: "ps.search.setLimit(now, target.Limit)", wrong: "ps.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
 			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU",
 		},
 		{

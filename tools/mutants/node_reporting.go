@@ -27,7 +27,7 @@ func nodeReportingMutants() []mutant {
 		},
 		{
 			name: "an Event is written on every poll", file: "events/events.go",
-			right: "!recent && m.previousPoll[e]", wrong: "(!recent || recent) && m.previousPoll[e]",
+			right: "!recent && h.previousPoll[e]", wrong: "(!recent || recent) && h.previousPoll[e]",
 			pkg: "./events", test: "TestOnlyLastingProblemsAreWrittenOncePerHour",
 		},
 	}

@@ -30,11 +30,11 @@ func nodeTrafficMutants() []mutant {
 		waiting("a reply from a floating address enters the tunnel", replies, "toOtherAddress = []ruleset.Rule{label(labelClearReply)}", "toOtherAddress = nil",
 			"TestUnreportedAddressesAreReachable"),
 		waiting("a forged SYN diverts an open connection", replies, "rule.New(opened, ruleset.SYNACK{},", "rule.New(opened,", forged),
-		waiting("a forged datagram diverts a local client", replies, "ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),\n\t\t\t\tx.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1,", "ruleset.SourcePort, 1, math.MaxUint16, identity.UDP),\n\t\t\t\tx.matchPortRange(ruleset.DestinationPort, 1, math.MaxUint16,", forged),
+		waiting("a forged datagram diverts a local client", replies, "ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),\n\t\t\t\tr.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1,", "ruleset.SourcePort, 1, math.MaxUint16, identity.UDP),\n\t\t\t\tr.matchPortRange(ruleset.DestinationPort, 1, math.MaxUint16,", forged),
 		kernel("a privileged source port becomes unprivileged", "policy/compile/exceptions.go", "privileged, protocol, withPrivilegedPort),",
 			"privileged, protocol, withPort), rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort),", "TestPrivilegedSourcePortStaysPrivileged"),
-		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if c.routing.TunnelClosed && ", "if false && ",
+		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
 			"TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
-		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", " && !c.routing.Current.routesNodeTraffic()", "", "TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
+		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
 	}
 }

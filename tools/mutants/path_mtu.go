@@ -46,12 +46,12 @@ func mtuConfirmationMutants() []mutant {
 	return []mutant{
 		{
 			name: "a probe that may be fragmented confirms its size", file: pathState,
-			right: "return size > 0 && size <= w.target.Hint", wrong: "return size > 0",
+			right: "return size > 0 && size <= ps.target.Hint", wrong: "return size > 0",
 			pkg: "./overlay/path", test: "TestFragmentableProbesConfirmNothing",
 		},
 		{
 			name: "a confirmed MTU stays after the path shrinks", file: pathState,
-			right: "if w.confirmedProbe.size <= p.MTU {", wrong: "if w.confirmedProbe.size > 0 {",
+			right: "if ps.confirmedProbe.size <= p.MTU {", wrong: "if ps.confirmedProbe.size > 0 {",
 			pkg: "./overlay/path", test: "TestConfirmedMTUFollowsShrinkingPath",
 		},
 		{
@@ -71,7 +71,7 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "a disputed path MTU is not probed again", file: pathState,
-			right: "w.search.recheckMTU(now)", wrong: "",
+			right: "ps.search.recheckMTU(now)", wrong: "",
 			pkg: "./overlay/path", test: "TestDoubtedTargetIsProbedImmediately",
 		},
 		{

@@ -74,7 +74,7 @@ func dispatchAndLimitMutants() []mutant {
 		},
 		{
 			name: "superseded changes stay in the queue", file: "policy/enforce/pending_changes.go",
-			right: "if len(b.changes) > 2*len(b.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
+			right: "if len(q.changes) > 2*len(q.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
 			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
 		},
 		{

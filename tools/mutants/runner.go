@@ -65,28 +65,28 @@ func runMutants(ctx context.Context, out io.Writer, root string, all []mutant) e
 }
 
 // runBinary compiles a test binary and runs it with each of its mutants.
-func (t *mutantRunner) runBinary(ctx context.Context, b *testBinary) {
+func (r *mutantRunner) runBinary(ctx context.Context, b *testBinary) {
 	if b.tags == kernelTag && os.Geteuid() != 0 {
-		t.fail(fmt.Errorf("tests of %s in the kernel need root", b.pkg))
+		r.fail(fmt.Errorf("tests of %s in the kernel need root", b.pkg))
 		return
 	}
 	start := time.Now()
-	if err := b.build(ctx, t.root); err != nil {
-		t.fail(fmt.Errorf("tests of %s: %w", b.pkg, err))
+	if err := b.build(ctx, r.root); err != nil {
+		r.fail(fmt.Errorf("tests of %s: %w", b.pkg, err))
 		return
 	}
-	t.printLine("%s is ready in %s", filepath.Join(b.pkg, b.tags), roundedSince(start))
+	r.printLine("%s is ready in %s", filepath.Join(b.pkg, b.tags), roundedSince(start))
 	for _, m := range b.mutants {
 		try := func() {
 			start := time.Now()
-			if err := b.checkCaught(ctx, t.root, m); err != nil {
-				t.fail(fmt.Errorf("NOT CAUGHT %s: %w", m.name, err))
+			if err := b.checkCaught(ctx, r.root, m); err != nil {
+				r.fail(fmt.Errorf("NOT CAUGHT %s: %w", m.name, err))
 				return
 			}
-			t.printLine("caught by %s in %s: %s", m.test, roundedSince(start), m.name)
+			r.printLine("caught by %s in %s: %s", m.test, roundedSince(start), m.name)
 		}
 		if m.failsByTimeout {
-			t.timeoutTests.Go(try)
+			r.timeoutTests.Go(try)
 		} else {
 			try()
 		}
@@ -95,17 +95,17 @@ func (t *mutantRunner) runBinary(ctx context.Context, b *testBinary) {
 
 func roundedSince(t time.Time) time.Duration { return time.Since(t).Round(100 * time.Millisecond) }
 
-func (t *mutantRunner) printLine(format string, args ...any) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	fmt.Fprintf(t.out, format+"\n", args...)
+func (r *mutantRunner) printLine(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprintf(r.out, format+"\n", args...)
 }
 
-func (t *mutantRunner) fail(err error) {
-	t.printLine("%v", err)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.errs = append(t.errs, err)
+func (r *mutantRunner) fail(err error) {
+	r.printLine("%v", err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.errs = append(r.errs, err)
 }
 
 // checkCaught runs the test of m with m selected, and returns an error unless it fails as expected.

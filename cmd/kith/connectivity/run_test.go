@@ -73,13 +73,13 @@ func newFakeCluster(t *testing.T, objects ...runtime.Object) *fakeCluster {
 	return w
 }
 
-func (w *fakeCluster) agentReports(context.Context) ([]Agent, error) {
+func (f *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 	var all []Agent
 	for _, node := range []string{"n1", "n2", "n3"} {
 		r := &agentapi.Report{Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear"}}}
 		for _, other := range []string{"n1", "n2", "n3"} {
 			if other != node {
-				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: w.bytesSent.Load()})
+				r.Peers = append(r.Peers, agentapi.Peer{Node: other, TxBytes: f.bytesSent.Load()})
 			}
 		}
 		all = append(all, Agent{Node: node, Report: r})
@@ -88,13 +88,13 @@ func (w *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 }
 
 // fakeEchoClient replies to a pod's requests as the checks expect, unless the check is broken.
-func (w *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
+func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
 	var questions []echo.Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
 		return err
 	}
-	cut, left := Held(w.test.topology)
-	wanted := slices.Concat(Checks(w.test.topology), []Check{throughputCheck(w.test.topology)}, UnderPolicy(w.test.topology), []Check{cut, left})
+	cut, left := Held(f.test.topology)
+	wanted := slices.Concat(Checks(f.test.topology), []Check{throughputCheck(f.test.topology)}, UnderPolicy(f.test.topology), []Check{cut, left})
 	lines := json.NewEncoder(out)
 	for i, q := range questions {
 		r := echo.Reply{Question: i, Silent: q.Kind == echo.Deny, Took: time.Second, Bytes: 1e6}
@@ -103,7 +103,7 @@ func (w *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 				if way.Pod != pod || way.Question != q {
 					continue
 				}
-				if c.Name == w.brokenCheck {
+				if c.Name == f.brokenCheck {
 					r.Error = "no answer"
 				}
 				if len(way.Servers) > 0 {
@@ -114,11 +114,11 @@ func (w *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 				}
 			}
 		}
-		w.bytesSent.Add(q.Bytes)
+		f.bytesSent.Add(q.Bytes)
 		_ = lines.Encode(r)
 	}
 	if questions[0].Kind == echo.Hold {
-		<-w.policyCreated
+		<-f.policyCreated
 		for i, q := range questions {
 			if strings.HasSuffix(q.Address, ":8080") {
 				_ = lines.Encode(echo.Reply{Question: i, Silent: true})
@@ -130,17 +130,17 @@ func (w *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Rea
 }
 
 // runTest runs all checks on the fake cluster, and then removes the test namespace.
-func (w *fakeCluster) runTest(t *testing.T, ctx context.Context) (r Report, err error) {
+func (f *fakeCluster) runTest(t *testing.T, ctx context.Context) (r Report, err error) {
 	t.Helper()
-	w.test, err = Prepare(ctx, Cluster{
-		Core: w.CoreV1(), Networking: w.NetworkingV1(), Agents: w.agentReports, Ask: w.fakeEchoClient,
+	f.test, err = Prepare(ctx, Cluster{
+		Core: f.CoreV1(), Networking: f.NetworkingV1(), Agents: f.agentReports, Ask: f.fakeEchoClient,
 		Why: func(_ context.Context, from, to string) string { return from + " does not reach " + to },
-	}, Options{Patience: time.Minute, Image: "kith", Say: func(text string) { w.messages = append(w.messages, text) }, Done: func(Result) {}})
+	}, Options{Patience: time.Minute, Image: "kith", Say: func(text string) { f.messages = append(f.messages, text) }, Done: func(Result) {}})
 	if err == nil {
-		r, err = w.test.Run(ctx)
+		r, err = f.test.Run(ctx)
 	}
-	if w.test != nil {
-		if err := w.test.Remove(t.Context()); err != nil {
+	if f.test != nil {
+		if err := f.test.Remove(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
@@ -148,9 +148,9 @@ func (w *fakeCluster) runTest(t *testing.T, ctx context.Context) (r Report, err 
 }
 
 // namespaceNames returns the names of the existing namespaces.
-func (w *fakeCluster) namespaceNames(t *testing.T) []string {
+func (f *fakeCluster) namespaceNames(t *testing.T) []string {
 	t.Helper()
-	list, err := w.CoreV1().Namespaces().List(t.Context(), metav1.ListOptions{})
+	list, err := f.CoreV1().Namespaces().List(t.Context(), metav1.ListOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

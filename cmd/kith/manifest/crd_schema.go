@@ -92,84 +92,84 @@ func isSubfield(field, other string) bool {
 }
 
 // validate calls fail for every violation of the schema in node, recursively.
-func (l *crdSchema) validate(field string, node *yaml.Node, fail func(field, problem string)) {
+func (s *crdSchema) validate(field string, node *yaml.Node, fail func(field, problem string)) {
 	node = resolveAlias(node)
 	failf := func(format string, args ...any) { fail(field, fmt.Sprintf(format, args...)) }
 	switch node.Kind {
 	case yaml.MappingNode:
-		l.validateObject(field, node, fail)
+		s.validateObject(field, node, fail)
 	case yaml.SequenceNode:
 		n := len(node.Content)
 		switch {
-		case l.MinItems != nil && n < *l.MinItems:
-			failf("has %d entries, at least %d", n, *l.MinItems)
-		case l.MaxItems != nil && n > *l.MaxItems:
-			failf("has %d entries, at most %d", n, *l.MaxItems)
+		case s.MinItems != nil && n < *s.MinItems:
+			failf("has %d entries, at least %d", n, *s.MinItems)
+		case s.MaxItems != nil && n > *s.MaxItems:
+			failf("has %d entries, at most %d", n, *s.MaxItems)
 		}
 		seen := map[string]bool{}
 		for i, entry := range node.Content {
 			at := fmt.Sprintf("%s[%d]", field, i)
-			if value := resolveAlias(entry).Value; l.ListType == "set" && seen[value] {
+			if value := resolveAlias(entry).Value; s.ListType == "set" && seen[value] {
 				fail(at, fmt.Sprintf("%q is a duplicate entry", value))
 			} else {
 				seen[value] = true
 			}
-			if l.Items != nil {
-				l.Items.validate(at, entry, fail)
+			if s.Items != nil {
+				s.Items.validate(at, entry, fail)
 			}
 		}
 	case yaml.ScalarNode:
-		l.validateScalar(node, failf)
+		s.validateScalar(node, failf)
 	}
 }
 
-func (l *crdSchema) validateObject(field string, node *yaml.Node, fail func(field, problem string)) {
+func (s *crdSchema) validateObject(field string, node *yaml.Node, fail func(field, problem string)) {
 	given := map[string]*yaml.Node{}
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name, value := normalizeKey(resolveAlias(node.Content[i])), resolveAlias(node.Content[i+1])
-		if given[name] = value; value.Tag == "!!null" && l.Properties[name] != nil {
+		if given[name] = value; value.Tag == "!!null" && s.Properties[name] != nil {
 			fail(field+"."+name, "is null, which the API server rejects: omit the field or set a value")
 		}
 	}
 	switch n := len(given); {
-	case l.MinProperties != nil && n < *l.MinProperties:
-		fail(field, fmt.Sprintf("has %d fields, at least %d of %s", n, *l.MinProperties, l.propertyNames()))
-	case l.MaxProperties != nil && n > *l.MaxProperties:
-		fail(field, fmt.Sprintf("has %d fields, at most %d of %s", n, *l.MaxProperties, l.propertyNames()))
+	case s.MinProperties != nil && n < *s.MinProperties:
+		fail(field, fmt.Sprintf("has %d fields, at least %d of %s", n, *s.MinProperties, s.propertyNames()))
+	case s.MaxProperties != nil && n > *s.MaxProperties:
+		fail(field, fmt.Sprintf("has %d fields, at most %d of %s", n, *s.MaxProperties, s.propertyNames()))
 	}
-	for _, name := range l.Required {
+	for _, name := range s.Required {
 		if given[name] == nil {
 			fail(field+"."+name, "is missing")
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		if below := l.Properties[name]; below != nil && given[name].Tag != "!!null" {
+		if below := s.Properties[name]; below != nil && given[name].Tag != "!!null" {
 			below.validate(field+"."+name, given[name], fail)
 		}
 	}
 }
 
-func (l *crdSchema) propertyNames() string {
-	return strings.Join(slices.Sorted(maps.Keys(l.Properties)), ", ")
+func (s *crdSchema) propertyNames() string {
+	return strings.Join(slices.Sorted(maps.Keys(s.Properties)), ", ")
 }
 
-func (l *crdSchema) validateScalar(node *yaml.Node, failf func(format string, args ...any)) {
+func (s *crdSchema) validateScalar(node *yaml.Node, failf func(format string, args ...any)) {
 	number, err := strconv.Atoi(node.Value)
 	isNumber, length := err == nil && node.Tag == "!!int", utf8.RuneCountInString(node.Value)
 	switch {
-	case isNumber && l.Minimum != nil && number < *l.Minimum:
-		failf("is %d, at least %d", number, *l.Minimum)
-	case isNumber && l.Maximum != nil && number > *l.Maximum:
-		failf("is %d, at most %d", number, *l.Maximum)
+	case isNumber && s.Minimum != nil && number < *s.Minimum:
+		failf("is %d, at least %d", number, *s.Minimum)
+	case isNumber && s.Maximum != nil && number > *s.Maximum:
+		failf("is %d, at most %d", number, *s.Maximum)
 	case isNumber:
-	case l.MinLength != nil && length < *l.MinLength:
-		failf("has %d characters, at least %d", length, *l.MinLength)
-	case l.MaxLength != nil && length > *l.MaxLength:
-		failf("has %d characters, at most %d", length, *l.MaxLength)
-	case len(l.Enum) > 0 && !slices.Contains(l.Enum, node.Value):
-		failf("is %q: use %s", node.Value, strings.Join(l.Enum, " or "))
-	case l.Pattern != "" && !matchesPattern(l.Pattern, node.Value):
-		failf("is %q, which does not match %s", node.Value, l.Pattern)
+	case s.MinLength != nil && length < *s.MinLength:
+		failf("has %d characters, at least %d", length, *s.MinLength)
+	case s.MaxLength != nil && length > *s.MaxLength:
+		failf("has %d characters, at most %d", length, *s.MaxLength)
+	case len(s.Enum) > 0 && !slices.Contains(s.Enum, node.Value):
+		failf("is %q: use %s", node.Value, strings.Join(s.Enum, " or "))
+	case s.Pattern != "" && !matchesPattern(s.Pattern, node.Value):
+		failf("is %q, which does not match %s", node.Value, s.Pattern)
 	}
 }
 

@@ -135,13 +135,13 @@ type boundaryCase struct {
 	valid, invalid       any
 }
 
-func (l *crdSchema) boundaryCases() []boundaryCase {
+func (s *crdSchema) boundaryCases() []boundaryCase {
 	var out []boundaryCase
 	add := func(limit string, keeps, breaks any) { out = append(out, boundaryCase{limit, "", keeps, breaks}) }
 	entries := func(n int) []any {
 		list := make([]any, n)
 		for i := range list {
-			if list[i] = sampleValue(l.Items, nil, nil); l.Items.Pattern != "" || l.Items.MaxLength != nil {
+			if list[i] = sampleValue(s.Items, nil, nil); s.Items.Pattern != "" || s.Items.MaxLength != nil {
 				list[i] = fmt.Sprintf("x%d.example.com", i)
 			}
 		}
@@ -149,45 +149,45 @@ func (l *crdSchema) boundaryCases() []boundaryCase {
 	}
 	fields := func(n int) map[string]any {
 		object := map[string]any{}
-		for _, name := range slices.Sorted(maps.Keys(l.Properties))[:n] {
-			object[name] = sampleValue(l.Properties[name], nil, nil)
+		for _, name := range slices.Sorted(maps.Keys(s.Properties))[:n] {
+			object[name] = sampleValue(s.Properties[name], nil, nil)
 		}
 		return object
 	}
-	if l.MinItems != nil {
-		add("minItems", entries(*l.MinItems), entries(*l.MinItems-1))
+	if s.MinItems != nil {
+		add("minItems", entries(*s.MinItems), entries(*s.MinItems-1))
 	}
-	if l.MaxItems != nil {
-		add("maxItems", entries(*l.MaxItems), entries(*l.MaxItems+1))
+	if s.MaxItems != nil {
+		add("maxItems", entries(*s.MaxItems), entries(*s.MaxItems+1))
 	}
-	if l.ListType == "set" {
+	if s.ListType == "set" {
 		out = append(out, boundaryCase{"x-kubernetes-list-type", "[1]", []any{"a.example", "b.example"}, []any{"a.example", "a.example"}})
 	}
-	if l.MinProperties != nil {
-		add("minProperties", fields(*l.MinProperties), fields(*l.MinProperties-1))
+	if s.MinProperties != nil {
+		add("minProperties", fields(*s.MinProperties), fields(*s.MinProperties-1))
 	}
-	if l.MaxProperties != nil {
-		add("maxProperties", fields(*l.MaxProperties), fields(*l.MaxProperties+1))
+	if s.MaxProperties != nil {
+		add("maxProperties", fields(*s.MaxProperties), fields(*s.MaxProperties+1))
 	}
-	if l.Minimum != nil {
-		add("minimum", *l.Minimum, *l.Minimum-1)
+	if s.Minimum != nil {
+		add("minimum", *s.Minimum, *s.Minimum-1)
 	}
-	if l.Maximum != nil {
-		add("maximum", *l.Maximum, *l.Maximum+1)
+	if s.Maximum != nil {
+		add("maximum", *s.Maximum, *s.Maximum+1)
 	}
-	if l.MaxLength != nil {
-		add("maxLength", strings.Repeat("ü", *l.MaxLength), strings.Repeat("ü", *l.MaxLength+1))
+	if s.MaxLength != nil {
+		add("maxLength", strings.Repeat("ü", *s.MaxLength), strings.Repeat("ü", *s.MaxLength+1))
 	}
-	if l.Pattern != "" {
+	if s.Pattern != "" {
 		add("pattern", "a.example", "a..example")
 	}
-	if len(l.Enum) > 0 {
-		add("enum", l.Enum[len(l.Enum)-1], "x"+l.Enum[0])
+	if len(s.Enum) > 0 {
+		add("enum", s.Enum[len(s.Enum)-1], "x"+s.Enum[0])
 	}
-	for _, name := range l.Required {
-		without := sampleValue(l, nil, nil).(map[string]any)
+	for _, name := range s.Required {
+		without := sampleValue(s, nil, nil).(map[string]any)
 		delete(without, name)
-		out = append(out, boundaryCase{"required", "." + name, sampleValue(l, nil, nil), without})
+		out = append(out, boundaryCase{"required", "." + name, sampleValue(s, nil, nil), without})
 	}
 	return out
 }

@@ -22,14 +22,14 @@ type fieldPath struct {
 	index  int    // index in a list, if key is empty
 }
 
-func (w *fieldPath) String() string {
+func (p *fieldPath) String() string {
 	switch {
-	case w == nil:
+	case p == nil:
 		return ""
-	case w.key == "":
-		return fmt.Sprintf("%s[%d]", w.parent, w.index)
+	case p.key == "":
+		return fmt.Sprintf("%s[%d]", p.parent, p.index)
 	}
-	return strings.TrimPrefix(w.parent.String()+"."+w.key, ".")
+	return strings.TrimPrefix(p.parent.String()+"."+p.key, ".")
 }
 
 func (r *reader) checkKeysBelow(at objectLocation, parent *fieldPath, node, except *yaml.Node) {

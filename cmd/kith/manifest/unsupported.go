@@ -31,8 +31,8 @@ func isForeignPolicy(group, kind string) bool {
 }
 
 // describe returns the object's kind and name, with its file and line.
-func (at objectLocation) describe(kind string) string {
-	return fmt.Sprintf("%s (%s:%d)", kindAndName(at.node, kind), at.file, at.lineOffset+at.node.Line)
+func (l objectLocation) describe(kind string) string {
+	return fmt.Sprintf("%s (%s:%d)", kindAndName(l.node, kind), l.file, l.lineOffset+l.node.Line)
 }
 
 // readOtherKind reads a custom resource as a workload if it has a pod template in the same place as a Deployment.

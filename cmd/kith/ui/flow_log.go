@@ -29,7 +29,7 @@ type flowLog struct {
 
 func newFlowLog() *flowLog { return &flowLog{added: make(chan struct{})} }
 
-func (r *flowLog) addRecord(x flow.Record) {
+func (l *flowLog) addRecord(x flow.Record) {
 	// Drop the labels: the page does not show them, and they take most of a record's memory.
 	for _, p := range []*flow.Party{&x.Source, &x.Destination} {
 		if p.Who != nil {
@@ -37,47 +37,47 @@ func (r *flowLog) addRecord(x flow.Record) {
 			who.Labels, p.Who = nil, &who
 		}
 	}
-	r.add(logEntry{Record: x})
+	l.add(logEntry{Record: x})
 }
 
-func (r *flowLog) addMessage(text string) {
-	r.add(logEntry{Record: flow.Record{Time: time.Now()}, Says: text})
+func (l *flowLog) addMessage(text string) {
+	l.add(logEntry{Record: flow.Record{Time: time.Now()}, Says: text})
 }
 
-func (r *flowLog) add(e logEntry) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.entries) < maxLogEntries {
-		r.entries = append(r.entries, e)
+func (l *flowLog) add(e logEntry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.entries) < maxLogEntries {
+		l.entries = append(l.entries, e)
 	} else {
-		r.entries[r.next%maxLogEntries] = e
+		l.entries[l.next%maxLogEntries] = e
 	}
-	r.next++
-	close(r.added)
-	r.added = make(chan struct{})
+	l.next++
+	close(l.added)
+	l.added = make(chan struct{})
 }
 
 // nextPosition returns the position that the next entry will have.
-func (r *flowLog) nextPosition() uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.next
+func (l *flowLog) nextPosition() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.next
 }
 
 // readFrom returns a batch of entries that starts at position, the position after that batch, the number of entries
 // that were overwritten before they could be read, and a channel that is closed when the next entry is added.
-func (r *flowLog) readFrom(position uint64) (batch []logEntry, next, missed uint64, more <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	oldest := r.next - uint64(len(r.entries))
-	if position > r.next {
+func (l *flowLog) readFrom(position uint64) (batch []logEntry, next, missed uint64, more <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	oldest := l.next - uint64(len(l.entries))
+	if position > l.next {
 		position = oldest // the position is from a previous server process
 	}
 	if position < oldest {
 		missed, position = oldest-position, oldest
 	}
-	for ; position < r.next && len(batch) < maxBatchEntries; position++ {
-		batch = append(batch, r.entries[position%maxLogEntries])
+	for ; position < l.next && len(batch) < maxBatchEntries; position++ {
+		batch = append(batch, l.entries[position%maxLogEntries])
 	}
-	return batch, position, missed, r.added
+	return batch, position, missed, l.added
 }

@@ -102,59 +102,59 @@ func newTestCluster(t *testing.T, nodes int, stack cluster.Stack) *testCluster {
 }
 
 // withCheckout loads the checkout's image, and uses its CLI.
-func (l *testCluster) withCheckout() *testCluster {
-	l.T.Helper()
-	archive, err := newBuilder(l.T).Kith(l.T.Context())
-	l.Must(err)
-	l.Must(l.Load(l.T.Context(), archive))
-	l.cliPath = repoPath(l.T, "build", "image", "kith")
-	l.image = artifacts.KithRepository + ":" + strings.TrimSpace(runCommand(l.T, "", nil, l.cliPath, "--version"))
-	return l
+func (c *testCluster) withCheckout() *testCluster {
+	c.T.Helper()
+	archive, err := newBuilder(c.T).Kith(c.T.Context())
+	c.Must(err)
+	c.Must(c.Load(c.T.Context(), archive))
+	c.cliPath = repoPath(c.T, "build", "image", "kith")
+	c.image = artifacts.KithRepository + ":" + strings.TrimSpace(runCommand(c.T, "", nil, c.cliPath, "--version"))
+	return c
 }
 
 // addPlugins installs reference CNI plugins on all nodes.
-func (l *testCluster) addPlugins(names ...string) {
-	l.T.Helper()
+func (c *testCluster) addPlugins(names ...string) {
+	c.T.Helper()
 	for _, name := range names {
-		program, err := newBuilder(l.T).Program(l.T.Context(), name)
-		l.Must(err)
-		for _, n := range l.Members {
-			runCommand(l.T, "", nil, "cp", program, filepath.Join(l.NodeDir(n.Name), "cni-bin"))
+		program, err := newBuilder(c.T).Program(c.T.Context(), name)
+		c.Must(err)
+		for _, n := range c.Members {
+			runCommand(c.T, "", nil, "cp", program, filepath.Join(c.NodeDir(n.Name), "cni-bin"))
 		}
 	}
 }
 
-func (l *testCluster) kithCommand(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(l.T.Context(), l.cliPath, append([]string{"--kubeconfig=" + l.Kubeconfig(), "--request-timeout=1m"}, args...)...)
+func (c *testCluster) kithCommand(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(c.T.Context(), c.cliPath, append([]string{"--kubeconfig=" + c.Kubeconfig(), "--request-timeout=1m"}, args...)...)
 	cmd.Dir = os.TempDir()
 	return cmd
 }
 
 // runKith runs the CLI, requires the given exit code, and returns its combined output.
-func (l *testCluster) runKith(code int, args ...string) string {
-	l.T.Helper()
-	cmd, start := l.kithCommand(args...), time.Now()
+func (c *testCluster) runKith(code int, args ...string) string {
+	c.T.Helper()
+	cmd, start := c.kithCommand(args...), time.Now()
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState.ExitCode() != code {
-		l.T.Fatalf("kith %s: %v, want exit code %d\n%s", strings.Join(args, " "), err, code, out)
+		c.T.Fatalf("kith %s: %v, want exit code %d\n%s", strings.Join(args, " "), err, code, out)
 	}
 	if len(out) < 8<<10 {
-		l.T.Logf("kith %s (%.0f s)\n%s", strings.Join(args, " "), time.Since(start).Seconds(), out)
+		c.T.Logf("kith %s (%.0f s)\n%s", strings.Join(args, " "), time.Since(start).Seconds(), out)
 	}
 	return string(out)
 }
 
 // apply retries until the API server serves a new CRD and new namespaces have their service accounts.
-func (l *testCluster) apply(manifest string) {
-	l.T.Helper()
-	eventually(l.T, func() error { return l.Apply(l.T.Context(), manifest) })
+func (c *testCluster) apply(manifest string) {
+	c.T.Helper()
+	eventually(c.T, func() error { return c.Apply(c.T.Context(), manifest) })
 }
 
-func (l *testCluster) nodeName(i int) string { return l.Members[i].Name }
+func (c *testCluster) nodeName(i int) string { return c.Members[i].Name }
 
-func (l *testCluster) runOnNode(node int, script string) string {
-	l.T.Helper()
-	return l.MustExec(l.nodeName(node), "sh", "-ec", script)
+func (c *testCluster) runOnNode(node int, script string) string {
+	c.T.Helper()
+	return c.MustExec(c.nodeName(node), "sh", "-ec", script)
 }
 
 // nodeStateScript prints everything that Kith or flannel could leave on a node. It omits the rules of the kubelet and
@@ -173,43 +173,43 @@ find /etc/cni/net.d /opt/cni/bin /var/lib/kith /run/kith /run/flannel /run/netns
 `
 
 // snapshot returns sorted lines that describe the nodes, their Node objects and Kith's other objects.
-func (l *testCluster) snapshot() (lines []string) {
-	l.T.Helper()
-	for i := range l.Members {
-		text := l.runOnNode(i, nodeStateScript) + l.MustKubectl("get", "node", l.nodeName(i), "-o", `go-template=`+
+func (c *testCluster) snapshot() (lines []string) {
+	c.T.Helper()
+	for i := range c.Members {
+		text := c.runOnNode(i, nodeStateScript) + c.MustKubectl("get", "node", c.nodeName(i), "-o", `go-template=`+
 			`{{range $k, $v := .metadata.annotations}}annotation {{$k}}{{"\n"}}{{end}}{{range $k, $v := .metadata.labels}}label {{$k}}{{"\n"}}{{end}}`+
 			`{{range .status.conditions}}condition {{.type}}{{"\n"}}{{end}}{{range .spec.taints}}taint {{.key}}{{"\n"}}{{end}}`)
 		for line := range strings.Lines(text) {
 			if !strings.Contains(line, "taint node.kubernetes.io/") && !strings.Contains(line, "node.alpha.kubernetes.io/ttl") {
-				lines = append(lines, l.nodeName(i)+": "+strings.TrimSpace(line))
+				lines = append(lines, c.nodeName(i)+": "+strings.TrimSpace(line))
 			}
 		}
 	}
-	objects := l.MustKubectl("get", "-A", "-o", "name", "pods,daemonsets,configmaps,secrets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings,"+
+	objects := c.MustKubectl("get", "-A", "-o", "name", "pods,daemonsets,configmaps,secrets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings,"+
 		"validatingadmissionpolicies,validatingadmissionpolicybindings")
 	lines = append(lines, regexp.MustCompile(`\S+/kith\S*`).FindAllString(objects, -1)...)
 	slices.Sort(lines)
 	return lines
 }
 
-func (l *testCluster) checkSnapshot(step string, want []string) {
-	l.T.Helper()
-	if diff := cmp.Diff(want, l.snapshot()); diff != "" {
-		l.T.Errorf("%s changed the cluster (-before +after):\n%s", step, diff)
+func (c *testCluster) checkSnapshot(step string, want []string) {
+	c.T.Helper()
+	if diff := cmp.Diff(want, c.snapshot()); diff != "" {
+		c.T.Errorf("%s changed the cluster (-before +after):\n%s", step, diff)
 	}
 }
 
 // checkAbsent fails if a line of the cluster's snapshot matches the pattern.
-func (l *testCluster) checkAbsent(step, pattern string) {
-	l.T.Helper()
-	for _, line := range l.snapshot() {
+func (c *testCluster) checkAbsent(step, pattern string) {
+	c.T.Helper()
+	for _, line := range c.snapshot() {
 		if regexp.MustCompile(pattern).MatchString(line) {
-			l.T.Errorf("%s left %s", step, line)
+			c.T.Errorf("%s left %s", step, line)
 		}
 	}
 }
 
-func (l *testCluster) kubectlWithTimeout(args ...string) {
-	l.T.Helper()
-	l.MustKubectl(append(args, fmt.Sprint("--timeout=", waitTimeout))...)
+func (c *testCluster) kubectlWithTimeout(args ...string) {
+	c.T.Helper()
+	c.MustKubectl(append(args, fmt.Sprint("--timeout=", waitTimeout))...)
 }

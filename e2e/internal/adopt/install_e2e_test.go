@@ -84,12 +84,12 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 
 // waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds
 // old.
-func (l *testCluster) waitForNodes() {
-	l.T.Helper()
-	l.kubectlWithTimeout("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
-	for i := range l.Members {
-		eventually(l.T, func() error {
-			_, err := l.ExecRun(l.nodeName(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
+func (c *testCluster) waitForNodes() {
+	c.T.Helper()
+	c.kubectlWithTimeout("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
+	for i := range c.Members {
+		eventually(c.T, func() error {
+			_, err := c.ExecRun(c.nodeName(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
 			return err
 		})
 	}
@@ -107,17 +107,17 @@ wireguard: {implementation: %s, rotation: off}
 `
 
 // checkRendering compares kith install --dry-run with the chart.
-func (l *testCluster) checkRendering() {
-	l.T.Helper()
+func (c *testCluster) checkRendering() {
+	c.T.Helper()
 	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
 		values := "createNamespace: true\nimage: {repository: example.com/kith, tag: v9}\nimagePullSecrets: [{name: login}]\nconfig:\n  " + strings.ReplaceAll(config, "\n", "\n  ")
-		chart := runCommand(l.T, "", nil, toolPath(l.T, "helm"), "template", "kith", repoPath(l.T, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(l.T, values))
-		cli := l.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(l.T, config))
+		chart := runCommand(c.T, "", nil, toolPath(c.T, "helm"), "template", "kith", repoPath(c.T, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(c.T, values))
+		cli := c.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(c.T, config))
 		ignored := cmpopts.IgnoreMapEntries(func(key string, _ any) bool {
 			return key == "helm.sh/chart" || key == "app.kubernetes.io/managed-by" || key == "checksum/config"
 		})
-		if diff := cmp.Diff(decodeManifest(l.T, chart), decodeManifest(l.T, cli), ignored); diff != "" {
-			l.T.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
+		if diff := cmp.Diff(decodeManifest(c.T, chart), decodeManifest(c.T, cli), ignored); diff != "" {
+			c.T.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
 		}
 	}
 }

@@ -53,32 +53,32 @@ func TestMigrationFromFlannelKeepsServiceUp(t *testing.T) {
 
 const flannelMTU, kithMTU = "1450", "1440"
 
-func (l *testCluster) migrateAll() {
-	l.T.Helper()
-	l.checkAvailabilityDuring("all nodes", func() { checkContains(l.T, l.runKith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
-	checkContains(l.T, l.runKith(1, "migrate", "finish", "--yes"), "flannel is still installed")
-	l.checkAvailabilityDuring("finish", func() {
-		l.MustKubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
-		checkContains(l.T, l.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
-		l.runKith(0, "migrate", "finish", "--yes")
+func (c *testCluster) migrateAll() {
+	c.T.Helper()
+	c.checkAvailabilityDuring("all nodes", func() { checkContains(c.T, c.runKith(0, "migrate", "--yes", "--image", c.image), "All nodes use Kith") })
+	checkContains(c.T, c.runKith(1, "migrate", "finish", "--yes"), "flannel is still installed")
+	c.checkAvailabilityDuring("finish", func() {
+		c.MustKubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
+		checkContains(c.T, c.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
+		c.runKith(0, "migrate", "finish", "--yes")
 	})
-	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
-	l.checkWorkloads(kithMTU)
-	if out := l.runKith(0, "status"); strings.Contains(out, "Migration") {
-		l.T.Error("kith status still reports the migration")
+	c.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
+	c.checkWorkloads(kithMTU)
+	if out := c.runKith(0, "status"); strings.Contains(out, "Migration") {
+		c.T.Error("kith status still reports the migration")
 	}
-	l.runKith(0, "test")
-	l.checkEnforcement()
+	c.runKith(0, "test")
+	c.checkEnforcement()
 }
 
 // interruptKith kills the CLI shortly after it has printed the text after.
-func (l *testCluster) interruptKith(after string, args ...string) {
-	l.T.Helper()
-	cmd := l.kithCommand(args...)
+func (c *testCluster) interruptKith(after string, args ...string) {
+	c.T.Helper()
+	cmd := c.kithCommand(args...)
 	out, err := cmd.StdoutPipe()
-	l.Must(err)
+	c.Must(err)
 	cmd.Stderr = cmd.Stdout
-	l.Must(cmd.Start())
+	c.Must(cmd.Start())
 	var seen strings.Builder
 	for lines := bufio.NewScanner(out); !strings.Contains(seen.String(), after) && lines.Scan(); {
 		seen.WriteString(lines.Text() + "\n")
@@ -86,24 +86,24 @@ func (l *testCluster) interruptKith(after string, args ...string) {
 	time.Sleep(700 * time.Millisecond)
 	_ = cmd.Process.Kill() // the exit status is checked below
 	if err := cmd.Wait(); cmd.ProcessState.Exited() {
-		l.T.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
+		c.T.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
 	}
 }
 
-func (l *testCluster) checkDisruptionBudget() {
-	l.T.Helper()
+func (c *testCluster) checkDisruptionBudget() {
+	c.T.Helper()
 	web := func() string {
-		return l.MustKubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.nodeName(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
+		return c.MustKubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+c.nodeName(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
 	}
 	budget := func(n int) {
-		l.MustKubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
+		c.MustKubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
 	}
-	l.kubectlWithTimeout("rollout", "status", "deployment/web")
+	c.kubectlWithTimeout("rollout", "status", "deployment/web")
 	before := web()
 	budget(0)
-	checkContains(l.T, l.runKith(1, "migrate", "--yes", "--node", l.nodeName(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
+	checkContains(c.T, c.runKith(1, "migrate", "--yes", "--node", c.nodeName(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
 	if after := web(); after != before || before == "" {
-		l.T.Errorf("the protected pods changed from %q to %q", before, after)
+		c.T.Errorf("the protected pods changed from %q to %q", before, after)
 	}
 	budget(1)
 }
@@ -209,33 +209,33 @@ spec:
         volumeMounts: [{name: log, mountPath: /log}]
 `
 
-func (l *testCluster) startWorkloads() {
-	l.T.Helper()
-	program, err := newBuilder(l.T).Program(l.T.Context(), "webload")
-	l.Must(err)
-	archive := filepath.Join(l.T.TempDir(), "webload.tar")
-	l.Must(image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
-	l.Must(l.Load(l.T.Context(), archive))
-	l.Must(l.WaitReady(l.T.Context()))
-	l.apply(webWorkloads)
-	l.kubectlWithTimeout("rollout", "status", "deployment/web")
-	l.apply(fmt.Sprintf(clientDaemonSet, "client") + "---" + fmt.Sprintf(clientDaemonSet, "denied"))
-	l.kubectlWithTimeout("rollout", "status", "daemonset")
-	for _, n := range l.Members {
-		cmd := l.Outside(program, "get", fmt.Sprintf("http://%s:30081", n.Addresses[0]), filepath.Join(l.NodeDir(n.Name), "log", "nodeport-"+n.Name+".requests"))
-		l.Must(cmd.Start())
-		l.T.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+func (c *testCluster) startWorkloads() {
+	c.T.Helper()
+	program, err := newBuilder(c.T).Program(c.T.Context(), "webload")
+	c.Must(err)
+	archive := filepath.Join(c.T.TempDir(), "webload.tar")
+	c.Must(image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
+	c.Must(c.Load(c.T.Context(), archive))
+	c.Must(c.WaitReady(c.T.Context()))
+	c.apply(webWorkloads)
+	c.kubectlWithTimeout("rollout", "status", "deployment/web")
+	c.apply(fmt.Sprintf(clientDaemonSet, "client") + "---" + fmt.Sprintf(clientDaemonSet, "denied"))
+	c.kubectlWithTimeout("rollout", "status", "daemonset")
+	for _, n := range c.Members {
+		cmd := c.Outside(program, "get", fmt.Sprintf("http://%s:30081", n.Addresses[0]), filepath.Join(c.NodeDir(n.Name), "log", "nodeport-"+n.Name+".requests"))
+		c.Must(cmd.Start())
+		c.T.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
 	}
 }
 
 // checkWorkloads waits until every node's hostPort and NodePort lead to pods with the given MTU, which identifies their
 // CNI plugin.
-func (l *testCluster) checkWorkloads(mtu string) {
-	l.T.Helper()
-	for _, n := range l.Members {
+func (c *testCluster) checkWorkloads(mtu string) {
+	c.T.Helper()
+	for _, n := range c.Members {
 		for _, port := range []int{8089, 30081} {
-			eventually(l.T, func() error {
-				out, err := l.OutsideRun(l.T.Context(), "curl", "-sm2", fmt.Sprintf("http://%s:%d", n.Addresses[0], port))
+			eventually(c.T, func() error {
+				out, err := c.OutsideRun(c.T.Context(), "curl", "-sm2", fmt.Sprintf("http://%s:%d", n.Addresses[0], port))
 				if out != mtu {
 					return fmt.Errorf("port %d of node %s: got MTU %q (%v), want %s", port, n.Name, out, err, mtu)
 				}
@@ -253,14 +253,14 @@ type loggedRequest struct {
 func (r loggedRequest) failed() bool { return r.response == "-" }
 
 // readRequestLogs returns, by log file, the chronological requests of each client whose name has the prefix.
-func (l *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest {
-	l.T.Helper()
-	files, err := filepath.Glob(filepath.Join(l.NodeDir("*"), "log", prefix+"-*.requests"))
-	l.Must(err)
+func (c *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest {
+	c.T.Helper()
+	files, err := filepath.Glob(filepath.Join(c.NodeDir("*"), "log", prefix+"-*.requests"))
+	c.Must(err)
 	all := map[string][]loggedRequest{}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		l.Must(err)
+		c.Must(err)
 		var list []loggedRequest
 		for line := range strings.Lines(string(text)) {
 			var r loggedRequest
@@ -278,9 +278,9 @@ func (l *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest 
 
 // longestOutage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss
 // of a single replica also counts.
-func (l *testCluster) longestOutage(prefix string, since time.Time) (longest time.Duration, summary string) {
+func (c *testCluster) longestOutage(prefix string, since time.Time) (longest time.Duration, summary string) {
 	sent, failed, worst := 0, 0, "none"
-	for name, list := range l.readRequestLogs(prefix) {
+	for name, list := range c.readRequestLogs(prefix) {
 		var first, last time.Time
 		for _, r := range list {
 			if r.start.Before(since) {
@@ -299,33 +299,33 @@ func (l *testCluster) longestOutage(prefix string, since time.Time) (longest tim
 		}
 	}
 	if sent < 20 {
-		l.T.Errorf("the %s clients sent only %d requests", prefix, sent)
+		c.T.Errorf("the %s clients sent only %d requests", prefix, sent)
 	}
 	return longest, fmt.Sprintf("%d of %d requests failed, longest outage %.2f s (%s)", failed, sent, longest.Seconds(), worst)
 }
 
 // checkAvailabilityDuring checks that the Service stays available to pods while a step runs. NodePorts are only logged,
 // because they are unavailable on a node that switches plugins.
-func (l *testCluster) checkAvailabilityDuring(name string, step func()) {
-	l.T.Helper()
+func (c *testCluster) checkAvailabilityDuring(name string, step func()) {
+	c.T.Helper()
 	start := time.Now()
 	step()
-	l.kubectlWithTimeout("rollout", "status", "daemonset")
+	c.kubectlWithTimeout("rollout", "status", "daemonset")
 	time.Sleep(3 * time.Second) // includes the requests of the clients that have just started
-	longest, summary := l.longestOutage("client", start)
-	_, nodePorts := l.longestOutage("nodeport", start)
-	l.T.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
+	longest, summary := c.longestOutage("client", start)
+	_, nodePorts := c.longestOutage("nodeport", start)
+	c.T.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
 	if longest > 2*time.Second {
-		l.T.Errorf("%s: the Service had an outage of %s", name, longest)
+		c.T.Errorf("%s: the Service had an outage of %s", name, longest)
 	}
 }
 
 // checkEnforcement checks that flannel's pods served the denied clients, and that Kith's pods never did.
-func (l *testCluster) checkEnforcement() {
-	l.T.Helper()
+func (c *testCluster) checkEnforcement() {
+	c.T.Helper()
 	responses := func(prefix string) map[string]int {
 		counts := map[string]int{}
-		for _, list := range l.readRequestLogs(prefix) {
+		for _, list := range c.readRequestLogs(prefix) {
 			for _, r := range list {
 				counts[r.response]++
 			}
@@ -333,8 +333,8 @@ func (l *testCluster) checkEnforcement() {
 		return counts
 	}
 	allowed, denied := responses("client"), responses("denied")
-	l.T.Logf("responses by MTU: %v to allowed clients, %v to denied ones", allowed, denied)
+	c.T.Logf("responses by MTU: %v to allowed clients, %v to denied ones", allowed, denied)
 	if allowed[kithMTU] == 0 || denied[kithMTU] > 0 || denied["-"] == 0 || len(denied) != 2 {
-		l.T.Error("want responses from Kith's pods to the allowed clients only, and from flannel's to both")
+		c.T.Error("want responses from Kith's pods to the allowed clients only, and from flannel's to both")
 	}
 }

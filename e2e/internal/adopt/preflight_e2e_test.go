@@ -56,23 +56,23 @@ spec:
 // expectedProblem is a problem's code, one of its nodes (any if empty), and a substring of its detail.
 type expectedProblem struct{ code, node, detail string }
 
-func (l *testCluster) checkPreflight(code int, wanted []expectedProblem, args ...string) {
-	l.T.Helper()
+func (c *testCluster) checkPreflight(code int, wanted []expectedProblem, args ...string) {
+	c.T.Helper()
 	type problem struct {
 		Code, Detail, Remedy string
 		Nodes                []string
 	}
 	var report struct{ Problems []problem }
-	out := l.runKith(code, append([]string{"preflight", "-o", "json", "--image", l.image}, args...)...)
-	l.Must(json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
+	out := c.runKith(code, append([]string{"preflight", "-o", "json", "--image", c.image}, args...)...)
+	c.Must(json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
 	if len(wanted) == 0 && len(report.Problems) > 0 {
-		l.T.Errorf("want no problems, got %+v", report.Problems)
+		c.T.Errorf("want no problems, got %+v", report.Problems)
 	}
 	for _, want := range wanted {
 		if !slices.ContainsFunc(report.Problems, func(p problem) bool {
 			return p.Code == want.code && strings.Contains(p.Detail, want.detail) && p.Remedy != "" && (want.node == "" || slices.Contains(p.Nodes, want.node))
 		}) {
-			l.T.Errorf("%+v is missing from %+v", want, report.Problems)
+			c.T.Errorf("%+v is missing from %+v", want, report.Problems)
 		}
 	}
 }

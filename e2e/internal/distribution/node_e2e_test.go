@@ -132,71 +132,71 @@ func startTestCluster(t *testing.T) testCluster {
 
 // raiseEmulatorPriority gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large
 // part of a core, so a guest with a smaller share makes little progress, and uses more CPU time in total.
-func (l testCluster) raiseEmulatorPriority(pid int) {
+func (c testCluster) raiseEmulatorPriority(pid int) {
 	// With autogroups, the nice value of a process counts only within its session.
 	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0o644)
 	if errors.Is(err, os.ErrNotExist) {
 		err = nil
 	}
 	if err := errors.Join(err, unix.Setpriority(unix.PRIO_PGRP, pid, -5)); err != nil {
-		l.T.Logf("the guest keeps its priority, and will be slow on a busy machine: %v", err)
+		c.T.Logf("the guest keeps its priority, and will be slow on a busy machine: %v", err)
 	}
 }
 
-func (l testCluster) await(what string, check func() error) {
-	l.T.Helper()
-	fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}.Await(l.T, what, check)
+func (c testCluster) await(what string, check func() error) {
+	c.T.Helper()
+	fixture.Poller{Timeout: 6 * time.Minute, Interval: 2 * time.Second}.Await(c.T, what, check)
 }
 
 // runFlowsPod starts a pod that runs the flows program, and returns the pod's IPs.
-func (l testCluster) runFlowsPod(role, node string, args ...string) []string {
-	l.T.Helper()
-	l.MustKubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
+func (c testCluster) runFlowsPod(role, node string, args ...string) []string {
+	c.T.Helper()
+	c.MustKubectl(append([]string{"run", role, "--image", artifacts.FlowsImage, "--labels", "role=" + role, "--overrides",
 		fmt.Sprintf(`{"spec": {"nodeName": %q, "terminationGracePeriodSeconds": 0}}`, node), "--"}, args...)...)
-	l.MustKubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/"+role)
-	return strings.Fields(l.MustKubectl("get", "pod", role, "-o", "jsonpath={.status.podIPs[*].ip}"))
+	c.MustKubectl("wait", "--for=condition=Ready", "--timeout=10m", "pod/"+role)
+	return strings.Fields(c.MustKubectl("get", "pod", role, "-o", "jsonpath={.status.podIPs[*].ip}"))
 }
 
-func (l testCluster) readFlowState(pod string) (s fixture.FlowState, err error) {
-	err = json.Unmarshal([]byte(l.MustKubectl("logs", "--tail=1", pod)), &s)
+func (c testCluster) readFlowState(pod string) (s fixture.FlowState, err error) {
+	err = json.Unmarshal([]byte(c.MustKubectl("logs", "--tail=1", pod)), &s)
 	if s.Broken > 0 {
-		l.T.Fatalf("a connection of %s was reset: %+v", pod, s)
+		c.T.Fatalf("a connection of %s was reset: %+v", pod, s)
 	}
 	return s, err
 }
 
-func (l testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) bool) {
-	l.T.Helper()
-	l.await(what, func() error {
-		if s, err := l.readFlowState(pod); err != nil || !done(s) {
+func (c testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) bool) {
+	c.T.Helper()
+	c.await(what, func() error {
+		if s, err := c.readFlowState(pod); err != nil || !done(s) {
 			return fmt.Errorf("%+v (%v)", s, err)
 		}
 		return nil
 	})
 }
 
-func (l testCluster) awaitEchoes(connections int) {
-	l.T.Helper()
-	before, _ := l.readFlowState("client") // zero until the pod prints its first line
-	l.awaitFlows("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
+func (c testCluster) awaitEchoes(connections int) {
+	c.T.Helper()
+	before, _ := c.readFlowState("client") // zero until the pod prints its first line
+	c.awaitFlows("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
 // checkClientStalled returns nil if the client's counters, printed once per second, did not change over its last five
 // lines.
-func (l testCluster) checkClientStalled() error {
-	lines := strings.Fields(l.MustKubectl("logs", "--tail=5", "client"))
+func (c testCluster) checkClientStalled() error {
+	lines := strings.Fields(c.MustKubectl("logs", "--tail=5", "client"))
 	if len(lines) != 5 || lines[0] != lines[4] {
 		return fmt.Errorf("the client reports %s", lines)
 	}
 	return nil
 }
 
-func (l testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus) bool) (r fixture.AgentStatus) {
-	l.T.Helper()
-	agent := l.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
+func (c testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus) bool) (r fixture.AgentStatus) {
+	c.T.Helper()
+	agent := c.MustKubectl("-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
 		"--field-selector=spec.nodeName="+guestNode, "-o", "jsonpath={.items[0].metadata.name}")
-	l.await(what, func() error {
-		out, err := l.Kubectl(l.T.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
+	c.await(what, func() error {
+		out, err := c.Kubectl(c.T.Context(), "-n", "kith-system", "exec", agent, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
 		if err := errors.Join(err, json.Unmarshal([]byte(out), &r)); err != nil || !done(r) {
 			return fmt.Errorf("%s (%v)", out, err)
 		}
@@ -205,10 +205,10 @@ func (l testCluster) awaitGuestStatus(what string, done func(fixture.AgentStatus
 	return r
 }
 
-func (l testCluster) rotateKeys(before fixture.AgentStatus) {
-	kith := filepath.Join(l.RepoRoot, "build", "image", "kith")
-	if out, err := exec.CommandContext(l.T.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
-		l.T.Fatalf("kith mesh rotate: %v\n%s", err, out)
+func (c testCluster) rotateKeys(before fixture.AgentStatus) {
+	kith := filepath.Join(c.RepoRoot, "build", "image", "kith")
+	if out, err := exec.CommandContext(c.T.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", c.Kubeconfig()).CombinedOutput(); err != nil {
+		c.T.Fatalf("kith mesh rotate: %v\n%s", err, out)
 	}
-	l.awaitGuestStatus("the guest sends with new keys", func(r fixture.AgentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
+	c.awaitGuestStatus("the guest sends with new keys", func(r fixture.AgentStatus) bool { return r.Keys.Settled > before.Keys.Generation })
 }

@@ -140,20 +140,20 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	return l
 }
 
-func (l *testCluster) startEndpoints() (err error) {
-	for _, n := range l.nodes {
+func (c *testCluster) startEndpoints() (err error) {
+	for _, n := range c.nodes {
 		for _, e := range []*endpoint{n.trustedPod, n.untrustedPod} {
-			if e.pod, err = l.createPod(n, e.role); err != nil {
+			if e.pod, err = c.createPod(n, e.role); err != nil {
 				return err
 			}
 		}
 	}
-	for _, n := range l.nodes {
-		if err := errors.Join(l.prepareHost(n), l.attachPod(n.trustedPod), l.attachPod(n.untrustedPod)); err != nil {
+	for _, n := range c.nodes {
+		if err := errors.Join(c.prepareHost(n), c.attachPod(n.trustedPod), c.attachPod(n.untrustedPod)); err != nil {
 			return err
 		}
 		// This also proves that the runtime's log has the expected format.
-		if err := l.await("containerd logs the start", func() error { return l.sandboxes.requireAttempt(n.trustedPod.pod.name) }); err != nil {
+		if err := c.await("containerd logs the start", func() error { return c.sandboxes.requireAttempt(n.trustedPod.pod.name) }); err != nil {
 			return err
 		}
 	}
@@ -162,71 +162,71 @@ func (l *testCluster) startEndpoints() (err error) {
 
 // startTraffic starts the flows and applies the policies. Every denied flow must first arrive without policies, which
 // proves that its probes can fail the test.
-func (l *testCluster) startTraffic() error {
-	go l.traffic.run(l.ctx)
+func (c *testCluster) startTraffic() error {
+	go c.traffic.run(c.ctx)
 	err := inOrder(func() error {
-		return l.await("all flows arrive without policies", func() error {
-			for _, f := range l.traffic.flows {
-				if f.verdict == denied && l.traffic.state(f).arrived == 0 {
+		return c.await("all flows arrive without policies", func() error {
+			for _, f := range c.traffic.flows {
+				if f.verdict == denied && c.traffic.state(f).arrived == 0 {
 					return fmt.Errorf("%s does not arrive", f)
 				}
 			}
-			return l.traffic.requireReplies(time.Time{})
+			return c.traffic.requireReplies(time.Time{})
 		})
-	}, l.apply(renderPolicies(l.nodes)))
+	}, c.apply(renderPolicies(c.nodes)))
 	if err != nil {
 		return err
 	}
-	return inOrder(l.awaitPolicies, func() error {
-		return l.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
-			run := l.runStatus()
-			if run.exitCode != 0 || !run.decode().All(func(r fixture.AgentStatus) bool { return encryptsNodeTraffic(r, len(l.nodes)-1) }) {
+	return inOrder(c.awaitPolicies, func() error {
+		return c.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
+			run := c.runStatus()
+			if run.exitCode != 0 || !run.decode().All(func(r fixture.AgentStatus) bool { return encryptsNodeTraffic(r, len(c.nodes)-1) }) {
 				return fmt.Errorf("exit code %d: %s", run.exitCode, run.problems())
 			}
-			l.gossipKey = run.decode().Nodes[0].Report.Gossip.Keys[0]
-			return l.traffic.requireReplies(time.Time{})
+			c.gossipKey = run.decode().Nodes[0].Report.Gossip.Keys[0]
+			return c.traffic.requireReplies(time.Time{})
 		})
 	})
 }
 
 // awaitPolicies waits until no denied flow has arrived for a while, and from then on records each arrival.
-func (l *testCluster) awaitPolicies() error {
+func (c *testCluster) awaitPolicies() error {
 	previous := -1
-	return l.awaitEvery(minOutage, "the denied flows stop", func() error {
+	return c.awaitEvery(minOutage, "the denied flows stop", func() error {
 		arrived := 0
-		for _, f := range l.traffic.flows {
+		for _, f := range c.traffic.flows {
 			if f.verdict == denied {
-				arrived += l.traffic.state(f).arrived
+				arrived += c.traffic.state(f).arrived
 			}
 		}
 		if arrived != previous {
 			previous = arrived
 			return errors.New("denied packets still arrive")
 		}
-		for _, f := range l.traffic.flows {
+		for _, f := range c.traffic.flows {
 			if f.verdict == denied {
-				l.traffic.resumeDenial(f)
+				c.traffic.resumeDenial(f)
 			}
 		}
 		return nil
 	})
 }
 
-func (l *testCluster) await(what string, check func() error) error {
-	return l.awaitEvery(pollInterval, what, check)
+func (c *testCluster) await(what string, check func() error) error {
+	return c.awaitEvery(pollInterval, what, check)
 }
 
-func (l *testCluster) awaitEvery(interval time.Duration, what string, check func() error) error {
+func (c *testCluster) awaitEvery(interval time.Duration, what string, check func() error) error {
 	poller := fixture.Poller{Timeout: waitTimeout, Interval: interval}
-	if err := poller.Until(l.ctx, check); err != nil {
+	if err := poller.Until(c.ctx, check); err != nil {
 		return fmt.Errorf("waited %s until %s: %w", waitTimeout, what, err)
 	}
 	return nil
 }
 
 // repeatInBackground calls a function until it fails or stop is called. stop returns its error.
-func (l *testCluster) repeatInBackground(do func() error) (stop func() error) {
-	ctx, cancel := context.WithCancel(l.ctx)
+func (c *testCluster) repeatInBackground(do func() error) (stop func() error) {
+	ctx, cancel := context.WithCancel(c.ctx)
 	result := make(chan error, 1)
 	go func() {
 		var err error
@@ -239,31 +239,31 @@ func (l *testCluster) repeatInBackground(do func() error) (stop func() error) {
 }
 
 // untilAccepted repeats an idempotent API request, because another action may have made the API server unreachable.
-func (l *testCluster) untilAccepted(request func(context.Context) error) error {
-	return l.awaitEvery(time.Second, "the API server accepts a request", func() error {
-		ctx, cancel := context.WithTimeout(l.ctx, 15*time.Second)
+func (c *testCluster) untilAccepted(request func(context.Context) error) error {
+	return c.awaitEvery(time.Second, "the API server accepts a request", func() error {
+		ctx, cancel := context.WithTimeout(c.ctx, 15*time.Second)
 		defer cancel()
 		return request(ctx)
 	})
 }
 
-func (l *testCluster) kubectl(args ...string) func() error {
+func (c *testCluster) kubectl(args ...string) func() error {
 	return func() error {
-		return l.untilAccepted(func(ctx context.Context) error { _, err := l.cluster.Kubectl(ctx, args...); return err })
+		return c.untilAccepted(func(ctx context.Context) error { _, err := c.cluster.Kubectl(ctx, args...); return err })
 	}
 }
 
-func (l *testCluster) apply(objects string) func() error {
+func (c *testCluster) apply(objects string) func() error {
 	return func() error {
-		return l.untilAccepted(func(ctx context.Context) error { return l.cluster.Apply(ctx, objects) })
+		return c.untilAccepted(func(ctx context.Context) error { return c.cluster.Apply(ctx, objects) })
 	}
 }
 
-func (l *testCluster) createPod(n *node, r endpointRole) (pod, error) {
-	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, l.podCount.Add(1))}
-	err := inOrder(l.apply(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
-		return l.untilAccepted(func(ctx context.Context) (err error) {
-			p.uid, err = l.cluster.Kubectl(ctx, "get", "pod", p.name, "-o", "jsonpath={.metadata.uid}")
+func (c *testCluster) createPod(n *node, r endpointRole) (pod, error) {
+	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, c.podCount.Add(1))}
+	err := inOrder(c.apply(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
+		return c.untilAccepted(func(ctx context.Context) (err error) {
+			p.uid, err = c.cluster.Kubectl(ctx, "get", "pod", p.name, "-o", "jsonpath={.metadata.uid}")
 			return err
 		})
 	})
@@ -271,13 +271,13 @@ func (l *testCluster) createPod(n *node, r endpointRole) (pod, error) {
 }
 
 // deletePod returns a function that deletes a pod without waiting. awaitDeletions waits at the end of the run.
-func (l *testCluster) deletePod(p pod) func() error {
-	return l.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
+func (c *testCluster) deletePod(p pod) func() error {
+	return c.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
 }
 
-func (l *testCluster) awaitDeletions() error {
-	return l.awaitEvery(time.Second, "the deleted pods are gone", func() error {
-		names, err := l.cluster.Kubectl(l.ctx, "get", "pods", "-o", "jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
+func (c *testCluster) awaitDeletions() error {
+	return c.awaitEvery(time.Second, "the deleted pods are gone", func() error {
+		names, err := c.cluster.Kubectl(c.ctx, "get", "pods", "-o", "jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
 		if names != "" {
 			return fmt.Errorf("still terminating: %s", names)
 		}
@@ -287,9 +287,9 @@ func (l *testCluster) awaitDeletions() error {
 
 // awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the
 // pod.
-func (l *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error) {
-	err = l.await("pod "+p.name+" starts", func() error {
-		pids, err := l.processes(n, "pause")
+func (c *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error) {
+	err = c.await("pod "+p.name+" starts", func() error {
+		pids, err := c.processes(n, "pause")
 		for _, pid := range pids {
 			if cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); strings.Contains(string(cgroups), p.uid) {
 				namespace = fmt.Sprintf("/proc/%d/ns/net", pid)
@@ -301,8 +301,8 @@ func (l *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error)
 	return namespace, err
 }
 
-func (l *testCluster) attachPod(e *endpoint) error {
-	namespace, err := l.awaitSandbox(e.node, e.pod)
+func (c *testCluster) attachPod(e *endpoint) error {
+	namespace, err := c.awaitSandbox(e.node, e.pod)
 	if err != nil {
 		return err
 	}
@@ -311,54 +311,54 @@ func (l *testCluster) attachPod(e *endpoint) error {
 		return err
 	}
 	for _, address := range addresses {
-		if ip := netip.MustParsePrefix(address.String()).Addr(); l.cluster.PodCIDRs()[0].Contains(ip) {
-			return l.traffic.attach(e, namespace, ip)
+		if ip := netip.MustParsePrefix(address.String()).Addr(); c.cluster.PodCIDRs()[0].Contains(ip) {
+			return c.traffic.attach(e, namespace, ip)
 		}
 	}
 	return fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", e.pod.name, addresses)
 }
 
 // prepareHost sets up a node after it has booted. Every second node uses strict reverse path filtering.
-func (l *testCluster) prepareHost(n *node) error {
-	return errors.Join(l.traffic.attach(n.hostNetwork, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
+func (c *testCluster) prepareHost(n *node) error {
+	return errors.Join(c.traffic.attach(n.hostNetwork, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
 	}))
 }
 
-func (l *testCluster) detachAll(n *node) {
+func (c *testCluster) detachAll(n *node) {
 	for _, e := range []*endpoint{n.hostNetwork, n.trustedPod, n.untrustedPod} {
-		l.traffic.detach(e)
+		c.traffic.detach(e)
 	}
 }
 
-func (l *testCluster) powerCycle(n *node) error {
-	before, err := l.processes(n, agentProgram)
+func (c *testCluster) powerCycle(n *node) error {
+	before, err := c.processes(n, agentProgram)
 	if err != nil {
 		return err
 	}
-	l.detachAll(n)
-	l.rebootMu.Lock()
-	err = l.cluster.Restart(n.name)
-	l.rebootMu.Unlock()
+	c.detachAll(n)
+	c.rebootMu.Lock()
+	err = c.cluster.Restart(n.name)
+	c.rebootMu.Unlock()
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(before, func(pid int) bool { return unix.Kill(pid, 0) == nil }) {
 		return errors.New("the agent survived the reboot")
 	}
-	return l.prepareHost(n)
+	return c.prepareHost(n)
 }
 
 // betweenReboots runs a function while no node is rebooting. Use it for anything that looks up a node's process.
-func (l *testCluster) betweenReboots(do func() error) error {
-	l.rebootMu.RLock()
-	defer l.rebootMu.RUnlock()
+func (c *testCluster) betweenReboots(do func() error) error {
+	c.rebootMu.RLock()
+	defer c.rebootMu.RUnlock()
 	return do()
 }
 
-func (l *testCluster) runOnNode(n *node, script string) error {
-	return l.betweenReboots(func() error {
-		if _, err := l.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
+func (c *testCluster) runOnNode(n *node, script string) error {
+	return c.betweenReboots(func() error {
+		if _, err := c.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
 			return fmt.Errorf("%q on %s: %w", script, n.name, err)
 		}
 		return nil
@@ -366,12 +366,12 @@ func (l *testCluster) runOnNode(n *node, script string) error {
 }
 
 // runInPod runs a script with this machine's programs in a pod's network namespace.
-func (l *testCluster) runInPod(e *endpoint, script string) (string, error) {
-	s := l.traffic.socketsOf(e)
+func (c *testCluster) runInPod(e *endpoint, script string) (string, error) {
+	s := c.traffic.socketsOf(e)
 	if s == nil {
 		return "", fmt.Errorf("%s is not running", e)
 	}
-	out, err := exec.CommandContext(l.ctx, "nsenter", "--net="+s.netnsPath, "sh", "-ec", script).CombinedOutput()
+	out, err := exec.CommandContext(c.ctx, "nsenter", "--net="+s.netnsPath, "sh", "-ec", script).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%q in %s: %w: %s", script, e, err, out)
 	}
@@ -380,8 +380,8 @@ func (l *testCluster) runInPod(e *endpoint, script string) (string, error) {
 
 // processes returns the PIDs of a program on a node. For the agent, it omits the init container, which runs the same
 // program.
-func (l *testCluster) processes(n *node, program string) (pids []int, err error) {
-	err = l.betweenReboots(func() error { pids, err = l.cluster.Processes(n.name, program); return err })
+func (c *testCluster) processes(n *node, program string) (pids []int, err error) {
+	err = c.betweenReboots(func() error { pids, err = c.cluster.Processes(n.name, program); return err })
 	return slices.DeleteFunc(pids, func(pid int) bool {
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		return len(args) == 0 || strings.Contains(string(args), "install-cni")
@@ -389,9 +389,9 @@ func (l *testCluster) processes(n *node, program string) (pids []int, err error)
 }
 
 // signal waits until a program runs on the node, signals its processes, and returns their PIDs.
-func (l *testCluster) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
-	err = l.await(program+" can be signaled", func() error {
-		if pids, err = l.processes(n, program); len(pids) == 0 {
+func (c *testCluster) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
+	err = c.await(program+" can be signaled", func() error {
+		if pids, err = c.processes(n, program); len(pids) == 0 {
 			return errors.Join(errors.New("it does not run"), err)
 		}
 		for _, pid := range pids {
@@ -403,9 +403,9 @@ func (l *testCluster) signal(n *node, program string, signal unix.Signal) (pids 
 }
 
 // awaitProcess waits until a program runs on the node, and none of its old processes does.
-func (l *testCluster) awaitProcess(n *node, program string, old []int) error {
-	return l.await(program+" runs", func() error {
-		pids, err := l.processes(n, program)
+func (c *testCluster) awaitProcess(n *node, program string, old []int) error {
+	return c.await(program+" runs", func() error {
+		pids, err := c.processes(n, program)
 		if len(pids) == 0 || slices.ContainsFunc(pids, func(pid int) bool { return slices.Contains(old, pid) }) {
 			return errors.Join(fmt.Errorf("got the processes %d, want others than %d", pids, old), err)
 		}
@@ -421,15 +421,15 @@ func requireStopped(pid int) error {
 	return err
 }
 
-func (l *testCluster) requireAgentReady(n *node) error {
-	return l.runOnNode(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
+func (c *testCluster) requireAgentReady(n *node) error {
+	return c.runOnNode(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
 }
 
 // runKith runs the CLI and returns its standard output.
-func (l *testCluster) runKith(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(l.ctx, waitTimeout)
+func (c *testCluster) runKith(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, l.cliPath, append(args, "--kubeconfig", l.cluster.Kubeconfig())...)
+	cmd := exec.CommandContext(ctx, c.cliPath, append(args, "--kubeconfig", c.cluster.Kubeconfig())...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -439,10 +439,10 @@ func (l *testCluster) runKith(args ...string) (string, error) {
 	return string(out), err
 }
 
-func (l *testCluster) runStatus() (run statusRun) {
+func (c *testCluster) runStatus() (run statusRun) {
 	var err error
 	run.from = time.Now()
-	run.output, err = l.runKith("status", "-o", "json")
+	run.output, err = c.runKith("status", "-o", "json")
 	run.to = time.Now()
 	if err != nil {
 		run.exitCode = -1
@@ -456,9 +456,9 @@ func (l *testCluster) runStatus() (run statusRun) {
 	return run
 }
 
-func (l *testCluster) awaitReports(what string, check func(fixture.AgentStatus) bool) error {
-	return l.awaitEvery(cliInterval, what, func() error {
-		if run := l.runStatus(); !run.decode().All(check) {
+func (c *testCluster) awaitReports(what string, check func(fixture.AgentStatus) bool) error {
+	return c.awaitEvery(cliInterval, what, func() error {
+		if run := c.runStatus(); !run.decode().All(check) {
 			return fmt.Errorf("got %+v", run.decode())
 		}
 		return nil

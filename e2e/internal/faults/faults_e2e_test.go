@@ -138,7 +138,7 @@ func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 
 // runSeed runs the rounds of one seed. It continues after a violation as long as the cluster recovers, and reports
 // whether it did.
-func (l *testCluster) runSeed(t *testing.T, o runOptions, topology topology, seed int, p faultPlan) (usable bool) {
+func (c *testCluster) runSeed(t *testing.T, o runOptions, topology topology, seed int, p faultPlan) (usable bool) {
 	t.Logf("plan of seed %d:\n%s", seed, p)
 	for i, steps := range p {
 		number := i + 1
@@ -150,8 +150,8 @@ func (l *testCluster) runSeed(t *testing.T, o runOptions, topology topology, see
 		if o.soak && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
 			minQuiet = healthyLimit
 		}
-		logDir := filepath.Join(l.repoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
-		result := l.runRound(steps, minQuiet, logDir)
+		logDir := filepath.Join(c.repoRoot, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
+		result := c.runRound(steps, minQuiet, logDir)
 		t.Logf("round %d: %s", number, result.history.summary())
 		if result.err != nil {
 			result.violations = append(result.violations, result.err.Error())

@@ -81,15 +81,15 @@ type roundResult struct {
 
 // runRound runs the steps. It returns as soon as all are repaired, traffic flows and kith status succeeds, but not
 // before minQuiet has passed since the last repair.
-func (l *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir string) (o roundResult) {
-	r := &roundRun{testCluster: l, logDir: logDir, start: time.Now()}
-	search, err := l.cluster.SearchUnderlay(payloadMarker)
-	if o.err = errors.Join(err, os.RemoveAll(logDir), l.sendControlMarkers()); o.err != nil {
+func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir string) (o roundResult) {
+	r := &roundRun{testCluster: c, logDir: logDir, start: time.Now()}
+	search, err := c.cluster.SearchUnderlay(payloadMarker)
+	if o.err = errors.Join(err, os.RemoveAll(logDir), c.sendControlMarkers()); o.err != nil {
 		return roundResult{history: &roundHistory{}, err: o.err}
 	}
-	sentBefore := l.deniedSent()
+	sentBefore := c.deniedSent()
 	for _, s := range steps {
-		r.faults = append(r.faults, &runningFault{roundRun: r, step: s, target: l.nodes[s.node], record: faultRecord{action: s.action, target: l.nodes[s.node]}})
+		r.faults = append(r.faults, &runningFault{roundRun: r, step: s, target: c.nodes[s.node], record: faultRecord{action: s.action, target: c.nodes[s.node]}})
 	}
 	var running sync.WaitGroup
 	for _, f := range r.faults {
@@ -102,14 +102,14 @@ func (l *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 			errs = append(errs, fmt.Errorf("%s: %w", f.step, f.err))
 		}
 	}
-	for f, sent := range l.deniedSent() {
+	for f, sent := range c.deniedSent() {
 		if sent == sentBefore[f] {
 			errs = append(errs, fmt.Errorf("no probe of the denied flow %s was sent", f))
 		}
 	}
 	o.history, err = r.snapshotHistory()
-	l.traffic.discardConsumed(o.history)
-	o.err = errors.Join(append(errs, err, l.readCapture(search, o.history))...)
+	c.traffic.discardConsumed(o.history)
+	o.err = errors.Join(append(errs, err, c.readCapture(search, o.history))...)
 	r.saveLogFile("timeline.txt", o.history.timeline()+"\n")
 	if o.violations = findViolations(o.history); len(o.violations) > 0 || o.err != nil {
 		r.saveLogs(o.history)
@@ -188,11 +188,11 @@ func findViolations(h *roundHistory) (all []string) {
 	return all
 }
 
-func (l *testCluster) deniedSent() map[*flow]int {
+func (c *testCluster) deniedSent() map[*flow]int {
 	sent := map[*flow]int{}
-	for _, f := range l.traffic.flows {
+	for _, f := range c.traffic.flows {
 		if f.verdict == denied {
-			sent[f] = l.traffic.state(f).sent
+			sent[f] = c.traffic.state(f).sent
 		}
 	}
 	return sent
@@ -201,11 +201,11 @@ func (l *testCluster) deniedSent() map[*flow]int {
 func controlLine(n *node) string { return "control from " + n.name }
 
 // sendControlMarkers sends the marker from each node to the outside host, which Kith does not encrypt.
-func (l *testCluster) sendControlMarkers() (err error) {
+func (c *testCluster) sendControlMarkers() (err error) {
 	const discardPort = 9
-	for _, n := range l.nodes {
+	for _, n := range c.nodes {
 		err = errors.Join(err, nsenter.Path(n.netnsPath(), func() error {
-			conn, err := net.Dial("udp4", netip.AddrPortFrom(l.cluster.OutsideAddresses()[0], discardPort).String())
+			conn, err := net.Dial("udp4", netip.AddrPortFrom(c.cluster.OutsideAddresses()[0], discardPort).String())
 			if err != nil {
 				return err
 			}
@@ -216,17 +216,17 @@ func (l *testCluster) sendControlMarkers() (err error) {
 	return err
 }
 
-func (l *testCluster) readCapture(search *cluster.Search, h *roundHistory) error {
-	controlErr := l.sendControlMarkers() // an outage may have delayed the first ones
+func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error {
+	controlErr := c.sendControlMarkers() // an outage may have delayed the first ones
 	found, err := search.Stop()
-	for _, n := range l.nodes {
+	for _, n := range c.nodes {
 		if found[controlLine(n)] == 0 {
 			err = errors.Join(err, fmt.Errorf("the capture missed the control marker of %s", n.name))
 		}
 		delete(found, controlLine(n))
 	}
 	for line := range found {
-		if p, ok := l.traffic.decodeProbe(line); ok {
+		if p, ok := c.traffic.decodeProbe(line); ok {
 			h.cleartext = append(h.cleartext, p)
 		} else {
 			err = errors.Join(err, fmt.Errorf("the underlay carried a marker with the unknown text %q", line))

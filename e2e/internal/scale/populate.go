@@ -156,21 +156,21 @@ type apiObject interface {
 
 const objectsPerTransaction = 100
 
-func (s *etcdWriter) put(ctx context.Context, resource string, o apiObject) error {
+func (w *etcdWriter) put(ctx context.Context, resource string, o apiObject) error {
 	value, err := runtime.Encode(protobuf.NewSerializer(scheme.Scheme, scheme.Scheme), o)
 	if err != nil {
 		return fmt.Errorf("encode %s %s: %w", resource, o.GetName(), err)
 	}
-	s.pending = append(s.pending, clientv3.OpPut(path.Join("/registry", resource, o.GetNamespace(), o.GetName()), string(value)))
-	if len(s.pending) < objectsPerTransaction {
+	w.pending = append(w.pending, clientv3.OpPut(path.Join("/registry", resource, o.GetNamespace(), o.GetName()), string(value)))
+	if len(w.pending) < objectsPerTransaction {
 		return nil
 	}
-	return s.flush(ctx)
+	return w.flush(ctx)
 }
 
-func (s *etcdWriter) flush(ctx context.Context) error {
-	_, err := s.etcd.Txn(ctx).Then(s.pending...).Commit()
-	if s.pending = nil; err != nil {
+func (w *etcdWriter) flush(ctx context.Context) error {
+	_, err := w.etcd.Txn(ctx).Then(w.pending...).Commit()
+	if w.pending = nil; err != nil {
 		return fmt.Errorf("write to etcd: %w", err)
 	}
 	return nil

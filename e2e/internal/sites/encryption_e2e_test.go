@@ -87,27 +87,27 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 }
 
 // checkOnlyNodeTrafficIsCleartext requires that the capture shows the marker for exactly the paths to node IPs.
-func (l *testCluster) checkOnlyNodeTrafficIsCleartext() {
-	l.T.Helper()
-	search, err := l.SearchUnderlay(cleartextMarker)
-	l.Must(err)
-	l.awaitPaths(l.allPaths())
+func (c *testCluster) checkOnlyNodeTrafficIsCleartext() {
+	c.T.Helper()
+	search, err := c.SearchUnderlay(cleartextMarker)
+	c.Must(err)
+	c.awaitPaths(c.allPaths())
 	found, err := search.Stop()
-	l.Must(err)
-	for _, r := range l.allPaths() {
+	c.Must(err)
+	for _, r := range c.allPaths() {
 		if readable := found[r.name] > 0; readable != r.toNodeIP {
-			l.T.Errorf("without encryptNodes, %s is readable on the underlay: %t", r.name, readable)
+			c.T.Errorf("without encryptNodes, %s is readable on the underlay: %t", r.name, readable)
 		}
 	}
 }
 
 // checkSources requires that a server on a node sees the IP of the client's node.
-func (l *testCluster) checkSources(from, to *testNode) {
-	l.T.Helper()
+func (c *testCluster) checkSources(from, to *testNode) {
+	c.T.Helper()
 	for family, want := range from.Addresses {
 		for _, namespace := range []string{nodeNetns(from.Name), from.podNetns} {
 			r := connPath{name: "source", clientNetns: namespace, network: "tcp", to: netip.AddrPortFrom(to.Addresses[family], nodePort)}
-			l.await(fmt.Sprint("the server sees ", want), func() error {
+			c.await(fmt.Sprint("the server sees ", want), func() error {
 				if got, err := r.exchange(); got != want {
 					return fmt.Errorf("it sees %s (%v)", got, err)
 				}
@@ -118,31 +118,31 @@ func (l *testCluster) checkSources(from, to *testNode) {
 }
 
 // checkIPBlockVerdicts requires that an ipBlock admits the clients of one node to a hostPort, and not those of another.
-func (l *testCluster) checkIPBlockVerdicts() {
-	l.T.Helper()
+func (c *testCluster) checkIPBlockVerdicts() {
+	c.T.Helper()
 	toHostPort := func(from *testNode) (all []connPath) {
-		for _, r := range pathsBetween(from, l.members[1]) {
+		for _, r := range pathsBetween(from, c.members[1]) {
 			if r.to.Port() == hostPort {
 				all = append(all, r)
 			}
 		}
 		return all
 	}
-	l.Must(l.Apply(l.T.Context(), fmt.Sprintf(fromNodeOnlyPolicy, l.members[0].Addresses[0], l.members[0].Addresses[1])))
-	l.await("the policy denies the other node", func() error {
-		denied := toHostPort(l.members[2])
+	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(fromNodeOnlyPolicy, c.members[0].Addresses[0], c.members[0].Addresses[1])))
+	c.await("the policy denies the other node", func() error {
+		denied := toHostPort(c.members[2])
 		if failed, _ := exchangeAll(denied); len(failed) < len(denied) {
 			return fmt.Errorf("%d of %d routes are denied", len(failed), len(denied))
 		}
 		return nil
 	})
-	l.awaitPaths(toHostPort(l.members[0]))
-	l.MustKubectl("delete", "networkpolicy", "from-node")
-	l.awaitPaths(toHostPort(l.members[2]))
+	c.awaitPaths(toHostPort(c.members[0]))
+	c.MustKubectl("delete", "networkpolicy", "from-node")
+	c.awaitPaths(toHostPort(c.members[2]))
 }
 
-func (l *testCluster) reboot(m *testNode) {
-	l.Must(l.Restart(m.Name))
-	l.enableStrictRPFilter(m.Name)
-	l.serveEchoOn(m)
+func (c *testCluster) reboot(m *testNode) {
+	c.Must(c.Restart(m.Name))
+	c.enableStrictRPFilter(m.Name)
+	c.serveEchoOn(m)
 }

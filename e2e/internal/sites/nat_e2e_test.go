@@ -43,21 +43,21 @@ func TestHubsRelayBetweenNATSites(t *testing.T) {
 	l.awaitOutput("status --matrix", "1376", "via ")
 }
 
-func (l *testCluster) memberByName(name string) *testNode {
-	for _, m := range l.members {
+func (c *testCluster) memberByName(name string) *testNode {
+	for _, m := range c.members {
 		if m.Name == name {
 			return m
 		}
 	}
-	l.T.Fatalf("there is no node %q", name)
+	c.T.Fatalf("there is no node %q", name)
 	return nil
 }
 
 // awaitRelay waits for a healthy mesh, and returns the hub that relays between two nodes. It also shows that pods/exec
 // works on every node, because kith status uses it.
-func (l *testCluster) awaitRelay(a, b *testNode) (hub string) {
-	l.T.Helper()
-	l.awaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
+func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
+	c.T.Helper()
+	c.awaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
 		if from == a.Name && to.Node == b.Name {
 			hub = to.Via
 			return hub != "" && isFullyEncrypted(from, to)
@@ -123,34 +123,34 @@ func TestConnectionsSurviveSiteFaults(t *testing.T) {
 }
 
 // checkDuplicateAddress registers a second Node with a member's IP, and removes it once kith status reports it.
-func (l *testCluster) checkDuplicateAddress(m *testNode) {
-	l.Must(l.Apply(l.T.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
+func (c *testCluster) checkDuplicateAddress(m *testNode) {
+	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
-	l.awaitOutput("status", "DuplicateNodeAddress")
-	l.awaitPaths(pathsBetween(l.members[0], m))
-	l.MustKubectl("delete", "node", "twin")
+	c.awaitOutput("status", "DuplicateNodeAddress")
+	c.awaitPaths(pathsBetween(c.members[0], m))
+	c.MustKubectl("delete", "node", "twin")
 }
 
 // runGuideCommands runs the kubectl commands of both setups in docs/install/sites.md, with this cluster's names and
 // IPs.
-func (l *testCluster) runGuideCommands() {
-	guide, err := os.ReadFile(filepath.Join(l.RepoRoot, "docs", "install", "sites.md"))
-	l.Must(err)
+func (c *testCluster) runGuideCommands() {
+	guide, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "install", "sites.md"))
+	c.Must(err)
 	// The first and the fourth node share the public network, so they represent one cloud and provide both hubs.
-	name := func(i int) string { return l.Members[i].Name }
+	name := func(i int) string { return c.Members[i].Name }
 	local := strings.NewReplacer(
-		"cloud-1", name(0), "203.0.113.10", l.Members[0].Addresses[0].String(), "home-1 home-2", name(1),
-		"east-1 east-2", name(0)+" "+name(3), "east-1", name(0), "west-1 west-2", name(2), "west-1", name(3), "198.51.100.20", l.Members[3].Addresses[0].String(),
+		"cloud-1", name(0), "203.0.113.10", c.Members[0].Addresses[0].String(), "home-1 home-2", name(1),
+		"east-1 east-2", name(0)+" "+name(3), "east-1", name(0), "west-1 west-2", name(2), "west-1", name(3), "198.51.100.20", c.Members[3].Addresses[0].String(),
 		"laptop", name(4))
 	ran := 0
 	for _, line := range regexp.MustCompile(`(?m)^kubectl (label|annotate) .*$`).FindAllString(string(guide), -1) {
-		cmd := exec.CommandContext(l.T.Context(), l.Set.Bin("kubectl"), append(strings.Fields(local.Replace(line))[1:], "--overwrite", "--kubeconfig", l.Kubeconfig())...)
+		cmd := exec.CommandContext(c.T.Context(), c.Set.Bin("kubectl"), append(strings.Fields(local.Replace(line))[1:], "--overwrite", "--kubeconfig", c.Kubeconfig())...)
 		if out, err := cmd.CombinedOutput(); err != nil {
-			l.T.Fatalf("%s: %v\n%s", line, err, out)
+			c.T.Fatalf("%s: %v\n%s", line, err, out)
 		}
 		ran++
 	}
 	if ran < 6 {
-		l.T.Fatalf("found only %d commands in the guide", ran)
+		c.T.Fatalf("found only %d commands in the guide", ran)
 	}
 }

@@ -22,31 +22,31 @@ import (
 const proxyPort = 8443
 
 // runPerIPFamily runs a shell script on a node once per IP family, with $ip set to "ip -4" or "ip -6".
-func (l *testCluster) runPerIPFamily(m *testNode, script string) {
-	l.T.Helper()
-	l.MustExec(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
+func (c *testCluster) runPerIPFamily(m *testNode, script string) {
+	c.T.Helper()
+	c.MustExec(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
 }
 
 // checkForeignRules adds wg-quick's routing rules, which Kith's rules must precede, and then a rule that Kith cannot
 // precede.
-func (l *testCluster) checkForeignRules(m *testNode) {
-	l.T.Helper()
-	l.checkNoCleartext("with the routing rules of wg-quick", func() {
-		l.runPerIPFamily(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
-		l.awaitPeers("Kith's rules come first again", isFullyEncrypted)
+func (c *testCluster) checkForeignRules(m *testNode) {
+	c.T.Helper()
+	c.checkNoCleartext("with the routing rules of wg-quick", func() {
+		c.runPerIPFamily(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
+		c.awaitPeers("Kith's rules come first again", isFullyEncrypted)
 	})
-	l.checkNoCleartext("with a rule that Kith cannot precede", func() {
-		l.runPerIPFamily(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
-		l.awaitOutput("status", "RouteConflict", "ip rule 2")
-		if _, err := l.runKith("status"); exitCode(err) != 1 {
-			l.T.Errorf("kith status: got %v, want exit code 1", err)
+	c.checkNoCleartext("with a rule that Kith cannot precede", func() {
+		c.runPerIPFamily(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
+		c.awaitOutput("status", "RouteConflict", "ip rule 2")
+		if _, err := c.runKith("status"); exitCode(err) != 1 {
+			c.T.Errorf("kith status: got %v, want exit code 1", err)
 		}
-		out, err := l.runKith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", l.members[0].Name, nodePort))
+		out, err := c.runKith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", c.members[0].Name, nodePort))
 		if exitCode(err) != 1 || !strings.Contains(out, "instead of kith0") {
-			l.T.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
+			c.T.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
 		}
-		l.runPerIPFamily(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
-		l.awaitPeers("the rules are gone", isFullyEncrypted)
+		c.runPerIPFamily(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
+		c.awaitPeers("the rules are gone", isFullyEncrypted)
 	})
 }
 
@@ -58,16 +58,16 @@ func exitCode(err error) int {
 }
 
 // checkUnreportedAddresses connects to a floating address of a node, which its Node does not list.
-func (l *testCluster) checkUnreportedAddresses(from, to *testNode) {
-	l.T.Helper()
+func (c *testCluster) checkUnreportedAddresses(from, to *testNode) {
+	c.T.Helper()
 	var all []connPath
 	for _, nodeIP := range to.Addresses {
 		octets := nodeIP.AsSlice()
 		octets[len(octets)-1] = 99
 		floating, _ := netip.AddrFromSlice(octets)
 		// A deprecated address is never chosen as a source.
-		l.MustExec(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
-		defer l.MustExec(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
+		c.MustExec(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
+		defer c.MustExec(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
 		for _, namespace := range []string{from.podNetns, nodeNetns(from.Name)} {
 			for _, port := range []uint16{hostPort, nodePort} {
 				at := netip.AddrPortFrom(floating, port)
@@ -75,50 +75,50 @@ func (l *testCluster) checkUnreportedAddresses(from, to *testNode) {
 			}
 		}
 	}
-	l.awaitPaths(all)
+	c.awaitPaths(all)
 }
 
 // checkPrivilegedPort requires that a pod's source port below 1024 is still below 1024 after SNAT.
-func (l *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
-	l.T.Helper()
+func (c *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
+	c.T.Helper()
 	for _, nodeIP := range to.Addresses {
 		port++ // the previous port is in TIME-WAIT
 		var conn net.Conn
-		l.Must(nsenter.Path(from.podNetns, func() (err error) {
+		c.Must(nsenter.Path(from.podNetns, func() (err error) {
 			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: waitTimeout}
 			conn, err = dialer.Dial("tcp", netip.AddrPortFrom(nodeIP, nodePort).String())
 			return err
 		}))
-		l.Must(conn.SetDeadline(time.Now().Add(waitTimeout)))
+		c.Must(conn.SetDeadline(time.Now().Add(waitTimeout)))
 		var echo, source string
 		_, err := io.WriteString(conn, "port\n")
 		if err == nil {
 			_, err = fmt.Fscan(bufio.NewReader(conn), &echo, &source)
 		}
-		l.Must(errors.Join(err, conn.Close()))
+		c.Must(errors.Join(err, conn.Close()))
 		if got := netip.MustParseAddrPort(source).Port(); got >= 1024 {
-			l.T.Errorf("to %s: got source port %d for %d, want one below 1024", nodeIP, got, port)
+			c.T.Errorf("to %s: got source port %d for %d, want one below 1024", nodeIP, got, port)
 		}
 	}
 }
 
 // rebootBehindProxy reboots a node whose kubelet reaches the API server only through a proxy on another node, on a port
 // that is not exempt from encryption. The proxy starts late, which keeps the node in the state before its agent runs.
-func (l *testCluster) rebootBehindProxy(m, proxy *testNode) {
-	l.T.Helper()
-	server := netip.AddrPortFrom(l.members[0].Addresses[0], 6443).String()
+func (c *testCluster) rebootBehindProxy(m, proxy *testNode) {
+	c.T.Helper()
+	server := netip.AddrPortFrom(c.members[0].Addresses[0], 6443).String()
 	at := netip.AddrPortFrom(proxy.Addresses[0], proxyPort).String()
-	path, err := l.KubeletConfig(m.Name)
-	l.Must(err)
+	path, err := c.KubeletConfig(m.Name)
+	c.Must(err)
 	config, err := os.ReadFile(path)
-	l.Must(err)
+	c.Must(err)
 	if !bytes.Contains(config, []byte(server)) {
-		l.T.Fatalf("%s does not name the API server %s", path, server)
+		c.T.Fatalf("%s does not name the API server %s", path, server)
 	}
-	l.Must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
-	l.Must(l.Restart(m.Name))
-	l.Must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
-	l.enableStrictRPFilter(m.Name)
+	c.Must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
+	c.Must(c.Restart(m.Name))
+	c.Must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
+	c.enableStrictRPFilter(m.Name)
 
 	var early []connPath
 	for _, nodeIP := range proxy.Addresses {
@@ -126,26 +126,26 @@ func (l *testCluster) rebootBehindProxy(m, proxy *testNode) {
 			early = append(early, connPath{name: "rebooted node, " + network, clientNetns: nodeNetns(m.Name), network: network, to: netip.AddrPortFrom(nodeIP, nodePort)})
 		}
 	}
-	l.awaitPaths(early)
-	l.await("the cleartext is reported", func() error {
+	c.awaitPaths(early)
+	c.await("the cleartext is reported", func() error {
 		_, err := exchangeAll(early)
-		if out, _ := l.runKith("status", "-o", "json"); !strings.Contains(out, "CleartextFromPeer") {
+		if out, _ := c.runKith("status", "-o", "json"); !strings.Contains(out, "CleartextFromPeer") {
 			return errors.Join(errors.New("kith status has no CleartextFromPeer"), err)
 		}
 		return nil
 	})
-	l.startTCPProxy(proxy, at, server)
-	l.serveEchoOn(m)
+	c.startTCPProxy(proxy, at, server)
+	c.serveEchoOn(m)
 }
 
 // startTCPProxy listens on an address of a node, and forwards TCP connections to another address until the test ends.
-func (l *testCluster) startTCPProxy(m *testNode, from, to string) {
+func (c *testCluster) startTCPProxy(m *testNode, from, to string) {
 	var listener net.Listener
-	l.Must(nsenter.Path(nodeNetns(m.Name), func() (err error) {
+	c.Must(nsenter.Path(nodeNetns(m.Name), func() (err error) {
 		listener, err = net.Listen("tcp", from)
 		return err
 	}))
-	context.AfterFunc(l.T.Context(), func() { _ = listener.Close() })
+	context.AfterFunc(c.T.Context(), func() { _ = listener.Close() })
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
 			go func() {

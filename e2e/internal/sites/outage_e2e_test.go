@@ -42,13 +42,13 @@ func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 }
 
 // settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is in progress.
-func (l *testCluster) settledPresharedKeys() (checksums string) {
-	l.await("the preshared keys are stable", func() error {
+func (c *testCluster) settledPresharedKeys() (checksums string) {
+	c.await("the preshared keys are stable", func() error {
 		before := checksums
 		time.Sleep(5 * time.Second)
 		checksums = ""
-		for _, m := range l.members {
-			checksums += m.Name + " " + l.MustExec(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
+		for _, m := range c.members {
+			checksums += m.Name + " " + c.MustExec(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
 		}
 		if checksums != before {
 			return fmt.Errorf("they changed to:\n%s", checksums)
@@ -60,12 +60,12 @@ func (l *testCluster) settledPresharedKeys() (checksums string) {
 
 // measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms,
 // so the result does not include a retransmission timeout.
-func (l *testCluster) measureRecovery() time.Duration {
+func (c *testCluster) measureRecovery() time.Duration {
 	started := time.Now()
 	var pairs sync.WaitGroup
-	l.forEachPair(func(from, to *testNode) {
+	c.forEachPair(func(from, to *testNode) {
 		conn, err := connPath{clientNetns: from.podNetns, network: "udp", to: netip.AddrPortFrom(to.podIPs[0], podPort)}.dial()
-		l.Must(err)
+		c.Must(err)
 		pairs.Go(func() {
 			defer conn.Close()
 			reply := make([]byte, 256)

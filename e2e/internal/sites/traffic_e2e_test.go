@@ -68,25 +68,25 @@ type testNode struct {
 
 func nodeNetns(node string) string { return "/run/netns/" + node }
 
-func (l *testCluster) startServers() {
+func (c *testCluster) startServers() {
 	var objects strings.Builder
-	for i, n := range l.Members {
+	for i, n := range c.Members {
 		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePortBase+i, hostNodePortBase+i)
-		l.members = append(l.members, &testNode{Node: n, index: i})
+		c.members = append(c.members, &testNode{Node: n, index: i})
 	}
-	l.await("the pods are created", func() error { return l.Apply(l.T.Context(), objects.String()) })
-	l.MustKubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
-	for _, m := range l.members {
-		l.serveEchoOn(m)
+	c.await("the pods are created", func() error { return c.Apply(c.T.Context(), objects.String()) })
+	c.MustKubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
+	for _, m := range c.members {
+		c.serveEchoOn(m)
 	}
 }
 
 // serveEchoOn finds a node's pod, and starts echo servers in it and on the node.
-func (l *testCluster) serveEchoOn(m *testNode) {
-	m.hostClusterIPs = l.queryIPs(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
-	l.await("the pod on "+m.Name+" runs", func() error {
-		m.podIPs = l.queryIPs(fmt.Sprint("pod/pod-", m.index), "{.status.podIPs[*].ip}")
-		pids, err := l.Processes(m.Name, "pause")
+func (c *testCluster) serveEchoOn(m *testNode) {
+	m.hostClusterIPs = c.queryIPs(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
+	c.await("the pod on "+m.Name+" runs", func() error {
+		m.podIPs = c.queryIPs(fmt.Sprint("pod/pod-", m.index), "{.status.podIPs[*].ip}")
+		pids, err := c.Processes(m.Name, "pause")
 		for _, pid := range pids {
 			m.podNetns = fmt.Sprintf("/proc/%d/ns/net", pid)
 			if len(m.podIPs) > 0 && nsenter.Path(m.podNetns, func() error { return hasAddress(m.podIPs[0]) }) == nil {
@@ -95,12 +95,12 @@ func (l *testCluster) serveEchoOn(m *testNode) {
 		}
 		return errors.Join(fmt.Errorf("no sandbox has one of %s", m.podIPs), err)
 	})
-	l.startEchoServer(m.podNetns, podPort)
-	l.startEchoServer(nodeNetns(m.Name), nodePort)
+	c.startEchoServer(m.podNetns, podPort)
+	c.startEchoServer(nodeNetns(m.Name), nodePort)
 }
 
-func (l *testCluster) queryIPs(object, path string) (out []netip.Addr) {
-	for _, text := range strings.Fields(l.MustKubectl("get", object, "-o", "jsonpath="+path)) {
+func (c *testCluster) queryIPs(object, path string) (out []netip.Addr) {
+	for _, text := range strings.Fields(c.MustKubectl("get", object, "-o", "jsonpath="+path)) {
 		out = append(out, netip.MustParseAddr(text))
 	}
 	return out
@@ -115,16 +115,16 @@ func hasAddress(a netip.Addr) error {
 }
 
 // startEchoServer echoes each line over TCP and UDP, followed by a line with the client's address.
-func (l *testCluster) startEchoServer(namespace string, port int) {
+func (c *testCluster) startEchoServer(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
-	l.Must(nsenter.Path(namespace, func() (err error) {
+	c.Must(nsenter.Path(namespace, func() (err error) {
 		if streams, err = net.Listen("tcp", fmt.Sprint(":", port)); err == nil {
 			datagrams, err = net.ListenPacket("udp", fmt.Sprint(":", port))
 		}
 		return err
 	}))
-	context.AfterFunc(l.T.Context(), func() { _ = errors.Join(streams.Close(), datagrams.Close()) })
+	context.AfterFunc(c.T.Context(), func() { _ = errors.Join(streams.Close(), datagrams.Close()) })
 	go func() {
 		for conn, err := streams.Accept(); err == nil; conn, err = streams.Accept() {
 			go func() {
@@ -175,9 +175,9 @@ func pathsBetween(from, to *testNode) (all []connPath) {
 	return all
 }
 
-func (l *testCluster) forEachPair(visit func(from, to *testNode)) {
-	for _, from := range l.members {
-		for _, to := range l.members {
+func (c *testCluster) forEachPair(visit func(from, to *testNode)) {
+	for _, from := range c.members {
+		for _, to := range c.members {
 			if from != to {
 				visit(from, to)
 			}
@@ -185,14 +185,14 @@ func (l *testCluster) forEachPair(visit func(from, to *testNode)) {
 	}
 }
 
-func (l *testCluster) allPaths() (all []connPath) {
-	l.forEachPair(func(from, to *testNode) { all = append(all, pathsBetween(from, to)...) })
+func (c *testCluster) allPaths() (all []connPath) {
+	c.forEachPair(func(from, to *testNode) { all = append(all, pathsBetween(from, to)...) })
 	return all
 }
 
-func (r connPath) dial() (conn net.Conn, err error) {
-	err = nsenter.Path(r.clientNetns, func() error {
-		conn, err = net.DialTimeout(r.network, r.to.String(), 5*time.Second)
+func (p connPath) dial() (conn net.Conn, err error) {
+	err = nsenter.Path(p.clientNetns, func() error {
+		conn, err = net.DialTimeout(p.network, p.to.String(), 5*time.Second)
 		return err
 	})
 	return conn, err
@@ -200,14 +200,14 @@ func (r connPath) dial() (conn net.Conn, err error) {
 
 // exchange sends the marker, and returns the source IP that the server saw. Over TCP, the message spans several
 // packets.
-func (r connPath) exchange() (netip.Addr, error) {
-	conn, err := r.dial()
+func (p connPath) exchange() (netip.Addr, error) {
+	conn, err := p.dial()
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("%s: %w", r.name, err)
+		return netip.Addr{}, fmt.Errorf("%s: %w", p.name, err)
 	}
 	defer conn.Close()
-	message := cleartextMarker + r.name + "\n"
-	if r.network == "tcp" {
+	message := cleartextMarker + p.name + "\n"
+	if p.network == "tcp" {
 		message += strings.Repeat("x", 4000) + "\n"
 	}
 	err = conn.SetDeadline(time.Now().Add(5 * time.Second))
@@ -219,7 +219,7 @@ func (r connPath) exchange() (netip.Addr, error) {
 		echo, err1 := replies.ReadString('\n')
 		address, err2 := replies.ReadString('\n')
 		if source = strings.TrimSpace(address); echo != line {
-			return netip.Addr{}, fmt.Errorf("%s: no echo: %w", r.name, errors.Join(err, err1, err2))
+			return netip.Addr{}, fmt.Errorf("%s: no echo: %w", p.name, errors.Join(err, err1, err2))
 		}
 	}
 	seen, err := netip.ParseAddrPort(source)
@@ -243,9 +243,9 @@ func exchangeAll(all []connPath) (failed []connPath, err error) {
 }
 
 // awaitPaths waits until each path has carried the marker.
-func (l *testCluster) awaitPaths(all []connPath) {
-	l.T.Helper()
-	l.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
+func (c *testCluster) awaitPaths(all []connPath) {
+	c.T.Helper()
+	c.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
 		all, err = exchangeAll(all)
 		return err
 	})
@@ -253,12 +253,12 @@ func (l *testCluster) awaitPaths(all []connPath) {
 
 // checkNoCleartext sends the marker over all paths while do runs and once more after it, and fails if it is readable on
 // the underlay.
-func (l *testCluster) checkNoCleartext(during string, do func()) {
-	l.T.Helper()
-	search, err := l.SearchUnderlay(cleartextMarker)
-	l.Must(err)
-	ctx, stop := context.WithCancel(l.T.Context())
-	all := l.allPaths()
+func (c *testCluster) checkNoCleartext(during string, do func()) {
+	c.T.Helper()
+	search, err := c.SearchUnderlay(cleartextMarker)
+	c.Must(err)
+	ctx, stop := context.WithCancel(c.T.Context())
+	all := c.allPaths()
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
@@ -268,9 +268,9 @@ func (l *testCluster) checkNoCleartext(during string, do func()) {
 	do()
 	stop()
 	sending.Wait()
-	l.awaitPaths(l.allPaths())
+	c.awaitPaths(c.allPaths())
 	if found, err := search.Stop(); err != nil || len(found) > 0 {
-		l.T.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
+		c.T.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
 	}
 }
 
@@ -284,22 +284,22 @@ type echoStream struct {
 }
 
 // openStreams opens a connection between the pods of each pair of nodes, and one between the nodes themselves.
-func (l *testCluster) openStreams() (all []*echoStream) {
-	l.forEachPair(func(from, to *testNode) {
+func (c *testCluster) openStreams() (all []*echoStream) {
+	c.forEachPair(func(from, to *testNode) {
 		if from.index < to.index {
 			all = append(all,
-				l.openStream(connPath{name: "pods of " + from.Name + " and " + to.Name, clientNetns: from.podNetns, to: netip.AddrPortFrom(to.podIPs[0], podPort)}),
-				l.openStream(connPath{name: "nodes " + from.Name + " and " + to.Name, clientNetns: nodeNetns(from.Name), to: netip.AddrPortFrom(to.Addresses[0], nodePort)}))
+				c.openStream(connPath{name: "pods of " + from.Name + " and " + to.Name, clientNetns: from.podNetns, to: netip.AddrPortFrom(to.podIPs[0], podPort)}),
+				c.openStream(connPath{name: "nodes " + from.Name + " and " + to.Name, clientNetns: nodeNetns(from.Name), to: netip.AddrPortFrom(to.Addresses[0], nodePort)}))
 		}
 	})
 	return all
 }
 
-func (l *testCluster) openStream(r connPath) *echoStream {
+func (c *testCluster) openStream(r connPath) *echoStream {
 	r.network = "tcp"
 	conn, err := r.dial()
-	l.Must(err)
-	context.AfterFunc(l.T.Context(), func() { _ = conn.Close() })
+	c.Must(err)
+	context.AfterFunc(c.T.Context(), func() { _ = conn.Close() })
 	s := &echoStream{name: r.name, lastReply: time.Now()}
 	go func() {
 		for replies := bufio.NewReader(conn); err == nil; time.Sleep(100 * time.Millisecond) {
@@ -321,17 +321,17 @@ func (l *testCluster) openStream(r connPath) *echoStream {
 
 // checkStreamsSurvive waits until every stream has made progress after an event, fails if one broke, and logs the
 // longest gap.
-func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
-	l.T.Helper()
+func (c *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
+	c.T.Helper()
 	since, longest := time.Now().Add(time.Second), time.Duration(0)
-	l.await("the connections resume after "+event, func() error {
+	c.await("the connections resume after "+event, func() error {
 		for _, s := range all {
 			s.mu.Lock()
 			last, err := s.lastReply, s.err
 			longest, s.longestGap = max(longest, s.longestGap), 0
 			s.mu.Unlock()
 			if err != nil {
-				l.T.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
+				c.T.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
 			}
 			if last.Before(since) {
 				return fmt.Errorf("the connection between the %s hangs", s.name)
@@ -339,7 +339,7 @@ func (l *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
 		}
 		return nil
 	})
-	l.T.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
+	c.T.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
 }
 
 func streamsWithoutNode(all []*echoStream, node string) []*echoStream {

@@ -43,18 +43,18 @@ type logDeduplicator struct {
 }
 
 // shouldLog returns how often text was suppressed since it was last logged, and whether to log it now.
-func (r *logDeduplicator) shouldLog(text string, at time.Time) (int, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	known, ok := r.seen[text]
+func (d *logDeduplicator) shouldLog(text string, at time.Time) (int, bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	known, ok := d.seen[text]
 	if ok && at.Sub(known.lastLogged) < repeatLogInterval {
 		known.suppressed++
 		return 0, false
 	}
-	if len(r.seen) >= maxTrackedMessages {
-		clear(r.seen)
+	if len(d.seen) >= maxTrackedMessages {
+		clear(d.seen)
 	}
-	r.seen[text] = &repeatState{lastLogged: at}
+	d.seen[text] = &repeatState{lastLogged: at}
 	if ok {
 		return known.suppressed, true
 	}

@@ -26,36 +26,36 @@ type fakeTable struct {
 	deleted  int
 }
 
-func (m *fakeTable) Fill() (int, int, error) { return len(m.entries), m.capacity, m.err }
+func (f *fakeTable) Fill() (int, int, error) { return len(f.entries), f.capacity, f.err }
 
-func (m *fakeTable) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
-	m.scans++
-	for _, c := range m.entries {
+func (f *fakeTable) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+	f.scans++
+	for _, c := range f.entries {
 		do(c, func() conntrack.Name { return conntrack.Name{} })
 	}
 	return nil
 }
 
-func (m *fakeTable) Delete(names []conntrack.Name) (int, error) {
-	m.deleted += len(names)
-	m.entries = m.entries[len(names):]
+func (f *fakeTable) Delete(names []conntrack.Name) (int, error) {
+	f.deleted += len(names)
+	f.entries = f.entries[len(names):]
 	return len(names), nil
 }
 
-func (m *fakeTable) Own() ([]netip.Addr, error) {
+func (f *fakeTable) Own() ([]netip.Addr, error) {
 	return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 }
 
-func (m *fakeTable) addConnections(count int, from, to string) {
+func (f *fakeTable) addConnections(count int, from, to string) {
 	for range count {
-		m.entries = append(m.entries, conntrack.Connection{
+		f.entries = append(f.entries, conntrack.Connection{
 			Opener: netip.MustParseAddr(from), Answerer: netip.MustParseAddr(to), Answered: true,
 			Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Rest: time.Hour,
 		})
 	}
 }
 
-func (m *fakeTable) DeleteOf([]netip.Addr) error { return m.err }
+func (f *fakeTable) DeleteOf([]netip.Addr) error { return f.err }
 
 // fakeRules records the most recent rate limits.
 type fakeRules struct {

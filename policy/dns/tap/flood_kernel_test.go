@@ -58,18 +58,18 @@ func bothPodsFilter() dns.Audience {
 }
 
 // openTap opens a tap in the node's namespace that passes inspected responses to hear. It does not start the tap.
-func (l *testNetwork) openTap(hear dns.Hear) *Tap {
-	l.Helper()
-	return l.openTapWithMissedCallback(hear, func(dns.Unheard) {})
+func (tn *testNetwork) openTap(hear dns.Hear) *Tap {
+	tn.Helper()
+	return tn.openTapWithMissedCallback(hear, func(dns.Unheard) {})
 }
 
-func (l *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
-	l.Helper()
+func (tn *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
+	tn.Helper()
 	var tap *Tap
-	kithtest.Inside(l, l.node, func() {
+	kithtest.Inside(tn, tn.node, func() {
 		var err error
 		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), hear, unheard)
-		must(l, err)
+		must(tn, err)
 	})
 	tap.holdTimeout, tap.table.heartbeatTTL = time.Hour, time.Hour // avoid timeouts on a slow machine
 	return tap
@@ -77,16 +77,16 @@ func (l *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns.
 
 // runTap runs tap until the test ends. It renews the heartbeat first, so that responses are captured as soon as it
 // returns.
-func (l *testNetwork) runTap(tap *Tap) {
-	l.Helper()
-	must(l, tap.table.renewHeartbeat())
+func (tn *testNetwork) runTap(tap *Tap) {
+	tn.Helper()
+	must(tn, tap.table.renewHeartbeat())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- tap.Run(ctx) }()
-	l.Cleanup(func() {
+	tn.Cleanup(func() {
 		cancel()
 		if err := errors.Join(<-done, tap.Close()); err != nil {
-			l.Error(err)
+			tn.Error(err)
 		}
 	})
 }

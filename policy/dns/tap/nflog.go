@@ -56,12 +56,12 @@ func openResponseSocket(group uint16) (*responseSocket, error) {
 }
 
 // read returns copies of the next responses. It blocks like nfnetlink.Log.Read.
-func (c *responseSocket) read(ctx context.Context, until time.Time) ([]capturedResponse, error) {
-	packets, err := c.Read(ctx, until)
+func (s *responseSocket) read(ctx context.Context, until time.Time) ([]capturedResponse, error) {
+	packets, err := s.Read(ctx, until)
 	var out []capturedResponse
 	for _, p := range packets {
 		if _, pod, ok := dns.Ends(p.Payload); ok {
-			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: c.held, pod: pod, logPrefix: p.Prefix})
+			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: s.held, pod: pod, logPrefix: p.Prefix})
 		}
 	}
 	return out, err

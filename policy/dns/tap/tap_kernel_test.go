@@ -56,38 +56,38 @@ func newTestNetwork(t testing.TB) *testNetwork {
 
 // connectToNode connects a namespace to the node like a pod: with a veth pair, a virtual link-local gateway and
 // permanent neighbor entries.
-func (l *testNetwork) connectToNode(ns netns.NsHandle, name string, addresses []string, n byte) {
-	l.Helper()
+func (tn *testNetwork) connectToNode(ns netns.NsHandle, name string, addresses []string, n byte) {
+	tn.Helper()
 	near, far := net.HardwareAddr{2, 0, 0, 0, 0, n}, net.HardwareAddr{2, 0, 0, 0, 1, n}
-	kithtest.Inside(l, l.node, func() {
-		must(l, netlink.LinkAdd(&netlink.Veth{
+	kithtest.Inside(tn, tn.node, func() {
+		must(tn, netlink.LinkAdd(&netlink.Veth{
 			LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: near}, PeerName: "eth0", PeerHardwareAddr: far, PeerNamespace: netlink.NsFd(ns),
 		}))
-		link := l.setLinkUp(name)
+		link := tn.setLinkUp(name)
 		for _, a := range addresses {
-			l.addNeighbor(link, a, far)
-			must(l, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostPrefix(a), Scope: netlink.SCOPE_LINK}))
+			tn.addNeighbor(link, a, far)
+			must(tn, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostPrefix(a), Scope: netlink.SCOPE_LINK}))
 		}
 	})
-	kithtest.Inside(l, ns, func() {
-		link := l.setLinkUp("eth0")
+	kithtest.Inside(tn, ns, func() {
+		link := tn.setLinkUp("eth0")
 		for i, gateway := range []string{"169.254.1.1", "fe80::1"} {
-			must(l, netlink.AddrAdd(link, &netlink.Addr{IPNet: hostPrefix(addresses[i]), Flags: unix.IFA_F_NODAD}))
-			l.addNeighbor(link, gateway, near)
+			must(tn, netlink.AddrAdd(link, &netlink.Addr{IPNet: hostPrefix(addresses[i]), Flags: unix.IFA_F_NODAD}))
+			tn.addNeighbor(link, gateway, near)
 			_, all, _ := net.ParseCIDR([]string{"0.0.0.0/0", "::/0"}[i])
-			must(l, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: all, Gw: hostPrefix(gateway).IP, Flags: int(netlink.FLAG_ONLINK)}))
+			must(tn, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: all, Gw: hostPrefix(gateway).IP, Flags: int(netlink.FLAG_ONLINK)}))
 		}
 	})
-	l.awaitLinkReady(l.node, name, nil)
-	l.awaitLinkReady(ns, "eth0", addresses)
+	tn.awaitLinkReady(tn.node, name, nil)
+	tn.awaitLinkReady(ns, "eth0", addresses)
 }
 
 // awaitLinkReady waits until a link is up and its addresses have local routes. The kernel sets up both asynchronously.
-func (l *testNetwork) awaitLinkReady(ns netns.NsHandle, name string, addresses []string) {
-	l.Helper()
+func (tn *testNetwork) awaitLinkReady(ns netns.NsHandle, name string, addresses []string) {
+	tn.Helper()
 	ready := func() bool {
 		link, err := netlink.LinkByName(name)
-		must(l, err)
+		must(tn, err)
 		for _, a := range addresses {
 			routes, err := netlink.RouteGet(hostPrefix(a).IP)
 			if err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL {
@@ -96,26 +96,26 @@ func (l *testNetwork) awaitLinkReady(ns netns.NsHandle, name string, addresses [
 		}
 		return link.Attrs().OperState == netlink.OperUp
 	}
-	kithtest.Inside(l, ns, func() {
+	kithtest.Inside(tn, ns, func() {
 		for end := time.Now().Add(time.Minute); !ready(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				l.Fatalf("timed out waiting for link %s", name)
+				tn.Fatalf("timed out waiting for link %s", name)
 			}
 		}
 	})
 }
 
-func (l *testNetwork) setLinkUp(name string) netlink.Link {
-	l.Helper()
+func (tn *testNetwork) setLinkUp(name string) netlink.Link {
+	tn.Helper()
 	link, err := netlink.LinkByName(name)
-	must(l, err)
-	must(l, netlink.LinkSetUp(link))
+	must(tn, err)
+	must(tn, netlink.LinkSetUp(link))
 	return link
 }
 
-func (l *testNetwork) addNeighbor(link netlink.Link, address string, mac net.HardwareAddr) {
-	l.Helper()
-	must(l, netlink.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, IP: hostPrefix(address).IP, HardwareAddr: mac}))
+func (tn *testNetwork) addNeighbor(link netlink.Link, address string, mac net.HardwareAddr) {
+	tn.Helper()
+	must(tn, netlink.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, State: netlink.NUD_PERMANENT, IP: hostPrefix(address).IP, HardwareAddr: mac}))
 }
 
 func hostPrefix(a string) *net.IPNet {
@@ -151,15 +151,15 @@ func buildQuery(t testing.TB) []byte {
 }
 
 // serveDNS responds to UDP and TCP queries at address until the test ends.
-func (l *testNetwork) serveDNS(address string, more int) {
-	l.Helper()
+func (tn *testNetwork) serveDNS(address string, more int) {
+	tn.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort)
-	kithtest.Inside(l, l.server, func() {
+	kithtest.Inside(tn, tn.server, func() {
 		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
-		must(l, err)
+		must(tn, err)
 		s, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
-		must(l, err)
-		l.Cleanup(func() { c.Close(); s.Close() })
+		must(tn, err)
+		tn.Cleanup(func() { c.Close(); s.Close() })
 		go func() {
 			b := make([]byte, 512)
 			for {
@@ -167,7 +167,7 @@ func (l *testNetwork) serveDNS(address string, more int) {
 				if err != nil {
 					return
 				}
-				_, _ = c.WriteToUDPAddrPort(buildResponse(l, b[:n], more), from)
+				_, _ = c.WriteToUDPAddrPort(buildResponse(tn, b[:n], more), from)
 			}
 		}()
 		go func() {
@@ -176,7 +176,7 @@ func (l *testNetwork) serveDNS(address string, more int) {
 				if err != nil {
 					return
 				}
-				answer := buildResponse(l, buildQuery(l), more)
+				answer := buildResponse(tn, buildQuery(tn), more)
 				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...))
 			}
 		}()
@@ -184,14 +184,14 @@ func (l *testNetwork) serveDNS(address string, more int) {
 }
 
 // dial connects from the pod to port 53 of address.
-func (l *testNetwork) dial(network, address string) (c net.Conn) {
-	l.Helper()
-	kithtest.Inside(l, l.pod, func() {
+func (tn *testNetwork) dial(network, address string) (c net.Conn) {
+	tn.Helper()
+	kithtest.Inside(tn, tn.pod, func() {
 		var err error
 		c, err = net.DialTimeout(network, netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort).String(), 20*time.Second)
-		must(l, err)
+		must(tn, err)
 	})
-	l.Cleanup(func() { c.Close() })
+	tn.Cleanup(func() { c.Close() })
 	return c
 }
 
@@ -203,13 +203,13 @@ func readWithTimeout(t testing.TB, c net.Conn, within time.Duration) (int, error
 
 // resolveOnce sends one query and waits for the response. It does not retry, because a second response would reach the
 // tap unexpectedly.
-func (l *testNetwork) resolveOnce(address string) {
-	l.Helper()
-	c := l.dial("udp", address)
-	_, err := c.Write(buildQuery(l))
-	must(l, err)
-	if _, err = readWithTimeout(l, c, 20*time.Second); err != nil {
-		l.Errorf("query %s: no response: %v", address, err)
+func (tn *testNetwork) resolveOnce(address string) {
+	tn.Helper()
+	c := tn.dial("udp", address)
+	_, err := c.Write(buildQuery(tn))
+	must(tn, err)
+	if _, err = readWithTimeout(tn, c, 20*time.Second); err != nil {
+		tn.Errorf("query %s: no response: %v", address, err)
 	}
 }
 
@@ -230,16 +230,16 @@ type inspectedResponse struct {
 }
 
 // startBlockingTap runs a tap whose callback blocks until the test receives from the returned channel.
-func (l *testNetwork) startBlockingTap() (*Tap, chan inspectedResponse) {
-	l.Helper()
+func (tn *testNetwork) startBlockingTap() (*Tap, chan inspectedResponse) {
+	tn.Helper()
 	calls := make(chan inspectedResponse)
-	tap := l.openTap(func(ctx context.Context, pod netip.Addr, records []dns.Telling) {
+	tap := tn.openTap(func(ctx context.Context, pod netip.Addr, records []dns.Telling) {
 		select {
 		case calls <- inspectedResponse{pod, records}:
 		case <-ctx.Done():
 		}
 	})
-	l.runTap(tap)
+	tn.runTap(tap)
 	return tap, calls
 }
 

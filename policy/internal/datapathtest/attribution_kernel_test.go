@@ -15,11 +15,11 @@ import (
 )
 
 // awaitDeniedRecord calls send until a denial is recorded, and returns the first such record.
-func (a observedLab) awaitDeniedRecord(send func()) (record string) {
-	a.Helper()
-	a.waitUntil("a denial is recorded", func() bool {
+func (l observedLab) awaitDeniedRecord(send func()) (record string) {
+	l.Helper()
+	l.waitUntil("a denial is recorded", func() bool {
 		send()
-		for _, record = range a.flowRecords() {
+		for _, record = range l.flowRecords() {
 			if strings.Contains(record, "denied at") {
 				return true
 			}

@@ -82,16 +82,16 @@ func (l *lab) connectTCP(f testFlow) socketPair {
 }
 
 // timeHandshake returns the CPU time of one TCP handshake.
-func (r *benchPath) timeHandshake(b *testing.B) time.Duration {
+func (p *benchPath) timeHandshake(b *testing.B) time.Duration {
 	const n = 30
-	f := r.tcpConn.testFlow
+	f := p.tcpConn.testFlow
 	f.Port = 90
 	to := netip.AddrPortFrom(f.Destination, f.Port)
-	listener := r.lab.listenTCP(f.to, to)
+	listener := p.lab.listenTCP(f.to, to)
 	defer unix.Close(listener)
 	var clients []int
 	for range n {
-		fd := r.lab.bindSocket(f.from, unix.SOCK_STREAM, netip.AddrPortFrom(f.Source, 0))
+		fd := p.lab.bindSocket(f.from, unix.SOCK_STREAM, netip.AddrPortFrom(f.Source, 0))
 		must(b, "set SO_LINGER", unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
 		defer unix.Close(fd)
 		clients = append(clients, fd)
@@ -104,7 +104,7 @@ func (r *benchPath) timeHandshake(b *testing.B) time.Duration {
 }
 
 // timeRoundTrip returns the CPU time of one UDP packet and its reply.
-func (r *benchPath) timeRoundTrip(b *testing.B) time.Duration {
+func (p *benchPath) timeRoundTrip(b *testing.B) time.Duration {
 	const n = 50
 	marker := make([]byte, 64)
 	pass := func(from, to int) {
@@ -121,25 +121,25 @@ func (r *benchPath) timeRoundTrip(b *testing.B) time.Duration {
 	}
 	return measureCPUTime(b, func() {
 		for range n {
-			pass(r.udpConn.client, r.udpConn.server)
-			pass(r.udpConn.server, r.udpConn.client)
+			pass(p.udpConn.client, p.udpConn.server)
+			pass(p.udpConn.server, p.udpConn.client)
 		}
 	}) / n
 }
 
 // timeBulkTransfer returns the CPU time of sending 16 MiB over TCP.
-func (r *benchPath) timeBulkTransfer(b *testing.B) time.Duration {
+func (p *benchPath) timeBulkTransfer(b *testing.B) time.Duration {
 	const size = 16 << 20
 	chunk := make([]byte, 128<<10)
 	return measureCPUTime(b, func() {
 		for sent, got := 0, 0; got < size; {
-			if n, err := unix.Write(r.tcpConn.client, chunk[:min(len(chunk), size-sent)]); err == nil {
+			if n, err := unix.Write(p.tcpConn.client, chunk[:min(len(chunk), size-sent)]); err == nil {
 				sent += n
 			} else if err != unix.EAGAIN {
 				b.Fatal(err)
 			}
 			for {
-				n, err := unix.Read(r.tcpConn.server, chunk)
+				n, err := unix.Read(p.tcpConn.server, chunk)
 				if err != nil {
 					break
 				}

@@ -27,8 +27,8 @@ const (
 // shouldPass is whether a packet is expected to arrive. If so, the test waits long enough for a busy machine.
 type shouldPass bool
 
-func (e shouldPass) timeout() time.Duration {
-	if e {
+func (p shouldPass) timeout() time.Duration {
+	if p {
 		return longTimeout
 	}
 	return shortTimeout

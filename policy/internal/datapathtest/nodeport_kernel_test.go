@@ -32,8 +32,8 @@ func (l *lab) addForeignChain(name string, kind nftables.ChainType, hook *nftabl
 	return a
 }
 
-func (a foreignChain) addRule(exprs ...expr.Any) {
-	a.conn.AddRule(&nftables.Rule{Table: a.table, Chain: a.chain, Exprs: exprs})
+func (c foreignChain) addRule(exprs ...expr.Any) {
+	c.conn.AddRule(&nftables.Rule{Table: c.table, Chain: c.chain, Exprs: exprs})
 }
 
 // matchDestination returns expressions that match the packet's family and destination address.
@@ -51,12 +51,12 @@ func matchDestination(to netip.Addr) []expr.Any {
 }
 
 // addDNAT queues a rule that translates the destination from to the destination to.
-func (a foreignChain) addDNAT(protocol identity.Protocol, from, to netip.AddrPort) {
+func (c foreignChain) addDNAT(protocol identity.Protocol, from, to netip.AddrPort) {
 	family := uint32(unix.NFPROTO_IPV4)
 	if to.Addr().Is6() {
 		family = unix.NFPROTO_IPV6
 	}
-	a.addRule(append(matchDestination(from.Addr()),
+	c.addRule(append(matchDestination(from.Addr()),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Register: 1, Data: []byte{byte(protocol)}},
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},

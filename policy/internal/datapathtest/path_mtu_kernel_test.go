@@ -73,11 +73,11 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	return s
 }
 
-func (s *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
-	s.Helper()
-	s.compiler.SetProved(all)
-	nfttest.Reconcile(s, s.table, s.compiler.Ruleset())
-	nfttest.CheckRuleset(s, s.table, s.compiler.Ruleset())
+func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
+	m.Helper()
+	m.compiler.SetProved(all)
+	nfttest.Reconcile(m, m.table, m.compiler.Ruleset())
+	nfttest.CheckRuleset(m, m.table, m.compiler.Ruleset())
 }
 
 // TestForgedMTUBehindExtraHeadersIsIgnored checks that a packet-too-big error below the confirmed path MTU is dropped
@@ -107,40 +107,40 @@ func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
 }
 
 // cachedMTU returns the path MTU that the kernel has cached for an address, or zero.
-func (s *pathMTULab) cachedMTU(to netip.Addr) int {
-	s.Helper()
-	routes, err := s.router.handle.RouteGet(to.AsSlice())
-	must(s, "get route", err)
+func (m *pathMTULab) cachedMTU(to netip.Addr) int {
+	m.Helper()
+	routes, err := m.router.handle.RouteGet(to.AsSlice())
+	must(m, "get route", err)
 	return routes[0].MTU
 }
 
 // sendTooBig sends a packet-too-big error from a host to the node.
-func (s *pathMTULab) sendTooBig(by *labHost, quoted ipPacket, size int) {
-	s.Helper()
-	s.inject(by, s.frameToRouter(by, tooBigPacket(by.addresses[s.family], localNodeIPs[s.family], quoted, size)))
+func (m *pathMTULab) sendTooBig(by *labHost, quoted ipPacket, size int) {
+	m.Helper()
+	m.inject(by, m.frameToRouter(by, tooBigPacket(by.addresses[m.family], localNodeIPs[m.family], quoted, size)))
 }
 
-func (s *pathMTULab) quotedUDP(to netip.Addr, port uint16) ipPacket {
-	return udpPacket(testFlow{Flow: policy.Flow{Source: localNodeIPs[s.family], Destination: to, Protocol: identity.UDP, Port: port}}, 51820, "")
+func (m *pathMTULab) quotedUDP(to netip.Addr, port uint16) ipPacket {
+	return udpPacket(testFlow{Flow: policy.Flow{Source: localNodeIPs[m.family], Destination: to, Protocol: identity.UDP, Port: port}}, 51820, "")
 }
 
-func (s *pathMTULab) quotedPing(to netip.Addr) ipPacket {
-	f := testFlow{Flow: policy.Flow{Source: localNodeIPs[s.family], Destination: to, Protocol: []identity.Protocol{protoICMP, protoICMPv6}[s.family]}}
-	return icmpPacket(f, []byte{8, 128}[s.family], "")
+func (m *pathMTULab) quotedPing(to netip.Addr) ipPacket {
+	f := testFlow{Flow: policy.Flow{Source: localNodeIPs[m.family], Destination: to, Protocol: []identity.Protocol{protoICMP, protoICMPv6}[m.family]}}
+	return icmpPacket(f, []byte{8, 128}[m.family], "")
 }
 
 // acceptsTooBig sends a packet-too-big error, and reports whether the kernel changed the target's path MTU. To know
 // that the error was processed, it then sends one with controlMTU for the control address, and waits for that to take
 // effect.
-func (s *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMTU int) bool {
-	s.Helper()
-	before := s.cachedMTU(s.targetIP)
-	s.sendTooBig(by, quoted, size)
-	s.waitUntil("the kernel accepts the error about the control address", func() bool {
-		s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), controlMTU)
-		return s.cachedMTU(s.controlIP) == controlMTU
+func (m *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMTU int) bool {
+	m.Helper()
+	before := m.cachedMTU(m.targetIP)
+	m.sendTooBig(by, quoted, size)
+	m.waitUntil("the kernel accepts the error about the control address", func() bool {
+		m.sendTooBig(m.outside, m.quotedUDP(m.controlIP, 51820), controlMTU)
+		return m.cachedMTU(m.controlIP) == controlMTU
 	})
-	return s.cachedMTU(s.targetIP) != before
+	return m.cachedMTU(m.targetIP) != before
 }
 
 // TestTooBigBelowConfirmedMTUIsIgnored checks that while a path MTU is confirmed, no ICMP error can lower it, whatever
@@ -277,15 +277,15 @@ func TestFragmentedProbesAreDropped(t *testing.T) {
 }
 
 // sendWithECN sends a UDP packet with an ECN codepoint and without the DF bit from a port of the node.
-func (s *pathMTULab) sendWithECN(port, ecn int, marker string) {
-	s.Helper()
-	kithtest.Inside(s, s.router.ns, func() {
+func (m *pathMTULab) sendWithECN(port, ecn int, marker string) {
+	m.Helper()
+	kithtest.Inside(m, m.router.ns, func() {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-		must(s, "open socket", err)
+		must(m, "open socket", err)
 		defer unix.Close(fd)
-		must(s, "allow fragmentation", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
-		must(s, "mark", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_TOS, ecn))
-		must(s, "bind", unix.Bind(fd, &unix.SockaddrInet4{Port: port}))
-		must(s, "send", unix.Sendto(fd, []byte(marker), 0, &unix.SockaddrInet4{Port: 51820, Addr: s.targetIP.As4()}))
+		must(m, "allow fragmentation", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(m, "mark", unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_TOS, ecn))
+		must(m, "bind", unix.Bind(fd, &unix.SockaddrInet4{Port: port}))
+		must(m, "send", unix.Sendto(fd, []byte(marker), 0, &unix.SockaddrInet4{Port: 51820, Addr: m.targetIP.As4()}))
 	})
 }

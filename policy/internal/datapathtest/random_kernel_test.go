@@ -22,18 +22,18 @@ func (r randomGenerator) withPercentChance(percent int) bool { return r.IntN(100
 // verdictCounts counts a test's random flows by their expected verdict.
 type verdictCounts struct{ allowed, denied int }
 
-func (k *verdictCounts) count(allowed bool) {
+func (c *verdictCounts) count(allowed bool) {
 	if allowed {
-		k.allowed++
+		c.allowed++
 	} else {
-		k.denied++
+		c.denied++
 	}
 }
 
 // needMoreClusters reports whether a test that has checked done clusters must continue. It must check at least minimum,
 // and see both allowed and denied flows; several clusters in a row can have only one kind.
-func (k *verdictCounts) needMoreClusters(done, minimum int) bool {
-	return done < minimum || k.allowed == 0 || k.denied == 0
+func (c *verdictCounts) needMoreClusters(done, minimum int) bool {
+	return done < minimum || c.allowed == 0 || c.denied == 0
 }
 
 func pickRandom[T any](r randomGenerator, from ...T) T { return from[r.IntN(len(from))] }

@@ -107,8 +107,8 @@ func observeLab(t *testing.T, l *lab, policies []policy.Policy) observedLab {
 }
 
 // flowRecords returns the flows recorded so far, as text.
-func (a observedLab) flowRecords() (all []string) {
-	must(a, "read records", a.observer.Read(a.Context(), flows.Query{}, func(some []flows.Record) error {
+func (l observedLab) flowRecords() (all []string) {
+	must(l, "read records", l.observer.Read(l.Context(), flows.Query{}, func(some []flows.Record) error {
 		for _, r := range some {
 			all = append(all, r.String())
 		}
@@ -118,9 +118,9 @@ func (a observedLab) flowRecords() (all []string) {
 }
 
 // awaitMessage calls meanwhile until one of the strings that problems returns contains want.
-func (a observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
-	a.Helper()
-	a.waitUntil(want, func() bool {
+func (l observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
+	l.Helper()
+	l.waitUntil(want, func() bool {
 		meanwhile()
 		return strings.Contains(strings.Join(problems(), "\n"), want)
 	})

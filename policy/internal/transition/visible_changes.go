@@ -16,19 +16,19 @@ type visibleChanges struct {
 	editedObjects      map[objectID]bool // policy chains and their sets that are modified in place
 }
 
-func (e visibleChanges) empty() bool {
-	return !e.attachmentsChanged && !e.entryChainsChanged && !e.identitiesChanged && len(e.editedObjects) == 0
+func (c visibleChanges) empty() bool {
+	return !c.attachmentsChanged && !c.entryChainsChanged && !c.identitiesChanged && len(c.editedObjects) == 0
 }
 
-func (e *visibleChanges) recordEdit(o objectID) {
-	if e.editedObjects == nil {
-		e.editedObjects = map[objectID]bool{}
+func (c *visibleChanges) recordEdit(o objectID) {
+	if c.editedObjects == nil {
+		c.editedObjects = map[objectID]bool{}
 	}
-	e.editedObjects[o] = true
+	c.editedObjects[o] = true
 }
 
-func (e visibleChanges) editsRules() bool {
-	for o := range e.editedObjects {
+func (c visibleChanges) editsRules() bool {
+	for o := range c.editedObjects {
 		if o.kind == chainKind {
 			return true
 		}
@@ -36,25 +36,25 @@ func (e visibleChanges) editsRules() bool {
 	return false
 }
 
-func (e visibleChanges) union(other visibleChanges) visibleChanges {
-	all := visibleChanges{e.attachmentsChanged || other.attachmentsChanged, e.entryChainsChanged || other.entryChainsChanged, e.identitiesChanged || other.identitiesChanged, map[objectID]bool{}}
-	maps.Copy(all.editedObjects, e.editedObjects)
+func (c visibleChanges) union(other visibleChanges) visibleChanges {
+	all := visibleChanges{c.attachmentsChanged || other.attachmentsChanged, c.entryChainsChanged || other.entryChainsChanged, c.identitiesChanged || other.identitiesChanged, map[objectID]bool{}}
+	maps.Copy(all.editedObjects, c.editedObjects)
 	maps.Copy(all.editedObjects, other.editedObjects)
 	return all
 }
 
 // atomic reports whether a packet reads at most one of the changed objects in each direction. That single read then
 // decides whether it sees the old or the new ruleset.
-func (e visibleChanges) atomic() bool {
-	if len(e.editedObjects) == 0 {
-		return !e.entryChainsChanged || !e.identitiesChanged
+func (c visibleChanges) atomic() bool {
+	if len(c.editedObjects) == 0 {
+		return !c.entryChainsChanged || !c.identitiesChanged
 	}
-	if e.attachmentsChanged || e.entryChainsChanged || e.identitiesChanged {
+	if c.attachmentsChanged || c.entryChainsChanged || c.identitiesChanged {
 		return false
 	}
 	// A packet passes one Admin chain, and then one NetworkPolicy or Baseline chain.
 	isAdmin, edited := map[bool]bool{}, map[string]objectID{}
-	for o := range e.editedObjects {
+	for o := range c.editedObjects {
 		tier, direction, _ := ruleset.DeciderOf(o.name)
 		isAdmin[tier == policy.Admin] = true
 		prefix := ruleset.ChainName(tier, direction, "")
@@ -71,9 +71,9 @@ func (e visibleChanges) atomic() bool {
 // mayFollow reports whether a packet that sees some of the earlier changes and some of e still gets the verdict of a
 // ruleset that was in effect. A packet reads its entry chain before the identity, so one that sees a later entry chain
 // also sees earlier identities.
-func (e visibleChanges) mayFollow(earlier visibleChanges) bool {
-	if !e.identitiesChanged && len(e.editedObjects)+len(earlier.editedObjects) == 0 {
+func (c visibleChanges) mayFollow(earlier visibleChanges) bool {
+	if !c.identitiesChanged && len(c.editedObjects)+len(earlier.editedObjects) == 0 {
 		return true
 	}
-	return e.empty() || e.union(earlier).atomic()
+	return c.empty() || c.union(earlier).atomic()
 }

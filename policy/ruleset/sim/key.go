@@ -10,10 +10,10 @@ import (
 
 // lookupKey concatenates the packet's fields in the format of set elements. It returns false if the packet lacks one of
 // them.
-func (w *packetEvaluator) lookupKey(fields []ruleset.Field) (string, bool) {
+func (pe *packetEvaluator) lookupKey(fields []ruleset.Field) (string, bool) {
 	var b []byte
 	for _, f := range fields {
-		v, ok := w.loadField(f)
+		v, ok := pe.loadField(f)
 		if !ok {
 			return "", false
 		}
@@ -25,8 +25,8 @@ func (w *packetEvaluator) lookupKey(fields []ruleset.Field) (string, bool) {
 	return string(b), true
 }
 
-func (w *packetEvaluator) loadField(f ruleset.Field) ([]byte, bool) {
-	p := w.packet
+func (pe *packetEvaluator) loadField(f ruleset.Field) ([]byte, bool) {
+	p := pe.packet
 	switch f {
 	case ruleset.InInterface:
 		return paddedInterfaceName(p.In), p.In != ""
@@ -46,15 +46,15 @@ func (w *packetEvaluator) loadField(f ruleset.Field) ([]byte, bool) {
 	case ruleset.L4Proto:
 		return []byte{p.Protocol}, true
 	case ruleset.Priority:
-		return binary.BigEndian.AppendUint32(nil, w.priority), true
+		return binary.BigEndian.AppendUint32(nil, pe.priority), true
 	case ruleset.SourcePort, ruleset.DestinationPort:
-		return w.loadPort(f)
+		return pe.loadPort(f)
 	}
-	return w.loadConnField(f)
+	return pe.loadConnField(f)
 }
 
-func (w *packetEvaluator) loadPort(f ruleset.Field) ([]byte, bool) {
-	p := w.packet.Ports
+func (pe *packetEvaluator) loadPort(f ruleset.Field) ([]byte, bool) {
+	p := pe.packet.Ports
 	if p == nil {
 		return nil, false
 	}
@@ -64,30 +64,30 @@ func (w *packetEvaluator) loadPort(f ruleset.Field) ([]byte, bool) {
 	return binary.BigEndian.AppendUint16(nil, p.Destination), true
 }
 
-func (w *packetEvaluator) loadConnField(f ruleset.Field) ([]byte, bool) {
-	if !w.hasConntrackEntry() {
+func (pe *packetEvaluator) loadConnField(f ruleset.Field) ([]byte, bool) {
+	if !pe.hasConntrackEntry() {
 		return nil, false
 	}
-	c := w.packet.Conn
+	c := pe.packet.Conn
 	switch f {
 	case ruleset.OriginalSource, ruleset.OriginalSource6:
 		return addrBytes(c.Original, fieldSize(f))
 	case ruleset.ReplySource, ruleset.ReplySource6:
 		return addrBytes(c.Reply, fieldSize(f))
 	case ruleset.ConnProtocol:
-		return []byte{cmp.Or(c.Protocol, w.packet.Protocol)}, true
+		return []byte{cmp.Or(c.Protocol, pe.packet.Protocol)}, true
 	case ruleset.ServerPort:
-		return w.serverPort()
+		return pe.serverPort()
 	}
 	return nil, false
 }
 
 // serverPort returns the server's port after DNAT, or 0 if the protocol has no ports.
-func (w *packetEvaluator) serverPort() ([]byte, bool) {
-	port := w.packet.Conn.ServerPort
-	if p := w.packet.Ports; p != nil && w.packet.Conn.Protocol == 0 {
+func (pe *packetEvaluator) serverPort() ([]byte, bool) {
+	port := pe.packet.Conn.ServerPort
+	if p := pe.packet.Ports; p != nil && pe.packet.Conn.Protocol == 0 {
 		port = p.Destination
-		if w.packet.Conn.Direction == ruleset.Reply {
+		if pe.packet.Conn.Direction == ruleset.Reply {
 			port = p.Source
 		}
 	}

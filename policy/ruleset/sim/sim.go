@@ -110,16 +110,16 @@ type packetEvaluator struct {
 const maxJumpDepth = 16
 
 // evalChain returns Accept or Drop, or VerdictNone if evaluation continues in the calling chain.
-func (w *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKind, error) {
+func (pe *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKind, error) {
 	if depth > maxJumpDepth {
 		return ruleset.Drop, fmt.Errorf("chain %s: too many jumps", name)
 	}
-	rules, err := w.table.Rules(name)
+	rules, err := pe.table.Rules(name)
 	if err != nil {
 		return ruleset.Drop, err
 	}
 	for n, r := range rules {
-		v, err := w.evalRule(r)
+		v, err := pe.evalRule(r)
 		if err != nil {
 			return ruleset.Drop, fmt.Errorf("chain %s rule %d: %w", name, n, err)
 		}
@@ -127,14 +127,14 @@ func (w *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKind
 		case ruleset.VerdictNone:
 			continue
 		case ruleset.Drop:
-			w.result.By = fmt.Sprintf("%s: %s", name, r)
+			pe.result.By = fmt.Sprintf("%s: %s", name, r)
 			return ruleset.Drop, nil
 		case ruleset.Accept:
 			return ruleset.Accept, nil
 		case ruleset.Return:
 			return ruleset.VerdictNone, nil
 		}
-		kind, err := w.evalChain(v.Chain, depth+1)
+		kind, err := pe.evalChain(v.Chain, depth+1)
 		if err != nil || kind != ruleset.VerdictNone || v.Kind == ruleset.Goto {
 			return kind, err
 		}
@@ -143,7 +143,7 @@ func (w *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKind
 }
 
 // evalRule returns the verdict of a rule, or the zero Verdict if it has none or an expression does not match.
-func (w *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
+func (pe *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
 		case ruleset.Verdict:
@@ -151,7 +151,7 @@ func (w *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
 		case ruleset.Reset:
 			return ruleset.Verdict{Kind: ruleset.Drop}, nil
 		case ruleset.VerdictMap:
-			v, ok, err := w.lookUp(e.Map, e.Fields)
+			v, ok, err := pe.lookUp(e.Map, e.Fields)
 			if err != nil {
 				return ruleset.Verdict{}, err
 			}
@@ -160,7 +160,7 @@ func (w *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
 			}
 			return ruleset.Verdict{}, nil
 		}
-		ok, err := w.evalMatch(e)
+		ok, err := pe.evalMatch(e)
 		if err != nil || !ok {
 			return ruleset.Verdict{}, err
 		}
@@ -169,28 +169,28 @@ func (w *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
 }
 
 // evalMatch evaluates an expression, and reports whether the rule continues after it.
-func (w *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
-	p := w.packet
+func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
+	p := pe.packet
 	switch e := e.(type) {
 	case ruleset.Interface:
-		return w.matchInterface(e), nil
+		return pe.matchInterface(e), nil
 	case ruleset.State:
 		return p.Conn.State&e.States != 0, nil
 	case ruleset.Translated:
-		return w.hasConntrackEntry() && p.Conn.Translated, nil
+		return pe.hasConntrackEntry() && p.Conn.Translated, nil
 	case ruleset.Unconfirmed:
-		return w.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
+		return pe.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
 	case ruleset.Beyond:
 		return false, nil
 	case ruleset.Direction:
-		return w.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
+		return pe.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
 	case ruleset.Arrived:
 		return p.Arrived, nil
 	case ruleset.ToLoopback:
 		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
 	case ruleset.ConnMark:
 		// simulated connections have no stamp, so their policies are evaluated
-		return w.hasConntrackEntry() && e.Value == 0, nil
+		return pe.hasConntrackEntry() && e.Value == 0, nil
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil
 	case ruleset.Protocol:
@@ -210,36 +210,36 @@ func (w *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 	case ruleset.Claims:
 		return p.Protocol == e.Protocol && p.Claimed < uint32(e.Size), nil
 	case ruleset.Lookup:
-		if _, ok := w.lookupKey(e.Fields); !ok {
+		if _, ok := pe.lookupKey(e.Fields); !ok {
 			return false, nil
 		}
-		_, found, err := w.lookUp(e.Set, e.Fields)
+		_, found, err := pe.lookUp(e.Set, e.Fields)
 		return found == (e.Op == ruleset.Equal), err
 	case ruleset.Update:
-		_, found, err := w.lookUp(e.Set, e.Fields)
-		_, ok := w.lookupKey(e.Fields)
-		return err == nil && (found || ok && !w.table.Full(e.Set)), err
+		_, found, err := pe.lookUp(e.Set, e.Fields)
+		_, ok := pe.lookupKey(e.Fields)
+		return err == nil && (found || ok && !pe.table.Full(e.Set)), err
 	}
-	return w.evalAction(e)
+	return pe.evalAction(e)
 }
 
 // evalAction evaluates the expressions that change the packet or use its priority, mark or labels, and reports whether
 // the rule continues.
-func (w *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
+func (pe *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	switch e := e.(type) {
 	case ruleset.PriorityMap:
-		v, ok, err := w.lookUp(e.Map, []ruleset.Field{e.Field})
+		v, ok, err := pe.lookUp(e.Map, []ruleset.Field{e.Field})
 		if ok {
-			w.priority = v.Priority
+			pe.priority = v.Priority
 		}
 		return ok, err
 	case ruleset.PriorityNone:
-		w.priority = 0
+		pe.priority = 0
 		return true, nil
 	case ruleset.PriorityIsNone:
-		return w.priority == 0, nil
+		return pe.priority == 0, nil
 	case ruleset.PriorityUnknown:
-		w.priority = identity.Unknown
+		pe.priority = identity.Unknown
 		return true, nil
 	case ruleset.Mark, ruleset.ConnLabel, ruleset.SYNACK:
 		return false, nil // marks and labels only select a reply's route, which is not simulated
@@ -248,23 +248,23 @@ func (w *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	case ruleset.KeepWhole, ruleset.NotWhole:
 		return false, nil // simulated packets are never fragmented, and have no ECN mark
 	case ruleset.Masquerade:
-		w.result.Masquerade = true
-		w.packet.Source = w.packet.Address
+		pe.result.Masquerade = true
+		pe.packet.Source = pe.packet.Address
 		return true, nil
 	case ruleset.KeepSource:
-		return w.packet.Source.Is4() == (e.Field == ruleset.IPSource), nil
+		return pe.packet.Source.Is4() == (e.Field == ruleset.IPSource), nil
 	case ruleset.SourceNAT:
-		w.result.Masquerade = true
-		w.packet.Source = e.To
+		pe.result.Masquerade = true
+		pe.packet.Source = e.To
 		return true, nil
 	}
 	return false, fmt.Errorf("unknown expression %T", e)
 }
 
-func (w *packetEvaluator) matchInterface(e ruleset.Interface) bool {
-	name := w.packet.In
+func (pe *packetEvaluator) matchInterface(e ruleset.Interface) bool {
+	name := pe.packet.In
 	if e.Field == ruleset.OutInterface {
-		name = w.packet.Out
+		name = pe.packet.Out
 	}
 	same := name == e.Name
 	if prefix, wild := strings.CutSuffix(e.Name, "*"); wild {
@@ -273,13 +273,13 @@ func (w *packetEvaluator) matchInterface(e ruleset.Interface) bool {
 	return same == (e.Op == ruleset.Equal)
 }
 
-func (w *packetEvaluator) hasConntrackEntry() bool {
-	return w.packet.Conn.State&(ruleset.StateInvalid|ruleset.StateUntracked) == 0 && w.packet.Conn.State != 0
+func (pe *packetEvaluator) hasConntrackEntry() bool {
+	return pe.packet.Conn.State&(ruleset.StateInvalid|ruleset.StateUntracked) == 0 && pe.packet.Conn.State != 0
 }
 
 // lookUp looks the packet's fields up in a set.
-func (w *packetEvaluator) lookUp(set string, fields []ruleset.Field) (ruleset.Value, bool, error) {
-	s, ok := w.table.Set(set)
+func (pe *packetEvaluator) lookUp(set string, fields []ruleset.Field) (ruleset.Value, bool, error) {
+	s, ok := pe.table.Set(set)
 	if !ok {
 		return ruleset.Value{}, false, fmt.Errorf("no set %s", set)
 	}
@@ -291,9 +291,9 @@ func (w *packetEvaluator) lookUp(set string, fields []ruleset.Field) (ruleset.Va
 			return ruleset.Value{}, false, fmt.Errorf("set %s field %d is %s, the rule's %s", set, i, s.Key[i], f.Type())
 		}
 	}
-	k, ok := w.lookupKey(fields)
+	k, ok := pe.lookupKey(fields)
 	if !ok {
 		return ruleset.Value{}, false, nil
 	}
-	return w.table.Find(s, k)
+	return pe.table.Find(s, k)
 }

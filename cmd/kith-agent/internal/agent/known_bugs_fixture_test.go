@@ -48,75 +48,75 @@ func newSimCluster(t *testing.T, manifests string) *simCluster {
 	return r
 }
 
-func (r *simCluster) addManifest(document []byte) {
-	r.Helper()
+func (c *simCluster) addManifest(document []byte) {
+	c.Helper()
 	var kind metav1.TypeMeta
-	r.must(yaml.Unmarshal(document, &kind))
+	c.must(yaml.Unmarshal(document, &kind))
 	switch kind.Kind {
 	case "Namespace":
 		var n corev1.Namespace
-		r.must(yaml.UnmarshalStrict(document, &n))
+		c.must(yaml.UnmarshalStrict(document, &n))
 		namespace, err := identitykube.Namespace(&n)
-		r.must(err)
-		r.cluster.Namespaces = append(r.cluster.Namespaces, namespace)
+		c.must(err)
+		c.cluster.Namespaces = append(c.cluster.Namespaces, namespace)
 	case "Pod":
 		var p corev1.Pod
-		r.must(yaml.UnmarshalStrict(document, &p))
+		c.must(yaml.UnmarshalStrict(document, &p))
 		pod, err := identitykube.Pod(&p)
-		r.must(err)
-		r.cluster.Pods = append(r.cluster.Pods, pod)
+		c.must(err)
+		c.cluster.Pods = append(c.cluster.Pods, pod)
 	case "NetworkPolicy":
 		var np networkingv1.NetworkPolicy
-		r.must(yaml.UnmarshalStrict(document, &np))
+		c.must(yaml.UnmarshalStrict(document, &np))
 		p, problems := policykube.Translate(&np)
 		for _, problem := range problems {
-			r.Error(problem)
+			c.Error(problem)
 		}
-		r.cluster.Policies = append(r.cluster.Policies, p)
+		c.cluster.Policies = append(c.cluster.Policies, p)
 	case "ClusterNetworkPolicy":
 		var cnp policyv1alpha2.ClusterNetworkPolicy
-		r.must(yaml.UnmarshalStrict(document, &cnp))
+		c.must(yaml.UnmarshalStrict(document, &cnp))
 		p, problems := policykube.TranslateCluster(&cnp)
 		for _, problem := range problems {
-			r.Error(problem)
+			c.Error(problem)
 		}
-		r.cluster.Policies = append(r.cluster.Policies, p)
+		c.cluster.Policies = append(c.cluster.Policies, p)
 	default:
-		r.Fatalf("unsupported manifest: %s", document)
+		c.Fatalf("unsupported manifest: %s", document)
 	}
 }
 
-func (r *simCluster) must(err error) {
-	r.Helper()
+func (c *simCluster) must(err error) {
+	c.Helper()
 	if err != nil {
-		r.Fatal(err)
+		c.Fatal(err)
 	}
 }
 
-func (r *simCluster) expectAllowed(flows ...string) { r.Helper(); r.expectVerdict(flows, true) }
+func (c *simCluster) expectAllowed(flows ...string) { c.Helper(); c.expectVerdict(flows, true) }
 
-func (r *simCluster) expectDenied(flows ...string) { r.Helper(); r.expectVerdict(flows, false) }
+func (c *simCluster) expectDenied(flows ...string) { c.Helper(); c.expectVerdict(flows, false) }
 
 // expectVerdict checks that both the reference evaluator and the compiled rules give the wanted verdict for flows such
 // as "10.244.1.10 > 10.244.2.10 TCP 80".
-func (r *simCluster) expectVerdict(flows []string, want bool) {
-	r.Helper()
+func (c *simCluster) expectVerdict(flows []string, want bool) {
+	c.Helper()
 	for _, text := range flows {
-		flow := r.parseFlow(text)
-		verdict := policy.Decide(r.cluster, flow)
-		delivered, trace, err := r.paths.Flow(flow)
+		flow := c.parseFlow(text)
+		verdict := policy.Decide(c.cluster, flow)
+		delivered, trace, err := c.paths.Flow(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
-			r.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
+			c.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
 		}
 	}
 }
 
-func (r *simCluster) parseFlow(text string) policy.Flow {
-	r.Helper()
+func (c *simCluster) parseFlow(text string) policy.Flow {
+	c.Helper()
 	var src, dst, protocol string
 	var f policy.Flow
 	if _, err := fmt.Sscanf(text, "%s > %s %s %d", &src, &dst, &protocol, &f.Port); err != nil {
-		r.Fatalf("flow %q: %v", text, err)
+		c.Fatalf("flow %q: %v", text, err)
 	}
 	f.Source, f.Destination = netip.MustParseAddr(src), netip.MustParseAddr(dst)
 	f.Protocol = map[string]identity.Protocol{"TCP": identity.TCP, "UDP": identity.UDP, "SCTP": identity.SCTP, "ICMP": 1, "ICMPv6": 58}[protocol]

@@ -107,8 +107,8 @@ type packetCounts [2]atomic.Int64
 
 const noPackets = "0 packets of IPv4 and 0 of IPv6"
 
-func (s *packetCounts) String() string {
-	return fmt.Sprintf("%d packets of IPv4 and %d of IPv6", s[0].Load(), s[1].Load())
+func (c *packetCounts) String() string {
+	return fmt.Sprintf("%d packets of IPv4 and %d of IPv6", c[0].Load(), c[1].Load())
 }
 
 // deleteMeshRoutes deletes n's routes to the second node's pod CIDRs.

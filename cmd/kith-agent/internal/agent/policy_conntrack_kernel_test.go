@@ -86,20 +86,20 @@ func newPodLab(t testing.TB) *podLab {
 	return s
 }
 
-func (s *podLab) network() compile.Network {
+func (l *podLab) network() compile.Network {
 	return compile.Network{Node: "own", Nodes: []policy.Node{{Name: "own", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"), Mesh: hostAddrs(1)}}, NoMasquerade: kithtest.Prefixes("192.0.2.0/24", "2001:db8::/64")}
 }
 
 // addExternalHost connects a host on the underlay, which sees the pods' addresses without masquerading.
-func (s *podLab) addExternalHost() *testNetns {
-	s.Helper()
-	p := newTestNetns(s.TB)
-	mustDo(s.TB, "create the veth pair", s.node.do(func() error {
+func (l *podLab) addExternalHost() *testNetns {
+	l.Helper()
+	p := newTestNetns(l.TB)
+	mustDo(l.TB, "create the veth pair", l.node.do(func() error {
 		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "out0"}, PeerName: "out0", PeerNamespace: netlink.NsFd(p.fd)})
 	}))
 	node, own := kithtest.Prefixes("192.0.2.1/32", "2001:db8::1/128"), kithtest.Prefixes("192.0.2.9/32", "2001:db8::9/128")
-	mustDo(s.TB, "connect the node", s.node.do(func() error { return configureExternalLink(node, own, nil) }))
-	mustDo(s.TB, "connect the external host", p.do(func() error {
+	mustDo(l.TB, "connect the node", l.node.do(func() error { return configureExternalLink(node, own, nil) }))
+	mustDo(l.TB, "connect the external host", p.do(func() error {
 		return configureExternalLink(own, node, kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"))
 	}))
 	return p
@@ -163,11 +163,11 @@ func TestServerLimitAppliesOnlyToExternalClients(t *testing.T) {
 }
 
 // applyRuleset writes the compiler's current ruleset to the kernel.
-func (s *podLab) applyRuleset() {
-	s.Helper()
-	have, err := s.table.Read(s.Context())
-	mustDo(s.TB, "read table", err)
-	mustDo(s.TB, "write table", s.table.Apply(s.Context(), ruleset.Diff(have, s.compiler.Ruleset())))
+func (l *podLab) applyRuleset() {
+	l.Helper()
+	have, err := l.table.Read(l.Context())
+	mustDo(l.TB, "read table", err)
+	mustDo(l.TB, "write table", l.table.Apply(l.Context(), ruleset.Diff(have, l.compiler.Ruleset())))
 }
 
 // fixedIPAM implements cni.Addresses and cni.Records. It always allocates the addresses of one host number, even if
@@ -177,64 +177,64 @@ type fixedIPAM struct {
 	hostNumber byte
 }
 
-func (h fixedIPAM) Allocate(a cni.Attachment) (cni.Attachment, error) {
-	a.Addresses = hostAddrs(h.hostNumber)
-	h.records[a.Key] = a
+func (i fixedIPAM) Allocate(a cni.Attachment) (cni.Attachment, error) {
+	a.Addresses = hostAddrs(i.hostNumber)
+	i.records[a.Key] = a
 	return a, nil
 }
-func (h fixedIPAM) Release(k cni.Key) error              { delete(h.records, k); return nil }
-func (h fixedIPAM) Available() error                     { return nil }
-func (h fixedIPAM) Commit(cni.Key) error                 { return nil }
-func (h fixedIPAM) List() []cni.Attachment               { return nil }
-func (h fixedIPAM) Get(k cni.Key) (cni.Attachment, bool) { a, ok := h.records[k]; return a, ok }
-func (s *podLab) Close(_ context.Context, a cni.Attachment) error {
-	s.compiler.DeleteAttachment(a.HostInterface)
-	s.applyRuleset()
+func (i fixedIPAM) Release(k cni.Key) error              { delete(i.records, k); return nil }
+func (i fixedIPAM) Available() error                     { return nil }
+func (i fixedIPAM) Commit(cni.Key) error                 { return nil }
+func (i fixedIPAM) List() []cni.Attachment               { return nil }
+func (i fixedIPAM) Get(k cni.Key) (cni.Attachment, bool) { a, ok := i.records[k]; return a, ok }
+func (l *podLab) Close(_ context.Context, a cni.Attachment) error {
+	l.compiler.DeleteAttachment(a.HostInterface)
+	l.applyRuleset()
 	return nil
 }
-func (s *podLab) Check(context.Context, cni.Attachment) error                 { return nil }
-func (s *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error { return s.openGate }
-func (s *podLab) openGate(a cni.Attachment) error {
-	s.compiler.PutPod(identity.Pod{Namespace: "lab", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
-	s.compiler.PutAttachment(enforce.Attachment(a))
-	s.applyRuleset()
+func (l *podLab) Check(context.Context, cni.Attachment) error                 { return nil }
+func (l *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error { return l.openGate }
+func (l *podLab) openGate(a cni.Attachment) error {
+	l.compiler.PutPod(identity.Pod{Namespace: "lab", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
+	l.compiler.PutAttachment(enforce.Attachment(a))
+	l.applyRuleset()
 	return nil
 }
 
-func (s *podLab) cniRequest(name string) cni.Request {
+func (l *podLab) cniRequest(name string) cni.Request {
 	return cni.Request{
-		Key: cni.Key{ContainerID: name, IfName: "eth0"}, Netns: s.pods[name].path,
+		Key: cni.Key{ContainerID: name, IfName: "eth0"}, Netns: l.pods[name].path,
 		Pod: cni.Pod{Namespace: "lab", Name: name, UID: name}, Config: cni.NetConf{Name: "kith", CNIVersion: "1.1.0"},
 	}
 }
 
-func (s *podLab) cniDeps(number byte) cni.Deps {
-	h := fixedIPAM{s, number}
+func (l *podLab) cniDeps(number byte) cni.Deps {
+	h := fixedIPAM{l, number}
 	return cni.Deps{
-		Addresses: h, Records: h, Links: veth.New("/proc/sys"), Gate: s, Connections: s.connections,
+		Addresses: h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.connections,
 		Ready: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 	}
 }
 
 // addPod attaches a pod with the given host number, and returns its network namespace.
-func (s *podLab) addPod(name string, number byte) *testNetns {
-	s.Helper()
-	s.pods[name] = newTestNetns(s.TB)
-	mustDo(s.TB, "ADD "+name, s.node.do(func() error {
-		_, err := cni.Add(s.Context(), s.cniDeps(number), s.cniRequest(name))
+func (l *podLab) addPod(name string, number byte) *testNetns {
+	l.Helper()
+	l.pods[name] = newTestNetns(l.TB)
+	mustDo(l.TB, "ADD "+name, l.node.do(func() error {
+		_, err := cni.Add(l.Context(), l.cniDeps(number), l.cniRequest(name))
 		return err
 	}))
-	return s.pods[name]
+	return l.pods[name]
 }
 
-func (s *podLab) deletePod(name string) {
-	s.Helper()
-	mustDo(s.TB, "DEL "+name, s.node.do(func() error { return cni.Del(s.Context(), s.cniDeps(0), s.cniRequest(name).Key) }))
+func (l *podLab) deletePod(name string) {
+	l.Helper()
+	mustDo(l.TB, "DEL "+name, l.node.do(func() error { return cni.Del(l.Context(), l.cniDeps(0), l.cniRequest(name).Key) }))
 }
 
 // listenUDP opens a UDP socket in a network namespace. It retries, because a new address may not be usable yet.
-func (s *podLab) listenUDP(p *testNetns, at netip.AddrPort) *net.UDPConn {
-	s.Helper()
+func (l *podLab) listenUDP(p *testNetns, at netip.AddrPort) *net.UDPConn {
+	l.Helper()
 	var conn *net.UDPConn
 	for end := time.Now().Add(generousTimeout); ; time.Sleep(time.Millisecond) {
 		err := p.do(func() (err error) {
@@ -242,18 +242,18 @@ func (s *podLab) listenUDP(p *testNetns, at netip.AddrPort) *net.UDPConn {
 			return err
 		})
 		if err == nil {
-			s.Cleanup(func() { conn.Close() })
+			l.Cleanup(func() { conn.Close() })
 			return conn
 		}
 		if time.Now().After(end) {
-			s.Fatalf("listen at %s: %v", at, err)
+			l.Fatalf("listen at %s: %v", at, err)
 		}
 	}
 }
 
 // startEchoServer echoes UDP datagrams, and returns a counter of the datagrams received.
-func (s *podLab) startEchoServer(p *testNetns, at netip.AddrPort) *atomic.Int64 {
-	conn, received := s.listenUDP(p, at), new(atomic.Int64)
+func (l *podLab) startEchoServer(p *testNetns, at netip.AddrPort) *atomic.Int64 {
+	conn, received := l.listenUDP(p, at), new(atomic.Int64)
 	go func() {
 		b := make([]byte, 100)
 		for {

@@ -95,9 +95,9 @@ func newTestNetns(b testing.TB) *testNetns {
 }
 
 // do runs f in the namespace and waits for it.
-func (p *testNetns) do(f func() error) error {
+func (n *testNetns) do(f func() error) error {
 	done := make(chan error)
-	p.work <- func() { done <- f() }
+	n.work <- func() { done <- f() }
 	return <-done
 }
 

@@ -29,15 +29,15 @@ func isKithLink(name string) bool { return kithLinkPattern.MatchString(name) }
 
 // cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has
 // none.
-func (n *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
-	if conn, err := net.Dial("unix", n.hostPath(n.cfg.Socket())); err == nil {
+func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
+	if conn, err := net.Dial("unix", t.hostPath(t.cfg.Socket())); err == nil {
 		return errors.Join(errors.New("an agent is still running on this node: delete its pod first"), conn.Close())
 	}
 	// Remove the conflist first, so that the runtime starts no more pods with Kith. Remove the nftables table after the
 	// pods' interfaces, so that no pod is reachable without its policies.
 	err := errors.Join(
-		removeFiles(n.hostPath(n.cfg.CNI.ConfDir, conflist.FileName)),
-		n.releaseAttachments(ctx, func(a cachedAttachment) bool { return a.NetworkName == kithNetworkName }),
+		removeFiles(t.hostPath(t.cfg.CNI.ConfDir, conflist.FileName)),
+		t.releaseAttachments(ctx, func(a cachedAttachment) bool { return a.NetworkName == kithNetworkName }),
 		deleteLinks(func(l netlink.Link) bool { return isKithLink(l.Attrs().Name) }),
 	)
 	if err != nil {
@@ -46,43 +46,43 @@ func (n *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
 	return errors.Join(
 		deleteRoutingRules(),
 		deleteRoutes(func(r netlink.Route) bool { return r.Protocol == routeProtocol }),
-		unpinNeighbors(), removeKithFirewall(), n.removeKithFiles(loopback),
+		unpinNeighbors(), removeKithFirewall(), t.removeKithFiles(loopback),
 	)
 }
 
-func (n *taskRunner) removeKithFiles(loopback []byte) error {
+func (t *taskRunner) removeKithFiles(loopback []byte) error {
 	var paths []string
 	for _, name := range []string{"kith-cni", cni.Portmap, cni.Bandwidth} {
-		paths = append(paths, n.hostPath(n.cfg.CNI.BinDir, name))
+		paths = append(paths, t.hostPath(t.cfg.CNI.BinDir, name))
 	}
-	if installed, err := os.ReadFile(n.hostPath(n.cfg.CNI.BinDir, "loopback")); err == nil && bytes.Equal(installed, loopback) {
-		paths = append(paths, n.hostPath(n.cfg.CNI.BinDir, "loopback"))
+	if installed, err := os.ReadFile(t.hostPath(t.cfg.CNI.BinDir, "loopback")); err == nil && bytes.Equal(installed, loopback) {
+		paths = append(paths, t.hostPath(t.cfg.CNI.BinDir, "loopback"))
 	}
-	for _, path := range listMatching(n.hostPath("/run/netns"), cni.HostPrefix+"*") {
+	for _, path := range listMatching(t.hostPath("/run/netns"), cni.HostPrefix+"*") {
 		if isKithLink(filepath.Base(path)) {
 			_ = unix.Unmount(path, unix.MNT_DETACH) // if this fails, removing the path reports the error
 			paths = append(paths, path)
 		}
 	}
-	err := errors.Join(removeFiles(paths...), n.removeDirectory("runDir", n.cfg.RunDir))
-	if n.KeepState {
+	err := errors.Join(removeFiles(paths...), t.removeDirectory("runDir", t.cfg.RunDir))
+	if t.KeepState {
 		return err
 	}
-	return errors.Join(err, n.removeDirectory("stateDir", n.cfg.StateDir))
+	return errors.Join(err, t.removeDirectory("stateDir", t.cfg.StateDir))
 }
 
 // removeDirectory removes dir only if its name contains "kith", because the configuration may name a directory that
 // other software shares. key is the configuration key, for the note to the operator.
-func (n *taskRunner) removeDirectory(key, dir string) error {
+func (t *taskRunner) removeDirectory(key, dir string) error {
 	if !strings.Contains(filepath.Base(dir), "kith") {
-		n.addNote("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
+		t.addNote("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
 		return nil
 	}
-	if err := removeFiles(listMatching(n.hostPath(dir), "*")...); err != nil {
+	if err := removeFiles(listMatching(t.hostPath(dir), "*")...); err != nil {
 		return err
 	}
 	// EBUSY: dir is a mount point
-	if err := os.Remove(n.hostPath(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
+	if err := os.Remove(t.hostPath(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
 		return err
 	}
 	return nil

@@ -76,15 +76,15 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	return json.NewEncoder(message).Encode(n.result)
 }
 
-func (n *taskRunner) hostPath(elements ...string) string {
-	return filepath.Join(append([]string{n.root}, elements...)...)
+func (t *taskRunner) hostPath(elements ...string) string {
+	return filepath.Join(append([]string{t.root}, elements...)...)
 }
 
 // addNote adds a message for the operator to the result. It skips duplicates, because a pod's termination message is
 // limited to 4 KiB.
-func (n *taskRunner) addNote(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(n.result.Notes, text) {
-		n.result.Notes = append(n.result.Notes, text)
+func (t *taskRunner) addNote(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(t.result.Notes, text) {
+		t.result.Notes = append(t.result.Notes, text)
 	}
 }
 

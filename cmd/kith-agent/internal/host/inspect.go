@@ -25,17 +25,17 @@ import (
 
 // inspectAndServe prints what it finds out about the node as JSON, and then responds to port probes until ctx is
 // canceled.
-func (n *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
+func (t *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
 	var f nodetask.Facts
-	n.inspectKernel(&f)
-	if err := n.inspectNetwork(&f); err != nil {
+	t.inspectKernel(&f)
+	if err := t.inspectNetwork(&f); err != nil {
 		return err
 	}
-	processes := n.commandLines()
-	f.Runtime, f.KubeProxy = n.detectRuntime(processes), runsKubeProxy(processes)
-	f.CNIConfigs, f.Shadowing = n.cniConfigs()
-	f.KithConfig = len(listMatching(n.hostPath(n.cfg.CNI.ConfDir), conflist.FileName)) > 0
-	if !n.HasAgent {
+	processes := t.commandLines()
+	f.Runtime, f.KubeProxy = t.detectRuntime(processes), runsKubeProxy(processes)
+	f.CNIConfigs, f.Shadowing = t.cniConfigs()
+	f.KithConfig = len(listMatching(t.hostPath(t.cfg.CNI.ConfDir), conflist.FileName)) > 0
+	if !t.HasAgent {
 		f.Listening, f.BusyPorts = listenOnPorts(ctx, ports)
 	}
 	if err := out.Encode(f); err != nil {
@@ -45,7 +45,7 @@ func (n *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPort
 	return nil
 }
 
-func (n *taskRunner) inspectKernel(f *nodetask.Facts) {
+func (t *taskRunner) inspectKernel(f *nodetask.Facts) {
 	table, err := nft.Open() // probes the required features in transactions that are rolled back
 	if f.NftablesError = errorText(err); err == nil {
 		_ = table.Close()
@@ -57,15 +57,15 @@ func (n *taskRunner) inspectKernel(f *nodetask.Facts) {
 	}
 	mode, err := wireguard.Probe()
 	f.KernelWireGuard = err == nil && mode == wireguard.Kernel
-	tun, err := os.OpenFile(n.hostPath("/dev/net/tun"), os.O_RDWR, 0)
+	tun, err := os.OpenFile(t.hostPath("/dev/net/tun"), os.O_RDWR, 0)
 	if f.TUNError = errorText(err); err == nil {
 		_ = tun.Close()
 	}
-	disabled, err := readLimitedFile(n.hostPath("/proc/sys/net/ipv6/conf/all/disable_ipv6"))
+	disabled, err := readLimitedFile(t.hostPath("/proc/sys/net/ipv6/conf/all/disable_ipv6"))
 	f.IPv6 = err == nil && strings.TrimSpace(string(disabled)) == "0"
 }
 
-func (n *taskRunner) inspectNetwork(f *nodetask.Facts) error {
+func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
@@ -83,7 +83,7 @@ func (n *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 			}
 		}
 	}
-	if f.Underlay, err = n.selectUnderlayAddr(localAddrs); err == nil {
+	if f.Underlay, err = t.selectUnderlayAddr(localAddrs); err == nil {
 		f.MTU, err = wireguard.UnderlayMTU(f.Underlay)
 	}
 	f.UnderlayError = errorText(err)
@@ -101,8 +101,8 @@ func (n *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 
 // selectUnderlayAddr selects the underlay address as the agent does: by the configuration, else the InternalIP, else
 // the route to the API server.
-func (n *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr, error) {
-	u := n.cfg.Underlay
+func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr, error) {
+	u := t.cfg.Underlay
 	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
 	switch u.Family {
 	case config.FamilyIPv4:
@@ -110,10 +110,10 @@ func (n *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr
 	case config.FamilyIPv6:
 		choice.Family = overlay.FamilyOf(netip.IPv6Unspecified())
 	}
-	if u.Interface == "" && len(u.CIDRs) == 0 && u.Reaches == "" && len(n.InternalIPs) == 0 {
+	if u.Interface == "" && len(u.CIDRs) == 0 && u.Reaches == "" && len(t.InternalIPs) == 0 {
 		choice.Reaches = config.ReachesAPIServer
 	}
-	targets := n.APIServers
+	targets := t.APIServers
 	if addr, err := netip.ParseAddr(choice.Reaches); err == nil {
 		targets = []netip.Addr{addr}
 	}
@@ -122,12 +122,12 @@ func (n *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr
 			choice.Sources = append(choice.Sources, source)
 		}
 	}
-	return choice.Pick(localAddrs, n.InternalIPs)
+	return choice.Pick(localAddrs, t.InternalIPs)
 }
 
 // commandLines returns the command lines of the node's processes.
-func (n *taskRunner) commandLines() (all [][]string) {
-	for _, dir := range listMatching(n.hostPath("/proc"), "[0-9]*") {
+func (t *taskRunner) commandLines() (all [][]string) {
+	for _, dir := range listMatching(t.hostPath("/proc"), "[0-9]*") {
 		if line, err := readLimitedFile(filepath.Join(dir, "cmdline")); err == nil && len(line) > 0 {
 			all = append(all, strings.Split(strings.TrimRight(string(line), "\x00"), "\x00"))
 		}
@@ -152,8 +152,8 @@ func runsKubeProxy(processes [][]string) bool {
 
 // cniConfigs returns the CNI configuration files of other plugins. shadowing lists the files that sort before Kith's
 // and so take precedence. Files that delegate to Kith, as Multus's may, are omitted.
-func (n *taskRunner) cniConfigs() (all, shadowing []string) {
-	for _, path := range listMatching(n.hostPath(n.cfg.CNI.ConfDir), "*") {
+func (t *taskRunner) cniConfigs() (all, shadowing []string) {
+	for _, path := range listMatching(t.hostPath(t.cfg.CNI.ConfDir), "*") {
 		name := filepath.Base(path)
 		if name == conflist.FileName || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)) {
 			continue

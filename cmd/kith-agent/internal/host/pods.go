@@ -33,16 +33,16 @@ type cachedAttachment struct {
 
 // releaseAttachments removes the host ports, bandwidth limits and cache files of the selected attachments. The runtime
 // would not remove them, because it sends DEL to whichever plugin is configured at that time.
-func (n *taskRunner) releaseAttachments(ctx context.Context, selected func(cachedAttachment) bool) error {
+func (t *taskRunner) releaseAttachments(ctx context.Context, selected func(cachedAttachment) bool) error {
 	var failed error
 	shapers := map[string]bool{}
-	for _, path := range listMatching(n.hostPath(cniStateDir, "results"), "*") {
+	for _, path := range listMatching(t.hostPath(cniStateDir, "results"), "*") {
 		var a cachedAttachment
 		if data, err := readLimitedFile(path); err != nil || json.Unmarshal(data, &a) != nil || !selected(a) {
 			continue
 		}
 		shapers[utils.MustFormatHashWithPrefix(15, "bwp", a.NetworkName+a.ContainerID)] = true
-		if err := n.deleteHostPorts(ctx, a); err != nil {
+		if err := t.deleteHostPorts(ctx, a); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("delete the host ports of container %s: %w", a.ContainerID, err))
 			continue
 		}
@@ -53,17 +53,17 @@ func (n *taskRunner) releaseAttachments(ctx context.Context, selected func(cache
 
 // deleteHostPorts sends DEL to the portmap plugin, which knows whether it wrote to nftables, iptables-nft or
 // iptables-legacy.
-func (n *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) error {
+func (t *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) error {
 	if len(a.CapabilityArgs.PortMappings) == 0 {
 		return nil
 	}
-	name, dirs := "portmap", []string{n.hostPath(n.cfg.CNI.BinDir)}
+	name, dirs := "portmap", []string{t.hostPath(t.cfg.CNI.BinDir)}
 	if a.NetworkName == kithNetworkName {
 		name = cni.Portmap
 	}
 	plugin, err := invoke.FindInPath(name, dirs)
 	if err != nil {
-		n.addNote("NAT rules of host ports may remain, because %s is not installed: reboot the node", name)
+		t.addNote("NAT rules of host ports may remain, because %s is not installed: reboot the node", name)
 		return nil
 	}
 	conf, err := json.Marshal(map[string]any{

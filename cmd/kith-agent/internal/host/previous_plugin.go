@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func (n *taskRunner) isPodIP(addr netip.Addr) bool {
-	return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })
+func (t *taskRunner) isPodIP(addr netip.Addr) bool {
+	return slices.ContainsFunc(t.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })
 }
 
 // detachPreviousPlugin frees the node's pod CIDRs for Kith. The previous CNI plugin's network between nodes stays, and
 // that plugin recreates its bridge if it gets another pod.
-func (n *taskRunner) detachPreviousPlugin(ctx context.Context) error {
+func (t *taskRunner) detachPreviousPlugin(ctx context.Context) error {
 	routes, err := dumpWithRetry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
@@ -28,14 +28,14 @@ func (n *taskRunner) detachPreviousPlugin(ctx context.Context) error {
 	for _, r := range routes {
 		to := routeDestination(r)
 		inside := func(cidr netip.Prefix) bool { return cidr.Bits() <= to.Bits() && cidr.Contains(to.Addr()) }
-		if r.LinkIndex != 0 && r.Gw == nil && slices.ContainsFunc(n.PodCIDRs, inside) {
+		if r.LinkIndex != 0 && r.Gw == nil && slices.ContainsFunc(t.PodCIDRs, inside) {
 			attached[r.LinkIndex] = true
 		}
 	}
 	var leases []string
-	for _, network := range listMatching(n.hostPath(cniStateDir, "networks"), "*") {
+	for _, network := range listMatching(t.hostPath(cniStateDir, "networks"), "*") {
 		for _, path := range listMatching(network, "*") {
-			if addr, err := netip.ParseAddr(filepath.Base(path)); err == nil && n.isPodIP(addr) {
+			if addr, err := netip.ParseAddr(filepath.Base(path)); err == nil && t.isPodIP(addr) {
 				leases = append(leases, path)
 			}
 		}
@@ -45,8 +45,8 @@ func (n *taskRunner) detachPreviousPlugin(ctx context.Context) error {
 			a := l.Attrs()
 			return !isKithLink(a.Name) && (l.Type() == "bridge" && attached[a.Index] || l.Type() == "veth" && (attached[a.Index] || attached[a.MasterIndex]))
 		}),
-		n.releaseAttachments(ctx, func(a cachedAttachment) bool {
-			return a.NetworkName != kithNetworkName && len(a.Result.IPs) > 0 && n.isPodIP(a.Result.IPs[0].Address.Addr())
+		t.releaseAttachments(ctx, func(a cachedAttachment) bool {
+			return a.NetworkName != kithNetworkName && len(a.Result.IPs) > 0 && t.isPodIP(a.Result.IPs[0].Address.Addr())
 		}),
 		removeFiles(leases...),
 	)
@@ -54,17 +54,17 @@ func (n *taskRunner) detachPreviousPlugin(ctx context.Context) error {
 
 // removePreviousPlugin removes other plugins' routes to the nodes' pod CIDRs, and flannel's devices, firewall rules and
 // files.
-func (n *taskRunner) removePreviousPlugin() error {
-	dir := n.hostPath(n.cfg.CNI.ConfDir)
-	if legacy, _ := readLimitedFile(n.hostPath("/proc/net/ip_tables_names")); strings.Contains(string(legacy), "nat") {
-		n.addNote("the previous plugin's rules in iptables-legacy, if any, remain until the node reboots")
+func (t *taskRunner) removePreviousPlugin() error {
+	dir := t.hostPath(t.cfg.CNI.ConfDir)
+	if legacy, _ := readLimitedFile(t.hostPath("/proc/net/ip_tables_names")); strings.Contains(string(legacy), "nat") {
+		t.addNote("the previous plugin's rules in iptables-legacy, if any, remain until the node reboots")
 	}
 	return errors.Join(
 		deleteLinks(func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, "flannel") }),
 		deleteRoutes(func(r netlink.Route) bool {
-			return r.Table == unix.RT_TABLE_MAIN && r.Protocol != routeProtocol && slices.Contains(n.PodCIDRs, routeDestination(r))
+			return r.Table == unix.RT_TABLE_MAIN && r.Protocol != routeProtocol && slices.Contains(t.PodCIDRs, routeDestination(r))
 		}),
 		removeFlannelFirewall(),
-		removeFiles(slices.Concat(listMatching(dir, "*flannel*"), listMatching(dir, "*canal*"), listMatching(dir, "*kindnet*"), []string{n.hostPath("/run/flannel")})...),
+		removeFiles(slices.Concat(listMatching(dir, "*flannel*"), listMatching(dir, "*canal*"), listMatching(dir, "*kindnet*"), []string{t.hostPath("/run/flannel")})...),
 	)
 }

@@ -16,20 +16,20 @@ import (
 )
 
 // detectRuntime reads the CNI directories from the configuration of the running containerd or CRI-O.
-func (n *taskRunner) detectRuntime(processes [][]string) nodetask.Runtime {
+func (t *taskRunner) detectRuntime(processes [][]string) nodetask.Runtime {
 	var found []nodetask.Runtime
 	for _, args := range processes {
 		switch filepath.Base(args[0]) {
 		case "containerd":
-			found = append(found, n.readRuntimeConfig(configFileFromArgs(args, "/etc/containerd/config.toml")))
+			found = append(found, t.readRuntimeConfig(configFileFromArgs(args, "/etc/containerd/config.toml")))
 		case "crio":
 			files := []string{configFileFromArgs(args, "/etc/crio/crio.conf")}
-			found = append(found, n.readRuntimeConfig(append(files, n.hostGlob("/etc/crio/crio.conf.d/*")...)...))
+			found = append(found, t.readRuntimeConfig(append(files, t.hostGlob("/etc/crio/crio.conf.d/*")...)...))
 		}
 	}
 	// Docker may run a second containerd, so prefer the runtime whose directories match Kith's configuration.
 	for _, r := range found {
-		if r.ConfDir == n.cfg.CNI.ConfDir && slices.Contains(r.BinDirs, n.cfg.CNI.BinDir) {
+		if r.ConfDir == t.cfg.CNI.ConfDir && slices.Contains(r.BinDirs, t.cfg.CNI.BinDir) {
 			return r
 		}
 	}
@@ -52,19 +52,19 @@ func configFileFromArgs(args []string, fallback string) string {
 }
 
 // hostGlob expands a pattern under the node's root directory, and returns the matches without the root's prefix.
-func (n *taskRunner) hostGlob(pattern string) (paths []string) {
-	for _, path := range listMatching(n.hostPath(filepath.Dir(pattern)), filepath.Base(pattern)) {
+func (t *taskRunner) hostGlob(pattern string) (paths []string) {
+	for _, path := range listMatching(t.hostPath(filepath.Dir(pattern)), filepath.Base(pattern)) {
 		paths = append(paths, filepath.Join(filepath.Dir(pattern), filepath.Base(path)))
 	}
 	return paths
 }
 
 // readRuntimeConfig returns the CNI directories that result from applying the TOML files and their imports in order.
-func (n *taskRunner) readRuntimeConfig(files ...string) nodetask.Runtime {
+func (t *taskRunner) readRuntimeConfig(files ...string) nodetask.Runtime {
 	defaults := config.Default().CNI
 	r := nodetask.Runtime{File: files[0], BinDirs: []string{defaults.BinDir}, ConfDir: defaults.ConfDir}
 	for i := 0; i < len(files); i++ {
-		data, err := readLimitedFile(n.hostPath(files[i]))
+		data, err := readLimitedFile(t.hostPath(files[i]))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -80,7 +80,7 @@ func (n *taskRunner) readRuntimeConfig(files ...string) nodetask.Runtime {
 			if !filepath.IsAbs(pattern) {
 				pattern = filepath.Join(filepath.Dir(files[i]), pattern)
 			}
-			files = append(files, slices.DeleteFunc(n.hostGlob(pattern), func(f string) bool { return slices.Contains(files, f) })...)
+			files = append(files, slices.DeleteFunc(t.hostGlob(pattern), func(f string) bool { return slices.Contains(files, f) })...)
 		}
 	}
 	return r

@@ -154,14 +154,14 @@ func TestWalkDetectsIptablesLegacyRules(t *testing.T) {
 	}
 }
 
-func (tt walkCase) run(t *testing.T) {
+func (w walkCase) run(t *testing.T) {
 	t.Parallel()
 	client, router := newRoutedTopology(t)
-	runShell(t, router, tt.setup)
-	target := cmp.Or(tt.target, "10.0.2.2:80")
+	runShell(t, router, w.setup)
+	target := cmp.Or(w.target, "10.0.2.2:80")
 	c := Connection{
 		Protocol: unix.IPPROTO_TCP, Source: netip.MustParseAddr("10.0.1.2"),
-		Dialed: netip.MustParseAddrPort(cmp.Or(tt.dialed, target)), Target: netip.MustParseAddrPort(target),
+		Dialed: netip.MustParseAddrPort(cmp.Or(w.dialed, target)), Target: netip.MustParseAddrPort(target),
 		Client: Side{Interfaces: []string{"r1"}}, Server: Side{Interfaces: []string{"r2"}},
 	}
 	if c.Target.Addr().Is6() {
@@ -170,22 +170,22 @@ func (tt walkCase) run(t *testing.T) {
 	if strings.HasPrefix(target, "10.0.1.1") {
 		c.Server = Side{Local: true}
 	}
-	if tt.fromRouter {
+	if w.fromRouter {
 		c.Client, client = Side{Local: true}, router
 	}
 	var checks []agentapi.Check
 	kithtest.Inside(t, router, func() { checks = Walk(c) })
-	if checks[len(checks)-1].Result != tt.want || !strings.Contains(fmt.Sprint(checks), tt.detail) {
-		t.Errorf("got %v, want %s with %q", checks, tt.want, tt.detail)
+	if checks[len(checks)-1].Result != w.want || !strings.Contains(fmt.Sprint(checks), w.detail) {
+		t.Errorf("got %v, want %s with %q", checks, w.want, w.detail)
 	}
-	timeout, definite := map[agentapi.CheckResult]time.Duration{agentapi.CheckPassed: 20 * time.Second, agentapi.CheckFailed: 150 * time.Millisecond}[tt.want]
+	timeout, definite := map[agentapi.CheckResult]time.Duration{agentapi.CheckPassed: 20 * time.Second, agentapi.CheckFailed: 150 * time.Millisecond}[w.want]
 	if !definite {
 		return
 	}
 	kithtest.Inside(t, client, func() {
 		conn, err := net.DialTimeout("tcp", c.Dialed.String(), timeout)
-		if (err == nil) != (tt.want == agentapi.CheckPassed) {
-			t.Errorf("predicted %s, but the connection returned %v", tt.want, err)
+		if (err == nil) != (w.want == agentapi.CheckPassed) {
+			t.Errorf("predicted %s, but the connection returned %v", w.want, err)
 		}
 		if err == nil {
 			_ = conn.Close()

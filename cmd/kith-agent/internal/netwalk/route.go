@@ -31,16 +31,16 @@ type routeQuery struct {
 }
 
 // String returns the `ip route get` command that repeats the query.
-func (l routeQuery) String() string {
-	text := "ip route get " + l.destination.Addr().String()
-	if l.source.IsValid() {
-		text += " from " + l.source.Addr().String()
+func (q routeQuery) String() string {
+	text := "ip route get " + q.destination.Addr().String()
+	if q.source.IsValid() {
+		text += " from " + q.source.Addr().String()
 	}
-	if l.in.name != "" {
-		text += " iif " + l.in.name
+	if q.in.name != "" {
+		text += " iif " + q.in.name
 	}
-	if l.mark != 0 {
-		text += fmt.Sprintf(" mark %#x", l.mark)
+	if q.mark != 0 {
+		text += fmt.Sprintf(" mark %#x", q.mark)
 	}
 	return text
 }
@@ -120,22 +120,22 @@ func (k *kernelReader) readRoute(l routeQuery) (route, error) {
 	return r, err
 }
 
-func (l routeQuery) encode(e *netlink.AttributeEncoder) {
-	e.Bytes(unix.RTA_DST, l.destination.Addr().AsSlice())
-	e.Uint32(unix.RTA_MARK, l.mark)
-	if l.source.IsValid() {
-		e.Bytes(unix.RTA_SRC, l.source.Addr().AsSlice())
+func (q routeQuery) encode(e *netlink.AttributeEncoder) {
+	e.Bytes(unix.RTA_DST, q.destination.Addr().AsSlice())
+	e.Uint32(unix.RTA_MARK, q.mark)
+	if q.source.IsValid() {
+		e.Bytes(unix.RTA_SRC, q.source.Addr().AsSlice())
 	}
-	if l.in.index != 0 {
-		e.Uint32(unix.RTA_IIF, l.in.index)
+	if q.in.index != 0 {
+		e.Uint32(unix.RTA_IIF, q.in.index)
 	}
-	switch l.protocol {
+	switch q.protocol {
 	case unix.IPPROTO_TCP, unix.IPPROTO_UDP:
-		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
-		e.Bytes(unix.RTA_SPORT, bigEndian16(l.source.Port()))
-		e.Bytes(unix.RTA_DPORT, bigEndian16(l.destination.Port()))
+		e.Uint8(unix.RTA_IP_PROTO, q.protocol)
+		e.Bytes(unix.RTA_SPORT, bigEndian16(q.source.Port()))
+		e.Bytes(unix.RTA_DPORT, bigEndian16(q.destination.Port()))
 	case unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6:
-		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
+		e.Uint8(unix.RTA_IP_PROTO, q.protocol)
 	}
 }
 

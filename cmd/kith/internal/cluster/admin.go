@@ -65,35 +65,35 @@ func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
 }
 
 // AllNodes returns all Nodes, sorted by name.
-func (k *Client) AllNodes(ctx context.Context) (nodes []corev1.Node, err error) {
-	err = eachItem(ctx, k.API.CoreV1().Nodes().List, "", func(n *corev1.Node) error { nodes = append(nodes, *n); return nil })
+func (c *Client) AllNodes(ctx context.Context) (nodes []corev1.Node, err error) {
+	err = eachItem(ctx, c.API.CoreV1().Nodes().List, "", func(n *corev1.Node) error { nodes = append(nodes, *n); return nil })
 	slices.SortFunc(nodes, func(a, b corev1.Node) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, RequestError("list", Nodes, err)
 }
 
 // LinuxNodes returns the Nodes that run Linux, sorted by name.
-func (k *Client) LinuxNodes(ctx context.Context) ([]corev1.Node, error) {
-	nodes, err := k.AllNodes(ctx)
+func (c *Client) LinuxNodes(ctx context.Context) ([]corev1.Node, error) {
+	nodes, err := c.AllNodes(ctx)
 	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelOSStable] != "linux" }), err
 }
 
 // EachPod calls visit for each pod that matches a field selector and has not finished.
-func (k *Client) EachPod(ctx context.Context, fields string, visit func(*corev1.Pod)) error {
+func (c *Client) EachPod(ctx context.Context, fields string, visit func(*corev1.Pod)) error {
 	list := func(ctx context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
 		o.FieldSelector = strings.TrimSuffix("status.phase!=Succeeded,status.phase!=Failed,"+fields, ",")
-		return k.API.CoreV1().Pods("").List(ctx, o)
+		return c.API.CoreV1().Pods("").List(ctx, o)
 	}
 	return RequestError("list", Pods, eachItem(ctx, list, "", func(p *corev1.Pod) error { visit(p); return nil }))
 }
 
 // EditNode updates the current version of a Node and retries on conflicts.
-func (k *Client) EditNode(ctx context.Context, name string, change func(*corev1.Node)) error {
+func (c *Client) EditNode(ctx context.Context, name string, change func(*corev1.Node)) error {
 	err := retry.RetryOnConflict(retry.DefaultBackoff, func() error {
-		node, err := k.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		node, err := c.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		return k.patchNode(ctx, node, change)
+		return c.patchNode(ctx, node, change)
 	})
 	if err != nil {
 		return fmt.Errorf("update node %s: %w", name, err)
@@ -103,7 +103,7 @@ func (k *Client) EditNode(ctx context.Context, name string, change func(*corev1.
 
 // patchNode applies change to a copy of node and sends the difference as a patch. A full update would drop fields that
 // only newer Kubernetes versions have.
-func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*corev1.Node)) error {
+func (c *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*corev1.Node)) error {
 	changed := node.DeepCopy()
 	change(changed)
 	node.ResourceVersion = "" // makes the patch include the resource version, which acts as a precondition
@@ -113,19 +113,19 @@ func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*
 	if err := errors.Join(errBefore, errAfter, err); err != nil {
 		return err
 	}
-	_, err = k.API.CoreV1().Nodes().Patch(ctx, node.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+	_, err = c.API.CoreV1().Nodes().Patch(ctx, node.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
 	return err
 }
 
 // ImpersonateWithGroup returns a client that impersonates the current user, with group added to the user's groups.
-func (k *Client) ImpersonateWithGroup(ctx context.Context, group string) (*Client, error) {
-	self, err := k.API.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
+func (c *Client) ImpersonateWithGroup(ctx context.Context, group string) (*Client, error) {
+	self, err := c.API.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("identify the current user: %w", err)
 	}
-	config := rest.CopyConfig(k.config)
+	config := rest.CopyConfig(c.config)
 	config.Impersonate = rest.ImpersonationConfig{UserName: self.Status.UserInfo.Username, Groups: append(self.Status.UserInfo.Groups, group)}
-	return New(config, k.Timeout)
+	return New(config, c.Timeout)
 }
 
 // PodReady reports whether a pod is ready and not being deleted.

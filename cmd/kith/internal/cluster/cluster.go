@@ -94,17 +94,17 @@ type Agent struct {
 }
 
 // Agents lists the nodes that should have an agent, sorted by name.
-func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
-	set, err := k.Locate(ctx)
+func (c *Client) Agents(ctx context.Context) ([]Agent, error) {
+	set, err := c.Locate(ctx)
 	if err != nil {
 		return nil, err
 	}
 	selector := metav1.FormatLabelSelector(set.Spec.Selector)
-	pods, err := k.KithPods(ctx, selector)
+	pods, err := c.KithPods(ctx, selector)
 	if err != nil {
 		return nil, fmt.Errorf("find the agents: %w", err)
 	}
-	nodes, err := k.nodeNetworkErrors(ctx, set)
+	nodes, err := c.nodeNetworkErrors(ctx, set)
 	if err != nil {
 		return nil, err
 	}
@@ -116,47 +116,47 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 }
 
 // AgentOn returns the agent on the given node. set is the DaemonSet that Locate returned.
-func (k *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string) (Agent, error) {
+func (c *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string) (Agent, error) {
 	a := Agent{Node: node}
 	selectors := metav1.ListOptions{
 		LabelSelector: metav1.FormatLabelSelector(set.Spec.Selector), FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
 	}
-	err := EachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selectors, func(p *corev1.Pod) error {
+	err := EachItem(ctx, c.API.CoreV1().Pods(c.Namespace).List, selectors, func(p *corev1.Pod) error {
 		if p.Spec.NodeName == node && preferPod(p, a.Pod) {
 			a.Pod = p
 		}
 		return nil
 	})
 	if err != nil {
-		return a, fmt.Errorf("find the agents: %w", RequestError("list", Pods.In(k.Namespace), err))
+		return a, fmt.Errorf("find the agents: %w", RequestError("list", Pods.In(c.Namespace), err))
 	}
 	return a, nil
 }
 
 // KithPods lists the pods in Kith's namespace that match a label selector.
-func (k *Client) KithPods(ctx context.Context, selector string) (pods []corev1.Pod, err error) {
-	err = eachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
-	return pods, RequestError("list", Pods.In(k.Namespace), err)
+func (c *Client) KithPods(ctx context.Context, selector string) (pods []corev1.Pod, err error) {
+	err = eachItem(ctx, c.API.CoreV1().Pods(c.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
+	return pods, RequestError("list", Pods.In(c.Namespace), err)
 }
 
 // Locate returns the agents' DaemonSet, and sets k.Namespace to its namespace.
-func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
-	set, err := k.API.AppsV1().DaemonSets(k.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
+func (c *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
+	set, err := c.API.AppsV1().DaemonSets(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
 	if err == nil {
 		return set, nil
 	}
 	if !apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("find the agents: %w", RequestError("get", DaemonSets.In(k.Namespace), err))
+		return nil, fmt.Errorf("find the agents: %w", RequestError("get", DaemonSets.In(c.Namespace), err))
 	}
-	all, err := k.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSet})
+	all, err := c.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSet})
 	if err != nil {
-		return nil, fmt.Errorf("DaemonSet %s/%s not found: %w", k.Namespace, DaemonSet, RequestError("list", DaemonSets, err))
+		return nil, fmt.Errorf("DaemonSet %s/%s not found: %w", c.Namespace, DaemonSet, RequestError("list", DaemonSets, err))
 	}
 	switch len(all.Items) {
 	case 0:
 		return nil, ErrNotInstalled
 	case 1:
-		k.Namespace = all.Items[0].Namespace
+		c.Namespace = all.Items[0].Namespace
 		return &all.Items[0], nil
 	}
 	return nil, fmt.Errorf("found DaemonSet %s in the namespaces %s and %s: remove one, because Kith can be installed only once",
@@ -165,16 +165,16 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 
 // nodeNetworkErrors maps the name of each node that the DaemonSet selects to the kubelet's network plugin error, or to
 // "" if there is none. It returns a nil map if the user may not list nodes.
-func (k *Client) nodeNetworkErrors(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
+func (c *Client) nodeNetworkErrors(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
 	selector := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: set.Spec.Template.Spec.NodeSelector})
 	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
 		selector = ""
 	}
 	nodes := map[string]string{}
-	err := eachItem(ctx, k.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { nodes[n.Name] = networkError(n); return nil })
+	err := eachItem(ctx, c.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { nodes[n.Name] = networkError(n); return nil })
 	if apierrors.IsForbidden(err) {
-		if k.Warn != nil {
-			k.Warn(fmt.Sprintf("not checked: nodes without an agent pod (%v)", RequestError("list", Nodes, err)))
+		if c.Warn != nil {
+			c.Warn(fmt.Sprintf("not checked: nodes without an agent pod (%v)", RequestError("list", Nodes, err)))
 		}
 		return nil, nil
 	}
@@ -221,19 +221,19 @@ func preferPod(pod, than *corev1.Pod) bool {
 }
 
 // RunOnAgent runs the kith CLI with args in an agent's container, and decodes its JSON output into response.
-func (k *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error {
-	if reason := k.unavailableReason(a); reason != "" {
+func (c *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error {
+	if reason := c.unavailableReason(a); reason != "" {
 		return errors.New(reason)
 	}
-	ctx, cancel := WithTimeout(ctx, k.Timeout)
+	ctx, cancel := WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	out, err := k.Exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
+	out, err := c.Exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
 	decodeErr := json.Unmarshal(out, response)
 	switch {
 	case decodeErr == nil:
 		return nil // valid JSON counts as success, regardless of the exit code
 	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // the context's or the connection's deadline
-		err = fmt.Errorf("timed out after %s", k.Timeout)
+		err = fmt.Errorf("timed out after %s", c.Timeout)
 	case err == nil:
 		err = fmt.Errorf("decode the response: %w", decodeErr)
 	}
@@ -241,9 +241,9 @@ func (k *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...
 }
 
 // unavailableReason explains why the node's agent cannot be queried. It returns "" if the agent's container is running.
-func (k *Client) unavailableReason(a Agent) string {
+func (c *Client) unavailableReason(a Agent) string {
 	if a.Pod == nil {
-		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", k.Namespace, DaemonSet)
+		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", c.Namespace, DaemonSet)
 	}
 	if reason := NotRunningReason(a.Pod); reason != "" {
 		return fmt.Sprintf("pod %s: %s", a.Pod.Name, reason)
@@ -269,16 +269,16 @@ func NotRunningReason(pod *corev1.Pod) string {
 }
 
 // Exec runs a command in an agent's container and returns its output.
-func (k *Client) Exec(ctx context.Context, pod string, command []string) ([]byte, error) {
+func (c *Client) Exec(ctx context.Context, pod string, command []string) ([]byte, error) {
 	var stdout bytes.Buffer
-	err := k.streamInAgent(ctx, pod, command, nil, &stdout)
+	err := c.streamInAgent(ctx, pod, command, nil, &stdout)
 	return stdout.Bytes(), err
 }
 
 // streamInAgent runs a command in an agent's container. If the command fails, the error is the first line of its
 // stderr.
-func (k *Client) streamInAgent(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
-	return k.ExecStream(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
+func (c *Client) streamInAgent(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
+	return c.ExecStream(ctx, ContainerKey{c.Namespace, pod, AgentContainer}, command, stdin, stdout)
 }
 
 // ContainerKey identifies a container by namespace, pod and name.
@@ -286,15 +286,15 @@ type ContainerKey struct{ Namespace, Pod, Container string }
 
 // ExecStream runs a command in the given container through pods/exec. If the command fails, the error is the first line
 // of its stderr.
-func (k *Client) ExecStream(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
-	url := k.API.CoreV1().RESTClient().Post().Resource("pods").Namespace(at.Namespace).Name(at.Pod).SubResource("exec").
+func (c *Client) ExecStream(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
+	url := c.API.CoreV1().RESTClient().Post().Resource("pods").Namespace(at.Namespace).Name(at.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{Container: at.Container, Command: command, Stdin: stdin != nil, Stdout: true, Stderr: true},
 			scheme.ParameterCodec).URL()
-	spdy, err := remotecommand.NewSPDYExecutor(k.config, "POST", url)
+	spdy, err := remotecommand.NewSPDYExecutor(c.config, "POST", url)
 	if err != nil {
 		return err
 	}
-	websocket, err := remotecommand.NewWebSocketExecutor(k.config, "GET", url.String())
+	websocket, err := remotecommand.NewWebSocketExecutor(c.config, "GET", url.String())
 	if err != nil {
 		return err
 	}

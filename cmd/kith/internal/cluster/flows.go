@@ -17,13 +17,13 @@ import (
 
 // AllRecords queries the agents in parallel and returns their flow records in time order. failed[i] is the error of
 // agents[i], or nil if it responded.
-func (k *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (all []flow.Record, failed []error) {
+func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (all []flow.Record, failed []error) {
 	perAgent, failed := make([][]flow.Record, len(agents)), make([]error, len(agents))
 	var group errgroup.Group
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
-			failed[i] = k.Records(ctx, a, q, func(r flow.Record) error {
+			failed[i] = c.Records(ctx, a, q, func(r flow.Record) error {
 				perAgent[i] = append(perAgent[i], r)
 				return nil
 			})
@@ -61,12 +61,12 @@ type Follower struct {
 
 // Follow streams the agents' flow records to follower until ctx is done or follower.OnRecord fails. While OnRecord
 // blocks, records queue up in the agents, which count those that do not fit.
-func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follower Follower) error {
+func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follower Follower) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	records, warnings := make(chan flow.Record), make(chan string)
 	for _, a := range agents {
-		go k.followNode(ctx, a, q, records, warnings)
+		go c.followNode(ctx, a, q, records, warnings)
 	}
 	var m reorderBuffer
 	flush := time.NewTicker(flushInterval)
@@ -93,10 +93,10 @@ func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 
 // followNode sends one node's flow records to the records channel. When the stream ends, it looks up the node's agent
 // pod again, because it may have been replaced, and reconnects.
-func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, records chan<- flow.Record, warnings chan<- string) {
+func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records chan<- flow.Record, warnings chan<- string) {
 	last := time.Now()
 	for lastWarning := ""; ; {
-		err := k.Records(ctx, a, q, func(r flow.Record) error {
+		err := c.Records(ctx, a, q, func(r flow.Record) error {
 			last = r.Time
 			select {
 			case records <- r:
@@ -122,7 +122,7 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, records 
 		case <-time.After(RetryInterval):
 		}
 		q.Last, q.Since = 0, last.Add(1)
-		if agents, err := k.Agents(ctx); err == nil {
+		if agents, err := c.Agents(ctx); err == nil {
 			if i := slices.IndexFunc(agents, func(b Agent) bool { return b.Node == a.Node }); i >= 0 {
 				a = agents[i]
 			}
@@ -132,8 +132,8 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, records 
 
 // Records queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
 // out.
-func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flow.Record) error) error {
-	if reason := k.unavailableReason(a); reason != "" {
+func (c *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flow.Record) error) error {
+	if reason := c.unavailableReason(a); reason != "" {
 		return errors.New(reason)
 	}
 	text, err := json.Marshal(q)
@@ -145,10 +145,10 @@ func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	from, to := io.Pipe()
 	stdin, stdinWriter := io.Pipe() // the remote command exits when its standard input is closed
 	defer func() { _ = stdinWriter.Close() }()
-	w := newIdleWatchdog(to, k.Timeout, cancel)
+	w := newIdleWatchdog(to, c.Timeout, cancel)
 	go func() {
 		defer w.stop()
-		err := k.streamInAgent(ctx, a.Pod.Name, []string{"/kith", "flows", "--asked", string(text)}, stdin, w)
+		err := c.streamInAgent(ctx, a.Pod.Name, []string{"/kith", "flows", "--asked", string(text)}, stdin, w)
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause
 		}
@@ -203,21 +203,21 @@ type bufferedRecord struct {
 	receivedAt time.Time
 }
 
-func (m *reorderBuffer) add(r flow.Record, now time.Time) {
-	m.buffered = append(m.buffered, bufferedRecord{r, now})
+func (b *reorderBuffer) add(r flow.Record, now time.Time) {
+	b.buffered = append(b.buffered, bufferedRecord{r, now})
 }
 
 // popReady removes and returns, in time order, the records that have been buffered for reorderDelay and all records
 // with an earlier or equal timestamp.
-func (m *reorderBuffer) popReady(now time.Time) []flow.Record {
+func (b *reorderBuffer) popReady(now time.Time) []flow.Record {
 	var until time.Time
-	for _, a := range m.buffered {
+	for _, a := range b.buffered {
 		if now.Sub(a.receivedAt) >= reorderDelay && a.Time.After(until) {
 			until = a.Time
 		}
 	}
 	var out []flow.Record
-	m.buffered = slices.DeleteFunc(m.buffered, func(a bufferedRecord) bool {
+	b.buffered = slices.DeleteFunc(b.buffered, func(a bufferedRecord) bool {
 		if a.Time.After(until) {
 			return false
 		}

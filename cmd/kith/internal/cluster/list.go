@@ -61,23 +61,23 @@ func (r Resource) String() string {
 }
 
 // Dynamic returns the client for a resource. Its requests are subject to the timeout.
-func (k *Client) Dynamic(r Resource) dynamic.ResourceInterface {
-	return k.dynamic.Resource(r.GroupVersionResource).Namespace(r.Namespace)
+func (c *Client) Dynamic(r Resource) dynamic.ResourceInterface {
+	return c.dynamic.Resource(r.GroupVersionResource).Namespace(r.Namespace)
 }
 
 // ServedClusterPolicies returns the preferred version of ClusterNetworkPolicy, if its CRD is installed.
-func (k *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served bool, err error) {
+func (c *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served bool, err error) {
 	r = ClusterNetworkPolicies("")
 	// The discovery client's own methods cannot be canceled, and fail if an unrelated aggregated API is unavailable.
 	var group metav1.APIGroup
-	err = k.API.Discovery().RESTClient().Get().AbsPath("/apis", r.Group).Do(ctx).Into(&group)
+	err = c.API.Discovery().RESTClient().Get().AbsPath("/apis", r.Group).Do(ctx).Into(&group)
 	if err != nil && !apierrors.IsNotFound(err) {
 		return r, false, fmt.Errorf("discover API group %s: %w", r.Group, err)
 	}
 	for _, v := range group.Versions { // in order of preference; a version may serve only other kinds of the group
 		r.Version = v.Version
 		var list metav1.APIResourceList
-		if err := k.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {
+		if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {
 			return r, false, fmt.Errorf("discover API %s: %w", v.GroupVersion, err)
 		}
 		if slices.ContainsFunc(list.APIResources, func(a metav1.APIResource) bool { return a.Name == r.Resource }) {
@@ -101,18 +101,18 @@ func eachItem[L, T runtime.Object](ctx context.Context, list func(context.Contex
 }
 
 // EachMetadata calls visit with the metadata of each object that matches the selectors.
-func (k *Client) EachMetadata(ctx context.Context, r Resource, selectors metav1.ListOptions, visit func(*metav1.PartialObjectMetadata) error) error {
-	return RequestError("list", r, EachItem(ctx, k.metadata.Resource(r.GroupVersionResource).Namespace(r.Namespace).List, selectors, visit))
+func (c *Client) EachMetadata(ctx context.Context, r Resource, selectors metav1.ListOptions, visit func(*metav1.PartialObjectMetadata) error) error {
+	return RequestError("list", r, EachItem(ctx, c.metadata.Resource(r.GroupVersionResource).Namespace(r.Namespace).List, selectors, visit))
 }
 
 // Each calls visit for each object of a resource.
-func (k *Client) Each(ctx context.Context, r Resource, visit func(*unstructured.Unstructured) error) error {
-	return RequestError("list", r, eachItem(ctx, k.Dynamic(r).List, "", visit))
+func (c *Client) Each(ctx context.Context, r Resource, visit func(*unstructured.Unstructured) error) error {
+	return RequestError("list", r, eachItem(ctx, c.Dynamic(r).List, "", visit))
 }
 
 // Names lists the names of a resource's objects.
-func (k *Client) Names(ctx context.Context, r Resource) (names []string, err error) {
-	err = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+func (c *Client) Names(ctx context.Context, r Resource) (names []string, err error) {
+	err = c.Each(ctx, r, func(u *unstructured.Unstructured) error {
 		names = append(names, u.GetName())
 		return nil
 	})
@@ -120,10 +120,10 @@ func (k *Client) Names(ctx context.Context, r Resource) (names []string, err err
 }
 
 // List returns the objects of the given resources as a single JSON List.
-func (k *Client) List(ctx context.Context, resources ...Resource) ([]byte, error) {
+func (c *Client) List(ctx context.Context, resources ...Resource) ([]byte, error) {
 	var list jsonList
 	for _, r := range resources {
-		if err := k.Each(ctx, r, list.add); err != nil {
+		if err := c.Each(ctx, r, list.add); err != nil {
 			return nil, err
 		}
 	}

@@ -31,20 +31,20 @@ func (s Snapshot) Manifests() io.Reader {
 //
 // Without fallback namespaces, any denied request is an error. With them, the user only needs to read the pods and
 // NetworkPolicies of those namespaces, and Unchecked describes what is missing.
-func (k *Client) Snapshot(ctx context.Context, fallback ...string) (Snapshot, error) {
+func (c *Client) Snapshot(ctx context.Context, fallback ...string) (Snapshot, error) {
 	var s Snapshot
-	err := k.readSnapshot(ctx, &s, fallback)
+	err := c.readSnapshot(ctx, &s, fallback)
 	return s, err
 }
 
 // SnapshotWithServices is like Snapshot, and also reads Services, EndpointSlices and ServiceCIDRs.
-func (k *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (Snapshot, error) {
+func (c *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (Snapshot, error) {
 	var s Snapshot
-	err := k.readSnapshot(ctx, &s, fallback,
-		snapshotList{Services, &s.Services, "Services in other namespaces", k.listInNamespaces},
-		snapshotList{EndpointSlices, &s.EndpointSlices, "EndpointSlices in other namespaces", k.listInNamespaces})
+	err := c.readSnapshot(ctx, &s, fallback,
+		snapshotList{Services, &s.Services, "Services in other namespaces", c.listInNamespaces},
+		snapshotList{EndpointSlices, &s.EndpointSlices, "EndpointSlices in other namespaces", c.listInNamespaces})
 	if err == nil {
-		s.ServiceCIDRs, _ = k.List(ctx, ServiceCIDRs) // optional: older API servers have none
+		s.ServiceCIDRs, _ = c.List(ctx, ServiceCIDRs) // optional: older API servers have none
 	}
 	return s, err
 }
@@ -59,15 +59,15 @@ type snapshotList struct {
 	listFallback func(context.Context, Resource, []string) ([]byte, error)
 }
 
-func (k *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []string, more ...snapshotList) error {
+func (c *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []string, more ...snapshotList) error {
 	fallback = slices.Compact(slices.Sorted(slices.Values(fallback)))
 	parts := append([]snapshotList{
-		{Pods, &s.Pods, "pods in other namespaces, whose IPs are treated as external", k.listInNamespaces},
-		{NetworkPolicies, &s.NetworkPolicies, "NetworkPolicies in other namespaces", k.listInNamespaces},
-		{Namespaces, &s.Namespaces, "labels of other namespaces", k.getNamespaces},
+		{Pods, &s.Pods, "pods in other namespaces, whose IPs are treated as external", c.listInNamespaces},
+		{NetworkPolicies, &s.NetworkPolicies, "NetworkPolicies in other namespaces", c.listInNamespaces},
+		{Namespaces, &s.Namespaces, "labels of other namespaces", c.getNamespaces},
 		{Nodes, &s.Nodes, "node IPs, labels and conditions", nil},
 	}, more...)
-	r, served, err := k.ServedClusterPolicies(ctx)
+	r, served, err := c.ServedClusterPolicies(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (k *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 	var group sync.WaitGroup
 	for i, p := range parts {
 		group.Go(func() {
-			*p.dest, errs[i] = k.List(ctx, p.resource)
+			*p.dest, errs[i] = c.List(ctx, p.resource)
 			if !apierrors.IsForbidden(errs[i]) || len(fallback) == 0 {
 				return
 			}
@@ -98,19 +98,19 @@ func (k *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []strin
 	return errors.Join(errs...) // report all missing permissions at once
 }
 
-func (k *Client) listInNamespaces(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {
+func (c *Client) listInNamespaces(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {
 	var all []Resource
 	for _, namespace := range namespaces {
 		all = append(all, r.In(namespace))
 	}
-	return k.List(ctx, all...)
+	return c.List(ctx, all...)
 }
 
 // getNamespaces reads Namespaces by name, which the roles view, edit and admin allow for their own namespace.
-func (k *Client) getNamespaces(ctx context.Context, r Resource, names []string) ([]byte, error) {
+func (c *Client) getNamespaces(ctx context.Context, r Resource, names []string) ([]byte, error) {
 	var list jsonList
 	for _, name := range names {
-		u, err := k.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
+		u, err := c.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
 		if err == nil {
 			err = list.add(u)
 		}

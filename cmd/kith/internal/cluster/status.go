@@ -40,11 +40,11 @@ const (
 const MaxFullReports = 32
 
 // Status returns the full report of every agent. A node that does not respond is included, with its Error set.
-func (k *Client) Status(ctx context.Context) ([]NodeStatus, error) { return k.Reports(ctx, Full) }
+func (c *Client) Status(ctx context.Context) ([]NodeStatus, error) { return c.Reports(ctx, Full) }
 
 // Reports queries the agents of the named nodes, or of all nodes if none is named.
-func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
-	agents, err := k.Agents(ctx)
+func (c *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
+	agents, err := c.Agents(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -54,12 +54,12 @@ func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 		}
 	}
 	agents = slices.DeleteFunc(agents, func(a Agent) bool { return len(only) > 0 && !slices.Contains(only, a.Node) })
-	return collectReports(ctx, k, agents, detail), nil
+	return collectReports(ctx, c, agents, detail), nil
 }
 
 // AgentStatus runs `kith status --local` in the agent's container.
-func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus {
-	return queryAgent(ctx, k, a, Full)
+func (c *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus {
+	return queryAgent(ctx, c, a, Full)
 }
 
 // agentRunner runs the kith CLI in an agent's container. Client implements it.

@@ -10,12 +10,12 @@ import (
 )
 
 // Put creates an object, or replaces the existing one.
-func (k *Client) Put(ctx context.Context, r Resource, u *unstructured.Unstructured) error {
-	_, err := k.Dynamic(r).Create(ctx, u, metav1.CreateOptions{})
+func (c *Client) Put(ctx context.Context, r Resource, u *unstructured.Unstructured) error {
+	_, err := c.Dynamic(r).Create(ctx, u, metav1.CreateOptions{})
 	if !apierrors.IsAlreadyExists(err) {
 		return err
 	}
-	return k.Edit(ctx, r, u.GetName(), func(old *unstructured.Unstructured) error {
+	return c.Edit(ctx, r, u.GetName(), func(old *unstructured.Unstructured) error {
 		version := old.GetResourceVersion()
 		*old = *u.DeepCopy()
 		old.SetResourceVersion(version)
@@ -24,16 +24,16 @@ func (k *Client) Put(ctx context.Context, r Resource, u *unstructured.Unstructur
 }
 
 // Edit updates the current version of an object and retries on conflicts. It writes nothing if change returns an error.
-func (k *Client) Edit(ctx context.Context, r Resource, name string, change func(*unstructured.Unstructured) error) error {
+func (c *Client) Edit(ctx context.Context, r Resource, name string, change func(*unstructured.Unstructured) error) error {
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
-		u, err := k.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
+		u, err := c.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
 		if err := change(u); err != nil {
 			return err
 		}
-		_, err = k.Dynamic(r).Update(ctx, u, metav1.UpdateOptions{})
+		_, err = c.Dynamic(r).Update(ctx, u, metav1.UpdateOptions{})
 		return err
 	})
 }

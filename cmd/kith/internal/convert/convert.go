@@ -162,16 +162,16 @@ func parseObject(object manifest.Object, namespace string, o Options) *inputPoli
 }
 
 // render returns the converted policies as YAML, after validating them as `kith policy matrix` would.
-func (s *inputPolicy) render() []byte {
-	if s.Status == NotConvertible || len(s.output) == 0 {
+func (p *inputPolicy) render() []byte {
+	if p.Status == NotConvertible || len(p.output) == 0 {
 		return nil
 	}
-	text, err := suggest.Manifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
+	text, err := suggest.Manifests(p.output, fmt.Sprintf("Converted from %s (%s)", p.Policy, p.Status))
 	if err == nil {
 		_, err = manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "output"})
 	}
 	if err != nil {
-		s.root().reject("the converted policy would be invalid: " + err.Error())
+		p.root().reject("the converted policy would be invalid: " + err.Error())
 		return nil
 	}
 	return append([]byte("---\n"), text...)

@@ -21,8 +21,8 @@ type field struct {
 	omitted *bool
 }
 
-func (s *inputPolicy) root() field {
-	return field{input: s, node: s.object.Node, line: s.object.Node.Line}
+func (p *inputPolicy) root() field {
+	return field{input: p, node: p.object.Node, line: p.object.Node.Line}
 }
 
 func (f field) position() string {

@@ -7,20 +7,20 @@ import (
 )
 
 // emitOrderedRules emits ClusterNetworkPolicies for the rules whose precedence matters.
-func (p *tierAssigner) emitOrderedRules(sections []ruleSection) {
+func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
 	rejectTies(sections)
 	dropRedundantDenies(sections)
 	next := [2]int32{denyPriority, denyPriority} // next Calico priority, indexed by direction
 	for i, s := range sections {
 		switch from := s.origin.input; from.family {
 		case familyAdmin:
-			p.emitClusterPolicies(s, from.tier, int32(from.order), s.rules)
+			a.emitClusterPolicies(s, from.tier, int32(from.order), s.rules)
 		case familyCilium:
-			p.emitClusterPolicies(s, policy.Admin, denyPriority, s.rulesWithAction(policy.Deny))
-			p.emitClusterPolicies(s, policy.Admin, lastPriority, slices.DeleteFunc(s.rulesWithAction(policy.Accept), func(r parsedRule) bool { return !r.NamesDomains() }))
+			a.emitClusterPolicies(s, policy.Admin, denyPriority, s.rulesWithAction(policy.Deny))
+			a.emitClusterPolicies(s, policy.Admin, lastPriority, slices.DeleteFunc(s.rulesWithAction(policy.Accept), func(r parsedRule) bool { return !r.NamesDomains() }))
 		case familyCalico:
 			if rules := calicoAdminRules(sections[i:]); len(rules) > 0 {
-				p.emitClusterPolicies(s, policy.Admin, next[s.direction], rules)
+				a.emitClusterPolicies(s, policy.Admin, next[s.direction], rules)
 				next[s.direction]++
 			}
 		}

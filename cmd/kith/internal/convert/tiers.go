@@ -72,37 +72,37 @@ func (s ruleSection) allowRules() (out []parsedRule) {
 
 // emitDefaultDeny emits the policies that isolate the section's pods. It reports whether they also contain the
 // section's allow rules.
-func (p *tierAssigner) emitDefaultDeny(s ruleSection) bool {
+func (a *tierAssigner) emitDefaultDeny(s ruleSection) bool {
 	switch namespaces, fixed := s.subject.fixedNamespaces(); {
 	case !s.isolates:
 	case fixed:
 		for _, namespace := range namespaces {
-			p.isolatingPolicies = append(p.isolatingPolicies, p.emitNetworkPolicy(s, namespace, s.subject.labels))
+			a.isolatingPolicies = append(a.isolatingPolicies, a.emitNetworkPolicy(s, namespace, s.subject.labels))
 		}
 		return true
 	case s.direction == policy.Ingress:
 		s.origin.reject("a cluster-wide default deny for ingress has no equivalent, because a ClusterNetworkPolicy cannot deny external clients; list the namespaces by name")
 	default:
-		p.baselineIsolates = true
-		p.emitClusterPolicies(s, policy.Baseline, baselineDenyPriority, []parsedRule{{policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, s.origin}})
+		a.baselineIsolates = true
+		a.emitClusterPolicies(s, policy.Baseline, baselineDenyPriority, []parsedRule{{policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, s.origin}})
 	}
 	return false
 }
 
 // emitAllowRules emits the section's allow rules without isolating more pods, by limiting them to pods that other
 // policies already isolate.
-func (p *tierAssigner) emitAllowRules(s ruleSection) {
+func (a *tierAssigner) emitAllowRules(s ruleSection) {
 	if len(s.allowRules()) == 0 {
 		return
 	}
-	candidates := slices.DeleteFunc(slices.Clone(p.isolatingPolicies), func(q policy.Policy) bool {
+	candidates := slices.DeleteFunc(slices.Clone(a.isolatingPolicies), func(q policy.Policy) bool {
 		return q.In(s.direction) == nil || !s.subject.includesNamespace(q.Namespace) || areDisjoint(q.Subject, s.subject.labels)
 	})
 	covered := map[string]bool{}
 	for _, q := range candidates {
 		if !covered[q.Namespace] && (q.Subject.Empty() || q.Subject.String() == s.subject.labels.String()) {
 			covered[q.Namespace] = true
-			p.emitNetworkPolicy(s, q.Namespace, s.subject.labels)
+			a.emitNetworkPolicy(s, q.Namespace, s.subject.labels)
 		}
 	}
 	if namespaces, fixed := s.subject.fixedNamespaces(); fixed && len(covered) == len(namespaces) {
@@ -110,11 +110,11 @@ func (p *tierAssigner) emitAllowRules(s ruleSection) {
 	}
 	for _, q := range candidates {
 		if !covered[q.Namespace] {
-			p.emitNetworkPolicy(s, q.Namespace, s.subject.labels.Add(requirements(q.Subject)...))
+			a.emitNetworkPolicy(s, q.Namespace, s.subject.labels.Add(requirements(q.Subject)...))
 		}
 	}
-	if p.baselineIsolates && s.direction == policy.Egress {
-		p.emitClusterPolicies(s, policy.Baseline, baselineAcceptPriority, s.allowRules())
+	if a.baselineIsolates && s.direction == policy.Egress {
+		a.emitClusterPolicies(s, policy.Baseline, baselineAcceptPriority, s.allowRules())
 	}
 	reason := "the %s allow rules do not extend to pods that a NetworkPolicy outside the input isolates"
 	if !s.subject.usesOnlyNamespaceName() {
@@ -123,17 +123,17 @@ func (p *tierAssigner) emitAllowRules(s ruleSection) {
 	s.origin.addFinding(Narrower, fmt.Sprintf(reason, s.direction))
 }
 
-func (p *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subject labels.Selector) policy.Policy {
+func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subject labels.Selector) policy.Policy {
 	rules := policy.Rules{}
 	for _, r := range s.allowRules() {
 		rules = append(rules, r.Rule)
 	}
-	return p.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
+	return a.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
 }
 
 // emitClusterPolicies emits as many ClusterNetworkPolicies as the rules need. Their order is preserved because Kith
 // evaluates policies of equal priority by name.
-func (p *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
+func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
 	var all policy.Rules
 	for _, r := range rules {
 		if r = r.forClusterPolicy(s.direction); !r.effective() {
@@ -150,7 +150,7 @@ func (p *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, prio
 		}
 	}
 	for some := range slices.Chunk(all, maxItems) {
-		p.emit(s, policy.Policy{Tier: tier, Priority: priority, Namespaces: s.subject.namespaces, Subject: s.subject.labels}, some)
+		a.emit(s, policy.Policy{Tier: tier, Priority: priority, Namespaces: s.subject.namespaces, Subject: s.subject.labels}, some)
 	}
 }
 
@@ -184,7 +184,7 @@ func (r parsedRule) forClusterPolicy(d policy.Direction) parsedRule {
 }
 
 // emit adds a policy to the output under an unused name.
-func (p *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules) policy.Policy {
+func (a *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules) policy.Policy {
 	from := s.origin.input
 	parts := []string{from.family, from.name, s.direction.String()}
 	if out.Namespace == "" && from.namespace != "" {
@@ -192,10 +192,10 @@ func (p *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules
 	}
 	base := strings.Join(parts, "-")
 	out.Name = base
-	for n := 2; p.usedNames[out.Key()]; n++ {
+	for n := 2; a.usedNames[out.Key()]; n++ {
 		out.Name = fmt.Sprintf("%s-%04d", base, n)
 	}
-	p.usedNames[out.Key()] = true
+	a.usedNames[out.Key()] = true
 	if s.direction == policy.Ingress {
 		out.Ingress = &rules
 	} else {

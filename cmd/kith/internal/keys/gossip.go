@@ -152,25 +152,25 @@ func RotateGossip(ctx context.Context, k *cluster.Client, out io.Writer) error {
 // secretStore is the keyringStore of a real cluster.
 type secretStore struct{ *cluster.Client }
 
-func (k secretStore) load(ctx context.Context) (gossipKeyring, error) {
-	if _, err := k.Locate(ctx); err != nil {
+func (s secretStore) load(ctx context.Context) (gossipKeyring, error) {
+	if _, err := s.Locate(ctx); err != nil {
 		return gossipKeyring{}, err
 	}
-	secret, err := k.API.CoreV1().Secrets(k.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
+	secret, err := s.API.CoreV1().Secrets(s.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
 	if err != nil {
-		return gossipKeyring{}, fmt.Errorf("get secret %s/%s: %w", k.Namespace, gossipSecret, err)
+		return gossipKeyring{}, fmt.Errorf("get secret %s/%s: %w", s.Namespace, gossipSecret, err)
 	}
 	return gossipKeyring{keys: strings.Fields(string(secret.Data[gossipField])), newFingerprint: secret.Annotations[rotateToAnnotation]}, nil
 }
 
-func (k secretStore) save(ctx context.Context, ring gossipKeyring) error {
-	secret, err := k.API.CoreV1().Secrets(k.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
+func (s secretStore) save(ctx context.Context, ring gossipKeyring) error {
+	secret, err := s.API.CoreV1().Secrets(s.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
 	if err == nil {
 		setKeyring(secret, ring)
-		_, err = k.API.CoreV1().Secrets(k.Namespace).Update(ctx, secret, metav1.UpdateOptions{})
+		_, err = s.API.CoreV1().Secrets(s.Namespace).Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err != nil {
-		return fmt.Errorf("update secret %s/%s: %w", k.Namespace, gossipSecret, err)
+		return fmt.Errorf("update secret %s/%s: %w", s.Namespace, gossipSecret, err)
 	}
 	return nil
 }
@@ -190,8 +190,8 @@ func setKeyring(secret *corev1.Secret, ring gossipKeyring) {
 	secret.Annotations[rotateToAnnotation] = ring.newFingerprint
 }
 
-func (k secretStore) nodeFingerprints(ctx context.Context) (map[string][]string, error) {
-	nodes, err := k.Reports(ctx, cluster.Automatic)
+func (s secretStore) nodeFingerprints(ctx context.Context) (map[string][]string, error) {
+	nodes, err := s.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return nil, err
 	}

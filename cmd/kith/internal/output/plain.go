@@ -10,19 +10,19 @@ type sanitizingWriter struct {
 }
 
 // Write replaces each control character, except for tab and newline, with a question mark.
-func (p *sanitizingWriter) Write(text []byte) (int, error) {
+func (w *sanitizingWriter) Write(text []byte) (int, error) {
 	plain := make([]byte, len(text))
 	for i, b := range text {
 		plain[i] = b
 		switch {
 		case b < ' ' && b != '\n' && b != '\t', b == 0x7f:
 			plain[i] = '?'
-		case p.lastByte == 0xc2 && b >= 0x80 && b < 0xa0: // C1 control characters, U+0080 to U+009F
+		case w.lastByte == 0xc2 && b >= 0x80 && b < 0xa0: // C1 control characters, U+0080 to U+009F
 			plain[i] = 0xbf // turns the character into U+00BF, an inverted question mark
 		}
-		p.lastByte = b
+		w.lastByte = b
 	}
-	return p.dest.Write(plain)
+	return w.dest.Write(plain)
 }
 
 // Plain returns a writer that replaces terminal control characters.

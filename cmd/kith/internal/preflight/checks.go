@@ -21,18 +21,18 @@ import (
 // minMTU is the smallest MTU of the node network that Kith supports, and the minimum of the setting underlay.mtu.
 const minMTU = 1360
 
-func (s *clusterFacts) evaluate() Report {
+func (c *clusterFacts) evaluate() Report {
 	f := findings{}
-	if versionBelow(s.version, "1.30") {
-		f.addError(problems.PreflightKubernetesVersion, "", "the API server runs Kubernetes "+s.version, "Upgrade to Kubernetes 1.30 or later.")
+	if versionBelow(c.version, "1.30") {
+		f.addError(problems.PreflightKubernetesVersion, "", "the API server runs Kubernetes "+c.version, "Upgrade to Kubernetes 1.30 or later.")
 	}
-	if len(s.nodes) == 0 {
+	if len(c.nodes) == 0 {
 		f.addError(problems.PreflightNodeUnchecked, "", "the cluster has no Nodes", "Join a node first.")
 	}
-	s.checkPodCIDRs(f)
-	previous := s.checkOtherPlugin(f)
-	s.checkPolicies(f, previous)
-	for _, n := range s.nodes {
+	c.checkPodCIDRs(f)
+	previous := c.checkOtherPlugin(f)
+	c.checkPolicies(f, previous)
+	for _, n := range c.nodes {
 		if n.info.OperatingSystem == "" {
 			f.addError(problems.PreflightNodeUnchecked, n.Name, "no kubelet has reported for this Node", "Start the kubelet, or delete the Node.")
 			continue
@@ -50,14 +50,14 @@ func (s *clusterFacts) evaluate() Report {
 		if n.facts == nil {
 			continue
 		}
-		s.checkKernel(f, n)
-		s.checkRuntime(f, n)
-		s.checkNetwork(f, n)
+		c.checkKernel(f, n)
+		c.checkRuntime(f, n)
+		c.checkNetwork(f, n)
 		if previous == nil {
-			s.checkLeftovers(f, n)
+			c.checkLeftovers(f, n)
 		}
 	}
-	r := Report{Nodes: len(s.nodes), Previous: previous, Problems: f.sorted()}
+	r := Report{Nodes: len(c.nodes), Previous: previous, Problems: f.sorted()}
 	r.Passed = r.errorCount() == 0
 	return r
 }
@@ -69,16 +69,16 @@ func versionBelow(text, minimum string) bool {
 }
 
 // checkPodCIDRs validates the Nodes' pod CIDRs with the same code as the agents.
-func (s *clusterFacts) checkPodCIDRs(f findings) {
-	bounds := overlay.Bounds{Within: s.cfg.PodCIDRs, Services: s.addresses.Services}
+func (c *clusterFacts) checkPodCIDRs(f findings) {
+	bounds := overlay.Bounds{Within: c.cfg.PodCIDRs, Services: c.addresses.Services}
 	if len(bounds.Within) == 0 {
-		bounds.Within = s.addresses.Pods
+		bounds.Within = c.addresses.Pods
 	}
-	for _, server := range s.addresses.Servers {
+	for _, server := range c.addresses.Servers {
 		bounds.Reserved = append(bounds.Reserved, overlay.Reserve(server, "the API server"))
 	}
 	var nodes []overlay.Node
-	for _, n := range s.nodes {
+	for _, n := range c.nodes {
 		if nodes = append(nodes, n.Node); len(n.Requested) == 0 && n.supported() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes.")
@@ -102,7 +102,7 @@ func checkVersions(f findings, n *node) {
 	}
 }
 
-func (s *clusterFacts) checkKernel(f findings, n *node) {
+func (c *clusterFacts) checkKernel(f findings, n *node) {
 	facts := n.facts
 	if facts.NftablesError != "" {
 		f.addError(problems.PreflightKernelFeatureMissing, n.Name, facts.NftablesError, "Provide the kernel options in docs/install/requirements.md.")
@@ -110,7 +110,7 @@ func (s *clusterFacts) checkKernel(f findings, n *node) {
 	for _, detail := range facts.OptionalErrors {
 		f.addWarning(problems.PreflightKernelFeatureMissing, n.Name, detail, "Load the module, or run Kith without the feature.")
 	}
-	switch implementation := s.cfg.WireGuard.Implementation; {
+	switch implementation := c.cfg.WireGuard.Implementation; {
 	case implementation == config.ImplementationKernel && !facts.KernelWireGuard:
 		f.addError(problems.PreflightKernelFeatureMissing, n.Name, "the kernel has no WireGuard support (CONFIG_WIREGUARD)", "Load the module wireguard, or set wireguard.implementation to auto.")
 	case facts.TUNError != "" && (implementation == config.ImplementationUserspace || !facts.KernelWireGuard):
@@ -122,8 +122,8 @@ func (s *clusterFacts) checkKernel(f findings, n *node) {
 	}
 }
 
-func (s *clusterFacts) checkRuntime(f findings, n *node) {
-	r, dirs := n.facts.Runtime, s.cfg.CNI
+func (c *clusterFacts) checkRuntime(f findings, n *node) {
+	r, dirs := n.facts.Runtime, c.cfg.CNI
 	if r.Error != "" {
 		f.addWarning(problems.PreflightCNIDirectory, n.Name, "the runtime's CNI directories are unknown: "+r.Error,
 			fmt.Sprintf("Check that the runtime uses %s and %s, or set cni.binDir and cni.confDir.", dirs.BinDir, dirs.ConfDir))
@@ -142,7 +142,7 @@ func (s *clusterFacts) checkRuntime(f findings, n *node) {
 	}
 }
 
-func (s *clusterFacts) checkNetwork(f findings, n *node) {
+func (c *clusterFacts) checkNetwork(f findings, n *node) {
 	if !n.facts.KubeProxy {
 		f.addError(problems.PreflightKubeProxyMissing, n.Name, "kube-proxy is not running", "Kith does not implement Services. Deploy kube-proxy, in any mode.")
 	}
@@ -151,8 +151,8 @@ func (s *clusterFacts) checkNetwork(f findings, n *node) {
 		f.addError(problems.PreflightUnderlayAddress, n.Name, n.facts.UnderlayError, "Select the node network with the keys under underlay.")
 	case n.facts.MTU < minMTU:
 		f.addError(problems.PreflightMTU, n.Name, fmt.Sprintf("the node network's MTU is %d", n.facts.MTU), fmt.Sprintf("Raise it to at least %d.", minMTU))
-	case n.facts.MTU < s.cfg.Underlay.MTU:
-		f.addError(problems.PreflightMTU, n.Name, fmt.Sprintf("underlay.mtu is %d, but the interface's MTU is %d", s.cfg.Underlay.MTU, n.facts.MTU), "Lower underlay.mtu.")
+	case n.facts.MTU < c.cfg.Underlay.MTU:
+		f.addError(problems.PreflightMTU, n.Name, fmt.Sprintf("underlay.mtu is %d, but the interface's MTU is %d", c.cfg.Underlay.MTU, n.facts.MTU), "Lower underlay.mtu.")
 	}
 	for _, p := range n.facts.BusyPorts {
 		f.addError(problems.PreflightPortInUse, n.Name, "another process uses "+portName(p), fmt.Sprintf("Find it with \"ss -lntup\" and stop it, or change %s.", p.Setting))
@@ -175,9 +175,9 @@ func portName(p nodetask.Port) string {
 
 // checkLeftovers reports routes, CNI configuration and pods left behind by an earlier pod network. It is called only if
 // no other plugin currently provides the pod network.
-func (s *clusterFacts) checkLeftovers(f findings, n *node) {
+func (c *clusterFacts) checkLeftovers(f findings, n *node) {
 	for _, route := range n.facts.Routes {
-		for _, other := range s.nodes {
+		for _, other := range c.nodes {
 			for _, cidr := range other.Requested {
 				if route.To.Bits() >= cidr.Bits() && cidr.Contains(route.To.Addr()) {
 					f.addError(problems.PreflightRouteConflict, n.Name, fmt.Sprintf("the route to %s (%s) overrides pod CIDR %s of node %s", route.To, cmp.Or(route.Interface, "no interface"), cidr, other.Name),
@@ -191,7 +191,7 @@ func (s *clusterFacts) checkLeftovers(f findings, n *node) {
 	}
 	for _, name := range n.facts.CNIConfigs {
 		if !slices.Contains(n.facts.Shadowing, name) {
-			f.addWarning(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("%s/%s configures another CNI plugin", s.cfg.CNI.ConfDir, name),
+			f.addWarning(problems.PreflightOtherCNIConfig, n.Name, fmt.Sprintf("%s/%s configures another CNI plugin", c.cfg.CNI.ConfDir, name),
 				"Remove the file. Pods that start before Kith is ready would use it, without policies.")
 		}
 	}
@@ -200,9 +200,9 @@ func (s *clusterFacts) checkLeftovers(f findings, n *node) {
 	}
 }
 
-func (s *clusterFacts) checkPolicies(f findings, previous *Plugin) {
+func (c *clusterFacts) checkPolicies(f findings, previous *Plugin) {
 	for _, r := range ignoredPolicies() {
-		if names := s.policies[r.String()]; len(names) > 0 {
+		if names := c.policies[r.String()]; len(names) > 0 {
 			remedy := "Convert them with kith policy convert, and apply the result."
 			if r.Group == "crd.antrea.io" {
 				remedy = "Rewrite them as NetworkPolicies or ClusterNetworkPolicies."
@@ -210,7 +210,7 @@ func (s *clusterFacts) checkPolicies(f findings, previous *Plugin) {
 			f.addWarning(problems.PreflightPoliciesWillBeIgnored, "", fmt.Sprintf("Kith does not enforce %s: %s", r, output.Abbreviate(names)), remedy)
 		}
 	}
-	if slices.ContainsFunc(s.nodes, func(n *node) bool { return n.hasAgent }) {
+	if slices.ContainsFunc(c.nodes, func(n *node) bool { return n.hasAgent }) {
 		return
 	}
 	resources := []cluster.Resource{cluster.ClusterNetworkPolicies("")}
@@ -218,7 +218,7 @@ func (s *clusterFacts) checkPolicies(f findings, previous *Plugin) {
 		resources = append(resources, cluster.NetworkPolicies)
 	}
 	for _, r := range resources {
-		if names := s.policies[r.String()]; len(names) > 0 {
+		if names := c.policies[r.String()]; len(names) > 0 {
 			f.addWarning(problems.PreflightPoliciesWillBeEnforced, "", fmt.Sprintf("Kith will enforce %s that may have had no effect so far: %s", r, output.Abbreviate(names)),
 				"Review their effect with kith policy matrix -A, or annotate them with kith.network/mode=audit.")
 		}

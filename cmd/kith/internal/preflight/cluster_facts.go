@@ -56,22 +56,22 @@ func (n *node) supported() bool {
 	return n.info.OperatingSystem == "linux" && (n.info.Architecture == "amd64" || n.info.Architecture == "arm64")
 }
 
-func (s *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error {
+func (c *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error {
 	version, err := k.API.Discovery().ServerVersion()
 	if err != nil {
 		return fmt.Errorf("get the API server's version: %w", err)
 	}
-	s.version = version.GitVersion
-	if s.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
+	c.version = version.GitVersion
+	if c.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
 		return err
 	}
-	if s.pluginDaemonSets, err = Daemons(ctx, k); err != nil {
+	if c.pluginDaemonSets, err = Daemons(ctx, k); err != nil {
 		return err
 	}
-	return errors.Join(s.readNodes(ctx, k), s.readPolicies(ctx, k))
+	return errors.Join(c.readNodes(ctx, k), c.readPolicies(ctx, k))
 }
 
-func (s *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
+func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 	nodes, err := k.AllNodes(ctx)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (s *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 	byName := map[string]*node{}
 	for i := range nodes {
 		n := &node{Node: overlaykube.Node(&nodes[i]), info: nodes[i].Status.NodeInfo}
-		s.nodes, byName[n.Name] = append(s.nodes, n), n
+		c.nodes, byName[n.Name] = append(c.nodes, n), n
 	}
 	return k.EachPod(ctx, "", func(p *corev1.Pod) {
 		n := byName[p.Spec.NodeName]
@@ -113,17 +113,17 @@ func ignoredPolicies() (all []cluster.Resource) {
 	return all
 }
 
-func (s *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
+func (c *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
 	resources := append(ignoredPolicies(), cluster.NetworkPolicies)
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
 		return err
 	} else if served {
 		resources = append(resources, r)
 	}
-	s.policies = map[string][]string{}
+	c.policies = map[string][]string{}
 	for _, r := range resources {
 		err := k.Each(ctx, r, func(u *unstructured.Unstructured) error {
-			s.policies[r.String()] = append(s.policies[r.String()], path.Join(u.GetNamespace(), u.GetName()))
+			c.policies[r.String()] = append(c.policies[r.String()], path.Join(u.GetNamespace(), u.GetName()))
 			return nil
 		})
 		if err != nil && !apierrors.IsNotFound(err) {
@@ -133,20 +133,20 @@ func (s *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) erro
 	return nil
 }
 
-func (s *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
+func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
 	runner, err := nodepod.New(ctx, k, o.Image, o.Timeout)
 	if err != nil {
 		return err
 	}
-	s.eachNode(func(n *node) {
-		request := nodetask.Request{Config: o.Config, InternalIPs: n.InternalIPs, APIServers: s.addresses.Servers, HasAgent: n.hasAgent}
+	c.eachNode(func(n *node) {
+		request := nodetask.Request{Config: o.Config, InternalIPs: n.InternalIPs, APIServers: c.addresses.Servers, HasAgent: n.hasAgent}
 		var facts nodetask.Facts
 		if n.inspectorPod, n.err = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.err == nil {
 			n.facts = &facts
 		}
 	})
-	s.eachNode(func(n *node) {
-		if peers := s.probePeers(n); len(peers) > 0 {
+	c.eachNode(func(n *node) {
+		if peers := c.probePeers(n); len(peers) > 0 {
 			n.probeResults, n.err = runner.Probe(ctx, n.inspectorPod, peers)
 		}
 	})
@@ -156,10 +156,10 @@ func (s *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Op
 	return cluster.ErrInterrupted
 }
 
-func (s *clusterFacts) eachNode(do func(*node)) {
+func (c *clusterFacts) eachNode(do func(*node)) {
 	var group errgroup.Group
 	group.SetLimit(cluster.Concurrency)
-	for _, n := range s.nodes {
+	for _, n := range c.nodes {
 		if n.supported() {
 			group.Go(func() error { do(n); return nil })
 		}
@@ -169,25 +169,25 @@ func (s *clusterFacts) eachNode(do func(*node)) {
 
 // probePeers returns the nodes that n should probe: the next ones in name order that are listening for probes. It skips
 // nodes of other sites, which may be behind NAT.
-func (s *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
+func (c *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
 	if n.facts == nil || n.facts.UnderlayError != "" {
 		return nil
 	}
-	i := slices.Index(s.nodes, n)
-	for _, other := range slices.Concat(s.nodes[i+1:], s.nodes[:i]) {
+	i := slices.Index(c.nodes, n)
+	for _, other := range slices.Concat(c.nodes[i+1:], c.nodes[:i]) {
 		if other.Labels[overlay.SiteLabel] != n.Labels[overlay.SiteLabel] {
 			continue
 		}
 		if f := other.facts; f != nil && f.UnderlayError == "" && len(f.Listening) > 0 && len(peers) < peersPerNode {
-			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(s.underlayMTU(n), s.underlayMTU(other))})
+			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(c.underlayMTU(n), c.underlayMTU(other))})
 		}
 	}
 	return peers
 }
 
 // underlayMTU returns the size of the largest packet that the agent would send on the node network.
-func (s *clusterFacts) underlayMTU(n *node) int {
-	if configured := s.cfg.Underlay.MTU; configured > 0 {
+func (c *clusterFacts) underlayMTU(n *node) int {
+	if configured := c.cfg.Underlay.MTU; configured > 0 {
 		return min(configured, n.facts.MTU)
 	}
 	return n.facts.MTU

@@ -45,18 +45,18 @@ func Daemons(ctx context.Context, k *cluster.Client) (all []Daemon, err error) {
 }
 
 // checkOtherPlugin returns the plugin that provides the pod network, unless that is Kith or there is none.
-func (s *clusterFacts) checkOtherPlugin(f findings) *Plugin {
-	interfaces, unrouted := s.previousInterfaces()
+func (c *clusterFacts) checkOtherPlugin(f findings) *Plugin {
+	interfaces, unrouted := c.previousInterfaces()
 	p := &Plugin{Name: unknownPlugin}
 	switch {
-	case len(s.pluginDaemonSets) > 0:
-		p.Name = s.pluginDaemonSets[0].Plugin
+	case len(c.pluginDaemonSets) > 0:
+		p.Name = c.pluginDaemonSets[0].Plugin
 	case slices.ContainsFunc(interfaces, func(name string) bool { return strings.HasPrefix(name, Flannel) }):
 		p.Name = Flannel
-	case !slices.ContainsFunc(s.nodes, (*node).usesOtherPlugin):
+	case !slices.ContainsFunc(c.nodes, (*node).usesOtherPlugin):
 		return nil
 	}
-	if reason := s.outageReason(p.Name, unrouted); reason != "" {
+	if reason := c.outageReason(p.Name, unrouted); reason != "" {
 		f.addError(problems.PreflightOutageRequired, "", fmt.Sprintf("%s provides the pod network, and cannot run beside Kith: %s", p.Name, reason),
 			"Replace it during a planned outage, as docs/install/migration.md describes.")
 		return p
@@ -86,9 +86,9 @@ func (n *node) builtInCNIDistro() string {
 
 // previousInterfaces returns the interfaces through which nodes route each other's pod CIDRs. If such a route is
 // missing, unrouted describes it.
-func (s *clusterFacts) previousInterfaces() (interfaces []string, unrouted string) {
+func (c *clusterFacts) previousInterfaces() (interfaces []string, unrouted string) {
 	found := map[string]bool{}
-	for _, n := range s.nodes {
+	for _, n := range c.nodes {
 		if n.facts == nil {
 			continue
 		}
@@ -96,7 +96,7 @@ func (s *clusterFacts) previousInterfaces() (interfaces []string, unrouted strin
 		for _, r := range n.facts.Routes {
 			routes[r.To] = r.Interface
 		}
-		for _, other := range s.nodes {
+		for _, other := range c.nodes {
 			for _, cidr := range other.Requested {
 				if other != n && routes[cidr] != "" {
 					found[routes[cidr]] = true
@@ -110,8 +110,8 @@ func (s *clusterFacts) previousInterfaces() (interfaces []string, unrouted strin
 }
 
 // outageReason explains why replacing the plugin requires an outage. It returns "" if a live migration is possible.
-func (s *clusterFacts) outageReason(plugin, unrouted string) string {
-	for _, n := range s.nodes {
+func (c *clusterFacts) outageReason(plugin, unrouted string) string {
+	for _, n := range c.nodes {
 		switch {
 		case n.builtInCNIDistro() != "":
 			return n.builtInCNIDistro() + " enables or disables its CNI plugin for the whole cluster at once"
@@ -124,7 +124,7 @@ func (s *clusterFacts) outageReason(plugin, unrouted string) string {
 		return "with its own IPAM it does not route the Nodes' spec.podCIDR, and its address blocks may overlap them"
 	case !slices.Contains([]string{Flannel, canal, kindnet, unknownPlugin}, plugin):
 		return "its datapath does not deliver pod traffic by the kernel's routes alone"
-	case len(s.nodes) < 2:
+	case len(c.nodes) < 2:
 		return "a single node has no other node to move its pods to"
 	}
 	return unrouted

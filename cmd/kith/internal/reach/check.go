@@ -21,17 +21,17 @@ type Pair struct {
 }
 
 // Check prints the verdict and the deciding rules for each port of a pair.
-func (c Printer) Check(found manifest.Manifests, f Pair) error {
+func (p Printer) Check(found manifest.Manifests, f Pair) error {
 	cells, err := f.cells(found)
 	if err != nil {
 		return err
 	}
-	return output.Buffered(c.Out, func(w io.Writer) error {
+	return output.Buffered(p.Out, func(w io.Writer) error {
 		for i, cell := range cells {
-			if i > 0 && c.Format == "yaml" {
+			if i > 0 && p.Format == "yaml" {
 				fmt.Fprintln(w, "---")
 			}
-			if err := printCheck(w, c.Format, cell); err != nil {
+			if err := printCheck(w, p.Format, cell); err != nil {
 				return err
 			}
 		}
@@ -39,18 +39,18 @@ func (c Printer) Check(found manifest.Manifests, f Pair) error {
 	})
 }
 
-func (f Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
+func (pa Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
 	m := matrix.New(found.Cluster)
-	from, err := resolveEndpoint(f.From, f.Namespace, found)
+	from, err := resolveEndpoint(pa.From, pa.Namespace, found)
 	if err != nil {
 		return nil, fmt.Errorf("--from %w", err)
 	}
-	to, err := resolveEndpoint(f.To, f.Namespace, found)
+	to, err := resolveEndpoint(pa.To, pa.Namespace, found)
 	if err != nil {
 		return nil, fmt.Errorf("--to %w", err)
 	}
 	var cells []matrix.Cell
-	for _, p := range f.Ports {
+	for _, p := range pa.Ports {
 		for _, cell := range m.Between(&from, &to, p) {
 			cells = append(cells, cell)
 			if other, differs := m.Hairpin(cell); differs {
@@ -122,12 +122,12 @@ func printDecision(w io.Writer, d policy.Decision) {
 }
 
 // Namespaces returns the namespaces of the pair's pods.
-func (f Pair) Namespaces() (all []string) {
-	for _, text := range []string{f.From, f.To} {
+func (pa Pair) Namespaces() (all []string) {
+	for _, text := range []string{pa.From, pa.To} {
 		if namespace, _, named := strings.Cut(text, "/"); named {
 			all = append(all, namespace)
 		} else if _, err := netip.ParseAddr(text); err != nil {
-			all = append(all, f.Namespace)
+			all = append(all, pa.Namespace)
 		}
 	}
 	return all

@@ -194,7 +194,7 @@ func (l expectedLine) match(where [4]string) bool {
 
 // compare prints the cells whose verdict differs from the expectation, and reports whether there are any. A line that
 // matches no cell also counts as a difference, unless flags selected only part of the matrix.
-func (c Printer) compare(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
+func (p Printer) compare(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
 	all, differ := 0, 0
 	differences := func(yield func(jsonCell, string) bool) {
 		for each := range q.cells() {
@@ -224,14 +224,14 @@ func (c Printer) compare(f Query, q resolvedQuery, e *expectation) (different bo
 			}
 		}
 	}
-	if err := c.printDifferences(differences); err != nil {
+	if err := p.printDifferences(differences); err != nil {
 		return false, err
 	}
 	switch {
 	case all == 0:
 		return false, fmt.Errorf("there is no cell to compare with %s: the ends have no address family in common", e.file)
-	case !c.Format.Structured():
-		if _, err := fmt.Fprintf(c.Out, "%d cells, %d differ from %s\n", all, differ, e.file); err != nil {
+	case !p.Format.Structured():
+		if _, err := fmt.Fprintf(p.Out, "%d cells, %d differ from %s\n", all, differ, e.file); err != nil {
 			return false, fmt.Errorf("write: %w", err)
 		}
 	}
@@ -239,9 +239,9 @@ func (c Printer) compare(f Query, q resolvedQuery, e *expectation) (different bo
 }
 
 // printDifferences prints each difference as it is found, because there can be very many.
-func (c Printer) printDifferences(all iter.Seq2[jsonCell, string]) error {
-	if c.Format.Structured() {
-		return writeCells(c.Out, c.Format, func(yield func(jsonCell) bool) {
+func (p Printer) printDifferences(all iter.Seq2[jsonCell, string]) error {
+	if p.Format.Structured() {
+		return writeCells(p.Out, p.Format, func(yield func(jsonCell) bool) {
 			for each := range all {
 				if !yield(each) {
 					return
@@ -249,7 +249,7 @@ func (c Printer) printDifferences(all iter.Seq2[jsonCell, string]) error {
 			}
 		})
 	}
-	return output.Buffered(c.Out, func(w io.Writer) error {
+	return output.Buffered(p.Out, func(w io.Writer) error {
 		for each, where := range all {
 			printDifference(w, each, where)
 		}

@@ -41,32 +41,32 @@ type resolvedQuery struct {
 func (q resolvedQuery) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
 
 // Matrix prints the matrix or, with an expectation, the cells that differ from it.
-func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
+func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
 	var expected *expectation
 	if f.Expect != "" {
 		if expected, err = readExpectation(f.Expect); err != nil {
 			return false, err
 		}
 	}
-	q, err := c.resolveQuery(found, &f, expected)
+	q, err := p.resolveQuery(found, &f, expected)
 	if alone := onlyPoliciesError(0); errors.As(err, &alone) {
-		fmt.Fprintln(c.Notes, "note:", alone)
-		return false, c.printEmpty()
+		fmt.Fprintln(p.Notes, "note:", alone)
+		return false, p.printEmpty()
 	}
 	switch {
 	case err != nil:
 		return false, err
 	case expected == nil:
-		return false, c.printMatrix(q)
+		return false, p.printMatrix(q)
 	}
-	return c.compare(f, q, expected)
+	return p.compare(f, q, expected)
 }
 
 // noPodsError returns the error for manifests that contain no pods. If the user passed only policies and no other
 // flags, it returns an onlyPoliciesError, because the user may just want to know that they are valid.
-func (f *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
+func (q *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
-	if policies == 0 || expected != nil || len(f.From)+len(f.To) > 0 {
+	if policies == 0 || expected != nil || len(q.From)+len(q.To) > 0 {
 		return errors.New("the manifests contain no pods or workloads to evaluate")
 	}
 	return onlyPoliciesError(policies)
@@ -75,12 +75,12 @@ func (f *Query) noPodsError(found manifest.Manifests, expected *expectation) err
 // onlyPoliciesError reports that the input has valid policies but no pods. Its value is the number of policies.
 type onlyPoliciesError int
 
-func (n onlyPoliciesError) Error() string {
-	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(n))
+func (e onlyPoliciesError) Error() string {
+	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(e))
 }
 
 // resolveQuery resolves the selectors and ports of a query.
-func (c Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expectation) (q resolvedQuery, err error) {
+func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expectation) (q resolvedQuery, err error) {
 	if len(found.Ends) == 0 {
 		return resolvedQuery{}, f.noPodsError(found, expected)
 	}
@@ -95,26 +95,26 @@ func (c Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expe
 		return q, fmt.Errorf("--to %w", err)
 	}
 	if len(q.ports) == 0 {
-		q.ports = c.defaultPorts(found.Cluster, expected)
+		q.ports = p.defaultPorts(found.Cluster, expected)
 	}
 	return q, nil
 }
 
 // applyNamespace limits both ends of the query to f.Namespace, as kubectl does, unless --from or --to is given.
-func (f *Query) applyNamespace(found manifest.Manifests) error {
-	namespace := f.Namespace
-	if namespace == "" || len(f.From)+len(f.To) > 0 {
+func (q *Query) applyNamespace(found manifest.Manifests) error {
+	namespace := q.Namespace
+	if namespace == "" || len(q.From)+len(q.To) > 0 {
 		return nil
 	}
 	if !slices.ContainsFunc(found.Ends, func(e matrix.End) bool { return e.Namespace == namespace }) {
 		return fmt.Errorf("namespace %s has no pod: choose another with -n, or all with -A", namespace)
 	}
-	f.From, f.To = Selectors{namespace}, Selectors{namespace}
+	q.From, q.To = Selectors{namespace}, Selectors{namespace}
 	return nil
 }
 
 // defaultPorts returns the ports that the expectation names, or else those that the policies name, or else TCP port 80.
-func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
+func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports
 	}
@@ -122,30 +122,30 @@ func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Por
 	if len(ports) == 0 {
 		ports = Ports{{Protocol: identity.TCP, Number: 80}}
 	}
-	fmt.Fprintf(c.Notes, "note: ports %s; use --ports to select others\n", &ports)
+	fmt.Fprintf(p.Notes, "note: ports %s; use --ports to select others\n", &ports)
 	return ports
 }
 
 // printEmpty prints an empty matrix.
-func (c Printer) printEmpty() error {
-	if c.Format.Structured() {
-		return writeCells(c.Out, c.Format, func(func(jsonCell) bool) {})
+func (p Printer) printEmpty() error {
+	if p.Format.Structured() {
+		return writeCells(p.Out, p.Format, func(func(jsonCell) bool) {})
 	}
 	return nil
 }
 
-func (c Printer) printMatrix(q resolvedQuery) error {
+func (p Printer) printMatrix(q resolvedQuery) error {
 	switch {
-	case c.Format.Structured():
-		return writeCells(c.Out, c.Format, func(yield func(jsonCell) bool) {
+	case p.Format.Structured():
+		return writeCells(p.Out, p.Format, func(yield func(jsonCell) bool) {
 			for each := range q.cells() {
 				if !yield(newCell(each)) {
 					return
 				}
 			}
 		})
-	case c.Format == "list":
-		return writeList(c.Out, q.cells())
+	case p.Format == "list":
+		return writeList(p.Out, q.cells())
 	}
-	return output.Buffered(c.Out, func(w io.Writer) error { return printGrids(w, q, output.Width()) })
+	return output.Buffered(p.Out, func(w io.Writer) error { return printGrids(w, q, output.Width()) })
 }

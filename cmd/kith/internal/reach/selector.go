@@ -18,34 +18,34 @@ import (
 // Selectors is the value of a repeatable flag that selects pods or IP addresses.
 type Selectors []string
 
-func (l *Selectors) String() string { return strings.Join(*l, " ") }
+func (se *Selectors) String() string { return strings.Join(*se, " ") }
 
 // Type returns the placeholder for the flag's value in help text.
-func (l *Selectors) Type() string { return "pods" }
+func (se *Selectors) Type() string { return "pods" }
 
 // Set adds a comma-separated list of selectors. A label selector is added whole, because it may itself contain commas.
-func (l *Selectors) Set(s string) error {
+func (se *Selectors) Set(s string) error {
 	if strings.ContainsAny(s, "=!() ") {
-		*l = append(*l, s)
+		*se = append(*se, s)
 		return nil
 	}
 	for _, part := range strings.Split(s, ",") {
 		if part == "" {
 			return fmt.Errorf("%q has an empty part", s)
 		}
-		*l = append(*l, part)
+		*se = append(*se, part)
 	}
 	return nil
 }
 
 // endpoints returns the endpoints that match any of the selectors, or all pods if there are no selectors.
-func (l Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
-	if len(l) == 0 {
+func (se Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
+	if len(se) == 0 {
 		return found.Ends, nil
 	}
 	var out []matrix.End
 	seen := map[string]bool{}
-	for _, text := range l {
+	for _, text := range se {
 		selected, err := selectEndpoints(text, found)
 		if err != nil {
 			return nil, err
@@ -146,26 +146,26 @@ func glob(pattern string) func(string) bool {
 // Ports is the value of a flag that takes a comma-separated list of ports.
 type Ports []matrix.Port
 
-func (l *Ports) String() string {
-	words := make([]string, len(*l))
-	for i, p := range *l {
+func (po *Ports) String() string {
+	words := make([]string, len(*po))
+	for i, p := range *po {
 		words[i] = p.String()
 	}
 	return strings.Join(words, ", ")
 }
 
 // Type returns the placeholder for the flag's value in help text.
-func (l *Ports) Type() string { return "ports" }
+func (po *Ports) Type() string { return "ports" }
 
 // Set adds a comma-separated list of ports, skipping duplicates.
-func (l *Ports) Set(s string) error {
+func (po *Ports) Set(s string) error {
 	for _, word := range strings.Split(s, ",") {
 		p, err := matrix.ParsePort(word)
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(*l, p) {
-			*l = append(*l, p)
+		if !slices.Contains(*po, p) {
+			*po = append(*po, p)
 		}
 	}
 	return nil
@@ -173,15 +173,15 @@ func (l *Ports) Set(s string) error {
 
 // Namespaces returns the namespaces that the user must be able to read for the query. It returns nil if the query needs
 // all namespaces.
-func (f *Query) Namespaces() (all []string) {
-	for _, text := range slices.Concat(f.From, f.To) {
+func (q *Query) Namespaces() (all []string) {
+	for _, text := range slices.Concat(q.From, q.To) {
 		namespace, _, _ := strings.Cut(text, "/")
 		if len(validation.IsDNS1123Label(namespace)) == 0 {
 			all = append(all, namespace)
 		}
 	}
-	if len(all) == 0 && f.Namespace != "" {
-		return []string{f.Namespace}
+	if len(all) == 0 && q.Namespace != "" {
+		return []string{q.Namespace}
 	}
 	return all
 }

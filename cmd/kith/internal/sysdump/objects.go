@@ -82,7 +82,7 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 
 // redact converts a JSON list to YAML, keeping only the selected objects, the allowed fields and Kith's own
 // annotations.
-func (l resourceDump) redact(text []byte) ([]byte, error) {
+func (d resourceDump) redact(text []byte) ([]byte, error) {
 	var list struct {
 		APIVersion string           `json:"apiVersion"`
 		Kind       string           `json:"kind"`
@@ -93,10 +93,10 @@ func (l resourceDump) redact(text []byte) ([]byte, error) {
 	}
 	wanted := fieldTree{}
 	for _, field := range append([]string{"apiVersion", "kind", "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
-		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, l.fields...) {
+		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, d.fields...) {
 		wanted.add(strings.Split(field, "."))
 	}
-	items, matches := []any{}, flow.Glob(cmp.Or(l.namePattern, "*"))
+	items, matches := []any{}, flow.Glob(cmp.Or(d.namePattern, "*"))
 	for _, item := range list.Items {
 		metadata, _ := item["metadata"].(map[string]any)
 		if name, _ := metadata["name"].(string); !matches(name) {

@@ -94,28 +94,28 @@ type confirmation struct {
 
 // wait prints problems until the user answers or the deadline passes. It returns whether to keep the policies, and the
 // number of problems.
-func (j confirmation) wait(ctx context.Context) (keep bool, problems int) {
-	end := time.NewTimer(time.Until(j.plan.confirmBy))
+func (c confirmation) wait(ctx context.Context) (keep bool, problems int) {
+	end := time.NewTimer(time.Until(c.plan.confirmBy))
 	defer end.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return false, problems
-		case text := <-j.problems:
+		case text := <-c.problems:
 			problems++
-			j.report(text)
-		case yes, answered := <-j.answers:
+			c.report(text)
+		case yes, answered := <-c.answers:
 			if answered {
 				return yes, problems
 			}
-			j.answers = nil
+			c.answers = nil
 		case <-end.C:
-			if !j.keepIfQuiet || problems > 0 {
+			if !c.keepIfQuiet || problems > 0 {
 				return false, problems
 			}
-			missed := j.verify()
+			missed := c.verify()
 			for _, text := range missed {
-				j.report(text)
+				c.report(text)
 			}
 			return len(missed) == 0, len(missed)
 		}

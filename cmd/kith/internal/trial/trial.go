@@ -77,10 +77,10 @@ func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
 
 // withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. A later kubectl
 // apply then removes the expiry time, and does not remove the override of audit mode.
-func (o *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
+func (p *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
 	out := withAnnotation(u, lastAppliedAnnotation, "")
 	recorded := out
-	if o.overridesAudit {
+	if p.overridesAudit {
 		recorded = withAnnotation(*out, identity.ModeKey, "")
 	}
 	text, err := json.Marshal(recorded.Object)
@@ -136,9 +136,9 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 
 // wasAudited reports whether the existing policy old is in audit mode, either by its own annotation, or through its
 // Namespace if the new version overrides that.
-func (o *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
+func (p *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
-	return policy.Audits(mode) || mode == "" && o.manifest.GetAnnotations()[identity.ModeKey] != ""
+	return policy.Audits(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
 
 // applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
@@ -208,8 +208,8 @@ func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) er
 }
 
 // checkUnmodified returns an error if another client has changed the policy's spec since the trial started.
-func (o *trialPolicy) checkUnmodified(now *unstructured.Unstructured) error {
-	if !reflect.DeepEqual(now.Object["spec"], o.expectedSpec) {
+func (p *trialPolicy) checkUnmodified(now *unstructured.Unstructured) error {
+	if !reflect.DeepEqual(now.Object["spec"], p.expectedSpec) {
 		return errors.New("it was modified during the trial")
 	}
 	return nil

@@ -28,8 +28,8 @@ type Backend struct {
 }
 
 // Inventory lists pods and policies.
-func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
-	snapshot, err := s.Snapshot(ctx)
+func (ba *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
+	snapshot, err := ba.Snapshot(ctx)
 	if err != nil {
 		return ui.Inventory{}, err
 	}
@@ -37,8 +37,8 @@ func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	out := buildInventory(s.Name, world)
-	if !s.IncludeTests {
+	out := buildInventory(ba.Name, world)
+	if !ba.IncludeTests {
 		out.HiddenWhenEmpty = flows.TestNamespaces
 	}
 	return out, nil
@@ -61,8 +61,8 @@ func buildInventory(name string, world why.World) ui.Inventory {
 }
 
 // Mesh returns the status reports of all agents, and the problems found in them.
-func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
-	nodes, err := s.Reports(ctx, cluster.Automatic)
+func (ba *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
+	nodes, err := ba.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return ui.Mesh{}, err
 	}
@@ -78,8 +78,8 @@ func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 }
 
 // NodeReport returns one node's full status report, like `kith status --node NODE`.
-func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
-	nodes, err := s.Reports(ctx, cluster.Full, node)
+func (ba *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
+	nodes, err := ba.Reports(ctx, cluster.Full, node)
 	if err != nil {
 		return ui.Node{}, err
 	}
@@ -90,17 +90,17 @@ func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) 
 const maxDeniedRecords = 1000
 
 // Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
-func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
+func (ba *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
 	now := time.Now()
 	q := flow.Query{
 		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: maxDeniedRecords,
 		Filter: flow.Filter{Verdict: flow.Denied, Policy: policy},
 	}
-	agents, err := s.Agents(ctx)
+	agents, err := ba.Agents(ctx)
 	if err != nil {
 		return ui.Denials{}, err
 	}
-	all, failed := s.AllRecords(ctx, agents, q)
+	all, failed := ba.AllRecords(ctx, agents, q)
 	out := ui.Denials{Records: []flow.Record{}, Silent: []string{}}
 	for _, r := range all {
 		// The filter matches a name without a namespace in every namespace, so check for the exact name.
@@ -124,7 +124,7 @@ const (
 )
 
 // Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
-func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
+func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
 	q := flow.Query{Follow: true, Last: initialRecords}
 	follower := cluster.Follower{Warn: warn, OnRecord: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)
@@ -132,7 +132,7 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(
 		return nil
 	}}
 	for before := ""; ctx.Err() == nil; {
-		agents, err := s.Agents(ctx)
+		agents, err := ba.Agents(ctx)
 		if err != nil {
 			if text := err.Error(); text != before && ctx.Err() == nil {
 				warn(text)
@@ -145,18 +145,18 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(
 		round, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			s.awaitNodeChange(round, agents)
+			ba.awaitNodeChange(round, agents)
 		}()
-		_ = s.Client.Follow(round, agents, q, follower) // the OnRecord callback never fails
+		_ = ba.Client.Follow(round, agents, q, follower) // the OnRecord callback never fails
 		end()
 	}
 	return nil
 }
 
 // awaitNodeChange returns when the cluster's nodes differ from those of current, or when ctx is done.
-func (s *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
+func (ba *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
 	for sleep(ctx, nodePollInterval) {
-		now, err := s.Agents(ctx)
+		now, err := ba.Agents(ctx)
 		if err == nil && !slices.EqualFunc(now, current, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
 			return
 		}

@@ -16,11 +16,11 @@ import (
 )
 
 // Rehearse evaluates the policies in manifests against the recorded flows, like `kith policy dry-run -f -`.
-func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal, error) {
+func (ba *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal, error) {
 	source := manifest.Source{
-		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: s.DefaultNamespace, PodCIDRs: s.PodCIDRs,
+		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: ba.DefaultNamespace, PodCIDRs: ba.PodCIDRs,
 	}
-	r, err := impact.DryRun(ctx, s.Client, impact.Proposal{Apply: source}, cluster.FlowSource{})
+	r, err := impact.DryRun(ctx, ba.Client, impact.Proposal{Apply: source}, cluster.FlowSource{})
 	if err != nil {
 		return ui.Rehearsal{}, err
 	}
@@ -29,8 +29,8 @@ func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal,
 
 // Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. Its notes are
 // YAML comments above the policies.
-func (s *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
-	snapshot, err := s.Snapshot(ctx)
+func (ba *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
+	snapshot, err := ba.Snapshot(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -38,7 +38,7 @@ func (s *Backend) Suggest(ctx context.Context, workload string, end flow.End) (s
 	if err != nil {
 		return "", err
 	}
-	records, err := suggest.CompleteRecords(ctx, s.Client, cluster.FlowSource{})
+	records, err := suggest.CompleteRecords(ctx, ba.Client, cluster.FlowSource{})
 	if err != nil {
 		return "", err
 	}

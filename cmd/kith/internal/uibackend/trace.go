@@ -11,12 +11,12 @@ import (
 )
 
 // Why traces a connection and, if it is blocked, suggests policies that would allow it, like `kith why --suggest`.
-func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
-	q, err := trace.Parse(from, to, s.DefaultNamespace)
+func (ba *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
+	q, err := trace.Parse(from, to, ba.DefaultNamespace)
 	if err != nil {
 		return ui.Way{}, err
 	}
-	r, err := trace.Run(ctx, s.Client, q)
+	r, err := trace.Run(ctx, ba.Client, q)
 	if err != nil {
 		return ui.Way{}, err
 	}
