@@ -11,7 +11,7 @@ type Preshared [32]byte
 
 const redactedPresharedKey = "(preshared key)"
 
-// IsZero reports whether k is the zero value, which means no key.
+// IsZero reports whether p is the zero value, which means no key.
 func (p Preshared) IsZero() bool { return p == Preshared{} }
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb, including %d and %x.

@@ -116,7 +116,7 @@ func (p attackPlan) joinAs(t *testing.T, name string, address netip.Addr, record
 	}
 }
 
-// floodTargets sends j.Flood copies of an alive message with the attacker's name and the given record to every target.
+// floodTargets sends p.Flood copies of an alive message with the attacker's name and the given record to every target.
 func (p attackPlan) floodTargets(t *testing.T, record []byte) {
 	t.Helper()
 	message := encryptPacket(t, p.GossipKey, encodeAliveMessage(p.Own.Name, p.Own.Address, p.Targets[0].Port(), record))

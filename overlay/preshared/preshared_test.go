@@ -37,7 +37,7 @@ func (n *testNode) newSelf(name string) Self {
 	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
 }
 
-// viewOf returns o as p's peer.
+// viewOf returns o as n's peer.
 func (n *testNode) viewOf(o *testNode) Other {
 	return Other{
 		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),

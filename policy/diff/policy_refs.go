@@ -63,7 +63,7 @@ func newPolicyRefs(policies []policy.Policy) policyRefs {
 	return t
 }
 
-// internPeer returns the index of p in t.peers, and adds p unless an identical peer is there.
+// internPeer returns the index of p in r.peers, and adds p unless an identical peer is there.
 func (r *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
 	key := fmt.Sprint(selectorKey(p.Namespaces), selectorKey(p.Pods), selectorKey(p.Nodes), p.Domains)
 	if p.OwnNamespace {

@@ -68,7 +68,7 @@ func (c visibleChanges) atomic() bool {
 	return len(isAdmin) == 1
 }
 
-// mayFollow reports whether a packet that sees some of the earlier changes and some of e still gets the verdict of a
+// mayFollow reports whether a packet that sees some of the earlier changes and some of c still gets the verdict of a
 // ruleset that was in effect. A packet reads its entry chain before the identity, so one that sees a later entry chain
 // also sees earlier identities.
 func (c visibleChanges) mayFollow(earlier visibleChanges) bool {

@@ -1,6 +1,5 @@
-// Package walk is the former import path of package sim, which takes a packet through a ruleset without a kernel.
-//
-// Input, output and invariants are those of package sim, to which every name forwards. Out of scope: names added since the move.
+// Package walk is the former import path of package sim, which simulates a packet's path through a ruleset without a
+// kernel. Every name forwards to package sim. Names that were added after the move are not available here.
 //
 // Deprecated: Use package sim.
 package walk

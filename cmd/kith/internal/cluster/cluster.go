@@ -139,7 +139,7 @@ func (c *Client) KithPods(ctx context.Context, selector string) (pods []corev1.P
 	return pods, RequestError("list", Pods.In(c.Namespace), err)
 }
 
-// Locate returns the agents' DaemonSet, and sets k.Namespace to its namespace.
+// Locate returns the agents' DaemonSet, and sets c.Namespace to its namespace.
 func (c *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 	set, err := c.API.AppsV1().DaemonSets(c.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
 	if err == nil {

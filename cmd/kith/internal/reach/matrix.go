@@ -100,7 +100,7 @@ func (p Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expe
 	return q, nil
 }
 
-// applyNamespace limits both ends of the query to f.Namespace, as kubectl does, unless --from or --to is given.
+// applyNamespace limits both ends of the query to q.Namespace, as kubectl does, unless --from or --to is given.
 func (q *Query) applyNamespace(found manifest.Manifests) error {
 	namespace := q.Namespace
 	if namespace == "" || len(q.From)+len(q.To) > 0 {
