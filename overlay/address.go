@@ -16,8 +16,8 @@ func FormatAddresses(addrs []netip.Addr) string {
 	return strings.Join(all, ",")
 }
 
-// ParseAddresses parses the value of [AddressesAnnotation]. It returns no addresses if any is invalid or there are too
-// many.
+// ParseAddresses parses the value of [AddressesAnnotation]. It returns an error, and no addresses, if any address is
+// invalid or there are more than maxAddresses.
 func ParseAddresses(s string) ([]netip.Addr, error) {
 	if s == "" {
 		return nil, nil
@@ -37,8 +37,8 @@ func ParseAddresses(s string) ([]netip.Addr, error) {
 	return out, nil
 }
 
-// Found returns the IPs in the node's claim and status that also appear in interfaces, the IPs of its network
-// interfaces.
+// Found returns those of the node's known IPs (its advertised WireGuard endpoints and the IPs in its status) that are
+// also in interfaces, the list of IPs assigned to the node's network interfaces.
 func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range slices.Concat(n.Reached, n.InternalIPs, n.ExternalIPs) {
@@ -49,8 +49,8 @@ func (n Node) Found(interfaces []netip.Addr) []netip.Addr {
 	return out
 }
 
-// All returns every IP that the node's agent or its status lists, without duplicates. The agent's come first, starting
-// with the IP at which peers reach the node.
+// All returns every IP that the node's agent or the Node's status lists, without duplicates. The agent's IPs come
+// first, starting with the IP at which peers reach the node.
 func (n Node) All() []netip.Addr {
 	var out []netip.Addr
 	for _, a := range slices.Concat(n.Own, n.InternalIPs, n.ExternalIPs) {
@@ -61,9 +61,10 @@ func (n Node) All() []netip.Addr {
 	return out
 }
 
-// Tell splits addrs into the IPs that the node's agent has confirmed, in its claim or in n.Own, and those that appear
-// only in the Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of
-// each family counts as confirmed.
+// Tell splits addrs into two lists. vouched has the IPs that the node's agent has confirmed, by advertising them as
+// WireGuard endpoints (n.Reached) or finding them on an interface (n.Own). stated has the IPs that appear only in the
+// Node's status. If the agent has published nothing, as on a node without Kith, the first InternalIP of each family
+// counts as confirmed.
 func (n Node) Tell(addrs []netip.Addr) (vouched, stated []netip.Addr) {
 	noAgent := len(n.Reached) == 0 && len(n.Own) == 0
 	for _, a := range addrs {

@@ -18,13 +18,13 @@ func letterKey(letter byte) claim.Key {
 	return k
 }
 
-// letterKeys returns a node's two public keys: from the lowercase letter for lane 0, and from the uppercase one for
-// lane 1.
+// letterKeys returns the public keys of a node's two WireGuard devices: letterKey of the lowercase letter for the first
+// device, and of the uppercase letter for the second.
 func letterKeys(letter byte) [claim.Lanes]claim.Key {
 	return [claim.Lanes]claim.Key{letterKey(letter), letterKey(letter - 'a' + 'A')}
 }
 
-// testLocal returns the Local of node a in the test cluster.
+// testLocal returns the local configuration and public keys of node "a" in the test cluster.
 func testLocal() Local {
 	return Local{
 		Name: "a", Keys: letterKeys('a'), Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820,
@@ -32,7 +32,7 @@ func testLocal() Local {
 	}
 }
 
-// testCluster returns the dual-stack nodes a, b and c, created in that order.
+// testCluster returns three dual-stack nodes, named "a", "b" and "c" and created in that order.
 func testCluster() []Node {
 	var nodes []Node
 	for i, name := range []string{"a", "b", "c"} {
@@ -46,7 +46,8 @@ func testCluster() []Node {
 	return nodes
 }
 
-// claimsFor returns a claim for every node, with keys derived from the first letter of its name.
+// claimsFor returns a claim (WireGuard key advertisement) for every node, with keys derived from the first letter of
+// the node's name.
 func claimsFor(nodes []Node) []claim.Claim {
 	var out []claim.Claim
 	for _, n := range nodes {

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Compute returns the desired mesh for this node, and a problem for everything that it had to leave out. nodes must
-// come from [Grant].
+// Compute returns the desired mesh for this node, and a Problem for each node, key or address that it had to leave out
+// of the mesh. nodes must come from [Grant].
 func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]Path) (Mesh, []Problem) {
 	c := newMeshBuilder(local, nodes, claims)
 	c.paths = paths
@@ -34,7 +34,7 @@ func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]P
 // meshBuilder holds the intermediate state of [Compute], including which node owns each pod CIDR and key.
 type meshBuilder struct {
 	local       Local
-	nodes       []Node       // oldest first, which decides who gets a contested key
+	nodes       []Node       // oldest first; if two nodes advertise the same key, the older node keeps it
 	localIPs    []netip.Addr // this node's underlay IPs
 	claims      map[string]claim.Claim
 	paths       map[string]Path
@@ -46,9 +46,10 @@ type meshBuilder struct {
 
 	routing           Routing
 	sites             Sites
-	confirmedIPs      []netip.Addr // this node's IPs that its agent has confirmed
-	advertisedTraffic string       // this node's NodeTrafficAnnotation
-	// the nodes that list each node IP; nil if this node accepts no node traffic from the tunnel
+	confirmedIPs      []netip.Addr // this node's IPs that its agent advertises or has found on an interface
+	advertisedTraffic string       // the value of this node's NodeTrafficAnnotation
+	// nodesByIP maps each node IP to the names of the nodes that list it. It is nil if this node accepts no node
+	// traffic from the tunnel.
 	ipClaimants map[netip.Addr][]string
 }
 
@@ -97,6 +98,8 @@ func (b *meshBuilder) underlayFamily() Family {
 	return IPv4
 }
 
+// addLocalNode configures this node's WireGuard devices, their addresses, and the unreachable routes for its own pod
+// CIDRs.
 func (b *meshBuilder) addSelf() {
 	for i := range b.mesh.Lanes {
 		b.mesh.Lanes[i] = Lane{
@@ -140,7 +143,7 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Addr().Is6() })
 }
 
-// addRemote adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
+// addRemoteNode adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
 // without a peer the device drops the packets, so they cannot leave unencrypted.
 func (b *meshBuilder) addRemote(n *Node) {
 	if b.routing.Migration.Pending(*n) {
@@ -175,12 +178,16 @@ func (b *meshBuilder) addRemote(n *Node) {
 	}
 }
 
-// keepaliveFor returns the persistent keepalive interval for a peer on a lane, or 0. On the idle lane only one node of
-// a pair sends keepalives and so initiates handshakes: the one that requests the preshared key, and therefore installs
-// it last. If both initiated at once, as they would after a rekey, wireguard-go could leave one with a session that the
-// other does not know.
+// keepaliveFor returns the persistent keepalive interval for a peer on a lane (one of the two WireGuard devices), or 0
+// for no keepalives.
 //
-// Between a hub and another site, the initiator is the node that is not the hub, because it may be behind NAT.
+// On the lane that carries no traffic, only one node of a pair sends keepalives and thereby initiates handshakes. That
+// is the node with the lower name, which requests the preshared key and is therefore the last to install it. If both
+// nodes initiated at once, as they would after a rekey, wireguard-go could leave one node with a session that the other
+// does not know.
+//
+// Between a hub (a relay with a public IP) and a node in another site, the non-hub node initiates, because it may be
+// behind NAT.
 func (b *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
 	initiates := b.local.Name < node
 	if own, other := b.isHub(b.local.Name), b.isHub(node); own != other && b.sites.Separates(node) {
@@ -192,6 +199,7 @@ func (b *meshBuilder) keepaliveFor(node string, lane int) time.Duration {
 	return b.local.Keepalive
 }
 
+// isHub reports whether the named node is a hub: a node with a public IP that relays traffic between sites.
 func (b *meshBuilder) isHub(node string) bool {
 	_, ok := b.sites.Hub(node)
 	return ok
@@ -210,7 +218,8 @@ func (b *meshBuilder) addPodRoute(n *Node, cidr netip.Prefix) {
 	b.addRoute(n, route)
 }
 
-// addRoute sets the route's lane and MTU from the path to n, and adds it to the mesh.
+// addRoute adds route to the mesh, after setting its lane (WireGuard device) and MTU from the selected path to n. It
+// also raises the devices' MTU if the route's IP family needs it.
 func (b *meshBuilder) addRoute(n *Node, route Route) {
 	path := b.paths[n.Name]
 	route.Lane, route.MTU = path.Lane, b.local.routeMTU(b.outerFamily)
@@ -223,8 +232,9 @@ func (b *meshBuilder) addRoute(n *Node, route Route) {
 	b.mesh.Routes = append(b.mesh.Routes, route)
 }
 
-// peerKeys returns the WireGuard keys in a node's claim, and false if it has no claim or another node uses one of the
-// keys. A lane with a zero key gets no peer.
+// peerKeys returns the WireGuard public keys that n advertises in its claim, and records n as their owner. It records a
+// problem and returns false if n has no claim or another node uses one of the keys. A zero key means that n gets no
+// peer on that device.
 func (b *meshBuilder) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
 	claimed, ok := b.claims[n.Name]
 	if !ok {

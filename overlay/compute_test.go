@@ -49,8 +49,8 @@ func TestComputeBuildsDualStackMesh(t *testing.T) {
 	}
 }
 
-// TestOnlyLowerNameKeepsIdleLaneAlive checks that both nodes send keepalives on the lane in use, but only the one with
-// the lower name does on the idle lane.
+// TestOnlyLowerNamedNodeSendsKeepalivesOnIdleDevice checks that both nodes of a pair send keepalives on the lane
+// (WireGuard device) that carries traffic, but only the node with the lower name sends them on the idle lane.
 func TestOnlyLowerNameKeepsIdleLaneAlive(t *testing.T) {
 	keepsAlive := func(self, other string, used, lane int) bool {
 		l, nodes := testLocal(), testCluster()
@@ -135,8 +135,8 @@ func TestComputePrefersClaimedEndpointOfUnderlayFamily(t *testing.T) {
 	}
 }
 
-// TestComputeRejectsUnusableEndpoints checks that a claimed endpoint is rejected if it cannot be another node's, or if
-// packets to it would be routed back into the tunnel.
+// TestComputeRejectsUnusableEndpoints checks that a node's advertised WireGuard endpoint is rejected if it is not a
+// routable unicast address with a valid port, or if packets to it would be routed back into the tunnel.
 func TestComputeRejectsUnusableEndpoints(t *testing.T) {
 	for _, test := range []struct{ name, claimed, why string }{
 		{"in a pod CIDR", "10.244.3.9:51820", "it is in pod CIDR 10.244.3.0/24 of node c"},
@@ -233,8 +233,8 @@ func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 	}
 }
 
-// TestRoutesExistBeforePeerKeyIsKnown checks that a node without a claim gets routes into the device but no peer, so
-// that its traffic is dropped instead of sent unencrypted.
+// TestRoutesExistBeforePeerKeyIsKnown checks that a node that has not advertised its keys gets routes into the
+// WireGuard device but no peer, so that traffic to it is dropped instead of sent unencrypted.
 func TestRoutesExistBeforePeerKeyIsKnown(t *testing.T) {
 	m, _ := Compute(testLocal(), testCluster(), claimsFor(testCluster()[:1:1]), nil)
 	if len(m.Lanes[0].Peers) != 0 || len(m.Routes) != 4 {

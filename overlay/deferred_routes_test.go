@@ -2,8 +2,9 @@ package overlay
 
 import "testing"
 
-// TestMeshReportsDeferredNodeRoutes checks when NodeRoutesDeferred is set. The agent must not be ready while it is,
-// because node traffic may be unencrypted only until the agent is ready.
+// TestNodeRoutesAreDeferredOnlyWhileTunnelIsBlockedAfterReboot checks when Mesh.NodeRoutesDeferred is set. While it is
+// set, node-to-node traffic bypasses the tunnel unencrypted. The agent must not report ready during that time, because
+// readiness promises encryption.
 func TestMeshReportsDeferredNodeRoutes(t *testing.T) {
 	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
 	withoutEncryption := encryptingCluster()

@@ -7,10 +7,12 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Diff returns the steps that change have into want, in an order that never lets pod traffic leave unencrypted. The
-// local pod CIDRs become unreachable and remote ones are routed into a device before peers are added, and routes are
-// removed only after their peers. Routing rules are added after their tables, and before the peers, whose first packet
-// may need them.
+// Diff returns the steps that change have into want, in an order that never lets pod traffic leave unencrypted:
+//   - Before peers are added, the local pod CIDRs get unreachable routes and the remote pod CIDRs are routed into a
+//     WireGuard device.
+//   - A route is removed only after the peer that it leads to.
+//   - Routing rules are added after the routes in their tables, and before the peers, because a peer's first packet may
+//     need the rules.
 func Diff(have, want Mesh) Plan {
 	d := planBuilder{have: have, want: want}
 	for _, cidr := range difference(want.Unreachable, have.Unreachable) {
@@ -58,7 +60,8 @@ func (pb *planBuilder) configureDevice(on On) {
 		pb.add(CreateDevice{on})
 	}
 	if have.Key != want.Key {
-		// Recreate the peers, or they would keep reporting handshakes made with the old key.
+		// Recreate the peers. Otherwise the kernel would keep reporting their last handshakes, which were made with the
+		// old key.
 		for _, p := range have.Peers {
 			pb.add(RemovePeer{On: on, Key: p.Key})
 		}
@@ -83,7 +86,8 @@ func (pb *planBuilder) setPeers(on On) {
 	have := peersByKey(pb.have.Lanes[on.Lane].Peers)
 	for _, want := range pb.want.Lanes[on.Lane].Peers {
 		if p, exists := have[want.Key]; exists && p.Preshared != want.Preshared {
-			// Recreate the peer, or it would keep reporting a handshake made with the old preshared key.
+			// Recreate the peer. Otherwise the kernel would keep reporting its last handshake, which was made with the
+			// old preshared key.
 			pb.add(RemovePeer{On: on, Key: want.Key})
 			delete(have, want.Key)
 		}
@@ -125,8 +129,8 @@ func (pb *planBuilder) removePeers(on On) {
 	}
 }
 
-// staleAllowedIPs returns the allowed IPs of remaining peers that no peer should have. It omits those that belong to
-// another peer now, because setPeers has already moved them.
+// staleAllowedIPs returns the allowed IPs that must be removed from peers that stay in the mesh. It omits the allowed
+// IPs that want assigns to a different peer, because setPeers has already moved them.
 func staleAllowedIPs(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	var kept, wanted []netip.Prefix
 	for _, p := range have {
@@ -140,8 +144,8 @@ func staleAllowedIPs(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	return difference(kept, wanted)
 }
 
-// removeRules removes stale routing rules, table lookups first. A lookup of node IPs without its exemptions would send
-// WireGuard's own packets into the tunnel.
+// removeRules removes stale routing rules. It removes the rules that look up a table before the rules that exempt
+// traffic from the lookup. In the opposite order, WireGuard's own packets would briefly be routed into the tunnel.
 func (pb *planBuilder) removeRules() {
 	stale := difference(pb.have.Rules, pb.want.Rules)
 	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
@@ -150,8 +154,8 @@ func (pb *planBuilder) removeRules() {
 	}
 }
 
-// removeRoutes removes stale routes. It skips those that an earlier step has replaced with a route on another lane, or
-// converted to or from an unreachable route.
+// removeRoutes removes stale routes. It skips a route that an earlier step has already replaced, either with a route
+// through the other WireGuard device or by converting it to or from an unreachable route.
 func (pb *planBuilder) removeRoutes() {
 	set := difference(pb.want.Routes, pb.have.Routes)
 	for _, r := range difference(pb.have.Routes, pb.want.Routes) {
@@ -165,7 +169,7 @@ func (pb *planBuilder) removeRoutes() {
 	}
 }
 
-// difference returns the elements of all that are not in from.
+// difference returns the elements of all that are not in exclude.
 func difference[T comparable](all, from []T) []T {
 	if slices.Equal(all, from) {
 		return nil

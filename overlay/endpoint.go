@@ -8,10 +8,11 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// maxPort is the highest port for lane 0 that leaves a valid port for every other lane.
+// maxPort is the highest valid listen port for the first WireGuard device. The second device uses the next port.
 const maxPort = 1<<16 - claim.Lanes
 
-// usableUnderlayIPs returns the node's IPs that WireGuard may send to. Grant reports the others as problems.
+// usableUnderlayIPs returns the node's IPs that WireGuard may send to. It drops unusable IPs silently, because Grant
+// already reports them as problems.
 func (b *meshBuilder) usableUnderlayIPs(n *Node) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(n.Underlay()), func(addr netip.Addr) bool { return b.endpointIPProblem(addr) != "" })
 }
@@ -28,8 +29,9 @@ func (b *meshBuilder) endpointIPProblem(addr netip.Addr) string {
 	return ""
 }
 
-// selectEndpoint returns a node's WireGuard endpoint for lane 0. It prefers the claim, which reflects an address change
-// before the Node's status does. It ignores liveness, because a member reported dead may only have a lossy path.
+// selectEndpoint returns the endpoint of a node's first WireGuard device. It prefers the endpoints in the node's claim
+// (its signed key and endpoint advertisement), because the claim reflects an address change before the Node's status
+// does. It ignores gossip liveness, because a node that is reported dead may merely be losing packets.
 func (b *meshBuilder) selectEndpoint(n *Node, addresses []netip.Addr) (netip.AddrPort, bool) {
 	claimed := b.claims[n.Name].Endpoints
 	candidates := b.validClaimedEndpoints(n, claimed)
@@ -44,7 +46,8 @@ func (b *meshBuilder) selectEndpoint(n *Node, addresses []netip.Addr) (netip.Add
 	return b.preferUnderlayFamily(candidates), true
 }
 
-// validClaimedEndpoints returns the usable endpoints of a claim, and records a problem for each of the others.
+// validClaimedEndpoints returns the usable endpoints among those that n advertises, and records a problem for each
+// unusable one.
 func (b *meshBuilder) validClaimedEndpoints(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
 	var out []netip.AddrPort
 	for _, ep := range claimed {
@@ -72,9 +75,10 @@ func (b *meshBuilder) preferUnderlayFamily(endpoints []netip.AddrPort) netip.Add
 	return endpoints[0]
 }
 
-// laneEndpoint returns a node's endpoint on a lane. For a node in another site, the endpoint in its Path overrides the
-// claimed one. A hub has no endpoint for such a node until it receives a packet, because the claimed IP is private to
-// the other site.
+// laneEndpoint returns a node's endpoint for the given lane (WireGuard device). For a node in another site, the
+// endpoint selected in b.paths overrides claimed, the endpoint that the node advertises. If this node is a hub (a relay
+// between sites), it has no endpoint for a node in another site until that node sends a packet, because the advertised
+// IP is private to the other site.
 func (b *meshBuilder) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
 	if selected := b.paths[node].Endpoints[lane]; selected.IsValid() || b.sites.Separates(node) && b.isHub(b.local.Name) {
 		return selected
@@ -82,7 +86,8 @@ func (b *meshBuilder) laneEndpoint(node string, claimed netip.AddrPort, lane int
 	return withLanePort(claimed, lane)
 }
 
-// withLanePort converts the endpoint of lane 0 to that of the given lane.
+// withLanePort converts the endpoint of a node's first WireGuard device to the endpoint of the device with index lane.
+// The devices listen on consecutive ports.
 func withLanePort(endpoint netip.AddrPort, lane int) netip.AddrPort {
 	if !endpoint.IsValid() {
 		return endpoint

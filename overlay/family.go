@@ -64,9 +64,11 @@ const (
 // WireGuard pads packets to a multiple of wgPaddingMultiple bytes, but not beyond the device's MTU.
 const wgPaddingMultiple = 16
 
-// routeMTU returns the largest inner packet that fits the underlay MTU. Below 1280 the device's MTU may be higher and
-// no longer limits the padding, so the result is rounded down to leave room for it. An IPv6 route may have an MTU below
-// 1280, and TCP honors it.
+// routeMTU returns the size of the largest inner packet that still fits the underlay MTU after encapsulation.
+//
+// WireGuard pads packets, but only up to the device's MTU. If the result is below 1280, the device's MTU may be higher
+// than the result, because IPv6 needs 1280. The result is then rounded down so that a padded packet still fits. An IPv6
+// route may have an MTU below 1280, and TCP honors it.
 func (l Local) routeMTU(outer Family) int {
 	mtu := l.UnderlayMTU - outer.tunnelOverhead()
 	if mtu < minMTU6 {

@@ -21,7 +21,7 @@ type Reserved struct {
 	What  string // a description for error messages, such as "the gateway"
 }
 
-// APIServer is Reserved.What for the API server's addresses.
+// APIServer is the description (Reserved.What) of a reserved range that contains an address of the API server.
 const APIServer = "the API server"
 
 // Reserve returns a Reserved range that contains only addr.
@@ -31,12 +31,12 @@ func Reserve(addr netip.Addr, what string) Reserved {
 
 // Grants is the result of validating the Nodes' pod CIDRs and addresses.
 type Grants struct {
-	Nodes    []Node // oldest first, with PodCIDRs, Addresses and Stated filled in
+	Nodes    []Node // oldest first, with the validated fields PodCIDRs, Addresses and Stated filled in
 	Problems []Problem
 }
 
-// The minimum prefix lengths of a node's pod CIDR. The largest node that Kubernetes supports needs only a /24 or /64,
-// and a CIDR beyond these limits would capture unrelated networks.
+// The minimum prefix lengths of a node's pod CIDR. Even a node with the most pods that Kubernetes supports needs only a
+// /24 or /64. A CIDR that is wider than these limits would capture traffic to unrelated networks.
 const (
 	minPrefixLen4 = 8
 	minPrefixLen6 = 32
@@ -77,7 +77,7 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 // grantBuilder holds the intermediate state of [Grant].
 type grantBuilder struct {
 	bounds         Bounds
-	retainedBounds Bounds // applies to previously granted CIDRs; its only reserved ranges are the API server's
+	retainedBounds Bounds // looser bounds for CIDRs that were granted before; only the API server's IPs are reserved
 	nodes          []Node // oldest first
 	grantedBefore  map[nodeCIDR]bool
 	nodeIPs        []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
@@ -92,13 +92,16 @@ type nodeAddress struct {
 	source addressSource
 }
 
-// addressSource tells where a node lists an IP. If several nodes list the same IP, the lowest value wins.
+// addressSource tells whether a node lists an IP in its Node status or in its claim (the endpoint advertisement that
+// its agent signs). If several nodes list the same IP, the node with the lowest addressSource owns it.
 type addressSource int
 
 const (
-	sourceStatus             addressSource = iota // in the status, and the claim has no other IP of that family
-	sourceClaimOnly                               // only in the claim, as on a secondary network
-	sourceStatusContradicted                      // in the status, but the claim has a different IP of that family
+	// the status lists the IP, and the claim has no other IP of the same family
+	sourceStatus    addressSource = iota
+	sourceClaimOnly               // only the claim lists the IP, as for an IP on a secondary network
+	// the status lists the IP, but the claim has a different IP of the same family
+	sourceStatusContradicted
 )
 
 // nodeCIDR identifies one pod CIDR of one Node object.
@@ -107,8 +110,8 @@ type nodeCIDR struct {
 	cidr      netip.Prefix
 }
 
-// forEachRequestedCIDR calls visit for every requested pod CIDR, oldest node first. held is true if the node was
-// granted it before.
+// forEachRequestedCIDR calls visit for every requested pod CIDR, oldest node first. grantedBefore is true if the
+// previous call of Grant gave that CIDR to the same node.
 func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Prefix, held bool)) {
 	for i := range g.nodes {
 		n := &g.nodes[i]
@@ -121,9 +124,9 @@ func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Pref
 
 func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 	g := &grantBuilder{bounds: b, nodes: slices.Clone(nodes), grantedBefore: map[nodeCIDR]bool{}}
-	// Gateways and DNS servers are read before the first grant, so one inside a granted CIDR appeared later, and
-	// revoking the CIDR would disconnect running pods. The API server's IPs arrive only after the first grant, and must
-	// still be able to correct it.
+	// A gateway or DNS server does not revoke a CIDR that was granted before. Their IPs are known before the first call
+	// of Grant, so an IP inside a granted CIDR must have appeared later, and revoking the CIDR would disconnect running
+	// pods. The API server's IPs become known only after the first call, so they must still be able to revoke a CIDR.
 	g.retainedBounds = b
 	g.retainedBounds.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
 	slices.SortFunc(g.nodes, compareByAge)
@@ -142,8 +145,8 @@ func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 	return g
 }
 
-// tryGrant grants cidr to node i, or records why not. It rejects a CIDR that violates the bounds, overlaps a granted
-// one, or covers an IP of the local node or of a node with an index from oldest to i.
+// tryGrant grants cidr to g.nodes[i], or records a problem with the reason. It rejects a CIDR that violates the bounds,
+// overlaps a granted CIDR, or covers an IP of the local node or of any node in g.nodes[oldest:i+1].
 func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	n := &g.nodes[i]
 	refuse := func(kind ProblemKind, why, fix string) {
@@ -179,8 +182,9 @@ func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	}
 }
 
-// listsMeshAddress reports whether addr is only the address that Kith itself gives the node's WireGuard device from
-// cidr. Some kubelets and cloud providers list the addresses of all interfaces after the primary one.
+// listsMeshAddress reports whether addr, which the node lists, is merely the IP from cidr that Kith assigns to the
+// node's WireGuard devices, and not a real underlay IP. Some kubelets and cloud providers list the IPs of all
+// interfaces after the primary IP.
 func (n Node) listsMeshAddress(cidr netip.Prefix, addr netip.Addr) bool {
 	return slices.Contains(MeshAddresses([]netip.Prefix{cidr}), addr) && !slices.Contains(n.Reached, addr) && addr != n.Underlay()[0]
 }
@@ -203,7 +207,8 @@ func (b Bounds) Fits(cidr netip.Prefix, nodes []Node) bool {
 	return why == "" && !slices.ContainsFunc(nodes, func(n Node) bool { return slices.ContainsFunc(n.Underlay(), cidr.Contains) })
 }
 
-// cidrViolation returns why no node may have cidr and the remedy, or two empty strings if the bounds allow it.
+// cidrViolation returns the reason why the bounds forbid cidr as a pod CIDR, and the remedy. It returns two empty
+// strings if the bounds allow cidr.
 func (b Bounds) cidrViolation(cidr netip.Prefix) (why, fix string) {
 	for _, r := range specialUseRanges() {
 		if cidr.Overlaps(r.Range) {
@@ -243,10 +248,12 @@ func specialUseRanges() []Reserved {
 	}
 }
 
-// acceptedAddresses returns the IPs by which policies may match node i: those in its claim, then those in its status,
-// except pod IPs, Service IPs and other nodes' IPs. The claim comes first because ipBlock rules use the first IP, and
-// clients other than the agent can write the status. Nodes behind one NAT may share an ExternalIP, but it cannot be
-// another node's InternalIP.
+// acceptedAddresses returns the IPs by which policies may match g.nodes[i]. These are the IPs in the node's signed
+// claim, followed by the IPs in its status, except pod IPs, Service IPs and other nodes' IPs.
+//
+// The claim's IPs come first because ipBlock rules use the first IP, and the status is less trustworthy: clients other
+// than the agent can write it. Nodes behind one NAT may share an ExternalIP, but an ExternalIP must not be another
+// node's InternalIP.
 func (g *grantBuilder) acceptedAddresses(i int) []netip.Addr {
 	n := &g.nodes[i]
 	var out []netip.Addr
@@ -256,7 +263,7 @@ func (g *grantBuilder) acceptedAddresses(i int) []netip.Addr {
 		}
 		return why != ""
 	}
-	for _, addr := range n.Reached { // Compute reports the unusable IPs in a claim
+	for _, addr := range n.Reached { // unusable IPs are skipped silently, because Compute reports them
 		if g.nodeIPProblem(addr) == "" && !refused(addr, g.ownershipConflict(i, addr)) {
 			out = append(out, addr)
 		}
@@ -274,8 +281,9 @@ func (g *grantBuilder) acceptedAddresses(i int) []netip.Addr {
 	return out
 }
 
-// ownershipConflict describes the owner of addr if that is not node i, or returns "". Among the nodes that list an IP,
-// the local node wins, then the one with the best addressSource, then the oldest.
+// ownershipConflict returns a message that names the node that owns addr, or "" if addr is unowned or belongs to
+// g.nodes[i]. If several nodes list an IP, the local node owns it, or else the node with the lowest addressSource, or
+// else the oldest node.
 func (g *grantBuilder) ownershipConflict(i int, addr netip.Addr) string {
 	all := g.nodeIPsIn(netip.PrefixFrom(addr, addr.BitLen()))
 	if len(all) == 0 {
@@ -296,7 +304,8 @@ func (g *grantBuilder) ownershipConflict(i int, addr netip.Addr) string {
 	return "it is the InternalIP of node " + g.nodes[owner.node].Name
 }
 
-// sourceOf returns where the node lists addr, which must be one of its underlay IPs.
+// sourceOf returns whether the node lists addr in its status or in its signed claim. addr must be one of the node's
+// underlay IPs.
 func (n Node) sourceOf(addr netip.Addr) addressSource {
 	claimed := slices.Contains(n.Reached, addr)
 	switch {
@@ -340,8 +349,8 @@ func (g *grantedCIDRs) insertionIndex(addr netip.Addr) int {
 	return i
 }
 
-// findOverlap returns an entry that overlaps cidr. The entries are disjoint, so only the two next to cidr's first
-// address need checking.
+// findOverlap returns an entry that overlaps cidr. The entries are sorted and disjoint, so it checks only the two
+// entries on either side of cidr's first address.
 func (g *grantedCIDRs) findOverlap(cidr netip.Prefix) (grantedCIDR, bool) {
 	i := g.insertionIndex(cidr.Addr())
 	for _, near := range []int{i - 1, i} {

@@ -8,8 +8,9 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestGrantedCIDRSurvivesALaterGatewayOrDNSServer checks that a reserved address that appears inside a granted CIDR is
-// reported but does not revoke it, unless it is the API server's. A restarted agent computes the same from its cache.
+// TestGrantedCIDRSurvivesALaterGatewayOrDNSServer checks that if a gateway or DNS server appears inside a pod CIDR that
+// is already granted, a problem is reported but the node keeps the CIDR. Only an API server address revokes it. A
+// restarted agent reaches the same result, because its cache has the earlier grants.
 func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 	before := Grant(testBounds(), ungrantedCluster(), nil).Nodes
 	for _, tt := range []struct {

@@ -131,8 +131,8 @@ func TestGrantRejectsInvalidPodCIDRs(t *testing.T) {
 	}
 }
 
-// TestContestedCIDRGoesToPreviousOwnerThenOldest checks that of two overlapping CIDRs, the previously granted one wins,
-// then the older node's, then that of the lower name.
+// TestContestedCIDRGoesToPreviousOwnerThenOldest checks which of two nodes with overlapping CIDRs keeps its CIDR: the
+// node that was granted it before, or else the older node, or else the node with the lower name.
 func TestContestedCIDRGoesToPreviousOwnerThenOldest(t *testing.T) {
 	first, second := newestNode("10.244.9.0/24"), newestNode("10.244.9.0/25")
 	second.Name, second.UID = "y", "uy"
@@ -167,7 +167,8 @@ func TestNodeIPCannotRevokeGrantedCIDR(t *testing.T) {
 	malicious[1].InternalIPs = append(malicious[1].InternalIPs, kithtest.Addrs("10.244.3.7", "10.244.1.9")...)
 	for name, before := range map[string][]Node{"known": before, "a first look": nil} {
 		g := Grant(testBounds(), malicious, before)
-		// Without a previous grant there is no way to tell which came first, so the older node's IP wins.
+		// Without a previous grant, Grant cannot tell whether the CIDR or the IP inside it came first. The older node's
+		// IP then wins, and node c loses that CIDR.
 		want := 2
 		if before == nil {
 			want = 1
@@ -199,8 +200,9 @@ func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
 	}
 }
 
-// TestClaimOnlyAddressIsProtected checks that an IP that appears only in a node's claim belongs to that node: no pod
-// CIDR may cover it, and a newer node cannot take it through its claim or status.
+// TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode checks that an IP that appears only in a node's claim (its signed
+// endpoint advertisement) belongs to that node: no pod CIDR may cover the IP, and a newer node cannot take it through
+// its own claim or status.
 func TestClaimOnlyAddressIsProtected(t *testing.T) {
 	second := kithtest.Addrs("10.50.0.2")
 	nodes := func(change func(*Node)) []Node {
@@ -230,7 +232,8 @@ func TestClaimOnlyAddressIsProtected(t *testing.T) {
 			t.Errorf("%s: node b got addresses %v; node x got addresses %v and pod CIDRs %v", name, b.Addresses, x.Addresses, x.PodCIDRs)
 		}
 	}
-	// A claim cannot take another node's InternalIP, unless that node's own claim contradicts it.
+	// A node cannot take another node's InternalIP by advertising it, unless the other node itself advertises a
+	// different IP.
 	taking := nodes(func(*Node) {})
 	taking[0].Reached = kithtest.Addrs("172.18.0.9")
 	if g := Grant(Bounds{Self: "c"}, taking, nil); slices.Contains(g.Nodes[0].Addresses, kithtest.Addrs("172.18.0.9")[0]) || !slices.Equal(g.Nodes[3].Addresses, kithtest.Addrs("172.18.0.9")) {
@@ -243,7 +246,7 @@ func TestClaimOnlyAddressIsProtected(t *testing.T) {
 func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = append(nodes[2].InternalIPs, kithtest.Addrs("10.244.2.5", "fd00:244:0:2::5", "172.18.0.2", "10.96.0.1", "127.0.0.1")...)
-	// Compute reports the unusable IPs in a claim
+	// Grant does not report unusable advertised IPs, because Compute does.
 	nodes[2].Reached = kithtest.Addrs("10.244.2.5", "172.18.0.2", "10.96.0.1")
 	nodes[1].ExternalIPs = kithtest.Addrs("198.51.100.1", "172.18.0.3", "198.51.100.1")
 	g := Grant(testBounds(), nodes, Grant(testBounds(), ungrantedCluster(), nil).Nodes)
@@ -274,8 +277,9 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 	}
 }
 
-// TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes in Addresses only if the agent's claim
-// or interface list has it, and otherwise in Stated. Any client that may write the status could forge the rest.
+// TestOnlyAgentConfirmedIPsAreTrusted checks that an IP in a Node's status goes into Node.Addresses only if the node's
+// agent advertises it or found it on an interface. Other IPs go into the less trusted Node.Stated, because any client
+// that may write the status could forge them.
 func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
 	for name, c := range map[string]struct{ claimIPs, interfaceIPs, wantConfirmed, wantStatusOnly []netip.Addr }{
@@ -313,8 +317,8 @@ func TestAddressesAnnotationRoundTrips(t *testing.T) {
 	}
 }
 
-// TestGrantsAreDisjoint generates Nodes with overlapping CIDRs, and checks that the granted CIDRs are disjoint, that
-// earlier grants are kept, and that input order does not matter.
+// TestGrantedPodCIDRsNeverOverlap generates Nodes with overlapping CIDRs, and checks that the granted CIDRs are
+// disjoint, that earlier grants are kept, and that input order does not matter.
 func TestGrantsAreDisjoint(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for range 300 {

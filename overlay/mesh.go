@@ -37,7 +37,7 @@ import (
 )
 
 // AddressesAnnotation is the Node annotation in which an agent publishes the node IPs that it found on local
-// interfaces. Package claim defines the annotations for the signing key and claim.
+// interfaces. The annotations for the node's keys are defined in package claim.
 const AddressesAnnotation = "kith.network/addresses"
 
 // Local is this node's configuration and WireGuard public keys.
@@ -45,7 +45,7 @@ type Local struct {
 	Name        string
 	Keys        [claim.Lanes]claim.Key
 	Devices     [claim.Lanes]string
-	ListenPort  uint16 // for lane 0; lane 1 uses the next port
+	ListenPort  uint16 // port of the first WireGuard device; the second device uses the next port
 	Underlay    Family
 	UnderlayMTU int
 	Keepalive   time.Duration
@@ -62,14 +62,16 @@ type Node struct {
 	PodCIDRs    []netip.Prefix // the subset of Requested that Grant accepted
 	InternalIPs []netip.Addr
 	ExternalIPs []netip.Addr
-	Reached     []netip.Addr // the endpoint IPs in the node's claim, at most one per family; set by [Reached]
-	Own         []netip.Addr // the IPs that the node's agent found on its interfaces, from AddressesAnnotation
-	Addresses   []netip.Addr // the agent-confirmed IPs that Grant accepted, which policies use to match the node
-	Stated      []netip.Addr // accepted IPs that appear only in the Node's status, which only Deny rules match
-	Labels      map[string]string
-	SigningKey  string
-	Claim       string
-	KeyHeld     bool // SigningKey is pinned for this UID (see claim.Store); set only in cached Nodes
+	// the endpoint IPs that the node's agent advertises, at most one per family; set by [Reached]
+	Reached []netip.Addr
+	Own     []netip.Addr // the IPs that the node's agent found on its interfaces, from AddressesAnnotation
+	// the accepted IPs that the node's agent has confirmed; policies use them to match the node
+	Addresses  []netip.Addr
+	Stated     []netip.Addr // the accepted IPs that appear only in the Node's status; only Deny rules match them
+	Labels     map[string]string
+	SigningKey string
+	Claim      string
+	KeyHeld    bool // true if SigningKey may no longer change for this UID (see claim.Store); set only in cached Nodes
 
 	NodeTraffic  string // value of NodeTrafficAnnotation
 	Endpoint     string // value of EndpointAnnotation
@@ -77,11 +79,12 @@ type Node struct {
 	NATEndpoints string // value of NATEndpointsAnnotation
 }
 
-// maxAddresses limits the IPs considered from each of a Node's address lists, and so the work that one Node can cause.
+// maxAddresses limits how many IPs are used from each of a Node's address lists. This bounds the work that one Node can
+// cause.
 const maxAddresses = 8
 
-// Underlay returns the IPs at which other nodes try to reach n: first those in its claim, which may be on a network
-// that its status does not list, then its InternalIPs.
+// Underlay returns the IPs at which other nodes try to reach n. The endpoint IPs that its agent advertises come first,
+// and may be on a network that the Node's status does not list. The InternalIPs follow.
 func (n Node) Underlay() []netip.Addr {
 	others := slices.DeleteFunc(slices.Clone(n.limitedInternalIPs()), func(addr netip.Addr) bool { return slices.Contains(n.Reached, addr) })
 	return slices.Concat(n.Reached, others)
@@ -99,17 +102,20 @@ type Member struct {
 	Alive   bool
 }
 
-// Path describes how this node sends to a peer: the sending lane (0 by default), and each lane's preshared key.
+// Path describes how this node sends to a peer: which lane (WireGuard device) it sends on, 0 by default, and each
+// lane's preshared key and endpoint.
 type Path struct {
 	Lane      int
 	Preshared [claim.Lanes]Preshared
-	// Endpoints override the claimed endpoints, for a node in another site.
+	// Endpoints, if set, override the endpoints that the peer advertises. They are used for a node in another site.
 	Endpoints [claim.Lanes]netip.AddrPort
-	// Greet rewrites the lane's endpoint now, which also sends a keepalive to it.
+	// Greet requests that the peer's endpoint on the lane is set again now, which makes WireGuard send a keepalive to
+	// that endpoint.
 	Greet [claim.Lanes]bool
 	// Initiate turns the keepalive on even if the lane is idle, so that WireGuard requests a handshake.
 	Initiate [claim.Lanes]bool
-	// Reset recreates the peer now, which discards its sessions and lets it send a handshake initiation immediately.
+	// Reset requests that the peer is recreated now. That discards the peer's sessions, and lets WireGuard send a
+	// handshake initiation immediately.
 	Reset [claim.Lanes]bool
 }
 
@@ -122,13 +128,13 @@ type Mesh struct {
 	Rules       []Rule         // in the order in which they must be added
 	// NodeAddresses are the node IPs among the peers' allowed IPs. Only Compute sets it.
 	NodeAddresses []netip.Addr
-	// NodeRoutesDeferred reports that [Routing.TunnelClosed] keeps node traffic outside the tunnel. Only Compute sets
-	// it.
+	// NodeRoutesDeferred is true if routes to node IPs were left out because nftables still drops all traffic from the
+	// tunnel (see [Routing.TunnelClosed]). Only Compute sets it.
 	NodeRoutesDeferred bool
 }
 
-// Lane is one of the two WireGuard devices. When read from the kernel, its peers have no names, and Device is empty if
-// the link does not exist.
+// Lane is one of the node's two WireGuard devices. In a Lane that was read from the kernel, the peers have no names,
+// and Device is empty if the link does not exist.
 type Lane struct {
 	Device     string
 	Key        claim.Key
@@ -149,8 +155,8 @@ type Peer struct {
 	Preshared  Preshared
 }
 
-// Route directs a remote pod CIDR, node IP or relay address into a lane. Src is zero if this node has no mesh IP of
-// that family.
+// Route directs a remote pod CIDR, node IP or relay address into a lane (WireGuard device). Src is zero if this node
+// has no mesh IP of the destination's family.
 type Route struct {
 	CIDR  netip.Prefix
 	Lane  int

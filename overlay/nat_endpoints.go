@@ -10,19 +10,20 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// NATEndpointsAnnotation is the Node annotation in which a hub's agent publishes its [NATEndpoints].
+// NATEndpointsAnnotation is the Node annotation in which the agent of a hub (a node that relays between sites)
+// publishes its [NATEndpoints].
 const NATEndpointsAnnotation = "kith.network/nat-endpoints"
 
 // maxNATEndpointsBytes limits the annotation to half of the size that the API server allows for all annotations.
 const maxNATEndpointsBytes = 128 << 10
 
-// NATEndpoints are the source endpoints that a hub observes for the nodes of other sites, by node name and lane. They
-// are candidates for NAT hole punching. They need no signature, because only the named node can complete a handshake
-// there.
+// NATEndpoints are the public IPs and ports from which a hub receives packets from the nodes of other sites, by node
+// name and WireGuard device. Other nodes try them for NAT hole punching. The endpoints need no signature, because only
+// the named node can complete a WireGuard handshake at its endpoint.
 type NATEndpoints map[string][claim.Lanes]netip.AddrPort
 
-// String returns a line per node with its name and endpoints. Nodes beyond the size limit are omitted, and stay
-// relayed.
+// String returns one line per node, with the node's name and endpoints. Nodes that do not fit in maxNATEndpointsBytes
+// are omitted, so traffic to them keeps going through a hub.
 func (e NATEndpoints) String() string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(e)) {

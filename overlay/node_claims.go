@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Claimants converts nodes to the input of [claim.Store.SetNodes].
+// Claimants converts nodes to the claim.Node values that [claim.Store.SetNodes] takes.
 func Claimants(nodes []Node) []claim.Node {
 	out := make([]claim.Node, len(nodes))
 	for i, n := range nodes {
@@ -16,8 +16,8 @@ func Claimants(nodes []Node) []claim.Node {
 	return out
 }
 
-// Reached returns a copy of nodes with each Reached field set to the first endpoint IP of each family in the node's
-// claim.
+// Reached returns a copy of nodes in which each node's Reached field lists the IPs at which peers reach it: the first
+// endpoint IP of each family in the node's claim (its signed key and endpoint advertisement).
 func Reached(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range out {
@@ -32,8 +32,8 @@ func Reached(nodes []Node, claims *claim.Store) []Node {
 	return out
 }
 
-// Published returns a copy of nodes with the verified claims and signing keys from the store, which is the state to
-// cache for a restart.
+// Published returns a copy of nodes in which the signing keys and claims (signed key advertisements) are replaced by
+// the verified ones from the store. The agent caches the result for its next restart.
 func Published(nodes []Node, claims *claim.Store) []Node {
 	out := slices.Clone(nodes)
 	for i, n := range claims.Published(Claimants(nodes)) {

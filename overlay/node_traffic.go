@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// NodeTrafficAnnotation is the Node annotation in which an agent advertises which traffic to its node IPs it accepts
-// and expects through the mesh. Without the annotation it expects none.
+// NodeTrafficAnnotation is the Node annotation in which an agent advertises which nodes should send traffic for its
+// node IPs through the mesh. If the annotation is absent, no node should.
 const NodeTrafficAnnotation = "kith.network/node-traffic"
 
 // The values of NodeTrafficAnnotation.
@@ -32,7 +32,8 @@ func (r Routing) AcceptsNodeTraffic(self string, nodes []Node) bool {
 	return r.NodeTraffic(nodes) != "" || slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == self && n.NodeTraffic != "" })
 }
 
-// Vouched returns the IPs that the node's agent has confirmed, starting with those in its claim.
+// Vouched returns the IPs that the node's agent has confirmed: first its advertised WireGuard endpoints, then the IPs
+// that it found on its interfaces.
 func (n Node) Vouched() []netip.Addr {
 	var out []netip.Addr
 	for _, addr := range slices.Concat(n.Reached, n.Own) {
@@ -43,7 +44,8 @@ func (n Node) Vouched() []netip.Addr {
 	return out
 }
 
-// addressClaimants maps each node IP to the nodes that list it in their claim, annotation or status, oldest first.
+// indexNodesByIP maps each node IP to the names of the nodes that list it in their signed claim, annotation or status,
+// oldest node first.
 func (b *meshBuilder) addressClaimants() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
 	for _, n := range b.nodes {
@@ -56,8 +58,9 @@ func (b *meshBuilder) addressClaimants() map[netip.Addr][]string {
 	return all
 }
 
-// addNodeIPRoutes adds routes for another node's IPs, and returns those that its peer may have as allowed IPs. The
-// routes do not depend on the peer: without one, the device drops the packets.
+// addNodeIPRoutes adds routes for another node's IPs, and returns the IPs that may be allowed IPs of that node's
+// WireGuard peer. The routes are added even if there is no peer, so that the device drops the packets instead of
+// letting them leave unencrypted.
 func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 	if b.ipClaimants == nil {
 		return nil
@@ -94,7 +97,7 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 	return allowed
 }
 
-// nodeTable returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
+// routingTableForNode returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
 func (b *meshBuilder) nodeTable(n *Node) int {
 	table := advertisedTable(b.sites, b.advertisedTraffic, n)
 	if table == 0 && b.advertisedTraffic == FromAllNodes && n.SigningKey != "" {
@@ -107,8 +110,9 @@ func (b *meshBuilder) nodeTable(n *Node) int {
 	return table
 }
 
-// advertisedTable returns the routing table for n's IPs that the two nodes' annotations call for, or 0. It depends on
-// nothing else, so both nodes switch on the same event.
+// advertisedTable returns the routing table for n's IPs, or 0 if traffic to them bypasses the tunnel. advertised is the
+// local node's NodeTrafficAnnotation. The result depends only on the two Node objects, so that both nodes start and
+// stop tunneling in response to the same update.
 func advertisedTable(sites Sites, advertised string, n *Node) int {
 	switch {
 	case sites.Separates(n.Name):
@@ -135,9 +139,9 @@ func (m Mesh) RoutedNodeAddresses() map[netip.Addr]bool {
 	return routed
 }
 
-// GuardedAddresses returns the IPs of other nodes that must not be reached outside the tunnel, and the subset in self's
-// site. An IP must be both routed and still advertised, so its nftables guard is added after its route and removed
-// before it.
+// GuardedAddresses returns the IPs of other nodes that nftables must block outside the tunnel, and the subset that is
+// in self's site. An IP is included only while it is routed into the tunnel and its node still advertises node
+// encryption. This way the blocking rule is added after the route, and removed before the route.
 func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all, sameSite []netip.Addr) {
 	sites := NewSites(self.Name, nodes)
 	for i, n := range nodes {
@@ -160,7 +164,8 @@ func (b *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
 		return
 	}
 	i := slices.IndexFunc(b.confirmedIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && b.routing.inNodeCIDRs(own) })
-	// A route can already exist only if several nodes list the IP.
+	// Skip the IP if there is no usable source IP, or if it already has a route, which happens only if several nodes
+	// list it.
 	if i < 0 || len(b.ipClaimants[addr]) > 1 && slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
 		return
 	}
@@ -181,9 +186,10 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 	return len(r.NodeCIDRs) == 0 || slices.ContainsFunc(r.NodeCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
-// reservedAs describes the reserved use of addr, such as a DNS server, that forbids routing it to a node, or returns
-// "". The API server is excepted, because it often runs on a node and its port is exempt from the tunnel. Nothing is
-// reserved if the operator has set NodeCIDRs, which confirms that those ranges contain only nodes.
+// reservedUseOf returns what addr is reserved for, such as a DNS server, if that forbids routing it to a node.
+// Otherwise it returns "". The API server's IPs may be routed, because the API server often runs on a node and its port
+// bypasses the tunnel anyway. Nothing is reserved if the operator has set NodeCIDRs, which confirms that those ranges
+// contain only nodes.
 func (b *meshBuilder) reservedAs(addr netip.Addr) string {
 	for _, r := range b.routing.Bounds.Reserved {
 		if len(b.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
@@ -193,8 +199,8 @@ func (b *meshBuilder) reservedAs(addr netip.Addr) string {
 	return ""
 }
 
-// ExemptSources returns the local source IPs that must bypass the tunnel, because peers do not have them as allowed
-// IPs. own is the result of [Node.Vouched] for this node.
+// ExemptSources returns the local source IPs whose packets must bypass the tunnel, because they are not among this
+// node's allowed IPs on its peers. own lists this node's confirmed IPs, from [Node.Vouched].
 func (r Routing) ExemptSources(own []netip.Addr) []netip.Prefix {
 	out := slices.Clone(r.VirtualIPs)
 	for _, addr := range own {

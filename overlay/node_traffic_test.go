@@ -24,7 +24,8 @@ func encryptingCluster() []Node {
 	return nodes
 }
 
-// threeSites returns the test cluster with each node in its own site, and b as the hub.
+// threeSiteCluster returns the test cluster with each node in its own site, and node b as the hub that relays between
+// the sites.
 func threeSites() []Node {
 	nodes := encryptingCluster()
 	for i := range nodes {

@@ -19,19 +19,20 @@ type PeerStatus struct {
 	SentBytes     int64
 }
 
-// Cache is the state that a node stores on disk to join the mesh without the API server. Nodes includes their claims.
+// Cache is the state that a node stores on disk so that it can join the mesh without the API server. Each Node includes
+// its claim (signed key advertisement).
 type Cache struct {
 	Nodes      []Node
 	GossipKeys [][]byte
-	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while it is
-	// unreachable.
+	// ServerPorts are the API server's ports. They are cached so that they stay exempt from node encryption while the
+	// API server is unreachable.
 	ServerPorts []uint16
 }
 
 // Publication holds the annotations that an agent publishes on its own Node.
 type Publication struct {
 	SigningKey claim.SigningKey
-	Claim      []byte       // the signed encoding
+	Claim      []byte       // the node's signed advertisement of its WireGuard keys and endpoints
 	Addresses  []netip.Addr // the node IPs that are assigned to local interfaces
 
 	NodeTraffic  string
@@ -47,7 +48,8 @@ type ClusterAddresses struct {
 	ServerPorts []uint16
 }
 
-// DialFailure is a series of failed connections to a gossip port, from the start of the first to the end of the last.
+// DialFailure is the time span of consecutive failed connection attempts to a gossip port, from the start of the first
+// attempt to the end of the last.
 type DialFailure struct{ First, Last time.Time }
 
 // MainTable is the routing table that contains Kith's routes to pods.
@@ -58,7 +60,7 @@ type RouteConflict struct {
 	Rule  int // priority of the rule, or -1 if unknown
 	Table int
 	Route string         // as `ip route` prints it; empty if the rule itself rejects the packets
-	CIDRs []netip.Prefix // the pod CIDRs that it covers, entirely or in part
+	CIDRs []netip.Prefix // the pod CIDRs that the conflicting route or rule covers, entirely or in part
 }
 
 // String describes the route, its table and the rule.

@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// Fits returns the largest inner packet whose encrypted form, sent to endpoint, fits in underlayMTU.
+// Fits returns the size of the largest inner packet that fits in underlayMTU after WireGuard encapsulates it for
+// endpoint.
 func Fits(underlayMTU int, endpoint netip.AddrPort) int {
 	return Local{UnderlayMTU: underlayMTU}.routeMTU(FamilyOf(endpoint.Addr()))
 }
 
-// Carries returns the size of the encrypted packet that carries an inner packet of the given size to endpoint.
-// WireGuard's padding does not exceed deviceMTU.
+// Carries returns the size of the outer packet that WireGuard sends to endpoint for an inner packet of the given size.
+// It includes WireGuard's padding, which never extends the inner packet beyond deviceMTU.
 func Carries(size, deviceMTU int, endpoint netip.AddrPort) int {
 	padded := (size + wgPaddingMultiple - 1) / wgPaddingMultiple * wgPaddingMultiple
 	return max(size, min(padded, deviceMTU)) + FamilyOf(endpoint.Addr()).tunnelOverhead()
 }
 
-// Within returns a copy of m with each route's MTU lowered to the path MTU of its node, given by node name. A node
-// without a known path MTU keeps the MTU of its existing route in have, if that is lower, because it came from an
-// earlier probe. No route's MTU is raised.
+// Within returns a copy of m in which each route's MTU is lowered to the path MTU of the destination node. pathMTUs is
+// keyed by node name. If a node's path MTU is unknown, its route keeps the MTU of the existing route in have if that is
+// lower, because an earlier probe measured it. No route's MTU is raised.
 func (m Mesh) Within(pathMTUs map[string]int, have []Route) Mesh {
 	limits := make(map[netip.Prefix]int, len(m.Routes))
 	for _, r := range have {
@@ -41,8 +42,8 @@ func (m Mesh) Within(pathMTUs map[string]int, have []Route) Mesh {
 	return m
 }
 
-// RemoveResetPeers returns m without the peers that have Path.Reset set, and the steps that remove them. Diff then adds
-// them again.
+// RemoveResetPeers returns m without the peers that must be recreated (Path.Reset), and the steps that remove those
+// peers from the kernel. A following Diff against want adds them again.
 func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) {
 	var removals []Step
 	for lane := range m.Lanes {
@@ -60,8 +61,8 @@ func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) 
 	return m, removals
 }
 
-// Remake returns a plan that recreates a node's WireGuard peer on both lanes, which discards its sessions and its
-// roamed endpoint. The plan is empty if the node has no peer.
+// Remake returns a plan that recreates a node's peer on both WireGuard devices. That discards the peer's sessions and
+// any endpoint that WireGuard learned by roaming. The plan is empty if the node has no peer.
 func (m Mesh) Remake(node string) Plan {
 	var plan Plan
 	for i, lane := range m.Lanes {

@@ -34,7 +34,7 @@ type Step interface {
 // On is embedded in a Step to identify the lane (WireGuard device) that it applies to.
 type On struct{ Lane int }
 
-// OnLane returns the lane number.
+// OnLane returns the index of the WireGuard device that the step applies to.
 func (o On) OnLane() int { return o.Lane }
 
 func (o On) String() string { return fmt.Sprintf("lane %d ", o.Lane) }
@@ -58,7 +58,7 @@ type (
 )
 
 // Steps that change addresses, routes and routing rules. SetRoute replaces any route to the same CIDR in the same
-// table, on either lane.
+// table, even a route through the other WireGuard device.
 type (
 	AddAddress struct {
 		On
@@ -82,9 +82,9 @@ type (
 	RemoveUnreachable struct{ CIDR netip.Prefix }
 )
 
-// SetPeer adds or updates a WireGuard peer. Preshared is set only for a new peer. Allow lists allowed IPs to add, which
-// WireGuard removes from any other peer; existing ones are kept. A zero Endpoint or nil Keepalive leaves the current
-// value unchanged. Keepalive is always set if Endpoint is.
+// SetPeer adds or updates a WireGuard peer. Preshared is set only for a new peer. Allow lists the allowed IPs to add:
+// the peer keeps its existing allowed IPs, and WireGuard removes the added ones from any other peer. A zero Endpoint or
+// nil Keepalive leaves the current value unchanged. Whenever Endpoint is set, Keepalive is set too.
 type SetPeer struct {
 	On
 	Name      string

@@ -9,7 +9,8 @@ import (
 // ProblemKind identifies the cause of a [Problem].
 type ProblemKind string
 
-// The problems that Grant and Compute report. None is fatal: they leave out the offending part and continue.
+// The problems that Grant and Compute report. None is fatal: both functions leave out the offending CIDR, address or
+// key, and continue.
 const (
 	OwnNodeMissing   ProblemKind = "own-node-missing"
 	OwnKeyDiffers    ProblemKind = "own-key-differs"

@@ -88,8 +88,8 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 	}
 }
 
-// TestPlanLeadsToTheWantedMesh applies random plans to a model of the kernel, and checks the invariants after every
-// step and the result at the end.
+// TestApplyingPlanProducesDesiredMesh applies random plans to a model of the kernel, and checks the invariants after
+// every step and the result at the end.
 func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
@@ -117,7 +117,7 @@ func TestPlanLeadsToTheWantedMesh(t *testing.T) {
 	}
 }
 
-// presharedKeysOf returns the first byte of each peer's preshared key, by lane and public key.
+// presharedKeysOf returns the first byte of each peer's preshared key, keyed by device index and public key.
 func presharedKeysOf(m Mesh) map[string]byte {
 	out := map[string]byte{}
 	for i, lane := range m.Lanes {
@@ -255,8 +255,9 @@ func (k *kernelModel) currentMesh() Mesh {
 	return m
 }
 
-// checkInvariants checks the state between two steps. A CIDR that is an allowed IP both before and after the plan must
-// be one throughout, and the same applies to having a device route or an unreachable route.
+// checkInvariants checks the modeled kernel between two steps of a plan. A CIDR that is an allowed IP both before and
+// after the plan must be an allowed IP after every step. Likewise, a CIDR that has a route (to a device, or
+// unreachable) before and after the plan must never be without a route.
 func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) {
 	t.Helper()
 	both := func(a, b []netip.Prefix) (out []netip.Prefix) {
@@ -283,8 +284,8 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 	}
 }
 
-// peerIsRecreated reports whether the peer that has cidr is recreated to change its preshared key. That happens only on
-// an idle lane, so the gap in its allowed IPs is harmless.
+// peerIsRecreated reports whether the peer that has cidr as an allowed IP is recreated to change its preshared key.
+// That happens only on the WireGuard device that carries no traffic, so it is harmless that cidr briefly has no peer.
 func peerIsRecreated(have, want Lane, cidr netip.Prefix) bool {
 	for _, p := range have.Peers {
 		for _, q := range want.Peers {

@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// Kith's routing tables. They are empty, and no rule refers to them, unless node encryption, sites or a migration need
-// them.
+// Kith's routing tables. They are empty, and no rule refers to them, unless the cluster uses node encryption, has
+// several sites, or is migrating from another CNI plugin.
 const (
-	// MeshTable has the routes to relay addresses. During a migration it also has the pod CIDRs, because other CNI
-	// plugins replace routes in the main table.
+	// MeshTable has the routes to relay addresses, which reach a node in another site through a hub. During a migration
+	// it also has the routes to pod CIDRs, because other CNI plugins replace routes in the main table.
 	MeshTable = 7950
 	// RemoteSiteTable has the routes to the IPs of nodes in other sites.
 	RemoteSiteTable = 7951
@@ -20,14 +20,16 @@ const (
 	LocalSiteTable = 7952
 )
 
-// UnderlayMark is the set of fwmark bits that together make a route lookup skip the tables for node IPs. The agent uses
-// it to look up the route of WireGuard's own packets, and nftables sets it on connections that arrived outside the
-// tunnel.
+// UnderlayMark is a fwmark that makes a route lookup skip Kith's tables for node IPs, if all of its bits are set. The
+// agent uses the mark to look up the route that WireGuard's own packets take. nftables sets the mark on connections
+// that arrived outside the tunnel.
 const UnderlayMark = 0x4b000000
 
-// The priorities of Kith's routing rules. An exemption jumps to LastRulePriority rather than to the main table, so that
-// the rules of other software still apply. To precede such a rule, all five priorities decrease by a multiple of
-// ruleBlockSize, so that the old and new rules never interleave.
+// The priorities of Kith's routing rules. A rule that exempts traffic from the tunnel jumps to LastRulePriority rather
+// than to the main table, so that the rules of other software still apply.
+//
+// If other software has a rule at or before these priorities, all five are decreased by a multiple of ruleBlockSize
+// until they precede that rule. Moving by whole blocks ensures that Kith's old and new rules never interleave.
 const (
 	exemptPriority     = 70
 	remoteSitePriority = 71
@@ -36,9 +38,10 @@ const (
 	LastRulePriority   = 74
 
 	ruleBlockSize = LastRulePriority - exemptPriority + 1
-	// FirstOvertakenPriority is the lowest priority of another program's rule that Kith's rules move ahead of. The free
-	// priorities below let other software still add rules without a priority, to which the kernel assigns one less than
-	// the first rule's.
+	// FirstOvertakenPriority is the lowest priority number that another program's rule can have for Kith to still move
+	// its own rules ahead of it. The limit keeps some priorities free in front of Kith's rules. Other software needs
+	// them to add a rule without an explicit priority, because the kernel gives such a rule the first rule's priority
+	// minus one.
 	FirstOvertakenPriority = 2 * ruleBlockSize
 )
 
@@ -51,29 +54,32 @@ const (
 	protocolSCTP   = 132
 )
 
-// kubeletPort is the kubelet's TLS port. Within a site it stays outside the tunnel, so that kubectl exec reaches a node
-// whose mesh is broken.
+// kubeletPort is the kubelet's TLS port. Within a site, traffic to this port bypasses the tunnel, so that kubectl exec
+// still reaches a node whose mesh is broken.
 const kubeletPort = 10250
 
 // Routing configures which traffic to node IPs uses the mesh, and which pod traffic bypasses it during a migration.
 type Routing struct {
-	// EncryptNodes makes this node advertise FromAllNodes. Traffic between sites uses the mesh regardless.
+	// EncryptNodes makes this node ask all nodes to send traffic for its node IPs through the mesh (FromAllNodes).
+	// Traffic between sites uses the mesh even if EncryptNodes is false.
 	EncryptNodes bool
 	// ExemptPorts are the TCP ports of nodes that are always reached outside the tunnel.
 	ExemptPorts []uint16
 	GossipPort  uint16
-	// NodeCIDRs limit the node IPs that may be routed through the mesh. If empty, any IP that is not reserved may be.
+	// NodeCIDRs limit the node IPs that may be routed through the mesh. If it is empty, every IP that is not reserved
+	// may be routed.
 	NodeCIDRs []netip.Prefix
-	// VirtualIPs are source addresses that belong to no Node, and that peers would therefore reject in the tunnel.
+	// VirtualIPs are local source addresses that no Node lists. Their packets bypass the tunnel, because peers would
+	// reject them as not being allowed IPs.
 	VirtualIPs []netip.Prefix
 	Migration  Migration
 
-	// FirstForeignRule is the lowest priority of other software's routing rules from FirstOvertakenPriority to
-	// LastRulePriority, for each IP family that has one.
+	// FirstForeignRule maps an IP family to the priority of the first routing rule that other software has between
+	// FirstOvertakenPriority and LastRulePriority. A family without such a rule has no entry.
 	FirstForeignRule map[Family]int
-	// TunnelClosed reports that nftables drops all traffic from the tunnel, as it does after a reboot until the
-	// policies are loaded. Node traffic then does not start to use the tunnel, because the agent may need it to reach
-	// the API server.
+	// TunnelClosed is true while nftables drops all traffic from the tunnel, as it does after a reboot until the
+	// policies are loaded. Meanwhile node traffic is not moved into the tunnel, because the agent may depend on that
+	// traffic to reach the API server.
 	TunnelClosed bool
 
 	Bounds Bounds
@@ -100,8 +106,8 @@ func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
 		slices.Concat(ports(protocolUDP, r.GossipPort), ports(protocolTCP, r.GossipPort, kubeletPort))
 }
 
-// SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source
-// port is translated to an exempt port would get its replies outside the tunnel.
+// SourcePorts returns the widest range of unprivileged ports that contains no port that bypasses the tunnel. Source NAT
+// must use this range: if it chose a bypassing port, the connection's replies would travel outside the tunnel.
 func (r Routing) SourcePorts(wireGuardPort uint16) (first, last uint16) {
 	return r.widestFreePortRange(wireGuardPort, 1024, math.MaxUint16-1)
 }
@@ -134,8 +140,9 @@ type Migration struct {
 	Nodes      []string
 }
 
-// Pending reports whether a node still uses the previous plugin. Only the configuration can allow that, and only an
-// agent or an administrator can change the signing key annotation, so a kubelet cannot turn its node's encryption off.
+// Pending reports whether a node still uses the previous CNI plugin: the configuration lists it, and it has no signing
+// key annotation. Only an agent or an administrator can change that annotation, so a kubelet cannot make its node
+// pending to turn encryption off.
 func (m Migration) Pending(n Node) bool {
 	return len(m.Interfaces) > 0 && n.SigningKey == "" && slices.Contains(m.Nodes, n.Name)
 }
@@ -149,16 +156,16 @@ type Rule struct {
 	Mark     uint32
 	// MarkBits matches a mark that has all of these bits set, regardless of its other bits.
 	MarkBits uint32
-	// SourcePort matches only locally generated packets (iif lo), because a pod's reply to a connection from the tunnel
-	// must return through the tunnel.
+	// SourcePort matches the source port of locally generated packets only (iif lo). It must not match forwarded
+	// packets, because a pod's reply to a connection from the tunnel must return through the tunnel.
 	SourcePort      uint16
 	DestinationPort uint16
 	// Table is the routing table to look up. If it is 0, the rule jumps to the priority returned by Target.
 	Table int
 }
 
-// Target returns the priority of the last of Kith's rules in r's block: LastRulePriority, unless the block has been
-// shifted.
+// Target returns the priority that an exemption rule jumps to, which is the priority of Kith's last rule. That is
+// LastRulePriority, unless Kith's rules have been shifted to precede the rules of other software.
 func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlockSize + ruleBlockSize - 1 }
 
 // String formats the rule like `ip rule`.
@@ -244,7 +251,8 @@ func (b *meshBuilder) addRules() {
 	}
 }
 
-// ruleShift returns how much Kith's rule priorities must decrease so that all precede the first rule of other software.
+// rulePriorityShift returns how much Kith's rule priorities must decrease so that all of Kith's rules precede the first
+// rule of other software.
 func (r Routing) ruleShift(family Family) int {
 	first := r.FirstForeignRule[family]
 	if first < FirstOvertakenPriority || first > LastRulePriority {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// SiteLabel is the Node label that groups nodes that reach each other's IPs directly. Nodes without it form one
-	// more site.
+	// SiteLabel is the Node label that assigns a node to a site: a group of nodes that reach each other's IPs directly.
+	// All nodes without the label form one site together.
 	SiteLabel = "kith.network/site"
-	// EndpointAnnotation is the Node annotation with which an operator makes a node a hub, by giving its public
-	// address.
+	// EndpointAnnotation is the Node annotation in which an operator sets a node's public address. Setting it makes the
+	// node a hub, which relays traffic between sites.
 	EndpointAnnotation = "mesh.kith.network/endpoint"
 	// HubAnnotation is the Node annotation in which a hub's agent publishes the last valid value of EndpointAnnotation.
 	// Other nodes use only this copy, so that a typo does not remove a hub.
 	HubAnnotation = "kith.network/hub"
 )
 
-// MaxHubs is the maximum number of hubs in a cluster. Each adds an address and a route to every node.
+// MaxHubs is the maximum number of hubs in a cluster. Each hub adds one address and one route on every node.
 const MaxHubs = 16
 
 // A relay address consists of the prefix of RelayRange, hubBits that identify the hub, and nodeBits that identify the
@@ -42,7 +42,8 @@ func RelayRange() netip.Prefix {
 // IsRelayAddress reports whether an address is in RelayRange.
 func IsRelayAddress(addr netip.Addr) bool { return RelayRange().Contains(addr) }
 
-// ParseEndpoint parses an IP with an optional port, which is the WireGuard port of lane 0.
+// ParseEndpoint parses an IP with an optional port. The port is the listen port of the first of the node's two
+// WireGuard devices.
 func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	text = strings.TrimSpace(text)
 	endpoint, err := netip.ParseAddrPort(text)
@@ -61,8 +62,8 @@ func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, endpoint.Port()), nil
 }
 
-// NextHub returns the value that the node's agent should publish in HubAnnotation. If EndpointAnnotation is invalid,
-// that is the current value.
+// NextHub returns the value that the node's agent should publish in HubAnnotation: the parsed EndpointAnnotation. If
+// EndpointAnnotation is invalid, it returns the current HubAnnotation unchanged.
 func (n Node) NextHub(defaultPort uint16) string {
 	if n.Endpoint == "" {
 		return ""
@@ -77,7 +78,7 @@ func (n Node) NextHub(defaultPort uint16) string {
 // Hub is a node with a public endpoint, which relays tunnels between sites.
 type Hub struct {
 	Name      string
-	Endpoint  netip.AddrPort // for lane 0
+	Endpoint  netip.AddrPort // public endpoint of the hub's first WireGuard device
 	relaySlot uint32
 }
 
@@ -127,6 +128,8 @@ func compareByAge(a, b Node) int {
 	return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 }
 
+// allocateSlot returns a number of the given bit width that is derived from name and not yet in taken, and adds it to
+// taken.
 func allocateSlot(taken map[uint32]bool, name string, bits int) uint32 {
 	h := fnv.New32a()
 	h.Write([]byte(name))
@@ -163,10 +166,12 @@ func InPodCIDR(addr netip.Addr, nodes []Node) bool {
 	})
 }
 
-// Separates reports whether a node is in another site, and both agents advertise support for sites.
+// Separates reports whether the named node is in a different site than this node, and both nodes' agents advertise
+// support for sites.
 func (s Sites) Separates(node string) bool { return s.remoteNodes[node] }
 
-// InOtherSite reports whether a node's label puts it in another site, whatever the agents advertise.
+// InOtherSite reports whether a node's label puts it in another site, even if the agents do not advertise support for
+// sites.
 func (s Sites) InOtherSite(node string) bool {
 	_, other := s.remoteNodes[node]
 	return other
@@ -225,7 +230,7 @@ func (b *meshBuilder) addRelayRoutes(n *Node) (allowed []netip.Prefix) {
 	return allowed
 }
 
-// addLocalRelayAddresses assigns this node's relay address for each hub to both devices.
+// addLocalRelayAddresses assigns this node's relay addresses, one per hub, to both WireGuard devices.
 func (b *meshBuilder) addLocalRelayAddresses() {
 	if len(b.mesh.Unreachable) == 0 || len(b.sites.Hubs) == 0 {
 		return
@@ -238,15 +243,17 @@ func (b *meshBuilder) addLocalRelayAddresses() {
 	b.mesh.Fallbacks = append(b.mesh.Fallbacks, Fallback{CIDR: RelayRange(), Table: MeshTable})
 }
 
-// relayedMTU returns the largest packet that fits a tunnel nested in a tunnel with the given MTU. It leaves room for
-// WireGuard's padding, which only the device's MTU limits.
+// relayedMTU returns the MTU of a relayed route, whose WireGuard packets travel inside another tunnel with MTU direct.
+// The result is rounded down, because WireGuard pads packets up to the device's MTU, which is larger than this route's.
 func relayedMTU(direct int) int {
 	mtu := direct - IPv4.tunnelOverhead()
 	return max(mtu-mtu%wgPaddingMultiple, minMTU4)
 }
 
-// Roamed returns a copy of the kernel's mesh m, adjusted as input for Diff. Endpoints in other sites change through NAT
-// and roaming, so the copy makes Diff rewrite them only if Path.Greet is set or the peer is new.
+// Roamed returns a copy of m, the mesh read from the kernel, in which endpoints are adjusted so that Diff leaves roamed
+// endpoints alone. WireGuard updates the endpoint of a peer in another site when a NAT changes it, and Diff would
+// otherwise undo that update. With the copy, Diff sets such an endpoint only if the peer is new or Path.Greet requests
+// it.
 func (m Mesh) Roamed(want Mesh, paths map[string]Path) Mesh {
 	for lane := range m.Lanes {
 		wanted := peersByKey(want.Lanes[lane].Peers)

@@ -18,16 +18,16 @@ type Placed struct {
 type Choice struct {
 	Family    Family
 	Interface string         // a regular expression for the whole name, so eth1 does not match eth10
-	CIDRs     []netip.Prefix // the IP must be in one of them
-	// Reaches is the configured destination that the IP must have a route to, for error messages. Sources are the
-	// source IPs of the routes to that destination.
+	CIDRs     []netip.Prefix // the IP must be in one of these CIDRs
+	// Reaches is the configured destination (underlay.reaches), as it appears in error messages. Sources are the source
+	// IPs of the routes to that destination. If Reaches is set, the selected IP must be in Sources.
 	Reaches string
 	Sources []netip.Addr
 }
 
-// Pick returns a global unicast IP from local that matches c. It prefers the first match in preferred, then the first
-// match in the family of preferred[0], then the first match of all. If there is none, the error names the settings, the
-// node's IPs and the remedy.
+// Pick returns a global unicast IP from local that matches c. Among the matching IPs, it returns the first that is in
+// preferred, or else the first in the family of preferred[0], or else the first. If no IP matches, the error lists the
+// settings, the node's IPs and the remedy.
 func (c Choice) Pick(local []Placed, preferred []netip.Addr) (netip.Addr, error) {
 	name, err := regexp.Compile("^(?:" + c.Interface + ")$")
 	if err != nil {
