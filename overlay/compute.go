@@ -18,11 +18,11 @@ func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]P
 			c.cidrOwners.add(cidr, n.Name)
 		}
 	}
-	c.addSelf()
+	c.addLocalNode()
 	c.addLocalRelayAddresses()
 	for i := range c.nodes {
 		if c.nodes[i].Name != local.Name {
-			c.addRemote(&c.nodes[i])
+			c.addRemoteNode(&c.nodes[i])
 		}
 	}
 	c.addRules()
@@ -44,13 +44,13 @@ type meshBuilder struct {
 	mesh        Mesh
 	problems    problemList
 
-	routing           Routing
-	sites             Sites
-	confirmedIPs      []netip.Addr // this node's IPs that its agent advertises or has found on an interface
-	advertisedTraffic string       // the value of this node's NodeTrafficAnnotation
+	routing              Routing
+	sites                Sites
+	confirmedIPs         []netip.Addr // this node's IPs that its agent advertises or has found on an interface
+	localNodeTrafficMode string       // the value of this node's NodeTrafficAnnotation
 	// nodesByIP maps each node IP to the names of the nodes that list it. It is nil if this node accepts no node
 	// traffic from the tunnel.
-	ipClaimants map[netip.Addr][]string
+	nodesByIP map[netip.Addr][]string
 }
 
 func newMeshBuilder(local Local, nodes []Node, claims []claim.Claim) *meshBuilder {
@@ -60,20 +60,20 @@ func newMeshBuilder(local Local, nodes []Node, claims []claim.Claim) *meshBuilde
 		claims:    make(map[string]claim.Claim, len(claims)),
 		keyOwners: make(map[claim.Key]string, len(nodes)),
 	}
-	slices.SortFunc(c.nodes, compareByAge)
+	slices.SortFunc(c.nodes, compareOldestFirst)
 	for _, claim := range claims {
 		c.claims[claim.Node] = claim
 	}
 	if self, ok := c.localNode(); ok {
 		c.localIPs = self.Underlay()
 		c.confirmedIPs = self.Vouched()
-		c.advertisedTraffic = self.NodeTraffic
+		c.localNodeTrafficMode = self.NodeTraffic
 	}
 	if local.Routing != nil {
 		c.routing = *local.Routing
 	}
 	if c.routing.AcceptsNodeTraffic(local.Name, nodes) {
-		c.ipClaimants = c.addressClaimants()
+		c.nodesByIP = c.indexNodesByIP()
 	}
 	c.sites = NewSites(local.Name, nodes)
 	c.outerFamily = c.underlayFamily()
@@ -100,7 +100,7 @@ func (b *meshBuilder) underlayFamily() Family {
 
 // addLocalNode configures this node's WireGuard devices, their addresses, and the unreachable routes for its own pod
 // CIDRs.
-func (b *meshBuilder) addSelf() {
+func (b *meshBuilder) addLocalNode() {
 	for i := range b.mesh.Lanes {
 		b.mesh.Lanes[i] = Lane{
 			Device:     b.local.Devices[i],
@@ -145,7 +145,7 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 
 // addRemoteNode adds another node's routes and WireGuard peers. It adds the routes even if the node has no usable key:
 // without a peer the device drops the packets, so they cannot leave unencrypted.
-func (b *meshBuilder) addRemote(n *Node) {
+func (b *meshBuilder) addRemoteNode(n *Node) {
 	if b.routing.Migration.Pending(*n) {
 		b.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
 		return

@@ -51,7 +51,7 @@ func TestComputeBuildsDualStackMesh(t *testing.T) {
 
 // TestOnlyLowerNamedNodeSendsKeepalivesOnIdleDevice checks that both nodes of a pair send keepalives on the lane
 // (WireGuard device) that carries traffic, but only the node with the lower name sends them on the idle lane.
-func TestOnlyLowerNameKeepsIdleLaneAlive(t *testing.T) {
+func TestOnlyLowerNamedNodeSendsKeepalivesOnIdleDevice(t *testing.T) {
 	keepsAlive := func(self, other string, used, lane int) bool {
 		l, nodes := testLocal(), testCluster()
 		l.Name, l.Keys = self, letterKeys(self[0])
@@ -103,7 +103,7 @@ func TestComputeDerivesMTUFromUnderlay(t *testing.T) {
 	}
 }
 
-func TestComputePrefersClaimedEndpointOfUnderlayFamily(t *testing.T) {
+func TestComputePrefersAdvertisedEndpointInUnderlayIPFamily(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		change func(l *Local, b *Node)

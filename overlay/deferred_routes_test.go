@@ -5,7 +5,7 @@ import "testing"
 // TestNodeRoutesAreDeferredOnlyWhileTunnelIsBlockedAfterReboot checks when Mesh.NodeRoutesDeferred is set. While it is
 // set, node-to-node traffic bypasses the tunnel unencrypted. The agent must not report ready during that time, because
 // readiness promises encryption.
-func TestMeshReportsDeferredNodeRoutes(t *testing.T) {
+func TestNodeRoutesAreDeferredOnlyWhileTunnelIsBlockedAfterReboot(t *testing.T) {
 	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
 	withoutEncryption := encryptingCluster()
 	for i := range withoutEncryption {

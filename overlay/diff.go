@@ -170,12 +170,12 @@ func (pb *planBuilder) removeRoutes() {
 }
 
 // difference returns the elements of all that are not in exclude.
-func difference[T comparable](all, from []T) []T {
-	if slices.Equal(all, from) {
+func difference[T comparable](all, exclude []T) []T {
+	if slices.Equal(all, exclude) {
 		return nil
 	}
-	known := make(map[T]struct{}, len(from))
-	for _, x := range from {
+	known := make(map[T]struct{}, len(exclude))
+	for _, x := range exclude {
 		known[x] = struct{}{}
 	}
 	var out []T

@@ -58,13 +58,13 @@ const (
 // later lists an IP or CIDR in it, or because a gateway or DNS server of the local node has moved into it.
 func Grant(b Bounds, nodes, before []Node) Grants {
 	g := newGrantBuilder(b, nodes, before)
-	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, held bool) {
-		if held {
+	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, grantedBefore bool) {
+		if grantedBefore {
 			g.tryGrant(i, cidr, i)
 		}
 	})
-	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, held bool) {
-		if !held {
+	g.forEachRequestedCIDR(func(i int, cidr netip.Prefix, grantedBefore bool) {
+		if !grantedBefore {
 			g.tryGrant(i, cidr, 0)
 		}
 	})
@@ -76,13 +76,14 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 
 // grantBuilder holds the intermediate state of [Grant].
 type grantBuilder struct {
-	bounds         Bounds
-	retainedBounds Bounds // looser bounds for CIDRs that were granted before; only the API server's IPs are reserved
-	nodes          []Node // oldest first
-	grantedBefore  map[nodeCIDR]bool
-	nodeIPs        []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
-	granted        grantedCIDRs
-	problems       problemList
+	bounds Bounds
+	// looser bounds for CIDRs that were granted before; only the API server's IPs are reserved
+	boundsForPriorGrants Bounds
+	nodes                []Node // oldest first
+	grantedBefore        map[nodeCIDR]bool
+	nodeIPs              []nodeAddress // the underlay IPs of all nodes, sorted by IP and then by node age
+	granted              grantedCIDRs
+	problems             problemList
 }
 
 // nodeAddress is an underlay IP and a node that lists it.
@@ -112,7 +113,7 @@ type nodeCIDR struct {
 
 // forEachRequestedCIDR calls visit for every requested pod CIDR, oldest node first. grantedBefore is true if the
 // previous call of Grant gave that CIDR to the same node.
-func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Prefix, held bool)) {
+func (g *grantBuilder) forEachRequestedCIDR(visit func(node int, cidr netip.Prefix, grantedBefore bool)) {
 	for i := range g.nodes {
 		n := &g.nodes[i]
 		for _, cidr := range n.Requested {
@@ -127,9 +128,9 @@ func newGrantBuilder(b Bounds, nodes, before []Node) *grantBuilder {
 	// A gateway or DNS server does not revoke a CIDR that was granted before. Their IPs are known before the first call
 	// of Grant, so an IP inside a granted CIDR must have appeared later, and revoking the CIDR would disconnect running
 	// pods. The API server's IPs become known only after the first call, so they must still be able to revoke a CIDR.
-	g.retainedBounds = b
-	g.retainedBounds.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
-	slices.SortFunc(g.nodes, compareByAge)
+	g.boundsForPriorGrants = b
+	g.boundsForPriorGrants.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
+	slices.SortFunc(g.nodes, compareOldestFirst)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
 			g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}] = true
@@ -154,7 +155,7 @@ func (g *grantBuilder) tryGrant(i int, cidr netip.Prefix, oldest int) {
 	}
 	bounds := g.bounds
 	if g.grantedBefore[nodeCIDR{n.Name, n.UID, cidr}] {
-		bounds = g.retainedBounds
+		bounds = g.boundsForPriorGrants
 	}
 	if why, fix := bounds.cidrViolation(cidr); why != "" {
 		refuse(CIDRRefused, why, fix)
@@ -319,7 +320,7 @@ func (n Node) sourceOf(addr netip.Addr) addressSource {
 
 // nodeIPProblem returns why addr cannot be any node's IP, or "" if it can.
 func (g *grantBuilder) nodeIPProblem(addr netip.Addr) string {
-	if holder, held := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held {
+	if holder, grantedBefore := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {

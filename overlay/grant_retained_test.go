@@ -36,7 +36,7 @@ func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
 	}
 }
 
-func TestMeshAddressInNodeStatusDoesNotRefuseThePodCIDR(t *testing.T) {
+func TestPodCIDRIsAcceptedWhenNodeStatusListsItsWireGuardIP(t *testing.T) {
 	mesh := kithtest.Addrs("10.244.1.1")
 	for _, self := range []string{"a", "b"} {
 		nodes := ungrantedCluster()

@@ -203,7 +203,7 @@ func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
 // TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode checks that an IP that appears only in a node's claim (its signed
 // endpoint advertisement) belongs to that node: no pod CIDR may cover the IP, and a newer node cannot take it through
 // its own claim or status.
-func TestClaimOnlyAddressIsProtected(t *testing.T) {
+func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 	second := kithtest.Addrs("10.50.0.2")
 	nodes := func(change func(*Node)) []Node {
 		out := append(ungrantedCluster(), newestNode())
@@ -319,7 +319,7 @@ func TestAddressesAnnotationRoundTrips(t *testing.T) {
 
 // TestGrantedPodCIDRsNeverOverlap generates Nodes with overlapping CIDRs, and checks that the granted CIDRs are
 // disjoint, that earlier grants are kept, and that input order does not matter.
-func TestGrantsAreDisjoint(t *testing.T) {
+func TestGrantedPodCIDRsNeverOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	for range 300 {
 		var nodes []Node
@@ -332,13 +332,13 @@ func TestGrantsAreDisjoint(t *testing.T) {
 		}
 		before := Grant(testBounds(), nodes[:3], nil).Nodes
 		g := Grant(testBounds(), nodes, before)
-		var held []netip.Prefix
+		var grantedBefore []netip.Prefix
 		for _, n := range g.Nodes {
 			for _, cidr := range n.PodCIDRs {
-				if slices.ContainsFunc(held, cidr.Overlaps) {
+				if slices.ContainsFunc(grantedBefore, cidr.Overlaps) {
 					t.Fatalf("%s of node %s overlaps another node's CIDR: %v", cidr, n.Name, g.Nodes)
 				}
-				held = append(held, cidr)
+				grantedBefore = append(grantedBefore, cidr)
 			}
 		}
 		for _, n := range before {

@@ -46,7 +46,7 @@ func (n Node) Vouched() []netip.Addr {
 
 // indexNodesByIP maps each node IP to the names of the nodes that list it in their signed claim, annotation or status,
 // oldest node first.
-func (b *meshBuilder) addressClaimants() map[netip.Addr][]string {
+func (b *meshBuilder) indexNodesByIP() map[netip.Addr][]string {
 	all := map[netip.Addr][]string{}
 	for _, n := range b.nodes {
 		for _, addr := range slices.Concat(n.Vouched(), n.limitedInternalIPs(), n.ExternalIPs[:min(len(n.ExternalIPs), maxAddresses)]) {
@@ -62,10 +62,10 @@ func (b *meshBuilder) addressClaimants() map[netip.Addr][]string {
 // WireGuard peer. The routes are added even if there is no peer, so that the device drops the packets instead of
 // letting them leave unencrypted.
 func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
-	if b.ipClaimants == nil {
+	if b.nodesByIP == nil {
 		return nil
 	}
-	table := b.nodeTable(n)
+	table := b.routingTableForNode(n)
 	for _, addr := range n.Vouched() {
 		inServices := slices.ContainsFunc(b.routing.Bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) })
 		if b.endpointIPProblem(addr) != "" || inServices {
@@ -75,7 +75,7 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 			b.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, b.routing.NodeCIDRs)
 			continue
 		}
-		claimants := b.ipClaimants[addr]
+		claimants := b.nodesByIP[addr]
 		if len(claimants) > 1 {
 			b.problems.add(DuplicateAddress, claimants[1], "address %s also belongs to node %s", addr, claimants[0])
 		}
@@ -98,9 +98,9 @@ func (b *meshBuilder) addNodeIPRoutes(n *Node) (allowed []netip.Prefix) {
 }
 
 // routingTableForNode returns the routing table for a node's IPs, or 0 if traffic to them stays outside the tunnel.
-func (b *meshBuilder) nodeTable(n *Node) int {
-	table := advertisedTable(b.sites, b.advertisedTraffic, n)
-	if table == 0 && b.advertisedTraffic == FromAllNodes && n.SigningKey != "" {
+func (b *meshBuilder) routingTableForNode(n *Node) int {
+	table := advertisedTable(b.sites, b.localNodeTrafficMode, n)
+	if table == 0 && b.localNodeTrafficMode == FromAllNodes && n.SigningKey != "" {
 		b.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
 	if b.routing.TunnelClosed && !b.routing.Current.routesNodeTraffic() {
@@ -159,14 +159,14 @@ func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all,
 }
 
 func (b *meshBuilder) addNodeRoute(n *Node, addr netip.Addr, table int) {
-	if what := b.reservedAs(addr); what != "" {
+	if what := b.reservedUseOf(addr); what != "" {
 		b.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
 		return
 	}
 	i := slices.IndexFunc(b.confirmedIPs, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && b.routing.inNodeCIDRs(own) })
 	// Skip the IP if there is no usable source IP, or if it already has a route, which happens only if several nodes
 	// list it.
-	if i < 0 || len(b.ipClaimants[addr]) > 1 && slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
+	if i < 0 || len(b.nodesByIP[addr]) > 1 && slices.ContainsFunc(b.mesh.Routes, func(r Route) bool { return r.CIDR == hostPrefix(addr) }) {
 		return
 	}
 	b.addRoute(n, Route{CIDR: hostPrefix(addr), Src: b.confirmedIPs[i], Table: table})
@@ -190,7 +190,7 @@ func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
 // Otherwise it returns "". The API server's IPs may be routed, because the API server often runs on a node and its port
 // bypasses the tunnel anyway. Nothing is reserved if the operator has set NodeCIDRs, which confirms that those ranges
 // contain only nodes.
-func (b *meshBuilder) reservedAs(addr netip.Addr) string {
+func (b *meshBuilder) reservedUseOf(addr netip.Addr) string {
 	for _, r := range b.routing.Bounds.Reserved {
 		if len(b.routing.NodeCIDRs) == 0 && r.What != APIServer && r.Range.Contains(addr) {
 			return r.What

@@ -26,7 +26,7 @@ func encryptingCluster() []Node {
 
 // threeSiteCluster returns the test cluster with each node in its own site, and node b as the hub that relays between
 // the sites.
-func threeSites() []Node {
+func threeSiteCluster() []Node {
 	nodes := encryptingCluster()
 	for i := range nodes {
 		nodes[i].Labels, nodes[i].NodeTraffic = map[string]string{SiteLabel: nodes[i].Name}, FromOtherSites
@@ -100,7 +100,7 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 	}
 }
 
-func TestNodeRouteOutlivesItsPeer(t *testing.T) {
+func TestNodeIPStaysRoutedIntoTunnelWithoutPeer(t *testing.T) {
 	l, nodes := testLocal(), encryptingCluster()
 	l.Routing = &Routing{EncryptNodes: true}
 	m, _ := Compute(l, nodes, claimsFor(nodes[:2]), nil)
@@ -109,7 +109,7 @@ func TestNodeRouteOutlivesItsPeer(t *testing.T) {
 	}
 }
 
-func TestSourcePortsAreNotExempt(t *testing.T) {
+func TestSourcePortRangeExcludesPortsThatBypassTunnel(t *testing.T) {
 	for want, exempt := range map[string][]uint16{"10251-51819": {22, 6443}, "16444-49999": {50001, 16443, 50000, 65535}} {
 		first, last := Routing{ExemptPorts: exempt, GossipPort: 7950}.SourcePorts(51820)
 		if got := fmt.Sprintf("%d-%d", first, last); got != want {
@@ -120,7 +120,7 @@ func TestSourcePortsAreNotExempt(t *testing.T) {
 
 func TestMultiSitePlansMatchGolden(t *testing.T) {
 	plain := mustCompute(t, testCluster(), claimsFor(testCluster()))
-	nodes := threeSites()
+	nodes := threeSiteCluster()
 	sites := NewSites("a", nodes)
 	relayed := netip.AddrPortFrom(sites.RelayAddress(sites.Hubs[0], "c"), 51820)
 	want, problems := computeWithRouting(Routing{VirtualIPs: kithtest.Prefixes("172.18.0.100/32")}, nodes, map[string]Path{
@@ -171,7 +171,7 @@ func TestHubEndpointsAreValidated(t *testing.T) {
 		"not yet accepted": {func(n *Node) { n.Hub = "" }, 0, []ProblemKind{NoHub}},
 		"an older agent":   {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
 	} {
-		nodes := threeSites()
+		nodes := threeSiteCluster()
 		tt.change(&nodes[1])
 		s := NewSites("a", nodes)
 		var got []ProblemKind
@@ -187,11 +187,11 @@ func TestHubEndpointsAreValidated(t *testing.T) {
 // TestRelayAddressesAreStable checks that relay addresses are unique and do not change when nodes join, with enough
 // nodes for hash collisions.
 func TestRelayAddressesAreStable(t *testing.T) {
-	nodes := threeSites()
+	nodes := threeSiteCluster()
 	for i := range 5000 {
 		nodes = append(nodes, Node{Name: fmt.Sprintf("ip-%x", uint32(i)*2654435761), Created: nodes[len(nodes)-1].Created.Add(1)})
 	}
-	older, all := NewSites("a", nodes[:2500]), NewSites("c", slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return compareByAge(b, a) }))
+	older, all := NewSites("a", nodes[:2500]), NewSites("c", slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return compareOldestFirst(b, a) }))
 	seen := map[netip.Addr]bool{}
 	for i, n := range nodes {
 		address := all.RelayAddress(all.Hubs[0], n.Name)
@@ -217,7 +217,7 @@ func FuzzNATEndpoints(f *testing.F) {
 	})
 }
 
-func TestPrivilegedSourcePortsAreNotExempt(t *testing.T) {
+func TestPrivilegedSourcePortRangeExcludesPortsThatBypassTunnel(t *testing.T) {
 	for want, exempt := range map[string][]uint16{"512-1023": {22, 443, 6443}, "637-1022": {636, 1023}} {
 		first, last := Routing{ExemptPorts: exempt, GossipPort: 7950}.PrivilegedSourcePorts(51820)
 		if got := fmt.Sprintf("%d-%d", first, last); got != want {
@@ -226,7 +226,7 @@ func TestPrivilegedSourcePortsAreNotExempt(t *testing.T) {
 	}
 }
 
-func TestRulesPrecedeForeignRules(t *testing.T) {
+func TestRoutingRulesPrecedeRulesOfOtherSoftware(t *testing.T) {
 	for foreign, want := range map[int]string{0: "70-74", 9: "70-74", 10: "5-9", 64: "55-59", 65: "60-64", 69: "60-64", 70: "65-69", 74: "65-69", 75: "70-74"} {
 		m, _ := computeWithRouting(Routing{EncryptNodes: true, FirstForeignRule: map[Family]int{IPv4: foreign}}, encryptingCluster(), nil)
 		var priorities []int
@@ -241,7 +241,7 @@ func TestRulesPrecedeForeignRules(t *testing.T) {
 	}
 }
 
-func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
+func TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet(t *testing.T) {
 	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
 	for name, tt := range map[string]struct {
 		current Mesh
@@ -260,7 +260,7 @@ func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
 	}
 }
 
-func TestGuardCoversRoutedAndAdvertisedAddresses(t *testing.T) {
+func TestCleartextIsBlockedOnlyForRoutedAndAdvertisedNodeIPs(t *testing.T) {
 	const address = "172.18.0.3" // node c's IP
 	established, _ := computeWithRouting(Routing{EncryptNodes: true}, encryptingCluster(), nil)
 	withdrawn := encryptingCluster()
@@ -273,7 +273,7 @@ func TestGuardCoversRoutedAndAdvertisedAddresses(t *testing.T) {
 		"routed and advertised": {encryptingCluster(), established, true, true},
 		"not routed yet":        {encryptingCluster(), Mesh{}, false, false},
 		"no longer advertised":  {withdrawn, established, false, false},
-		"in another site":       {threeSites(), established, true, false},
+		"in another site":       {threeSiteCluster(), established, true, false},
 	} {
 		all, sameSite := GuardedAddresses(tt.nodes[0], tt.nodes, tt.mesh.RoutedNodeAddresses())
 		if addr := netip.MustParseAddr(address); slices.Contains(all, addr) != tt.guarded || slices.Contains(sameSite, addr) != tt.sameSite {

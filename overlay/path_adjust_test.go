@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWithinLowersRouteMTUToPathMTU(t *testing.T) {
+func TestRouteMTUIsLoweredToPathMTU(t *testing.T) {
 	want := mustCompute(t, testCluster(), claimsFor(testCluster()))
 	mtus := func(m Mesh) []int {
 		var out []int
@@ -44,7 +44,7 @@ func TestWithinLowersRouteMTUToPathMTU(t *testing.T) {
 	}
 }
 
-func TestFitsSubtractsTunnelOverhead(t *testing.T) {
+func TestInnerMTUIsUnderlayMTUMinusTunnelOverhead(t *testing.T) {
 	for _, test := range []struct {
 		mtu      int
 		endpoint string
@@ -59,7 +59,7 @@ func TestFitsSubtractsTunnelOverhead(t *testing.T) {
 	}
 }
 
-func TestRemakeRecreatesPeerOnBothLanes(t *testing.T) {
+func TestRemakePlanRecreatesPeerOnBothDevices(t *testing.T) {
 	m := mustCompute(t, testCluster(), claimsFor(testCluster()))
 	checkGoldenPlan(t, "peer-remade", m.Remake("b").String())
 	if plan := m.Remake("x"); !plan.Empty() {

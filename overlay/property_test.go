@@ -73,15 +73,15 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		m, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
-		held := slices.Clone(m.Unreachable)
+		grantedBefore := slices.Clone(m.Unreachable)
 		for lane := range m.Lanes {
-			held := held
+			grantedBefore := grantedBefore
 			for _, p := range m.Lanes[lane].Peers {
 				for _, cidr := range p.AllowedIPs {
-					if i := slices.IndexFunc(held, cidr.Overlaps); i >= 0 {
-						t.Fatalf("lane %d: %s of %s overlaps %s", lane, cidr, p.Name, held[i])
+					if i := slices.IndexFunc(grantedBefore, cidr.Overlaps); i >= 0 {
+						t.Fatalf("lane %d: %s of %s overlaps %s", lane, cidr, p.Name, grantedBefore[i])
 					}
-					held = append(held, cidr)
+					grantedBefore = append(grantedBefore, cidr)
 				}
 			}
 		}
@@ -90,7 +90,7 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 
 // TestApplyingPlanProducesDesiredMesh applies random plans to a model of the kernel, and checks the invariants after
 // every step and the result at the end.
-func TestPlanLeadsToTheWantedMesh(t *testing.T) {
+func TestApplyingPlanProducesDesiredMesh(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 1000 {
 		nodes, claims := randomNodes(r)
@@ -131,10 +131,10 @@ func presharedKeysOf(m Mesh) map[string]byte {
 // kernelModel simulates the effect of plan steps on WireGuard and the routing table.
 type kernelModel struct {
 	mesh  Mesh
-	lanes [claim.Lanes]kernelLane
+	lanes [claim.Lanes]kernelDeviceModel
 }
 
-type kernelLane struct {
+type kernelDeviceModel struct {
 	allowedIPOwners map[netip.Prefix]claim.Key
 	peers           map[claim.Key]Peer
 }
@@ -142,7 +142,7 @@ type kernelLane struct {
 func newKernelModel(m Mesh) *kernelModel {
 	k := &kernelModel{mesh: m}
 	for i, lane := range m.Lanes {
-		k.lanes[i] = kernelLane{allowedIPOwners: make(map[netip.Prefix]claim.Key), peers: make(map[claim.Key]Peer)}
+		k.lanes[i] = kernelDeviceModel{allowedIPOwners: make(map[netip.Prefix]claim.Key), peers: make(map[claim.Key]Peer)}
 		for _, p := range lane.Peers {
 			k.lanes[i].peers[p.Key] = p
 			for _, cidr := range p.AllowedIPs {
@@ -275,10 +275,10 @@ func (k *kernelModel) checkInvariants(t *testing.T, have, want Mesh, plan Plan) 
 			}
 		}
 	}
-	now := slices.Concat(mainTableCIDRs(k.mesh.Routes), k.mesh.Unreachable)
-	closed := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.Unreachable) }
-	for _, cidr := range both(closed(have), closed(want)) {
-		if !slices.Contains(now, cidr) {
+	routedNow := slices.Concat(mainTableCIDRs(k.mesh.Routes), k.mesh.Unreachable)
+	routedCIDRs := func(m Mesh) []netip.Prefix { return slices.Concat(mainTableCIDRs(m.Routes), m.Unreachable) }
+	for _, cidr := range both(routedCIDRs(have), routedCIDRs(want)) {
+		if !slices.Contains(routedNow, cidr) {
 			t.Fatalf("%s has no route during the plan\n%s", cidr, plan)
 		}
 	}

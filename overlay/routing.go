@@ -242,7 +242,7 @@ func (b *meshBuilder) addRules() {
 		}
 		rules, shift := []Rule{{Priority: LastRulePriority, Table: MeshTable}}, 0
 		if nodes {
-			rules, shift = slices.Concat(rules, b.exemptionRules(family), nodeLookupRules(family)), b.routing.ruleShift(family)
+			rules, shift = slices.Concat(rules, b.exemptionRules(family), nodeLookupRules(family)), b.routing.rulePriorityShift(family)
 		}
 		for _, r := range rules {
 			r.Family, r.Priority = family, r.Priority-shift
@@ -253,7 +253,7 @@ func (b *meshBuilder) addRules() {
 
 // rulePriorityShift returns how much Kith's rule priorities must decrease so that all of Kith's rules precede the first
 // rule of other software.
-func (r Routing) ruleShift(family Family) int {
+func (r Routing) rulePriorityShift(family Family) int {
 	first := r.FirstForeignRule[family]
 	if first < FirstOvertakenPriority || first > LastRulePriority {
 		return 0

@@ -47,7 +47,7 @@ func IsRelayAddress(addr netip.Addr) bool { return RelayRange().Contains(addr) }
 func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
 	text = strings.TrimSpace(text)
 	endpoint, err := netip.ParseAddrPort(text)
-	if addr, bare := netip.ParseAddr(text); bare == nil {
+	if addr, bareIPErr := netip.ParseAddr(text); bareIPErr == nil {
 		endpoint, err = netip.AddrPortFrom(addr, defaultPort), nil
 	}
 	addr := endpoint.Addr().Unmap()
@@ -105,7 +105,7 @@ func NewSites(self string, nodes []Node) Sites {
 	site := nodes[own].Labels[SiteLabel]
 	s := Sites{relaySlots: make(map[string]uint32, len(nodes)), remoteNodes: map[string]bool{}}
 	nodeSlots, hubSlots := map[uint32]bool{}, map[uint32]bool{}
-	for _, n := range slices.SortedFunc(slices.Values(nodes), compareByAge) {
+	for _, n := range slices.SortedFunc(slices.Values(nodes), compareOldestFirst) {
 		s.relaySlots[n.Name] = allocateSlot(nodeSlots, n.Name, nodeBits)
 		other := n.Labels[SiteLabel] != site
 		if other {
@@ -124,7 +124,7 @@ func NewSites(self string, nodes []Node) Sites {
 	return s
 }
 
-func compareByAge(a, b Node) int {
+func compareOldestFirst(a, b Node) int {
 	return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
 }
 

@@ -23,7 +23,7 @@ func parseInterfaceAddrs(t *testing.T, pairs ...string) []Placed {
 
 // TestUnderlayIPSelectionAppliesFiltersAndPreferences checks that each setting narrows the candidate IPs, that settings
 // combine, and that the first candidate wins unless a preferred IP matches.
-func TestPickAppliesFiltersAndPreferences(t *testing.T) {
+func TestUnderlayIPSelectionAppliesFiltersAndPreferences(t *testing.T) {
 	local := parseInterfaceAddrs(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth0 2001:db8::11", "eth1 10.50.0.11", "eth1 10.50.0.100", "eth1 fe80::11",
 		"eth1 fd00:50::11", "eth10 10.60.0.11", "bond0.7 10.70.0.11")
 	for name, test := range map[string]struct {
@@ -60,7 +60,7 @@ func TestPickAppliesFiltersAndPreferences(t *testing.T) {
 
 // TestUnderlayIPSelectionErrorIncludesSettingsAndNodeIPs checks that if no IP matches the configuration, the error
 // lists the settings, the node's IPs and the remedy.
-func TestPickErrorNamesSettingsAndAddresses(t *testing.T) {
+func TestUnderlayIPSelectionErrorIncludesSettingsAndNodeIPs(t *testing.T) {
 	local := parseInterfaceAddrs(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth1 10.50.0.11", "eth1 fd00:50::11")
 	choice := Choice{Family: IPv4, Interface: "eth9", CIDRs: kithtest.Prefixes("10.80.0.0/16"), Reaches: "192.0.2.1", Sources: kithtest.Addrs("192.0.2.11")}
 	_, err := choice.Pick(local, nil)

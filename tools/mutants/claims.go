@@ -214,7 +214,7 @@ func presharedKeyMutants() []mutant {
 		{
 			name: "a new peer gets no preshared key", file: "overlay/diff.go",
 			right: "if step.New {\n\t\tstep.Preshared = want.Preshared\n\t}\n", wrong: "",
-			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
+			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
 			name: "lane selection ignores preshared keys", file: "overlay/rotation/rotation.go",

@@ -23,7 +23,7 @@ func grantConflictMutants() []mutant {
 		{
 			name: "an IP listed only in a claim is not protected", file: file,
 			right: "for _, addr := range g.nodes[i].Underlay() {", wrong: "for _, addr := range g.nodes[i].limitedInternalIPs() {",
-			pkg: pkg, test: "TestClaimOnlyAddressIsProtected",
+			pkg: pkg, test: "TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode",
 		},
 		{
 			name: "pod CIDRs are granted before claims are verified", file: "overlay/engine/nodes.go",
@@ -118,7 +118,7 @@ func meshComputeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a WireGuard endpoint inside a pod CIDR is accepted", file: "overlay/endpoint.go",
-			right: "holder, held := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held", wrong: "holder, held := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); held && false",
+			right: "holder, grantedBefore := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore", wrong: "holder, grantedBefore := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore && false",
 			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
@@ -194,17 +194,17 @@ func meshPlanMutants() []mutant {
 		{
 			name: "a peer is removed before its CIDR moves to the new peer", file: diff,
 			right: "d.setPeers(On{i})\n\t\td.removePeers(On{i})", wrong: "d.removePeers(On{i})\n\t\td.setPeers(On{i})",
-			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
+			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
 			name: "a replaced route is also removed", file: diff,
 			right: "if !replaced && ", wrong: "if (!replaced || true) && ",
-			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
+			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
 			name: "a peer is not recreated when its preshared key changes", file: diff,
 			right: "exists && p.Preshared != want.Preshared {", wrong: "false && exists && p.Preshared != want.Preshared {",
-			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
+			pkg: "./overlay", test: "TestApplyingPlanProducesDesiredMesh",
 		},
 		{
 			name: "key rotation switches to a lane without a handshake", file: rotation,

@@ -34,7 +34,7 @@ func nodeTrafficMutants() []mutant {
 		kernel("a privileged source port becomes unprivileged", "policy/compile/exceptions.go", "privileged, protocol, withPrivilegedPort),",
 			"privileged, protocol, withPort), rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort),", "TestPrivilegedSourcePortStaysPrivileged"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
-			"TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
-		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
+			"TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
+		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
 	}
 }

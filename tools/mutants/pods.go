@@ -17,13 +17,13 @@ func ownPodCIDRMutants() []mutant {
 		},
 		{
 			name: "a later gateway withdraws a granted pod CIDR", file: "overlay/grant.go",
-			right: "bounds = g.retainedBounds", wrong: "bounds = g.bounds",
+			right: "bounds = g.boundsForPriorGrants", wrong: "bounds = g.bounds",
 			pkg: "./overlay", test: "TestGrantedCIDRSurvivesALaterGatewayOrDNSServer",
 		},
 		{
 			name: "the mesh address refuses its own pod CIDR", file: "overlay/grant.go",
 			right: "known.node == i && n.listsMeshAddress(cidr, known.addr)", wrong: "false",
-			pkg: "./overlay", test: "TestMeshAddressInNodeStatusDoesNotRefuseThePodCIDR",
+			pkg: "./overlay", test: "TestPodCIDRIsAcceptedWhenNodeStatusListsItsWireGuardIP",
 		},
 	}
 }
