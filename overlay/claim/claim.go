@@ -30,11 +30,12 @@ const (
 	Annotation           = "kith.network/claim"
 )
 
-// Lanes is the number of WireGuard devices per node. With two, one can be rekeyed while the other carries the traffic.
+// Lanes is the number of WireGuard devices ("lanes") per node. With two devices, one can be rekeyed while the other
+// carries the traffic.
 const Lanes = 2
 
-// FirstGeneration is the key generation of a new node. It is above zero because the second lane has the previous
-// generation.
+// FirstGeneration is the key generation (rotation counter) of a new node. It is above zero because the node's second
+// WireGuard device starts with a key of the preceding generation.
 const FirstGeneration = 2
 
 // Claim is a node's advertisement of its WireGuard keys and endpoints. The claim with the highest Epoch replaces all
@@ -44,8 +45,10 @@ type Claim struct {
 	Epoch               uint64
 	Keys                [Lanes]Key
 	Generation, Settled uint32
-	Endpoints           []netip.AddrPort // for lane 0; lane n uses the port plus n
-	Signing             SigningKey       // the key that verified the claim; set by Store.Claims, and not itself signed
+	// endpoints of the first WireGuard device; the second device uses the next port
+	Endpoints []netip.AddrPort
+	// the key that verified the claim; set by Store.Claims, and not part of the signed data
+	Signing SigningKey
 }
 
 // Own is the local node's last claim as stored on disk: the signed encoding, and the Node UID that it was signed for.
@@ -57,7 +60,7 @@ type Own struct {
 // SigningKey is the Ed25519 public key that verifies a node's claims.
 type SigningKey [ed25519.PublicKeySize]byte
 
-// Signature is an Ed25519 signature by a node's signing key, or by one of its WireGuard keys (see [ProveKey]).
+// Signature is an Ed25519 signature made with a node's signing key or with one of its WireGuard keys (see [ProveKey]).
 type Signature [ed25519.SignatureSize]byte
 
 // Signer signs a message without exposing the private key.
@@ -87,8 +90,9 @@ func (k SigningKey) Verify(message []byte, sig Signature) bool {
 	return ed25519.Verify(k[:], message, sig[:])
 }
 
-// Sign encodes and signs c. It also signs with each lane's WireGuard key as proof of possession, so that a node cannot
-// claim another's public key. The encoding omits the node's name and UID, but the signatures cover them.
+// Sign encodes c and signs it with sign. It also signs with each WireGuard private key, through lanes, to prove that
+// the node has those keys. A node therefore cannot advertise another node's public key. The encoding omits the node's
+// name and UID, but the signatures cover them.
 func Sign(c Claim, sign Signer, lanes [Lanes]Signer) ([]byte, error) {
 	body, err := c.appendBody(nil)
 	if err != nil {
@@ -151,8 +155,8 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	return c, nil
 }
 
-// MadeFor reports whether one of the claim's proofs of possession is valid for this node name and UID. Unlike Verify it
-// needs no signing key, and so it does not authenticate the claim.
+// MadeFor reports whether the claim was created for this node name and UID, judging by the signatures made with its
+// WireGuard keys. Unlike Verify it needs no signing key, and so it does not authenticate the claim.
 func (s SignedClaim) MadeFor(node, uid string) bool {
 	c := s.claim
 	c.Node, c.UID = node, uid

@@ -101,7 +101,7 @@ func TestClaimRoundTrip(t *testing.T) {
 }
 
 // TestClaimCannotBeForgedOrReused checks that a claim is invalid under another name or UID, and that a node cannot
-// claim another's WireGuard key.
+// advertise another node's WireGuard key.
 func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	a, attacker := newTestNode("a"), newTestNode("b")
 	victim := a.sign(a.claim(3))
@@ -180,7 +180,7 @@ func TestSignRejectsInvalidClaims(t *testing.T) {
 }
 
 // TestWireGuardKeysMatchX25519 checks that the derived public key is the X25519 public key of the derived private key,
-// and that its proofs verify.
+// and that signatures from ProveKey verify with that public key.
 func TestWireGuardKeysMatchX25519(t *testing.T) {
 	r := rand.NewChaCha8([32]byte{1})
 	for range 50 {

@@ -13,9 +13,9 @@ const (
 	maxEndpoints = 8
 )
 
-// appendBody appends the claim's canonical encoding to b: version, epoch, generation, settled generation, keys,
-// endpoint count and endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers are big-endian. Sign
-// appends the proofs of possession and the signature.
+// appendBody appends the claim's canonical encoding to b: the format version, Epoch, Generation, Settled, Keys, the
+// number of endpoints, and the endpoints. An endpoint is a family byte (4 or 6), an IP and a port. Integers are
+// big-endian. The signatures are not included: Sign appends them.
 func (c Claim) appendBody(b []byte) ([]byte, error) {
 	if len(c.Endpoints) > maxEndpoints {
 		return nil, fmt.Errorf("%d endpoints, at most %d", len(c.Endpoints), maxEndpoints)
@@ -118,7 +118,7 @@ func (r *fieldReader) readEndpoint() netip.AddrPort {
 		r.failed = true
 	}
 	addr, _ := netip.AddrFromSlice(r.readBytes(size))
-	// An IPv4-mapped address would be a second encoding of an IPv4 address.
+	// Reject an IPv4-mapped address, so that each IPv4 address has only one valid encoding.
 	if addr.Is4In6() {
 		r.failed = true
 	}

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Acceptance is an administrator's approval for the node with this UID to replace its pinned signing key with Key.
+// Acceptance is an administrator's approval for the node with this UID to replace its signing key with Key. It is
+// required once the old key is pinned, which happens when that key first authenticates the node in gossip.
 type Acceptance struct {
 	UID string
 	Key SigningKey
@@ -25,11 +26,12 @@ func ParseAcceptance(text string) (Acceptance, error) {
 // String formats a in the form that ParseAcceptance parses.
 func (a Acceptance) String() string { return a.UID + " " + a.Key.String() }
 
-// FollowKeys disables signing key pinning, so that each node's key follows its Node annotation. Call it before the
-// first SetNodes.
+// FollowKeys disables signing key pinning, so that the Store always uses the key in each Node's annotation. Call it
+// before the first SetNodes.
 func (s *Store) FollowKeys() { s.pinningDisabled = true }
 
-// Accept replaces the set of acceptances, keyed by node name. They take effect at the next SetNodes.
+// Accept replaces the set of administrator-approved signing key changes, keyed by node name. The approvals take effect
+// at the next SetNodes.
 func (s *Store) Accept(all map[string]Acceptance) { s.acceptances = all }
 
 // isKeyAccepted reports whether an administrator has accepted the signing key in n's annotation.
@@ -38,8 +40,9 @@ func (s *Store) isKeyAccepted(n *Node) bool {
 	return ok && a.UID == n.UID && a.Key.String() == n.SigningKey
 }
 
-// keepPinnedKey keeps a's pinned key, and returns a rejection the first time that n's annotation has a particular
-// different key. A missing annotation is not an error, because the node's agent restores it.
+// keepPinnedKey handles a Node whose signing key is pinned. It records in state whether n's annotation has a different
+// key, and returns a rejection the first time that it sees each different key. A missing annotation is not an error,
+// because the node's agent restores it.
 func (s *Store) keepPinnedKey(a *nodeState, n *Node) error {
 	before := a.unacceptedKey
 	a.unacceptedKey = ""
@@ -52,8 +55,8 @@ func (s *Store) keepPinnedKey(a *nodeState, n *Node) error {
 	return s.reject(n.Name, OtherKey, "annotation %s changed under the same UID", SigningKeyAnnotation)
 }
 
-// KeyChange describes a Node whose annotation differs from its pinned signing key, Held. Key is the annotation's key,
-// or zero if it is not a valid key.
+// KeyChange describes a Node whose signing key annotation differs from the pinned key. Held is the pinned key. The
+// embedded Key is the annotation's key, or zero if the annotation is not a valid key.
 type KeyChange struct {
 	Node string
 	Held SigningKey

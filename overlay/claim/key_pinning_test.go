@@ -14,7 +14,8 @@ func withNewKeys(p testNode) testNode {
 	return other
 }
 
-// storeWithPinnedKey returns a Store that has verified a's claim through gossip, and so has pinned its signing key.
+// storeWithPinnedKey returns a Store that has verified the given node's claim through gossip, and has therefore pinned
+// the node's signing key.
 func storeWithPinnedKey(t *testing.T, a testNode) *Store {
 	t.Helper()
 	l := NewStore(gossipPort)
@@ -64,8 +65,8 @@ func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
 	}
 }
 
-// TestAcceptanceReplacesPinnedKey checks that only an acceptance with the matching UID and key replaces the pinned key,
-// and that the new key is then pinned.
+// TestAdministratorApprovalReplacesPinnedSigningKey checks that only an Acceptance with the matching UID and key
+// replaces the pinned key, and that the new key is then pinned.
 func TestAcceptanceReplacesPinnedKey(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)
@@ -99,9 +100,9 @@ func TestAcceptanceReplacesPinnedKey(t *testing.T) {
 	}
 }
 
-// TestUnpinnedKeyFollowsAnnotation checks that a key seen only on the Node object can be replaced, because Nodes keep
-// obsolete keys after Kith is reinstalled. The same applies to cache files that predate pinning. A new Node UID also
-// replaces a pinned key.
+// TestUnpinnedKeyFollowsAnnotation checks that a signing key that was never used in gossip, and so is not pinned,
+// changes with the Node's annotation. This is needed because Nodes keep obsolete keys after Kith is reinstalled. Keys
+// from cache files that predate pinning are unpinned too. A Node with a new UID replaces even a pinned key.
 func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)
@@ -121,8 +122,8 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 	}
 }
 
-// TestFollowKeysDisablesPinning checks that after FollowKeys, a new key replaces one that was pinned in the cache and
-// verified through gossip.
+// TestSigningKeyCanChangeWhenPinningIsDisabled checks that after FollowKeys, a new key in the annotation replaces a key
+// that was pinned in the cache and verified through gossip.
 func TestFollowKeysDisablesPinning(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)

@@ -22,8 +22,9 @@ func WireGuardKeys(key ed25519.PrivateKey) (private [32]byte, public Key) {
 	return private, Key(encodeLittleEndian(fieldDivide(plusOne(y), oneMinus(y))))
 }
 
-// ProveKey signs message with the Ed25519 key behind a WireGuard key. The X25519 public key lacks the Ed25519 key's
-// sign bit, so the signature carries it in its top bit, which is otherwise always zero.
+// ProveKey proves possession of a WireGuard key by signing message with the Ed25519 key that the WireGuard key was
+// derived from. The verifier needs the Ed25519 public key's sign bit, which the X25519 public key lacks. The signature
+// therefore carries the sign bit in its top bit, which is otherwise always zero.
 func ProveKey(key ed25519.PrivateKey, message []byte) Signature {
 	sig := Signature(ed25519.Sign(key, message))
 	sig[63] |= key.Public().(ed25519.PublicKey)[31] & signBit

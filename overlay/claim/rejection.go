@@ -34,8 +34,8 @@ func Causes() []Cause {
 	}
 }
 
-// Stale reports whether the cause also occurs without an attack or fault, because gossip and the API server deliver
-// updates with different delays.
+// Stale reports whether the cause can result from merely outdated information rather than an attack or fault, because
+// gossip and the API server deliver updates with different delays.
 func (c Cause) Stale() bool { return c == OldEpoch || c == UnknownNode || c == AddressConflict }
 
 // Rejection is the error for a rejected claim. Node is the name under which the claim was received.
@@ -49,8 +49,8 @@ func (r Rejection) Error() string {
 	return fmt.Sprintf("claim of node %q rejected: %s", r.Node, r.Detail)
 }
 
-// Rejections is the number of claims rejected for one node and cause. Names that have no Node are counted together,
-// with an empty Node.
+// Rejections is the number of claims rejected for one node and cause. Claims for unknown node names are counted
+// together, with an empty Node field.
 type Rejections struct {
 	Node  string
 	Cause Cause
@@ -108,7 +108,8 @@ func (s *Store) countRejection(node string, err error) error {
 	return err
 }
 
-// anonymizeRejections moves the counts of a deleted node to the empty name.
+// anonymizeRejections adds a deleted node's rejection counts to the counts for unknown nodes, which have the empty
+// name.
 func (s *Store) anonymizeRejections(node string) {
 	for key, n := range s.rejected {
 		if key.node == node {
@@ -130,15 +131,15 @@ func (s *Store) Rejected() []Rejections {
 	return out
 }
 
-// maxPendingRecords limits the claims that wait for their Node to become known. maxRecordSize limits the length of a
-// claim or member name from gossip.
+// maxPendingRecords limits how many claims are stored while their Node is still unknown. maxRecordSize limits the
+// length, in bytes, of a claim or member name from gossip.
 const (
 	maxPendingRecords = 256
 	maxRecordSize     = 512
 )
 
-// pendingRecords holds the latest signed claim of each member whose Node is not known yet. When full, it evicts the
-// oldest name.
+// pendingRecords holds the latest signed claim of each gossip member whose Node is not known yet. When it is full, it
+// evicts the member that was added first.
 type pendingRecords struct {
 	records        map[string][]byte
 	insertionOrder []string

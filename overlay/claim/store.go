@@ -37,16 +37,16 @@ type Node struct {
 	Name, UID  string
 	SigningKey string
 	Claim      string
-	KeyHeld    bool // SigningKey is pinned for this UID; set only in Nodes from Store.Published
+	KeyHeld    bool // true if SigningKey is pinned for this UID; set only in Nodes from Store.Published
 }
 
 // nodeState is the Store's state for one node.
 type nodeState struct {
 	uid             string
 	key             SigningKey
-	keyAnnotation   string // the raw annotation that key came from
+	keyAnnotation   string // the raw annotation that the key field was parsed from
 	claimAnnotation string
-	pinned          bool   // key can be replaced only through an Acceptance
+	pinned          bool   // true if only an administrator's Acceptance can replace the signing key
 	unacceptedKey   string // the Node's signing key annotation, if it differs from the pinned key
 	claim           Claim
 	signedBytes     []byte
@@ -72,8 +72,9 @@ func NewStore(port uint16) *Store {
 	}
 }
 
-// SetNodes updates the Store with the complete list of Nodes. It returns the new rejections of their annotations and
-// pending claims, each only once.
+// SetNodes updates the Store with the complete list of Nodes. It verifies the Nodes' annotations, and any gossiped
+// claims that were waiting for these Nodes. It returns the resulting rejections, except those that an earlier call has
+// returned.
 func (s *Store) SetNodes(nodes []Node) []Rejection {
 	known := make(map[string]bool, len(nodes))
 	var rejections []Rejection
@@ -96,8 +97,8 @@ func (s *Store) SetNodes(nodes []Node) []Rejection {
 	return rejections
 }
 
-// setNode updates the state for one Node. It starts afresh if the UID has changed, or if the signing key has changed
-// and is unpinned or accepted.
+// setNode updates the state for one Node. It discards the old state if the Node's UID has changed, or if its signing
+// key has changed and either the old key is not pinned or an administrator has accepted the new key.
 func (s *Store) setNode(n *Node) error {
 	a := s.nodes[n.Name]
 	if a != nil && a.uid == n.UID && a.pinned && (n.SigningKey == a.keyAnnotation || !s.isKeyAccepted(n)) {
@@ -153,8 +154,8 @@ func (s *Store) verifyPendingRecord(name string) error {
 	return s.countRejection(name, a.parseAndStore(name, record))
 }
 
-// Verify checks a claim from gossip, stores it if it is new, and pins the node's signing key. A nil error means that it
-// is the node's current claim and that it permits the member's address.
+// Verify checks a claim from gossip, stores it if it is new, and pins the node's signing key. A nil error means that
+// the claim is the node's current one, and that the member's gossip address is on one of the claim's endpoint IPs.
 func (s *Store) Verify(h Heard, now time.Time) error {
 	if len(h.Name) > maxRecordSize || len(h.Record) > maxRecordSize {
 		return s.reject("", Malformed, "the name or record exceeds the size limit")
@@ -174,7 +175,7 @@ func (s *Store) Verify(h Heard, now time.Time) error {
 	}
 	if !a.pinned && !s.pinningDisabled {
 		a.pinned = true
-		s.revision++ // the pin must be saved to the cache
+		s.revision++ // makes the caller save the pinned key to the disk cache
 	}
 	return nil
 }
@@ -211,8 +212,8 @@ func (n *nodeState) parseAndStore(name string, record []byte) error {
 	return n.verifyAndStore(name, s)
 }
 
-// verifyAndStore verifies a claim whose epoch is at least the current one, and stores it. Of two different claims with
-// the same epoch it keeps the one with the greater encoding, so that arrival order does not matter.
+// verifyAndStore verifies and stores a claim whose epoch is at least that of the stored claim. If two different claims
+// have the same epoch, it keeps the claim whose encoding sorts last, so that arrival order does not matter.
 func (n *nodeState) verifyAndStore(name string, s SignedClaim) error {
 	c, err := s.Verify(name, n.uid, n.key)
 	if err != nil {

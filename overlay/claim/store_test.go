@@ -118,8 +118,8 @@ func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
 	}
 }
 
-// TestReplacedNodeStartsAtAnyEpoch checks that a new UID, or a new signing key while the old one is unpinned, replaces
-// a node's claim even with a lower epoch.
+// TestReplacedNodeMayRestartFromLowerEpoch checks that a node's claim is replaced even by a claim with a lower epoch if
+// the Node has a new UID, or has a new signing key while the old key is not pinned.
 func TestReplacedNodeStartsAtAnyEpoch(t *testing.T) {
 	a, reborn := newTestNode("a"), newTestNode("a")
 	reborn.uid = "another"
@@ -273,7 +273,8 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 	}
 }
 
-// TestPublishedRestoresStore checks that a new Store initialized from Published has the same claims.
+// TestStoreIsRestoredFromItsExportedNodes checks that a new Store has the same claims as the original after it is given
+// the result of Store.Published.
 func TestPublishedRestoresStore(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	nodes := []Node{a.nodeObject(a.sign(a.claim(1))), b.nodeObject(nil)}
