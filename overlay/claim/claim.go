@@ -112,14 +112,14 @@ func Sign(c Claim, sign Signer, lanes [Lanes]Signer) ([]byte, error) {
 // claimMessage returns the bytes that the signing key signs. Each signed message starts with a purpose string for
 // domain separation, so that a signature cannot be reused for another purpose.
 func (c Claim) claimMessage(body []byte) []byte {
-	return append(c.signingContext("kith claim 1"), body...)
+	return append(c.signedMessagePrefix("kith claim 1"), body...)
 }
 
 func (c Claim) possessionMessage(lane int) []byte {
-	return append(append(c.signingContext("kith lane key 1"), byte(lane)), c.Keys[lane][:]...)
+	return append(append(c.signedMessagePrefix("kith lane key 1"), byte(lane)), c.Keys[lane][:]...)
 }
 
-func (c Claim) signingContext(purpose string) []byte {
+func (c Claim) signedMessagePrefix(purpose string) []byte {
 	var b []byte
 	for _, s := range []string{purpose, c.Node, c.UID} {
 		b = binary.BigEndian.AppendUint32(b, uint32(len(s)))

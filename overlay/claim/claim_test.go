@@ -18,9 +18,9 @@ import (
 
 // testNode is a node with the private keys to sign claims.
 type testNode struct {
-	name, uid         string
-	signingPrivateKey ed25519.PrivateKey
-	lanePrivateKeys   [Lanes]ed25519.PrivateKey
+	name, uid            string
+	signingPrivateKey    ed25519.PrivateKey
+	wireGuardPrivateKeys [Lanes]ed25519.PrivateKey
 }
 
 func newTestNode(name string) testNode {
@@ -29,34 +29,34 @@ func newTestNode(name string) testNode {
 		copy(seed, purpose+name)
 		return ed25519.NewKeyFromSeed(seed)
 	}
-	return testNode{name: name, uid: "uid-" + name, signingPrivateKey: private("sign "), lanePrivateKeys: [Lanes]ed25519.PrivateKey{private("lane 0 "), private("lane 1 ")}}
+	return testNode{name: name, uid: "uid-" + name, signingPrivateKey: private("sign "), wireGuardPrivateKeys: [Lanes]ed25519.PrivateKey{private("lane 0 "), private("lane 1 ")}}
 }
 
-func (n testNode) laneKey(lane int) Key {
-	_, public := WireGuardKeys(n.lanePrivateKeys[lane])
+func (n testNode) wireGuardPublicKey(lane int) Key {
+	_, public := WireGuardKeys(n.wireGuardPrivateKeys[lane])
 	return public
 }
 
 func (n testNode) claim(epoch uint64) Claim {
 	return Claim{
-		Node: n.name, UID: n.uid, Epoch: epoch, Keys: [Lanes]Key{n.laneKey(0), n.laneKey(1)}, Generation: 7, Settled: 6,
+		Node: n.name, UID: n.uid, Epoch: epoch, Keys: [Lanes]Key{n.wireGuardPublicKey(0), n.wireGuardPublicKey(1)}, Generation: 7, Settled: 6,
 		Endpoints: kithtest.AddrPorts("172.18.0."+string('0'+n.name[0]-'a'+1)+":51820", "[fd00:18::1]:51820"),
 	}
 }
 
 func (n testNode) sign(c Claim) []byte {
-	b, err := Sign(c, signWith(n.signingPrivateKey), [Lanes]Signer{proveWith(n.lanePrivateKeys[0]), proveWith(n.lanePrivateKeys[1])})
+	b, err := Sign(c, claimSignerFor(n.signingPrivateKey), [Lanes]Signer{possessionSignerFor(n.wireGuardPrivateKeys[0]), possessionSignerFor(n.wireGuardPrivateKeys[1])})
 	if err != nil {
 		panic(err)
 	}
 	return b
 }
 
-func signWith(key ed25519.PrivateKey) Signer {
+func claimSignerFor(key ed25519.PrivateKey) Signer {
 	return func(m []byte) Signature { return Signature(ed25519.Sign(key, m)) }
 }
 
-func proveWith(key ed25519.PrivateKey) Signer {
+func possessionSignerFor(key ed25519.PrivateKey) Signer {
 	return func(m []byte) Signature { return ProveKey(key, m) }
 }
 
@@ -77,7 +77,7 @@ func parseAndVerify(t *testing.T, record []byte, by testNode) (Claim, error) {
 	return s.Verify(by.name, by.uid, by.signingKey())
 }
 
-func TestClaimRoundTrip(t *testing.T) {
+func TestSignedClaimParsesAndVerifiesUnchanged(t *testing.T) {
 	a := newTestNode("a")
 	largest, least := a.claim(1<<64-1), a.claim(0)
 	largest.Endpoints = nil
@@ -120,7 +120,7 @@ func TestClaimCannotBeForgedOrReused(t *testing.T) {
 		t.Errorf("a claim for the previous Node UID: got %v, want ErrSignature", err)
 	}
 	stolen := attacker.claim(5)
-	stolen.Keys[0] = a.laneKey(0)
+	stolen.Keys[0] = a.wireGuardPublicKey(0)
 	if _, err := parseAndVerify(t, attacker.sign(stolen), attacker); !errors.Is(err, ErrPossession) {
 		t.Errorf("a stolen WireGuard key: got %v, want ErrPossession", err)
 	}
@@ -128,7 +128,7 @@ func TestClaimCannotBeForgedOrReused(t *testing.T) {
 	copied := bytes.Clone(victim)
 	proofs := len(copied) - 3*len(Signature{})
 	body := copied[:proofs+2*len(Signature{})]
-	sig := signWith(attacker.signingPrivateKey)(attacker.claim(3).claimMessage(body))
+	sig := claimSignerFor(attacker.signingPrivateKey)(attacker.claim(3).claimMessage(body))
 	if _, err := parseAndVerify(t, append(body, sig[:]...), attacker); !errors.Is(err, ErrPossession) {
 		t.Errorf("a stolen WireGuard key with its proof: got %v, want ErrPossession", err)
 	}
@@ -173,7 +173,7 @@ func TestSignRejectsInvalidClaims(t *testing.T) {
 	zone.Endpoints = kithtest.AddrPorts("[fe80::1%eth0]:1")
 	keyless.Keys = [Lanes]Key{}
 	for name, c := range map[string]Claim{"endpoints": many, "zone": zone, "no key": keyless} {
-		if _, err := Sign(c, signWith(a.signingPrivateKey), [Lanes]Signer{proveWith(a.lanePrivateKeys[0]), proveWith(a.lanePrivateKeys[1])}); err == nil {
+		if _, err := Sign(c, claimSignerFor(a.signingPrivateKey), [Lanes]Signer{possessionSignerFor(a.wireGuardPrivateKeys[0]), possessionSignerFor(a.wireGuardPrivateKeys[1])}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}

@@ -43,13 +43,13 @@ func (s *Store) isKeyAccepted(n *Node) bool {
 // keepPinnedKey handles a Node whose signing key is pinned. It records in state whether n's annotation has a different
 // key, and returns a rejection the first time that it sees each different key. A missing annotation is not an error,
 // because the node's agent restores it.
-func (s *Store) keepPinnedKey(a *nodeState, n *Node) error {
-	before := a.unacceptedKey
-	a.unacceptedKey = ""
-	if n.SigningKey == a.keyAnnotation || n.SigningKey == "" {
+func (s *Store) keepPinnedKey(state *nodeState, n *Node) error {
+	before := state.unacceptedKey
+	state.unacceptedKey = ""
+	if n.SigningKey == state.keyAnnotation || n.SigningKey == "" {
 		return nil
 	}
-	if a.unacceptedKey = n.SigningKey; a.unacceptedKey == before {
+	if state.unacceptedKey = n.SigningKey; state.unacceptedKey == before {
 		return nil
 	}
 	return s.reject(n.Name, OtherKey, "annotation %s changed under the same UID", SigningKeyAnnotation)

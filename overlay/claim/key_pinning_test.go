@@ -20,7 +20,7 @@ func storeWithPinnedKey(t *testing.T, a testNode) *Store {
 	t.Helper()
 	l := NewStore(gossipPort)
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(5)))})
-	if err := l.Verify(a.gossiped(a.sign(a.claim(5))), testTime); err != nil {
+	if err := l.Verify(a.gossipMessage(a.sign(a.claim(5))), testTime); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -51,10 +51,10 @@ func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
 			if got := l.KeyChanges(); len(got) != test.changes || len(rejected) != 0 {
 				t.Errorf("%s, %s: changes %+v, rejected again %v", name, when, got, rejected)
 			}
-			if err := l.Verify(thief.gossiped(thief.sign(thief.claim(10))), testTime); causeOf(err) != BadSignature {
+			if err := l.Verify(thief.gossipMessage(thief.sign(thief.claim(10))), testTime); causeOf(err) != BadSignature {
 				t.Errorf("%s, %s: the forged claim: got %v, want a bad signature", name, when, err)
 			}
-			if err := l.Verify(a.gossiped(a.sign(a.claim(6))), testTime); err != nil {
+			if err := l.Verify(a.gossipMessage(a.sign(a.claim(6))), testTime); err != nil {
 				t.Errorf("%s, %s: the genuine claim was rejected: %v", name, when, err)
 			}
 			l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(7)))})
@@ -67,7 +67,7 @@ func TestPinnedKeyIgnoresAnnotationChanges(t *testing.T) {
 
 // TestAdministratorApprovalReplacesPinnedSigningKey checks that only an Acceptance with the matching UID and key
 // replaces the pinned key, and that the new key is then pinned.
-func TestAcceptanceReplacesPinnedKey(t *testing.T) {
+func TestAdministratorApprovalReplacesPinnedSigningKey(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)
 	node := next.nodeObject(next.sign(next.claim(1)))
@@ -124,14 +124,14 @@ func TestUnpinnedKeyFollowsAnnotation(t *testing.T) {
 
 // TestSigningKeyCanChangeWhenPinningIsDisabled checks that after FollowKeys, a new key in the annotation replaces a key
 // that was pinned in the cache and verified through gossip.
-func TestFollowKeysDisablesPinning(t *testing.T) {
+func TestSigningKeyCanChangeWhenPinningIsDisabled(t *testing.T) {
 	a := newTestNode("a")
 	next := withNewKeys(a)
 	kept := storeWithPinnedKey(t, a).Published([]Node{a.nodeObject(nil)})
 	l := NewStore(gossipPort)
 	l.FollowKeys()
 	l.SetNodes(kept)
-	if err := l.Verify(a.gossiped(a.sign(a.claim(6))), testTime); err != nil {
+	if err := l.Verify(a.gossipMessage(a.sign(a.claim(6))), testTime); err != nil {
 		t.Fatal(err)
 	}
 	l.SetNodes([]Node{next.nodeObject(next.sign(next.claim(1)))})

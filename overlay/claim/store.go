@@ -22,14 +22,14 @@ import (
 //
 // A Store is not safe for concurrent use.
 type Store struct {
-	gossipPort      uint16
-	nodes           map[string]*nodeState
-	pending         pendingRecords
-	verifyLimit     Budget
-	rejected        map[rejectionKey]uint64
-	acceptances     map[string]Acceptance
-	pinningDisabled bool
-	revision        uint64
+	gossipPort        uint16
+	nodes             map[string]*nodeState
+	pending           pendingRecords
+	verifyRateLimiter Budget
+	rejected          map[rejectionKey]uint64
+	acceptances       map[string]Acceptance
+	pinningDisabled   bool
+	revision          uint64
 }
 
 // Node is a Node object's identity and its raw signing key and claim annotations, which are empty if absent.
@@ -42,16 +42,16 @@ type Node struct {
 
 // nodeState is the Store's state for one node.
 type nodeState struct {
-	uid             string
-	key             SigningKey
-	keyAnnotation   string // the raw annotation that the key field was parsed from
-	claimAnnotation string
-	pinned          bool   // true if only an administrator's Acceptance can replace the signing key
-	unacceptedKey   string // the Node's signing key annotation, if it differs from the pinned key
-	claim           Claim
-	signedBytes     []byte
-	verifyLimit     Budget
-	revision        *uint64 // points to Store.revision
+	uid               string
+	key               SigningKey
+	keyAnnotation     string // the raw annotation that the key field was parsed from
+	claimAnnotation   string
+	pinned            bool   // true if only an administrator's Acceptance can replace the signing key
+	unacceptedKey     string // the Node's signing key annotation, if it differs from the pinned key
+	claim             Claim
+	signedBytes       []byte
+	verifyRateLimiter Budget
+	revision          *uint64 // points to Store.revision
 }
 
 // Heard is a claim received through gossip: the member's name, its advertised gossip address, and its signed claim.
@@ -64,11 +64,11 @@ type Heard struct {
 // NewStore returns an empty Store for a cluster that gossips on port.
 func NewStore(port uint16) *Store {
 	return &Store{
-		gossipPort:  port,
-		nodes:       make(map[string]*nodeState),
-		pending:     pendingRecords{records: make(map[string][]byte)},
-		verifyLimit: Budget{Burst: 4096, PerSecond: 512},
-		rejected:    make(map[rejectionKey]uint64),
+		gossipPort:        port,
+		nodes:             make(map[string]*nodeState),
+		pending:           pendingRecords{records: make(map[string][]byte)},
+		verifyRateLimiter: Budget{Burst: 4096, PerSecond: 512},
+		rejected:          make(map[rejectionKey]uint64),
 	}
 }
 
@@ -106,7 +106,7 @@ func (s *Store) setNode(n *Node) error {
 			return err
 		}
 	} else if a == nil || a.uid != n.UID || a.keyAnnotation != n.SigningKey {
-		a = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyLimit: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
+		a = &nodeState{uid: n.UID, keyAnnotation: n.SigningKey, verifyRateLimiter: Budget{Burst: 64, PerSecond: 4}, revision: &s.revision}
 		s.nodes[n.Name] = a
 		s.revision++
 		if n.SigningKey == "" {
@@ -166,7 +166,7 @@ func (s *Store) Verify(h Heard, now time.Time) error {
 		return s.reject(h.Name, UnknownNode, "its signing key has not been received from the API server yet")
 	}
 	if !bytes.Equal(h.Record, a.signedBytes) {
-		if err := s.verifyNew(h, a, now); err != nil {
+		if err := s.verifyNewClaim(h, a, now); err != nil {
 			return s.countRejection(h.Name, err)
 		}
 	}
@@ -180,7 +180,7 @@ func (s *Store) Verify(h Heard, now time.Time) error {
 	return nil
 }
 
-func (s *Store) verifyNew(h Heard, a *nodeState, now time.Time) error {
+func (s *Store) verifyNewClaim(h Heard, a *nodeState, now time.Time) error {
 	signed, err := Parse(h.Record)
 	if err != nil {
 		return rejectionOf(h.Name, err)
@@ -188,7 +188,7 @@ func (s *Store) verifyNew(h Heard, a *nodeState, now time.Time) error {
 	if signed.Epoch() < a.claim.Epoch {
 		return oldEpochRejection(h.Name, signed.Epoch(), a.claim.Epoch)
 	}
-	if !a.verifyLimit.Take(now) || !s.verifyLimit.Take(now) {
+	if !a.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {
 		return newRejection(h.Name, TooMany, "verification rate limit exceeded")
 	}
 	return a.verifyAndStore(h.Name, signed)

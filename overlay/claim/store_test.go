@@ -19,7 +19,7 @@ const gossipPort = 7946
 
 var testTime = time.Unix(1_700_000_000, 0)
 
-func (n testNode) gossiped(record []byte) Heard {
+func (n testNode) gossipMessage(record []byte) Heard {
 	addr := n.claim(0).Endpoints[0].Addr()
 	return Heard{Name: n.name, Address: netip.AddrPortFrom(addr, gossipPort), Record: record}
 }
@@ -43,31 +43,31 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 	old := a.sign(a.claim(4))
 	tampered := bytes.Clone(a.sign(a.claim(6)))
 	tampered[len(tampered)-1] ^= 1
-	elsewhere := a.gossiped(a.sign(valid))
-	elsewhere.Address = attacker.gossiped(nil).Address
-	otherPort := a.gossiped(a.sign(valid))
+	elsewhere := a.gossipMessage(a.sign(valid))
+	elsewhere.Address = attacker.gossipMessage(nil).Address
+	otherPort := a.gossipMessage(a.sign(valid))
 	otherPort.Address = netip.AddrPortFrom(otherPort.Address.Addr(), 1)
 	other := a.claim(5)
 	other.Settled++
 	withKey := attacker.claim(9)
-	withKey.Keys[0] = a.laneKey(0)
+	withKey.Keys[0] = a.wireGuardPublicKey(0)
 	for _, test := range []struct {
 		name  string
 		heard Heard
 		cause Cause
 	}{
-		{"another's name", a.gossiped(attacker.sign(attacker.claim(9))), BadSignature},
-		{"another's key", attacker.gossiped(attacker.sign(withKey)), NotItsKey},
-		{"another's claim", attacker.gossiped(a.sign(a.claim(9))), BadSignature},
-		{"old epoch", a.gossiped(old), OldEpoch},
-		{"bent signature", a.gossiped(tampered), BadSignature},
-		{"nonsense", a.gossiped([]byte{claimVersion, 2, 3}), Malformed},
-		{"nothing", a.gossiped(nil), OtherVersion},
-		{"other version", a.gossiped([]byte("not a claim")), OtherVersion},
+		{"another's name", a.gossipMessage(attacker.sign(attacker.claim(9))), BadSignature},
+		{"another's key", attacker.gossipMessage(attacker.sign(withKey)), NotItsKey},
+		{"another's claim", attacker.gossipMessage(a.sign(a.claim(9))), BadSignature},
+		{"old epoch", a.gossipMessage(old), OldEpoch},
+		{"bent signature", a.gossipMessage(tampered), BadSignature},
+		{"nonsense", a.gossipMessage([]byte{claimVersion, 2, 3}), Malformed},
+		{"nothing", a.gossipMessage(nil), OtherVersion},
+		{"other version", a.gossipMessage([]byte("not a claim")), OtherVersion},
 		{"another's claim at the own address", elsewhere, WrongAddress},
 		{"another's claim at another port", otherPort, WrongAddress},
 		{"a name that nobody has", Heard{Name: "x", Record: old}, UnknownNode},
-		{"an epoch twice", a.gossiped(a.sign(other)), EpochTwice},
+		{"an epoch twice", a.gossipMessage(a.sign(other)), EpochTwice},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l := NewStore(gossipPort)
@@ -120,7 +120,7 @@ func TestGossipClaimOverridesStaleAnnotation(t *testing.T) {
 
 // TestReplacedNodeMayRestartFromLowerEpoch checks that a node's claim is replaced even by a claim with a lower epoch if
 // the Node has a new UID, or has a new signing key while the old key is not pinned.
-func TestReplacedNodeStartsAtAnyEpoch(t *testing.T) {
+func TestReplacedNodeMayRestartFromLowerEpoch(t *testing.T) {
 	a, reborn := newTestNode("a"), newTestNode("a")
 	reborn.uid = "another"
 	other := newTestNode("c")
@@ -132,7 +132,7 @@ func TestReplacedNodeStartsAtAnyEpoch(t *testing.T) {
 		if claims := l.Claims(); len(claims) != 1 || claims[0].Epoch != 1 {
 			t.Errorf("%s: %+v", name, claims)
 		}
-		if err := l.Verify(a.gossiped(a.sign(a.claim(10))), testTime); causeOf(err) != BadSignature {
+		if err := l.Verify(a.gossipMessage(a.sign(a.claim(10))), testTime); causeOf(err) != BadSignature {
 			t.Errorf("%s: the previous node's claim: got %v, want a bad signature", name, err)
 		}
 		l.SetNodes(nil)
@@ -190,7 +190,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 		for _, nodes := range [][]Node{nil, final[:1], final, {b.nodeObject(b.sign(b.claim(2)))}} {
 			events = append(events, func() { l.SetNodes(nodes) })
 		}
-		for _, h := range []Heard{a.gossiped(a.sign(a.claim(4))), a.gossiped(a.sign(twin)), a.gossiped(a.sign(a.claim(2))), b.gossiped(b.sign(b.claim(6)))} {
+		for _, h := range []Heard{a.gossipMessage(a.sign(a.claim(4))), a.gossipMessage(a.sign(twin)), a.gossipMessage(a.sign(a.claim(2))), b.gossipMessage(b.sign(b.claim(6)))} {
 			events = append(events, func() { _ = l.Verify(h, testTime) })
 		}
 		r.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
@@ -199,8 +199,8 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 		}
 		// Finally, deliver the latest state again, as a resync would.
 		l.SetNodes(final)
-		_ = l.Verify(a.gossiped(a.sign(twin)), testTime)
-		_ = l.Verify(a.gossiped(a.sign(a.claim(4))), testTime)
+		_ = l.Verify(a.gossipMessage(a.sign(twin)), testTime)
+		_ = l.Verify(a.gossipMessage(a.sign(a.claim(4))), testTime)
 		var got []string
 		for _, c := range l.Claims() {
 			got = append(got, fmt.Sprintf("%s %d %d", c.Node, c.Epoch, c.Settled))
@@ -217,7 +217,7 @@ func TestHighestEpochWinsInAnyOrder(t *testing.T) {
 func TestGossipClaimIsDeferredUntilNodeIsKnown(t *testing.T) {
 	a := newTestNode("a")
 	l := NewStore(gossipPort)
-	if err := l.Verify(a.gossiped(a.sign(a.claim(8))), testTime); causeOf(err) != UnknownNode {
+	if err := l.Verify(a.gossipMessage(a.sign(a.claim(8))), testTime); causeOf(err) != UnknownNode {
 		t.Fatal(err)
 	}
 	l.SetNodes([]Node{a.nodeObject(a.sign(a.claim(1)))})
@@ -235,7 +235,7 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 	tampered := a.sign(a.claim(9))
 	tampered[len(tampered)-1] ^= 1
 	for i := range 100_000 {
-		h := a.gossiped(tampered)
+		h := a.gossipMessage(tampered)
 		if i%2 == 0 {
 			h = Heard{Name: fmt.Sprint("stranger-", i), Record: tampered}
 		}
@@ -268,19 +268,19 @@ func TestClaimFloodUsesBoundedResources(t *testing.T) {
 	if size > 2*maxPendingRecords*maxRecordSize {
 		t.Errorf("pending records use %d bytes, more than their limit", size)
 	}
-	if err := l.Verify(a.gossiped(a.sign(a.claim(2))), testTime.Add(time.Second)); err != nil {
+	if err := l.Verify(a.gossipMessage(a.sign(a.claim(2))), testTime.Add(time.Second)); err != nil {
 		t.Errorf("a valid claim was rejected after the flood: %v", err)
 	}
 }
 
 // TestStoreIsRestoredFromItsExportedNodes checks that a new Store has the same claims as the original after it is given
 // the result of Store.Published.
-func TestPublishedRestoresStore(t *testing.T) {
+func TestStoreIsRestoredFromItsExportedNodes(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	nodes := []Node{a.nodeObject(a.sign(a.claim(1))), b.nodeObject(nil)}
 	l := NewStore(gossipPort)
 	l.SetNodes(nodes)
-	_ = l.Verify(a.gossiped(a.sign(a.claim(5))), testTime)
+	_ = l.Verify(a.gossipMessage(a.sign(a.claim(5))), testTime)
 	again := NewStore(gossipPort)
 	if r := again.SetNodes(l.Published(nodes)); len(r) != 0 {
 		t.Errorf("got rejections %v, want none", r)

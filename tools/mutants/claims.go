@@ -26,7 +26,7 @@ func claimForgeryMutants() []mutant {
 		},
 		{
 			name: "a proof of possession is not bound to its node", file: "overlay/claim/claim.go",
-			right: `append(append(c.signingContext("kith lane key 1"), byte(lane))`, wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
+			right: `append(append(c.signedMessagePrefix("kith lane key 1"), byte(lane))`, wrong: "append(append([]byte(\"kith lane key 1\"), byte(lane))",
 			pkg: pkg, test: "TestClaimCannotBeForgedOrReused", says: "a stolen WireGuard key with its proof",
 		},
 		{
@@ -59,7 +59,7 @@ func claimReplayMutants() []mutant {
 		},
 		{
 			name: "claim verification has no per-node rate limit", file: "overlay/claim/store.go",
-			right: "if !a.verifyLimit.Take(now) || !s.verifyLimit.Take(now) {", wrong: "if !s.verifyLimit.Take(now) {",
+			right: "if !a.verifyRateLimiter.Take(now) || !s.verifyRateLimiter.Take(now) {", wrong: "if !s.verifyRateLimiter.Take(now) {",
 			pkg: pkg, test: "TestClaimFloodUsesBoundedResources",
 		},
 		{
@@ -92,7 +92,7 @@ func signingKeyMutants() []mutant {
 		{
 			name: "a key acceptance for an earlier Node UID still applies", file: "overlay/claim/key_pinning.go",
 			right: "a.UID == n.UID && a.Key", wrong: "a.Key",
-			pkg: pkg, test: "TestAcceptanceReplacesPinnedKey",
+			pkg: pkg, test: "TestAdministratorApprovalReplacesPinnedSigningKey",
 		},
 		{
 			name: "an unconfirmed signing key is pinned", file: file,
