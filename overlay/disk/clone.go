@@ -9,14 +9,16 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// DiscardIfCloned removes this package's files and keyFile if they were written by a node with another name, as on a
-// cloned disk. It reports whether they were. The evidence is the stored claim, whose signatures cover the node's name.
-// Without a readable claim nothing is removed: new keys would disconnect a node that its peers already know.
+// DiscardIfCloned removes this package's files and keyFile if a node with another name wrote them, as on a cloned disk,
+// and reports whether that was the case. It detects a clone from the stored claim (signed key advertisement), whose
+// signatures cover the node's name. If the claim is unreadable, nothing is removed, because new keys would disconnect a
+// node that its peers already know.
 func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
 	if !f.hasForeignClaim(node) {
 		return false, nil
 	}
-	// Remove the claim last, so that the next start detects and finishes an interrupted removal.
+	// Remove the claim file last. If the removal is interrupted, the next start then detects the clone again and
+	// finishes it.
 	for _, name := range []string{signerFile, keyFile, secretsFile, cacheFile, claimFile} {
 		if err := os.Remove(f.File(name).String()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return true, fmt.Errorf("discard the state of another node: %w", err)

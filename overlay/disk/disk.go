@@ -39,7 +39,7 @@ const (
 	cacheFile     = "mesh"
 )
 
-// LoadOwn returns this node's last saved claim, or the zero value if there is none.
+// LoadOwn returns this node's last saved claim (signed key advertisement), or the zero value if there is none.
 func (f Folder) LoadOwn() (claim.Own, error) {
 	var r claimRecord
 	if err := f.load(claimFile, &r); err != nil {
@@ -48,8 +48,8 @@ func (f Folder) LoadOwn() (claim.Own, error) {
 	return claim.Own(r), nil
 }
 
-// SaveOwn stores this node's claim. Call it before advertising the claim, so that an epoch is never reused after a
-// crash.
+// SaveOwn stores this node's claim (signed key advertisement). Call it before advertising the claim, so that the
+// claim's epoch (sequence number) is never reused after a crash.
 func (f Folder) SaveOwn(own claim.Own) error { return f.save(claimFile, claimRecord(own)) }
 
 // LoadCache returns the cached mesh state, or the zero value if there is none.

@@ -62,8 +62,8 @@ func TestCacheAndClaimRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCorruptFileIsRejected checks that a file that is truncated or modified at any offset, or replaced by another, is
-// rejected entirely, with an error that names it.
+// TestCorruptFileIsRejected checks that a state file is rejected entirely, with an error that includes its path, if it
+// is truncated or modified at any offset, or replaced by a different state file.
 func TestCorruptFileIsRejected(t *testing.T) {
 	f := Folder(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)

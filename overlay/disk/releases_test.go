@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// releases returns the directories of testdata, oldest first. A rollback is supported to all but the first.
+// releases returns the names of the testdata directories, one per release, oldest first. Kith supports rolling back to
+// every release except the oldest.
 func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
 
 // decodedState is the decoded content of a state directory.
@@ -51,8 +52,8 @@ func loadState(t *testing.T, f disk.Folder) (s decodedState) {
 	return s
 }
 
-// TestReleasedStateRestoresTheMesh rebuilds the mesh from the files of each release, as an agent does without the API
-// server.
+// TestMeshIsRestoredFromStateFilesOfEveryRelease rebuilds the mesh from the files that each release wrote, as an agent
+// does when the API server is unavailable.
 func TestReleasedStateRestoresTheMesh(t *testing.T) {
 	for _, release := range releases() {
 		t.Run(release, func(t *testing.T) {

@@ -2,7 +2,8 @@ package disk
 
 import "testing"
 
-// TestRotationRequestKeepsItsFormat pins version 1 of the file, which every later release must read.
+// TestRotationRequestKeepsItsFormat checks the exact bytes of version 1 of the file, which every later release must be
+// able to read.
 func TestRotationRequestKeepsItsFormat(t *testing.T) {
 	const stored = "kith rotation-request 1 087264bedf692c94b3884c805b55e2b6f379902885b232c6ffa9ab158d9f1510\n" +
 		`{"generation":7}`

@@ -8,8 +8,9 @@ import (
 )
 
 // The record types define version 1 of the JSON state files. They contain no domain types, so that changing a domain
-// type cannot change a file format. A release rejects any other version, so a higher one would break rollbacks: add
-// only optional fields, and never change the meaning of an existing one. testdata holds the files of every release.
+// type cannot change a file format. Every release rejects files of any other version, so raising the version would
+// break rollbacks. Add only optional fields, and never change the meaning of an existing field. testdata holds the
+// files of every release.
 type (
 	claimRecord struct {
 		UID    string `json:"UID"`
@@ -50,8 +51,9 @@ type (
 	}
 )
 
-// newMeshRecord returns the stored form of c. It uses a type conversion for nodes, so that a change to overlay.Node
-// fails to compile until its author has decided what to store and how to read older files.
+// newMeshRecord returns the stored form of c. It converts each overlay.Node directly to a nodeRecord, so that adding a
+// field to overlay.Node is a compile error here. The author of the change must then decide what to store and how to
+// read older files.
 func newMeshRecord(c overlay.Cache) meshRecord {
 	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
 	for _, n := range c.Nodes {
@@ -60,9 +62,9 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 	return r
 }
 
-// toCache converts either layout of version 1. The older one has no Requested, and its PodCIDRs are the Node's
-// unchecked spec.podCIDRs, which must still pass overlay.Grant. In the newer one, PodCIDRs are the granted subset of
-// Requested.
+// toCache converts the record to an overlay.Cache. Version 1 of the file has two layouts. The older layout has no
+// Requested field, and its PodCIDRs are the Node's unvalidated spec.podCIDRs, which must still pass overlay.Grant. In
+// the newer layout, PodCIDRs are the granted subset of Requested.
 func (r meshRecord) toCache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
 	for _, n := range r.Nodes {
