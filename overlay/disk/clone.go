@@ -19,7 +19,7 @@ func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
 	}
 	// Remove the claim file last. If the removal is interrupted, the next start then detects the clone again and
 	// finishes it.
-	for _, name := range []string{signerFile, keyFile, secretsFile, cacheFile, claimFile} {
+	for _, name := range []string{signerFile, keyFile, presharedKeysFile, cacheFile, claimFile} {
 		if err := os.Remove(f.File(name).String()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return true, fmt.Errorf("discard the state of another node: %w", err)
 		}

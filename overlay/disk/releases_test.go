@@ -54,7 +54,7 @@ func loadState(t *testing.T, f disk.Folder) (s decodedState) {
 
 // TestMeshIsRestoredFromStateFilesOfEveryRelease rebuilds the mesh from the files that each release wrote, as an agent
 // does when the API server is unavailable.
-func TestReleasedStateRestoresTheMesh(t *testing.T) {
+func TestMeshIsRestoredFromStateFilesOfEveryRelease(t *testing.T) {
 	for _, release := range releases() {
 		t.Run(release, func(t *testing.T) {
 			s := loadState(t, copyReleaseState(t, release))

@@ -7,12 +7,12 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-const secretsFile = "preshared"
+const presharedKeysFile = "preshared"
 
 // LoadSecrets returns the stored preshared keys, or nil if there are none.
 func (f Folder) LoadSecrets() ([]preshared.Secret, error) {
 	var all []presharedRecord
-	err := f.load(secretsFile, &all)
+	err := f.load(presharedKeysFile, &all)
 	var out []preshared.Secret
 	for _, s := range all {
 		if len(s.Key) == len(overlay.Preshared{}) {
@@ -28,5 +28,5 @@ func (f Folder) SaveSecrets(all []preshared.Secret) error {
 	for _, s := range all {
 		out = append(out, presharedRecord{Own: s.Own, Other: s.Other, Key: slices.Clone(s.Key[:]), Number: s.Number})
 	}
-	return f.save(secretsFile, out)
+	return f.save(presharedKeysFile, out)
 }
