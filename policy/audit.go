@@ -12,7 +12,8 @@ type Mode uint8
 
 // The policy modes. A policy in Audit mode is evaluated and reported, but does not affect traffic.
 const (
-	Unsaid Mode = iota // no annotation: a NetworkPolicy inherits its Namespace's mode, and the default is Enforce
+	// no mode annotation is set: a NetworkPolicy inherits its Namespace's mode, and the default is Enforce
+	Unsaid Mode = iota
 	Enforce
 	Audit
 )
@@ -35,14 +36,15 @@ func Audits(text string) bool {
 	return m == Audit
 }
 
-// InAudit reports whether p is in audit mode. namespace is the value of the mode annotation on p's Namespace. It
-// applies only to NetworkPolicies, so that the owner of a namespace cannot disable a ClusterNetworkPolicy.
+// InAudit reports whether p is in audit mode. namespace is the value of the mode annotation on p's Namespace. The
+// Namespace's mode applies only to NetworkPolicies, so that the owner of a namespace cannot disable a
+// ClusterNetworkPolicy.
 func (p Policy) InAudit(namespace string) bool {
 	return p.Mode == Audit || p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)
 }
 
-// SetAside returns a copy of c in which Audited holds the policies that are in audit mode or outside their enforcement
-// window at now, and Policies holds the rest.
+// SetAside separates the unenforced policies from the enforced ones. It returns a copy of c in which Audited holds the
+// policies that are in audit mode or outside their enforcement window at time now, and Policies holds the rest.
 func (c Cluster) SetAside(now time.Time) Cluster {
 	all := slices.Concat(c.Policies, c.Audited)
 	c.Policies, c.Audited = nil, nil
@@ -63,8 +65,9 @@ func (c Cluster) AllEnforced() Cluster {
 	return c
 }
 
-// Audit returns the decision for f in the direction of now, the current decision, if the audited policies were enforced
-// too. It also reports whether that would change the verdict.
+// Audit re-evaluates f as if the audited policies were enforced too. The parameter now is the decision that the
+// enforced policies alone make for one direction. Audit returns the hypothetical decision for the same direction, and
+// reports whether its verdict differs.
 func (c Cluster) Audit(f Flow, now Decision) (would Decision, differs bool) {
 	if len(c.Audited) == 0 {
 		return now, false

@@ -19,9 +19,12 @@ func (b Block) Contains(a netip.Addr) bool {
 	return true
 }
 
-// Behind returns the IP that CIDR rules with the given action match in place of mesh, one of the node's mesh IPs: the
-// node's first IP of the same family, or mesh itself if there is none. Mesh IPs lie in the pod CIDRs, which the author
-// of a rule for the node network would not think to list.
+// Behind maps a node's mesh IP (its address inside the WireGuard mesh) to the node IP that CIDR rules with the given
+// action should match instead. It returns the node's first IP of the same family, or the mesh IP itself if there is
+// none.
+//
+// The mapping is needed because mesh IPs lie in the pod CIDRs, and a rule that is meant for nodes usually lists only
+// the node network.
 func (n Node) Behind(mesh netip.Addr, action Action) netip.Addr {
 	for _, a := range n.KnownBy(action) {
 		if a.Is4() == mesh.Is4() {
@@ -34,8 +37,8 @@ func (n Node) Behind(mesh netip.Addr, action Action) netip.Addr {
 // All returns all IPs of the node, including its mesh IPs.
 func (n Node) All() []netip.Addr { return slices.Concat(n.Addresses, n.Stated, n.Mesh) }
 
-// KnownBy returns the IPs, other than mesh IPs, by which rules with action a match the node. IPs that appear only in
-// the Node's status could be forged, so only Deny rules match them.
+// KnownBy returns the IPs, other than mesh IPs, that rules with action a attribute to the node. IPs that appear only in
+// the Node's status (n.Stated) could be forged, so they are included only for Deny rules.
 func (n Node) KnownBy(a Action) []netip.Addr {
 	if a == Deny {
 		return slices.Concat(n.Addresses, n.Stated)

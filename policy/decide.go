@@ -19,7 +19,8 @@ type Cluster struct {
 	Policies   []Policy
 	Audited    []Policy // policies that are not enforced; only Audit and AllEnforced read them
 	Nodes      []Node
-	Answers    []Answer // DNS answers that pods received; a domain name peer matches only these IPs
+	// DNS answers that pods received; a rule that names a domain matches only the IPs in these answers
+	Answers []Answer
 }
 
 // Flow is a connection between its real endpoints: after Service DNAT and before masquerading.
@@ -89,7 +90,8 @@ type flowSide struct {
 	peerAddr    netip.Addr
 }
 
-// isHairpin reports whether the subject is its own peer, which happens when it connects to a Service that it backs.
+// isHairpin reports whether the subject is its own peer, which happens when a pod connects to a Service that
+// load-balances back to the same pod.
 func (s flowSide) isHairpin() bool {
 	return s.subject != nil && s.peer != nil && s.subject.Key() == s.peer.Key()
 }
@@ -185,6 +187,7 @@ func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowS
 	return d
 }
 
+// allow marks d as allowed for the given reason, and returns a copy of d.
 func (d *Decision) allow(reason string) Decision {
 	d.Allowed, d.Reason = true, reason
 	return *d
@@ -248,8 +251,8 @@ func isNodeLocal(a netip.Addr) bool {
 	return a.IsLinkLocalUnicast() && !cloudMetadata.Contains(a)
 }
 
-// matchRule reports whether f matches both a peer and a port of r. The translation of API objects turns an empty list
-// of peers or ports into AllPeers or AllPorts.
+// matchRule reports whether f matches both a peer and a port of r. An empty list matches nothing here, because the
+// translation from API objects has already turned the API's empty lists into AllPeers or AllPorts.
 func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
 	peer := r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) })
 	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
@@ -351,8 +354,9 @@ func (c Cluster) nodeOf(a netip.Addr) (Node, bool) {
 	return Node{}, false
 }
 
-// Shown returns the source IP that dst sees in traffic from src. A node reaches the pods of other nodes through the
-// mesh, with its mesh IP as the source. Any other src is returned unchanged.
+// Shown returns the source IP that dst observes in traffic from src. If src is a node IP and dst is in another node's
+// pod CIDR, the traffic goes through the WireGuard mesh, so dst observes the sending node's mesh IP. Any other src is
+// returned unchanged.
 func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
 	to, ok := c.nodeOf(dst)
 	if !ok {

@@ -49,7 +49,7 @@ func tcpPortRange(first, last uint16) policy.Port {
 	return policy.Port{Protocol: identity.TCP, First: first, Last: last}
 }
 
-// barPolicy returns a NetworkPolicy that isolates the pod coffee/bar in direction d, with the given rules.
+// policyForBarPod returns a NetworkPolicy that isolates the pod coffee/bar in direction d, with the given rules.
 func barPolicy(t *testing.T, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := policy.Policy{Namespace: "coffee", Name: "bar", Subject: mustParseSelector(t, "app=bar")}
 	r := policy.Rules(rules)

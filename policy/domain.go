@@ -32,7 +32,7 @@ func (d Domain) Matches(name Domain) bool {
 	return len(name) > len(parent) && strings.HasSuffix(string(name), parent)
 }
 
-// Answer records that a pod received a DNS response that resolves Name to Address, and that it has not expired.
+// Answer is an unexpired DNS answer that a pod received, which resolves Name to Address.
 type Answer struct {
 	Pod     identity.PodKey
 	Name    Domain

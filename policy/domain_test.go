@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestDomainMatchesExactAndWildcardNames checks the examples of the ClusterNetworkPolicy API, and lookalike names.
+// TestDomainMatchesExactAndWildcardNames checks the examples from the ClusterNetworkPolicy API documentation, and
+// similar-looking names that must not match.
 func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 	for rule, names := range map[string]map[string]bool{
 		"kubernetes.io": {
@@ -28,7 +29,8 @@ func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 	}
 }
 
-// TestDecideMatchesDomainsByPodsOwnAnswers checks that a domain name peer matches only IPs that the same pod resolved.
+// TestDomainRuleMatchesOnlyIPsResolvedBySamePod checks that DNS answers to other pods, or for other names, do not
+// count.
 func TestDecideMatchesDomainsByPodsOwnAnswers(t *testing.T) {
 	const bar, outside = "10.244.2.5", "203.0.113.7"
 	rules := []policy.Rule{

@@ -2,15 +2,15 @@ package policy
 
 import "time"
 
-// Annotations that set the start and end of a policy's enforcement window. Outside it, the policy is treated as in
-// audit mode.
+// Annotations that set the start and end of a policy's enforcement window. Outside the window, the policy is treated as
+// if it were in audit mode.
 const (
 	FromKey  = "kith.network/enforce-from"
 	UntilKey = "kith.network/enforce-until"
 )
 
-// maxUnixSeconds is the latest time that an enforcement window can specify. The kernel compares times as 64-bit
-// nanoseconds.
+// maxUnixSeconds is the latest time that an enforcement window can specify (in the year 2242). The kernel compares
+// times as 64-bit nanosecond counts, which a much later time would overflow.
 const maxUnixSeconds = 1 << 33
 
 // Term is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side

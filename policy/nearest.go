@@ -21,8 +21,8 @@ type Miss struct {
 	Differs []string
 }
 
-// Nearest returns the rule that came closest to allowing f, among the Accept and Pass rules of the tier that made the
-// denial d. It returns false if d allows the flow or there is no such rule.
+// Nearest returns the rule that came closest to allowing f, given the denial d. It considers only the Accept and Pass
+// rules of the tier that denied the flow. It returns false if d allows the flow or the tier has no candidate rule.
 func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 	e := c.sideOf(f, d.Direction)
 	if d.Allowed || e.subject == nil {
@@ -35,13 +35,14 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 		for _, p := range c.applicablePolicies(t, e) {
 			for n, r := range *p.In(d.Direction) {
 				if p.Key() == d.Policy && n == d.Rule {
-					return nearest, found // rules after the denying rule were not evaluated
+					return nearest, found // stop at the denying rule: later rules were never evaluated
 				}
 				if r.Action == Deny {
 					continue
 				}
 				m := Miss{p.Key(), n, r.Name, c.ruleMismatches(p, r, e, f)}
-				// On a tie, prefer a domain name rule if the peer is not a pod: it is more likely the intended rule.
+				// On a tie, prefer a domain name rule if the peer is not a pod: an external peer was more likely meant
+				// to match by domain name.
 				named := len(m.Differs) == len(nearest.Differs) && e.peer == nil && r.NamesDomains()
 				if !found || len(m.Differs) < len(nearest.Differs) || named {
 					nearest, found = m, true
@@ -171,8 +172,8 @@ func (c Cluster) describeAddr(a netip.Addr) string {
 	return a.String()
 }
 
-// labelMismatches describes each requirement of s that the labels do not satisfy. owner names the labeled object in the
-// text.
+// labelMismatches describes each requirement of s that the labels in have do not satisfy. owner is the name used for
+// the labeled object in the descriptions, such as "pod shop/web".
 func labelMismatches(s labels.Selector, have labels.Labels, owner string) []string {
 	if s == nil || s.Matches(have) {
 		return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestNearestExplainsOnlyDeniedFlows checks on random clusters that every near miss lists a mismatch, and that an
-// allowed flow has no near miss.
+// TestNearMissIsReportedOnlyForDeniedFlows checks on random clusters that every near miss (the rule that came closest
+// to allowing a flow) lists a mismatch, and that an allowed flow has no near miss.
 func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
 	nearMisses := 0
 	for s := range uint64(150) {

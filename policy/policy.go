@@ -21,7 +21,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// ErrBehind means that the watch did not deliver a policy in time, although the API server has it.
+// ErrBehind means that the API server has a policy that the agent's watch did not deliver in time.
 var ErrBehind = errors.New("the watch is behind")
 
 // Name identifies a policy. Namespace is empty for a ClusterNetworkPolicy.
@@ -171,10 +171,11 @@ type Port struct {
 
 // Node holds the properties of a Kubernetes node that policy evaluation needs.
 type Node struct {
-	Name      string
-	Labels    map[string]string
-	PodCIDRs  []netip.Prefix
-	Addresses []netip.Addr // verified IPs: the node is reached at them, or its agent found them on its interfaces
+	Name     string
+	Labels   map[string]string
+	PodCIDRs []netip.Prefix
+	// verified IPs: IPs at which the node is reachable, or that its agent found on its interfaces
+	Addresses []netip.Addr
 	Stated    []netip.Addr // unverified IPs that appear only in the Node's status; only Deny rules match them
 	Mesh      []netip.Addr // the node's IPs in its own pod CIDRs, used as the source of its traffic into the mesh
 }

@@ -12,12 +12,13 @@ import (
 // MaxElements is the default limit on a policy's size, in estimated nftables set elements.
 const MaxElements = 1 << 16
 
-// MaxRules limits the number of rules in one direction of a policy. An empty rule takes three bytes in a manifest, but
-// about a hundred in memory.
+// MaxRules limits the number of rules in one direction of a policy. The limit bounds memory use: an empty rule takes
+// only three bytes in a manifest, but about a hundred bytes once parsed.
 const MaxRules = 1 << 16
 
-// Estimated set elements for a selector peer, whose real number of matches is not known in advance. A selector that
-// requires no specific label value is broad: it may match most of the cluster.
+// Estimated numbers of nftables set elements for a peer given by a label selector, whose real number of matches is not
+// known in advance. A selector that requires no specific label value is called broad, because it may match most of the
+// cluster.
 const (
 	selectorCost      = 64
 	broadSelectorCost = 2048
@@ -31,7 +32,8 @@ type elementCounter struct {
 	seenSelectors map[string]bool
 }
 
-// add returns the cost of r, and adds it to the total unless that would exceed limit.
+// add returns the estimated number of set elements for r. If the total stays within limit, add includes the estimate in
+// the total and returns true.
 func (c *elementCounter) add(r Rule, limit int) (n int, ok bool) {
 	n = len(r.Ports)
 	newSelectors := map[string]bool{}

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// TestBoundedFailsOversizedRulesClosed checks that only rules over the limit are replaced: an Accept rule by one that
-// matches nothing, and a Deny or Pass rule by one that denies everything.
+// TestRulesOverSizeLimitFailClosed checks that Bounded replaces only the rules over the limit. An Accept rule becomes a
+// rule that matches nothing, and a Deny or Pass rule becomes a rule that denies everything.
 func TestBoundedFailsOversizedRulesClosed(t *testing.T) {
 	ports := func(n int) []Port {
 		out := make([]Port, n)

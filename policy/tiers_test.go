@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// barClusterPolicy returns a ClusterNetworkPolicy that selects the pod coffee/bar in direction d.
+// clusterPolicyForBarPod returns a ClusterNetworkPolicy that selects the pod coffee/bar in direction d.
 func barClusterPolicy(t *testing.T, tier policy.Tier, name string, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := barPolicy(t, d, rules...)
 	p.Tier = tier
@@ -130,8 +130,8 @@ func TestDecideSelectsSubjectsByNamespaceLabels(t *testing.T) {
 	}
 }
 
-// TestDecideTreatsUnknownPodIPAsAnyPod checks that a pod CIDR IP without a known pod matches every Deny rule that
-// selects pods, and no such Accept or Pass rule.
+// TestDecideFailsClosedForUnknownPodIP checks that an IP in a pod CIDR that belongs to no known pod matches every Deny
+// rule with a pod selector, but no Accept or Pass rule with a pod selector.
 func TestDecideTreatsUnknownPodIPAsAnyPod(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	nobody := policy.Peer{Namespaces: mustParseSelector(t, "team=nobody"), Pods: labels.Everything()}

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// peerIsUnknownPod reports whether the peer's IP is in a node's pod CIDRs but belongs to no known pod or node. Such a
-// peer could be any pod, so evaluation fails closed: it matches every Deny rule that selects pods, and no Accept rule
-// by label.
+// peerIsUnknownPod reports whether the peer's IP is in a node's pod CIDRs but belongs to no known pod or node. The peer
+// could then be any pod, so evaluation fails closed: the peer matches every Deny rule that selects pods, and no Accept
+// rule that selects pods.
 func (c Cluster) peerIsUnknownPod(e flowSide) bool {
 	if _, inside := c.nodeOf(e.peerAddr); !inside || e.peer != nil {
 		return false
