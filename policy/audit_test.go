@@ -12,7 +12,7 @@ import (
 
 // TestAuditModeRequiresExactAnnotationValue checks that a policy with an unrecognized mode is enforced, and that a
 // Namespace's mode does not apply to ClusterNetworkPolicies.
-func TestInAuditRequiresExactAnnotation(t *testing.T) {
+func TestAuditModeRequiresExactAnnotationValue(t *testing.T) {
 	for _, tt := range []struct {
 		policy    string // value of the policy's mode annotation, or "-" if it has none
 		namespace string

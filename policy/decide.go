@@ -57,13 +57,13 @@ type Decision struct {
 // the ingress policy on the destination pod need to allow the connection."
 func Decide(c Cluster, f Flow) Verdict {
 	f.Source = c.Shown(f.Source, f.Destination)
-	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
+	src, dst := c.podWithIP(f.Source), c.podWithIP(f.Destination)
 	if src != nil && dst != nil && src.Key() == dst.Key() && !f.Hairpin {
 		return selfTrafficVerdict()
 	}
 	v := Verdict{
-		Egress:  c.decideSide(flowSide{Egress, src, f.Source, dst, f.Destination}, f),
-		Ingress: c.decideSide(flowSide{Ingress, dst, f.Destination, src, f.Source}, f),
+		Egress:  c.decideDirection(flowSide{Egress, src, f.Source, dst, f.Destination}, f),
+		Ingress: c.decideDirection(flowSide{Ingress, dst, f.Destination, src, f.Source}, f),
 	}
 	v.Allowed = v.Egress.Allowed && v.Ingress.Allowed
 	return v
@@ -76,8 +76,8 @@ func selfTrafficVerdict() Verdict {
 	const reason = "traffic from a pod to its own IP stays inside the pod: no policy applies"
 	return Verdict{
 		Allowed: true,
-		Egress:  (&Decision{Direction: Egress}).allow(reason),
-		Ingress: (&Decision{Direction: Ingress}).allow(reason),
+		Egress:  (&Decision{Direction: Egress}).allowWithReason(reason),
+		Ingress: (&Decision{Direction: Ingress}).allowWithReason(reason),
 	}
 }
 
@@ -96,18 +96,18 @@ func (s flowSide) isHairpin() bool {
 	return s.subject != nil && s.peer != nil && s.subject.Key() == s.peer.Key()
 }
 
-// decideSide evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,
+// decideDirection evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,
 // NetworkPolicy tier, Baseline tier. If a given connection wasn't allowed or denied by any of the tiers, the default
 // kubernetes policy is applied, which says that all pods can communicate with each other."
-func (c Cluster) decideSide(e flowSide, f Flow) Decision {
+func (c Cluster) decideDirection(e flowSide, f Flow) Decision {
 	d := Decision{Direction: e.direction}
 	localNode := e.subject != nil && c.peerIsLocalNode(e)
 	switch {
 	case e.subject == nil:
-		return d.allow(fmt.Sprintf("%s is not a pod: no policy applies", e.subjectAddr))
+		return d.allowWithReason(fmt.Sprintf("%s is not a pod: no policy applies", e.subjectAddr))
 	case localNode && e.direction == Ingress:
 		// Kubelet probes must keep working, and an ingress rule has no way to select a node.
-		return d.allow("a pod's own node may always reach it")
+		return d.allowWithReason("a pod's own node may always reach it")
 	}
 	if d = c.evaluateClusterTier(d, Admin, e, f); d.hasDecidingTier() {
 		return d
@@ -121,9 +121,9 @@ func (c Cluster) decideSide(e flowSide, f Flow) Decision {
 		return d
 	}
 	if d.Reason != "" {
-		return d.allow(d.Reason + "and no policy after it decides")
+		return d.allowWithReason(d.Reason + "and no policy after it decides")
 	}
-	return d.allow(fmt.Sprintf("no policy isolates %s for %s", e.subject.Key(), e.direction))
+	return d.allowWithReason(fmt.Sprintf("no policy isolates %s for %s", e.subject.Key(), e.direction))
 }
 
 // evaluateClusterTier evaluates the ClusterNetworkPolicies of tier t, lowest priority value first and each policy's
@@ -169,17 +169,17 @@ func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowS
 	d.Tier = NetworkPolicy.String()
 	switch {
 	case e.isHairpin():
-		return d.allow(d.Reason + "a pod may always reach itself")
+		return d.allowWithReason(d.Reason + "a pod may always reach itself")
 	case c.peerIsLocalNode(e):
 		// The NetworkPolicy documentation specifies: "Traffic to and from the node where a Pod is running is always
 		// allowed, regardless of the IP address of the Pod or the node."
-		return d.allow(d.Reason + "a pod may always reach its own node")
+		return d.allowWithReason(d.Reason + "a pod may always reach its own node")
 	}
 	for _, p := range isolating {
 		for n, rule := range *p.In(e.direction) {
 			if c.matchRule(p, rule, e, f) {
 				d.Policy, d.Rule = p.Key(), n
-				return d.allow(d.Reason + describeRule(p, n, rule, e.direction))
+				return d.allowWithReason(d.Reason + describeRule(p, n, rule, e.direction))
 			}
 		}
 	}
@@ -187,8 +187,8 @@ func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowS
 	return d
 }
 
-// allow marks d as allowed for the given reason, and returns a copy of d.
-func (d *Decision) allow(reason string) Decision {
+// allowWithReason marks d as allowed for the given reason, and returns a copy of d.
+func (d *Decision) allowWithReason(reason string) Decision {
 	d.Allowed, d.Reason = true, reason
 	return *d
 }
@@ -227,7 +227,7 @@ func (c Cluster) applicablePolicies(t Tier, e flowSide) []Policy {
 
 // Isolating returns the names of the NetworkPolicies that isolate the pod with IP a in direction d.
 func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
-	e := flowSide{direction: d, subject: c.podAt(a)}
+	e := flowSide{direction: d, subject: c.podWithIP(a)}
 	if e.subject == nil {
 		return nil
 	}
@@ -240,7 +240,7 @@ func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
 
 // peerIsLocalNode reports whether the peer is the node on which the subject runs.
 func (c Cluster) peerIsLocalNode(e flowSide) bool {
-	n, ok := c.nodeOf(e.subjectAddr)
+	n, ok := c.nodeOwningPodIP(e.subjectAddr)
 	return e.peer == nil && (isNodeLocal(e.peerAddr) || ok && n.hasAddr(e.peerAddr))
 }
 
@@ -319,8 +319,8 @@ func matchPort(p Port, e flowSide, f Flow) bool {
 
 func selectorMatches(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
 
-// podAt returns the newest pod with IP a. It returns nil if there is none, or if that pod's Namespace is unknown.
-func (c Cluster) podAt(a netip.Addr) *identity.Pod {
+// podWithIP returns the newest pod with IP a. It returns nil if there is none, or if that pod's Namespace is unknown.
+func (c Cluster) podWithIP(a netip.Addr) *identity.Pod {
 	var found *identity.Pod
 	for i, p := range c.Pods {
 		if slices.Contains(p.Addresses, a) && (found == nil || p.Newer(*found)) {
@@ -344,8 +344,8 @@ func (c Cluster) findNamespace(name string) (identity.Namespace, bool) {
 	return c.Namespaces[n], true
 }
 
-// nodeOf returns the node whose pod CIDRs contain a.
-func (c Cluster) nodeOf(a netip.Addr) (Node, bool) {
+// nodeOwningPodIP returns the node whose pod CIDRs contain a.
+func (c Cluster) nodeOwningPodIP(a netip.Addr) (Node, bool) {
 	for _, n := range c.Nodes {
 		if slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
 			return n, true
@@ -358,7 +358,7 @@ func (c Cluster) nodeOf(a netip.Addr) (Node, bool) {
 // pod CIDR, the traffic goes through the WireGuard mesh, so dst observes the sending node's mesh IP. Any other src is
 // returned unchanged.
 func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
-	to, ok := c.nodeOf(dst)
+	to, ok := c.nodeOwningPodIP(dst)
 	if !ok {
 		return src
 	}

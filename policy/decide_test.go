@@ -50,7 +50,7 @@ func tcpPortRange(first, last uint16) policy.Port {
 }
 
 // policyForBarPod returns a NetworkPolicy that isolates the pod coffee/bar in direction d, with the given rules.
-func barPolicy(t *testing.T, d policy.Direction, rules ...policy.Rule) policy.Policy {
+func policyForBarPod(t *testing.T, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := policy.Policy{Namespace: "coffee", Name: "bar", Subject: mustParseSelector(t, "app=bar")}
 	r := policy.Rules(rules)
 	if d == policy.Egress {
@@ -61,7 +61,7 @@ func barPolicy(t *testing.T, d policy.Direction, rules ...policy.Rule) policy.Po
 	return p
 }
 
-func TestDecideNetworkPolicyVerdictsAndReasons(t *testing.T) {
+func TestDecideReturnsVerdictAndReasonForNetworkPolicies(t *testing.T) {
 	shop := policy.Peer{OwnNamespace: true, Pods: mustParseSelector(t, "app=shop")}
 	anyShop := policy.Peer{Namespaces: labels.Everything(), Pods: mustParseSelector(t, "app=shop")}
 	block := func(cidr string, except ...string) policy.Peer {
@@ -84,36 +84,36 @@ func TestDecideNetworkPolicyVerdictsAndReasons(t *testing.T) {
 		reason    string
 	}{
 		{"no policy", nil, "10.244.1.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "no policy isolates coffee/bar for ingress"},
-		{"no rules", []policy.Policy{barPolicy(t, policy.Ingress)}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"ingress does not isolate egress", []policy.Policy{barPolicy(t, policy.Ingress)}, "10.244.2.5", "10.244.1.5", identity.TCP, 80, true, policy.Egress, "no policy isolates coffee/bar for egress"},
-		{"zero rule", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{})}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"own namespace", []policy.Policy{barPolicy(t, policy.Ingress, all(shop))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"same labels elsewhere", []policy.Policy{barPolicy(t, policy.Ingress, all(shop))}, "10.244.2.6", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"every namespace", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{}, all(anyShop))}, "10.244.2.6", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 1 of coffee/bar"},
-		{"outside by a selector of everything", []policy.Policy{barPolicy(t, policy.Ingress, all(policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}))}, "203.0.113.7", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"named port of the subject", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 8080, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"named port of the destination", []policy.Policy{barPolicy(t, policy.Egress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.2.5", "10.244.2.6", identity.TCP, 9090, true, policy.Egress, "egress rule 0 of coffee/bar"},
-		{"named port, the subject's number", []policy.Policy{barPolicy(t, policy.Egress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.2.5", "10.244.2.6", identity.TCP, 8080, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
-		{"end of a range", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 90, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"after a range", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 91, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"other protocol", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.UDP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"echo with ports", []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(0, 65535)}})}, "10.244.1.5", "10.244.2.5", 1, 0, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"echo without ports", []policy.Policy{barPolicy(t, policy.Ingress, all(shop))}, "10.244.1.5", "10.244.2.5", 1, 0, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"pod in a block", []policy.Policy{barPolicy(t, policy.Ingress, all(block("10.244.1.0/24")))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"pod in a hole", []policy.Policy{barPolicy(t, policy.Ingress, all(block("10.244.0.0/16", "10.244.1.4/30")))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"itself", []policy.Policy{barPolicy(t, policy.Ingress), barPolicy(t, policy.Egress)}, "10.244.2.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "traffic from a pod to its own IP stays inside the pod: no policy applies"},
-		{"own node", []policy.Policy{barPolicy(t, policy.Ingress)}, "172.18.0.2", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "a pod's own node may always reach it"},
-		{"own node under its mesh address", []policy.Policy{barPolicy(t, policy.Ingress)}, "10.244.2.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "a pod's own node may always reach it"},
-		{"other node", []policy.Policy{barPolicy(t, policy.Ingress)}, "172.18.0.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"other node in a block", []policy.Policy{barPolicy(t, policy.Ingress, all(block("172.18.0.1/32")))}, "172.18.0.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"its mesh address", []policy.Policy{barPolicy(t, policy.Ingress, all(block("172.18.0.1/32")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
-		{"its mesh address, the node in a hole", []policy.Policy{barPolicy(t, policy.Ingress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"its mesh address in a block of pods", []policy.Policy{barPolicy(t, policy.Ingress, all(block("10.244.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"to a mesh address, the node in a hole", []policy.Policy{barPolicy(t, policy.Egress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.2.5", "10.244.1.1", identity.TCP, 10250, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
-		{"link-local", []policy.Policy{barPolicy(t, policy.Egress)}, "10.244.2.5", "169.254.20.10", identity.UDP, 53, true, policy.Egress, "a pod may always reach its own node"},
-		{"from a link-local address", []policy.Policy{barPolicy(t, policy.Ingress)}, "169.254.20.10", "10.244.2.5", identity.UDP, 53, true, policy.Ingress, "a pod's own node may always reach it"},
-		{"a cloud's metadata", []policy.Policy{barPolicy(t, policy.Egress)}, "10.244.2.5", "169.254.169.254", identity.TCP, 80, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
-		{"not a pod", []policy.Policy{barPolicy(t, policy.Ingress)}, "10.244.2.5", "203.0.113.7", identity.TCP, 80, true, policy.Ingress, "203.0.113.7 is not a pod: no policy applies"},
+		{"no rules", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"ingress does not isolate egress", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "10.244.2.5", "10.244.1.5", identity.TCP, 80, true, policy.Egress, "no policy isolates coffee/bar for egress"},
+		{"zero rule", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{})}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"own namespace", []policy.Policy{policyForBarPod(t, policy.Ingress, all(shop))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"same labels elsewhere", []policy.Policy{policyForBarPod(t, policy.Ingress, all(shop))}, "10.244.2.6", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"every namespace", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{}, all(anyShop))}, "10.244.2.6", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 1 of coffee/bar"},
+		{"outside by a selector of everything", []policy.Policy{policyForBarPod(t, policy.Ingress, all(policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}))}, "203.0.113.7", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"named port of the subject", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 8080, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"named port of the destination", []policy.Policy{policyForBarPod(t, policy.Egress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.2.5", "10.244.2.6", identity.TCP, 9090, true, policy.Egress, "egress rule 0 of coffee/bar"},
+		{"named port, the subject's number", []policy.Policy{policyForBarPod(t, policy.Egress, policy.Rule{AllPeers: true, Ports: []policy.Port{web}})}, "10.244.2.5", "10.244.2.6", identity.TCP, 8080, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
+		{"end of a range", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 90, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"after a range", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.TCP, 91, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"other protocol", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(80, 90)}})}, "10.244.1.5", "10.244.2.5", identity.UDP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"echo with ports", []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPeers: true, Ports: []policy.Port{tcpPortRange(0, 65535)}})}, "10.244.1.5", "10.244.2.5", 1, 0, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"echo without ports", []policy.Policy{policyForBarPod(t, policy.Ingress, all(shop))}, "10.244.1.5", "10.244.2.5", 1, 0, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"pod in a block", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("10.244.1.0/24")))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"pod in a hole", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("10.244.0.0/16", "10.244.1.4/30")))}, "10.244.1.5", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"itself", []policy.Policy{policyForBarPod(t, policy.Ingress), policyForBarPod(t, policy.Egress)}, "10.244.2.5", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "traffic from a pod to its own IP stays inside the pod: no policy applies"},
+		{"own node", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "172.18.0.2", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "a pod's own node may always reach it"},
+		{"own node under its mesh address", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "10.244.2.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "a pod's own node may always reach it"},
+		{"other node", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "172.18.0.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"other node in a block", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("172.18.0.1/32")))}, "172.18.0.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"its mesh address", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("172.18.0.1/32")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, true, policy.Ingress, "ingress rule 0 of coffee/bar"},
+		{"its mesh address, the node in a hole", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"its mesh address in a block of pods", []policy.Policy{policyForBarPod(t, policy.Ingress, all(block("10.244.0.0/16")))}, "10.244.1.1", "10.244.2.5", identity.TCP, 80, false, policy.Ingress, "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"to a mesh address, the node in a hole", []policy.Policy{policyForBarPod(t, policy.Egress, all(block("0.0.0.0/0", "172.18.0.0/16")))}, "10.244.2.5", "10.244.1.1", identity.TCP, 10250, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
+		{"link-local", []policy.Policy{policyForBarPod(t, policy.Egress)}, "10.244.2.5", "169.254.20.10", identity.UDP, 53, true, policy.Egress, "a pod may always reach its own node"},
+		{"from a link-local address", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "169.254.20.10", "10.244.2.5", identity.UDP, 53, true, policy.Ingress, "a pod's own node may always reach it"},
+		{"a cloud's metadata", []policy.Policy{policyForBarPod(t, policy.Egress)}, "10.244.2.5", "169.254.169.254", identity.TCP, 80, false, policy.Egress, "coffee/bar is isolated for egress by coffee/bar and no rule allows it"},
+		{"not a pod", []policy.Policy{policyForBarPod(t, policy.Ingress)}, "10.244.2.5", "203.0.113.7", identity.TCP, 80, true, policy.Ingress, "203.0.113.7 is not a pod: no policy applies"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestDecideAttributesReusedIPToNewestPod(t *testing.T) {
 	ghost := newPod("coffee", "ghost", "10.244.2.6", map[string]string{"app": "shop"})
 	c.Pods[2].Created, ghost.Created = time.Unix(2, 0), time.Unix(1, 0)
 	c.Pods = append(c.Pods, ghost)
-	c.Policies = []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}})}
+	c.Policies = []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}})}
 	if v := policy.Decide(c, policy.Flow{Source: addr("10.244.2.6"), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80}); v.Allowed {
 		t.Errorf("got %+v, want a denial: the IP's previous pod must not count", v.Ingress)
 	}
@@ -167,7 +167,7 @@ func TestDecideAttributesReusedIPToNewestPod(t *testing.T) {
 func TestDecideIgnoresPodOfUnknownNamespace(t *testing.T) {
 	c := testCluster()
 	c.Namespaces = c.Namespaces[:1]
-	c.Policies = []policy.Policy{barPolicy(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustParseSelector(t, "!team"), Pods: labels.Everything()}}})}
+	c.Policies = []policy.Policy{policyForBarPod(t, policy.Ingress, policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustParseSelector(t, "!team"), Pods: labels.Everything()}}})}
 	if v := policy.Decide(c, policy.Flow{Source: addr("10.244.2.6"), Destination: addr("10.244.2.5"), Protocol: identity.TCP, Port: 80}); v.Allowed {
 		t.Errorf("got %+v, want a denial: an unknown namespace must not match as if it had no labels", v.Ingress)
 	}

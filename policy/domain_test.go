@@ -31,7 +31,7 @@ func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 
 // TestDomainRuleMatchesOnlyIPsResolvedBySamePod checks that DNS answers to other pods, or for other names, do not
 // count.
-func TestDecideMatchesDomainsByPodsOwnAnswers(t *testing.T) {
+func TestDomainRuleMatchesOnlyIPsResolvedBySamePod(t *testing.T) {
 	const bar, outside = "10.244.2.5", "203.0.113.7"
 	rules := []policy.Rule{
 		{Action: policy.Accept, Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.com"}}}, Ports: []policy.Port{tcpPortRange(443, 443)}},
@@ -54,7 +54,7 @@ func TestDecideMatchesDomainsByPodsOwnAnswers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := testCluster()
-			c.Policies, c.Answers = []policy.Policy{barClusterPolicy(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.Answer{tt.dnsAnswer}
+			c.Policies, c.Answers = []policy.Policy{clusterPolicyForBarPod(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.Answer{tt.dnsAnswer}
 			got := policy.Decide(c, policy.Flow{Source: addr(bar), Destination: addr(outside), Protocol: identity.TCP, Port: tt.port}).Egress
 			if got.Reason != tt.reason || got.Allowed != (tt.reason == accepts) {
 				t.Errorf("allowed is %t: %s; want %s", got.Allowed, got.Reason, tt.reason)

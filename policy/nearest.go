@@ -43,8 +43,8 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 				m := Miss{p.Key(), n, r.Name, c.ruleMismatches(p, r, e, f)}
 				// On a tie, prefer a domain name rule if the peer is not a pod: an external peer was more likely meant
 				// to match by domain name.
-				named := len(m.Differs) == len(nearest.Differs) && e.peer == nil && r.NamesDomains()
-				if !found || len(m.Differs) < len(nearest.Differs) || named {
+				winsTie := len(m.Differs) == len(nearest.Differs) && e.peer == nil && r.NamesDomains()
+				if !found || len(m.Differs) < len(nearest.Differs) || winsTie {
 					nearest, found = m, true
 				}
 			}
@@ -65,7 +65,7 @@ func Isolating(c Cluster, f Flow, d Direction, t Tier) []Policy {
 // sideOf returns f as seen from its source (Egress) or its destination (Ingress).
 func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 	f.Source = c.Shown(f.Source, f.Destination)
-	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
+	src, dst := c.podWithIP(f.Source), c.podWithIP(f.Destination)
 	if d == Egress {
 		return flowSide{Egress, src, f.Source, dst, f.Destination}
 	}

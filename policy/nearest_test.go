@@ -10,7 +10,7 @@ import (
 
 // TestNearMissIsReportedOnlyForDeniedFlows checks on random clusters that every near miss (the rule that came closest
 // to allowing a flow) lists a mismatch, and that an allowed flow has no near miss.
-func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
+func TestNearMissIsReportedOnlyForDeniedFlows(t *testing.T) {
 	nearMisses := 0
 	for s := range uint64(150) {
 		r := random.New(s)

@@ -12,7 +12,7 @@ import (
 
 // TestRulesOverSizeLimitFailClosed checks that Bounded replaces only the rules over the limit. An Accept rule becomes a
 // rule that matches nothing, and a Deny or Pass rule becomes a rule that denies everything.
-func TestBoundedFailsOversizedRulesClosed(t *testing.T) {
+func TestRulesOverSizeLimitFailClosed(t *testing.T) {
 	ports := func(n int) []Port {
 		out := make([]Port, n)
 		for i := range out {

@@ -12,8 +12,8 @@ import (
 )
 
 // clusterPolicyForBarPod returns a ClusterNetworkPolicy that selects the pod coffee/bar in direction d.
-func barClusterPolicy(t *testing.T, tier policy.Tier, name string, d policy.Direction, rules ...policy.Rule) policy.Policy {
-	p := barPolicy(t, d, rules...)
+func clusterPolicyForBarPod(t *testing.T, tier policy.Tier, name string, d policy.Direction, rules ...policy.Rule) policy.Policy {
+	p := policyForBarPod(t, d, rules...)
 	p.Tier = tier
 	p.Namespace = ""
 	p.Name = name
@@ -48,37 +48,37 @@ func TestDecideEvaluatesTiersInOrder(t *testing.T) {
 		tier      string
 		reason    string
 	}{
-		{"Admin denies", []policy.Policy{barClusterPolicy(t, admin, "a", in, deny), barPolicy(t, in, accept)}, in, fromShop, false, "Admin", "Admin ingress rule 0 of a denies it"},
-		{"Admin accepts", []policy.Policy{barClusterPolicy(t, admin, "a", in, accept), barPolicy(t, in)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
-		{"Admin says nothing", []policy.Policy{barClusterPolicy(t, admin, "a", in), barPolicy(t, in)}, in, fromShop, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"Admin does not match", []policy.Policy{barClusterPolicy(t, admin, "a", in, act(policy.Deny, shop))}, in, "203.0.113.7", true, "", "no policy isolates coffee/bar for ingress"},
-		{"first rule first", []policy.Policy{barClusterPolicy(t, admin, "a", in, act(policy.Accept, shop), deny)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
-		{"zero rule", []policy.Policy{barClusterPolicy(t, admin, "a", in, policy.Rule{}, deny)}, in, fromShop, false, "Admin", "Admin ingress rule 1 of a denies it"},
-		{"lower priority value first", []policy.Policy{withPriority(barClusterPolicy(t, admin, "a", in, deny), 2), withPriority(barClusterPolicy(t, admin, "b", in, accept), 1)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of b accepts it"},
-		{"ties by name", []policy.Policy{barClusterPolicy(t, admin, "b", in, deny), barClusterPolicy(t, admin, "a", in, accept)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
-		{"priorities do not overflow", []policy.Policy{withPriority(barClusterPolicy(t, admin, "a", in, deny), 1<<31-1), withPriority(barClusterPolicy(t, admin, "b", in, accept), -1<<31)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of b accepts it"},
-		{"pass skips the tier", []policy.Policy{barClusterPolicy(t, admin, "a", in, pass, deny), withPriority(barClusterPolicy(t, admin, "b", in, deny), 1), barPolicy(t, in, accept)}, in, fromShop, true, "NetworkPolicy", "Admin ingress rule 0 of a passes it on, ingress rule 0 of coffee/bar"},
-		{"pass to nobody", []policy.Policy{barClusterPolicy(t, admin, "a", in, pass)}, in, fromShop, true, "", "Admin ingress rule 0 of a passes it on, and no policy after it decides"},
-		{"pass twice", []policy.Policy{barClusterPolicy(t, admin, "a", in, pass), barClusterPolicy(t, baseline, "b", in, pass, deny)}, in, fromShop, true, "", "Admin ingress rule 0 of a passes it on, Baseline ingress rule 0 of b passes it on, and no policy after it decides"},
-		{"Baseline denies", []policy.Policy{barClusterPolicy(t, baseline, "b", in, deny)}, in, fromShop, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
-		{"NetworkPolicy overrides Baseline", []policy.Policy{barClusterPolicy(t, baseline, "b", in, deny), barPolicy(t, in, accept)}, in, fromShop, true, "NetworkPolicy", "ingress rule 0 of coffee/bar"},
-		{"NetworkPolicy is final", []policy.Policy{barClusterPolicy(t, baseline, "b", in, accept), barPolicy(t, in)}, in, fromShop, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"a pod of no NetworkPolicy's direction", []policy.Policy{barClusterPolicy(t, baseline, "b", in, deny), barPolicy(t, out)}, in, fromShop, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
-		{"itself, isolated", []policy.Policy{barClusterPolicy(t, baseline, "b", in, deny), barPolicy(t, in)}, in, self, true, "NetworkPolicy", "a pod may always reach itself"},
-		{"itself, Admin", []policy.Policy{barClusterPolicy(t, admin, "a", in, deny), barPolicy(t, in)}, in, self, false, "Admin", "Admin ingress rule 0 of a denies it"},
-		{"itself, Admin, sending", []policy.Policy{barClusterPolicy(t, admin, "a", out, deny), barPolicy(t, out)}, out, self, false, "Admin", "Admin egress rule 0 of a denies it"},
-		{"itself, Baseline", []policy.Policy{barClusterPolicy(t, baseline, "b", in, deny)}, in, self, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
-		{"from its own node", []policy.Policy{barClusterPolicy(t, admin, "a", in, act(policy.Deny, network))}, in, own, true, "", "a pod's own node may always reach it"},
-		{"to its own node", []policy.Policy{barPolicy(t, out)}, out, own, true, "NetworkPolicy", "a pod may always reach its own node"},
-		{"to its own node, Admin", []policy.Policy{barClusterPolicy(t, admin, "a", out, act(policy.Deny, workers)), barPolicy(t, out)}, out, own, false, "Admin", "Admin egress rule 0 of a denies it"},
-		{"to its own node's mesh address", []policy.Policy{barClusterPolicy(t, baseline, "a", out, act(policy.Deny, workers))}, out, ownMesh, false, "Baseline", "Baseline egress rule 0 of a denies it"},
-		{"to another node", []policy.Policy{barClusterPolicy(t, baseline, "a", out, act(policy.Deny, workers))}, out, other, true, "", "no policy isolates coffee/bar for egress"},
-		{"to a network", []policy.Policy{barClusterPolicy(t, baseline, "a", out, act(policy.Deny, network))}, out, other, false, "Baseline", "Baseline egress rule 0 of a denies it"},
-		{"accepted to what only a Node object names", []policy.Policy{barClusterPolicy(t, admin, "a", out, act(policy.Accept, workers), act(policy.Deny, network))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 1 of a denies it"},
-		{"passed on to what only a Node object names", []policy.Policy{barClusterPolicy(t, admin, "a", out, act(policy.Pass, workers), act(policy.Deny, network))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 1 of a denies it"},
-		{"denied to what only a Node object names", []policy.Policy{barClusterPolicy(t, admin, "a", out, act(policy.Deny, workers))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 0 of a denies it"},
-		{"from what only a Node object names", []policy.Policy{barPolicy(t, in)}, in, statusOnlyIP, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
-		{"a named rule", []policy.Policy{barClusterPolicy(t, admin, "a", in, policy.Rule{Name: "keep out", Action: policy.Deny, AllPeers: true, AllPorts: true})}, in, fromShop, false, "Admin", "Admin ingress rule 0 of a (keep out) denies it"},
+		{"Admin denies", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, deny), policyForBarPod(t, in, accept)}, in, fromShop, false, "Admin", "Admin ingress rule 0 of a denies it"},
+		{"Admin accepts", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, accept), policyForBarPod(t, in)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
+		{"Admin says nothing", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in), policyForBarPod(t, in)}, in, fromShop, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"Admin does not match", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, act(policy.Deny, shop))}, in, "203.0.113.7", true, "", "no policy isolates coffee/bar for ingress"},
+		{"first rule first", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, act(policy.Accept, shop), deny)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
+		{"zero rule", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, policy.Rule{}, deny)}, in, fromShop, false, "Admin", "Admin ingress rule 1 of a denies it"},
+		{"lower priority value first", []policy.Policy{withPriority(clusterPolicyForBarPod(t, admin, "a", in, deny), 2), withPriority(clusterPolicyForBarPod(t, admin, "b", in, accept), 1)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of b accepts it"},
+		{"ties by name", []policy.Policy{clusterPolicyForBarPod(t, admin, "b", in, deny), clusterPolicyForBarPod(t, admin, "a", in, accept)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of a accepts it"},
+		{"priorities do not overflow", []policy.Policy{withPriority(clusterPolicyForBarPod(t, admin, "a", in, deny), 1<<31-1), withPriority(clusterPolicyForBarPod(t, admin, "b", in, accept), -1<<31)}, in, fromShop, true, "Admin", "Admin ingress rule 0 of b accepts it"},
+		{"pass skips the tier", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, pass, deny), withPriority(clusterPolicyForBarPod(t, admin, "b", in, deny), 1), policyForBarPod(t, in, accept)}, in, fromShop, true, "NetworkPolicy", "Admin ingress rule 0 of a passes it on, ingress rule 0 of coffee/bar"},
+		{"pass to nobody", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, pass)}, in, fromShop, true, "", "Admin ingress rule 0 of a passes it on, and no policy after it decides"},
+		{"pass twice", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, pass), clusterPolicyForBarPod(t, baseline, "b", in, pass, deny)}, in, fromShop, true, "", "Admin ingress rule 0 of a passes it on, Baseline ingress rule 0 of b passes it on, and no policy after it decides"},
+		{"Baseline denies", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny)}, in, fromShop, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
+		{"NetworkPolicy overrides Baseline", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny), policyForBarPod(t, in, accept)}, in, fromShop, true, "NetworkPolicy", "ingress rule 0 of coffee/bar"},
+		{"NetworkPolicy is final", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, accept), policyForBarPod(t, in)}, in, fromShop, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"a pod of no NetworkPolicy's direction", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny), policyForBarPod(t, out)}, in, fromShop, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
+		{"itself, isolated", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny), policyForBarPod(t, in)}, in, self, true, "NetworkPolicy", "a pod may always reach itself"},
+		{"itself, Admin", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, deny), policyForBarPod(t, in)}, in, self, false, "Admin", "Admin ingress rule 0 of a denies it"},
+		{"itself, Admin, sending", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, deny), policyForBarPod(t, out)}, out, self, false, "Admin", "Admin egress rule 0 of a denies it"},
+		{"itself, Baseline", []policy.Policy{clusterPolicyForBarPod(t, baseline, "b", in, deny)}, in, self, false, "Baseline", "Baseline ingress rule 0 of b denies it"},
+		{"from its own node", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, act(policy.Deny, network))}, in, own, true, "", "a pod's own node may always reach it"},
+		{"to its own node", []policy.Policy{policyForBarPod(t, out)}, out, own, true, "NetworkPolicy", "a pod may always reach its own node"},
+		{"to its own node, Admin", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, act(policy.Deny, workers)), policyForBarPod(t, out)}, out, own, false, "Admin", "Admin egress rule 0 of a denies it"},
+		{"to its own node's mesh address", []policy.Policy{clusterPolicyForBarPod(t, baseline, "a", out, act(policy.Deny, workers))}, out, ownMesh, false, "Baseline", "Baseline egress rule 0 of a denies it"},
+		{"to another node", []policy.Policy{clusterPolicyForBarPod(t, baseline, "a", out, act(policy.Deny, workers))}, out, other, true, "", "no policy isolates coffee/bar for egress"},
+		{"to a network", []policy.Policy{clusterPolicyForBarPod(t, baseline, "a", out, act(policy.Deny, network))}, out, other, false, "Baseline", "Baseline egress rule 0 of a denies it"},
+		{"accepted to what only a Node object names", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, act(policy.Accept, workers), act(policy.Deny, network))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 1 of a denies it"},
+		{"passed on to what only a Node object names", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, act(policy.Pass, workers), act(policy.Deny, network))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 1 of a denies it"},
+		{"denied to what only a Node object names", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", out, act(policy.Deny, workers))}, out, statusOnlyIP, false, "Admin", "Admin egress rule 0 of a denies it"},
+		{"from what only a Node object names", []policy.Policy{policyForBarPod(t, in)}, in, statusOnlyIP, false, "NetworkPolicy", "coffee/bar is isolated for ingress by coffee/bar and no rule allows it"},
+		{"a named rule", []policy.Policy{clusterPolicyForBarPod(t, admin, "a", in, policy.Rule{Name: "keep out", Action: policy.Deny, AllPeers: true, AllPorts: true})}, in, fromShop, false, "Admin", "Admin ingress rule 0 of a (keep out) denies it"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -119,7 +119,7 @@ func checkSelfTrafficAllowed(t *testing.T, c policy.Cluster, f policy.Flow) {
 
 func TestDecideSelectsSubjectsByNamespaceLabels(t *testing.T) {
 	c := testCluster()
-	p := barClusterPolicy(t, policy.Admin, "a", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
+	p := clusterPolicyForBarPod(t, policy.Admin, "a", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 	p.Namespaces, p.Subject = mustParseSelector(t, "!team"), labels.Everything()
 	c.Policies = []policy.Policy{p}
 	for to, want := range map[string]bool{"10.244.2.5": true, "10.244.2.6": false} {
@@ -132,7 +132,7 @@ func TestDecideSelectsSubjectsByNamespaceLabels(t *testing.T) {
 
 // TestDecideFailsClosedForUnknownPodIP checks that an IP in a pod CIDR that belongs to no known pod matches every Deny
 // rule with a pod selector, but no Accept or Pass rule with a pod selector.
-func TestDecideTreatsUnknownPodIPAsAnyPod(t *testing.T) {
+func TestDecideFailsClosedForUnknownPodIP(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	nobody := policy.Peer{Namespaces: mustParseSelector(t, "team=nobody"), Pods: labels.Everything()}
 	network := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}
@@ -148,18 +148,18 @@ func TestDecideTreatsUnknownPodIPAsAnyPod(t *testing.T) {
 		peerIP    string
 		want      bool
 	}{
-		{"denied as a pod", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.77", false},
-		{"denied as a destination", barClusterPolicy(t, baseline, "a", out, rule(policy.Deny, nobody)), out, "10.244.1.77", false},
-		{"not accepted before", barClusterPolicy(t, admin, "a", in, rule(policy.Accept, nobody), rule(policy.Deny, nobody)), in, "10.244.1.77", false},
-		{"not passed before", barClusterPolicy(t, admin, "a", in, rule(policy.Pass, nobody), rule(policy.Deny, nobody)), in, "10.244.1.77", false},
-		{"accepted by its address", barClusterPolicy(t, admin, "a", in, rule(policy.Accept, network), rule(policy.Deny, nobody)), in, "10.244.1.77", true},
-		{"at the port", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody, port(80))), in, "10.244.1.77", false},
-		{"at another port", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody, port(81))), in, "10.244.1.77", true},
-		{"at a port whose name it may have", barClusterPolicy(t, admin, "a", out, rule(policy.Deny, nobody, web)), out, "10.244.1.77", false},
-		{"at a port whose name is the subject's", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody, web)), in, "10.244.1.77", true},
-		{"a known pod", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.5", true},
-		{"a node in the mesh", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.1", true},
-		{"outside of the cluster", barClusterPolicy(t, admin, "a", in, rule(policy.Deny, nobody)), in, "203.0.113.7", true},
+		{"denied as a pod", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.77", false},
+		{"denied as a destination", clusterPolicyForBarPod(t, baseline, "a", out, rule(policy.Deny, nobody)), out, "10.244.1.77", false},
+		{"not accepted before", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Accept, nobody), rule(policy.Deny, nobody)), in, "10.244.1.77", false},
+		{"not passed before", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Pass, nobody), rule(policy.Deny, nobody)), in, "10.244.1.77", false},
+		{"accepted by its address", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Accept, network), rule(policy.Deny, nobody)), in, "10.244.1.77", true},
+		{"at the port", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody, port(80))), in, "10.244.1.77", false},
+		{"at another port", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody, port(81))), in, "10.244.1.77", true},
+		{"at a port whose name it may have", clusterPolicyForBarPod(t, admin, "a", out, rule(policy.Deny, nobody, web)), out, "10.244.1.77", false},
+		{"at a port whose name is the subject's", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody, web)), in, "10.244.1.77", true},
+		{"a known pod", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.5", true},
+		{"a node in the mesh", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody)), in, "10.244.1.1", true},
+		{"outside of the cluster", clusterPolicyForBarPod(t, admin, "a", in, rule(policy.Deny, nobody)), in, "203.0.113.7", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 // could then be any pod, so evaluation fails closed: the peer matches every Deny rule that selects pods, and no Accept
 // rule that selects pods.
 func (c Cluster) peerIsUnknownPod(e flowSide) bool {
-	if _, inside := c.nodeOf(e.peerAddr); !inside || e.peer != nil {
+	if _, inside := c.nodeOwningPodIP(e.peerAddr); !inside || e.peer != nil {
 		return false
 	}
 	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.hasAddr(e.peerAddr) })

@@ -11,12 +11,12 @@ func auditModeMutants() []mutant {
 		{
 			name: "an unknown mode is treated as audit mode", file: "policy/audit.go",
 			right: "return Enforce, false", wrong: "return Audit, false",
-			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation", says: "audti",
+			pkg: "./policy", test: "TestAuditModeRequiresExactAnnotationValue", says: "audti",
 		},
 		{
 			name: "a namespace's audit mode applies to ClusterNetworkPolicies", file: "policy/audit.go",
 			right: "p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)", wrong: "p.Mode == Unsaid && Audits(namespace)",
-			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation",
+			pkg: "./policy", test: "TestAuditModeRequiresExactAnnotationValue",
 		},
 		{
 			name: "a policy's expiry is not compiled into the rules", file: "policy/compile/schedule.go",

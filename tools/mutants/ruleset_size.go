@@ -60,12 +60,12 @@ func dispatchAndLimitMutants() []mutant {
 		{
 			name: "an oversized Deny rule denies nothing", file: "policy/size_limit.go",
 			right: "if r.Action == Accept {", wrong: "if true {",
-			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "a denial",
+			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", says: "a denial",
 		},
 		{
 			name: "empty rules do not count toward the size limit", file: "policy/size_limit.go",
 			right: "n = max(n, 1)", wrong: "",
-			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "empty rules",
+			pkg: "./policy", test: "TestRulesOverSizeLimitFailClosed", says: "empty rules",
 		},
 		{
 			name: "the number of rules in a policy is unbounded", file: "policy/kube/kube.go",
