@@ -11,9 +11,10 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The decision diagram variables that describe a connection from the subject pod's side. Each constant starts a group.
-// Labels and port names have one variable per key, numbered from the start of their group. The first variable of a
-// namespace group is the namespace's name.
+// The decision diagram variables that describe a connection from the side of the subject (the pod whose policies are
+// evaluated). Each constant is the first number of a group of variables, and the top 8 bits of a variable identify its
+// group. A group for labels or port names has one variable per label key or port name. In a namespace group, the first
+// variable is the namespace's name.
 const (
 	subjectNamespace diagramVar = iota << 24
 	subjectLabels
@@ -23,13 +24,14 @@ const (
 	nodeLabels
 	peerDomain  // index into connectionSpace.domains; higher values represent all other names
 	peerNetwork // index into connectionSpace.networks
-	portNumber  // position on the port axis (see numProtocolSlots)
+	portNumber  // protocol and port, encoded as protocolSlot<<16 | port (see numProtocolSlots)
 	portNames   // one variable per port name, which is 1 if the destination port has that name
 )
 
 func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
 
-// The values of the peerType variable. NetworkPolicies cannot deny samePod and the types after it.
+// The values of the varPeerType variable. The order matters: peerSamePod and the values after it are the peers that a
+// NetworkPolicy always allows.
 const (
 	otherPod uint32 = iota
 	externalPeer
@@ -66,10 +68,12 @@ const labelUnset = 0
 // connectionSpace translates selectors, peers and ports of policies into regions of a decision diagram.
 type connectionSpace struct {
 	*decisionDiagram
-	labelKeys, labelValues *stringTable // numbers for label keys and port names, and for label values
+	// labelKeys numbers the label keys and port names; labelValues numbers the label values
+	labelKeys, labelValues *stringTable
 	networks, domains      []*End
-	// declaredLabels holds namespace labels by label key and namespace name. A key that neither version sets on a
-	// namespace may have any value there, because the manifests need not be the only source of its labels.
+	// declaredLabels holds the namespaces' labels in both versions, indexed by label key and then by namespace name. If
+	// neither version sets a key on a namespace, the analysis assumes that the label may have any value, because the
+	// namespace may also get labels from outside the compared manifests.
 	declaredLabels map[string]map[string][numVersions]labels.Set
 }
 
@@ -96,12 +100,14 @@ func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
 	return s
 }
 
-// allConnections returns the region in which the peer type, network and port have valid values.
+// allConnections returns the region of all valid connections: those whose peer type, network and port variables are in
+// range.
 func (s *connectionSpace) allConnections() region {
 	r := s.and(s.where(peerType, span{0, numPeerTypes}), s.where(peerNetwork, span{0, uint32(len(s.networks))}))
 	return s.and(r, s.where(portNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
 }
 
+// whereValueIn returns the connections in which the label variable v has one of the given values.
 func (s *connectionSpace) whereValueIn(v diagramVar, texts ...string) region {
 	spans := make([]span, len(texts))
 	for i, text := range texts {
@@ -110,7 +116,8 @@ func (s *connectionSpace) whereValueIn(v diagramVar, texts ...string) region {
 	return s.where(v, spans...)
 }
 
-// selectorRegion returns the region in which the labels of a variable group match selector in the given version.
+// selectorRegion returns the connections whose labels match selector. group specifies which labels are tested (for
+// example varPeerLabels), and version selects the namespace labels from before or after the change.
 func (s *connectionSpace) selectorRegion(group diagramVar, selector labels.Selector, version int) region {
 	if selector == nil {
 		return emptyRegion
@@ -157,7 +164,8 @@ func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
 	return s.and(namespaces, s.selectorRegion(subjectLabels, p.Subject, version))
 }
 
-// peerRegions returns one region for each selector of a rule, one for all its CIDRs and one for all its domain names.
+// peerRegions returns the connections that match the peers of rule r: one region for each selector, one region for all
+// CIDRs, and one region for all domain names.
 func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version int) (out []region) {
 	if r.AllPeers {
 		return []region{fullRegion}
@@ -184,6 +192,7 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version in
 	return append(out, s.where(peerNetwork, networks...), s.where(peerDomain, domains...))
 }
 
+// matchingSpans returns the indexes of the endpoints that satisfy matches, each as a one-value span.
 func matchingSpans(ends []*End, matches func(*End) bool) (out []span) {
 	for i, e := range ends {
 		if matches(e) {
@@ -204,7 +213,8 @@ func (s *connectionSpace) podPeerRegion(peer policy.Peer, policyNamespace string
 	return s.or(as(otherPod, peerNamespace, peerLabels), as(samePod, subjectNamespace, subjectLabels))
 }
 
-// portRegions returns one region for all port numbers of a rule and one for each port name.
+// portRegions returns the connections that match the ports of rule r: one region for all numeric ports, and one region
+// for each named port.
 func (s *connectionSpace) portRegions(r policy.Rule, d policy.Direction) []region {
 	if r.AllPorts {
 		return []region{fullRegion}

@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// region is a set of connections, represented as a node of a reduced, ordered decision diagram with integer variables
-// and interval edges. Within one diagram, equal sets have equal region values.
+// region is a set of connections. It is an index into decisionDiagram.nodes, the nodes of a reduced, ordered decision
+// diagram in which each node tests one integer variable and has one edge per interval of values. Within one diagram,
+// equal sets have the same index, so regions can be compared with ==.
 type region int32
 
 const (
@@ -16,7 +17,8 @@ const (
 	fullRegion
 )
 
-// diagramVar is one property of a connection, such as the value of a label. Lower variables are tested first.
+// diagramVar identifies one property of a connection, such as the value of a label. The diagram tests variables with
+// lower numbers first.
 type diagramVar uint32
 
 // span is the half-open interval [first, end) of a variable's values.
@@ -24,6 +26,7 @@ type span struct{ first, end uint32 }
 
 const endOfValues = math.MaxUint32
 
+// singleValueSpan returns the span that contains only value.
 func singleValue(value uint32) span { return span{value, value + 1} }
 
 // spanSet is a sorted list of spans that neither overlap nor touch.
@@ -44,7 +47,8 @@ func (ss spanSet) contains(value uint32) bool {
 	return slices.ContainsFunc(ss, func(s span) bool { return s.first <= value && value < s.end })
 }
 
-// diagramEdge leads to a child region for the values from the previous edge's end up to, but excluding, its own.
+// diagramEdge leads from a node to a child region. The edge covers the variable's values from the previous edge's end
+// (inclusive) to this edge's end (exclusive).
 type diagramEdge struct {
 	end uint32
 	to  region
@@ -55,7 +59,8 @@ type diagramNode struct {
 	edges    []diagramEdge
 }
 
-// setOperator is a binary set operation, encoded as a truth table: bit 2a+b is the result for the operands a and b.
+// setOperator is a binary set operation, encoded as a 4-bit truth table. With a and b being 1 if an element is in the
+// first and second operand, bit number 2*a+b says whether the element is in the result.
 type setOperator uint8
 
 const (
@@ -69,11 +74,12 @@ type operationKey struct {
 	a, b     region
 }
 
-// maxSteps limits time and memory, because comparing selectors is as hard as Boolean satisfiability.
+// maxSteps limits the number of edges that a diagram's set operations may visit, which bounds time and memory. The
+// limit is needed because comparing selectors is as hard as Boolean satisfiability.
 const maxSteps = 8_000_000
 
-// decisionDiagram stores regions and caches operations on them. After it has exceeded maxSteps, its results are
-// meaningless.
+// decisionDiagram stores regions and caches set operations on them. Once the step count exceeds maxSteps, the
+// operations return meaningless results, so callers must check overStepLimit.
 type decisionDiagram struct {
 	nodes          []diagramNode
 	regionByKey    map[string]region
@@ -108,6 +114,7 @@ func appendEdge(edges []diagramEdge, end uint32, to region) []diagramEdge {
 	return edges
 }
 
+// intern returns the region that tests v and has the given edges, reusing an identical node if one exists.
 func (d *decisionDiagram) intern(v diagramVar, edges []diagramEdge) region {
 	if len(edges) == 1 {
 		return edges[0].to
@@ -178,6 +185,7 @@ func (d *decisionDiagram) apply(o setOperator, a, b region) region {
 	return r
 }
 
+// edgesFor returns the edges of r for variable v. If r does not test v, a single edge leads back to r.
 func (d *decisionDiagram) edgesFor(r region, v diagramVar) []diagramEdge {
 	if d.nodes[r].variable == v {
 		return d.nodes[r].edges
@@ -186,7 +194,7 @@ func (d *decisionDiagram) edgesFor(r region, v diagramVar) []diagramEdge {
 }
 
 // valueBounds returns the values that each variable takes in the non-empty region r, and omits variables that take
-// every value. known caches the results.
+// every value. The map known caches the results by region.
 func (d *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]spanSet) map[diagramVar]spanSet {
 	if out, ok := known[r]; ok || r <= fullRegion {
 		return out

@@ -37,36 +37,39 @@ const (
 
 // End is a traffic endpoint (pod, node IP, external CIDR or domain name) in both versions of the cluster.
 type End struct {
-	Sort         Sort
-	Name         string                // pod namespace/name, node name, CIDR or domain name
-	Labels       map[string]string     // pod labels after the change
-	Address      netip.Addr            // node IP
-	sampleAddrs  [2]netip.Addr         // for a CIDR or domain name, a representative IP for each IP family
-	prefix       netip.Prefix          // the CIDR of a Network endpoint; it excludes subnets
-	subnets      []*End                // narrower CIDRs within this one that have their own End
-	supernet     *End                  // the narrowest CIDR endpoint that contains this one
-	unreferenced bool                  // no policy mentions this CIDR
-	added        bool                  // the pod exists only after the change, so classIDs[0] is a placeholder
-	classIDs     [numVersions][2]int32 // addrClass index by version and IP family, or noIndex if it has no such IP
-	nodeIDs      [numVersions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
-	groupID      int32                 // index of its endpointGroup
-	pods         [numVersions]*identity.Pod
+	Sort        Sort
+	Name        string            // pod namespace/name, node name, CIDR or domain name
+	Labels      map[string]string // pod labels after the change
+	Address     netip.Addr        // node IP
+	sampleAddrs [2]netip.Addr     // for a CIDR or domain name, a representative IP for each IP family
+	// the CIDR of a Network endpoint; the endpoint represents this CIDR minus the CIDRs in subnets
+	prefix       netip.Prefix
+	subnets      []*End // the Network endpoints whose CIDRs lie directly within prefix
+	supernet     *End   // the narrowest other Network endpoint whose CIDR contains prefix
+	unreferenced bool   // no policy mentions this CIDR
+	added        bool   // the pod exists only after the change, so classIDs[0] is a placeholder
+	// equivalence class (addrClass) index by version and IP family, or noIndex if the endpoint has no IP of the family
+	classIDs [numVersions][2]int32
+	nodeIDs  [numVersions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
+	groupID  int32                 // index of this endpoint's group in differ.endpointGroups
+	pods     [numVersions]*identity.Pod
 }
 
-// Place is the location of a pod relative to the other endpoint of a pair.
+// Place describes where a pod runs relative to the other endpoint of a connection, for example on the node that it
+// connects to.
 type Place uint8
 
 // The relative locations of a pod and the other endpoint.
 const (
 	Apart      Place = iota // the other endpoint is not the pod's own node
-	OwnNode                 // the pod runs on that node in both versions
-	FormerNode              // the pod runs on that node only before the change
-	LaterNode               // the pod runs on that node only after the change
+	OwnNode                 // the other endpoint is the pod's own node in both versions
+	FormerNode              // the other endpoint is the pod's own node only before the change
+	LaterNode               // the other endpoint is the pod's own node only after the change
 	Itself                  // the pod connects to itself through a Service
 )
 
-// Line is one verdict change. It applies to every pair of a subject and a peer that share an IP family and whose
-// relative location is Place.
+// Line is one entry of the diff: a verdict change. It applies to every pair of a pod in Subjects and a peer in Others,
+// provided that the two share an IP family and their relative location equals Place.
 type Line struct {
 	// Direction is the direction whose decision changes. Subjects are the pods whose policies make that decision.
 	Direction policy.Direction
@@ -96,8 +99,9 @@ type Result struct {
 	// Gone and Fresh list the removed and the added pods and nodes. Their flows are not compared.
 	Gone, Fresh []string
 	Ends        []*End // all endpoints that were compared
-	// Selectors lists changes for hypothetical pods that Lines does not cover. TooComplex is true if computing them
-	// exceeded the step limit. Only Compare sets the two fields.
+	// Selectors lists the changes for hypothetical pods (any pod that a selector could match) that Lines does not
+	// cover. TooComplex is true if the selector analysis exceeded its step limit. Compare sets both fields; Between
+	// does not.
 	Selectors  []SelectorLine
 	TooComplex bool
 }
@@ -157,19 +161,21 @@ func sortInPlace(names []string) []string {
 
 // differ collects the endpoints of both cluster versions and the verdict changes between them.
 type differ struct {
-	profileTable             *profileTable
-	snapshots                [numVersions]*snapshot
-	endpoints                []*End
-	nodeIDs                  map[string]int32 // node index by node name
-	endpointGroups           []*endpointGroup
-	changesByProfiles        map[[4]int32][]*verdictChange // cache of compareProfiles, keyed by its four profile IDs
-	changeByCauses           map[[4]int32]*verdictChange   // cache of changeForCauses, keyed by its four cause IDs
+	profileTable   *profileTable
+	snapshots      [numVersions]*snapshot
+	endpoints      []*End
+	nodeIDs        map[string]int32 // node index by node name
+	endpointGroups []*endpointGroup
+	// cache of compareProfiles results, keyed by the ingress and egress port profile IDs before and after
+	changesByProfiles map[[4]int32][]*verdictChange
+	// cache of changeForCauses results, keyed by the ingress and egress cause IDs before and after
+	changeByCauses           map[[4]int32]*verdictChange
 	uniqueChanges            map[string]*verdictChange
 	peerGroupsByLine         map[lineKey][]int32
 	removedNames, addedNames []string
 }
 
-// recordUnpaired records a pod or node that exists only in version v.
+// recordAddedOrRemoved records a pod or node that exists only in version v: as removed if v is 0, otherwise as added.
 func (d *differ) recordUnpaired(v int, name string) {
 	if v == 0 {
 		d.removedNames = append(d.removedNames, name)
@@ -178,8 +184,8 @@ func (d *differ) recordUnpaired(v int, name string) {
 	}
 }
 
-// collectPods adds an End for each pod that has an IP in both versions. It returns the pods that have one only after
-// the change.
+// collectPods adds an End for each pod that has an IP in both versions. It returns Ends for the pods that have an IP
+// only after the change.
 func (d *differ) collectPods() (added []*End) {
 	d.nodeIDs = map[string]int32{}
 	for _, w := range d.snapshots {
@@ -221,7 +227,7 @@ func (d *differ) collectPods() (added []*End) {
 	return added
 }
 
-// addWorkloads adds an End for each added pod, unless it is only another replica of an existing workload.
+// addNewWorkloads adds an End for each added pod, unless the pod is only another replica of an existing workload.
 func (d *differ) addWorkloads(added []*End) {
 	template := func(p *identity.Pod) string {
 		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
@@ -243,11 +249,13 @@ func (d *differ) addWorkloads(added []*End) {
 	}
 }
 
+// unsetIndexes returns a table by version and IP family in which every entry is noIndex.
 func emptyIndexes() [numVersions][2]int32 {
 	return [numVersions][2]int32{{noIndex, noIndex}, {noIndex, noIndex}}
 }
 
-// shareFamily reports whether a and b, an endpoint's class IDs in two versions, both have an IP of the same family.
+// shareIPFamily reports whether an endpoint has an IP of the same family in both versions. a and b are its class IDs by
+// family, before and after the change.
 func shareFamily(a, b [2]int32) bool {
 	return a[0] != noIndex && b[0] != noIndex || a[1] != noIndex && b[1] != noIndex
 }

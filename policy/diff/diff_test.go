@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// randomChange returns a random cluster and a modified copy. It adds and removes policies, and sometimes changes
+// randomClusterChange returns a random cluster and a modified copy. It adds and removes policies, and sometimes changes
 // labels, pods or nodes.
 func randomChange(r *rand.Rand) (before, after policy.Cluster) {
 	before = random.Cluster(r)
@@ -88,7 +88,8 @@ func (d *diffChecker) podKeyAt(v int, a netip.Addr) identity.PodKey {
 	return found.Key()
 }
 
-// diffChecker holds the result of Between and both clusters, in order to check the result against policy.Decide.
+// diffChecker holds the result of Between and both clusters, in order to verify the result against the reference
+// evaluator, policy.Decide.
 type diffChecker struct {
 	clusters    [numVersions]policy.Cluster
 	endpoints   []*End
@@ -157,8 +158,8 @@ func turnsOfLines(lines []Line) (all [][]Turn) {
 	return all
 }
 
-// randomPorts returns three random pairs of protocol and port, biased toward ports in and near those of random
-// policies.
+// randomPorts returns three random protocol and port pairs. The ports are biased toward the ports that randomly
+// generated policies use, so that rules often match.
 func randomPorts(r *rand.Rand) []policy.Flow {
 	all := []policy.Flow{{Protocol: 1}}
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
@@ -168,7 +169,8 @@ func randomPorts(r *rand.Rand) []policy.Flow {
 	return all[:3]
 }
 
-// sampleEndpoints returns all endpoints except most of the CIDRs, of which there may be hundreds.
+// sampleEndpoints returns all pods, nodes and domain names, but only a small random sample of the CIDR endpoints,
+// because there may be hundreds.
 func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 	networks := 0
 	return slices.DeleteFunc(slices.Clone(d.endpoints), func(e *End) bool {
@@ -179,8 +181,8 @@ func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 	})
 }
 
-// TestBetweenAgreesWithDecide checks on random policy changes that the diff contains exactly the flows whose verdict
-// changes. KITH_CHANGES sets the number of changes.
+// TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes. The
+// environment variable KITH_CHANGES sets the number of changes.
 func TestBetweenAgreesWithDecide(t *testing.T) {
 	const parts = 4
 	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("KITH_CHANGES"), "250"), 10, 32)

@@ -109,7 +109,8 @@ func (l Line) Pairs() iter.Seq2[*End, *End] {
 	}
 }
 
-// matchesPlace reports whether the location of subject relative to other is l.Place.
+// matchesPlace reports whether the pod subject has the relation to other that l.Place requires, for example that other
+// is the pod's own node. Only node endpoints are restricted.
 func (l Line) matchesPlace(subject, other *End) bool {
 	if other.Sort != Node {
 		return true

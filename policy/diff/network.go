@@ -10,15 +10,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// linkLocalPrefixes returns the link-local ranges, which policy.Decide attributes to the pod's own node, except for
-// cloudMetadataPrefix.
+// linkLocalPrefixes returns the link-local ranges. policy.Decide treats IPs in these ranges as belonging to the pod's
+// own node, except for the IPs in cloudMetadataPrefix.
 func linkLocalPrefixes() []netip.Prefix {
 	return []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 }
 
 func cloudMetadataPrefix() netip.Prefix { return netip.MustParsePrefix("169.254.169.0/24") }
 
-// externalAddrRole returns 1 for a link-local IP, which belongs to the pod's own node, and 0 for any other.
+// linkLocalFlag returns 1 if a is a link-local IP that counts as the pod's own node, and 0 otherwise. The result is
+// used as addrClass.roleFlags.
 func externalAddrRole(a netip.Addr) uint8 {
 	if a.IsLinkLocalUnicast() && !cloudMetadataPrefix().Contains(a) {
 		return 1
@@ -76,8 +77,8 @@ func (d *differ) collectNetworks() {
 	}
 }
 
-// collectDomains adds an End for each domain name in a rule. A name is evaluated with an IP that lies in no CIDR
-// narrower than /0.
+// collectDomains adds an End for each domain name in a rule. For evaluation, the name is assumed to resolve to an
+// external IP that no CIDR rule matches, other than a /0 rule.
 func (d *differ) collectDomains() {
 	var samples [2]netip.Addr
 	for _, e := range d.endpoints {
@@ -108,8 +109,8 @@ func (d *differ) collectDomains() {
 	slices.SortFunc(d.endpoints[from:], func(a, b *End) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// sampleName returns a name that matches the pattern d and no narrower pattern. For a wildcard it uses a label that no
-// valid rule can contain.
+// sampleName returns a domain name that matches the pattern d but no more specific pattern. It replaces a wildcard with
+// a DNS label that no valid rule can contain.
 func sampleName(d policy.Domain) policy.Domain {
 	if d[0] == '*' {
 		return "\x01" + d[1:]
@@ -167,7 +168,8 @@ func Blocks(ends []*End) []policy.Block {
 	for _, e := range ends {
 		included[e] = e.Sort == Network
 	}
-	// A CIDR that lies entirely within the cluster, or that no policy mentions, is included whenever its supernet is.
+	// A CIDR that no policy mentions, or that lies entirely within the cluster, never becomes an exception: it counts
+	// as included whenever the enclosing CIDR is included.
 	var in func(e *End) bool
 	in = func(e *End) bool {
 		if !included[e] && e.supernet != nil && (e.unreferenced || !e.sampleAddrs[familyIndex(e.prefix.Addr())].IsValid()) {

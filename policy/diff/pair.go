@@ -15,7 +15,8 @@ type endpointGroup struct {
 	id       int32
 	members  Group
 	classIDs [numVersions][2]int32
-	// nodeIDs holds, for each IP family, the set of the members' node indexes before and after the change.
+	// nodeIDs records which nodes the members are on. For each IP family, it is a set of pairs: the node index before
+	// the change and the node index after it.
 	nodeIDs [2]map[[numVersions]int32]bool
 }
 
@@ -54,14 +55,17 @@ func (g *endpointGroup) hasFamily(f int) bool {
 	return g.classIDs[0][f] != noIndex && g.classIDs[1][f] != noIndex
 }
 
-// diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. A group
-// with a single pod is evaluated as if it had two, so that pods that are treated alike can share a line.
+// diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. Traffic
+// within a group is evaluated even if the group has only one pod, so that all pods that the policies treat alike can
+// share one output line.
 func (d *differ) diffGroups(a, b *endpointGroup) {
 	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
 		return
 	}
 	if a.members[0].added && b.isLinkLocal() || b.members[0].added && a.isLinkLocal() {
-		return // link-local IPs belong to the pod's own node, which would be listed for every new workload
+		// link-local IPs count as the pod's own node; skip them, or the diff would list that traffic for every new
+		// workload
+		return
 	}
 	if a.endpointType() != Node && b.endpointType() != Node {
 		d.recordChanges(a, b, Apart, [2][]*verdictChange{d.changesInFamily(a, b, 0, Apart), d.changesInFamily(a, b, 1, Apart)})
@@ -79,7 +83,8 @@ func (d *differ) diffGroups(a, b *endpointGroup) {
 	}
 }
 
-// possiblePlaces returns the relative locations that occur between a group of pods and a group of node IPs.
+// possiblePlaces returns the pod-to-node relations (own node, other node, and so on) that occur between a and b in IP
+// family f. One of the two groups contains pods, and the other contains node IPs.
 func possiblePlaces(a, b *endpointGroup, f int) []Place {
 	pods, nodes := a, b
 	if a.endpointType() == Node {
@@ -164,8 +169,8 @@ func (d *differ) diffHairpin(k *endpointGroup) {
 	d.recordChanges(k, k, Itself, found)
 }
 
-// hairpinProfile returns the ID of the port profile, in direction d, of a pod that connects to itself through a
-// Service.
+// hairpinProfile returns the ID of the port profile (the decisions for all ports) for a pod of class l that connects to
+// itself through a Service, in direction d.
 func (sn *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
 	s := sn.policySets[d][l.policySetIDs[d]]
 	pod := *l.pod
@@ -188,8 +193,8 @@ type lineKey struct {
 	family         int // IP family index, or noIndex for both families
 }
 
-// recordChanges stores the changes from group a to group b. found is indexed by IP family, and equal families are
-// merged.
+// recordChanges stores the verdict changes for traffic from group a to group b. found is indexed by IP family. If both
+// families have the same changes, they are stored once, without a family.
 func (d *differ) recordChanges(a, b *endpointGroup, place Place, found [2][]*verdictChange) {
 	add := func(all []*verdictChange, family int) {
 		for _, i := range all {

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// policyRefs lists the label keys, named ports, CIDRs and peers that the policies of one version refer to.
+// policyRefs lists the label keys, named ports, CIDRs and peers that the policies of one cluster snapshot refer to.
 type policyRefs struct {
 	labelKeys  []string // pod label keys used in selectors
 	namedPorts []policy.Port
@@ -21,7 +21,7 @@ type policyRefs struct {
 	peerIDs    [2][][]int32 // indexes into peers, by direction and policy
 }
 
-// scopedPeer is a rule's peer with the namespace of its policy, which OwnNamespace refers to.
+// scopedPeer is a rule's peer together with its policy's namespace, which is needed to evaluate Peer.OwnNamespace.
 type scopedPeer struct {
 	policy.Peer
 	namespace string
@@ -84,8 +84,8 @@ func (r *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
 	return id
 }
 
-// selectorKey returns a map key for s. It distinguishes a selector that matches nothing, such as nil, from the empty
-// one, which matches everything.
+// selectorKey returns a map key for s. A selector that matches nothing (such as nil) and the empty selector (which
+// matches everything) get different keys.
 func selectorKey(s labels.Selector) string {
 	if s == nil {
 		return "-;"
@@ -96,7 +96,7 @@ func selectorKey(s labels.Selector) string {
 	return "{" + s.String() + "};"
 }
 
-// namedPortsKey returns a map key for the numbers that the policies' named ports have on pod p.
+// namedPortsKey returns a map key that encodes which port numbers the policies' named ports resolve to on pod p.
 func (r *policyRefs) namedPortsKey(p *identity.Pod) string {
 	var b strings.Builder
 	for i, port := range r.namedPorts {

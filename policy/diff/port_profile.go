@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// numProtocolSlots is the number of slots on the port axis, which orders all ports as slot<<16 | port. The slots are
-// TCP, UDP, SCTP, and a last one with a single position for all other protocols.
+// numProtocolSlots is the number of protocol slots on the port axis. The port axis maps every protocol and port to one
+// integer position, slot<<16 | port. Slots 0 to 2 are TCP, UDP and SCTP. The last slot has a single position, which
+// represents all other protocols.
 const numProtocolSlots = 4
 
 func protocolSlot(p identity.Protocol) uint32 {
@@ -64,15 +65,15 @@ func (c Cause) String() string {
 	return fmt.Sprintf("rule %d of %s denies it", c.Rule, c.Policy)
 }
 
-// portSegment is the start of an interval on the port axis in which a decision has one cause. It extends to the next
-// segment.
+// portSegment is an interval of the port axis in which the decision has the same cause. The interval runs from start to
+// the start of the next segment.
 type portSegment struct {
 	start   uint32
 	causeID int32
 }
 
-// profileTable interns causes and port profiles, so that they can be compared by ID. A port profile lists the causes of
-// one direction's decision for all ports.
+// profileTable interns causes and port profiles, so that they can be compared by ID. A port profile is a list of
+// portSegments that gives the ingress or egress decision, with its cause, for every port.
 type profileTable struct {
 	causes     []Cause
 	causeIDs   map[Cause]int32
@@ -87,10 +88,12 @@ func newProfileTable() *profileTable {
 	return n
 }
 
-// allowAllProfile is the profile ID for an endpoint that is not a pod, to which no policy applies.
+// allowAllProfile is the ID of the port profile that allows every port. It is used for endpoints that are not pods,
+// because no policy applies to them.
 const allowAllProfile = 0
 
-// absentProfile is the profile ID for a connection whose source or destination does not exist yet.
+// absentProfile is the ID of the port profile used before the change if the source or destination pod does not exist
+// yet.
 const absentProfile = 1
 
 func (t *profileTable) internCause(c Cause) int32 {
@@ -134,7 +137,8 @@ type rowKey struct {
 	namedPorts  string
 }
 
-// profileRow returns the subject's profile ID toward every address class. Subjects with the same policies share a row.
+// profileRow returns the IDs of the port profiles between the subject pod class and every peer address class, indexed
+// by peer class. Rows are cached, and subjects with the same policies share a row.
 func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
 	l := sn.classes[subject]
 	if l.profileRows[d][r] != nil {
@@ -166,8 +170,8 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 	return row
 }
 
-// peerClasses assigns a number to each address class. Classes with the same number are indistinguishable to the
-// policies in s.
+// peerClasses merges the address classes that the policies in s cannot distinguish as peers. It returns a number for
+// each address class, and merged classes have the same number.
 func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
 	out, numbers := make([]int32, len(sn.classes)), map[string]int32{}
 	var key []byte
@@ -189,7 +193,8 @@ func (sn *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
 	return out
 }
 
-// pairQuery specifies an evaluation of one direction for all flows between two address classes.
+// pairQuery holds the arguments for evaluating the ingress or egress decision between a subject pod class and a peer
+// class.
 type pairQuery struct {
 	subject, peer *addrClass
 	direction     policy.Direction
@@ -218,8 +223,8 @@ func (sn *snapshot) evaluatePair(q pairQuery) int32 {
 	})
 }
 
-// buildProfile calls decide once for each interval of the port axis in which the decision of s is constant, and returns
-// the profile ID.
+// buildProfile builds the port profile for the policies in s and returns its ID. It calls decide once for each interval
+// between the port boundaries that the policies mention, because the decision is constant within an interval.
 func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
 	starts := s.portBoundaries
 	if len(s.namedPorts) > 0 && destination != nil {
@@ -264,8 +269,8 @@ func (sn *snapshot) causeID(s *policySet, d policy.Decision) int32 {
 	return sn.profileTable.internCause(c)
 }
 
-// subjectPlaceholderAddr returns the IP that the subject gets during evaluation, in the family of other. Rules never
-// match the subject's IP, and no real endpoint has this one.
+// subjectPlaceholderAddr returns a dummy IP for the subject pod, in the same family as other. The value does not affect
+// the result, because rules never match on the subject's IP, and no real endpoint uses it.
 func subjectPlaceholderAddr(other netip.Addr) netip.Addr {
 	if other.Is4() {
 		return netip.AddrFrom4([4]byte{0, 0, 0, 1})

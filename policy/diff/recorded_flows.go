@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Seen aggregates the recorded connections between two endpoints on one port, with the effect of the change on them.
+// Seen summarizes the recorded connections between two endpoints on one port, and how the policy change affects their
+// verdict.
 type Seen struct {
 	Source, Destination flow.Party
 	Protocol            string
@@ -33,8 +34,8 @@ type Seen struct {
 	hairpin          bool
 }
 
-// Judge evaluates recorded flows against the cluster before and after the change. A deleted pod is reconstructed from
-// the labels in its record. The result is sorted by last occurrence, newest first.
+// Judge evaluates recorded flows against the cluster before and after the policy change. A pod that no longer exists is
+// reconstructed from the labels in its flow record. The result is sorted by last occurrence, newest first.
 func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	var out []*Seen
 	known := map[string]*Seen{}
@@ -48,7 +49,8 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 			out = append(out, s)
 		}
 		s.countByDirection[r.End] += max(r.Count, 1)
-		s.Count = max(s.Count, s.countByDirection[r.End]) // both directions record the same connection
+		// a connection is recorded at both egress and ingress, so take the maximum instead of the sum
+		s.Count = max(s.Count, s.countByDirection[r.End])
 		if !r.Time.Before(s.Last) {
 			s.Last = r.Time
 			s.Source = r.Source
@@ -78,8 +80,8 @@ func namespaceOf(p flow.Party) string {
 	return p.Namespace
 }
 
-// flowEvaluator evaluates recorded flows against one version of the cluster. It caches the objects that each flow
-// depends on.
+// flowEvaluator evaluates recorded flows against one version of the cluster (before or after the change). It caches the
+// lookups of policies and nodes, which many flows repeat.
 type flowEvaluator struct {
 	cluster       policy.Cluster
 	namespaces    map[string]identity.Namespace
@@ -108,15 +110,16 @@ func newFlowEvaluator(c policy.Cluster) *flowEvaluator {
 	return o
 }
 
-// flowGuess supplies details that a flow record may lack: the domain name that the source resolved, and the name of the
-// port if the destination pod was deleted.
+// flowGuess is an assumption about details that a flow record may lack: the domain name that the source resolved, and
+// the name of the destination port if the destination pod was deleted.
 type flowGuess struct {
 	domain policy.Domain
 	port   policy.Port
 }
 
-// evaluate sets Before, After and Turns. It tries every guess for the missing details, and sets Doubt instead if the
-// guesses that agree with the recorded verdicts give different results.
+// evaluate sets s.Before, s.After and s.Turns. It evaluates the flow once for each guess of the details that the record
+// lacks, and keeps the guesses that agree with the recorded verdicts. If the remaining guesses give different results,
+// it sets s.Doubt instead.
 func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
 	s.Past = s.namespaceDeleted(evaluators)
 	if s.Doubt = s.uncertainty(evaluators); s.Doubt != "" || s.Past {
@@ -132,7 +135,8 @@ func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
 		}
 	}
 	if len(fitting) == 0 {
-		fitting = all // the policies have changed since the flow was recorded
+		// no guess explains the recorded verdicts, so the policies must have changed since the flow was recorded
+		fitting = all
 	}
 	first := fitting[0]
 	for _, a := range fitting[1:] {
@@ -161,7 +165,7 @@ func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
 	})
 }
 
-// uncertainty returns the reason why the flow cannot be evaluated, or "" if it can.
+// uncertaintyReason returns the reason why the flow cannot be evaluated, or "" if it can.
 func (s *Seen) uncertainty(evaluators [numVersions]*flowEvaluator) string {
 	if protocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
@@ -179,7 +183,7 @@ func (s *Seen) uncertainty(evaluators [numVersions]*flowEvaluator) string {
 func (s *Seen) policiesUnchanged(evaluators [numVersions]*flowEvaluator) bool {
 	before, after := evaluators[0].cluster, evaluators[1].cluster
 	if len(before.Namespaces) != len(after.Namespaces) || len(before.Namespaces) > 0 && &before.Namespaces[0] != &after.Namespaces[0] {
-		return false // namespace labels may differ
+		return false // the namespace lists are not the same slice, so their labels may differ
 	}
 	for _, p := range []flow.Party{s.Source, s.Destination} {
 		if podName(p) != "" && !slices.EqualFunc(evaluators[0].policyIndexes(evaluators[0].reconstructPod(p)), evaluators[1].policyIndexes(evaluators[1].reconstructPod(p)), func(i, j int) bool {
@@ -201,6 +205,7 @@ func protocolNumber(name string) int {
 	return -1
 }
 
+// candidateGuesses returns the plausible combinations of domain name and port name for the flow.
 func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGuess {
 	if known := (flowGuess{domain: policy.Domain(s.Destination.Domain)}); known.domain != "" && s.matchesRecord(evaluators[0].decide(s, known)) {
 		return []flowGuess{known}
@@ -233,7 +238,8 @@ func (s *Seen) matchesRecord(v policy.Verdict) bool {
 	return true
 }
 
-// livePod returns the pod of p or, if it was deleted, another pod of its workload. It returns nil if there is neither.
+// livePod returns the pod that the flow endpoint p refers to. If the pod was deleted, it returns another pod of the
+// same workload, or nil if there is none.
 func (e *flowEvaluator) livePod(p flow.Party) *identity.Pod {
 	if pod := e.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod

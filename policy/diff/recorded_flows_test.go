@@ -50,8 +50,8 @@ func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 	return all
 }
 
-// TestJudgeAgreesWithDecide checks on random clusters that Judge either gives the verdicts of policy.Decide for a
-// recorded flow, or reports that it is uncertain.
+// TestRecordedFlowVerdictsMatchReferenceEvaluator checks on random clusters that Judge either gives the verdicts of
+// policy.Decide for a recorded flow, or reports that the result is uncertain.
 func TestJudgeAgreesWithDecide(t *testing.T) {
 	certain, uncertain, changed := 0, 0, 0
 	for seed := range uint64(200) {

@@ -5,15 +5,17 @@ import (
 	"strings"
 )
 
-// SelectorLine is a change in the decision of one direction for all pods that match a selector, including pods that do
-// not exist yet. A connection that it allows may still be denied in the other direction.
+// SelectorLine is a change in the ingress or egress decision for all pods that match a selector, including pods that do
+// not exist yet. It covers only one direction: a connection that becomes allowed at ingress may still be denied at
+// egress, and vice versa.
 type SelectorLine struct {
 	Turn
 	Subject   string
 	Peers     []string
 	Ports     []Range
 	PortNames []string // if set, the line covers only those Ports that have these names on the destination pod
-	// Partial is true if other rules decide some of the connections that the line describes.
+	// Partial is true if the change affects only some of the connections that the line describes, because other rules
+	// decide the rest.
 	Partial bool
 
 	subjectFilter, peerFilter podFilter
@@ -21,8 +23,8 @@ type SelectorLine struct {
 	byPortName                bool   // the line depends on named ports, whose numbers differ between pods
 }
 
-// podFilter selects pods of one namespace by label values. A selection that it cannot express has an empty namespace,
-// and matches no pod.
+// podFilter selects the pods of one namespace that have the given label values. A selector that is too complex for this
+// form is represented by an empty namespace, which matches no pod.
 type podFilter struct {
 	namespace string
 	labels    map[string]string
@@ -37,7 +39,7 @@ func (f podFilter) matches(e *End) bool {
 	return e.Sort == Pod && strings.HasPrefix(e.Name, f.namespace+"/")
 }
 
-// duplicates reports whether l, a line about existing pods, already shows the change s.
+// duplicates reports whether the change s is already shown by l, a diff line about existing pods.
 func (s SelectorLine) duplicates(l Line) bool {
 	same := func(a, b Cause) bool {
 		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
@@ -59,15 +61,17 @@ func (s SelectorLine) duplicates(l Line) bool {
 	})
 }
 
-// regionDescriber converts the bounds of a region to human-readable selectors.
+// regionDescriber describes a region (a set of connections) as human-readable selectors, based on the values that each
+// variable takes in the region.
 type regionDescriber struct {
 	*connectionSpace
 	valuesByVar map[diagramVar]spanSet
-	covered     region // the connections that the text generated so far covers
+	// the connections that match the description built so far; compared with the region to set Partial
+	covered region
 }
 
 func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
-	// Mention the pod itself and its own node only if no other peer changes for the same reason.
+	// Leave out connections to the pod itself and to its own node, unless they are the only connections that change.
 	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != emptyRegion {
 		r = ordinary
 	}
@@ -94,7 +98,8 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	return l
 }
 
-// mentionVar returns the values that v takes in the region, and records that the description includes them.
+// includeVar returns the values that v takes in the region. It also narrows d.covered to those values, because the
+// caller adds them to the description.
 func (d *regionDescriber) mentionVar(v diagramVar) spanSet {
 	d.covered = d.and(d.covered, d.where(v, d.valuesByVar[v]...))
 	return d.valuesByVar[v]
@@ -153,6 +158,8 @@ func endpointsInSpans(ends []*End, chosen spanSet) (out []*End) {
 	return out
 }
 
+// describePods returns a description of the pods that the given namespace and pod variable groups select, and a filter
+// for the same pods.
 func (d *regionDescriber) podText(namespace, pod diagramVar) (string, podFilter) {
 	filter := podFilter{labels: map[string]string{}}
 	in := describeSelected("namespaces", d.requirements(d.constrainedVars(namespace)))
@@ -169,6 +176,7 @@ func (d *regionDescriber) podText(namespace, pod diagramVar) (string, podFilter)
 	return describeSelected("pods", d.requirements(d.constrainedVars(pod))) + " in " + in, filter
 }
 
+// onlyValue returns the value of label variable v if it has exactly one value in the region.
 func (d *regionDescriber) onlyValue(v diagramVar) (string, bool) {
 	if all := d.valuesByVar[v]; len(all) == 1 && all[0] == singleValue(all[0].first) && !all.contains(labelUnset) {
 		return d.labelValues.texts[all[0].first], true
@@ -183,7 +191,7 @@ func describeSelected(objects string, requirements []string) string {
 	return objects + " {" + strings.Join(requirements, ",") + "}"
 }
 
-// requirements formats the constraints on label variables in kubectl's selector syntax.
+// formatRequirements formats the constraints on the given label variables in kubectl's selector syntax.
 func (d *regionDescriber) requirements(variables []diagramVar) (out []string) {
 	for _, v := range variables {
 		key, all := d.labelKeys.texts[v-v.group()], d.mentionVar(v)

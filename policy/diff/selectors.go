@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// diffSelectors compares the decisions of each direction for all pods that could exist. It returns false if that
-// exceeds maxSteps.
+// diffSelectors compares the ingress and egress decisions of both clusters symbolically, for all pods that could exist.
+// complete is false if the comparison exceeded maxSteps.
 func diffSelectors(clusters [numVersions]policy.Cluster) (lines []SelectorLine, complete bool) {
 	s := newConnectionSpace(clusters)
 	scope := s.and(s.affectedSubjects(clusters), s.allConnections())
@@ -30,8 +30,8 @@ func diffSelectors(clusters [numVersions]policy.Cluster) (lines []SelectorLine, 
 	return lines, true
 }
 
-// affectedSubjects returns the subjects whose decisions can differ: those of modified policies, or all if namespace
-// labels differ.
+// affectedSubjects returns the connections whose decision could differ between the versions: the connections of pods
+// that an added, removed or modified policy selects. If namespace labels differ, it returns all connections.
 func (s *connectionSpace) affectedSubjects(clusters [numVersions]policy.Cluster) region {
 	if !slices.EqualFunc(clusters[0].Namespaces, clusters[1].Namespaces, func(a, b identity.Namespace) bool {
 		return a.Name == b.Name && maps.Equal(a.Labels, b.Labels)
@@ -53,15 +53,15 @@ func (s *connectionSpace) affectedSubjects(clusters [numVersions]policy.Cluster)
 	return out
 }
 
-// causeRegion is the set of connections that one cause decides.
+// causeRegion is a set of connections that are all allowed or denied for the same reason, such as one rule.
 type causeRegion struct {
 	cause     Cause
 	region    region
 	namespace string // the subjects' namespace if a NetworkPolicy decides, otherwise empty
 }
 
-// symbolicEvaluation is the equivalent of policy.Decide that evaluates one direction of all possible connections at
-// once.
+// symbolicEvaluation is the counterpart of policy.Decide for sets of connections: it computes the ingress or egress
+// decision for all possible connections at once.
 type symbolicEvaluation struct {
 	*connectionSpace
 	version   int
@@ -87,7 +87,8 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 		e.decide(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
 	}
 	e.evaluateTier(isolating)
-	// Attributing isolation to the broadest policy first gives the fewest lines.
+	// Sort the policies with the shortest (usually broadest) pod selector first. A denied connection is attributed to
+	// the first policy that isolates its pod, so this order gives the fewest output lines.
 	slices.SortStableFunc(isolating, func(a, b policy.Policy) int {
 		return cmp.Compare(len(selectorKey(a.Subject)), len(selectorKey(b.Subject)))
 	})
@@ -128,14 +129,15 @@ func (e *symbolicEvaluation) takeUndecided(r region) region {
 	return taken
 }
 
+// recordDecision records c as the cause for the connections in r that are still undecided.
 func (e *symbolicEvaluation) decide(r region, c Cause, namespace string) {
 	if taken := e.takeUndecided(r); taken != emptyRegion {
 		e.outcomes = append(e.outcomes, causeRegion{c, taken, namespace})
 	}
 }
 
-// flippedOutcomes returns the parts of outcomes that have the opposite verdict in others, the outcomes of the other
-// version.
+// flippedOutcomes returns the subsets of outcomes whose verdict is the opposite in the other cluster version. others
+// holds the outcomes of that other version.
 func (s *connectionSpace) flippedOutcomes(outcomes, others []causeRegion) (out []causeRegion) {
 	denied := emptyRegion
 	for _, o := range others {

@@ -47,9 +47,9 @@ func randomEdit(r *rand.Rand, before []policy.Policy) []policy.Policy {
 	return after
 }
 
-// TestSelectorLinesCoverEveryChangedDecision compares policies without any pods, then evaluates connections of
-// generated pods with policy.Decide. Every decision that changes must have a line with its rules and port. In
-// particular, none changes if there is no line.
+// TestSelectorLinesCoverEveryChangedDecision compares two sets of policies without any pods. It then generates pods and
+// evaluates their connections with policy.Decide. Every decision that changes must be covered by a selector line with
+// the same rules and port, so an empty diff implies that no decision changes.
 func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
 	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_CHANGES"), "250"))
 	if err != nil {
@@ -145,8 +145,8 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 	}
 }
 
-// TestCompareReportsTooComplex checks that policies that distinguish 2^40 label combinations hit the step limit,
-// instead of being reported as unchanged.
+// TestCompareReportsTooComplexAtStepLimit uses policies that distinguish 2^40 label combinations. Compare must report
+// that it hit the step limit, and not that nothing changed.
 func TestCompareReportsTooComplex(t *testing.T) {
 	var c policy.Cluster
 	for i := range 40 {

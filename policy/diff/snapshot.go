@@ -29,11 +29,11 @@ type snapshot struct {
 	candidateCache  map[string][]int // indexes of the policies that may select pods, by namespace
 }
 
-// addrClass is an equivalence class of IPs that the policies of one version treat alike. Its fields describe one
-// representative.
+// addrClass is an equivalence class of IPs that the snapshot's policies treat alike. Its fields describe one
+// representative IP of the class.
 type addrClass struct {
 	endpointType Sort
-	// for a node, flags for the kind of IP (see nodeClass); for a CIDR, 1 if it is link-local
+	// for a node IP, flags for the kind of IP (see nodeClass); for an external CIDR, 1 if the CIDR is link-local
 	roleFlags    uint8
 	pod          *identity.Pod // set for a pod
 	node         *policy.Node  // set for a node
@@ -41,7 +41,7 @@ type addrClass struct {
 	address      netip.Addr
 	peerMatches  []uint8  // result of peerMatchBits for each peer in the policies
 	policySetIDs [2]int32 // index of the pod's policySet, by direction
-	namedPorts   string   // the pod's numbers for the named ports that policies refer to
+	namedPorts   string   // map key for the port numbers that the policies' named ports resolve to on the pod
 	profileRows  [2][numNodeRelations][]int32
 }
 
@@ -117,8 +117,9 @@ func (sn *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
 	return id
 }
 
-// nodeClass returns the class index of IP a of node n. Rules treat verified, status-only and mesh IPs differently, so
-// the role is part of the class.
+// nodeClass returns the class index of IP a of node n. Rules treat verified IPs, IPs listed only in the Node's status,
+// and mesh IPs differently, so roleFlags encodes the kind: 1 for verified, 2 for status-only, plus 4 if the node has a
+// mesh IP of the same family.
 func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	l := &addrClass{endpointType: Node, node: n, address: a}
 	switch {
@@ -133,7 +134,8 @@ func (sn *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
 	return sn.internClass(l)
 }
 
-// internClass returns the index of an existing class that no policy distinguishes from l, or else adds l.
+// internClass returns the index of an existing class that no policy distinguishes from l. If there is none, it adds l
+// as a new class and returns the new index.
 func (sn *snapshot) internClass(l *addrClass) int32 {
 	l.peerMatches = make([]uint8, len(sn.refs.peers))
 	for i, p := range sn.refs.peers {
@@ -149,8 +151,9 @@ func (sn *snapshot) internClass(l *addrClass) int32 {
 	return id
 }
 
-// peerMatchBits returns a bit mask of the ways in which p matches l. It may distinguish more cases than policy.Decide
-// does, which only costs extra evaluations.
+// peerMatchBits returns a bit mask that summarizes how the rule peer p matches class l. Classes with different masks
+// are kept separate. The mask may separate classes that policy.Decide treats alike, which is harmless and only costs
+// extra evaluations.
 func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
 	yes := func(bit uint8, means bool) {
 		if means {
@@ -168,7 +171,8 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
 		}
 	case p.Nodes != nil:
 		yes(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
-	// the common case, checked before the selectors
+	// No match: l is not a pod, or is in the wrong namespace. This is the common case, so test it before the slower
+	// selectors.
 	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace:
 	case !p.Pods.Matches(labels.Set(l.pod.Labels)):
 	case p.OwnNamespace:
@@ -181,9 +185,10 @@ func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
 
 // policySet holds the policies that apply to a pod in one direction.
 type policySet struct {
-	policies       []policy.Policy // copies without the rules of the other direction
-	peerIDs        []int32
-	portBoundaries []uint32 // positions on the port axis at which the decision may change
+	policies []policy.Policy // copies of the policies, with the rules of the opposite direction removed
+	peerIDs  []int32
+	// encoded protocol and port positions (see numProtocolSlots) at which the decision may change
+	portBoundaries []uint32
 	namedPorts     []policy.Port
 	protocolUsed   [numProtocolSlots]bool
 	isolatedBy     string

@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Names abbreviates lists of endpoints for display. It replaces all pods of a workload or namespace with its name.
+// Names abbreviates lists of endpoints for display. If a list contains all pods of a workload or namespace, the pods
+// are replaced by the name of the workload or namespace.
 type Names struct {
 	workloads       []workload // sorted by namespace and name
 	countsByGroup   map[int32][]workloadCount
@@ -63,15 +64,16 @@ func (r Result) Names() Names {
 // workloadOf returns the namespace/name of a pod's workload, or of the pod itself if it has none.
 func workloadOf(e *End) string {
 	namespace, name, _ := strings.Cut(e.Name, "/")
-	// the second pod generated from a manifest has the first pod's name, a space and a suffix
+	// Extra pods generated from a workload manifest are named "<first pod's name> <suffix>". Drop the suffix.
 	name, _, _ = strings.Cut(name, " ")
 	return namespace + "/" + cmp.Or(withoutKind(flow.Workload(name, e.Labels)), name)
 }
 
-// scheduledJob matches a Job of a CronJob, whose name ends in the scheduled time.
+// cronJobRunPattern matches the workload name of a Job created by a CronJob, which ends in the scheduled time.
 var scheduledJob = regexp.MustCompile(`^(Job/.*)-\d{8,}$`)
 
-// withoutKind returns the name in kind/name. All Jobs of a CronJob have the CronJob's name.
+// workloadBaseName returns the name part of a "kind/name" workload. For a Job created by a CronJob, it returns the
+// CronJob's name.
 func withoutKind(workload string) string {
 	_, name, _ := strings.Cut(scheduledJob.ReplaceAllString(workload, "$1"), "/")
 	return name
@@ -81,7 +83,7 @@ func withoutKind(workload string) string {
 func (n Names) Of(l Line) (subjects, others []string) {
 	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Others)
 	if len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 && len(others) > 1 {
-		// A group can be its own peer, but a group of one pod has no other member to connect to.
+		// The subject is a single pod, so remove it from the peer list: it has no other replica to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
 	}
 	return subjects, others
@@ -123,6 +125,7 @@ func (n Names) groupNames(groups []Group) []string {
 	return append(out, blockNames(networks)...)
 }
 
+// formatCIDRs formats network endpoints as CIDRs with exceptions.
 func blockNames(networks []*End) (out []string) {
 	for _, b := range Blocks(networks) {
 		text := b.CIDR.String()
@@ -150,7 +153,7 @@ func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
 	return slices.Compact(out)
 }
 
-// podSelection is a subset of the pods, given by endpoint group.
+// podSelection is a subset of the pods, specified as a set of endpoint groups.
 type podSelection struct {
 	groupIDs        map[int32]bool
 	inverted        bool  // select the pods that are not in groupIDs
@@ -176,6 +179,7 @@ func (n Names) podNames(s podSelection) []string {
 	return in
 }
 
+// listPods returns the names of the selected pods, abbreviating complete workloads and namespaces.
 func (n Names) listPods(s podSelection) []string {
 	var out []string
 	for i := 0; i < len(n.workloads); {

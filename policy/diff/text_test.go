@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestBlocksCoverExactlyTheGivenNetworks checks that the result of Blocks contains an IP of each given CIDR, and of no
-// other CIDR that a policy mentions.
+// TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of Blocks contains a sample IP of each given
+// CIDR, and no sample IP of any other CIDR that a policy mentions.
 func TestBlocksCoverExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
 	for seed := range uint64(200) {
@@ -57,7 +57,8 @@ func TestPortNamesUsesShortestForm(t *testing.T) {
 	}
 }
 
-// TestBetweenListsAddedAndRemovedObjects checks Gone and Fresh. A pod whose IP family changed appears in both.
+// TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Gone (removed) and Result.Fresh (added). A pod whose IP
+// family changed appears in both lists.
 func TestBetweenListsAddedAndRemovedObjects(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
 		return identity.Pod{Namespace: "a", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(address)}}

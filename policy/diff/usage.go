@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Use is the number of recorded connections that a line covers, and the time of the latest.
+// Use is the recorded traffic that a diff line covers: the number of connections, and the time of the most recent
+// connection.
 type Use struct {
 	Count uint64
 	Last  time.Time
@@ -86,8 +87,8 @@ func findDomainEndpoint(name string, ends map[string]*End) *End {
 	return e
 }
 
-// Unmatched counts the connections in the compared namespaces that Uses ignores, because one of their pods is not
-// known.
+// Unmatched counts the recorded connections that Uses ignores because their source or destination is not a known
+// endpoint. It counts only connections that involve one of the compared namespaces.
 func (r Result) Unmatched(seen []*Seen) (count uint64) {
 	ends, namespaces := r.endpointsByName(), map[string]bool{}
 	for _, e := range r.Ends {

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// verdictChange is one change of causes, with all the ports on which it flips the verdict.
+// verdictChange is a change from allowed to denied or the reverse. It holds the causes before and after the change, and
+// all the port ranges that change for those causes.
 type verdictChange struct {
 	direction policy.Direction
 	turns     []Turn
@@ -23,14 +24,15 @@ type Range struct {
 	First, Last uint16
 }
 
-// portInterval is an interval of the port axis in which the causes are constant, in both directions and both versions.
+// portInterval is a range of encoded protocol and port positions (see numProtocolSlots) in which all four causes are
+// constant: ingress and egress, before and after the change.
 type portInterval struct {
 	from, to uint32 // to is exclusive
 	causeIDs [4]int32
 }
 
-// compareProfiles returns the verdict changes for four profile IDs: ingress and egress before the change, then ingress
-// and egress after it.
+// compareProfiles returns the verdict changes between two endpoints. profileIDs identifies four port profiles (the
+// decisions for all ports): ingress and egress before the change, then ingress and egress after the change.
 func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 	if profileIDs[0] == profileIDs[2] && profileIDs[1] == profileIDs[3] {
 		return nil
@@ -70,6 +72,8 @@ func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 	return order
 }
 
+// splitPortAxis divides all protocols and ports into intervals in which each of the four port profiles has a constant
+// cause.
 func (d *differ) splitPortAxis(profileIDs [4]int32) []portInterval {
 	var starts []uint32
 	for _, p := range profileIDs {
@@ -118,6 +122,7 @@ func (d *differ) changeForCauses(causes [4]int32) *verdictChange {
 	return out
 }
 
+// appendPortRange appends the ports of s to all, merging them with the last range if they are adjacent.
 func addRange(all []Range, s portInterval) []Range {
 	r := Range{First: uint16(s.from), Last: uint16(s.to - 1)}
 	if s.from < (numProtocolSlots-1)<<16 {
