@@ -16,16 +16,16 @@ import (
 // group. A group for labels or port names has one variable per label key or port name. In a namespace group, the first
 // variable is the namespace's name.
 const (
-	subjectNamespace diagramVar = iota << 24
-	subjectLabels
-	peerType
-	peerNamespace
-	peerLabels
-	nodeLabels
-	peerDomain  // index into connectionSpace.domains; higher values represent all other names
-	peerNetwork // index into connectionSpace.networks
-	portNumber  // protocol and port, encoded as protocolSlot<<16 | port (see numProtocolSlots)
-	portNames   // one variable per port name, which is 1 if the destination port has that name
+	varSubjectNamespace diagramVar = iota << 24
+	varSubjectLabels
+	varPeerType
+	varPeerNamespace
+	varPeerLabels
+	varPeerNodeLabels
+	varPeerDomain  // index into connectionSpace.domains; higher values represent all other names
+	varPeerNetwork // index into connectionSpace.networks
+	varPortNumber  // protocol and port, encoded as protocolSlot<<16 | port (see numProtocolSlots)
+	varPortNames   // one variable per port name, which is 1 if the destination port has that name
 )
 
 func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
@@ -33,13 +33,13 @@ func (v diagramVar) group() diagramVar { return v >> 24 << 24 }
 // The values of the varPeerType variable. The order matters: peerSamePod and the values after it are the peers that a
 // NetworkPolicy always allows.
 const (
-	otherPod uint32 = iota
-	externalPeer
-	otherNode
-	unverifiedNode // an IP listed only in a Node's status, which only Deny rules attribute to the node
-	samePod
-	localNode
-	linkLocal
+	peerOtherPod uint32 = iota
+	peerExternal
+	peerOtherNode
+	peerUnverifiedNode // an IP listed only in a Node's status, which only Deny rules attribute to the node
+	peerSamePod
+	peerLocalNode
+	peerLinkLocal
 	numPeerTypes
 )
 
@@ -103,15 +103,15 @@ func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
 // allConnections returns the region of all valid connections: those whose peer type, network and port variables are in
 // range.
 func (s *connectionSpace) allConnections() region {
-	r := s.and(s.where(peerType, span{0, numPeerTypes}), s.where(peerNetwork, span{0, uint32(len(s.networks))}))
-	return s.and(r, s.where(portNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
+	r := s.and(s.where(varPeerType, span{0, numPeerTypes}), s.where(varPeerNetwork, span{0, uint32(len(s.networks))}))
+	return s.and(r, s.where(varPortNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
 }
 
 // whereValueIn returns the connections in which the label variable v has one of the given values.
 func (s *connectionSpace) whereValueIn(v diagramVar, texts ...string) region {
 	spans := make([]span, len(texts))
 	for i, text := range texts {
-		spans[i] = singleValue(s.labelValues.intern(text))
+		spans[i] = singleValueSpan(s.labelValues.intern(text))
 	}
 	return s.where(v, spans...)
 }
@@ -129,7 +129,7 @@ func (s *connectionSpace) selectorRegion(group diagramVar, selector labels.Selec
 	out := fullRegion
 	for _, q := range requirements {
 		r := s.requirementRegion(group+diagramVar(s.labelKeys.intern(q.Key())), q)
-		if group == subjectNamespace || group == peerNamespace {
+		if group == varSubjectNamespace || group == varPeerNamespace {
 			known := slices.Sorted(maps.Keys(s.declaredLabels[q.Key()]))
 			r = s.minus(r, s.whereValueIn(group, known...))
 			matching := slices.DeleteFunc(known, func(name string) bool { return !q.Matches(s.declaredLabels[q.Key()][name][version]) })
@@ -141,8 +141,8 @@ func (s *connectionSpace) selectorRegion(group diagramVar, selector labels.Selec
 }
 
 func (s *connectionSpace) requirementRegion(v diagramVar, q labels.Requirement) region {
-	missing := s.where(v, singleValue(labelUnset))
-	if v == subjectNamespace || v == peerNamespace {
+	missing := s.where(v, singleValueSpan(labelUnset))
+	if v == varSubjectNamespace || v == varPeerNamespace {
 		missing = emptyRegion // every namespace has a name
 	}
 	switch q.Operator() {
@@ -157,11 +157,11 @@ func (s *connectionSpace) requirementRegion(v diagramVar, q labels.Requirement) 
 }
 
 func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
-	namespaces := s.selectorRegion(subjectNamespace, p.Namespaces, version)
+	namespaces := s.selectorRegion(varSubjectNamespace, p.Namespaces, version)
 	if p.Tier == policy.NetworkPolicy {
-		namespaces = s.whereValueIn(subjectNamespace, p.Namespace)
+		namespaces = s.whereValueIn(varSubjectNamespace, p.Namespace)
 	}
-	return s.and(namespaces, s.selectorRegion(subjectLabels, p.Subject, version))
+	return s.and(namespaces, s.selectorRegion(varSubjectLabels, p.Subject, version))
 }
 
 // peerRegions returns the connections that match the peers of rule r: one region for each selector, one region for all
@@ -175,42 +175,42 @@ func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version in
 		switch {
 		case len(peer.Domains) > 0:
 			for _, d := range peer.Domains {
-				domains = append(domains, matchingSpans(s.domains, func(e *End) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
+				domains = append(domains, indexSpansOfMatches(s.domains, func(e *End) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
 			}
 		case peer.Block != nil:
-			networks = append(networks, matchingSpans(s.networks, func(e *End) bool { return peer.Block.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())]) })...)
+			networks = append(networks, indexSpansOfMatches(s.networks, func(e *End) bool { return peer.Block.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())]) })...)
 		case peer.Nodes != nil:
-			types := []span{singleValue(otherNode), singleValue(localNode)}
+			types := []span{singleValueSpan(peerOtherNode), singleValueSpan(peerLocalNode)}
 			if r.Action == policy.Deny {
-				types = append(types, singleValue(unverifiedNode))
+				types = append(types, singleValueSpan(peerUnverifiedNode))
 			}
-			out = append(out, s.and(s.where(peerType, types...), s.selectorRegion(nodeLabels, peer.Nodes, version)))
+			out = append(out, s.and(s.where(varPeerType, types...), s.selectorRegion(varPeerNodeLabels, peer.Nodes, version)))
 		default:
 			out = append(out, s.podPeerRegion(peer, p.Namespace, version))
 		}
 	}
-	return append(out, s.where(peerNetwork, networks...), s.where(peerDomain, domains...))
+	return append(out, s.where(varPeerNetwork, networks...), s.where(varPeerDomain, domains...))
 }
 
-// matchingSpans returns the indexes of the endpoints that satisfy matches, each as a one-value span.
-func matchingSpans(ends []*End, matches func(*End) bool) (out []span) {
+// indexSpansOfMatches returns the indexes of the endpoints that satisfy matches, each as a one-value span.
+func indexSpansOfMatches(ends []*End, matches func(*End) bool) (out []span) {
 	for i, e := range ends {
 		if matches(e) {
-			out = append(out, singleValue(uint32(i)))
+			out = append(out, singleValueSpan(uint32(i)))
 		}
 	}
 	return out
 }
 
 func (s *connectionSpace) podPeerRegion(peer policy.Peer, policyNamespace string, version int) region {
-	as := func(kind uint32, namespace, pod diagramVar) region {
+	regionForPeerType := func(kind uint32, namespace, pod diagramVar) region {
 		in := s.selectorRegion(namespace, peer.Namespaces, version)
 		if peer.OwnNamespace {
 			in = s.whereValueIn(namespace, policyNamespace)
 		}
-		return s.and(s.where(peerType, singleValue(kind)), s.and(in, s.selectorRegion(pod, peer.Pods, version)))
+		return s.and(s.where(varPeerType, singleValueSpan(kind)), s.and(in, s.selectorRegion(pod, peer.Pods, version)))
 	}
-	return s.or(as(otherPod, peerNamespace, peerLabels), as(samePod, subjectNamespace, subjectLabels))
+	return s.or(regionForPeerType(peerOtherPod, varPeerNamespace, varPeerLabels), regionForPeerType(peerSamePod, varSubjectNamespace, varSubjectLabels))
 }
 
 // portRegions returns the connections that match the ports of rule r: one region for all numeric ports, and one region
@@ -229,12 +229,12 @@ func (s *connectionSpace) portRegions(r policy.Rule, d policy.Direction) []regio
 	}
 	var out []region
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		ports := s.where(portNumber, byName[name]...)
+		ports := s.where(varPortNumber, byName[name]...)
 		if name != "" {
-			ports = s.and(ports, s.where(portNames+diagramVar(s.labelKeys.intern(name)), singleValue(1)))
+			ports = s.and(ports, s.where(varPortNames+diagramVar(s.labelKeys.intern(name)), singleValueSpan(1)))
 		}
 		if name != "" && d == policy.Egress {
-			ports = s.and(ports, s.where(peerType, singleValue(otherPod), singleValue(samePod)))
+			ports = s.and(ports, s.where(varPeerType, singleValueSpan(peerOtherPod), singleValueSpan(peerSamePod)))
 		}
 		out = append(out, ports)
 	}

@@ -27,7 +27,7 @@ type span struct{ first, end uint32 }
 const endOfValues = math.MaxUint32
 
 // singleValueSpan returns the span that contains only value.
-func singleValue(value uint32) span { return span{value, value + 1} }
+func singleValueSpan(value uint32) span { return span{value, value + 1} }
 
 // spanSet is a sorted list of spans that neither overlap nor touch.
 type spanSet []span
@@ -69,7 +69,7 @@ const (
 	opDifference   setOperator = 0b0100
 )
 
-type operationKey struct {
+type operationCacheKey struct {
 	operator setOperator
 	a, b     region
 }
@@ -83,13 +83,13 @@ const maxSteps = 8_000_000
 type decisionDiagram struct {
 	nodes          []diagramNode
 	regionByKey    map[string]region
-	operationCache map[operationKey]region
+	operationCache map[operationCacheKey]region
 	steps          int
 }
 
 func newDiagram() *decisionDiagram {
 	leaf := diagramNode{variable: math.MaxUint32}
-	return &decisionDiagram{nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationKey]region{}}
+	return &decisionDiagram{nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationCacheKey]region{}}
 }
 
 func (d *decisionDiagram) overStepLimit() bool { return d.steps > maxSteps }
@@ -162,7 +162,7 @@ func (d *decisionDiagram) apply(o setOperator, a, b region) region {
 	if r, ok := o.trivialResult(a, b); ok {
 		return r
 	}
-	key := operationKey{o, a, b}
+	key := operationCacheKey{o, a, b}
 	if r, known := d.operationCache[key]; known || d.overStepLimit() {
 		return r
 	}
@@ -205,16 +205,16 @@ func (d *decisionDiagram) valueBounds(r region, known map[region]map[diagramVar]
 		if e.to != emptyRegion {
 			spans[b.variable] = append(spans[b.variable], span{first, e.end})
 			count[b.variable]++
-			for v, some := range d.valueBounds(e.to, known) {
-				spans[v] = append(spans[v], some...)
+			for v, varSpans := range d.valueBounds(e.to, known) {
+				spans[v] = append(spans[v], varSpans...)
 				count[v]++
 			}
 		}
 		first = e.end
 	}
 	out := map[diagramVar]spanSet{}
-	for v, some := range spans {
-		if all := newSpanSet(some); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
+	for v, varSpans := range spans {
+		if all := newSpanSet(varSpans); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
 			out[v] = all
 		}
 	}

@@ -47,7 +47,7 @@ type End struct {
 	subnets      []*End // the Network endpoints whose CIDRs lie directly within prefix
 	supernet     *End   // the narrowest other Network endpoint whose CIDR contains prefix
 	unreferenced bool   // no policy mentions this CIDR
-	added        bool   // the pod exists only after the change, so classIDs[0] is a placeholder
+	isNewPod     bool   // the pod exists only after the change, so classIDs[0] is a placeholder
 	// equivalence class (addrClass) index by version and IP family, or noIndex if the endpoint has no IP of the family
 	classIDs [numVersions][2]int32
 	nodeIDs  [numVersions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
@@ -123,7 +123,7 @@ func Between(before, after policy.Cluster) Result {
 // reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
 func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
-	d.addWorkloads(d.collectPods())
+	d.addNewWorkloads(d.collectPods())
 	r := d.run()
 	lines, complete := diffSelectors([numVersions]policy.Cluster{before, after})
 	r.Selectors = slices.DeleteFunc(lines, func(s SelectorLine) bool { return slices.ContainsFunc(r.Lines, s.duplicates) })
@@ -176,7 +176,7 @@ type differ struct {
 }
 
 // recordAddedOrRemoved records a pod or node that exists only in version v: as removed if v is 0, otherwise as added.
-func (d *differ) recordUnpaired(v int, name string) {
+func (d *differ) recordAddedOrRemoved(v int, name string) {
 	if v == 0 {
 		d.removedNames = append(d.removedNames, name)
 	} else {
@@ -200,7 +200,7 @@ func (d *differ) collectPods() (added []*End) {
 		all[v] = map[identity.PodKey]*End{}
 		for i := range w.cluster.Pods {
 			p := &w.cluster.Pods[i]
-			e := &End{Sort: Pod, Name: p.Key().String(), Labels: p.Labels, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
+			e := &End{Sort: Pod, Name: p.Key().String(), Labels: p.Labels, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 			e.pods[v] = p
 			if w.classifyPod(p, &e.classIDs[v], &e.nodeIDs[v], d.nodeIDs) {
 				all[v][p.Key()] = e
@@ -209,8 +209,8 @@ func (d *differ) collectPods() (added []*End) {
 	}
 	for key, old := range all[0] {
 		e := all[1][key]
-		if e == nil || !shareFamily(old.classIDs[0], e.classIDs[1]) {
-			d.recordUnpaired(0, "pod "+old.Name)
+		if e == nil || !shareIPFamily(old.classIDs[0], e.classIDs[1]) {
+			d.recordAddedOrRemoved(0, "pod "+old.Name)
 			continue
 		}
 		e.classIDs[0] = old.classIDs[0]
@@ -219,8 +219,8 @@ func (d *differ) collectPods() (added []*End) {
 		d.endpoints = append(d.endpoints, e)
 	}
 	for key, e := range all[1] {
-		if old := all[0][key]; old == nil || !shareFamily(old.classIDs[0], e.classIDs[1]) {
-			d.recordUnpaired(1, "pod "+e.Name)
+		if old := all[0][key]; old == nil || !shareIPFamily(old.classIDs[0], e.classIDs[1]) {
+			d.recordAddedOrRemoved(1, "pod "+e.Name)
 			added = append(added, e)
 		}
 	}
@@ -228,7 +228,7 @@ func (d *differ) collectPods() (added []*End) {
 }
 
 // addNewWorkloads adds an End for each added pod, unless the pod is only another replica of an existing workload.
-func (d *differ) addWorkloads(added []*End) {
+func (d *differ) addNewWorkloads(added []*End) {
 	template := func(p *identity.Pod) string {
 		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
 	}
@@ -239,10 +239,10 @@ func (d *differ) addWorkloads(added []*End) {
 	d.addedNames = nil
 	for _, e := range added {
 		if existing[template(e.pods[1])] {
-			d.recordUnpaired(1, "pod "+e.Name)
+			d.recordAddedOrRemoved(1, "pod "+e.Name)
 			continue
 		}
-		e.added = true
+		e.isNewPod = true
 		e.classIDs[0] = e.classIDs[1]
 		e.nodeIDs[0] = e.nodeIDs[1]
 		d.endpoints = append(d.endpoints, e)
@@ -250,13 +250,13 @@ func (d *differ) addWorkloads(added []*End) {
 }
 
 // unsetIndexes returns a table by version and IP family in which every entry is noIndex.
-func emptyIndexes() [numVersions][2]int32 {
+func unsetIndexes() [numVersions][2]int32 {
 	return [numVersions][2]int32{{noIndex, noIndex}, {noIndex, noIndex}}
 }
 
 // shareIPFamily reports whether an endpoint has an IP of the same family in both versions. a and b are its class IDs by
 // family, before and after the change.
-func shareFamily(a, b [2]int32) bool {
+func shareIPFamily(a, b [2]int32) bool {
 	return a[0] != noIndex && b[0] != noIndex || a[1] != noIndex && b[1] != noIndex
 }
 
@@ -277,14 +277,14 @@ func (d *differ) collectNodes() {
 				}
 			}
 			if !slices.ContainsFunc(d.snapshots[1-v].cluster.Nodes, func(m policy.Node) bool { return m.Name == n.Name }) {
-				d.recordUnpaired(v, "node "+n.Name)
+				d.recordAddedOrRemoved(v, "node "+n.Name)
 			}
 		}
 	}
 	from := len(d.endpoints)
 	for a, before := range all[0] {
 		if after, ok := all[1][a]; ok {
-			e := &End{Sort: Node, Name: a.node, Address: a.Addr, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
+			e := &End{Sort: Node, Name: a.node, Address: a.Addr, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 			f := familyIndex(a.Addr)
 			e.classIDs[0][f], e.classIDs[1][f] = before, after
 			e.nodeIDs[0][f], e.nodeIDs[1][f] = d.nodeIDs[a.node], d.nodeIDs[a.node]

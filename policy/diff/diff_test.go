@@ -18,7 +18,7 @@ import (
 
 // randomClusterChange returns a random cluster and a modified copy. It adds and removes policies, and sometimes changes
 // labels, pods or nodes.
-func randomChange(r *rand.Rand) (before, after policy.Cluster) {
+func randomClusterChange(r *rand.Rand) (before, after policy.Cluster) {
 	before = random.Cluster(r)
 	if r.IntN(8) > 0 { // many small clusters cover more cases than a few large ones
 		before.Pods = before.Pods[:min(3, len(before.Pods))]
@@ -68,7 +68,7 @@ func (d *diffChecker) endpointAddr(e *End, v, f int) (netip.Addr, bool) {
 	switch e.Sort {
 	case Pod:
 		for _, a := range e.pods[v].Addresses {
-			if familyIndex(a) == f && d.podKeyAt(v, a) == e.pods[v].Key() {
+			if familyIndex(a) == f && d.newestPodWithIP(v, a) == e.pods[v].Key() {
 				return a, true
 			}
 		}
@@ -78,7 +78,7 @@ func (d *diffChecker) endpointAddr(e *End, v, f int) (netip.Addr, bool) {
 	return e.sampleAddrs[f], e.sampleAddrs[f].IsValid()
 }
 
-func (d *diffChecker) podKeyAt(v int, a netip.Addr) identity.PodKey {
+func (d *diffChecker) newestPodWithIP(v int, a netip.Addr) identity.PodKey {
 	var found identity.Pod
 	for _, p := range d.clusters[v].Pods {
 		if slices.Contains(p.Addresses, a) && (found.Name == "" || p.Newer(found)) {
@@ -110,7 +110,7 @@ func newDiffChecker(before, after policy.Cluster) *diffChecker {
 
 // checkPair compares the diff's lines for two endpoints with policy.Decide on the given ports. It returns the number of
 // flows checked and the number whose verdict changes.
-func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, changes int, err error) {
+func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (flowsChecked, changes int, err error) {
 	for f, familyName := range []string{"IPv4", "IPv6"} {
 		src, ok := d.endpointAddr(from, 0, f)
 		dst, also := d.endpointAddr(to, 0, f)
@@ -135,23 +135,23 @@ func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, chan
 					found = append(found, l)
 				}
 				if holds := l.Holds(Flow{from, to, p.Protocol, p.Port, familyName}); holds != is {
-					return cells, changes, fmt.Errorf("Holds = %v for %s to %s, which contradicts Pairs", holds, from.Name, to.Name)
+					return flowsChecked, changes, fmt.Errorf("Holds = %v for %s to %s, which contradicts Pairs", holds, from.Name, to.Name)
 				}
 			}
-			cells++
+			flowsChecked++
 			if allowed[0] != allowed[1] {
 				changes++
 			}
 			switch {
 			case allowed[0] == allowed[1] && len(found) > 0, allowed[0] != allowed[1] && (len(found) != 1 || found[0].Allowed != allowed[1]):
-				return cells, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide allows %v before and after, but got %d lines with changes %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), turnsOfLines(found))
+				return flowsChecked, changes, fmt.Errorf("%s (%s) to %s (%s), %s %d: Decide allows %v before and after, but got %d lines with changes %+v", from.Name, srcNow, to.Name, dstNow, p.Protocol, p.Port, allowed, len(found), decisionChangesOfLines(found))
 			}
 		}
 	}
-	return cells, changes, nil
+	return flowsChecked, changes, nil
 }
 
-func turnsOfLines(lines []Line) (all [][]Turn) {
+func decisionChangesOfLines(lines []Line) (all [][]Turn) {
 	for _, l := range lines {
 		all = append(all, l.Turns)
 	}
@@ -183,34 +183,34 @@ func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 
 // TestDiffContainsExactlyTheFlowsWhoseVerdictChanges compares Between with policy.Decide on random policy changes. The
 // environment variable KITH_CHANGES sets the number of changes.
-func TestBetweenAgreesWithDecide(t *testing.T) {
+func TestDiffContainsExactlyTheFlowsWhoseVerdictChanges(t *testing.T) {
 	const parts = 4
 	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("KITH_CHANGES"), "250"), 10, 32)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var cells, changes atomic.Int64
+	var flowsChecked, changes atomic.Int64
 	t.Run("seeds", func(t *testing.T) {
 		for part := range uint64(parts) {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := part; seed < seeds && !t.Failed(); seed += parts {
 					n, m := checkRandomChange(t, seed)
-					cells.Add(int64(n))
+					flowsChecked.Add(int64(n))
 					changes.Add(int64(m))
 				}
 			})
 		}
 	})
-	if cells.Load() < 100*int64(seeds) || changes.Load() < 10*int64(seeds) {
-		t.Errorf("checked %d flows with %d changes, too few for a meaningful test", cells.Load(), changes.Load())
+	if flowsChecked.Load() < 100*int64(seeds) || changes.Load() < 10*int64(seeds) {
+		t.Errorf("checked %d flows with %d changes, too few for a meaningful test", flowsChecked.Load(), changes.Load())
 	}
 }
 
-func checkRandomChange(t *testing.T, seed uint64) (cells, changes int) {
+func checkRandomChange(t *testing.T, seed uint64) (flowsChecked, changes int) {
 	t.Helper()
 	r := random.New(seed)
-	before, after := randomChange(r)
+	before, after := randomClusterChange(r)
 	d := newDiffChecker(before, after)
 	ports, ends := randomPorts(r), d.sampleEndpoints(r)
 	for _, from := range ends {
@@ -219,11 +219,11 @@ func checkRandomChange(t *testing.T, seed uint64) (cells, changes int) {
 				continue
 			}
 			n, m, err := d.checkPair(from, to, ports)
-			if cells, changes = cells+n, changes+m; err != nil {
+			if flowsChecked, changes = flowsChecked+n, changes+m; err != nil {
 				t.Errorf("seed %d: %v\nbefore:\n%s\nafter:\n%s", seed, err, random.Describe(before), random.Describe(after))
-				return cells, changes
+				return flowsChecked, changes
 			}
 		}
 	}
-	return cells, changes
+	return flowsChecked, changes
 }

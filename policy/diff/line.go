@@ -35,10 +35,10 @@ func (l Line) compare(m Line) int {
 
 // Has reports whether the line covers the given protocol and port.
 func (l Line) Has(p identity.Protocol, port uint16) bool {
-	place := protocolSlot(p)
+	slot := protocolSlot(p)
 	return slices.ContainsFunc(l.Ports, func(r Range) bool {
 		if r.Protocol == 0 {
-			return place == numProtocolSlots-1
+			return slot == numProtocolSlots-1
 		}
 		return r.Protocol == p && r.First <= port && port <= r.Last
 	})

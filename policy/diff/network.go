@@ -20,7 +20,7 @@ func cloudMetadataPrefix() netip.Prefix { return netip.MustParsePrefix("169.254.
 
 // linkLocalFlag returns 1 if a is a link-local IP that counts as the pod's own node, and 0 otherwise. The result is
 // used as addrClass.roleFlags.
-func externalAddrRole(a netip.Addr) uint8 {
+func linkLocalFlag(a netip.Addr) uint8 {
 	if a.IsLinkLocalUnicast() && !cloudMetadataPrefix().Contains(a) {
 		return 1
 	}
@@ -46,7 +46,7 @@ func (d *differ) collectNetworks() {
 	}
 	var all []*End
 	for p, byPolicy := range named {
-		all = append(all, &End{Sort: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()})
+		all = append(all, &End{Sort: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()})
 	}
 	slices.SortFunc(all, func(a, b *End) int {
 		return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
@@ -71,7 +71,7 @@ func (d *differ) collectNetworks() {
 		}
 		e.sampleAddrs[f] = sample
 		for v, w := range d.snapshots {
-			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, roleFlags: externalAddrRole(sample), address: sample})
+			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, roleFlags: linkLocalFlag(sample), address: sample})
 		}
 		d.endpoints = append(d.endpoints, e)
 	}
@@ -96,7 +96,7 @@ func (d *differ) collectDomains() {
 	}
 	from := len(d.endpoints)
 	for name := range known {
-		e := &End{Sort: Domain, Name: string(name), sampleAddrs: samples, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
+		e := &End{Sort: Domain, Name: string(name), sampleAddrs: samples, classIDs: unsetIndexes(), nodeIDs: unsetIndexes()}
 		for f, a := range samples {
 			for v, w := range d.snapshots {
 				if a.IsValid() {

@@ -29,7 +29,7 @@ func (d *differ) groupEndpoints() {
 				nodeUnknown[v][f] = e.nodeIDs[v][f] == noIndex
 			}
 		}
-		key := fmt.Sprint(e.Sort, e.added, e.classIDs, nodeUnknown)
+		key := fmt.Sprint(e.Sort, e.isNewPod, e.classIDs, nodeUnknown)
 		k := known[key]
 		if k == nil {
 			k = &endpointGroup{id: int32(len(d.endpointGroups)), classIDs: e.classIDs, nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}}
@@ -47,7 +47,7 @@ func (d *differ) groupEndpoints() {
 func (g *endpointGroup) endpointType() Sort { return g.members[0].Sort }
 
 func (g *endpointGroup) isLinkLocal() bool {
-	return g.endpointType() == Network && externalAddrRole(g.members[0].prefix.Addr()) == 1
+	return g.endpointType() == Network && linkLocalFlag(g.members[0].prefix.Addr()) == 1
 }
 
 // hasFamily reports whether the group has IPs of family f in both versions.
@@ -62,7 +62,7 @@ func (d *differ) diffGroups(a, b *endpointGroup) {
 	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
 		return
 	}
-	if a.members[0].added && b.isLinkLocal() || b.members[0].added && a.isLinkLocal() {
+	if a.members[0].isNewPod && b.isLinkLocal() || b.members[0].isNewPod && a.isLinkLocal() {
 		// link-local IPs count as the pod's own node; skip them, or the diff would list that traffic for every new
 		// workload
 		return
@@ -128,7 +128,7 @@ func (d *differ) changesInFamily(a, b *endpointGroup, f int, place Place) []*ver
 			switch {
 			case k.endpointType() != Pod:
 				return allowAllProfile
-			case v == 0 && (a.members[0].added || b.members[0].added):
+			case v == 0 && (a.members[0].isNewPod || b.members[0].isNewPod):
 				return absentProfile
 			}
 			return w.profileRow(subject, direction, k.nodeRelation(v, f, place))[other]
@@ -150,7 +150,7 @@ func (g *endpointGroup) nodeRelation(v, f int, place Place) nodeRelation {
 
 // diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
 func (d *differ) diffHairpin(k *endpointGroup) {
-	if k.endpointType() != Pod || k.members[0].added {
+	if k.endpointType() != Pod || k.members[0].isNewPod {
 		return
 	}
 	var found [2][]*verdictChange
@@ -269,9 +269,9 @@ func encodeIDs(all []int32) string {
 	return b.String()
 }
 
-func (d *differ) groupsByID(kinds []int32) []Group {
-	out := make([]Group, len(kinds))
-	for i, id := range kinds {
+func (d *differ) groupsByID(groupIDs []int32) []Group {
+	out := make([]Group, len(groupIDs))
+	for i, id := range groupIDs {
 		out[i] = d.endpointGroups[id].members
 	}
 	return out

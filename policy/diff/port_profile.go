@@ -106,15 +106,15 @@ func (t *profileTable) internCause(c Cause) int32 {
 	return id
 }
 
-func (t *profileTable) internProfile(pieces []portSegment) int32 {
+func (t *profileTable) internProfile(segments []portSegment) int32 {
 	var key []byte
-	for _, p := range pieces {
+	for _, p := range segments {
 		key = binary.BigEndian.AppendUint64(key, uint64(p.start)<<32|uint64(p.causeID))
 	}
 	id, known := t.profileIDs[string(key)]
 	if !known {
 		id = int32(len(t.profiles))
-		t.profiles = append(t.profiles, pieces)
+		t.profiles = append(t.profiles, segments)
 		t.profileIDs[string(key)] = id
 	}
 	return id
@@ -130,7 +130,7 @@ const (
 	numNodeRelations = 3
 )
 
-type rowKey struct {
+type profileRowKey struct {
 	direction   policy.Direction
 	policySetID int32
 	relation    nodeRelation
@@ -145,24 +145,24 @@ func (sn *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation
 		return l.profileRows[d][r]
 	}
 	s := sn.policySets[d][l.policySetIDs[d]]
-	key := rowKey{direction: d, policySetID: l.policySetIDs[d], relation: r}
+	key := profileRowKey{direction: d, policySetID: l.policySetIDs[d], relation: r}
 	if d == policy.Ingress && len(s.namedPorts) > 0 {
 		key.namedPorts = l.namedPorts
 	}
 	row, known := sn.profileRows[key]
 	if !known {
 		row = make([]int32, len(sn.classes))
-		answers := map[int32]int32{}
+		profileByClass := map[int32]int32{}
 		for i, class := range sn.peerClasses(s, d) {
 			if r == onPeerNode && sn.classes[i].endpointType != Node {
 				continue
 			}
-			answer, cached := answers[class]
+			profileID, cached := profileByClass[class]
 			if !cached {
-				answer = sn.evaluatePair(pairQuery{l, sn.classes[i], d, r})
-				answers[class] = answer
+				profileID = sn.evaluatePair(pairQuery{l, sn.classes[i], d, r})
+				profileByClass[class] = profileID
 			}
-			row[i] = answer
+			row[i] = profileID
 		}
 		sn.profileRows[key] = row
 	}
@@ -237,31 +237,31 @@ func (sn *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide
 		slices.Sort(starts)
 		starts = slices.Compact(starts)
 	}
-	unnamed := int32(noIndex) // cached cause for protocols that no rule mentions
-	var pieces []portSegment
+	unusedProtocolCause := int32(noIndex) // cached cause for protocols that no rule mentions
+	var segments []portSegment
 	for _, from := range starts {
 		if from > (numProtocolSlots-1)<<16 {
 			break
 		}
-		cause, named := unnamed, s.protocolUsed[from>>16]
-		if named || unnamed == noIndex {
-			place := from
-			if !named {
-				place = (numProtocolSlots - 1) << 16
+		cause, protocolUsed := unusedProtocolCause, s.protocolUsed[from>>16]
+		if protocolUsed || unusedProtocolCause == noIndex {
+			position := from
+			if !protocolUsed {
+				position = (numProtocolSlots - 1) << 16
 			}
-			cause = sn.causeID(s, decide(protocolAt(place), uint16(place)))
+			cause = sn.internDecisionCause(s, decide(protocolAt(position), uint16(position)))
 		}
-		if !named {
-			unnamed = cause
+		if !protocolUsed {
+			unusedProtocolCause = cause
 		}
-		if len(pieces) == 0 || pieces[len(pieces)-1].causeID != cause {
-			pieces = append(pieces, portSegment{from, cause})
+		if len(segments) == 0 || segments[len(segments)-1].causeID != cause {
+			segments = append(segments, portSegment{from, cause})
 		}
 	}
-	return sn.profileTable.internProfile(pieces)
+	return sn.profileTable.internProfile(segments)
 }
 
-func (sn *snapshot) causeID(s *policySet, d policy.Decision) int32 {
+func (sn *snapshot) internDecisionCause(s *policySet, d policy.Decision) int32 {
 	c := Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}
 	if !d.Allowed && d.Policy == (policy.Name{}) {
 		c.IsolatedBy = s.isolatedBy

@@ -122,7 +122,7 @@ type flowGuess struct {
 // it sets s.Doubt instead.
 func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
 	s.Past = s.namespaceDeleted(evaluators)
-	if s.Doubt = s.uncertainty(evaluators); s.Doubt != "" || s.Past {
+	if s.Doubt = s.uncertaintyReason(evaluators); s.Doubt != "" || s.Past {
 		return
 	}
 	type verdictPair struct{ before, after policy.Verdict }
@@ -166,7 +166,7 @@ func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
 }
 
 // uncertaintyReason returns the reason why the flow cannot be evaluated, or "" if it can.
-func (s *Seen) uncertainty(evaluators [numVersions]*flowEvaluator) string {
+func (s *Seen) uncertaintyReason(evaluators [numVersions]*flowEvaluator) string {
 	if protocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
 	}
@@ -317,7 +317,7 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 		Port: s.Destination.Port, Hairpin: s.hairpin,
 	}
 	var c policy.Cluster
-	var which []int
+	var policyIndexes []int
 	for i, party := range []flow.Party{s.Source, s.Destination} {
 		if podName(party) == "" {
 			continue
@@ -327,15 +327,15 @@ func (e *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, po
 			p.Ports = []identity.NamedPort{{Name: g.port.Name, Protocol: g.port.Protocol, Number: f.Port}}
 		}
 		c.Namespaces = append(c.Namespaces, e.namespaces[p.Namespace])
-		which = append(which, e.policyIndexes(p)...)
+		policyIndexes = append(policyIndexes, e.policyIndexes(p)...)
 		if len(c.Pods) == 1 && c.Pods[0].Key() == p.Key() {
 			c.Pods[0].Addresses = append(c.Pods[0].Addresses, p.Addresses...)
 			continue
 		}
 		c.Pods = append(c.Pods, p)
 	}
-	slices.Sort(which)
-	for _, i := range slices.Compact(which) {
+	slices.Sort(policyIndexes)
+	for _, i := range slices.Compact(policyIndexes) {
 		c.Policies = append(c.Policies, e.cluster.Policies[i])
 	}
 	c.Nodes = slices.Concat(e.nodesForAddr(f.Source), e.nodesForAddr(f.Destination))

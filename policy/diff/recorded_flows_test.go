@@ -52,7 +52,7 @@ func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 
 // TestRecordedFlowVerdictsMatchReferenceEvaluator checks on random clusters that Judge either gives the verdicts of
 // policy.Decide for a recorded flow, or reports that the result is uncertain.
-func TestJudgeAgreesWithDecide(t *testing.T) {
+func TestRecordedFlowVerdictsMatchReferenceEvaluator(t *testing.T) {
 	certain, uncertain, changed := 0, 0, 0
 	for seed := range uint64(200) {
 		r := random.New(seed)

@@ -72,26 +72,26 @@ type regionDescriber struct {
 
 func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	// Leave out connections to the pod itself and to its own node, unless they are the only connections that change.
-	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != emptyRegion {
+	if ordinary := s.and(r, s.where(varPeerType, span{0, peerSamePod})); ordinary != emptyRegion {
 		r = ordinary
 	}
 	parts := map[region]map[diagramVar]spanSet{}
 	d := regionDescriber{s, s.valueBounds(r, parts), s.allConnections()}
 	l := SelectorLine{Turn: t}
 	for part := range parts {
-		l.byPortName = l.byPortName || s.nodes[part].variable.group() == portNames
+		l.byPortName = l.byPortName || s.nodes[part].variable.group() == varPortNames
 	}
-	l.Subject, l.subjectFilter = d.podText(subjectNamespace, subjectLabels)
+	l.Subject, l.subjectFilter = d.describePods(varSubjectNamespace, varSubjectLabels)
 	d.addPeers(&l)
-	for _, ports := range d.mentionVar(portNumber) {
+	for _, ports := range d.includeVar(varPortNumber) {
 		for from := ports.first; from < ports.end; from = (from>>16 + 1) << 16 {
-			l.Ports = addRange(l.Ports, portInterval{from: from, to: min(ports.end, (from>>16+1)<<16)})
+			l.Ports = appendPortRange(l.Ports, portInterval{from: from, to: min(ports.end, (from>>16+1)<<16)})
 		}
 	}
-	for _, v := range d.constrainedVars(portNames) {
+	for _, v := range d.constrainedVars(varPortNames) {
 		if !d.valuesByVar[v].contains(labelUnset) {
-			d.mentionVar(v)
-			l.PortNames = append(l.PortNames, d.labelKeys.texts[v-portNames])
+			d.includeVar(v)
+			l.PortNames = append(l.PortNames, d.labelKeys.texts[v-varPortNames])
 		}
 	}
 	l.Partial = d.covered != r
@@ -100,7 +100,7 @@ func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 
 // includeVar returns the values that v takes in the region. It also narrows d.covered to those values, because the
 // caller adds them to the description.
-func (d *regionDescriber) mentionVar(v diagramVar) spanSet {
+func (d *regionDescriber) includeVar(v diagramVar) spanSet {
 	d.covered = d.and(d.covered, d.where(v, d.valuesByVar[v]...))
 	return d.valuesByVar[v]
 }
@@ -119,33 +119,33 @@ func (d *regionDescriber) constrainedVars(group diagramVar) (out []diagramVar) {
 }
 
 func (d *regionDescriber) addPeers(l *SelectorLine) {
-	types := d.mentionVar(peerType)
-	switch domains := d.valuesByVar[peerDomain]; {
+	types := d.includeVar(varPeerType)
+	switch domains := d.valuesByVar[varPeerDomain]; {
 	case domains != nil && !domains.contains(endOfValues-1):
-		l.externalPeers = endpointsInSpans(d.domains, d.mentionVar(peerDomain))
+		l.externalPeers = endpointsInSpans(d.domains, d.includeVar(varPeerDomain))
 		for _, e := range l.externalPeers {
 			l.Peers = append(l.Peers, e.Name)
 		}
-	case types.contains(externalPeer):
-		l.externalPeers = endpointsInSpans(d.networks, d.mentionVar(peerNetwork))
-		if l.Peers = blockNames(l.externalPeers); len(l.externalPeers) == len(d.networks) {
+	case types.contains(peerExternal):
+		l.externalPeers = endpointsInSpans(d.networks, d.includeVar(varPeerNetwork))
+		if l.Peers = formatCIDRs(l.externalPeers); len(l.externalPeers) == len(d.networks) {
 			l.Peers, l.externalPeers = []string{"anywhere"}, l.externalPeers[:1]
 		}
-		if !types.contains(otherPod) {
+		if !types.contains(peerOtherPod) {
 			l.Peers[len(l.Peers)-1] += " (except pods)"
 		}
 	default:
-		if types.contains(otherPod) {
+		if types.contains(peerOtherPod) {
 			l.Peers = make([]string, 1)
-			l.Peers[0], l.peerFilter = d.podText(peerNamespace, peerLabels)
+			l.Peers[0], l.peerFilter = d.describePods(varPeerNamespace, varPeerLabels)
 		}
-		if types.contains(otherNode) || types.contains(unverifiedNode) {
-			l.Peers = append(l.Peers, describeSelected("nodes", d.requirements(d.constrainedVars(nodeLabels))))
+		if types.contains(peerOtherNode) || types.contains(peerUnverifiedNode) {
+			l.Peers = append(l.Peers, describeSelection("nodes", d.formatRequirements(d.constrainedVars(varPeerNodeLabels))))
 		}
-		if types.contains(samePod) {
+		if types.contains(peerSamePod) {
 			l.Peers = append(l.Peers, "the same pod through a Service")
 		}
-		if types.contains(localNode) || types.contains(linkLocal) {
+		if types.contains(peerLocalNode) || types.contains(peerLinkLocal) {
 			l.Peers = append(l.Peers, "the pod's own node")
 		}
 	}
@@ -160,9 +160,9 @@ func endpointsInSpans(ends []*End, chosen spanSet) (out []*End) {
 
 // describePods returns a description of the pods that the given namespace and pod variable groups select, and a filter
 // for the same pods.
-func (d *regionDescriber) podText(namespace, pod diagramVar) (string, podFilter) {
+func (d *regionDescriber) describePods(namespace, pod diagramVar) (string, podFilter) {
 	filter := podFilter{labels: map[string]string{}}
-	in := describeSelected("namespaces", d.requirements(d.constrainedVars(namespace)))
+	in := describeSelection("namespaces", d.formatRequirements(d.constrainedVars(namespace)))
 	if name, ok := d.onlyValue(namespace); ok && len(d.constrainedVars(namespace)) == 1 {
 		in, filter.namespace = "namespace "+name, name
 	}
@@ -173,18 +173,18 @@ func (d *regionDescriber) podText(namespace, pod diagramVar) (string, podFilter)
 			filter.namespace = ""
 		}
 	}
-	return describeSelected("pods", d.requirements(d.constrainedVars(pod))) + " in " + in, filter
+	return describeSelection("pods", d.formatRequirements(d.constrainedVars(pod))) + " in " + in, filter
 }
 
 // onlyValue returns the value of label variable v if it has exactly one value in the region.
 func (d *regionDescriber) onlyValue(v diagramVar) (string, bool) {
-	if all := d.valuesByVar[v]; len(all) == 1 && all[0] == singleValue(all[0].first) && !all.contains(labelUnset) {
+	if all := d.valuesByVar[v]; len(all) == 1 && all[0] == singleValueSpan(all[0].first) && !all.contains(labelUnset) {
 		return d.labelValues.texts[all[0].first], true
 	}
 	return "", false
 }
 
-func describeSelected(objects string, requirements []string) string {
+func describeSelection(objects string, requirements []string) string {
 	if len(requirements) == 0 {
 		return "all " + objects
 	}
@@ -192,9 +192,9 @@ func describeSelected(objects string, requirements []string) string {
 }
 
 // formatRequirements formats the constraints on the given label variables in kubectl's selector syntax.
-func (d *regionDescriber) requirements(variables []diagramVar) (out []string) {
+func (d *regionDescriber) formatRequirements(variables []diagramVar) (out []string) {
 	for _, v := range variables {
-		key, all := d.labelKeys.texts[v-v.group()], d.mentionVar(v)
+		key, all := d.labelKeys.texts[v-v.group()], d.includeVar(v)
 		negated := all.contains(endOfValues - 1)
 		var listed []string
 		for i, text := range d.labelValues.texts {

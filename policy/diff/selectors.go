@@ -78,13 +78,13 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 		}
 	}
 	if e.direction == policy.Ingress {
-		e.takeUndecided(e.where(peerType, singleValue(localNode), singleValue(linkLocal)))
+		e.takeUndecided(e.where(varPeerType, singleValueSpan(peerLocalNode), singleValueSpan(peerLinkLocal)))
 	}
 	e.evaluateTier(tiers[policy.Admin])
 	isolating := tiers[policy.NetworkPolicy]
 	for _, p := range isolating {
-		exempt := e.and(e.subjectRegion(p, e.version), e.where(peerType, span{samePod, numPeerTypes}))
-		e.decide(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
+		exempt := e.and(e.subjectRegion(p, e.version), e.where(varPeerType, span{peerSamePod, numPeerTypes}))
+		e.recordDecision(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
 	}
 	e.evaluateTier(isolating)
 	// Sort the policies with the shortest (usually broadest) pod selector first. A denied connection is attributed to
@@ -93,10 +93,10 @@ func (e *symbolicEvaluation) run(all []policy.Policy) []causeRegion {
 		return cmp.Compare(len(selectorKey(a.Subject)), len(selectorKey(b.Subject)))
 	})
 	for _, p := range isolating {
-		e.decide(e.subjectRegion(p, e.version), Cause{Tier: p.Tier.String(), IsolatedBy: p.Key().String()}, p.Namespace)
+		e.recordDecision(e.subjectRegion(p, e.version), Cause{Tier: p.Tier.String(), IsolatedBy: p.Key().String()}, p.Namespace)
 	}
 	e.evaluateTier(tiers[policy.Baseline])
-	e.decide(fullRegion, Cause{Allowed: true}, "")
+	e.recordDecision(fullRegion, Cause{Allowed: true}, "")
 	return e.outcomes
 }
 
@@ -113,7 +113,7 @@ func (e *symbolicEvaluation) evaluateTier(tier []policy.Policy) {
 					if matched := e.and(subjects, e.and(peer, port)); rule.Action == policy.Pass {
 						passed = e.or(passed, e.takeUndecided(matched))
 					} else {
-						e.decide(matched, cause, p.Namespace)
+						e.recordDecision(matched, cause, p.Namespace)
 					}
 				}
 			}
@@ -130,7 +130,7 @@ func (e *symbolicEvaluation) takeUndecided(r region) region {
 }
 
 // recordDecision records c as the cause for the connections in r that are still undecided.
-func (e *symbolicEvaluation) decide(r region, c Cause, namespace string) {
+func (e *symbolicEvaluation) recordDecision(r region, c Cause, namespace string) {
 	if taken := e.takeUndecided(r); taken != emptyRegion {
 		e.outcomes = append(e.outcomes, causeRegion{c, taken, namespace})
 	}

@@ -147,7 +147,7 @@ func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 
 // TestCompareReportsTooComplexAtStepLimit uses policies that distinguish 2^40 label combinations. Compare must report
 // that it hit the step limit, and not that nothing changed.
-func TestCompareReportsTooComplex(t *testing.T) {
+func TestCompareReportsTooComplexAtStepLimit(t *testing.T) {
 	var c policy.Cluster
 	for i := range 40 {
 		member := labels.SelectorFromSet(labels.Set{fmt.Sprint("group", i): "member"})

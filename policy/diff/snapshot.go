@@ -25,7 +25,7 @@ type snapshot struct {
 	classByKey      map[string]int32 // class index, keyed by which policies and peers match the class
 	policySets      [2][]*policySet  // indexed by direction
 	policySetIDs    [2]map[string]int32
-	profileRows     map[rowKey][]int32
+	profileRows     map[profileRowKey][]int32
 	candidateCache  map[string][]int // indexes of the policies that may select pods, by namespace
 }
 
@@ -48,7 +48,7 @@ type addrClass struct {
 func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
 	w := &snapshot{
 		cluster: c, profileTable: all, namespaces: map[string]identity.Namespace{}, namespaceLabels: map[string]identity.Labels{}, podByAddr: map[netip.Addr]*identity.Pod{},
-		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[rowKey][]int32{}, candidateCache: map[string][]int{},
+		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[profileRowKey][]int32{}, candidateCache: map[string][]int{},
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
 		w.namespaces[ns.Name], w.namespaceLabels[ns.Name] = ns, ns.LabelSet()
@@ -154,33 +154,33 @@ func (sn *snapshot) internClass(l *addrClass) int32 {
 // peerMatchBits returns a bit mask that summarizes how the rule peer p matches class l. Classes with different masks
 // are kept separate. The mask may separate classes that policy.Decide treats alike, which is harmless and only costs
 // extra evaluations.
-func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
-	yes := func(bit uint8, means bool) {
-		if means {
-			by |= bit
+func (sn *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (bits uint8) {
+	setBitIf := func(bit uint8, matches bool) {
+		if matches {
+			bits |= bit
 		}
 	}
 	switch {
 	case len(p.Domains) > 0:
-		yes(1, l.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(l.domain) }))
+		setBitIf(1, l.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(l.domain) }))
 	case p.Block != nil:
-		yes(1, p.Block.Contains(l.address))
+		setBitIf(1, p.Block.Contains(l.address))
 		if l.node != nil {
-			yes(2, p.Block.Contains(l.node.Behind(l.address, policy.Accept)))
-			yes(4, p.Block.Contains(l.node.Behind(l.address, policy.Deny)))
+			setBitIf(2, p.Block.Contains(l.node.Behind(l.address, policy.Accept)))
+			setBitIf(4, p.Block.Contains(l.node.Behind(l.address, policy.Deny)))
 		}
 	case p.Nodes != nil:
-		yes(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
+		setBitIf(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
 	// No match: l is not a pod, or is in the wrong namespace. This is the common case, so test it before the slower
 	// selectors.
 	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace:
 	case !p.Pods.Matches(labels.Set(l.pod.Labels)):
 	case p.OwnNamespace:
-		yes(1, true)
+		setBitIf(1, true)
 	default:
-		yes(1, p.Namespaces != nil && p.Namespaces.Matches(sn.namespaceLabels[l.pod.Namespace]))
+		setBitIf(1, p.Namespaces != nil && p.Namespaces.Matches(sn.namespaceLabels[l.pod.Namespace]))
 	}
-	return by
+	return bits
 }
 
 // policySet holds the policies that apply to a pod in one direction.
@@ -212,26 +212,26 @@ func (sn *snapshot) candidatePolicies(namespace string) []int {
 // policySetID returns the index of the policySet that applies to p in direction d.
 func (sn *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
 	var key strings.Builder
-	var which []int
+	var policyIndexes []int
 	for _, i := range sn.candidatePolicies(p.Namespace) {
 		if q := sn.cluster.Policies[i]; q.In(d) != nil && q.Selects(p.Namespace, sn.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
-			which = append(which, i)
+			policyIndexes = append(policyIndexes, i)
 			fmt.Fprintf(&key, "%d ", i)
 		}
 	}
 	id, known := sn.policySetIDs[d][key.String()]
 	if !known {
 		id = int32(len(sn.policySets[d]))
-		sn.policySets[d] = append(sn.policySets[d], sn.newPolicySet(which, d))
+		sn.policySets[d] = append(sn.policySets[d], sn.newPolicySet(policyIndexes, d))
 		sn.policySetIDs[d][key.String()] = id
 	}
 	return id
 }
 
-func (sn *snapshot) newPolicySet(which []int, d policy.Direction) *policySet {
+func (sn *snapshot) newPolicySet(policyIndexes []int, d policy.Direction) *policySet {
 	s := &policySet{portBoundaries: []uint32{0, 1 << 16, 2 << 16, 3 << 16}}
 	var isolating []string
-	for _, i := range which {
+	for _, i := range policyIndexes {
 		q := sn.cluster.Policies[i]
 		s.peerIDs = append(s.peerIDs, sn.refs.peerIDs[d][i]...)
 		for _, r := range *q.In(d) {

@@ -50,12 +50,12 @@ func (r Result) Names() Names {
 	}
 	for i, name := range slices.Sorted(maps.Keys(known)) {
 		n.workloads = append(n.workloads, *known[name])
-		kinds := map[int32]int{}
+		podsByGroup := map[int32]int{}
 		for _, e := range known[name].pods {
-			kinds[e.groupID]++
+			podsByGroup[e.groupID]++
 		}
-		for kind, pods := range kinds {
-			n.countsByGroup[kind] = append(n.countsByGroup[kind], workloadCount{i, pods})
+		for groupID, pods := range podsByGroup {
+			n.countsByGroup[groupID] = append(n.countsByGroup[groupID], workloadCount{i, pods})
 		}
 	}
 	return n
@@ -66,16 +66,16 @@ func workloadOf(e *End) string {
 	namespace, name, _ := strings.Cut(e.Name, "/")
 	// Extra pods generated from a workload manifest are named "<first pod's name> <suffix>". Drop the suffix.
 	name, _, _ = strings.Cut(name, " ")
-	return namespace + "/" + cmp.Or(withoutKind(flow.Workload(name, e.Labels)), name)
+	return namespace + "/" + cmp.Or(workloadBaseName(flow.Workload(name, e.Labels)), name)
 }
 
 // cronJobRunPattern matches the workload name of a Job created by a CronJob, which ends in the scheduled time.
-var scheduledJob = regexp.MustCompile(`^(Job/.*)-\d{8,}$`)
+var cronJobRunPattern = regexp.MustCompile(`^(Job/.*)-\d{8,}$`)
 
 // workloadBaseName returns the name part of a "kind/name" workload. For a Job created by a CronJob, it returns the
 // CronJob's name.
-func withoutKind(workload string) string {
-	_, name, _ := strings.Cut(scheduledJob.ReplaceAllString(workload, "$1"), "/")
+func workloadBaseName(workload string) string {
+	_, name, _ := strings.Cut(cronJobRunPattern.ReplaceAllString(workload, "$1"), "/")
 	return name
 }
 
@@ -122,11 +122,11 @@ func (n Names) groupNames(groups []Group) []string {
 	}
 	out = append(append(out, n.podNames(chosen)...), domains...)
 	slices.SortFunc(networks, func(a, b *End) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
-	return append(out, blockNames(networks)...)
+	return append(out, formatCIDRs(networks)...)
 }
 
 // formatCIDRs formats network endpoints as CIDRs with exceptions.
-func blockNames(networks []*End) (out []string) {
+func formatCIDRs(networks []*End) (out []string) {
 	for _, b := range Blocks(networks) {
 		text := b.CIDR.String()
 		for i, e := range b.Except {

@@ -12,7 +12,7 @@ import (
 
 // TestCIDRSummaryCoversExactlyTheGivenNetworks checks that the result of Blocks contains a sample IP of each given
 // CIDR, and no sample IP of any other CIDR that a policy mentions.
-func TestBlocksCoverExactlyTheGivenNetworks(t *testing.T) {
+func TestCIDRSummaryCoversExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
 	for seed := range uint64(200) {
 		r := random.New(seed)
@@ -39,7 +39,7 @@ func TestBlocksCoverExactlyTheGivenNetworks(t *testing.T) {
 	}
 }
 
-func TestPortNamesUsesShortestForm(t *testing.T) {
+func TestPortRangesAreFormattedInShortestForm(t *testing.T) {
 	tcp, udp, sctp := Range{identity.TCP, 0, 65535}, Range{identity.UDP, 0, 65535}, Range{identity.SCTP, 0, 65535}
 	for want, ranges := range map[string][]Range{
 		"all ports":                      {tcp, udp, sctp, {}},
@@ -59,7 +59,7 @@ func TestPortNamesUsesShortestForm(t *testing.T) {
 
 // TestDiffReportsAddedAndRemovedPodsAndNodes checks Result.Gone (removed) and Result.Fresh (added). A pod whose IP
 // family changed appears in both lists.
-func TestBetweenListsAddedAndRemovedObjects(t *testing.T) {
+func TestDiffReportsAddedAndRemovedPodsAndNodes(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
 		return identity.Pod{Namespace: "a", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(address)}}
 	}

@@ -58,7 +58,7 @@ func (r Result) findEndpoint(p flow.Party, ends map[string]*End) *End {
 	if podName(p) == "" {
 		return cmp.Or(ends[p.Address.String()], r.Outside(p.Address))
 	}
-	workload := withoutKind(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
+	workload := workloadBaseName(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
 	return cmp.Or(ends[podName(p)], ends[p.Namespace+"/"+workload])
 }
 

@@ -58,7 +58,7 @@ func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 			byTurn[turned.key] = same
 			order = append(order, same)
 		}
-		same.ports = addRange(same.ports, s)
+		same.ports = appendPortRange(same.ports, s)
 	}
 	for i, found := range order {
 		key := fmt.Sprint(found.key, found.ports)
@@ -77,8 +77,8 @@ func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
 func (d *differ) splitPortAxis(profileIDs [4]int32) []portInterval {
 	var starts []uint32
 	for _, p := range profileIDs {
-		for _, piece := range d.profileTable.profiles[p] {
-			starts = append(starts, piece.start)
+		for _, segment := range d.profileTable.profiles[p] {
+			starts = append(starts, segment.start)
 		}
 	}
 	for protocol := range uint32(numProtocolSlots) {
@@ -90,9 +90,9 @@ func (d *differ) splitPortAxis(profileIDs [4]int32) []portInterval {
 	for i := range out {
 		out[i] = portInterval{from: starts[i], to: starts[i+1]}
 		for n, p := range profileIDs {
-			for _, piece := range d.profileTable.profiles[p] {
-				if piece.start <= starts[i] {
-					out[i].causeIDs[n] = piece.causeID
+			for _, segment := range d.profileTable.profiles[p] {
+				if segment.start <= starts[i] {
+					out[i].causeIDs[n] = segment.causeID
 				}
 			}
 		}
@@ -123,7 +123,7 @@ func (d *differ) changeForCauses(causes [4]int32) *verdictChange {
 }
 
 // appendPortRange appends the ports of s to all, merging them with the last range if they are adjacent.
-func addRange(all []Range, s portInterval) []Range {
+func appendPortRange(all []Range, s portInterval) []Range {
 	r := Range{First: uint16(s.from), Last: uint16(s.to - 1)}
 	if s.from < (numProtocolSlots-1)<<16 {
 		r.Protocol = protocolAt(s.from)
