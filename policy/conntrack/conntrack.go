@@ -1,9 +1,9 @@
 // Package conntrack decides which pods use more than their fair share of the conntrack table. A node and its pods share
 // the table, and when it is full none of them can open a connection.
 //
-// The inputs are the table's usage and capacity, the pod and node IPs (Addresses), and a stream of entries (Census,
-// Selection). The outputs are when to scan the table (Watch.Due), which pods to rate-limit and how many of their
-// entries to evict (Census.Judge), and which entries (Selection).
+// The caller provides the table's usage and capacity, and the pod and node IPs (Addresses). Watch.Due says when to scan
+// the table. A scan feeds each entry to a Census, and Census.Judge says which pods to rate-limit and how many of their
+// entries to evict. A second scan feeds each entry to a Selection, which picks the entries to evict.
 //
 // Invariants:
 //   - While usage is below HighWater and no pod is limited, nothing is scanned, limited or evicted.
@@ -11,7 +11,7 @@
 //     brings usage down to LowWater, and is at least 1/256 of the table.
 //   - Connections that this node opened, or that involve no pod, are never attributed, limited or evicted.
 //   - A pod's unanswered and closing connections are evicted first, then those that have been idle longest.
-//   - Memory use is bounded by the number of owners and by MostEnds.
+//   - Memory use is bounded by the number of pod IPs and by MostEnds, the maximum number of evictions per scan.
 //
 // Out of scope: reading and deleting entries (package kernel), and enforcing rate limits (policy/compile).
 package conntrack
@@ -40,8 +40,8 @@ type Connection struct {
 	Answered bool
 	// Rest is the remaining timeout: the time until the entry expires if no packet arrives.
 	Rest time.Duration
-	// Offloaded is true if a flowtable forwards the connection's packets. It was then active within the flowtable's
-	// timeout, and Rest is meaningless.
+	// Offloaded is true if a flowtable forwards the connection's packets. An offloaded connection was active within the
+	// flowtable's timeout, and its Rest value is meaningless.
 	Offloaded bool
 	// RedirectedFrom is the original destination if DNAT changed it.
 	RedirectedFrom netip.AddrPort
@@ -77,8 +77,8 @@ const (
 	Answers
 )
 
-// Holder is the owner of conntrack entries: a pod IP and its role. A connection belongs to the client if that is a pod,
-// and otherwise to the server pod.
+// Holder is the owner to which conntrack entries are charged: a pod IP and the pod's role. A connection is charged to
+// the client if the client is a pod, and otherwise to the server pod.
 type Holder struct {
 	Address netip.Addr
 	Side    Side

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Selection chooses the entries to evict during a scan of the table, up to each owner's number in a Judgement. T is the
-// caller's key for an entry.
+// Selection chooses the entries to evict during a scan of the conntrack table. For each owner (a pod IP and its role),
+// it picks at most the number of entries that a Judgement specifies. T is the type of the caller's key for an entry.
 type Selection[T any] struct {
 	census *Census
 	heaps  map[Holder]*candidateHeap[T]
 }
 
-// Select returns an empty Selection for the evictions in j, which must come from c.
+// Select returns an empty Selection for the evictions in j, which must be the result of c.Judge.
 func Select[T any](c *Census, j Judgement) *Selection[T] {
 	s := &Selection[T]{census: c, heaps: make(map[Holder]*candidateHeap[T], len(j.End))}
 	for h, n := range j.End {
@@ -23,7 +23,8 @@ func Select[T any](c *Census, j Judgement) *Selection[T] {
 	return s
 }
 
-// Offer considers c for eviction. It calls name only if c is among the best candidates so far.
+// Offer considers c for eviction. The callback name builds the entry's key, and is called only if c is among the best
+// candidates so far.
 func (s *Selection[T]) Offer(c Connection, name func() T) {
 	h, ok := s.census.addresses.Holder(c)
 	if !ok {
@@ -58,8 +59,8 @@ func (s *Selection[T]) Picked() []T {
 	return out
 }
 
-// evictionRank orders connections by how little their eviction harms: expendable ones rank highest, then the longest
-// idle.
+// evictionRank orders connections by how suitable they are for eviction. Expendable (closing or unanswered) connections
+// rank highest, followed by the connections that have been idle longest.
 type evictionRank struct {
 	expendable bool
 	idleTime   time.Duration
@@ -78,8 +79,8 @@ type evictionCandidate[T any] struct {
 	key  T
 }
 
-// candidateHeap is a min-heap of one owner's eviction candidates. Its root is the worst candidate, which is replaced
-// first.
+// candidateHeap is a min-heap of one owner's eviction candidates. The root is the least suitable candidate, so it is
+// the first to be replaced when a better candidate is offered.
 type candidateHeap[T any] struct {
 	maxLen     int
 	candidates []evictionCandidate[T]

@@ -21,9 +21,11 @@ const (
 )
 
 const (
-	// minShareDivisor guarantees every pod 1/256 of the table. Nodes have fewer pods than that.
+	// minShareDivisor guarantees every pod at least 1/256 of the table. The guarantees fit in the table because a node
+	// runs fewer than 256 pods.
 	minShareDivisor = 256
-	// rateLimitDivisor lets all limited pods together add 1/512 of the table's capacity per second.
+	// rateLimitDivisor sets the total rate limit: all limited pods together may open capacity/512 new connections per
+	// second.
 	rateLimitDivisor = 512
 	// MostEnds is the maximum number of entries evicted after one scan.
 	MostEnds = 1 << 15
@@ -31,22 +33,23 @@ const (
 	maxHolders = 1 << 16
 )
 
-// Minimum intervals between scans, which cost CPU time in proportion to the table's size. The longer interval applies
-// if the last scan evicted nothing.
+// Minimum intervals between scans of the table. Scans are spaced out because their CPU cost grows with the table's
+// size. idleScanInterval applies if the last scan evicted nothing.
 const (
 	scanInterval     = 3 * time.Second
 	idleScanInterval = 30 * time.Second
-	// repeatExcessWindow is the time after an eviction in which a pod that exceeds its share again is limited, even if
-	// the excess consists only of closing connections.
+	// repeatExcessWindow defines a repeat offender. A pod that exceeds its share again within this time after an
+	// eviction is rate-limited, even if the excess consists only of closing connections.
 	repeatExcessWindow = 10 * time.Second
 )
 
-// Census counts the entries of a conntrack table by owner.
+// Census counts the entries of a conntrack table by owner (Holder), which is a pod IP and its role as client or server.
 type Census struct {
-	addresses  Addresses
-	total      int
-	counts     map[Holder]entryCounts
-	maxTimeout map[Class]time.Duration // longest remaining timeout per class, an estimate of its full timeout
+	addresses Addresses
+	total     int
+	counts    map[Holder]entryCounts
+	// longest remaining timeout seen in each class, used as an estimate of the class's full timeout
+	maxTimeout map[Class]time.Duration
 }
 
 // entryCounts is the number of an owner's entries, and how many of them are closing or unanswered.
@@ -80,8 +83,8 @@ func (c *Census) Count(x Connection) {
 // Excess describes an owner that is rate-limited for exceeding its share.
 type Excess struct {
 	Holder
-	Held  int // number of its entries at the last scan
-	Share int // number of entries that it may keep
+	Held  int // number of entries that the owner had at the last scan
+	Share int // number of entries that the owner may keep
 }
 
 // Judgement is the result of a scan: the owners to rate-limit (Limited), and the number of entries to evict for each
@@ -93,9 +96,10 @@ type Judgement struct {
 
 // Judge decides which owners to rate-limit and how many entries to evict from a table of the given capacity.
 //
-// An owner that exceeds its share only with closing or unanswered connections loses the excess, but is limited only if
-// that recurs soon: a busy server has many such entries and does not need them. A limited owner stays limited until it
-// has less than half its share, because it would otherwise fill the table again.
+// If an owner exceeds its share only because of closing or unanswered connections, the excess entries are evicted, but
+// the owner is rate-limited only if it exceeds its share again soon. A busy server normally has many closing entries
+// and does not need them. A limited owner stays limited until it has less than half its share, because it would
+// otherwise fill the table again.
 func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
 	share := max(c.fairShare(capacity*LowWater/100), capacity/minShareDivisor, 1)
 	j := Judgement{End: map[Holder]int{}}
@@ -146,8 +150,8 @@ func (c *Census) fairShare(target int) int {
 		sum += n.total
 	}
 	slices.Sort(counts)
-	// Entries without an owner use up at most half of the target, so that the node's own connections cannot crowd out
-	// its pods.
+	// Subtract the entries that belong to no pod from the target, but leave the pods at least half of it, so that the
+	// node's own connections cannot crowd out its pods.
 	target = max(target-(c.total-sum), target/2)
 	for i, n := range counts {
 		rest := len(counts) - i
@@ -204,12 +208,13 @@ func (w Watch) scanIfDue(now time.Time) Step {
 	return Look
 }
 
-// Looked returns the state after a scan at now with the result j.
+// Looked returns the new limiter state after a table scan at time now that produced j.
 func (w Watch) Looked(j Judgement, now time.Time) Watch {
 	return Watch{Limited: j.Limited, lastScan: now, evicted: j.End}
 }
 
-// Without returns the state with the given IPs removed, so that a pod that reuses one does not inherit a limit.
+// Without returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does not
+// inherit a rate limit.
 func (w Watch) Without(gone []netip.Addr) Watch {
 	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(gone, x.Address) })
 	w.evicted = maps.Clone(w.evicted)

@@ -54,6 +54,7 @@ func TestHolderAttributesConnectionToClientOrServerPod(t *testing.T) {
 // podIP returns the IP of the nth pod on the local node.
 func podIP(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(n + 2)}) }
 
+// clientHolder returns the owner of the connections that the nth local pod opens as a client.
 func clientHolder(n int) Holder { return Holder{podIP(n), Opens} }
 
 var (
@@ -115,7 +116,8 @@ func TestJudgeLimitsAndEvictsAboveFairShare(t *testing.T) {
 	}
 }
 
-// TestNodeConnectionsDoNotEvictPods checks that pods keep half of the target usage if the node itself fills the table.
+// TestNodeConnectionsDoNotEvictPods checks that pods may still use half of the target table usage when the node's own
+// connections fill the table.
 func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 	c := newTestCensus(tcpEstablished, 100, 50)
 	c.addConnections(addr("192.0.2.1"), tcpEstablished, 700)
@@ -124,8 +126,9 @@ func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 	}
 }
 
-// TestJudgeInvariantsOnRandomUsage checks that every owner keeps the minimum share, that the remaining entries fit
-// within LowWater or the minimum shares, and that at most MostEnds entries are evicted.
+// TestEvictionKeepsMinimumShareAndReachesTarget checks on random usage that every pod keeps the minimum share, that the
+// remaining entries fit within LowWater percent of the table or within the minimum shares, and that one scan evicts at
+// most MostEnds entries.
 func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
@@ -190,8 +193,8 @@ func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
 	}
 }
 
-// TestSelectionEvictsExpendableThenIdlest checks that closing and unanswered connections are evicted first, then the
-// longest idle, and only those of the owner above its share.
+// TestEvictionPrefersClosingOrUnansweredThenLongestIdle also checks that only the entries of the pod above its share
+// are evicted.
 func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 	day := 24 * time.Hour
 	unanswered := Class{Protocol: 6, State: 1}
@@ -226,7 +229,8 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 			s.Offer(of(x.from, x.class, x.timeout), func() string { return x.name })
 		}
 		want, got := slices.Clone(order[:min(n, len(order))]), s.Picked()
-		if n == 1 || n == 6 { // the cutoff falls between two connections of equal rank
+		// skip: the last evicted and the first kept connection have equal rank, so either may be picked
+		if n == 1 || n == 6 {
 			continue
 		}
 		slices.Sort(want)
@@ -237,7 +241,7 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 	}
 }
 
-// TestCensusAndSelectionMemoryIsBounded checks that a Census tracks at most maxHolders owners, and that a Selection
+// TestCountingAndEvictionUseBoundedMemory checks that a Census tracks at most maxHolders pod IPs, and that a Selection
 // stores only the entries to evict.
 func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
 	own := NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
@@ -279,8 +283,8 @@ func TestPerSecondSplitsRateAmongLimitedPods(t *testing.T) {
 	}
 }
 
-// TestSelectionTreatsOffloadedConnectionsAsActive checks that the timeout of an offloaded connection is ignored. The
-// kernel reports either none or one day.
+// TestEvictionTreatsOffloadedConnectionsAsActive checks that the remaining timeout of a connection in a flowtable is
+// ignored. For offloaded connections the kernel reports either no timeout or one day.
 func TestSelectionTreatsOffloadedConnectionsAsActive(t *testing.T) {
 	udp := Class{Protocol: 17, Answered: true}
 	all := map[string]Connection{
