@@ -95,8 +95,8 @@ type Addresses struct {
 
 // NewAddresses returns a classifier for the cluster's pod CIDRs, the IPs of all nodes (including mesh IPs), and this
 // node's IPs.
-func NewAddresses(pods []netip.Prefix, nodes, own []netip.Addr) Addresses {
-	a := Addresses{podCIDRs: map[netip.Prefix]struct{}{}, nodeIPs: addressSet(nodes), localIPs: addressSet(own)}
+func NewAddresses(pods []netip.Prefix, nodes, local []netip.Addr) Addresses {
+	a := Addresses{podCIDRs: map[netip.Prefix]struct{}{}, nodeIPs: addressSet(nodes), localIPs: addressSet(local)}
 	lengths := map[[2]int]struct{}{}
 	for _, p := range pods {
 		a.podCIDRs[p.Masked()] = struct{}{}

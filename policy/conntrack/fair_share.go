@@ -215,10 +215,10 @@ func (w Watch) Looked(j Judgement, now time.Time) Watch {
 
 // Without returns a copy of the state without the given pod IPs, so that a new pod that reuses one of the IPs does not
 // inherit a rate limit.
-func (w Watch) Without(gone []netip.Addr) Watch {
-	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(gone, x.Address) })
+func (w Watch) Without(deletedIPs []netip.Addr) Watch {
+	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(deletedIPs, x.Address) })
 	w.evicted = maps.Clone(w.evicted)
-	maps.DeleteFunc(w.evicted, func(h Holder, _ int) bool { return slices.Contains(gone, h.Address) })
+	maps.DeleteFunc(w.evicted, func(h Holder, _ int) bool { return slices.Contains(deletedIPs, h.Address) })
 	return w
 }
 

@@ -22,7 +22,7 @@ func testAddresses() Addresses {
 		append(own, addr("192.0.2.2"), addr("10.244.2.1")), own)
 }
 
-func TestHolderAttributesConnectionToClientOrServerPod(t *testing.T) {
+func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 	opens := func(s string) Holder { return Holder{addr(s), Opens} }
 	answers := func(s string) Holder { return Holder{addr(s), Answers} }
 	for _, tt := range []struct {
@@ -79,7 +79,7 @@ func (c *Census) addConnections(from netip.Addr, class Class, count int) {
 
 var testNow = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-func TestJudgeLimitsAndEvictsAboveFairShare(t *testing.T) {
+func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 	limited := func(n, held, share int) Excess { return Excess{clientHolder(n), held, share} }
 	for _, tt := range []struct {
 		name        string
@@ -129,7 +129,7 @@ func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
 // TestEvictionKeepsMinimumShareAndReachesTarget checks on random usage that every pod keeps the minimum share, that the
 // remaining entries fit within LowWater percent of the table or within the minimum shares, and that one scan evicts at
 // most MostEnds entries.
-func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
+func TestEvictionKeepsMinimumShareAndReachesTarget(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
 		capacity, total := 1+r.IntN(5000), 0
@@ -139,16 +139,16 @@ func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
 			total += counts[i]
 		}
 		j := newTestCensus(tcpEstablished, counts...).Judge(capacity, Watch{}, testNow)
-		left := total
+		remaining := total
 		for h, n := range j.End {
-			left -= n
+			remaining -= n
 			held := counts[int(h.Address.As4()[3])-2]
 			if n <= 0 || held-n < capacity/minShareDivisor {
 				t.Fatalf("capacity %d, counts %v: %v has %d entries and loses %d, want it to keep the minimum share", capacity, counts, h, held, n)
 			}
 		}
-		if room := capacity * LowWater / 100; total-left < MostEnds-len(counts) && left > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
-			t.Fatalf("capacity %d, counts %v: %d entries remain, which is above the target", capacity, counts, left)
+		if room := capacity * LowWater / 100; total-remaining < MostEnds-len(counts) && remaining > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
+			t.Fatalf("capacity %d, counts %v: %d entries remain, which is above the target", capacity, counts, remaining)
 		}
 		if len(j.Limited) < len(j.End) {
 			t.Fatalf("got limits %v and evictions %v, want a limit for each evicted pod", j.Limited, j.End)
@@ -160,8 +160,8 @@ func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
 	}
 }
 
-func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
-	some, late := []Excess{{Holder: clientHolder(0)}}, testNow.Add(time.Hour)
+func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
+	oneLimited, late := []Excess{{Holder: clientHolder(0)}}, testNow.Add(time.Hour)
 	for _, tt := range []struct {
 		name  string
 		watch Watch
@@ -176,10 +176,10 @@ func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
 		{"scan interval elapsed", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},
 		{"last scan evicted nothing", Watch{lastScan: late.Add(-scanInterval)}, 1000, Rest},
 		{"idle scan interval elapsed", Watch{lastScan: late.Add(-idleScanInterval)}, 1000, Look},
-		{"limited", Watch{Limited: some}, 750, Rest},
-		{"limited, above AgainWater", Watch{Limited: some}, 751, Look},
-		{"limited, at CalmWater", Watch{Limited: some}, 600, Rest},
-		{"limited, below CalmWater", Watch{Limited: some}, 599, Release},
+		{"limited", Watch{Limited: oneLimited}, 750, Rest},
+		{"limited, above AgainWater", Watch{Limited: oneLimited}, 751, Look},
+		{"limited, at CalmWater", Watch{Limited: oneLimited}, 600, Rest},
+		{"limited, below CalmWater", Watch{Limited: oneLimited}, 599, Release},
 	} {
 		if got := tt.watch.Due(tt.count, 1000, late); got != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
@@ -188,14 +188,14 @@ func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
 	if got := (Watch{}).Due(5, 0, late); got != Rest {
 		t.Errorf("zero capacity: got %v, want Rest", got)
 	}
-	if got := (Watch{Limited: some}).Released(); got.Limited != nil {
+	if got := (Watch{Limited: oneLimited}).Released(); got.Limited != nil {
 		t.Errorf("Released = %v, want no limits", got)
 	}
 }
 
 // TestEvictionPrefersClosingOrUnansweredThenLongestIdle also checks that only the entries of the pod above its share
 // are evicted.
-func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
+func TestEvictionPrefersClosingOrUnansweredThenLongestIdle(t *testing.T) {
 	day := 24 * time.Hour
 	unanswered := Class{Protocol: 6, State: 1}
 	stream := Class{Protocol: 17, Answered: true}
@@ -216,17 +216,17 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 		{"of the node", addr("192.0.2.1"), tcpEstablished, time.Hour},
 	}
 	c := NewCensus(testAddresses())
-	of := func(from netip.Addr, class Class, rest time.Duration) Connection {
+	connection := func(from netip.Addr, class Class, rest time.Duration) Connection {
 		return Connection{Opener: from, Answerer: podIP(3), Class: class, Answered: class.Answered, Rest: rest}
 	}
 	for _, x := range all {
-		c.Count(of(x.from, x.class, x.timeout))
+		c.Count(connection(x.from, x.class, x.timeout))
 	}
 	order := []string{"unanswered", "TIME_WAIT", "idle for an hour", "datagrams of a minute ago", "idle for a minute", "fresh", "fresh datagrams"}
 	for n := range len(order) + 2 {
 		s := Select[string](c, Judgement{End: map[Holder]int{clientHolder(0): n, clientHolder(9): 5}})
 		for _, x := range all {
-			s.Offer(of(x.from, x.class, x.timeout), func() string { return x.name })
+			s.Offer(connection(x.from, x.class, x.timeout), func() string { return x.name })
 		}
 		want, got := slices.Clone(order[:min(n, len(order))]), s.Picked()
 		// skip: the last evicted and the first kept connection have equal rank, so either may be picked
@@ -243,7 +243,7 @@ func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 
 // TestCountingAndEvictionUseBoundedMemory checks that a Census tracks at most maxHolders pod IPs, and that a Selection
 // stores only the entries to evict.
-func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
+func TestCountingAndEvictionUseBoundedMemory(t *testing.T) {
 	own := NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
 	c, from := NewCensus(own), addr("10.0.0.0")
 	for range maxHolders + 1000 {
@@ -264,7 +264,7 @@ func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
 	}
 }
 
-func TestJudgeIgnoresConnectionOrder(t *testing.T) {
+func TestLimitsAndEvictionsDoNotDependOnEntryOrder(t *testing.T) {
 	forth, back := newTestCensus(tcpEstablished, 300, 500, 500, 40), NewCensus(testAddresses())
 	for n, count := range []int{40, 500, 500, 300} {
 		back.addConnections(podIP(3-n), tcpEstablished, count)
@@ -275,7 +275,7 @@ func TestJudgeIgnoresConnectionOrder(t *testing.T) {
 	}
 }
 
-func TestPerSecondSplitsRateAmongLimitedPods(t *testing.T) {
+func TestConnectionRateIsSplitAmongLimitedPods(t *testing.T) {
 	for _, tt := range []struct{ capacity, limited, want int }{{262144, 0, 512}, {262144, 1, 512}, {262144, 4, 128}, {262144, 1000, 1}, {100, 1, 1}} {
 		if got := PerSecond(tt.capacity, tt.limited); got != tt.want {
 			t.Errorf("%d limited pods, capacity %d: got %d per second, want %d", tt.limited, tt.capacity, got, tt.want)
@@ -285,7 +285,7 @@ func TestPerSecondSplitsRateAmongLimitedPods(t *testing.T) {
 
 // TestEvictionTreatsOffloadedConnectionsAsActive checks that the remaining timeout of a connection in a flowtable is
 // ignored. For offloaded connections the kernel reports either no timeout or one day.
-func TestSelectionTreatsOffloadedConnectionsAsActive(t *testing.T) {
+func TestEvictionTreatsOffloadedConnectionsAsActive(t *testing.T) {
 	udp := Class{Protocol: 17, Answered: true}
 	all := map[string]Connection{
 		"offloaded":           {Class: udp, Offloaded: true},

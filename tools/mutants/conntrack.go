@@ -66,7 +66,7 @@ func fairShareMutants() []mutant {
 		{
 			name: "the node's own connections are attributed to a pod", file: "policy/conntrack/conntrack.go",
 			right: "own := a.localIPs[c.Opener]; own ||", wrong: "own := a.localIPs[c.Opener]; own && false ||",
-			pkg: "./policy/conntrack", test: "TestHolderAttributesConnectionToClientOrServerPod",
+			pkg: "./policy/conntrack", test: "TestConnectionIsChargedToClientPodElseServerPod",
 		},
 		{
 			name: "the node's connections can use up the pods' whole share", file: fairShareFile,
@@ -76,27 +76,27 @@ func fairShareMutants() []mutant {
 		{
 			name: "closing connections count toward a server's rate limiting", file: fairShareFile,
 			right: "if n.total-n.expendable > share ||", wrong: "if n.total > share ||",
-			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
+			pkg: "./policy/conntrack", test: "TestPodAboveFairShareIsRateLimitedAndLosesExcess",
 		},
 		{
 			name: "a rate limit is lifted without hysteresis", file: fairShareFile,
 			right: "held <= share && 2*held >= was.Share", wrong: "held <= share && held > was.Share",
-			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
+			pkg: "./policy/conntrack", test: "TestPodAboveFairShareIsRateLimitedAndLosesExcess",
 		},
 		{
 			name: "the number of evictions per round is unbounded", file: fairShareFile,
 			right: "if sum <= MostEnds {", wrong: "if true {",
-			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "evictions at once",
+			pkg: "./policy/conntrack", test: "TestEvictionKeepsMinimumShareAndReachesTarget", says: "evictions at once",
 		},
 		{
 			name: "open connections are evicted before closing ones", file: "policy/conntrack/eviction.go",
 			right: "if r.expendable != other.expendable {", wrong: "if r.expendable != other.expendable && false {",
-			pkg: "./policy/conntrack", test: "TestSelectionEvictsExpendableThenIdlest",
+			pkg: "./policy/conntrack", test: "TestEvictionPrefersClosingOrUnansweredThenLongestIdle",
 		},
 		{
 			name: "the number of tracked connection owners is unbounded", file: fairShareFile,
 			right: "if !known && len(c.counts) == maxHolders {", wrong: "if !known && false {",
-			pkg: "./policy/conntrack", test: "TestCensusAndSelectionMemoryIsBounded",
+			pkg: "./policy/conntrack", test: "TestCountingAndEvictionUseBoundedMemory",
 		},
 	}
 }
