@@ -14,9 +14,9 @@ import (
 
 const attrMarkMask = 21 // CTA_MARK_MASK
 
-// ClearMarks clears the conntrack marks that have bits only inside the mask. Marks with other bits belong to other
-// software and stay unchanged. It then lists the table again, and returns the distinct masked values that are still
-// set.
+// ClearMarks resets to zero each conntrack mark whose set bits all lie within mask. A mark that also has bits outside
+// mask belongs to other software and stays unchanged. ClearMarks then dumps the table again, and returns the distinct
+// nonzero values of mark&mask that remain.
 func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -28,7 +28,7 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 		if mark&^mask != 0 {
 			return
 		}
-		// without NLM_F_CREATE, this only updates
+		// Without NLM_F_CREATE, a CT_NEW request only updates an existing entry.
 		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, name.Family)
 		req.Sockets = shared
 		req.AddData(nl.NewRtAttr(nl.CTA_MARK, nl.BEUint32Attr(0)))
@@ -45,7 +45,8 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 	return slices.Sorted(maps.Keys(values)), err
 }
 
-// eachMarked calls do for each entry whose mark has a bit of the mask. An incomplete dump is an error.
+// forEachMarkedEntry calls do for each conntrack entry whose mark shares a bit with mask. An incomplete dump is an
+// error.
 func eachMarked(mask uint32, do func(mark uint32, name conntrack.Name)) error {
 	err := dumpAllRequest().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if len(msg) < nfnetlink.HeaderLen {

@@ -38,8 +38,8 @@ func createMarkedEntries(t testing.TB, from, to net.IP, count int, marks ...uint
 	}
 }
 
-// TestClearMarksKeepsForeignMarks uses more entries than fit in one dump message, because the updates run during the
-// dump.
+// TestClearMarksKeepsMarksOfOtherSoftware uses more entries than fit in one netlink dump message, to check that
+// updating entries while the dump is still running works.
 func TestClearMarksKeepsForeignMarks(t *testing.T) {
 	enterNewNetns(t)
 	marks := []uint32{0, 0x06000000, 0xfe000000, 0x80, 0x4b000000}

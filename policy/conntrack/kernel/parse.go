@@ -25,6 +25,7 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 	return c, func() conntrack.Name { return entryKey(msg[0], body) }, e.Valid()
 }
 
+// entryKey returns the key that identifies an entry in later requests: its original tuple, zone and ID attributes.
 func entryKey(family uint8, body []byte) conntrack.Name {
 	var attrs []byte
 	for a := range nfnetlink.Attributes(body).All() {

@@ -4,8 +4,8 @@
 // Invariants:
 //   - Dumps are streamed one message at a time. The netlink library's list functions would hold the whole table in
 //     memory, at several hundred bytes for each of 250,000 or more entries.
-//   - Entries are deleted by kernel ID, so a newer connection with the same tuple survives, unless the kernel allocated
-//     it at the same memory address.
+//   - Entries are deleted by tuple and conntrack ID, so a newer connection with the same tuple survives. The ID depends
+//     on the entry's memory address, so the exception is a newer entry that reuses the same memory.
 //   - Malformed messages are skipped.
 package kernel
 
@@ -31,8 +31,8 @@ type Table struct{ procSys string }
 // New returns a Table that reads the conntrack sysctls below procSys, usually /proc/sys.
 func New(procSys string) Table { return Table{procSys} }
 
-// Fill returns the number of conntrack entries and the maximum. Callers must poll it, because the kernel has events
-// only for individual connections.
+// Fill returns the current and the maximum number of conntrack entries. Callers must poll, because the kernel sends
+// events only for individual connections, not for table usage.
 func (t Table) Fill() (count, capacity int, err error) {
 	for _, f := range []struct {
 		name string
@@ -91,8 +91,9 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 const (
 	// maxDeleteBatch limits the number of entries deleted between two dumps.
 	maxDeleteBatch = 1 << 14
-	// dumpOverheadEntries is the fixed cost of a dump, as the number of entries that could be transferred in the same
-	// time. The kernel walks all hash buckets for every dump, however narrow its filter.
+	// dumpOverheadEntries is the fixed cost of a dump, expressed as the number of entries that could be transferred in
+	// the same time. Even a filtered dump has this cost, because the kernel walks all hash buckets. DeleteOf uses it to
+	// choose between several filtered dumps and one full dump.
 	dumpOverheadEntries = 4096
 )
 
@@ -115,15 +116,16 @@ func (t Table) DeleteOf(addresses []netip.Addr) error {
 	return nil
 }
 
-// DeleteRedirected deletes the DNATed entries for whose original destination reserved returns true.
+// DeleteRedirected deletes each DNATed entry for which the callback reserved returns true. The callback receives the
+// entry's protocol and its original destination (before DNAT).
 func (t Table) DeleteRedirected(reserved func(protocol uint8, destination netip.AddrPort) bool) error {
 	return t.deleteMatching(dumpAllRequest(), func(c conntrack.Connection) bool {
 		return c.RedirectedFrom.IsValid() && reserved(c.Class.Protocol, c.RedirectedFrom)
 	})
 }
 
-// deleteMatching runs the dump request req and deletes the entries that match. It repeats the dump after each full
-// batch.
+// deleteMatching runs the dump request req and deletes the entries that match. It collects at most maxDeleteBatch
+// entries per dump, and repeats the dump if it reached that limit.
 func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Connection) bool) error {
 	for {
 		var names []conntrack.Name
@@ -195,8 +197,9 @@ const (
 	filterSource    = 1  // CTA_FILTER_F_CTA_IP_SRC
 )
 
-// filteredDumpRequests returns the narrowest dump requests that cover all entries of addresses. IPv6 is dumped without
-// an address filter, because the kernel inverts that match (ctnetlink_filter_match_tuple, as of Linux 6.18).
+// filteredDumpRequests returns the narrowest dump requests that together return all entries involving the given IPs.
+// IPv6 entries are dumped without an address filter, because a kernel bug inverts the IPv6 address comparison
+// (ctnetlink_filter_match_tuple, as of Linux 6.18).
 func filteredDumpRequests(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
 	ipv6 := false
 	for a := range addresses {

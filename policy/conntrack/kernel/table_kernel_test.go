@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// enterNewNetns moves the test's goroutine to a new network namespace, on a locked thread that exits with it.
+// enterNewNetns locks the test's goroutine to its thread and moves the thread to a new network namespace. The thread is
+// never unlocked, so it exits when the test ends.
 func enterNewNetns(t testing.TB) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -66,8 +67,8 @@ func countByClient(t testing.TB, table Table) map[string]int {
 	return out
 }
 
-// TestDeleteOfRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which an IP is client or server,
-// in both families, and no others.
+// TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which one of the IPs is client
+// or server, in both IP families, and no other entries.
 func TestDeleteOfRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
 	t.Run("a small table is read whole", func(t *testing.T) { checkDeleteOf(t, 300) })
 	t.Run("a large one by filters, and in parts", func(t *testing.T) { checkDeleteOf(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
@@ -106,7 +107,8 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 	if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 		t.Fatal(err)
 	}
-	// occupy the kernel memory of the flushed entries, so that the next ones get other IDs
+	// Conntrack IDs depend on the entry's memory address. Fill the freed slots with unrelated entries, so that the
+	// recreated entries get new IDs.
 	createEntries(t, "10.1.0.8", "10.1.0.6", 100)
 	createEntries(t, "10.1.0.5", "10.1.0.6", 3)
 	if deleted, err := table.Delete(names); deleted != 0 || err != nil {
@@ -117,7 +119,8 @@ func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
 	}
 }
 
-// TestScanMemoryIsIndependentOfTableSize checks that a Census and a Selection of a large table retain little memory.
+// TestScanMemoryIsIndependentOfTableSize checks that counting the entries of a large table (Census) and picking entries
+// to evict (Selection) retain little memory.
 func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
 	enterNewNetns(t)
 	count := 40_000
