@@ -18,12 +18,12 @@ func conntrackLimitMutants() []mutant {
 		{
 			name: "conntrack deletion skips IPv6 entries", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "unix.NLM_F_DUMP, unix.AF_INET6)", wrong: "unix.NLM_F_DUMP, unix.AF_INET)",
-			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
+			pkg: "./policy/conntrack/kernel", test: "TestDeleteByIPRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
 			name: "conntrack deletion also removes the entries of other IPs", file: "policy/conntrack/kernel/table.go", tags: kernelTag,
 			right: "toDelete[c.Opener] || toDelete[c.Answerer]", wrong: "true",
-			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
+			pkg: "./policy/conntrack/kernel", test: "TestDeleteByIPRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
 			name: "rate limits are installed on a kernel that does not support them", file: limiterFile,

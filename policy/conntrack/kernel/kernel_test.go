@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-func TestFillReadsCountAndMaxFromProcSys(t *testing.T) {
+func TestTableUsageIsReadFromProcSys(t *testing.T) {
 	dir := t.TempDir()
 	if _, _, err := New(dir).Fill(); !errors.Is(err, conntrack.ErrAbsent) {
 		t.Errorf("without conntrack: got %v, want ErrAbsent", err)

@@ -24,7 +24,7 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 	}
 	defer socket.Close()
 	shared := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
-	err = eachMarked(mask, func(mark uint32, name conntrack.Name) {
+	err = forEachMarkedEntry(mask, func(mark uint32, name conntrack.Name) {
 		if mark&^mask != 0 {
 			return
 		}
@@ -41,13 +41,13 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 		return nil, err
 	}
 	values := map[uint32]struct{}{}
-	err = eachMarked(mask, func(mark uint32, _ conntrack.Name) { values[mark&mask] = struct{}{} })
+	err = forEachMarkedEntry(mask, func(mark uint32, _ conntrack.Name) { values[mark&mask] = struct{}{} })
 	return slices.Sorted(maps.Keys(values)), err
 }
 
 // forEachMarkedEntry calls do for each conntrack entry whose mark shares a bit with mask. An incomplete dump is an
 // error.
-func eachMarked(mask uint32, do func(mark uint32, name conntrack.Name)) error {
+func forEachMarkedEntry(mask uint32, do func(mark uint32, name conntrack.Name)) error {
 	err := dumpAllRequest().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if len(msg) < nfnetlink.HeaderLen {
 			return true

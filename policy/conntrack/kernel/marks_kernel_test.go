@@ -40,7 +40,7 @@ func createMarkedEntries(t testing.TB, from, to net.IP, count int, marks ...uint
 
 // TestClearMarksKeepsMarksOfOtherSoftware uses more entries than fit in one netlink dump message, to check that
 // updating entries while the dump is still running works.
-func TestClearMarksKeepsForeignMarks(t *testing.T) {
+func TestClearMarksKeepsMarksOfOtherSoftware(t *testing.T) {
 	enterNewNetns(t)
 	marks := []uint32{0, 0x06000000, 0xfe000000, 0x80, 0x4b000000}
 	createMarkedEntries(t, net.ParseIP("10.0.0.1"), net.ParseIP("10.0.0.2"), 2500, marks...)

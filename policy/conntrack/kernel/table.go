@@ -191,10 +191,10 @@ func dumpAllRequest() *nl.NetlinkRequest {
 
 // ctnetlink constants that the netlink library does not define.
 const (
-	attrFilter      = 25 // CTA_FILTER
-	attrFilterOrig  = 1  // CTA_FILTER_ORIG_FLAGS
-	attrFilterReply = 2  // CTA_FILTER_REPLY_FLAGS
-	filterSource    = 1  // CTA_FILTER_F_CTA_IP_SRC
+	attrFilter         = 25 // CTA_FILTER
+	attrFilterOrig     = 1  // CTA_FILTER_ORIG_FLAGS
+	attrFilterReply    = 2  // CTA_FILTER_REPLY_FLAGS
+	filterFlagSourceIP = 1  // CTA_FILTER_F_CTA_IP_SRC
 )
 
 // filteredDumpRequests returns the narrowest dump requests that together return all entries involving the given IPs.
@@ -227,7 +227,7 @@ func dumpBySourceRequest(h conntrack.Holder) *nl.NetlinkRequest {
 	at.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil).AddRtAttr(nl.CTA_IP_V4_SRC, h.Address.AsSlice())
 	req.AddData(at)
 	filter := nl.NewRtAttr(unix.NLA_F_NESTED|attrFilter, nil)
-	filter.AddRtAttr(flags, nl.Uint32Attr(filterSource))
+	filter.AddRtAttr(flags, nl.Uint32Attr(filterFlagSourceIP))
 	req.AddData(filter)
 	return req
 }

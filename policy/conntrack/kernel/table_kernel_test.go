@@ -69,12 +69,12 @@ func countByClient(t testing.TB, table Table) map[string]int {
 
 // TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which one of the IPs is client
 // or server, in both IP families, and no other entries.
-func TestDeleteOfRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
-	t.Run("a small table is read whole", func(t *testing.T) { checkDeleteOf(t, 300) })
-	t.Run("a large one by filters, and in parts", func(t *testing.T) { checkDeleteOf(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
+func TestDeleteByIPRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
+	t.Run("a small table is read whole", func(t *testing.T) { checkDeleteByIP(t, 300) })
+	t.Run("a large one by filters, and in parts", func(t *testing.T) { checkDeleteByIP(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
 }
 
-func checkDeleteOf(t *testing.T, many int) {
+func checkDeleteByIP(t *testing.T, many int) {
 	enterNewNetns(t)
 	table := New("/proc/sys")
 	for _, c := range []struct {
