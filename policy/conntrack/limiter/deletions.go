@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// batchDelay is how long a deletion waits for others to join it, if another deletion is already running.
+// batchDelay is how long a new batch waits to collect more deletions before it scans the table. The delay applies only
+// if another scan is already running.
 const batchDelay = 300 * time.Millisecond
 
 // deletionBatcher lets pods that are deleted concurrently share one scan of the conntrack table, which takes tens of
@@ -24,8 +25,8 @@ type deletionBatch struct {
 	err       error
 }
 
-// delete removes the conntrack entries of addresses. It only joins a batch that has not started, because a running scan
-// may already have passed some of the entries.
+// delete removes the conntrack entries of addresses, and blocks until they are gone. The call joins a pending batch but
+// never a running one, because a running scan may already have passed some of the entries.
 func (d *deletionBatcher) delete(table Table, addresses []netip.Addr) error {
 	d.mu.Lock()
 	if joined := d.pending; joined != nil {

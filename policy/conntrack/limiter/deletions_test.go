@@ -13,8 +13,8 @@ import (
 
 const scanDuration = 10 * time.Millisecond
 
-// slowTable makes DeleteOf take scanDuration and return its addresses as the error, so that a caller can identify the
-// batch that it joined.
+// slowTable is a fake table whose DeleteOf takes scanDuration. DeleteOf returns an error whose text lists the batch's
+// addresses, so that each caller can see which batch it joined.
 type slowTable struct{ Table }
 
 func (slowTable) DeleteOf(all []netip.Addr) error {

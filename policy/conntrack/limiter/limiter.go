@@ -1,12 +1,12 @@
 // Package limiter keeps the conntrack table from filling up. It rate-limits pods that exceed their share, evicts their
-// excess entries, and reports them as problems.
+// excess entries, and reports those pods as problems.
 //
-// The inputs are the table (Table), the pod and node IPs (SetNetwork), and pod deletions (End). Limits are written
-// through Rules.
+// The inputs are the conntrack table (Table), the pod and node IPs (SetNetwork), and pod deletions (Limiter.End). Rate
+// limits are written through Rules.
 //
 // Invariants:
 //   - A pod's new connections are limited before any of its entries is evicted.
-//   - A limit is removed with its pod, so the next pod with that IP starts without one.
+//   - A limit is removed with its pod, so the next pod with that IP starts without a limit.
 //   - If the kernel does not support rate limits, none are written, and a problem names the missing feature.
 //
 // Out of scope: computing the shares (package conntrack), and the rules that enforce a limit (policy/compile).
@@ -108,9 +108,9 @@ func (l *Limiter) SetNetwork(n compile.Network) {
 	l.network = n
 }
 
-// End deletes the conntrack entries of the deleted pods with the given IPs, and schedules the removal of their rate
-// limits. If the kernel does not expose its table, End logs a warning and succeeds, so that CNI DEL does not fail. The
-// next pod with such an IP may then inherit the remaining entries.
+// End cleans up after deleted pods: it deletes the conntrack entries of the given IPs, and schedules the removal of
+// their rate limits. If the kernel does not expose its conntrack table, End logs a warning and succeeds, so that CNI
+// DEL does not fail. A later pod that reuses one of the IPs may then inherit the remaining entries.
 func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrAbsent) {
@@ -130,7 +130,8 @@ func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 // CanReset reports whether the kernel supports rejecting packets with a TCP reset.
 func (l *Limiter) CanReset() bool { return l.canReset() == nil }
 
-// Step reads the table's usage, and scans it or removes the limits if that is due. It is not safe for concurrent use.
+// Step reads the conntrack table's usage. Depending on the usage and the time of the last scan, it then scans the
+// table, removes all rate limits, or does nothing. It is not safe for concurrent use.
 func (l *Limiter) Step(now time.Time) error {
 	count, capacity, err := l.table.Fill()
 	if err != nil {
@@ -201,6 +202,7 @@ func (l *Limiter) scanAndEvict(now time.Time) error {
 	return err
 }
 
+// buildIPClassifier returns a classifier for the current pod CIDRs and node IPs.
 func (l *Limiter) buildAddresses() (conntrack.Addresses, error) {
 	own, err := l.table.Own()
 	if err != nil {

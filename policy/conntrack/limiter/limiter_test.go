@@ -137,8 +137,8 @@ func TestLimitIsRemovedWithItsPod(t *testing.T) {
 	}
 }
 
-// TestNodeFillingTableLimitsNoPod checks that no pod is limited if none exceeds its share, and that the problem advises
-// raising nf_conntrack_max.
+// TestNoPodIsLimitedWhenNodeFillsTable checks that no pod is limited if none exceeds its share, and that the reported
+// problem advises raising nf_conntrack_max.
 func TestNodeFillingTableLimitsNoPod(t *testing.T) {
 	m, now := &fakeTable{}, time.Now()
 	k, rules, _ := newTestLimiter(m)
@@ -175,8 +175,9 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 	}
 }
 
-// TestEvictsWithoutKernelRateLimitSupport checks that no limit is written, since it would fail the whole nftables
-// transaction. Entries are still evicted, and a problem names the missing module.
+// TestEntriesAreEvictedWithoutKernelRateLimitSupport checks that no rate limit is written if the kernel lacks support,
+// because an unsupported rule would fail the whole nftables transaction. Entries are still evicted, and a problem names
+// the missing module.
 func TestEvictsWithoutKernelRateLimitSupport(t *testing.T) {
 	m := &fakeTable{}
 	k, rules, _ := newTestLimiter(m)
@@ -243,8 +244,8 @@ func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 	}
 }
 
-// TestEndToleratesOnlyAbsentTable checks that End succeeds, with one warning, if the kernel does not expose its table,
-// and returns any other error.
+// TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.End succeeds, with one warning, if the kernel
+// does not expose its conntrack table, and that it returns any other error.
 func TestEndToleratesOnlyAbsentTable(t *testing.T) {
 	m := &fakeTable{err: conntrack.ErrAbsent}
 	k, _, log := newTestLimiter(m)

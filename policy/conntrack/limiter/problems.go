@@ -44,7 +44,8 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 	l.problems = problems
 }
 
-// reportScan replaces the problems with those from j, and logs each newly limited pod.
+// reportScan replaces the current problems with the problems found by the table scan j, and logs each newly limited
+// pod.
 func (l *Limiter) reportScan(j conntrack.Judgement) {
 	var found []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
@@ -102,6 +103,7 @@ func (l *Limiter) describePod(addr netip.Addr) string {
 	return fmt.Sprintf("pod %s on another node", addr)
 }
 
+// verbForSide returns the verb for a pod's role in a problem text: "serves" for a server, "opened" for a client.
 func verbForSide(s conntrack.Side) string {
 	if s == conntrack.Answers {
 		return "serves"
