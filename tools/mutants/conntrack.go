@@ -28,7 +28,7 @@ func conntrackLimitMutants() []mutant {
 		{
 			name: "rate limits are installed on a kernel that does not support them", file: limiterFile,
 			right: "if l.limitSupportErr == nil {", wrong: "if true {",
-			pkg: limiterPkg, test: "TestEvictsWithoutKernelRateLimitSupport",
+			pkg: limiterPkg, test: "TestEntriesAreEvictedWithoutKernelRateLimitSupport",
 		},
 		{
 			name: "a reused pod IP inherits the deleted pod's rate limit", file: limiterFile,

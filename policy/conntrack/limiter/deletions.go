@@ -13,9 +13,9 @@ const batchDelay = 300 * time.Millisecond
 // deletionBatcher lets pods that are deleted concurrently share one scan of the conntrack table, which takes tens of
 // milliseconds of CPU time even if the table is empty. A deletion with no other in progress starts at once.
 type deletionBatcher struct {
-	mu      sync.Mutex
-	running int
-	pending *deletionBatch // the batch that has not started yet, or nil
+	mu           sync.Mutex
+	runningScans int
+	pending      *deletionBatch // the batch that has not started yet, or nil
 }
 
 // deletionBatch is one table scan, shared by all callers that joined it.
@@ -36,21 +36,21 @@ func (d *deletionBatcher) delete(table Table, addresses []netip.Addr) error {
 		return joined.err
 	}
 	batch := &deletionBatch{addresses: append([]netip.Addr(nil), addresses...), done: make(chan struct{})}
-	if d.running > 0 {
+	if d.runningScans > 0 {
 		d.pending = batch
 		d.mu.Unlock()
 		time.Sleep(batchDelay)
 		d.mu.Lock()
 		d.pending = nil
 	}
-	d.running++
+	d.runningScans++
 	d.mu.Unlock()
 
 	batch.err = table.DeleteOf(batch.addresses)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.running--
+	d.runningScans--
 	close(batch.done)
 	return batch.err
 }

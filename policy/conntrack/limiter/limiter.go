@@ -53,13 +53,13 @@ type (
 // Limiter rate-limits pods that exceed their share of the conntrack table, and evicts their excess entries. Only the
 // goroutine of Run may call Step.
 type Limiter struct {
-	log            *slog.Logger
-	table          Table
-	rules          Rules
-	attachments    func() []cni.Attachment
-	canReset       func() error // probes the kernel once and caches the result
-	warnAbsentOnce sync.Once
-	deletions      deletionBatcher
+	log               *slog.Logger
+	table             Table
+	rules             Rules
+	attachments       func() []cni.Attachment
+	probeResetSupport func() error // probes the kernel once and caches the result
+	warnAbsentOnce    sync.Once
+	deletions         deletionBatcher
 
 	state           conntrack.Watch
 	capacity        int
@@ -74,7 +74,7 @@ type Limiter struct {
 
 // New returns a Limiter. attachments is used to look up the names of local pods for problems and logs.
 func New(log *slog.Logger, table Table, rules Rules, attachments func() []cni.Attachment) *Limiter {
-	return &Limiter{log: log, table: table, rules: rules, attachments: attachments, canReset: sync.OnceValue(rules.CanReset)}
+	return &Limiter{log: log, table: table, rules: rules, attachments: attachments, probeResetSupport: sync.OnceValue(rules.CanReset)}
 }
 
 // Run calls Step every second until ctx is canceled.
@@ -128,7 +128,7 @@ func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 }
 
 // CanReset reports whether the kernel supports rejecting packets with a TCP reset.
-func (l *Limiter) CanReset() bool { return l.canReset() == nil }
+func (l *Limiter) CanReset() bool { return l.probeResetSupport() == nil }
 
 // Step reads the conntrack table's usage. Depending on the usage and the time of the last scan, it then scans the
 // table, removes all rate limits, or does nothing. It is not safe for concurrent use.
@@ -172,7 +172,7 @@ func (l *Limiter) dropDeletedPodLimits() {
 // scanAndEvict scans the table to count entries per pod, and updates the rate limits. If entries must be evicted, a
 // second scan selects them.
 func (l *Limiter) scanAndEvict(now time.Time) error {
-	addresses, err := l.buildAddresses()
+	addresses, err := l.buildIPClassifier()
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (l *Limiter) scanAndEvict(now time.Time) error {
 }
 
 // buildIPClassifier returns a classifier for the current pod CIDRs and node IPs.
-func (l *Limiter) buildAddresses() (conntrack.Addresses, error) {
+func (l *Limiter) buildIPClassifier() (conntrack.Addresses, error) {
 	own, err := l.table.Own()
 	if err != nil {
 		return conntrack.Addresses{}, err

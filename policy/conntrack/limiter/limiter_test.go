@@ -19,11 +19,11 @@ import (
 
 // fakeTable is an in-memory conntrack table.
 type fakeTable struct {
-	entries  []conntrack.Connection
-	capacity int
-	err      error
-	scans    int
-	deleted  int
+	entries      []conntrack.Connection
+	capacity     int
+	err          error
+	scans        int
+	deletedCount int
 }
 
 func (f *fakeTable) Fill() (int, int, error) { return len(f.entries), f.capacity, f.err }
@@ -37,7 +37,7 @@ func (f *fakeTable) Each(do func(conntrack.Connection, func() conntrack.Name)) e
 }
 
 func (f *fakeTable) Delete(names []conntrack.Name) (int, error) {
-	f.deleted += len(names)
+	f.deletedCount += len(names)
 	f.entries = f.entries[len(names):]
 	return len(names), nil
 }
@@ -59,12 +59,12 @@ func (f *fakeTable) DeleteOf([]netip.Addr) error { return f.err }
 
 // fakeRules records the most recent rate limits.
 type fakeRules struct {
-	limited            []compile.Limit
+	limits             []compile.Limit
 	limitErr, resetErr error
 	resetProbes        int // number of calls to CanReset
 }
 
-func (r *fakeRules) SetLimits(all []compile.Limit) { r.limited = all }
+func (r *fakeRules) SetLimits(all []compile.Limit) { r.limits = all }
 func (r *fakeRules) CanLimit() error               { return r.limitErr }
 func (r *fakeRules) CanReset() error               { r.resetProbes++; return r.resetErr }
 
@@ -94,14 +94,14 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	k, rules, log := newTestLimiter(m)
 	m.addConnections(800, "10.244.1.5", "203.0.113.1")
 	mustSucceed(t, k.Step(now))
-	if m.scans+m.deleted > 0 || len(k.Problems()) > 0 {
-		t.Fatalf("at HighWater: got %d scans, %d evictions and problems %q, want none", m.scans, m.deleted, k.Problems())
+	if m.scans+m.deletedCount > 0 || len(k.Problems()) > 0 {
+		t.Fatalf("at HighWater: got %d scans, %d evictions and problems %q, want none", m.scans, m.deletedCount, k.Problems())
 	}
 	m.addConnections(50, "10.244.2.9", "10.244.1.6")
 	mustSucceed(t, k.Step(now))
 	want := []compile.Limit{{Address: netip.MustParseAddr("10.244.1.5"), PerSecond: 1}}
-	if fmt.Sprint(rules.limited) != fmt.Sprint(want) || m.deleted != 150 {
-		t.Errorf("limited %v, want %v; %d deleted", rules.limited, want, m.deleted)
+	if fmt.Sprint(rules.limits) != fmt.Sprint(want) || m.deletedCount != 150 {
+		t.Errorf("limited %v, want %v; %d deleted", rules.limits, want, m.deletedCount)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod shop/greedy (10.244.1.5) opened 800 of the 1000 connections") {
 		t.Errorf("unexpected problems: %q", all)
@@ -115,8 +115,8 @@ func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
 	}
 	m.entries = m.entries[:500]
 	mustSucceed(t, k.Step(now.Add(time.Hour)))
-	if len(rules.limited)+len(k.Problems()) > 0 {
-		t.Errorf("after usage dropped: got limits %v and problems %q, want none", rules.limited, k.Problems())
+	if len(rules.limits)+len(k.Problems()) > 0 {
+		t.Errorf("after usage dropped: got limits %v and problems %q, want none", rules.limits, k.Problems())
 	}
 }
 
@@ -127,19 +127,19 @@ func TestLimitIsRemovedWithItsPod(t *testing.T) {
 	m.addConnections(450, "10.244.1.5", "203.0.113.1")
 	m.addConnections(450, "10.244.1.7", "203.0.113.1")
 	mustSucceed(t, k.Step(now))
-	if len(rules.limited) != 2 {
-		t.Fatalf("got limits %v, want two", rules.limited)
+	if len(rules.limits) != 2 {
+		t.Fatalf("got limits %v, want two", rules.limits)
 	}
 	mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
 	mustSucceed(t, k.Step(now.Add(time.Second)))
-	if len(rules.limited) != 1 || rules.limited[0].Address != netip.MustParseAddr("10.244.1.7") {
-		t.Errorf("got limits %v, want only 10.244.1.7", rules.limited)
+	if len(rules.limits) != 1 || rules.limits[0].Address != netip.MustParseAddr("10.244.1.7") {
+		t.Errorf("got limits %v, want only 10.244.1.7", rules.limits)
 	}
 }
 
 // TestNoPodIsLimitedWhenNodeFillsTable checks that no pod is limited if none exceeds its share, and that the reported
 // problem advises raising nf_conntrack_max.
-func TestNodeFillingTableLimitsNoPod(t *testing.T) {
+func TestNoPodIsLimitedWhenNodeFillsTable(t *testing.T) {
 	m, now := &fakeTable{}, time.Now()
 	k, rules, _ := newTestLimiter(m)
 	m.addConnections(900, "192.0.2.1", "10.244.1.5")
@@ -147,8 +147,8 @@ func TestNodeFillingTableLimitsNoPod(t *testing.T) {
 	for n := range 29 {
 		mustSucceed(t, k.Step(now.Add(time.Duration(n)*time.Second)))
 	}
-	if m.scans != 1 || len(rules.limited)+m.deleted > 0 {
-		t.Errorf("got %d scans, limits %v and %d evictions, want one scan and nothing else", m.scans, rules.limited, m.deleted)
+	if m.scans != 1 || len(rules.limits)+m.deletedCount > 0 {
+		t.Errorf("got %d scans, limits %v and %d evictions, want one scan and nothing else", m.scans, rules.limits, m.deletedCount)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "raise net.netfilter.nf_conntrack_max") {
 		t.Errorf("unexpected problems: %q", all)
@@ -167,8 +167,8 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 	k, rules, _ := newTestLimiter(m)
 	m.addConnections(900, "203.0.113.1", "10.244.2.6")
 	mustSucceed(t, k.Step(time.Now()))
-	if len(rules.limited) != 1 || rules.limited[0].Side != compile.Answers || m.deleted != 200 {
-		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limited, m.deleted)
+	if len(rules.limits) != 1 || rules.limits[0].Side != compile.Answers || m.deletedCount != 200 {
+		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limits, m.deletedCount)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
 		t.Errorf("unexpected problems: %q", all)
@@ -178,21 +178,21 @@ func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
 // TestEntriesAreEvictedWithoutKernelRateLimitSupport checks that no rate limit is written if the kernel lacks support,
 // because an unsupported rule would fail the whole nftables transaction. Entries are still evicted, and a problem names
 // the missing module.
-func TestEvictsWithoutKernelRateLimitSupport(t *testing.T) {
+func TestEntriesAreEvictedWithoutKernelRateLimitSupport(t *testing.T) {
 	m := &fakeTable{}
 	k, rules, _ := newTestLimiter(m)
 	rules.limitErr = errors.New("no module nft_limit")
 	m.addConnections(900, "10.244.1.5", "203.0.113.1")
 	mustSucceed(t, k.Step(time.Now()))
-	if len(rules.limited) > 0 || m.deleted != 200 {
-		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limited, m.deleted)
+	if len(rules.limits) > 0 || m.deletedCount != 200 {
+		t.Errorf("unexpected limits %v or evictions (got %d, want 200)", rules.limits, m.deletedCount)
 	}
 	if all := k.Problems(); len(all) != 2 || !strings.Contains(all[1], "no module nft_limit") {
 		t.Errorf("unexpected problems: %q", all)
 	}
 }
 
-func TestFullReportsOnlyTableAtCapacity(t *testing.T) {
+func TestFullTableIsReportedOnlyAtCapacity(t *testing.T) {
 	m := &fakeTable{entries: make([]conntrack.Connection, 999)}
 	k, _, _ := newTestLimiter(m)
 	if full := k.Full(); full != nil {
@@ -246,7 +246,7 @@ func TestTableReadErrorIsLoggedOnce(t *testing.T) {
 
 // TestPodCleanupToleratesOnlyMissingConntrackTable checks that Limiter.End succeeds, with one warning, if the kernel
 // does not expose its conntrack table, and that it returns any other error.
-func TestEndToleratesOnlyAbsentTable(t *testing.T) {
+func TestPodCleanupToleratesOnlyMissingConntrackTable(t *testing.T) {
 	m := &fakeTable{err: conntrack.ErrAbsent}
 	k, _, log := newTestLimiter(m)
 	for range 3 {

@@ -21,7 +21,7 @@ func (l *Limiter) Diagnostics() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := slices.Clone(l.problems)
-	if err := l.canReset(); err != nil {
+	if err := l.probeResetSupport(); err != nil {
 		all = append(all, missingFeatureProblem(err, "TCP connections that lose their conntrack entry hang instead of being reset."))
 	}
 	return all
