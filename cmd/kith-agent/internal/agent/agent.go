@@ -5,8 +5,8 @@
 //	podComponent     pods*.go    IPAM, pod interfaces, host ports, the CNI configuration
 //
 // Components do not refer to each other. Each declares what it needs in a struct (meshDeps, policyDeps, podDeps), which
-// agent.wireComponents fills in. The agent itself does what spans them: propagating the list of nodes, readiness,
-// status, Events and the Unix socket.
+// agent.wireComponents fills in. The agent type handles the work that involves several components: propagating the list
+// of nodes, readiness, status, Events and the Unix socket.
 //
 // Startup has four steps: the constructors open the node's local resources, the API watches are prepared, the
 // components are wired, and all their tasks start as one group. If a task fails, all stop and the process restarts,

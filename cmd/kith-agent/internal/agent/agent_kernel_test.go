@@ -17,7 +17,7 @@ import (
 )
 
 // TestStartupWiresAllComponents runs the startup steps in an empty network namespace, without starting the tasks. It
-// checks that no dependency stays nil, and that no task would replace another of the same name.
+// checks that no dependency stays nil, and that task names are unique, because Run merges the tasks into one map.
 func TestStartupWiresAllComponents(t *testing.T) {
 	a := &agent{environment: newTestAgent().environment}
 	a.cfg.StateDir, a.cfg.RunDir = t.TempDir(), t.TempDir()

@@ -12,20 +12,21 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// A watch that cannot connect retries after a random delay between half of a limit and the full limit. The limit
-// doubles from firstRedialDelay up to maxRedialDelay.
+// firstRedialDelay and maxRedialDelay bound the exponential backoff of a watch that cannot connect. With jitter, each
+// actual delay is between 50% and 100% of the current backoff.
 const firstRedialDelay, maxRedialDelay = time.Second, 8 * time.Second
 
-// reconnectPromptly makes the agent's watches resume within seconds after an outage of the API server or of the path to
-// it. By default, client-go takes 30 to 45 seconds to notice a dead connection, and then waits up to a minute between
-// attempts. Meanwhile the node enforces outdated policies, or is not ready if its agent has just started.
+// configureFastReconnect modifies config so that the agent's watches resume within seconds after an outage of the API
+// server or of the network. By default, client-go takes 30 to 45 seconds to notice a dead connection, and then waits up
+// to a minute between attempts. Meanwhile the node enforces outdated policies, or is not ready if its agent has just
+// started.
 func reconnectPromptly(config *rest.Config, log *slog.Logger) error {
 	config.Dial = (&net.Dialer{
 		Timeout:         10 * time.Second,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second, Count: 4},
 	}).DialContext
-	// With a custom dialer, each client would open its own connection. One transport, which also authenticates, serves
-	// them all.
+	// With a custom dialer, client-go does not share transports, so each client would open its own connection. Build
+	// one authenticating transport for all clients.
 	transport, err := rest.TransportFor(config)
 	if err != nil {
 		return fmt.Errorf("create API transport: %w", err)
@@ -34,9 +35,9 @@ func reconnectPromptly(config *rest.Config, log *slog.Logger) error {
 	return nil
 }
 
-// watchRedialer repeats watch requests that fail to connect, so that the reflector's backoff does not grow during an
-// outage. Such attempts cost the API server nothing. Its responses, including 429, still reach the reflector and its
-// backoff.
+// watchRedialer is an HTTP transport that retries watch requests that fail to connect, so that the backoff of
+// client-go's reflector does not grow during an outage. Failed dials put no load on the API server. HTTP responses,
+// including 429, are passed through, so the reflector still backs off from an overloaded server.
 type watchRedialer struct {
 	next http.RoundTripper
 	log  *slog.Logger

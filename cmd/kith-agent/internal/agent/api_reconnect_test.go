@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// unreachableAPI is a transport that refuses connections until a given time. Afterward it signals each request and
-// leaves it pending.
+// unreachableAPI is a transport that refuses connections until outageEnd. Afterward it signals each request on
+// requestSeen, and blocks until the request is canceled.
 type unreachableAPI struct {
 	until   time.Time
 	reached chan struct{}
@@ -63,8 +63,8 @@ func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
 	}
 }
 
-// TestListFailsAtOnceDuringAPIOutage checks that only watches are redialed. CNI ADD and the label barrier depend on a
-// prompt error from other requests.
+// TestListFailsAtOnceDuringAPIOutage checks that only watches are redialed. Other requests must fail promptly, because
+// CNI ADD and the processing of label changes wait for them.
 func TestListFailsAtOnceDuringAPIOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := clientDuringOutage(t, time.Hour)

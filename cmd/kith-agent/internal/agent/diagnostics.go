@@ -33,7 +33,8 @@ func (a *agent) currentEvents() []events.Event {
 	m := a.mesh.joined.Get()
 	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
 	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
-		// Each policy and each disagreement gets its own Event below.
+		// Omit rejected policies and self-check mismatches, which get one Event each below. Omit cluster-wide problems
+		// unless this agent is the leader.
 		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !isLeader && isClusterWide(p)
 	}))
 	for _, d := range a.policy.selfCheck.State().Kept {

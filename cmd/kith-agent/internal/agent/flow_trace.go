@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// flowTracer returns the tracer that predicts this node's handling of a flow, for `kith why` and the self-check.
+// flowTracer returns the tracer that predicts this node's handling of a flow. It is used by `kith why`, and by the
+// self-check that compares the kernel's verdicts with the policies.
 func (a *agent) flowTracer() passage.Node {
 	return passage.Node{
 		Network: a.currentNetwork,

@@ -21,12 +21,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// This file has the fixture for known_bugs_test.go, which replays bugs of other policy engines from the manifests that
-// an operator would apply to the verdicts of the nodes' rules. The mutants stage of `make test` injects each bug into
-// Kith and checks that its test fails.
+// This file has the fixture for known_bugs_test.go. Those tests check that Kith does not have known bugs of other
+// policy engines: each compiles YAML manifests into the nodes' rules and checks the verdicts. The mutants stage of
+// `make test` injects each bug into Kith and checks that its test fails.
 
-// simCluster is a simulated cluster of two nodes, with the pod CIDRs 10.244.1.0/24 and fd00:1::/64, and 10.244.2.0/24
-// and fd00:2::/64.
+// simCluster is a simulated cluster of two nodes. node1 has the pod CIDRs 10.244.1.0/24 and fd00:1::/64; node2 has
+// 10.244.2.0/24 and fd00:2::/64.
 type simCluster struct {
 	*testing.T
 	cluster policy.Cluster

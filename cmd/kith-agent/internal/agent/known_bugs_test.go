@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// TestEmptyListIsNotAllowAll covers CVE-2025-64715, in which a list that resolved to nothing was treated as no
-// restriction.
+// TestRuleMatchingNothingDoesNotAllowAll covers CVE-2025-64715, in which a list that resolved to nothing was treated as
+// no restriction.
 func TestEmptyListIsNotAllowAll(t *testing.T) {
 	for name, ingress := range map[string]string{
 		"no rules":                             `[]`,
@@ -95,7 +95,7 @@ spec: {podSelector: {}, policyTypes: [Ingress]}
 `).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.2.10 TCP 80", "fd00:1::10 > fd00:1::11 TCP 80")
 }
 
-// TestPolicyAppliesWithinOneNode checks traffic between two pods on the same node, whose packets never leave it.
+// TestPolicyAppliesBetweenPodsOnSameNode checks that policies also filter packets that never leave the node.
 func TestPolicyAppliesWithinOneNode(t *testing.T) {
 	newSimCluster(t, podManifests+`
 ---
@@ -105,7 +105,8 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{namespaceSelect
 `).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "fd00:1::10 > fd00:1::11 UDP 53")
 }
 
-// TestEndPortIsNotIgnored checks that a port range (KEP-2079) matches all its ports, not only the first.
+// TestPortRangeMatchesAllPortsUpToEndPort checks that a port range (KEP-2079) matches all its ports, not only the
+// first.
 func TestEndPortIsNotIgnored(t *testing.T) {
 	r := newSimCluster(t, podManifests+`
 ---
@@ -117,7 +118,8 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{ports: [{port: 8000, en
 	r.expectDenied("10.244.2.10 > 10.244.1.11 TCP 7999", "10.244.2.10 > 10.244.1.11 TCP 8101", "10.244.2.10 > 10.244.1.11 UDP 8050")
 }
 
-// TestExceptDoesNotLeak checks that the except ranges of an ipBlock stay denied, unless another policy allows them.
+// TestIPBlockExceptRangesStayDenied checks that the except ranges of an ipBlock stay denied, unless another policy
+// allows them.
 func TestExceptDoesNotLeak(t *testing.T) {
 	const block = podManifests + `
 ---
@@ -136,7 +138,6 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr:
 `).expectAllowed("10.9.7.1 > 10.244.1.11 TCP 80")
 }
 
-// TestRulesAreNotMerged checks that the peers of one rule do not get the ports of another.
 func TestRulesAreNotMerged(t *testing.T) {
 	r := newSimCluster(t, podManifests+`
 ---
@@ -172,8 +173,8 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {
 	r.expectAllowed("10.244.1.11 > 10.244.1.10 ICMP 0")
 }
 
-// TestReusedAddressHasNoOldIdentity checks that a new pod that reuses a deleted pod's IP does not inherit its identity
-// on a remote node, in whichever order the events arrive.
+// TestReusedPodIPDoesNotInheritOldIdentity checks that when a new pod reuses a deleted pod's IP, remote nodes do not
+// give it the deleted pod's access, in whichever order the events arrive.
 func TestReusedAddressHasNoOldIdentity(t *testing.T) {
 	const policy = `
 ---
@@ -239,8 +240,8 @@ func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 	}
 }
 
-// TestManyPrioritiesKeepTheirOrder covers CVE-2026-25804, in which a large number of priorities put a rule in the wrong
-// position.
+// TestPriorityOrderIsPreservedWithManyPolicies covers CVE-2026-25804, in which a large number of priorities put a rule
+// in the wrong position.
 func TestManyPrioritiesKeepTheirOrder(t *testing.T) {
 	var manifests strings.Builder
 	manifests.WriteString(podManifests)

@@ -24,8 +24,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// meshFaults break the mesh while a pod is sending. If onlyGuardPrevents is set, the pod's packets must appear on the
-// underlay once the guard is removed, which shows that the test would detect a leak.
+// meshFaults are ways to break the mesh while a pod is sending. leaksWithoutGuard marks the faults for which only the
+// guard (Kith's nftables rules against unencrypted pod traffic) prevents a leak. For these faults, the test removes the
+// guard and expects a leak, which shows that it can detect leaks.
 var meshFaults = []struct {
 	name              string
 	inject            func(*tunnelLab, *tunnelNode) error
@@ -53,14 +54,14 @@ var meshFaults = []struct {
 	}, false},
 	{"Node deleted", func(t *tunnelLab, n *tunnelNode) error {
 		left := compilerNetwork(n.apiNode.Name, []overlay.Node{n.apiNode}, nil)
-		left.Vacated = t.nodes[1].apiNode.PodCIDRs // as policy/enforce does for a deleted Node
+		left.Vacated = t.nodes[1].apiNode.PodCIDRs // keep guarding the deleted Node's pod CIDRs, as policy/enforce does
 		if err := n.loadRuleset(t.Context(), t.guardRuleset(left)); err != nil {
 			return err
 		}
 		if err := t.deleteMeshRoutes(n); err != nil {
 			return err
 		}
-		sent := t.startSending() // use new connections, because an existing one would not be masqueraded
+		sent := t.startSending() // Use new connections, because masquerading is decided on a connection's first packet.
 		t.waitUntil("packets of new connections are sent", func() bool { return sent.Load() > 200 })
 		return nil
 	}, true},
@@ -72,8 +73,8 @@ var meshFaults = []struct {
 	}, false},
 }
 
-// TestPodTrafficNeverLeavesUnencrypted applies each of meshFaults while a pod sends to a remote pod, and the node has a
-// default route that would take the packets.
+// TestPodTrafficNeverLeavesUnencrypted applies each of meshFaults while a pod sends to a remote pod. The node has a
+// default route through the underlay, by which the packets would leak unless they are dropped.
 func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
 	for _, leak := range meshFaults {
 		t.Run(leak.name, func(t *testing.T) {
@@ -118,12 +119,12 @@ func (t *tunnelLab) deleteMeshRoutes(n *tunnelNode) error {
 	})
 }
 
-// network returns the first node's view of both nodes.
+// compilerNetwork returns the policy compiler's description of both nodes, with the first node as the local one.
 func (t *tunnelLab) network() compile.Network {
 	return compilerNetwork(t.nodes[0].apiNode.Name, []overlay.Node{t.nodes[0].apiNode, t.nodes[1].apiNode}, nil)
 }
 
-// guardRuleset returns the ruleset that the first node's agent would load without any policy.
+// rulesetWithoutPolicies returns the ruleset that the first node's agent would load in a cluster without policies.
 func (t *tunnelLab) guardRuleset(known compile.Network) ruleset.Ruleset {
 	n := t.nodes[0]
 	return compile.Compile(compile.Input{
@@ -183,7 +184,7 @@ func (t *tunnelLab) waitUntil(what string, condition func() bool) {
 }
 
 // startPodTraffic makes the first node's pod send to the second node's pod in both IP families until the test ends. It
-// waits for packets to arrive, and returns a counter of the rounds sent.
+// waits for packets to arrive, and returns the number of packets sent per IP family as a live counter.
 func (t *tunnelLab) startPodTraffic() *atomic.Int64 {
 	t.Helper()
 	var listeners []*net.UDPConn
@@ -206,8 +207,8 @@ func (t *tunnelLab) startPodTraffic() *atomic.Int64 {
 
 const podTrafficPort = 9
 
-// startSending makes the first node's pod send to the second node's pod on new UDP sockets, and returns a counter of
-// the rounds sent.
+// startSending makes the first node's pod send to the second node's pod on new UDP sockets. It returns the number of
+// packets sent per IP family as a live counter.
 func (t *tunnelLab) startSending() *atomic.Int64 {
 	t.Helper()
 	var conns []*net.UDPConn

@@ -32,14 +32,17 @@ type meshComponent struct {
 	stateDir disk.Folder
 	keys     *wireguard.Keyring
 	signer   disk.Signer
-	claims   *engine.Claims
-	device   *wireguard.Device
+	// claims holds the verified claims of all nodes. A claim is a signed advertisement of a node's WireGuard keys.
+	claims *engine.Claims
+	device *wireguard.Device
 
 	// Set by prepareWatches.
 	client         kubernetes.Interface
 	nodeWatch      *overlaykube.Nodes
-	reservedRanges *engine.Bounds // addresses that no pod CIDR may overlap
-	grantedNodes   *engine.Nodes  // the Nodes, without their rejected pod CIDRs and addresses
+	reservedRanges *engine.Bounds // IP ranges that no pod CIDR may overlap
+	// the cluster's Nodes after validation, which removes conflicting pod CIDRs and addresses
+	grantedNodes *engine.Nodes
+	// self selects the local node's underlay address and publishes its claim.
 	self           *engine.Self
 	admissionCheck *overlaykube.AdmissionCheck
 	gossipKeys     *overlaykube.GossipKeys
@@ -97,8 +100,8 @@ func (mc *meshComponent) prepareStateDir() error {
 	return mc.discardClonedState()
 }
 
-// discardClonedState makes a node that was cloned from another node's disk generate its own keys. It runs before any
-// are loaded.
+// discardClonedState deletes the saved state if it was cloned from another node's disk, so that this node generates its
+// own keys. It must run before any key is loaded.
 func (mc *meshComponent) discardClonedState() error {
 	cloned, err := mc.stateDir.DiscardIfCloned(mc.node, wireguard.KeyFile)
 	if cloned {
@@ -107,8 +110,8 @@ func (mc *meshComponent) discardClonedState() error {
 	return err
 }
 
-// prepareWatches prepares the watches of Nodes and of the gossip keys. Until they have synced, the disk cache stands in
-// for them.
+// prepareWatches prepares the watches of Nodes and of the gossip keys. Until the watches have synced, the agent uses
+// the Nodes and keys from its disk cache.
 func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error) {
 	mc.client = client
 	if mc.nodeWatch, err = overlaykube.New(client, mc.node, mc.log); err != nil {
@@ -152,7 +155,7 @@ func (mc *meshComponent) newSelf() (*engine.Self, error) {
 	}, nil
 }
 
-// resolveReaches returns the addresses that the setting underlay.reaches refers to.
+// resolveUnderlayTarget resolves the setting underlay.reaches, which is "api-server" or a literal IP, to addresses.
 func resolveReaches(target string, servers []netip.Addr) ([]netip.Addr, error) {
 	switch {
 	case target != config.ReachesAPIServer:
@@ -165,7 +168,8 @@ func resolveReaches(target string, servers []netip.Addr) ([]netip.Addr, error) {
 	return servers, nil
 }
 
-// wire stores the dependencies, and creates the announcer, which delivers other agents' messages to them.
+// wire stores the dependencies, and creates the announcer, which exchanges pod IP announcements and other messages with
+// other agents.
 func (mc *meshComponent) wire(deps meshDeps) {
 	mc.meshDeps = deps
 	mc.announcer = announce.New(mc.cfg.Announce.Port, compile.Devices[:], deps.input.Hint)

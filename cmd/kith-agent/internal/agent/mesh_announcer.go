@@ -12,17 +12,19 @@ import (
 )
 
 const (
-	// announcerPollInterval is the interval at which expired pod IP hints are dropped and a failed Follow is retried.
+	// announcerPollInterval is how often expired pod IP announcements are dropped, and a failed update of the
+	// announcer's peers is retried.
 	announcerPollInterval = 5 * time.Second
 	// announcerStartupInterval replaces announcerPollInterval until the existing pods have been announced.
 	announcerStartupInterval = time.Second
-	// announcementRenewInterval is short enough for an announcement to survive several lost renewals.
+	// announcementRenewInterval is how often pod IP announcements are resent. It is a fraction of their lifetime, so
+	// that an announcement does not expire if a few packets are lost.
 	announcementRenewInterval = announce.Lifetime / 6
 )
 
-// maintainAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods,
-// because the previous agent may have exited before it could. It also renews announcements until the API reports the
-// IPs.
+// maintainAnnouncer keeps the peer list of the announcer (which sends new pods' IPs to other nodes) up to date. Once
+// after startup it announces the existing pods, because the previous agent may have exited before announcing them. It
+// also renews each announcement until the pod's status in the API has the IPs.
 func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
@@ -31,7 +33,7 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 	follow, announced, failed := true, false, ""
 	for {
 		state := mc.joined.Get().engine.State()
-		if follow { // Follow lists all of the node's interfaces, so call it only when needed
+		if follow { // Follow is expensive, because it lists all of the node's interfaces
 			if err := mc.announcer.Follow(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
 				failed = ""
 			} else if err.Error() != failed {
@@ -59,8 +61,8 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 	}
 }
 
-// nodesWithoutSession returns the nodes that are not probed because they have no WireGuard session. WireGuard would
-// only queue announcements to them, and wireguard-go spends 64 KiB on each.
+// nodesWithoutSession returns the nodes that have no WireGuard session, according to the prober. Announcements skip
+// these nodes: WireGuard would only queue the packets, and wireguard-go spends 64 KiB on each queued packet.
 func (m *joinedMesh) nodesWithoutSession() map[string]bool {
 	nodes := map[string]bool{}
 	for _, p := range m.prober.Paths() {
@@ -71,8 +73,8 @@ func (m *joinedMesh) nodesWithoutSession() map[string]bool {
 	return nodes
 }
 
-// announcerPeers returns the mesh's peers with their pod CIDRs. WireGuard accepts a peer's addresses only from that
-// peer, which authenticates its announcements.
+// announcerPeers returns the mesh's peers with their pod CIDRs. The CIDRs authenticate announcements, because WireGuard
+// accepts a source address in a peer's CIDRs only from that peer.
 func announcerPeers(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node
 	cidrs := mesh.PodCIDRs()

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestHintsAreAcceptedOnlyFromTheTunnel checks that a node receives its peer's pod IP announcements through the tunnel
-// and the guard, and ignores a local process that spoofs the peer's address.
+// TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel checks that a node with Kith's nftables rules receives its peer's pod
+// IP announcements (hints) through the tunnel, and ignores a local process that spoofs the peer's address.
 func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 	const port = 7948
 	l := newTunnelLab(t, wireGuardMode(t))
@@ -70,8 +70,7 @@ func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 	}
 }
 
-// forgedSequence is the sequence number of the hint that a process on the first node sends with the second node's
-// address.
+// forgedSequence is the sequence number by which the test recognizes the spoofed announcement.
 const forgedSequence = 1<<64 - 1
 
 func (t *tunnelLab) sendSpoofedHint(port int) {

@@ -10,8 +10,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestAnnouncerPeersUseAllowedIPs checks that the announcer's nodes get the CIDRs from which WireGuard lets each peer
-// send.
+// TestAnnouncerPeersUseAllowedIPs checks that each announcer peer gets the WireGuard peer's AllowedIPs as its CIDRs.
 func TestAnnouncerPeersUseAllowedIPs(t *testing.T) {
 	v4, v6 := netip.MustParsePrefix("10.3.0.0/24"), netip.MustParsePrefix("fd00:3::/64")
 	var mesh overlay.Mesh

@@ -28,19 +28,21 @@ type joinedMesh struct {
 	gossip *gossip.Gossip
 	prober *probe.Prober
 	engine *engine.Engine
+	// lanes rotates keys across the two WireGuard devices (lanes).
 	lanes  *engine.Lanes
 	routes *engine.RouteMonitor
 
 	interfaces *wireguard.Interfaces
-	labelError func() error // reports whether conntrack labels are unsupported; probes the kernel only once
+	labelError func() error // returns an error if the kernel lacks conntrack labels; probes the kernel only once
 }
 
 const (
 	// peerKeepalive is WireGuard's persistent keepalive interval. It keeps the return path open through stateful
 	// firewalls between nodes, and makes a peer handshake with a restarted node before that node sends anything.
 	peerKeepalive = 10 * time.Second
-	// guardTimeout is how long a mesh update waits for the nftables guard to cover its nodes. The wait is limited so
-	// that a table that the kernel rejects cannot partition the nodes.
+	// guardRulesTimeout is how long a mesh update waits until the nftables rules against spoofed and unencrypted
+	// traffic (the guard) include the update's nodes. Without a limit, a table that the kernel rejects would block mesh
+	// updates and partition the cluster.
 	guardTimeout = 5 * time.Second
 )
 
@@ -118,7 +120,7 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 	return m
 }
 
-// checkRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
+// monitorRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
 func (m *joinedMesh) checkRoutes(ctx context.Context) error {
 	check, err := wireguard.OpenRouteCheck(kithInterfacePrefix)
 	if err != nil {
@@ -130,9 +132,8 @@ func (m *joinedMesh) checkRoutes(ctx context.Context) error {
 	return errors.Join(g.Wait(), check.Close())
 }
 
-// joinGossip calls start until it succeeds, and reports the last error in the node's status. Retrying helps because
-// another process may release the port or a full disk may be cleaned up, and meanwhile pods keep working with the
-// kernel's existing state.
+// joinGossip calls start until it succeeds, and reports the last error in the node's status. It retries instead of
+// exiting, because errors such as a port in use or a full disk can clear, and existing pods keep working meanwhile.
 func (mc *meshComponent) joinGossip(ctx context.Context, start func() (*gossip.Gossip, error)) (*gossip.Gossip, error) {
 	return task.Retry(ctx, mc.log, "mesh membership", func() (*gossip.Gossip, error) {
 		g, err := start()
@@ -163,7 +164,8 @@ func (mc *meshComponent) localSettings() (overlay.Local, netip.Addr, error) {
 	}, address, nil
 }
 
-// awaitGuardRules returns once the nftables guard covers the current nodes, or after guardTimeout.
+// awaitGuardRules queues an nftables update for the current nodes, and waits until it is written, for at most
+// guardRulesTimeout.
 func (mc *meshComponent) awaitGuardRules(ctx context.Context) {
 	mc.propagateNodes()
 	limited, cancel := context.WithTimeout(ctx, guardTimeout)

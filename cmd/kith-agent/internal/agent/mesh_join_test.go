@@ -61,10 +61,10 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 		t.Errorf("after joining: got reasons %q, want none about gossip.port", reasons)
 	}
 	cancel()
-	_ = g.Run(ctx) // closes the sockets
+	_ = g.Run(ctx) // with a canceled context, Run only closes the sockets
 }
 
-// TestResolveReachesReturnsAPIServerOrLiteralAddress checks that "api-server" is an error until the API server's
+// TestUnderlayTargetResolvesToAPIServerOrLiteralIP also checks that "api-server" is an error until the API server's
 // addresses are known.
 func TestResolveReachesReturnsAPIServerOrLiteralAddress(t *testing.T) {
 	if got, err := resolveReaches(config.ReachesAPIServer, nil); err == nil || !strings.Contains(err.Error(), "underlay.reaches api-server") {

@@ -2,8 +2,9 @@ package agent
 
 import "github.com/kithnet/kith/overlay"
 
-// conditionWriter returns the node whose agent writes conditions. A node that responds through the tunnel counts as
-// alive, so that agents agree on the writer even while gossip is partitioned.
+// conditionWriter returns the node whose agent writes the status conditions of ClusterNetworkPolicies: the first live
+// node by name. A node that responds through the tunnel counts as alive, so that agents agree on the writer even while
+// gossip is partitioned.
 func (mc *meshComponent) conditionWriter() string {
 	m := mc.joined.Get()
 	if m == nil {
@@ -18,7 +19,8 @@ func (mc *meshComponent) conditionWriter() string {
 	return writer
 }
 
-// isFirstAlive reports whether node sorts before all other live members. That agent writes what all agents observe.
+// isFirstAlive reports whether node's name sorts before those of all other live members. The agent on the first node is
+// the leader, which reports cluster-wide problems.
 func isFirstAlive(node string, members []overlay.Member) bool {
 	return firstAlive(node, members) == node
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// addNodeTrafficExceptions adds to x the settings that the nftables table needs for traffic between node addresses.
-// routed contains the other nodes' addresses that are routed into the mesh.
+// addNodeTrafficExceptions adds to x the settings that the nftables table needs to encrypt traffic between node
+// addresses. routed contains the other nodes' addresses that are routed into the mesh.
 func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes []overlay.Node, routed map[netip.Addr]bool) {
 	routing := local.Routing
 	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name == local.Name })
@@ -40,8 +40,9 @@ func protocolPorts(ports []overlay.Port) (out []compile.ProtocolPort) {
 	return out
 }
 
-// routedNodeAddresses returns the node addresses that are routed into the mesh. Until the engine has run, it returns
-// the addresses that the previous agent guarded, so that a restart does not lift the guard.
+// routedNodeAddresses returns the node addresses that are routed into the mesh, to which nftables drops unencrypted
+// traffic. Until the mesh engine has run, it reads the previous agent's addresses from the kernel, so that this
+// protection continues across a restart.
 func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 	if m := mc.joined.Get(); m != nil {
 		if mesh := m.engine.State().Mesh; mesh.Lanes[0].Device != "" {
@@ -64,7 +65,8 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 	return routed
 }
 
-// labelError returns an error if the kernel lacks conntrack labels, which let replies follow the path of their request.
+// checkConntrackLabels returns an error if the kernel lacks conntrack labels. The rules need labels to send a reply the
+// same way as its request came: inside or outside the tunnel.
 func (mc *meshComponent) labelError() error {
 	if m := mc.joined.Get(); m != nil {
 		return m.labelError()
@@ -72,7 +74,8 @@ func (mc *meshComponent) labelError() error {
 	return nft.CanLabel()
 }
 
-// isTunnelClosed reports whether the kernel still has the deny-all table that an agent writes after a reboot.
+// isTunnelClosed reports whether nftables drops all traffic from the tunnel, because the kernel still has the deny-all
+// table that an agent writes after a reboot.
 func (mc *meshComponent) isTunnelClosed() bool {
 	if mc.enforcer.Enforcement().Enforcing {
 		return false
@@ -81,7 +84,8 @@ func (mc *meshComponent) isTunnelClosed() bool {
 	return err == nil && len(own) == 0
 }
 
-// resumeNodeTraffic wakes the mesh engine once the nftables table accepts traffic from the tunnel.
+// resumeNodeTraffic waits until the policies are written, so that nftables accepts traffic from the tunnel. It then
+// wakes the mesh engine to add the routes to other nodes' addresses.
 func (mc *meshComponent) resumeNodeTraffic(ctx context.Context) error {
 	if mc.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
 		mc.nodeWatch.Touch()
@@ -89,7 +93,8 @@ func (mc *meshComponent) resumeNodeTraffic(ctx context.Context) error {
 	return nil
 }
 
-// followNodeRoutes updates the guard whenever the set of node addresses that are routed into the mesh changes.
+// followNodeRoutes updates the nftables rules whenever the set of node addresses that are routed into the mesh changes.
+// It also makes reverse path filtering take packet marks into account.
 func (mc *meshComponent) followNodeRoutes(ctx context.Context, m *joinedMesh) error {
 	changed := mc.changed.Subscribe()
 	var guarded map[netip.Addr]bool
@@ -116,7 +121,8 @@ func (mc *meshComponent) followNodeRoutes(ctx context.Context, m *joinedMesh) er
 	}
 }
 
-// nodeTrafficDiagnostics asks the kernel whether node traffic bypasses the tunnel, in either direction.
+// nodeTrafficDiagnostics reads routes and nftables sets to report node-to-node traffic that bypasses the tunnel, in
+// either direction.
 func (mc *meshComponent) nodeTrafficDiagnostics(state engine.State, nodes []overlay.Node) []agentapi.Problem {
 	if !state.Up || len(state.Mesh.Fallbacks) == 0 {
 		return nil

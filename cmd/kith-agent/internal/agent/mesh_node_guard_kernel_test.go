@@ -61,14 +61,14 @@ func (l nodeLab) routeProblems() (texts []string) {
 	return texts
 }
 
-// requireDropped sends plaintextMarker on each connection, and requires that the client's guard drops at least as many
-// packets and that none is readable on the underlay.
+// requireDropped sends plaintextMarker on each connection. It requires that the client's nftables rules drop at least
+// one packet per connection, and that no packet with the marker appears on the underlay.
 func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 	l.Helper()
 	guarded := func(chain string) bool { return compile.CauseOf(chain, nil) == compile.LeavesInClear }
 	before := l.countedPackets(l.client, guarded)
 	for _, conn := range conns {
-		_, _ = io.WriteString(conn, plaintextMarker) // a local drop is an error for the sender
+		_, _ = io.WriteString(conn, plaintextMarker) // the write fails if a local rule drops the packet
 	}
 	l.waitUntil("the packets are dropped", func() bool {
 		if got := readable(); got > 0 {
@@ -131,8 +131,8 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	}
 }
 
-// TestLookupWithoutProtocolUsesTheTunnel sends from a raw socket, whose route lookup has no protocol or ports, like the
-// lookup of IPVS.
+// TestRouteLookupWithoutProtocolUsesTunnel sends from a raw socket. Like IPVS, a raw socket looks up its route without
+// a protocol or ports, and the packet must still be encrypted.
 func TestLookupWithoutProtocolUsesTheTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
@@ -257,7 +257,7 @@ func TestUnreportedAddressesAreReachable(t *testing.T) {
 
 func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
 	l := newNodeLab(t)
-	// so that conntrack knows the connections
+	// Load a table without encryption first, so that conntrack tracks the connections.
 	l.loadTable(l.client, compilerNetwork(l.client.apiNode.Name, l.apiNodes(), nil))
 	floating := kithtest.Addrs("172.31.0.99", "fd00:31::99")
 	l.addAddresses(l.client, "eth0", floating)
@@ -271,8 +271,9 @@ func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
 	}
 }
 
-// TestForgedCleartextDivertsNoConnection checks that a forged unencrypted packet cannot make a node send a connection's
-// packets outside the tunnel. The client's node forges the packets, so it has routes but no nftables table.
+// TestForgedCleartextPacketCannotDivertConnectionFromTunnel checks that a forged unencrypted packet cannot make a node
+// send a connection's packets outside the tunnel. The client's node forges the packets, so it has routes but no
+// nftables table.
 func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 	l := newNodeLab(t)
 	l.applyRoutes(l.client)
@@ -300,7 +301,7 @@ func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 		l.forgeCleartext(unix.IPPROTO_UDP, from, at, datagram)
 		push("a datagram of a tunneled flow", sendTo(server, from), client)
 
-		// The server's node opens these flows, from an ephemeral port and from a fixed one.
+		// Forge a packet for a flow that the server's node is about to open, from an ephemeral port to a fixed port.
 		from, at = netip.AddrPortFrom(peer, 53), netip.AddrPortFrom(addr, 41000)
 		resolver, socket := l.listenUDP(l.client.testNetns, from), l.listenUDP(l.server.testNetns, at)
 		l.forgeCleartext(unix.IPPROTO_UDP, from, at, datagram)

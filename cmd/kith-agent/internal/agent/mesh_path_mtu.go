@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// pathMTURules applies the path MTUs that the engine has confirmed (its proofs) through the enforcer.
+// pathMTURules adapts the enforcer to engine.Rules. It stores in nftables the path MTUs that probes have confirmed
+// (type Proof), so that ICMP errors with a lower MTU are dropped.
 type pathMTURules struct{ enforcer *enforce.Enforcer }
 
 func (r pathMTURules) Proved(ctx context.Context) (out []engine.Proof) {
@@ -28,6 +29,8 @@ func (r pathMTURules) SetProved(all []engine.Proof) {
 	r.enforcer.Update(func(c *compile.Compiler) { c.SetProved(proved) })
 }
 
+// Contradictions returns, for each confirmed path MTU, the number of ICMP errors that were dropped because they
+// reported a lower MTU.
 func (pathMTURules) Contradictions(all []engine.Proof) (map[engine.Proof]uint64, error) {
 	var chains []string
 	for _, p := range all {

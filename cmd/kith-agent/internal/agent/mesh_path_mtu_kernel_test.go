@@ -36,7 +36,7 @@ type pathMTULab struct {
 	recordedProofs
 }
 
-// recordedProofs stores the confirmed path MTUs until the test loads them into the kernel.
+// pathMTURecorder is a fake engine.Rules. It stores the confirmed path MTUs until the test loads them into the kernel.
 type recordedProofs struct{ proofs []ruleset.Proof }
 
 func (*recordedProofs) Proved(context.Context) []engine.Proof { return nil }
@@ -71,8 +71,8 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	return p
 }
 
-// trackPaths does what an agent does every few seconds: it gives the prober the kernel's path MTU, and the rules the
-// confirmed one.
+// trackPaths runs node i's path tracker once, as an agent does every few seconds. The tracker passes the kernel's path
+// MTU to the prober, and the MTU that probes have confirmed to the nftables rules.
 func (p *pathMTULab) trackPaths(i int) {
 	p.Helper()
 	n := p.nodes[i]
@@ -96,8 +96,8 @@ func (p *pathMTULab) kernelPathMTU(to netip.Addr) (size int) {
 }
 
 // forgeTooBig injects an ICMP error that reports the path MTU size for the first node's WireGuard packets to an
-// address. To know when the kernel has processed it, it then reports barrierSize for an unused address until the kernel
-// accepts that.
+// address. It then waits until the kernel has processed that error, by sending a second error (with the MTU
+// barrierSize) about an unused address and waiting for the second error to take effect.
 func (p *pathMTULab) forgeTooBig(to netip.Addr, size, barrierSize int) {
 	p.Helper()
 	unusedAddr := p.underlayAddr(9)
@@ -220,8 +220,8 @@ func (p *pathMTULab) awaitFullSizePacket() []byte {
 	return full
 }
 
-// TestForgedICMPDoesNotFragmentTunnel checks that forged ICMP errors do not lower the tunnel's path MTU once
-// unfragmented probes have confirmed it, and that the kernel accepts such errors again when no path MTU is confirmed.
+// TestForgedICMPDoesNotLowerConfirmedPathMTU checks that forged ICMP errors do not lower the tunnel's path MTU once
+// unfragmented probes have confirmed it, and that the kernel accepts ICMP errors again when no path MTU is confirmed.
 func TestForgedICMPDoesNotFragmentTunnel(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {

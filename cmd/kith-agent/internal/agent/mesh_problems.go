@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/overlay/engine"
 )
 
-// diagnostics returns the problems of the mesh and of the trust between its nodes.
+// diagnostics returns the problems of the mesh, including failures to authenticate other nodes.
 func (mc *meshComponent) diagnostics() []agentapi.Problem {
 	out := mc.claims.Diagnostics()
 	grants := mc.grantedNodes.Grants()
@@ -29,7 +29,7 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 	return out
 }
 
-// memberDiagnostics returns the problems that a node can have only after it has joined.
+// joinedDiagnostics returns the problems that a node can have only after it has joined gossip.
 func (mc *meshComponent) memberDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
 	out := slices.Concat(m.routes.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),

@@ -26,7 +26,8 @@ func (mc *meshComponent) podCIDRRejection() string {
 	return ""
 }
 
-// reportTrust adds this node's signing key and gossip keys, and the claims that it rejected, to the report.
+// addTrustToReport adds this node's public signing key, the fingerprints of its gossip keys, and the claims (signed key
+// advertisements) of other nodes that it rejected.
 func (mc *meshComponent) reportTrust(r *agentapi.Report) {
 	current, _ := mc.self.Claim.Current()
 	r.Claim = agentapi.Claim{SigningKey: mc.self.Claim.SigningKey().String(), Epoch: current.Epoch}
@@ -95,7 +96,7 @@ func gossipDropsByNode(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dr
 			names[a] = n.Name
 		}
 	}
-	counts := map[agentapi.Dropped]uint64{} // the keys' Count is zero
+	counts := map[agentapi.Dropped]uint64{} // keyed by Node and Cause only, with Count left zero
 	for _, u := range all {
 		counts[agentapi.Dropped{Node: names[u.From], Cause: string(u.Cause)}] += u.Count
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// serverPortsTimeout is how long an agent without a disk cache waits to learn the API server's port before it routes
+// apiServerPortsTimeout is how long an agent without a disk cache waits to learn the API server's port before it routes
 // node traffic.
 const serverPortsTimeout = 30 * time.Second
 
-// routingConfig returns the configuration of node traffic and migration. The API server's port is always exempt from
-// encryption.
+// routingConfig returns the routing settings for node-to-node encryption and for migration from another CNI plugin. The
+// API server's port is always exempt from encryption.
 func (mc *meshComponent) routingConfig() overlay.Routing {
 	t := mc.cfg.NodeTraffic
 	return overlay.Routing{
@@ -39,8 +39,8 @@ func (mc *meshComponent) routingWithKernelState() overlay.Routing {
 	return r
 }
 
-// awaitServerPorts waits until the API server's ports are known. Otherwise a node that lost its state would route its
-// API traffic into a tunnel that peers do not accept yet.
+// awaitServerPorts waits until the API server's ports are known, so that they can be exempted from encryption.
+// Otherwise a node that lost its disk cache would route its API traffic into a tunnel that peers do not accept yet.
 func (mc *meshComponent) awaitServerPorts(ctx context.Context) {
 	if mc.grantedNodes.HasSynced() && len(mc.reservedRanges.ServerPorts()) == 0 && mc.routingConfig().AcceptsNodeTraffic(mc.node, mc.grantedNodes.List()) {
 		limited, cancel := context.WithTimeout(ctx, serverPortsTimeout)
@@ -49,7 +49,8 @@ func (mc *meshComponent) awaitServerPorts(ctx context.Context) {
 	}
 }
 
-// guardExceptions returns the traffic that the nftables guard must admit for node encryption, migration and relays.
+// guardExceptions returns the traffic that Kith's anti-spoofing rules (the guard) must allow for node encryption,
+// migration and relays.
 func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exceptions {
 	routing := mc.routingConfig()
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
@@ -68,8 +69,8 @@ func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exception
 	return x
 }
 
-// advertisement returns the routing features that this node advertises to its peers. It returns false until the devices
-// and nftables accept that traffic.
+// advertisement returns the routing features, such as node encryption, that this node advertises to its peers. It
+// returns false until the node is ready, so that peers send no traffic that the node cannot accept yet.
 func (mc *meshComponent) advertisement() (engine.Advertisement, bool) {
 	m := mc.joined.Get()
 	if m == nil || len(mc.notReadyReasons()) > 0 {

@@ -30,7 +30,7 @@ import (
 
 const (
 	plaintextMarker = "readable-marker"
-	// Node encryption covers echoPort, but not exemptPort.
+	// Traffic between nodes is encrypted for echoPort, and unencrypted for exemptPort.
 	echoPort, exemptPort = 8443, 6443
 )
 
@@ -41,8 +41,8 @@ type nodeLab struct {
 	server, client *tunnelNode
 }
 
-// newNodeLab returns a lab in which the server encrypts, and the client has neither routing rules nor a table, as after
-// a reboot.
+// newNodeLab returns a lab in which the server node has encryption enabled. The client node has neither routing rules
+// nor an nftables table, as after a reboot.
 func newNodeLab(t *testing.T) nodeLab {
 	tunnel := newTunnelLab(t, wireGuardMode(t))
 	l := nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}
@@ -218,8 +218,8 @@ func (l nodeLab) connectAndEcho(from *testNetns, to []netip.Addr, text string) (
 	return all
 }
 
-// watchUnderlay returns a function that counts the packets containing plaintextMarker that have crossed the underlay
-// link since its last call.
+// startPlaintextCounter starts capturing on the underlay link. The returned function counts the packets containing
+// plaintextMarker that were captured since its last call.
 func (l nodeLab) watchUnderlay() func() int64 {
 	l.Helper()
 	fd := l.openUnderlayCapture(unix.ETH_P_ALL)

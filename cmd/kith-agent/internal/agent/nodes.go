@@ -24,16 +24,17 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 	if err := a.policy.input.Complete(ctx); err != nil {
 		return err
 	}
-	// The initial lists are garbage after the first write, and the Go runtime would keep their memory for minutes.
+	// After the first write, the watches' initial lists are no longer needed. Return their memory to the OS now,
+	// because the Go runtime would keep it for minutes.
 	if a.policy.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
 		debug.FreeOSMemory()
 	}
 	return nil
 }
 
-// followNodes propagates the nodes whenever they or their validated pod CIDRs change. It runs independently of the
-// mesh, so that a missing gossip key or a port in use does not keep new nodes out of the guard, which would let traffic
-// to their pods leave unencrypted.
+// followNodes calls propagateNodes whenever the Nodes or their validated pod CIDRs change. It runs even if this node
+// cannot join the mesh (missing gossip key, port in use). Otherwise nftables would not learn the pod CIDRs of new
+// nodes, and would let traffic to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
 	if err := a.mesh.grantedNodes.Wait(ctx); err != nil {
 		return nil
@@ -51,7 +52,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 }
 
 // propagateNodes passes the current nodes, with their validated pod CIDRs, to everything that depends on them: the
-// guard and masquerading rules, IPAM and the disk cache.
+// anti-spoofing and masquerading rules, IPAM and the disk cache.
 func (a *agent) propagateNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()

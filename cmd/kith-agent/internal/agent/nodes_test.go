@@ -32,7 +32,7 @@ import (
 	"github.com/kithnet/kith/policy/observe"
 )
 
-// apiNode returns a Node object with a creation time in Unix seconds.
+// newAPINode returns a Node object with a creation time in Unix seconds.
 func apiNode(name string, created int64, address string, cidrs ...string) *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(created, 0)},
@@ -41,8 +41,8 @@ func apiNode(name string, created int64, address string, cidrs ...string) *corev
 	}
 }
 
-// newAgentWithNodes returns a partial agent for node n1, enough for propagateNodes, with a fake API server that has the
-// given Nodes.
+// newAgentWithNodes returns an agent for node n1 with only the parts that propagateNodes needs. Its fake API server has
+// the given Nodes.
 func newAgentWithNodes(t *testing.T, nodes ...*corev1.Node) *agent {
 	t.Helper()
 	client := fake.NewClientset()
@@ -138,8 +138,8 @@ func routedCIDRs(m overlay.Mesh) (out []string) {
 	return out
 }
 
-// TestNewNodeIsGuardedBeforeMeshJoin checks that a new Node reaches the guard's sets even if this node has not joined
-// the mesh, for example because the gossip key is missing.
+// TestNewNodeIsAddedToRulesetBeforeMeshJoin checks that a new Node's pod CIDR is added to the nftables sets even if
+// this node has not joined the mesh, for example because the gossip key is missing.
 func TestNewNodeIsGuardedBeforeMeshJoin(t *testing.T) {
 	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -181,8 +181,9 @@ func TestRejectedLocalPodCIDRIsNotUsed(t *testing.T) {
 	}
 }
 
-// TestLaterRejectedCIDRIsNotRetained checks that a pod CIDR that was accepted before the Service CIDR was known leaves
-// the table once it is rejected, instead of being retained like the CIDR of a deleted Node.
+// TestPodCIDRRejectedLaterIsRemovedFromRuleset covers a pod CIDR that is accepted while the Service CIDR is unknown,
+// and then turns out to overlap it. The pod CIDR must be removed from the table, unlike the CIDR of a deleted Node,
+// which is retained.
 func TestLaterRejectedCIDRIsNotRetained(t *testing.T) {
 	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("x", 9, "192.0.2.9", "10.96.0.0/24"))
 	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{})
@@ -198,8 +199,8 @@ func TestLaterRejectedCIDRIsNotRetained(t *testing.T) {
 }
 
 // TestPodStatusIPOutsideItsNodeIsIgnored checks that an IP in a pod's status is ignored if it belongs to another node
-// or the pod has no node, whether nodes or pods arrive first. Such an IP must not block a local pod that is allocated
-// it.
+// or the pod has no node, whether nodes or pods arrive first. Otherwise a forged status could block the local pod that
+// really has the IP.
 func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 	put := func(name, node, address string) identity.PodChange {
 		return identity.PodChange{Put: []identity.Pod{{Namespace: "a", Name: name, UID: name, Node: node, Labels: map[string]string{"name": name}, Addresses: kithtest.Addrs(address)}}}

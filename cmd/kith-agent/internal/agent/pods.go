@@ -38,7 +38,7 @@ type podComponent struct {
 	watch        *localpodkube.Watch // set by prepareWatch
 
 	changed  task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
-	problems atomic.Value // []agentapi.Problem, from the last pass of checkPods
+	problems atomic.Value // []agentapi.Problem, from the latest iteration of checkPods
 
 	startsMu sync.Mutex
 	starts   localpod.StartTracker
@@ -47,12 +47,12 @@ type podComponent struct {
 // podDeps is what podComponent needs from the rest of the agent.
 type podDeps struct {
 	enforcer        *enforce.Enforcer
-	firewalls       *firewall.Keeper // signals changes that may have removed the rules of host ports
+	firewalls       *firewall.Keeper // signals firewall changes, which may have removed the NAT rules of host ports
 	grantedNodes    *engine.Nodes
 	notReadyReasons func() []string
 }
 
-// newPodComponent opens the IPAM journal in the state directory, and creates the repairers of its attachments.
+// newPodComponent opens the IPAM journal in the state directory, and creates the repairers that restore modified veths.
 func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 	store, err := ipam.Open(filepath.Join(env.cfg.StateDir, "ipam"))
 	if err != nil {
@@ -68,7 +68,8 @@ func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 	return pc, nil
 }
 
-// prepareWatch prepares the watch of this node's pods, and makes IPAM skip the IPs in the status of other pods.
+// prepareWatch prepares the watch of this node's pods. It also keeps IPAM from allocating an IP that another pod still
+// lists in its status.
 func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 	if pc.watch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
 		return err
@@ -77,8 +78,8 @@ func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 	return nil
 }
 
-// tasks returns the component's long-lived tasks, by name. The repairers run with the CNI server instead, because they
-// need its locks.
+// tasks returns the component's long-lived tasks, by name. The veth repairers are not included: serveSocket starts
+// them, because they need the CNI server's per-attachment locks.
 func (pc *podComponent) tasks() map[string]task.Func {
 	return map[string]task.Func{
 		"watch local pods":        pc.watch.Run,
@@ -110,8 +111,8 @@ func (pc *podComponent) setNetwork(n compile.Network) {
 	pc.changed.Notify()
 }
 
-// restoreAttachments gives the enforcer the attachments that the previous agent saved. It must run before anything that
-// can delete one.
+// restoreAttachments gives the enforcer the attachments that the previous agent saved. It must run before anything can
+// delete an attachment, or it would bring the deleted attachment back.
 func (pc *podComponent) restoreAttachments() {
 	var all []compile.Attachment
 	for _, at := range pc.ipam.List() {
@@ -122,8 +123,8 @@ func (pc *podComponent) restoreAttachments() {
 	pc.enforcer.Update(func(c *compile.Compiler) { c.ReplaceAttachments(all) })
 }
 
-// reconcileAttachments brings the attachments that the previous agent left in line with the kernel. It logs failures,
-// because the agent can serve new pods regardless.
+// reconcileAttachments compares the previous agent's attachments with the kernel's interfaces, and releases the stale
+// ones. It only logs failures, because the agent can serve new pods regardless.
 func (pc *podComponent) reconcileAttachments(ctx context.Context, deps cni.Deps) {
 	orphans, err := cni.Reconcile(ctx, deps)
 	if err != nil {
@@ -140,8 +141,8 @@ func (pc *podComponent) reconcileAttachments(ctx context.Context, deps cni.Deps)
 	}
 }
 
-// writeCNIConfig waits until the node is ready, then writes the CNI configuration, which makes the Node Ready, and
-// keeps it in place.
+// writeCNIConfig waits until the agent is ready, and then writes the CNI configuration file and restores it if it
+// changes. The kubelet marks the Node Ready once the file exists.
 func (pc *podComponent) writeCNIConfig(ctx context.Context) error {
 	changed := pc.readyChanged.Subscribe()
 	for {

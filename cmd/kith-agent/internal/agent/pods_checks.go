@@ -18,19 +18,20 @@ import (
 )
 
 const (
-	// minPodPassInterval is the minimum time between two passes over the node's pods, so that a burst of changes costs
-	// one pass.
+	// minPodPassInterval is the minimum time between two passes over the node's pods, so that a burst of changes
+	// triggers only one pass.
 	minPodPassInterval = 500 * time.Millisecond
 	podPassRetryDelay  = 5 * time.Second
 )
 
-// checkProblems returns the problems that checkPods found in its last pass.
+// lastCheckProblems returns the problems that checkPods found in its last pass.
 func (pc *podComponent) checkProblems() []agentapi.Problem {
 	problems, _ := pc.problems.Load().([]agentapi.Problem)
 	return problems
 }
 
-// checkPods compares the API's pods with the attachments and with the rules of their host ports.
+// checkPods compares this node's pods in the API with their attachments after each change. It records the problems that
+// it finds, and restores missing NAT rules of host ports.
 func (pc *podComponent) checkPods(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), pc.watch.HasSynced) {
 		return nil
@@ -56,7 +57,7 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 	})
 }
 
-// answerForGateway replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
+// runGatewayResponder replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
 // does not need the API server.
 func (pc *podComponent) answerForGateway(ctx context.Context) error {
 	var responder gateway.Responder
@@ -69,8 +70,8 @@ func (pc *podComponent) answerForGateway(ctx context.Context) error {
 	})
 }
 
-// onPodChange calls pass immediately, after each pod change or signal on also, and at the time that pass returned
-// unless that is zero.
+// runOnPodChange calls pass once immediately, and again after each pod change or signal on extraTrigger. If pass
+// returns a nonzero time, pass is also called again at that time.
 func (pc *podComponent) onPodChange(ctx context.Context, also <-chan struct{}, pass func() time.Time) error {
 	changed := pc.changed.Subscribe()
 	for ctx.Err() == nil {

@@ -33,8 +33,8 @@ func (pc *podComponent) setPodMAC(at cni.Attachment) error {
 	return nil
 }
 
-// repairPodSides repairs the pod-side ends of the veths when they change. hold blocks CNI operations on an attachment
-// meanwhile.
+// repairPodSides repairs the pod-side ends of the veths when they change. tryLock locks an attachment against CNI
+// operations during its repair.
 func (pc *podComponent) repairPodSides(ctx context.Context, hold func(cni.Key) (release func(), free bool)) error {
 	watch, err := pc.links.WatchPods()
 	if err != nil {

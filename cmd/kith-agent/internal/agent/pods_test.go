@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/enforce"
 )
 
-// TestAttachmentClosedDuringStartupStaysClosed checks that restoring the saved attachments does not revive one that
-// ends while the agent starts, through a deferred DEL or because a reboot removed the pod.
+// TestAttachmentDeletedDuringStartupIsNotRestored checks that restoring the saved attachments does not bring back an
+// attachment that is deleted while the agent starts, by a deferred CNI DEL or because a reboot removed the pod.
 func TestAttachmentClosedDuringStartupStaysClosed(t *testing.T) {
 	store, err := ipam.Open(filepath.Join(t.TempDir(), "ipam"))
 	if err != nil {

@@ -48,13 +48,13 @@ type policyComponent struct {
 	// Set by wire.
 	fqdnTracker      *fqdn.Tracker
 	enforcer         *enforce.Enforcer
-	input            *enforce.Input // orders the watches' changes before the enforcer gets them
+	input            *enforce.Input // puts the watches' events in a safe order, and passes them to the enforcer
 	flows            *observe.Observer
 	selfCheck        *selfcheck.Checker
 	conntrackLimiter *limiter.Limiter
 	digests          *digests.Exchange
 
-	problems policykube.Problems        // of invalid and oversized policies
+	problems policykube.Problems        // errors in invalid or oversized policies
 	applied  policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
 }
 
@@ -89,7 +89,8 @@ func newPolicyComponent(env *environment) (*policyComponent, error) {
 
 // prepareWatches prepares the watches of pods, namespaces, policies and DNS servers.
 func (pc *policyComponent) prepareWatches(api apiClients) (err error) {
-	// The sinks are closures because wire creates the input later, from these watches.
+	// pc.input does not exist yet, because wire creates it from these watches, so the callbacks must be closures
+	// instead of method values.
 	pc.identityWatch = identitykube.New(api.typed, identitykube.Sink{
 		Pods:       func(c identity.PodChange) { pc.input.Pods(c) },
 		Namespaces: func(c identity.NamespaceChange) { pc.input.Namespaces(c) },
@@ -153,12 +154,13 @@ func (pc *policyComponent) hasSynced() bool {
 	return pc.identityWatch.HasSynced() && pc.policyWatch.HasSynced() && pc.clusterPolicyWatch.HasSynced()
 }
 
-// newGate returns the gate that makes a CNI ADD wait until the pod's policies are applied, and announces the pod's IPs.
+// newGate returns the cni.Gate, which makes a CNI ADD wait until the pod's policies are applied, and announces the
+// pod's IPs to other nodes.
 func (pc *policyComponent) newGate(announcer *announce.Announcer) cni.Gate {
 	return enforce.NewGate(pc.input, announcer, pc.identityWatch, pc.policyWatch, pc.clusterPolicyWatch)
 }
 
-// setNetwork applies a new list of nodes. fits reports whether a pod CIDR is clear of reserved addresses.
+// setNetwork applies a new list of nodes. fits reports whether a pod CIDR avoids all reserved IP ranges.
 func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix) bool) {
 	pc.conntrackLimiter.SetNetwork(n)
 	pc.firewalls.setNetwork(n)

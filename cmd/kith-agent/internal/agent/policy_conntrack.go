@@ -29,8 +29,9 @@ func (pc *policyComponent) limitConnections(ctx context.Context) error {
 	return pc.conntrackLimiter.Run(ctx)
 }
 
-// reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved
-// its ports. Peers keep sending, so these entries would never expire.
+// reclaimMeshPorts deletes stale conntrack entries that redirect Kith's own ports. A DNAT rule, such as a hostPort's,
+// may have created them before Kith's table protected these ports. The entries would never expire, because peers keep
+// sending.
 func (pc *policyComponent) reclaimMeshPorts(ctx context.Context) {
 	var reserved func(uint8, netip.AddrPort) bool
 	written := func(c *compile.Compiler) bool { reserved = c.Reserved(); return true }

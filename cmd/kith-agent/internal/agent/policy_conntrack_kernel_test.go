@@ -34,7 +34,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// generousTimeout limits the wait for something that must happen, even on a loaded machine.
+// generousTimeout is the timeout for events that are expected to happen. It is long enough for a heavily loaded
+// machine.
 const generousTimeout = 30 * time.Second
 
 // podLab is a node in its own network namespace, with dual-stack pods that tests add and delete through the CNI
@@ -125,8 +126,8 @@ func configureExternalLink(local, peer, viaPeer []netip.Prefix) error {
 	return errors.Join(errs...)
 }
 
-// TestServerLimitAppliesOnlyToExternalClients checks that a limit on a server pod applies to connections from outside
-// the cluster, and not to connections that pods open.
+// TestInboundRateLimitAppliesOnlyToExternalClients checks that a limit on a server pod's new connections applies to
+// connections from outside the cluster, and not to connections that pods open.
 func TestServerLimitAppliesOnlyToExternalClients(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -170,8 +171,8 @@ func (l *podLab) applyRuleset() {
 	mustDo(l.TB, "write table", l.table.Apply(l.Context(), ruleset.Diff(have, l.compiler.Ruleset())))
 }
 
-// fixedIPAM implements cni.Addresses and cni.Records. It always allocates the addresses of one host number, even if
-// another pod just had them.
+// fixedIPAM implements cni.Addresses and cni.Records. It always allocates hostAddrs(hostNumber), even if another pod
+// has just released these IPs.
 type fixedIPAM struct {
 	*podLab
 	hostNumber byte
@@ -280,14 +281,15 @@ func getsReply(conn *net.UDPConn, to netip.AddrPort, timeout time.Duration) bool
 	return err == nil
 }
 
-// noopConnections leaves the conntrack entries of a deleted pod in place.
+// noopConntrackCleaner leaves the conntrack entries of a deleted pod in place.
 type noopConnections struct{}
 
 func (noopConnections) End(context.Context, []netip.Addr) error { return nil }
 
 // TestReusedPodIPInheritsNoConnections checks that a connection that an FQDN rule allowed ends with its pod. The next
 // pod with the same IP and labels has not resolved the name, and must not continue the connection from the same port.
-// As a control, the test first shows that it can if conntrack entries are not deleted.
+// As a control, the test first shows that the next pod does inherit the connection if conntrack entries are not
+// deleted.
 func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -295,7 +297,8 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 			s.compiler.PutPolicy(allowOnlyDomainPolicy())
 			server := netip.AddrPortFrom(hostAddrs(9)[family], 5000)
 			s.startEchoServer(s.addPod("server", 9), server)
-			s.addPod("client0", 6) // keeps the FQDN rules and their sets in the table
+			// a pod that the policy selects keeps the FQDN rules and sets in the table while other clients come and go
+			s.addPod("client0", 6)
 			from := netip.AddrPortFrom(hostAddrs(5)[family], 4000)
 			learned := []ruleset.ElementChange{compile.AnswerElement("*.example", from.Addr(), server.Addr())}
 			connectThenDelete := func(pod string) {
@@ -307,7 +310,8 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 					}
 				}
 				s.deletePod(pod)
-				mustDo(t, "forget", s.table.SetWriter().Forget(learned)) // as fqdn.Tracker does
+				// remove the resolved IP, as fqdn.Tracker does when a pod is deleted
+				mustDo(t, "forget", s.table.SetWriter().Forget(learned))
 			}
 			ends := s.connections
 			s.connections = noopConnections{}
@@ -355,8 +359,8 @@ func (r immediateLimitRules) SetLimits(all []compile.Limit) {
 	r.applyRuleset()
 }
 
-// smallConntrackTable is the kernel's conntrack table with a lower reported capacity. The real capacity is shared by
-// the whole machine.
+// smallConntrackTable wraps the kernel's conntrack table and reports a lower capacity. The test cannot lower the real
+// capacity, which all network namespaces share.
 type smallConntrackTable struct {
 	kernel.Table
 	capacity int
@@ -401,8 +405,8 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 						}
 						return nil
 					}))
-					// Wait for the flood to be processed: this datagram is sent last, so its reply comes last, unless
-					// the pod is already limited.
+					// Wait until the kernel has processed the flood: either a datagram sent after the flood gets its
+					// reply, or the pod is already rate limited.
 					for end := time.Now().Add(generousTimeout); len(g.Problems()) == 0 && !getsReply(last, floodTarget, time.Second); {
 						if time.Now().After(end) {
 							t.Fatal("the flooding pod got no reply and was not limited")

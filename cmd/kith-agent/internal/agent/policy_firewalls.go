@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// kithInterfacePrefix starts the names of the pods' host-side veths and of the WireGuard devices.
+// kithInterfacePrefix is the common name prefix of the pods' host-side veths and of the WireGuard devices.
 const kithInterfacePrefix = "kith"
 
 // otherFirewalls keeps the node's other firewalls from dropping pod traffic. Until open is called, it reports no
@@ -21,8 +21,8 @@ func (f *otherFirewalls) open() (err error) {
 	return err
 }
 
-// setNetwork passes on the cluster's pod CIDRs. A firewall rule that accepts those CIDRs counts as allowing pod
-// traffic.
+// setNetwork gives the firewall keeper the cluster's pod CIDRs, so that it recognizes existing rules that accept pod
+// traffic by CIDR.
 func (f *otherFirewalls) setNetwork(n compile.Network) {
 	if f.keeper == nil {
 		return

@@ -2,8 +2,9 @@ package agent
 
 import "github.com/kithnet/kith/policy"
 
-// provideNodeLabels gives the enforcer the Node labels that a policy selects on. It must run before the enforcer gets
-// the policy, or a Deny would briefly match no node. Label keys stay in use until the agent restarts. p may be nil.
+// provideNodeLabels makes the Node watch keep the labels that policy p selects on, and passes them to the enforcer. It
+// must run before the enforcer gets the policy, or a Deny rule would briefly match no node. A label key stays in use
+// until the agent restarts. p may be nil.
 func (pc *policyComponent) provideNodeLabels(p *policy.Policy) {
 	if p == nil {
 		return

@@ -14,8 +14,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// TestPolicyArrivesWithItsNodeLabels checks that adding a policy also provides the Node labels that it selects on. No
-// task follows Nodes here, so nothing else could provide them.
+// TestAddingPolicyProvidesItsNodeLabels checks that adding a policy also gives the enforcer the Node labels that the
+// policy selects on. The test does not run followNodes, so the labels cannot arrive in any other way.
 func TestPolicyArrivesWithItsNodeLabels(t *testing.T) {
 	database := apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	database.Labels = map[string]string{"role": "db", "unused": "x"}

@@ -62,8 +62,8 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	return g.Wait()
 }
 
-// startupTimeout is how long after the agent's start a CNI ADD waits for the agent to become ready, instead of failing
-// with the reason.
+// startupTimeout is the period after the agent's start during which a CNI ADD waits for readiness. Afterward, an ADD
+// fails at once if the agent is not ready.
 const startupTimeout = 20 * time.Second
 
 // awaitStartup returns once the agent is ready, or startupTimeout after it started.

@@ -117,7 +117,8 @@ func tunnelPod(name, app string, addresses ...netip.Addr) identity.Pod {
 	}
 }
 
-// requireRulesFilter checks that the rules are on the stream's path at all: they, and nothing else, block another port.
+// requireRulesBlockOtherPort checks that the rules really filter traffic between the pods: a connection to a closed
+// port must be refused without the rules, and be dropped with them.
 func (t *tunnelLab) requireRulesFilter(rules [2]ruleset.Ruleset) {
 	t.Helper()
 	t.loadRulesets([2]ruleset.Ruleset{})
@@ -214,7 +215,8 @@ func countAndDiscard(conn net.Conn, received *atomic.Int64) {
 	}
 }
 
-// roundResult is the measurement of one round: Gbit/s, CPU seconds per GB, and average packet sizes.
+// roundResult is the measurement of one round: throughput, CPU seconds per GB transferred, and average packet sizes in
+// bytes.
 type roundResult struct{ gbitsPerSecond, processCPU, machineCPU, sentPacketSize, receivedPacketSize float64 }
 
 // measureRound loads the rules, and measures a TCP stream for roundDuration.
@@ -348,7 +350,8 @@ func (t *tunnelLab) reportMetrics(b *testing.B, plain, tracked, policed []roundR
 	b.ReportMetric(0, "ns/op")
 }
 
-// medianRatio returns the median ratio, in percent, of a metric between corresponding rounds of two configurations.
+// medianRatio divides the metric of each round in numerators by the metric of the same round in denominators, and
+// returns the median in percent.
 func medianRatio(one, other []roundResult, of func(roundResult) float64) float64 {
 	var all []float64
 	for i := range one {

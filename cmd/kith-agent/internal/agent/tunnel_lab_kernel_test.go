@@ -62,7 +62,7 @@ type tunnelNode struct {
 	keys         *wireguard.Keyring
 	device       *wireguard.Device
 	mesh         overlay.Mesh
-	deviceNames  [claim.Lanes]string // the devices' names while they are being configured
+	deviceNames  [claim.Lanes]string // temporary names of the WireGuard devices, used until renameDevices
 	wireGuardPID int                 // process ID of wireguard-go; 0 with kernel WireGuard
 	table        *nft.Table
 	pod          *testNetns
@@ -139,8 +139,8 @@ func (t *tunnelLab) newNode(number int) *tunnelNode {
 	t.Helper()
 	n := &tunnelNode{testNetns: newTestNetns(t.TB), pod: newTestNetns(t.TB), deviceNames: compile.Devices}
 	if t.mode == wireguard.Userspace {
-		// Both nodes' control sockets share one directory, so the devices start with unique names and are renamed
-		// later.
+		// wireguard-go names its control sockets after the devices, in a directory that both nodes share. So the
+		// devices start with unique names and are renamed later.
 		for i := range n.deviceNames {
 			n.deviceNames[i] = fmt.Sprintf("kt%08x", rand.Uint32())
 		}
@@ -224,7 +224,8 @@ func (t *tunnelLab) startWireGuardGo(n *tunnelNode) {
 	})
 }
 
-// joinMesh applies mesh plans until none is left, and then gives the devices their real names.
+// joinMesh configures the node's WireGuard devices until they match the computed mesh, and then gives the devices their
+// real names.
 func (t *tunnelLab) joinMesh(n *tunnelNode) {
 	t.Helper()
 	mustDo(t.TB, "open device", n.do(func() (err error) {
@@ -252,12 +253,14 @@ func (t *tunnelLab) joinMesh(n *tunnelNode) {
 	t.Fatalf("the mesh of %s does not come up: %v", n.apiNode.Name, err)
 }
 
+// claim returns the node's advertisement of its WireGuard public keys.
 func (n *tunnelNode) claim() claim.Claim {
 	keys, _ := n.keys.Public()
 	return claim.Claim{Node: n.apiNode.Name, Keys: keys}
 }
 
-// applyPlan applies one plan toward the wanted mesh, and reports whether the plan had any steps.
+// applyPlan diffs the devices against the wanted mesh and applies the difference once. It reports whether there was a
+// difference.
 func (n *tunnelNode) applyPlan(ctx context.Context, want overlay.Mesh) (changed bool, err error) {
 	err = n.do(func() error {
 		have, err := n.device.Read(ctx)
@@ -289,7 +292,7 @@ func (t *tunnelLab) renameDevices(n *tunnelNode) {
 	}))
 }
 
-// loadRuleset replaces the node's nftables table with want. An empty ruleset leaves no hooks.
+// loadRuleset replaces the node's nftables table with want. With an empty ruleset, the table filters nothing.
 func (n *tunnelNode) loadRuleset(ctx context.Context, want ruleset.Ruleset) error {
 	have, err := n.table.Read(ctx)
 	if err != nil {
