@@ -45,17 +45,17 @@ func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent/internal/agent", guest.Job{
-		Args: []string{"-test.run=TestForgedICMPDoesNotFragmentTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
+		Args: []string{"-test.run=TestForgedICMPDoesNotLowerConfirmedPathMTU|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }
 
 // nodeGuardTests is a -test.run pattern for the agent's node encryption tests.
 const nodeGuardTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestIPVSToNodeAddressUsesTheTunnel|" +
-	"TestRebootedNodeReachesItsPeer|" +
-	"TestUnreportedAddressesAreReachable|" +
-	"TestForgedCleartextDivertsNoConnection|" +
-	"TestPrivilegedSourcePortStaysPrivileged"
+	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
+	"TestAddressesMissingFromNodeStatusStayReachable|" +
+	"TestForgedCleartextPacketCannotDivertConnectionFromTunnel|" +
+	"TestMasqueradingKeepsPrivilegedSourcePortsBelow1024"
 
 // runWithRetry runs the job, and retries up to twice after an emulator fault: while the kernel patches its text on one
 // virtual CPU, the other can execute the temporary int3 breakpoint, which does not happen on real hardware. The guest's

@@ -31,14 +31,14 @@ const guestTests = "^(" +
 	"TestKernelModeHasNoPeersAtStart|" +
 	"TestLargePeerChangesApplyAtOnce|" +
 	"TestHubRelaysTrafficOnBothLanes|" +
-	"TestForgedICMPDoesNotFragmentTunnel|" +
+	"TestForgedICMPDoesNotLowerConfirmedPathMTU|" +
 	"TestOnlyMarkedProbesGetDontFragment|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
 	"TestGenerationWrapAroundKeepsDenials|" +
 	"TestResetPassesAfterLongTransfer|" +
 	"TestBandwidthLimitKeepsEstablishedTimeout|" +
-	"TestRebootedNodeReachesItsPeer|" +
+	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
 	"TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestCommitsUnderFloodLeakNoPacket" +
 	")$"

@@ -53,7 +53,7 @@ func conntrackLimitMutants() []mutant {
 		{
 			name: "connections from pods count against the server's rate limit", file: "policy/compile/internal/base/rate_limits.go", tags: kernelTag,
 			right: "rule.Return(rule.InSet(ruleset.SetCluster4, ruleset.IPSource), rule.NotInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
-			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
+			pkg: agent, test: "TestInboundRateLimitAppliesOnlyToExternalClients/IPv4", failsByTimeout: true, says: "a pod's connection",
 		},
 	}
 }

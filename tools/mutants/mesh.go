@@ -106,7 +106,7 @@ func reservedRangeMutants() []mutant {
 		{
 			name: "a rejected CIDR is retained as a released pod CIDR", file: "policy/enforce/released_cidrs.go",
 			right: "|| !fits(g.cidr)", wrong: "|| false && fits(g.cidr)",
-			pkg: "./cmd/kith-agent/internal/agent", test: "TestLaterRejectedCIDRIsNotRetained",
+			pkg: "./cmd/kith-agent/internal/agent", test: "TestPodCIDRRejectedLaterIsRemovedFromRuleset",
 		},
 	}
 }

@@ -5,7 +5,7 @@ func nodeTrafficMutants() []mutant {
 	const (
 		guard, replies, routing = "policy/compile/node_guard.go", "policy/compile/reply_path.go", "overlay/routing.go"
 
-		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesItsPeer", "TestForgedCleartextDivertsNoConnection"
+		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesPeerBeforeItsAgentStarts", "TestForgedCleartextPacketCannotDivertConnectionFromTunnel"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent/internal/agent", test: test, tags: kernelTag}
@@ -28,11 +28,11 @@ func nodeTrafficMutants() []mutant {
 		kernel("replies stay unencrypted after the agent starts", replies, "rule.Return(tunneled),", "", rebooted),
 		kernel("cleartext from a peer is not counted", replies, "[]ruleset.Rule{rule.New(ruleset.Counter{})},", "nil,", rebooted),
 		waiting("a reply from a floating address enters the tunnel", replies, "toOtherAddress = []ruleset.Rule{label(labelClearReply)}", "toOtherAddress = nil",
-			"TestUnreportedAddressesAreReachable"),
+			"TestAddressesMissingFromNodeStatusStayReachable"),
 		waiting("a forged SYN diverts an open connection", replies, "rule.New(opened, ruleset.SYNACK{},", "rule.New(opened,", forged),
 		waiting("a forged datagram diverts a local client", replies, "ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),\n\t\t\t\tr.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1,", "ruleset.SourcePort, 1, math.MaxUint16, identity.UDP),\n\t\t\t\tr.matchPortRange(ruleset.DestinationPort, 1, math.MaxUint16,", forged),
 		kernel("a privileged source port becomes unprivileged", "policy/compile/exceptions.go", "privileged, protocol, withPrivilegedPort),",
-			"privileged, protocol, withPort), rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort),", "TestPrivilegedSourcePortStaysPrivileged"),
+			"privileged, protocol, withPort), rule.New(rule.OutInterface(device), toNode, privileged, protocol, withPrivilegedPort),", "TestMasqueradingKeepsPrivilegedSourcePortsBelow1024"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if b.routing.TunnelClosed &&", "if false &&",
 			"TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),
 		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", "&& !b.routing.Current.routesNodeTraffic()", "", "TestBlockedTunnelDefersNodeRoutesOnlyIfNoneExistYet"),

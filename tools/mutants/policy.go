@@ -24,12 +24,12 @@ func policySemanticsMutants() []mutant {
 		{
 			name: "CVE-2025-64715, a selector that matches no pod allows all peers", file: "policy/kube/translate.go",
 			right: "AllPeers: len(from) == 0,", wrong: "AllPeers: len(from) == 0 || from[0].NamespaceSelector != nil,",
-			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
+			pkg: knownBugsPkg, test: "TestRuleMatchingNothingDoesNotAllowAll",
 		},
 		{
 			name: "an empty rule list allows all traffic", file: "policy/kube/translate.go",
 			right: "p.Ingress = &in", wrong: "if len(in) == 0 {\n\t\t\tin = policy.Rules{{AllPeers: true, AllPorts: true}}\n\t\t}\n\t\tp.Ingress = &in",
-			pkg: knownBugsPkg, test: "TestEmptyListIsNotAllowAll",
+			pkg: knownBugsPkg, test: "TestRuleMatchingNothingDoesNotAllowAll",
 		},
 		{
 			name: "CVE-2023-39347, pod labels forge a namespace", file: "policy/compile/peer_index.go",
@@ -44,27 +44,27 @@ func policySemanticsMutants() []mutant {
 		{
 			name: "endPort is ignored", file: "policy/kube/translate.go",
 			right: "last = *end", wrong: "_ = *end",
-			pkg: knownBugsPkg, test: "TestEndPortIsNotIgnored",
+			pkg: knownBugsPkg, test: "TestPortRangeMatchesAllPortsUpToEndPort",
 		},
 		{
 			name: "only the last except entry of an ipBlock applies", file: "policy/kube/translate.go",
 			right: "out.Except = append(out.Except, except)", wrong: "out.Except = []netip.Prefix{except}",
-			pkg: knownBugsPkg, test: "TestExceptDoesNotLeak",
+			pkg: knownBugsPkg, test: "TestIPBlockExceptRangesStayDenied",
 		},
 		{
 			name: "CVE-2026-25804, policy priorities overflow", file: "policy/policy.go",
 			right: "cmp.Compare(p.Priority, q.Priority)", wrong: "cmp.Compare(int8(p.Priority), int8(q.Priority))",
-			pkg: knownBugsPkg, test: "TestManyPrioritiesKeepTheirOrder",
+			pkg: knownBugsPkg, test: "TestPriorityOrderIsPreservedWithManyPolicies",
 		},
 		{
 			name: "the peers and ports of separate rules are merged", file: "policy/compile/group_compiler.go",
 			right: "strings.Join(slices.Compact(names), \"\\n\\n\")", wrong: "\"\"",
-			pkg: knownBugsPkg, test: "TestRulesAreNotMerged",
+			pkg: knownBugsPkg, test: "TestPeersOfOneRuleDoNotGetPortsOfAnother",
 		},
 		{
 			name: "a reused pod IP keeps the old pod's identity", file: "identity/table.go",
 			right: "return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})", wrong: "return false",
-			pkg: knownBugsPkg, test: "TestReusedAddressHasNoOldIdentity",
+			pkg: knownBugsPkg, test: "TestReusedPodIPDoesNotInheritOldIdentity",
 		},
 	}
 }
@@ -82,7 +82,7 @@ func policyBypassMutants() []mutant {
 			name: "ingress policy is not enforced within one node", file: "policy/compile/internal/base/ipvs.go",
 			right: "append(ingressDispatcher().entryRules(),",
 			wrong: "append([]ruleset.Rule{rule.Jump(ingressDispatcher().chainName, rule.InInterface(Devices[0]))},",
-			pkg:   knownBugsPkg, test: "TestPolicyAppliesWithinOneNode",
+			pkg:   knownBugsPkg, test: "TestPolicyAppliesBetweenPodsOnSameNode",
 		},
 		{
 			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/hooks.go",

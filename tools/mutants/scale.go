@@ -13,7 +13,7 @@ func scaleMutants() []mutant {
 		},
 		{
 			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/internal/agent/policy_node_labels.go",
-			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent/internal/agent", test: "TestPolicyArrivesWithItsNodeLabels",
+			right: "&& pc.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent/internal/agent", test: "TestAddingPolicyProvidesItsNodeLabels",
 		},
 		{
 			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",

@@ -144,7 +144,7 @@ func (a *agent) wireComponents() {
 		conntrack:       conntrack,
 		attachments:     a.pods.ipam.List,
 		nodeWatch:       a.mesh.nodeWatch,
-		grantedNodes:    a.mesh.grantedNodes,
+		validatedNodes:  a.mesh.validatedNodes,
 		meshJoined:      a.mesh.joined.Done(),
 		conditionWriter: a.mesh.conditionWriter,
 		sendToNode:      a.mesh.sendToNode,
@@ -162,7 +162,7 @@ func (a *agent) wireComponents() {
 	a.pods.podDeps = podDeps{
 		enforcer:        a.policy.enforcer,
 		firewalls:       a.policy.firewalls.keeper,
-		grantedNodes:    a.mesh.grantedNodes,
+		validatedNodes:  a.mesh.validatedNodes,
 		notReadyReasons: a.notReadyReasons,
 	}
 }

@@ -29,7 +29,7 @@ func newAPIClients(log *slog.Logger, version string) (apiClients, error) {
 	// Every CNI ADD fetches its pod, namespace and policies, and a node may start all its pods at once.
 	rc.QPS, rc.Burst = 100, 400
 	rc.UserAgent = "kith-agent/" + version
-	if err := reconnectPromptly(rc, log); err != nil {
+	if err := configureFastReconnect(rc, log); err != nil {
 		return apiClients{}, err
 	}
 	var api apiClients

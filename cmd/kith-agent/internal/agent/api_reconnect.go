@@ -20,7 +20,7 @@ const firstRedialDelay, maxRedialDelay = time.Second, 8 * time.Second
 // server or of the network. By default, client-go takes 30 to 45 seconds to notice a dead connection, and then waits up
 // to a minute between attempts. Meanwhile the node enforces outdated policies, or is not ready if its agent has just
 // started.
-func reconnectPromptly(config *rest.Config, log *slog.Logger) error {
+func configureFastReconnect(config *rest.Config, log *slog.Logger) error {
 	config.Dial = (&net.Dialer{
 		Timeout:         10 * time.Second,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second, Count: 4},

@@ -23,15 +23,15 @@ import (
 // unreachableAPI is a transport that refuses connections until outageEnd. Afterward it signals each request on
 // requestSeen, and blocks until the request is canceled.
 type unreachableAPI struct {
-	until   time.Time
-	reached chan struct{}
+	outageEnd   time.Time
+	requestSeen chan struct{}
 }
 
 func (u unreachableAPI) RoundTrip(request *http.Request) (*http.Response, error) {
-	if time.Now().Before(u.until) {
+	if time.Now().Before(u.outageEnd) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
-	u.reached <- struct{}{}
+	u.requestSeen <- struct{}{}
 	<-request.Context().Done()
 	return nil, io.EOF
 }
@@ -39,7 +39,7 @@ func (u unreachableAPI) RoundTrip(request *http.Request) (*http.Response, error)
 func clientDuringOutage(t *testing.T, outage time.Duration) (*kubernetes.Clientset, unreachableAPI) {
 	api := unreachableAPI{time.Now().Add(outage), make(chan struct{}, 10)}
 	config := &rest.Config{Host: "http://api.invalid", WrapTransport: func(http.RoundTripper) http.RoundTripper { return api }}
-	if err := reconnectPromptly(config, slog.New(slog.DiscardHandler)); err != nil {
+	if err := configureFastReconnect(config, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	client, err := kubernetes.NewForConfig(config)
@@ -55,8 +55,8 @@ func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
 			client, api := clientDuringOutage(t, outage)
 			nodes := paging.ListWatch(client, client.CoreV1().Nodes(), "", func(node any) (any, error) { return node, nil })
 			go cache.NewReflector(nodes, &corev1.Node{}, cache.NewStore(cache.MetaNamespaceKeyFunc), 0).RunWithContext(t.Context())
-			<-api.reached
-			if got := time.Since(api.until); got > maxRedialDelay {
+			<-api.requestSeen
+			if got := time.Since(api.outageEnd); got > maxRedialDelay {
 				t.Errorf("after an outage of %s: got a request after %s, want at most %s", outage, got, maxRedialDelay)
 			}
 		})

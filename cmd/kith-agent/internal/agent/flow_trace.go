@@ -37,10 +37,10 @@ func (a *agent) flowInspector() inspect.Node {
 }
 
 func (a *agent) currentNetwork() compile.Network {
-	nodes := a.mesh.grantedNodes.List()
+	nodes := a.mesh.validatedNodes.List()
 	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
 	if !a.cfg.Masquerade {
-		n.NoMasquerade = allAddresses()
+		n.NoMasquerade = allIPPrefixes()
 	}
 	n.Exceptions = a.mesh.guardExceptions(nodes)
 	return n

@@ -29,8 +29,8 @@ import (
 // 10.244.2.0/24 and fd00:2::/64.
 type simCluster struct {
 	*testing.T
-	cluster policy.Cluster
-	paths   *sim.Paths
+	cluster  policy.Cluster
+	datapath *sim.Paths
 }
 
 // newSimCluster builds a cluster from YAML manifests of Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
@@ -44,7 +44,7 @@ func newSimCluster(t *testing.T, manifests string) *simCluster {
 	for _, document := range strings.Split(manifests, "\n---\n") {
 		r.addManifest([]byte(document))
 	}
-	r.paths = sim.Compile(r.cluster)
+	r.datapath = sim.Compile(r.cluster)
 	return r
 }
 
@@ -104,7 +104,7 @@ func (c *simCluster) expectVerdict(flows []string, want bool) {
 	for _, text := range flows {
 		flow := c.parseFlow(text)
 		verdict := policy.Decide(c.cluster, flow)
-		delivered, trace, err := c.paths.Flow(flow)
+		delivered, trace, err := c.datapath.Flow(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
 			c.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
 		}

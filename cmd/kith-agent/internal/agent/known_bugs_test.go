@@ -15,7 +15,7 @@ import (
 
 // TestRuleMatchingNothingDoesNotAllowAll covers CVE-2025-64715, in which a list that resolved to nothing was treated as
 // no restriction.
-func TestEmptyListIsNotAllowAll(t *testing.T) {
+func TestRuleMatchingNothingDoesNotAllowAll(t *testing.T) {
 	for name, ingress := range map[string]string{
 		"no rules":                             `[]`,
 		"a selector that matches no pod":       `[{from: [{podSelector: {matchLabels: {app: nobody}}}]}]`,
@@ -96,7 +96,7 @@ spec: {podSelector: {}, policyTypes: [Ingress]}
 }
 
 // TestPolicyAppliesBetweenPodsOnSameNode checks that policies also filter packets that never leave the node.
-func TestPolicyAppliesWithinOneNode(t *testing.T) {
+func TestPolicyAppliesBetweenPodsOnSameNode(t *testing.T) {
 	newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
@@ -107,7 +107,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{namespaceSelect
 
 // TestPortRangeMatchesAllPortsUpToEndPort checks that a port range (KEP-2079) matches all its ports, not only the
 // first.
-func TestEndPortIsNotIgnored(t *testing.T) {
+func TestPortRangeMatchesAllPortsUpToEndPort(t *testing.T) {
 	r := newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
@@ -120,7 +120,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{ports: [{port: 8000, en
 
 // TestIPBlockExceptRangesStayDenied checks that the except ranges of an ipBlock stay denied, unless another policy
 // allows them.
-func TestExceptDoesNotLeak(t *testing.T) {
+func TestIPBlockExceptRangesStayDenied(t *testing.T) {
 	const block = podManifests + `
 ---
 kind: NetworkPolicy
@@ -138,7 +138,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr:
 `).expectAllowed("10.9.7.1 > 10.244.1.11 TCP 80")
 }
 
-func TestRulesAreNotMerged(t *testing.T) {
+func TestPeersOfOneRuleDoNotGetPortsOfAnother(t *testing.T) {
 	r := newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
@@ -175,7 +175,7 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {
 
 // TestReusedPodIPDoesNotInheritOldIdentity checks that when a new pod reuses a deleted pod's IP, remote nodes do not
 // give it the deleted pod's access, in whichever order the events arrive.
-func TestReusedAddressHasNoOldIdentity(t *testing.T) {
+func TestReusedPodIPDoesNotInheritOldIdentity(t *testing.T) {
 	const policy = `
 ---
 kind: NetworkPolicy
@@ -242,7 +242,7 @@ func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 
 // TestPriorityOrderIsPreservedWithManyPolicies covers CVE-2026-25804, in which a large number of priorities put a rule
 // in the wrong position.
-func TestManyPrioritiesKeepTheirOrder(t *testing.T) {
+func TestPriorityOrderIsPreservedWithManyPolicies(t *testing.T) {
 	var manifests strings.Builder
 	manifests.WriteString(podManifests)
 	for priority := 0; priority <= 1000; priority += 8 {

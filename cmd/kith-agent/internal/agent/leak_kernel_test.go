@@ -30,7 +30,7 @@ import (
 var meshFaults = []struct {
 	name              string
 	inject            func(*tunnelLab, *tunnelNode) error
-	onlyGuardPrevents bool
+	leaksWithoutGuard bool
 }{
 	{"device deleted", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkDel) }, true},
 	{"device set down", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkSetDown) }, true},
@@ -55,7 +55,7 @@ var meshFaults = []struct {
 	{"Node deleted", func(t *tunnelLab, n *tunnelNode) error {
 		left := compilerNetwork(n.apiNode.Name, []overlay.Node{n.apiNode}, nil)
 		left.Vacated = t.nodes[1].apiNode.PodCIDRs // keep guarding the deleted Node's pod CIDRs, as policy/enforce does
-		if err := n.loadRuleset(t.Context(), t.guardRuleset(left)); err != nil {
+		if err := n.loadRuleset(t.Context(), t.rulesetWithoutPolicies(left)); err != nil {
 			return err
 		}
 		if err := t.deleteMeshRoutes(n); err != nil {
@@ -80,23 +80,23 @@ func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
 		t.Run(leak.name, func(t *testing.T) {
 			l := newTunnelLab(t, wireGuardMode(t))
 			n := l.nodes[0]
-			mustDo(t, "load guard", n.loadRuleset(t.Context(), l.guardRuleset(l.network())))
+			mustDo(t, "load guard", n.loadRuleset(t.Context(), l.rulesetWithoutPolicies(l.compilerNetwork())))
 			mustDo(t, "add default routes", n.forEachPrefix(defaultRoutes(), func(to netip.Prefix) error { return netlink.RouteAdd(underlayRoute(to)) }))
 			sent, seen := l.startPodTraffic(), l.countLeakedPackets()
 			mustDo(t, leak.name, leak.inject(l, n))
 			before := sent.Load()
 			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
-			if n := seen.String(); n != noPackets {
+			if n := seen.String(); n != zeroPacketCountsText {
 				t.Fatalf("got %s with pod addresses on the underlay, want none", n)
 			}
 			mustDo(t, "remove the guard", n.loadRuleset(t.Context(), ruleset.Ruleset{}))
-			if leak.onlyGuardPrevents {
+			if leak.leaksWithoutGuard {
 				l.waitUntil("pod packets appear on the underlay without the guard", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
 				return
 			}
 			before = sent.Load()
 			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
-			if n := seen.String(); n != noPackets {
+			if n := seen.String(); n != zeroPacketCountsText {
 				t.Errorf("got %s with pod addresses on the underlay without the guard: set onlyGuardPrevents", n)
 			}
 		})
@@ -106,7 +106,7 @@ func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
 // packetCounts counts IPv4 (index 0) and IPv6 (index 1) packets.
 type packetCounts [2]atomic.Int64
 
-const noPackets = "0 packets of IPv4 and 0 of IPv6"
+const zeroPacketCountsText = "0 packets of IPv4 and 0 of IPv6"
 
 func (c *packetCounts) String() string {
 	return fmt.Sprintf("%d packets of IPv4 and %d of IPv6", c[0].Load(), c[1].Load())
@@ -120,18 +120,18 @@ func (t *tunnelLab) deleteMeshRoutes(n *tunnelNode) error {
 }
 
 // compilerNetwork returns the policy compiler's description of both nodes, with the first node as the local one.
-func (t *tunnelLab) network() compile.Network {
+func (t *tunnelLab) compilerNetwork() compile.Network {
 	return compilerNetwork(t.nodes[0].apiNode.Name, []overlay.Node{t.nodes[0].apiNode, t.nodes[1].apiNode}, nil)
 }
 
 // rulesetWithoutPolicies returns the ruleset that the first node's agent would load in a cluster without policies.
-func (t *tunnelLab) guardRuleset(known compile.Network) ruleset.Ruleset {
+func (t *tunnelLab) rulesetWithoutPolicies(network compile.Network) ruleset.Ruleset {
 	n := t.nodes[0]
 	return compile.Compile(compile.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
-		Network:     known,
+		Network:     network,
 	})
 }
 

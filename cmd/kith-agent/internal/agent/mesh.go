@@ -29,9 +29,9 @@ type meshComponent struct {
 	meshDeps
 
 	// Set by newMeshComponent.
-	stateDir disk.Folder
-	keys     *wireguard.Keyring
-	signer   disk.Signer
+	stateDir    disk.Folder
+	keys        *wireguard.Keyring
+	claimSigner disk.Signer
 	// claims holds the verified claims of all nodes. A claim is a signed advertisement of a node's WireGuard keys.
 	claims *engine.Claims
 	device *wireguard.Device
@@ -41,7 +41,7 @@ type meshComponent struct {
 	nodeWatch      *overlaykube.Nodes
 	reservedRanges *engine.Bounds // IP ranges that no pod CIDR may overlap
 	// the cluster's Nodes after validation, which removes conflicting pod CIDRs and addresses
-	grantedNodes *engine.Nodes
+	validatedNodes *engine.Nodes
 	// self selects the local node's underlay address and publishes its claim.
 	self           *engine.Self
 	admissionCheck *overlaykube.AdmissionCheck
@@ -72,7 +72,7 @@ func newMeshComponent(env *environment, procSys string) (*meshComponent, error) 
 	if mc.keys, err = wireguard.LoadKeys(mc.stateDir.File(wireguard.KeyFile)); err != nil {
 		return nil, err
 	}
-	if mc.signer, err = mc.stateDir.LoadSigner(); err != nil {
+	if mc.claimSigner, err = mc.stateDir.LoadSigner(); err != nil {
 		return nil, err
 	}
 	mode, err := wireguard.ParseMode(string(mc.cfg.WireGuard.Implementation))
@@ -124,7 +124,7 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 	cached := engine.LoadCache(mc.log, mc.stateDir, mc.claims)
 	mc.reservedRanges = engine.NewBounds(mc.log, mc.node, mc.cfg.PodCIDRs, wireguard.Reserved)
 	mc.reservedRanges.SetCluster(overlay.ClusterAddresses{ServerPorts: cached.ServerPorts})
-	mc.grantedNodes = engine.NewNodes(mc.nodeWatch, cached.Nodes, mc.reservedRanges.Get, mc.claims)
+	mc.validatedNodes = engine.NewNodes(mc.nodeWatch, cached.Nodes, mc.reservedRanges.Get, mc.claims)
 	if mc.self, err = mc.newSelf(); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (mc *meshComponent) prepareWatches(client kubernetes.Interface) (err error)
 	}
 	mc.gossipKeys = overlaykube.NewGossipKeys(mc.log, client, agentNamespace(), cached.GossipKeys, mc.claims.Accept)
 	mc.diskCache = &engine.Cache{
-		Log: mc.log, Store: mc.stateDir, Nodes: mc.grantedNodes, Claims: mc.claims, GossipKeys: mc.gossipKeys,
+		Log: mc.log, Store: mc.stateDir, Nodes: mc.validatedNodes, Claims: mc.claims, GossipKeys: mc.gossipKeys,
 		ServerPorts: mc.reservedRanges.ServerPorts,
 	}
 	return nil
@@ -147,16 +147,16 @@ func (mc *meshComponent) newSelf() (*engine.Self, error) {
 		return nil, err
 	}
 	return &engine.Self{
-		Log: mc.log, Name: mc.node, Port: mc.cfg.WireGuard.Port, Nodes: mc.grantedNodes, Interfaces: mc.device.Interfaces(), OwnInterfaces: kithInterfacePrefix,
-		Claim:      engine.NewOwnClaim(mc.log, mc.node, mc.stateDir, mc.signer, mc.keys.Prover),
+		Log: mc.log, Name: mc.node, Port: mc.cfg.WireGuard.Port, Nodes: mc.validatedNodes, Interfaces: mc.device.Interfaces(), OwnInterfaces: kithInterfacePrefix,
+		Claim:      engine.NewOwnClaim(mc.log, mc.node, mc.stateDir, mc.claimSigner, mc.keys.Prover),
 		Choice:     overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
-		Targets:    func() ([]netip.Addr, error) { return resolveReaches(u.Reaches, mc.reservedRanges.Servers()) },
+		Targets:    func() ([]netip.Addr, error) { return resolveUnderlayTarget(u.Reaches, mc.reservedRanges.Servers()) },
 		APIServers: mc.reservedRanges.Servers, Advertisement: mc.advertisement,
 	}, nil
 }
 
 // resolveUnderlayTarget resolves the setting underlay.reaches, which is "api-server" or a literal IP, to addresses.
-func resolveReaches(target string, servers []netip.Addr) ([]netip.Addr, error) {
+func resolveUnderlayTarget(target string, servers []netip.Addr) ([]netip.Addr, error) {
 	switch {
 	case target != config.ReachesAPIServer:
 		addr, err := netip.ParseAddr(target)

@@ -30,14 +30,14 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 	defer renewing.Wait()
 	renewing.Go(func() { mc.enforcer.RenewAnnouncements(ctx, mc.announcer, announcementRenewInterval) })
 	changed := mc.changed.Subscribe()
-	follow, announced, failed := true, false, ""
+	needPeerUpdate, announced, lastErrText := true, false, ""
 	for {
 		state := mc.joined.Get().engine.State()
-		if follow { // Follow is expensive, because it lists all of the node's interfaces
+		if needPeerUpdate { // Follow is expensive, because it lists all of the node's interfaces
 			if err := mc.announcer.Follow(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
-				failed = ""
-			} else if err.Error() != failed {
-				failed = err.Error()
+				lastErrText = ""
+			} else if err.Error() != lastErrText {
+				lastErrText = err.Error()
 				mc.log.Warn("failed to exchange the IPs of new pods with other nodes", "error", err)
 			}
 		}
@@ -53,9 +53,9 @@ func (mc *meshComponent) maintainAnnouncer(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			follow = true
+			needPeerUpdate = true
 		case <-task.Beat(interval):
-			follow = failed != ""
+			needPeerUpdate = lastErrText != ""
 			mc.input.DropHints(time.Now())
 		}
 	}

@@ -22,10 +22,10 @@ import (
 
 // TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel checks that a node with Kith's nftables rules receives its peer's pod
 // IP announcements (hints) through the tunnel, and ignores a local process that spoofs the peer's address.
-func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
+func TestPodIPAnnouncementsAreAcceptedOnlyFromTunnel(t *testing.T) {
 	const port = 7948
 	l := newTunnelLab(t, wireGuardMode(t))
-	mustDo(t, "load guard", l.nodes[0].loadRuleset(t.Context(), l.guardRuleset(l.network())))
+	mustDo(t, "load guard", l.nodes[0].loadRuleset(t.Context(), l.rulesetWithoutPolicies(l.compilerNetwork())))
 	received := make(chan identity.Hint, 100)
 	var announcers [2]*announce.Announcer
 	for i, n := range l.nodes {
@@ -57,7 +57,7 @@ func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 	if packet.Pin != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
 		t.Errorf("got hint %+v, want the second node's pod", packet)
 	}
-	l.sendSpoofedHint(port)
+	l.sendSpoofedAnnouncement(port)
 	for end := time.After(2 * time.Second); ; {
 		select {
 		case h := <-received:
@@ -73,7 +73,7 @@ func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 // forgedSequence is the sequence number by which the test recognizes the spoofed announcement.
 const forgedSequence = 1<<64 - 1
 
-func (t *tunnelLab) sendSpoofedHint(port int) {
+func (t *tunnelLab) sendSpoofedAnnouncement(port int) {
 	t.Helper()
 	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[1].apiNode.PodCIDRs[0]), uint16(port)))
 	to := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[0].apiNode.PodCIDRs[0]), uint16(port)))

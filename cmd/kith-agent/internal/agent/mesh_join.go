@@ -29,11 +29,12 @@ type joinedMesh struct {
 	prober *probe.Prober
 	engine *engine.Engine
 	// lanes rotates keys across the two WireGuard devices (lanes).
-	lanes  *engine.Lanes
-	routes *engine.RouteMonitor
+	lanes        *engine.Lanes
+	routeMonitor *engine.RouteMonitor
 
 	interfaces *wireguard.Interfaces
-	labelError func() error // returns an error if the kernel lacks conntrack labels; probes the kernel only once
+	// returns an error if the kernel lacks conntrack labels; probes the kernel only once
+	checkConntrackLabels func() error
 }
 
 const (
@@ -43,12 +44,12 @@ const (
 	// guardRulesTimeout is how long a mesh update waits until the nftables rules against spoofed and unencrypted
 	// traffic (the guard) include the update's nodes. Without a limit, a table that the kernel rejects would block mesh
 	// updates and partition the cluster.
-	guardTimeout = 5 * time.Second
+	guardRulesTimeout = 5 * time.Second
 )
 
 // runMesh waits for this node's address and the gossip key, joins gossip, and then reconciles the WireGuard devices.
 func (mc *meshComponent) runMesh(ctx context.Context) error {
-	if err := mc.grantedNodes.Wait(ctx); err != nil {
+	if err := mc.validatedNodes.Wait(ctx); err != nil {
 		return nil
 	}
 	keys, err := task.Retry(ctx, mc.log, "gossip key", mc.gossipKeys.Keys)
@@ -84,11 +85,11 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
-		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, m.checkRoutes, mc.resumeNodeTraffic,
+		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, mc.announcer.Run, mc.maintainAnnouncer, m.monitorRoutes, mc.resumeNodeTraffic,
 		func(ctx context.Context) error { return mc.followNodeRoutes(ctx, m) },
 		func(ctx context.Context) error { return mc.self.Follow(ctx, address, members, mc.gossipKeys) },
 		func(ctx context.Context) error {
-			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{}, mc.reservedRanges, mc.grantedNodes)
+			return engine.KeepNeighbours(ctx, mc.log, &wireguard.Neighbours{}, mc.reservedRanges, mc.validatedNodes)
 		},
 	} {
 		g.Go(func() error { return run(ctx) })
@@ -99,7 +100,7 @@ func (mc *meshComponent) runMesh(ctx context.Context) error {
 func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Gossip) *joinedMesh {
 	self, _ := mc.self.Node()
 	m := &joinedMesh{gossip: members, prober: probe.New(mc.cfg.Probe.Port, path.Defaults()), interfaces: mc.device.Interfaces()}
-	m.labelError = sync.OnceValue(func() error {
+	m.checkConntrackLabels = sync.OnceValue(func() error {
 		err := nft.CanLabel()
 		if err != nil {
 			mc.log.Warn("replies to unencrypted connections from other nodes enter the tunnel; see nodeTraffic.exemptPorts and virtualIPs", "error", err)
@@ -107,28 +108,28 @@ func (mc *meshComponent) newJoinedMesh(local overlay.Local, members *gossip.Goss
 		return err
 	})
 	m.lanes = engine.NewLanes(engine.LanesOptions{
-		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.signer.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
+		Log: mc.log, Self: preshared.Self{Name: mc.node, UID: self.UID, Sign: mc.claimSigner.Sign, Willing: mc.cfg.WireGuard.PresharedKeys},
 		Keys: mc.keys, Claim: mc.self.Claim, Peers: mc.device, Messages: members, Secrets: mc.stateDir, Every: mc.cfg.WireGuard.Rotation,
 		Port: mc.cfg.WireGuard.Port, Probes: m.prober.Paths, Requests: mc.stateDir,
 	})
 	m.engine = &engine.Engine{
-		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.grantedNodes, Members: members, Claims: mc.claims, Device: mc.device,
+		Log: mc.log, Local: local, GossipPort: mc.cfg.Gossip.Port, Nodes: mc.validatedNodes, Members: members, Claims: mc.claims, Device: mc.device,
 		Paths: m.prober, Lanes: m.lanes, Guard: mc.awaitGuardRules, Changed: func() { mc.readyChanged.Notify(); mc.changed.Notify() },
 		Routing: mc.routingWithKernelState, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: mc.nodeWatch.Touch,
 	}
-	m.routes = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe()}
+	m.routeMonitor = &engine.RouteMonitor{Log: mc.log, State: m.engine.State, StateChanged: mc.changed.Subscribe()}
 	return m
 }
 
 // monitorRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
-func (m *joinedMesh) checkRoutes(ctx context.Context) error {
+func (m *joinedMesh) monitorRoutes(ctx context.Context) error {
 	check, err := wireguard.OpenRouteCheck(kithInterfacePrefix)
 	if err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return check.Run(ctx) })
-	g.Go(func() error { return m.routes.Run(ctx, check) })
+	g.Go(func() error { return m.routeMonitor.Run(ctx, check) })
 	return errors.Join(g.Wait(), check.Close())
 }
 
@@ -168,7 +169,7 @@ func (mc *meshComponent) localSettings() (overlay.Local, netip.Addr, error) {
 // guardRulesTimeout.
 func (mc *meshComponent) awaitGuardRules(ctx context.Context) {
 	mc.propagateNodes()
-	limited, cancel := context.WithTimeout(ctx, guardTimeout)
+	limited, cancel := context.WithTimeout(ctx, guardRulesTimeout)
 	defer cancel()
 	if err := mc.input.Written(limited); err != nil && ctx.Err() == nil {
 		mc.log.Warn("updating the mesh before nftables has rules for its nodes", "error", err)

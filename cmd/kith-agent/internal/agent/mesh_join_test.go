@@ -66,15 +66,15 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 
 // TestUnderlayTargetResolvesToAPIServerOrLiteralIP also checks that "api-server" is an error until the API server's
 // addresses are known.
-func TestResolveReachesReturnsAPIServerOrLiteralAddress(t *testing.T) {
-	if got, err := resolveReaches(config.ReachesAPIServer, nil); err == nil || !strings.Contains(err.Error(), "underlay.reaches api-server") {
+func TestUnderlayTargetResolvesToAPIServerOrLiteralIP(t *testing.T) {
+	if got, err := resolveUnderlayTarget(config.ReachesAPIServer, nil); err == nil || !strings.Contains(err.Error(), "underlay.reaches api-server") {
 		t.Errorf("without known API servers: got %v, %v; want an error", got, err)
 	}
 	servers := kithtest.Addrs("192.0.2.1", "192.0.2.2")
-	if got, err := resolveReaches(config.ReachesAPIServer, servers); err != nil || !slices.Equal(got, servers) {
+	if got, err := resolveUnderlayTarget(config.ReachesAPIServer, servers); err != nil || !slices.Equal(got, servers) {
 		t.Errorf("api-server: got %v, %v; want the API servers", got, err)
 	}
-	if got, err := resolveReaches("192.0.2.7", servers); err != nil || !slices.Equal(got, kithtest.Addrs("192.0.2.7")) {
+	if got, err := resolveUnderlayTarget("192.0.2.7", servers); err != nil || !slices.Equal(got, kithtest.Addrs("192.0.2.7")) {
 		t.Errorf("literal address: got %v, %v; want that address", got, err)
 	}
 }

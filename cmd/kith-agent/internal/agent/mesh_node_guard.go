@@ -56,7 +56,7 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 	}
 	if err != nil {
 		mc.log.Warn("cannot read the guarded node addresses; guarding all until the mesh is up", "error", err)
-		for _, n := range mc.grantedNodes.List() {
+		for _, n := range mc.validatedNodes.List() {
 			for _, addr := range n.Vouched() {
 				routed[addr] = true
 			}
@@ -67,9 +67,9 @@ func (mc *meshComponent) routedNodeAddresses() map[netip.Addr]bool {
 
 // checkConntrackLabels returns an error if the kernel lacks conntrack labels. The rules need labels to send a reply the
 // same way as its request came: inside or outside the tunnel.
-func (mc *meshComponent) labelError() error {
+func (mc *meshComponent) checkConntrackLabels() error {
 	if m := mc.joined.Get(); m != nil {
-		return m.labelError()
+		return m.checkConntrackLabels()
 	}
 	return nft.CanLabel()
 }

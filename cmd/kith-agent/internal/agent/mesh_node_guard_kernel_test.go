@@ -81,7 +81,7 @@ func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
-	readable := l.watchUnderlay()
+	readable := l.startPlaintextCounter()
 	connect := func() []net.Conn {
 		return slices.Concat(l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker), l.connectAndEcho(l.client.pod, l.server.apiNode.Own, plaintextMarker))
 	}
@@ -133,11 +133,11 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 
 // TestRouteLookupWithoutProtocolUsesTunnel sends from a raw socket. Like IPVS, a raw socket looks up its route without
 // a protocol or ports, and the packet must still be encrypted.
-func TestLookupWithoutProtocolUsesTheTunnel(t *testing.T) {
+func TestRouteLookupWithoutProtocolUsesTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
 	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "handshake")
-	readable := l.watchUnderlay()
+	readable := l.startPlaintextCounter()
 	from, to := l.client.apiNode.Own[0], l.server.apiNode.Own[0]
 	receiver := l.listenUDP(l.server.testNetns, netip.AddrPortFrom(to, 9))
 	datagram := append([]byte{0x9c, 0x40, 0, 9, 0, byte(8 + len(plaintextMarker)), 0, 0}, plaintextMarker...)
@@ -177,7 +177,7 @@ func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
 			}))
 		}
 	}
-	readable := l.watchUnderlay()
+	readable := l.startPlaintextCounter()
 	l.connectAndEcho(l.client.pod, services, plaintextMarker)
 	l.connectAndEcho(l.client.testNetns, services, plaintextMarker)
 	if got := readable(); got > 0 {
@@ -197,7 +197,7 @@ func (l nodeLab) readUntil(conn net.Conn, text string) {
 	}
 }
 
-func TestRebootedNodeReachesItsPeer(t *testing.T) {
+func TestRebootedNodeReachesPeerBeforeItsAgentStarts(t *testing.T) {
 	l := newNodeLab(t)
 	l.overwriteMarks(0x84000001)
 	conns := l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, "before the agent runs")
@@ -218,7 +218,7 @@ func TestRebootedNodeReachesItsPeer(t *testing.T) {
 	}
 
 	l.enableEncryption(l.client)
-	readable := l.watchUnderlay()
+	readable := l.startPlaintextCounter()
 	for _, conn := range conns {
 		l.requireEcho(conn, plaintextMarker)
 	}
@@ -232,7 +232,7 @@ func TestRebootedNodeReachesItsPeer(t *testing.T) {
 	}
 }
 
-func TestUnreportedAddressesAreReachable(t *testing.T) {
+func TestAddressesMissingFromNodeStatusStayReachable(t *testing.T) {
 	l := newNodeLab(t)
 	l.enableEncryption(l.client)
 	l.overwriteMarks(1)
@@ -255,7 +255,7 @@ func TestUnreportedAddressesAreReachable(t *testing.T) {
 	}
 }
 
-func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
+func TestConnectionsToFloatingIPSurviveEnablingEncryption(t *testing.T) {
 	l := newNodeLab(t)
 	// Load a table without encryption first, so that conntrack tracks the connections.
 	l.loadTable(l.client, compilerNetwork(l.client.apiNode.Name, l.apiNodes(), nil))
@@ -274,10 +274,10 @@ func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
 // TestForgedCleartextPacketCannotDivertConnectionFromTunnel checks that a forged unencrypted packet cannot make a node
 // send a connection's packets outside the tunnel. The client's node forges the packets, so it has routes but no
 // nftables table.
-func TestForgedCleartextDivertsNoConnection(t *testing.T) {
+func TestForgedCleartextPacketCannotDivertConnectionFromTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.applyRoutes(l.client)
-	readable := l.watchUnderlay()
+	readable := l.startPlaintextCounter()
 	datagram, syn := []byte{0, 8, 0, 0}, []byte{0, 0, 0, 1, 0, 0, 0, 0, 0x50, 2, 0xff, 0xff, 0, 0, 0, 0}
 	for family, addr := range l.server.apiNode.Own {
 		at, peer := netip.AddrPortFrom(addr, 9000), l.client.apiNode.Own[family]
@@ -318,7 +318,7 @@ func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 	}
 }
 
-func TestPrivilegedSourcePortStaysPrivileged(t *testing.T) {
+func TestMasqueradingKeepsPrivilegedSourcePortsBelow1024(t *testing.T) {
 	l := newNodeLab(t)
 	port := 831
 	check := func(mode string) {

@@ -33,34 +33,34 @@ type pathMTULab struct {
 	probers  [2]*probe.Prober
 	compiler *compile.Compiler
 	trackers [2]*engine.PathTracker
-	recordedProofs
+	pathMTURecorder
 }
 
 // pathMTURecorder is a fake engine.Rules. It stores the confirmed path MTUs until the test loads them into the kernel.
-type recordedProofs struct{ proofs []ruleset.Proof }
+type pathMTURecorder struct{ confirmedMTUs []ruleset.Proof }
 
-func (*recordedProofs) Proved(context.Context) []engine.Proof { return nil }
-func (*recordedProofs) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) {
+func (*pathMTURecorder) Proved(context.Context) []engine.Proof { return nil }
+func (*pathMTURecorder) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) {
 	return nil, nil
 }
-func (r *recordedProofs) SetProved(all []engine.Proof) {
-	r.proofs = nil
+func (r *pathMTURecorder) SetProved(all []engine.Proof) {
+	r.confirmedMTUs = nil
 	for _, proof := range all {
-		r.proofs = append(r.proofs, ruleset.Proof(proof))
+		r.confirmedMTUs = append(r.confirmedMTUs, ruleset.Proof(proof))
 	}
 }
 
 func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	t.Helper()
 	p := &pathMTULab{tunnelLab: newTunnelLabOver(t, wireGuardMode(t), family)}
-	known := p.network()
-	known.Ports = compile.Ports{WireGuard: 51820, Probe: 7947}
-	p.compiler = compile.CompilerOf(compile.Input{Network: known})
+	network := p.compilerNetwork()
+	network.Ports = compile.Ports{WireGuard: 51820, Probe: 7947}
+	p.compiler = compile.CompilerOf(compile.Input{Network: network})
 	for i := range p.nodes {
 		p.probers[i] = probe.New(7947, path.Config{
 			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, Check: time.Second, Raise: time.Minute, Patience: tunnelTimeout,
 		})
-		n, rules := p.nodes[i], []engine.Rules{&p.recordedProofs, &recordedProofs{}}[i]
+		n, rules := p.nodes[i], []engine.Rules{&p.pathMTURecorder, &pathMTURecorder{}}[i]
 		p.trackers[i] = &engine.PathTracker{
 			Log: slog.New(slog.DiscardHandler), Mesh: func() overlay.Mesh { return n.mesh }, Members: func() []overlay.Member { return nil },
 			Peers: n.device, Carrier: n.device.Carrier(tunnelUnderlayMTU), Prober: p.probers[i], Rules: rules,
@@ -78,7 +78,7 @@ func (p *pathMTULab) trackPaths(i int) {
 	n := p.nodes[i]
 	mustDo(p, "track paths", n.do(func() error { return p.trackers[i].Track(p.Context()) }))
 	if i == 0 {
-		p.compiler.SetProved(p.proofs)
+		p.compiler.SetProved(p.confirmedMTUs)
 		mustDo(p, "load rules", n.loadRuleset(p.Context(), p.compiler.Ruleset()))
 	}
 }
@@ -222,13 +222,13 @@ func (p *pathMTULab) awaitFullSizePacket() []byte {
 
 // TestForgedICMPDoesNotLowerConfirmedPathMTU checks that forged ICMP errors do not lower the tunnel's path MTU once
 // unfragmented probes have confirmed it, and that the kernel accepts ICMP errors again when no path MTU is confirmed.
-func TestForgedICMPDoesNotFragmentTunnel(t *testing.T) {
+func TestForgedICMPDoesNotLowerConfirmedPathMTU(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
 			p := newPathMTULab(t, family)
 			other := p.underlayAddr(2)
 			wantProofs := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
-			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.proofs, wantProofs) }
+			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.confirmedMTUs, wantProofs) }
 			p.waitUntil("the full path MTU is confirmed", proved)
 			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
 				t.Errorf("got a probe that routers may fragment, want DF, or the ECN mark where rules cannot set DF: % x", full[:20])

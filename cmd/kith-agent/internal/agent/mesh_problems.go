@@ -13,7 +13,7 @@ import (
 // diagnostics returns the problems of the mesh, including failures to authenticate other nodes.
 func (mc *meshComponent) diagnostics() []agentapi.Problem {
 	out := mc.claims.Diagnostics()
-	grants := mc.grantedNodes.Grants()
+	grants := mc.validatedNodes.Grants()
 	for _, p := range grants.Problems {
 		out = append(out, engine.Diagnose(p))
 	}
@@ -24,15 +24,15 @@ func (mc *meshComponent) diagnostics() []agentapi.Problem {
 		out = append(out, problems.WithDefaults(agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Detail: detail}))
 	}
 	if m := mc.joined.Get(); m != nil {
-		out = append(out, mc.memberDiagnostics(m, grants.Nodes)...)
+		out = append(out, mc.joinedDiagnostics(m, grants.Nodes)...)
 	}
 	return out
 }
 
 // joinedDiagnostics returns the problems that a node can have only after it has joined gossip.
-func (mc *meshComponent) memberDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
+func (mc *meshComponent) joinedDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
-	out := slices.Concat(m.routes.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
+	out := slices.Concat(m.routeMonitor.Diagnostics(), mc.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, mc.cfg.WireGuard.Port),
 		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), mc.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()))
 	for _, p := range state.Problems {
 		out = append(out, engine.Diagnose(p))

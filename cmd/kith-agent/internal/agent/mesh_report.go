@@ -18,7 +18,7 @@ import (
 
 // podCIDRRejection returns why this node's pod CIDR was rejected, or "" if it was not.
 func (mc *meshComponent) podCIDRRejection() string {
-	for _, p := range mc.grantedNodes.Grants().Problems {
+	for _, p := range mc.validatedNodes.Grants().Problems {
 		if p.Node == mc.node && p.Kind != overlay.AddressRefused && p.Kind != overlay.CIDRCoversReserved {
 			return p.Detail
 		}
@@ -28,7 +28,7 @@ func (mc *meshComponent) podCIDRRejection() string {
 
 // addTrustToReport adds this node's public signing key, the fingerprints of its gossip keys, and the claims (signed key
 // advertisements) of other nodes that it rejected.
-func (mc *meshComponent) reportTrust(r *agentapi.Report) {
+func (mc *meshComponent) addTrustToReport(r *agentapi.Report) {
 	current, _ := mc.self.Claim.Current()
 	r.Claim = agentapi.Claim{SigningKey: mc.self.Claim.SigningKey().String(), Epoch: current.Epoch}
 	for _, refused := range mc.claims.Rejected() {
@@ -41,11 +41,11 @@ func (mc *meshComponent) reportTrust(r *agentapi.Report) {
 	}
 }
 
-func (mc *meshComponent) reportMesh(ctx context.Context, r *agentapi.Report, m *joinedMesh) {
+func (mc *meshComponent) addMeshToReport(ctx context.Context, r *agentapi.Report, m *joinedMesh) {
 	state := m.engine.State()
 	r.Device.MTU = state.Mesh.Lanes[0].MTU
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
-	nodes := mc.grantedNodes.List()
+	nodes := mc.validatedNodes.List()
 	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.Dropped())
 	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
 	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), mc.routingConfig().Migration.Pending), m.gossip.Members())

@@ -12,7 +12,7 @@ import (
 
 // apiServerPortsTimeout is how long an agent without a disk cache waits to learn the API server's port before it routes
 // node traffic.
-const serverPortsTimeout = 30 * time.Second
+const apiServerPortsTimeout = 30 * time.Second
 
 // routingConfig returns the routing settings for node-to-node encryption and for migration from another CNI plugin. The
 // API server's port is always exempt from encryption.
@@ -28,7 +28,7 @@ func (mc *meshComponent) routingConfig() overlay.Routing {
 // routingWithKernelState returns routingConfig, plus the kernel state on which the routes for node traffic depend.
 func (mc *meshComponent) routingWithKernelState() overlay.Routing {
 	r := mc.routingConfig()
-	if !r.AcceptsNodeTraffic(mc.node, mc.grantedNodes.List()) {
+	if !r.AcceptsNodeTraffic(mc.node, mc.validatedNodes.List()) {
 		return r
 	}
 	r.TunnelClosed = mc.isTunnelClosed()
@@ -42,8 +42,8 @@ func (mc *meshComponent) routingWithKernelState() overlay.Routing {
 // awaitServerPorts waits until the API server's ports are known, so that they can be exempted from encryption.
 // Otherwise a node that lost its disk cache would route its API traffic into a tunnel that peers do not accept yet.
 func (mc *meshComponent) awaitServerPorts(ctx context.Context) {
-	if mc.grantedNodes.HasSynced() && len(mc.reservedRanges.ServerPorts()) == 0 && mc.routingConfig().AcceptsNodeTraffic(mc.node, mc.grantedNodes.List()) {
-		limited, cancel := context.WithTimeout(ctx, serverPortsTimeout)
+	if mc.validatedNodes.HasSynced() && len(mc.reservedRanges.ServerPorts()) == 0 && mc.routingConfig().AcceptsNodeTraffic(mc.node, mc.validatedNodes.List()) {
+		limited, cancel := context.WithTimeout(ctx, apiServerPortsTimeout)
 		defer cancel()
 		mc.reservedRanges.Wait(limited)
 	}
@@ -56,7 +56,7 @@ func (mc *meshComponent) guardExceptions(nodes []overlay.Node) compile.Exception
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
 	if routing.AcceptsNodeTraffic(mc.node, nodes) {
 		addNodeTrafficExceptions(&x, overlay.Local{Name: mc.node, ListenPort: mc.cfg.WireGuard.Port, Routing: &routing}, nodes, mc.routedNodeAddresses())
-		x.NodeGuard.Labels = len(x.NodeGuard.Addresses) > 0 && mc.labelError() == nil
+		x.NodeGuard.Labels = len(x.NodeGuard.Addresses) > 0 && mc.checkConntrackLabels() == nil
 	}
 	for _, n := range nodes {
 		if n.Name != mc.node && routing.Migration.Pending(n) {

@@ -90,8 +90,8 @@ func (l nodeLab) applyRoutes(n *tunnelNode) {
 		return nil
 	}))
 	l.waitUntil("the mesh is applied", func() bool {
-		left, err := n.applyPlan(l.Context(), n.mesh)
-		return err == nil && !left
+		changed, err := n.applyPlan(l.Context(), n.mesh)
+		return err == nil && !changed
 	})
 	l.renameDevices(n)
 }
@@ -100,20 +100,20 @@ func (l nodeLab) applyRoutes(n *tunnelNode) {
 func (l nodeLab) enableEncryption(n *tunnelNode) {
 	l.Helper()
 	l.applyRoutes(n)
-	known := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
-	addNodeTrafficExceptions(&known.Exceptions, l.localSettings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
-	known.Exceptions.NodeGuard.Labels = true
-	l.loadTable(n, known)
+	network := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
+	addNodeTrafficExceptions(&network.Exceptions, l.localSettings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
+	network.Exceptions.NodeGuard.Labels = true
+	l.loadTable(n, network)
 	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.ValidateSourcesByMark(n.device.Interfaces(), n.apiNode.Own) }))
 }
 
-func (l nodeLab) loadTable(n *tunnelNode, known compile.Network) {
+func (l nodeLab) loadTable(n *tunnelNode, network compile.Network) {
 	l.Helper()
 	mustDo(l, "load the table", n.loadRuleset(l.Context(), compile.Compile(compile.Input{
 		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
 		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
-		Network:     known,
+		Network:     network,
 	})))
 }
 
@@ -220,7 +220,7 @@ func (l nodeLab) connectAndEcho(from *testNetns, to []netip.Addr, text string) (
 
 // startPlaintextCounter starts capturing on the underlay link. The returned function counts the packets containing
 // plaintextMarker that were captured since its last call.
-func (l nodeLab) watchUnderlay() func() int64 {
+func (l nodeLab) startPlaintextCounter() func() int64 {
 	l.Helper()
 	fd := l.openUnderlayCapture(unix.ETH_P_ALL)
 	l.Cleanup(func() { unix.Close(fd) })

@@ -18,7 +18,7 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 		return nil
 	}
 	a.propagateNodes()
-	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.watch.HasSynced) {
+	if !cache.WaitForCacheSync(ctx.Done(), a.policy.hasSynced, a.pods.podWatch.HasSynced) {
 		return nil
 	}
 	if err := a.policy.input.Complete(ctx); err != nil {
@@ -36,10 +36,10 @@ func (a *agent) awaitInitialSync(ctx context.Context) error {
 // cannot join the mesh (missing gossip key, port in use). Otherwise nftables would not learn the pod CIDRs of new
 // nodes, and would let traffic to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
-	if err := a.mesh.grantedNodes.Wait(ctx); err != nil {
+	if err := a.mesh.validatedNodes.Wait(ctx); err != nil {
 		return nil
 	}
-	nodes, claims := a.mesh.grantedNodes.Changed(), a.mesh.claims.Changed()
+	nodes, claims := a.mesh.validatedNodes.Changed(), a.mesh.claims.Changed()
 	for {
 		a.propagateNodes()
 		select {
@@ -56,26 +56,26 @@ func (a *agent) followNodes(ctx context.Context) error {
 func (a *agent) propagateNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()
-	nodes := a.mesh.grantedNodes.List()
-	for _, p := range a.mesh.grantedNodes.News() {
+	nodes := a.mesh.validatedNodes.List()
+	for _, p := range a.mesh.validatedNodes.News() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
 	n.Resets = a.policy.conntrackLimiter.CanReset()
-	n.Reports = a.policy.flows.Reports()
+	n.Reports = a.policy.flowRecorder.Reports()
 	n.Exceptions = a.mesh.guardExceptions(nodes)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}
 	if !a.cfg.Masquerade {
-		n.NoMasquerade = allAddresses()
+		n.NoMasquerade = allIPPrefixes()
 	}
 	a.policy.setNetwork(n, func(cidr netip.Prefix) bool { return a.mesh.reservedRanges.Get().Fits(cidr, nodes) })
 	a.pods.setNetwork(n)
 	a.mesh.diskCache.Touch()
 }
 
-func allAddresses() []netip.Prefix {
+func allIPPrefixes() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }
 

@@ -33,7 +33,7 @@ import (
 )
 
 // newAPINode returns a Node object with a creation time in Unix seconds.
-func apiNode(name string, created int64, address string, cidrs ...string) *corev1.Node {
+func newAPINode(name string, created int64, address string, cidrs ...string) *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(created, 0)},
 		Spec:       corev1.NodeSpec{PodCIDRs: cidrs},
@@ -66,14 +66,14 @@ func newAgentWithNodes(t *testing.T, nodes ...*corev1.Node) *agent {
 	a.pods.ipam = store
 	a.pods.hostRepairer = repair.New(log, veth.New(t.TempDir()), store)
 	a.policy.nodeWatch = live
-	a.policy.flows = observe.New(observe.Options{})
+	a.policy.flowRecorder = observe.New(observe.Options{})
 	a.policy.conntrackLimiter = limiter.New(log, nil, conntrackLimitRules{a.policy.enforcer}, store.List)
 	a.mesh.nodeWatch = live
 	a.mesh.claims = engine.NewClaims(log, 7946)
 	a.mesh.diskCache = &engine.Cache{}
 	a.mesh.reservedRanges = engine.NewBounds(log, "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil })
 	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12"), Servers: kithtest.Addrs("192.0.2.10")})
-	a.mesh.grantedNodes = engine.NewNodes(live, nil, a.mesh.reservedRanges.Get, a.mesh.claims)
+	a.mesh.validatedNodes = engine.NewNodes(live, nil, a.mesh.reservedRanges.Get, a.mesh.claims)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- live.Run(ctx) }()
@@ -98,7 +98,7 @@ func (a *agent) rulesetText() (table string) {
 // nftables table nor the mesh's routes, and that the agent reports why.
 func TestConflictingPodCIDRIsRejected(t *testing.T) {
 	honest := []*corev1.Node{
-		apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"), apiNode("n3", 3, "192.0.2.3", "10.244.3.0/24"),
+		newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"), newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"), newAPINode("n3", 3, "192.0.2.3", "10.244.3.0/24"),
 	}
 	without := newAgentWithNodes(t, honest...)
 	without.propagateNodes()
@@ -111,7 +111,7 @@ func TestConflictingPodCIDRIsRejected(t *testing.T) {
 		"192.0.2.10/32", // the API server's address
 	} {
 		t.Run(cidr, func(t *testing.T) {
-			a := newAgentWithNodes(t, append(slices.Clone(honest), apiNode("x", 9, "192.0.2.9", cidr))...)
+			a := newAgentWithNodes(t, append(slices.Clone(honest), newAPINode("x", 9, "192.0.2.9", cidr))...)
 			a.propagateNodes()
 			got := a.rulesetText()
 			// Ignore the new node's own address, which is expected in the table.
@@ -119,11 +119,11 @@ func TestConflictingPodCIDRIsRejected(t *testing.T) {
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("the table changed (-want +got):\n%s", diff)
 			}
-			problems := a.mesh.grantedNodes.Grants().Problems
+			problems := a.mesh.validatedNodes.Grants().Problems
 			if len(problems) != 1 || problems[0].Node != "x" || !strings.Contains(problems[0].Detail, "pod CIDR "+cidr+" refused: ") {
 				t.Errorf("got problems %v, want one about the CIDR of node x", problems)
 			}
-			mesh, _ := overlay.Compute(overlay.Local{Name: "n1", ListenPort: 51820, UnderlayMTU: 1500}, a.mesh.grantedNodes.List(), nil, nil)
+			mesh, _ := overlay.Compute(overlay.Local{Name: "n1", ListenPort: 51820, UnderlayMTU: 1500}, a.mesh.validatedNodes.List(), nil, nil)
 			if got := routedCIDRs(mesh); !slices.Equal(got, []string{"10.244.2.0/24", "10.244.3.0/24"}) {
 				t.Errorf("got routes %v, want only those to n2 and n3", got)
 			}
@@ -140,12 +140,12 @@ func routedCIDRs(m overlay.Mesh) (out []string) {
 
 // TestNewNodeIsAddedToRulesetBeforeMeshJoin checks that a new Node's pod CIDR is added to the nftables sets even if
 // this node has not joined the mesh, for example because the gossip key is missing.
-func TestNewNodeIsGuardedBeforeMeshJoin(t *testing.T) {
-	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
+func TestNewNodeIsAddedToRulesetBeforeMeshJoin(t *testing.T) {
+	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- a.followNodes(ctx) }()
-	n2 := apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24")
+	n2 := newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	if err := a.client.(*fake.Clientset).Tracker().Add(n2); err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestNewNodeIsGuardedBeforeMeshJoin(t *testing.T) {
 // TestRejectedLocalPodCIDRIsNotUsed checks that a node whose own pod CIDR is rejected allocates no pod IPs from it, and
 // reports why.
 func TestRejectedLocalPodCIDRIsNotUsed(t *testing.T) {
-	a := newAgentWithNodes(t, apiNode("n1", 9, "192.0.2.1", "192.0.2.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+	a := newAgentWithNodes(t, newAPINode("n1", 9, "192.0.2.1", "192.0.2.0/24"), newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
 	a.propagateNodes()
 	if table := a.rulesetText(); strings.Contains(table, "192.0.2.0-") {
 		t.Errorf("the table has the CIDR:\n%s", table)
@@ -184,8 +184,8 @@ func TestRejectedLocalPodCIDRIsNotUsed(t *testing.T) {
 // TestPodCIDRRejectedLaterIsRemovedFromRuleset covers a pod CIDR that is accepted while the Service CIDR is unknown,
 // and then turns out to overlap it. The pod CIDR must be removed from the table, unlike the CIDR of a deleted Node,
 // which is retained.
-func TestLaterRejectedCIDRIsNotRetained(t *testing.T) {
-	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("x", 9, "192.0.2.9", "10.96.0.0/24"))
+func TestPodCIDRRejectedLaterIsRemovedFromRuleset(t *testing.T) {
+	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"), newAPINode("x", 9, "192.0.2.9", "10.96.0.0/24"))
 	a.mesh.reservedRanges.SetCluster(overlay.ClusterAddresses{})
 	a.propagateNodes()
 	if table := a.rulesetText(); !strings.Contains(table, "10.96.0.0-10.96.0.255") {
@@ -208,7 +208,7 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 	pods := []identity.PodChange{put("honest", "n2", "10.244.2.5"), put("liar", "n1", "10.244.2.5"), put("nowhere", "", "10.244.2.6"), put("mirror", "n2", "10.244.1.7")}
 	for name, nodesFirst := range map[string]bool{"nodes first": true, "pods first": false} {
 		t.Run(name, func(t *testing.T) {
-			a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+			a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"), newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
 			if nodesFirst {
 				a.propagateNodes()
 				a.rulesetText()
@@ -260,7 +260,7 @@ func TestCompilerNetworkHasAllNodeAddresses(t *testing.T) {
 // the agent does.
 func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 	const annotation = `, "annotations": {"kith.network/addresses": "%s192.0.2.1,2001:db8::1,198.51.100.1"}`
-	for annotations, of := range map[string]struct {
+	for annotations, tc := range map[string]struct {
 		wantAddressCount int
 		claimedAddrs     []netip.Addr
 	}{``: {2, nil}, fmt.Sprintf(annotation, ""): {3, kithtest.Addrs("192.0.2.1")}, fmt.Sprintf(annotation, "10.50.0.1,"): {4, kithtest.Addrs("10.50.0.1")}} {
@@ -277,9 +277,9 @@ func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 			t.Fatal(err)
 		}
 		seen := overlaykube.Node(&node)
-		seen.Reached = of.claimedAddrs
+		seen.Reached = tc.claimedAddrs
 		online := compilerNetwork("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
-		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != of.wantAddressCount {
+		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != tc.wantAddressCount {
 			t.Errorf("the agent has the addresses %v (-agent +offline):\n%s", online[0].Addresses, diff)
 		}
 	}

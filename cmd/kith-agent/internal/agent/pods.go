@@ -35,20 +35,20 @@ type podComponent struct {
 	hostRepairer *repair.Repairer    // repairs the host side of the veths
 	podRepairer  *repair.PodRepairer // repairs the pod side of the veths
 	conflist     *conflist.Keeper
-	watch        *localpodkube.Watch // set by prepareWatch
+	podWatch     *localpodkube.Watch // set by prepareWatch
 
 	changed  task.Signal  // notified when the API's pods, the attachments or the pod CIDRs change
 	problems atomic.Value // []agentapi.Problem, from the latest iteration of checkPods
 
-	startsMu sync.Mutex
-	starts   localpod.StartTracker
+	startTrackerMu sync.Mutex
+	startTracker   localpod.StartTracker
 }
 
 // podDeps is what podComponent needs from the rest of the agent.
 type podDeps struct {
 	enforcer        *enforce.Enforcer
 	firewalls       *firewall.Keeper // signals firewall changes, which may have removed the NAT rules of host ports
-	grantedNodes    *engine.Nodes
+	validatedNodes  *engine.Nodes
 	notReadyReasons func() []string
 }
 
@@ -71,10 +71,10 @@ func newPodComponent(env *environment, procSys string) (*podComponent, error) {
 // prepareWatch prepares the watch of this node's pods. It also keeps IPAM from allocating an IP that another pod still
 // lists in its status.
 func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
-	if pc.watch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
+	if pc.podWatch, err = localpodkube.New(client, pc.node, pc.changed.Notify); err != nil {
 		return err
 	}
-	pc.ipam.Skip(pc.watch.AddressesOfOthers)
+	pc.ipam.Skip(pc.podWatch.AddressesOfOthers)
 	return nil
 }
 
@@ -82,9 +82,9 @@ func (pc *podComponent) prepareWatch(client kubernetes.Interface) (err error) {
 // them, because they need the CNI server's per-attachment locks.
 func (pc *podComponent) tasks() map[string]task.Func {
 	return map[string]task.Func{
-		"watch local pods":        pc.watch.Run,
+		"watch local pods":        pc.podWatch.Run,
 		"check local pods":        pc.checkPods,
-		"answer ARP and NDP":      pc.answerForGateway,
+		"answer ARP and NDP":      pc.runGatewayResponder,
 		"write CNI configuration": pc.writeCNIConfig,
 	}
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // lastCheckProblems returns the problems that checkPods found in its last pass.
-func (pc *podComponent) checkProblems() []agentapi.Problem {
+func (pc *podComponent) lastCheckProblems() []agentapi.Problem {
 	problems, _ := pc.problems.Load().([]agentapi.Problem)
 	return problems
 }
@@ -33,13 +33,13 @@ func (pc *podComponent) checkProblems() []agentapi.Problem {
 // checkPods compares this node's pods in the API with their attachments after each change. It records the problems that
 // it finds, and restores missing NAT rules of host ports.
 func (pc *podComponent) checkPods(ctx context.Context) error {
-	if !cache.WaitForCacheSync(ctx.Done(), pc.watch.HasSynced) {
+	if !cache.WaitForCacheSync(ctx.Done(), pc.podWatch.HasSynced) {
 		return nil
 	}
 	var checker localpod.Checker
 	var ports hostport.Restorer
-	return pc.onPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
-		node := localpod.Node{Pods: pc.watch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
+	return pc.runOnPodChange(ctx, pc.firewalls.Changed(), func() time.Time {
+		node := localpod.Node{Pods: pc.podWatch.List(), Attachments: pc.ipam.List(), CIDRs: pc.podCIDRs(), Reserved: ReservedPorts(pc.cfg)}
 		found, next := checker.Check(node, time.Now())
 		if restored, err := ports.Sync(node.Forwards()); err != nil {
 			next = time.Now().Add(podPassRetryDelay)
@@ -48,7 +48,7 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 			pc.log.Info("restored missing NAT rules of host ports", "ports", restored)
 		}
 		for _, p := range found {
-			if !slices.Contains(pc.checkProblems(), p) {
+			if !slices.Contains(pc.lastCheckProblems(), p) {
 				pc.log.Warn("pod check found a problem", "code", p.Code, "problem", p.String())
 			}
 		}
@@ -59,10 +59,10 @@ func (pc *podComponent) checkPods(ctx context.Context) error {
 
 // runGatewayResponder replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
 // does not need the API server.
-func (pc *podComponent) answerForGateway(ctx context.Context) error {
+func (pc *podComponent) runGatewayResponder(ctx context.Context) error {
 	var responder gateway.Responder
 	defer responder.Close()
-	return pc.onPodChange(ctx, nil, func() time.Time {
+	return pc.runOnPodChange(ctx, nil, func() time.Time {
 		if err := responder.Sync(pc.ipam.List()); err != nil {
 			pc.log.Warn("cannot answer ARP and NDP for the gateway; only bridged virtual machines need this", "error", err)
 		}
@@ -72,7 +72,7 @@ func (pc *podComponent) answerForGateway(ctx context.Context) error {
 
 // runOnPodChange calls pass once immediately, and again after each pod change or signal on extraTrigger. If pass
 // returns a nonzero time, pass is also called again at that time.
-func (pc *podComponent) onPodChange(ctx context.Context, also <-chan struct{}, pass func() time.Time) error {
+func (pc *podComponent) runOnPodChange(ctx context.Context, extraTrigger <-chan struct{}, pass func() time.Time) error {
 	changed := pc.changed.Subscribe()
 	for ctx.Err() == nil {
 		var due <-chan time.Time
@@ -82,7 +82,7 @@ func (pc *podComponent) onPodChange(ctx context.Context, also <-chan struct{}, p
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-also:
+		case <-extraTrigger:
 		case <-due:
 		}
 		select {
@@ -94,7 +94,7 @@ func (pc *podComponent) onPodChange(ctx context.Context, also <-chan struct{}, p
 }
 
 func (pc *podComponent) podCIDRs() []netip.Prefix {
-	for _, n := range pc.grantedNodes.List() {
+	for _, n := range pc.validatedNodes.List() {
 		if n.Name == pc.node {
 			return n.PodCIDRs
 		}

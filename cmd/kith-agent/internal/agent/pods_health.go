@@ -16,7 +16,7 @@ import (
 // flushJournal retries a failed write of the IPAM journal. It polls, because the kernel has no event for free disk
 // space.
 func (pc *podComponent) flushJournal(ctx context.Context) error {
-	return pc.onPodChange(ctx, nil, func() time.Time {
+	return pc.runOnPodChange(ctx, nil, func() time.Time {
 		if pc.ipam.Flush() != nil {
 			return time.Now().Add(podPassRetryDelay)
 		}
@@ -35,7 +35,7 @@ func (pc *podComponent) setPodMAC(at cni.Attachment) error {
 
 // repairPodSides repairs the pod-side ends of the veths when they change. tryLock locks an attachment against CNI
 // operations during its repair.
-func (pc *podComponent) repairPodSides(ctx context.Context, hold func(cni.Key) (release func(), free bool)) error {
+func (pc *podComponent) repairPodSides(ctx context.Context, tryLock func(cni.Key) (release func(), free bool)) error {
 	watch, err := pc.links.WatchPods()
 	if err != nil {
 		pc.log.Error("a pod whose MAC address changes will lose its network; give the agent the capability NET_BROADCAST", "error", err)
@@ -43,19 +43,19 @@ func (pc *podComponent) repairPodSides(ctx context.Context, hold func(cni.Key) (
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return watch.Run(ctx) })
-	g.Go(func() error { return pc.podRepairer.Run(ctx, watch, hold) })
+	g.Go(func() error { return pc.podRepairer.Run(ctx, watch, tryLock) })
 	return g.Wait()
 }
 
 // trackAdd records the start of a CNI ADD, and returns the function that records its result.
 func (pc *podComponent) trackAdd(pod cni.Pod) func(error) {
-	pc.startsMu.Lock()
-	defer pc.startsMu.Unlock()
-	pc.starts.Start(pod, time.Now())
+	pc.startTrackerMu.Lock()
+	defer pc.startTrackerMu.Unlock()
+	pc.startTracker.Start(pod, time.Now())
 	return func(err error) {
-		pc.startsMu.Lock()
-		defer pc.startsMu.Unlock()
-		pc.starts.Finish(pod, err, time.Now())
+		pc.startTrackerMu.Lock()
+		defer pc.startTrackerMu.Unlock()
+		pc.startTracker.Finish(pod, err, time.Now())
 	}
 }
 
@@ -69,8 +69,8 @@ func (pc *podComponent) podDiagnostics() []agentapi.Problem {
 			Remedy: "Free space on the disk of " + pc.cfg.StateDir + ", or make it writable.",
 		}))
 	}
-	listed := pc.watch.List()
-	pc.startsMu.Lock()
-	defer pc.startsMu.Unlock()
-	return append(all, pc.starts.Problems(listed, time.Now())...)
+	listed := pc.podWatch.List()
+	pc.startTrackerMu.Lock()
+	defer pc.startTrackerMu.Unlock()
+	return append(all, pc.startTracker.Problems(listed, time.Now())...)
 }

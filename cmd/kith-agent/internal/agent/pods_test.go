@@ -13,7 +13,7 @@ import (
 
 // TestAttachmentDeletedDuringStartupIsNotRestored checks that restoring the saved attachments does not bring back an
 // attachment that is deleted while the agent starts, by a deferred CNI DEL or because a reboot removed the pod.
-func TestAttachmentClosedDuringStartupStaysClosed(t *testing.T) {
+func TestAttachmentDeletedDuringStartupIsNotRestored(t *testing.T) {
 	store, err := ipam.Open(filepath.Join(t.TempDir(), "ipam"))
 	if err != nil {
 		t.Fatal(err)

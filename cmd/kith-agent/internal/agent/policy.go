@@ -49,13 +49,13 @@ type policyComponent struct {
 	fqdnTracker      *fqdn.Tracker
 	enforcer         *enforce.Enforcer
 	input            *enforce.Input // puts the watches' events in a safe order, and passes them to the enforcer
-	flows            *observe.Observer
+	flowRecorder     *observe.Observer
 	selfCheck        *selfcheck.Checker
 	conntrackLimiter *limiter.Limiter
-	digests          *digests.Exchange
+	digestExchange   *digests.Exchange
 
-	problems policykube.Problems        // errors in invalid or oversized policies
-	applied  policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
+	problems        policykube.Problems        // errors in invalid or oversized policies
+	appliedPolicies policykube.AppliedPolicies // the ClusterNetworkPolicies that the kernel enforces
 }
 
 // policyDeps is what policyComponent needs from the rest of the agent.
@@ -64,7 +64,7 @@ type policyDeps struct {
 	conntrack       kernel.Table
 	attachments     func() []cni.Attachment
 	nodeWatch       *overlaykube.Nodes
-	grantedNodes    *engine.Nodes
+	validatedNodes  *engine.Nodes
 	meshJoined      <-chan struct{} // closed once the node has joined gossip
 	conditionWriter func() string   // returns the node whose agent writes the policies' conditions
 	sendToNode      func(node string, message []byte)
@@ -116,11 +116,11 @@ func (pc *policyComponent) wire(deps policyDeps) {
 		Written: pc.onRulesWritten, Applied: pc.metrics.Applied, Names: pc.fqdnTracker,
 		FastPath: pc.fastPathOptions(), Unsupported: pc.table.Unsupported(),
 	})
-	pc.flows, pc.selfCheck = pc.newFlowRecorder()
+	pc.flowRecorder, pc.selfCheck = pc.newFlowRecorder()
 	sources := enforce.Sources{Policies: pc.policyWatch, ClusterPolicies: pc.clusterPolicyWatch, Namespaces: pc.identityWatch}
-	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.grantedNodes.List()) })
+	pc.input = enforce.NewInput(pc.log, pc.enforcer, sources, func() int { return len(pc.validatedNodes.List()) })
 	pc.conntrackLimiter = limiter.New(pc.log, pc.conntrack, conntrackLimitRules{pc.enforcer}, pc.attachments)
-	pc.digests = &digests.Exchange{
+	pc.digestExchange = &digests.Exchange{
 		Node: pc.node, Nodes: pc.nodeWatch, Direct: pc.cfg.Policy.DirectDigests, Writer: pc.conditionWriter, Send: pc.sendToNode,
 	}
 }
@@ -136,7 +136,7 @@ func (pc *policyComponent) tasks() map[string]task.Func {
 		"track DNS names":        pc.fqdnTracker.Run,
 		"limit conntrack usage":  pc.limitConnections,
 		"keep firewalls open":    pc.keepFirewallsOpen,
-		"record flows":           pc.flows.Run,
+		"record flows":           pc.flowRecorder.Run,
 		"check the kernel":       pc.selfCheck.Run,
 		"publish enforced":       pc.publishPolicyDigest,
 		"write conditions":       pc.writeConditions,
@@ -164,14 +164,14 @@ func (pc *policyComponent) newGate(announcer *announce.Announcer) cni.Gate {
 func (pc *policyComponent) setNetwork(n compile.Network, fits func(netip.Prefix) bool) {
 	pc.conntrackLimiter.SetNetwork(n)
 	pc.firewalls.setNetwork(n)
-	pc.flows.SetNetwork(n)
+	pc.flowRecorder.SetNetwork(n)
 	pc.input.Network(n, fits)
 }
 
 // onPeerMessage dispatches a message from another agent: a policy digest, or else a message for the flow recorder.
 func (pc *policyComponent) onPeerMessage(from announce.Node, message []byte) {
-	if !pc.digests.Receive(from.Name, message) {
-		pc.flows.Hear(from.Name, from.CIDRs, message)
+	if !pc.digestExchange.Receive(from.Name, message) {
+		pc.flowRecorder.Hear(from.Name, from.CIDRs, message)
 	}
 }
 
@@ -182,7 +182,7 @@ func (pc *policyComponent) onPolicyChange(c policykube.Change) {
 	}
 	pc.provideNodeLabels(c.Put)
 	pc.enforcer.Put(c.Name, func(r *compile.Compiler) {
-		pc.applied.Take(c)
+		pc.appliedPolicies.Take(c)
 		if c.Put == nil {
 			r.DeletePolicy(c.Name)
 			return
@@ -194,7 +194,7 @@ func (pc *policyComponent) onPolicyChange(c policykube.Change) {
 // onRulesWritten is called after each attempt to write the nftables table.
 func (pc *policyComponent) onRulesWritten() {
 	if pc.enforcer.Enforcement().Enforcing {
-		pc.applied.Written()
+		pc.appliedPolicies.Written()
 	}
 	pc.readyChanged.Notify()
 }
@@ -206,15 +206,15 @@ func (pc *policyComponent) onDNSServersChanged() {
 	if err != nil {
 		pc.log.Warn("failed to find the node's DNS servers; FQDN policies ignore their responses", "error", err)
 	}
-	cluster, known := pc.dnsServerWatch.Addresses()
+	cluster, network := pc.dnsServerWatch.Addresses()
 	pc.fqdnTracker.SetServers(fqdn.Servers{
-		Known: known, Cluster: cluster, Configured: pc.cfg.Policy.NameServers, Node: nodeServers,
+		Known: network, Cluster: cluster, Configured: pc.cfg.Policy.NameServers, Node: nodeServers,
 	})
 }
 
 // diagnostics returns the problems of policy enforcement, conntrack and flow recording.
 func (pc *policyComponent) diagnostics() []agentapi.Problem {
 	return slices.Concat(
-		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flows.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
+		pc.input.Diagnostics(), pc.conntrackLimiter.Diagnostics(), pc.fqdnTracker.Diagnostics(), pc.flowRecorder.Diagnostics(), pc.selfCheck.Diagnostics(), pc.enforcer.Diagnostics(),
 	)
 }

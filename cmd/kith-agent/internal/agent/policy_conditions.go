@@ -13,7 +13,7 @@ func (pc *policyComponent) publishPolicyDigest(ctx context.Context) error {
 	if err := pc.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	return task.IgnoreCanceled(ctx, pc.applied.Publish(ctx, pc.digests.Publish))
+	return task.IgnoreCanceled(ctx, pc.appliedPolicies.Publish(ctx, pc.digestExchange.Publish))
 }
 
 // writeConditions keeps the status conditions of all ClusterNetworkPolicies up to date while this agent is the elected
@@ -25,15 +25,15 @@ func (pc *policyComponent) writeConditions(ctx context.Context) error {
 	case <-pc.meshJoined:
 	}
 	policies := func() []policykube.Object {
-		if pc.applied.Digest() == "" || !pc.digests.Writes() {
+		if pc.appliedPolicies.Digest() == "" || !pc.digestExchange.Writes() {
 			return nil
 		}
-		return pc.applied.List()
+		return pc.appliedPolicies.List()
 	}
 	var forward sync.WaitGroup
 	defer forward.Wait()
 	forward.Go(func() {
-		for annotated := pc.nodeWatch.EnforcedChanged(); ; pc.digests.Changed.Notify() {
+		for annotated := pc.nodeWatch.EnforcedChanged(); ; pc.digestExchange.Changed.Notify() {
 			select {
 			case <-ctx.Done():
 				return
@@ -41,6 +41,6 @@ func (pc *policyComponent) writeConditions(ctx context.Context) error {
 			}
 		}
 	})
-	policykube.NewStatusWriter(pc.log, policies, pc.digests.Digests, pc.clusterPolicyWatch.SetStatus).Run(ctx, pc.applied.Changed(), pc.digests.Changed.Subscribe())
+	policykube.NewStatusWriter(pc.log, policies, pc.digestExchange.Digests, pc.clusterPolicyWatch.SetStatus).Run(ctx, pc.appliedPolicies.Changed(), pc.digestExchange.Changed.Subscribe())
 	return nil
 }

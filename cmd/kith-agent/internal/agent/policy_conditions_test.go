@@ -28,13 +28,13 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	one := policykube.Object{Name: "one", UID: "1", Generation: 1}
 	a.policy.enforcer.Update(putIsolatedPod)
 	a.policy.onPolicyChange(policykube.Change{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}})
-	if got := a.policy.applied.Digest(); got != "" {
+	if got := a.policy.appliedPolicies.Digest(); got != "" {
 		t.Errorf("before the initial sync: got digest %s, want none", got)
 	}
 	a.policy.enforcer.Complete()
 	await(func(*compile.Compiler) {})
 	none := policykube.Digest(nil)
-	if got := a.policy.applied.Digest(); got != none {
+	if got := a.policy.appliedPolicies.Digest(); got != none {
 		t.Errorf("without policies: got digest %s, want that of an empty list", got)
 	}
 	table.setApplyError(errors.New("no memory"))
@@ -43,22 +43,22 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	for a.policy.enforcer.Enforcement().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
-	if got := a.policy.applied.Digest(); got != none || len(a.policy.applied.List()) != 1 {
-		t.Errorf("after a failed write: got digest %s and policies %v, want the old digest and one policy", got, a.policy.applied.List())
+	if got := a.policy.appliedPolicies.Digest(); got != none || len(a.policy.appliedPolicies.List()) != 1 {
+		t.Errorf("after a failed write: got digest %s and policies %v, want the old digest and one policy", got, a.policy.appliedPolicies.List())
 	}
 	table.setApplyError(nil)
 	await(func(*compile.Compiler) {})
-	if got := a.policy.applied.Digest(); got != policykube.Digest([]policykube.Object{one}) {
+	if got := a.policy.appliedPolicies.Digest(); got != policykube.Digest([]policykube.Object{one}) {
 		t.Errorf("after a successful write: got digest %s, want that of the new policy", got)
 	}
 	a.policy.onPolicyChange(policykube.Change{Name: p.Key()})
 	await(func(*compile.Compiler) {})
-	if got := a.policy.applied.Digest(); got != none {
+	if got := a.policy.appliedPolicies.Digest(); got != none {
 		t.Errorf("after the deletion: got digest %s, want that of an empty list", got)
 	}
 }
 
-func TestFirstLiveAgentIsWriter(t *testing.T) {
+func TestLeaderIsFirstLiveNodeByName(t *testing.T) {
 	for _, tt := range []struct {
 		node    string
 		members []overlay.Member

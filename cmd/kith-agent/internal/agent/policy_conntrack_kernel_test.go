@@ -42,12 +42,12 @@ const generousTimeout = 30 * time.Second
 // operations.
 type podLab struct {
 	testing.TB
-	node        *testNetns
-	table       *nft.Table
-	compiler    *compile.Compiler
-	pods        map[string]*testNetns
-	records     map[cni.Key]cni.Attachment
-	connections cni.Connections
+	node             *testNetns
+	table            *nft.Table
+	compiler         *compile.Compiler
+	pods             map[string]*testNetns
+	records          map[cni.Key]cni.Attachment
+	conntrackCleaner cni.Connections
 }
 
 // hostAddrs returns the IPv4 and IPv6 addresses with the given host number in the node's pod CIDRs.
@@ -58,7 +58,7 @@ func hostAddrs(number byte) []netip.Addr {
 func newPodLab(t testing.TB) *podLab {
 	t.Helper()
 	s := &podLab{TB: t, node: newTestNetns(t), compiler: compile.NewCompiler(), pods: map[string]*testNetns{}, records: map[cni.Key]cni.Attachment{}}
-	s.connections = limiter.New(slog.New(slog.DiscardHandler), kernel.New("/proc/sys"), conntrackLimitRules{}, nil)
+	s.conntrackCleaner = limiter.New(slog.New(slog.DiscardHandler), kernel.New("/proc/sys"), conntrackLimitRules{}, nil)
 	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").ForwardIPv4))
 	mustDo(t, "forward", s.node.do(veth.New("/proc/sys").ForwardIPv6))
 	mustDo(t, "set lo up", s.node.do(func() error {
@@ -128,7 +128,7 @@ func configureExternalLink(local, peer, viaPeer []netip.Prefix) error {
 
 // TestInboundRateLimitAppliesOnlyToExternalClients checks that a limit on a server pod's new connections applies to
 // connections from outside the cluster, and not to connections that pods open.
-func TestServerLimitAppliesOnlyToExternalClients(t *testing.T) {
+func TestInboundRateLimitAppliesOnlyToExternalClients(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
 			const tries = 200
@@ -193,9 +193,11 @@ func (l *podLab) Close(_ context.Context, a cni.Attachment) error {
 	l.applyRuleset()
 	return nil
 }
-func (l *podLab) Check(context.Context, cni.Attachment) error                 { return nil }
-func (l *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error { return l.openGate }
-func (l *podLab) openGate(a cni.Attachment) error {
+func (l *podLab) Check(context.Context, cni.Attachment) error { return nil }
+func (l *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error {
+	return l.addPodToRuleset
+}
+func (l *podLab) addPodToRuleset(a cni.Attachment) error {
 	l.compiler.PutPod(identity.Pod{Namespace: "lab", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
 	l.compiler.PutAttachment(enforce.Attachment(a))
 	l.applyRuleset()
@@ -212,7 +214,7 @@ func (l *podLab) cniRequest(name string) cni.Request {
 func (l *podLab) cniDeps(number byte) cni.Deps {
 	h := fixedIPAM{l, number}
 	return cni.Deps{
-		Addresses: h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.connections,
+		Addresses: h, Records: h, Links: veth.New("/proc/sys"), Gate: l, Connections: l.conntrackCleaner,
 		Ready: func(context.Context) error { return nil }, MTU: func() int { return 1420 },
 	}
 }
@@ -282,9 +284,9 @@ func getsReply(conn *net.UDPConn, to netip.AddrPort, timeout time.Duration) bool
 }
 
 // noopConntrackCleaner leaves the conntrack entries of a deleted pod in place.
-type noopConnections struct{}
+type noopConntrackCleaner struct{}
 
-func (noopConnections) End(context.Context, []netip.Addr) error { return nil }
+func (noopConntrackCleaner) End(context.Context, []netip.Addr) error { return nil }
 
 // TestReusedPodIPInheritsNoConnections checks that a connection that an FQDN rule allowed ends with its pod. The next
 // pod with the same IP and labels has not resolved the name, and must not continue the connection from the same port.
@@ -313,13 +315,13 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 				// remove the resolved IP, as fqdn.Tracker does when a pod is deleted
 				mustDo(t, "forget", s.table.SetWriter().Forget(learned))
 			}
-			ends := s.connections
-			s.connections = noopConnections{}
+			ends := s.conntrackCleaner
+			s.conntrackCleaner = noopConntrackCleaner{}
 			connectThenDelete("client1")
 			if conn := s.listenUDP(s.addPod("client2", 5), from); !getsReply(conn, server, generousTimeout) {
 				t.Fatal("control failed: the next pod inherits no connection even if conntrack entries are kept")
 			}
-			s.connections = ends
+			s.conntrackCleaner = ends
 			s.deletePod("client2")
 			connectThenDelete("client3")
 			if conn := s.listenUDP(s.addPod("client4", 5), from); getsReply(conn, server, 300*time.Millisecond) {

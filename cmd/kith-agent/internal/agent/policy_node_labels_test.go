@@ -16,10 +16,10 @@ import (
 
 // TestAddingPolicyProvidesItsNodeLabels checks that adding a policy also gives the enforcer the Node labels that the
 // policy selects on. The test does not run followNodes, so the labels cannot arrive in any other way.
-func TestPolicyArrivesWithItsNodeLabels(t *testing.T) {
-	database := apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24")
+func TestAddingPolicyProvidesItsNodeLabels(t *testing.T) {
+	database := newAPINode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	database.Labels = map[string]string{"role": "db", "unused": "x"}
-	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), database)
+	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"), database)
 	a.mesh.nodeWatch.UseLabels(overlay.SiteLabel)
 	a.propagateNodes()
 	a.withCompiler(func(c *compile.Compiler) {
@@ -36,7 +36,7 @@ func TestPolicyArrivesWithItsNodeLabels(t *testing.T) {
 	if table := a.rulesetText(); strings.Count(table, "192.0.2.2") <= before {
 		t.Errorf("the policy does not match the labeled node:\n%s", table)
 	}
-	if node, _ := a.mesh.grantedNodes.Get("n2"); len(node.Labels) != 1 {
+	if node, _ := a.mesh.validatedNodes.Get("n2"); len(node.Labels) != 1 {
 		t.Errorf("the mesh and its cache have the labels %v, want only role", node.Labels)
 	}
 }

@@ -56,16 +56,16 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Ready = len(r.Reasons) == 0
 	r.SelfCheck.Undone = e.Undone.Count
 	r.Audit.Policies = e.Counts.Audited
-	r.Audit.Denied, r.Audit.Allowed = a.policy.flows.Audited()
+	r.Audit.Denied, r.Audit.Allowed = a.policy.flowRecorder.Audited()
 	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
-	r.Sampled = a.policy.flows.Sampled()
-	a.mesh.reportTrust(&r)
+	r.Sampled = a.policy.flowRecorder.Sampled()
+	a.mesh.addTrustToReport(&r)
 	public, _ := a.mesh.keys.Public()
 	r.Device = agentapi.Device{
 		Name: compile.Devices[0], Kind: string(a.mesh.device.Kind()), Port: int(a.cfg.WireGuard.Port), PublicKey: public[0].String(),
 	}
 	if m := a.mesh.joined.Get(); m != nil {
-		a.mesh.reportMesh(ctx, &r, m)
+		a.mesh.addMeshToReport(ctx, &r, m)
 	}
 	r.Problems = agentapi.ProblemTexts(r.Diagnostics)
 	return r

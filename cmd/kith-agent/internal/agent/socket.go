@@ -42,7 +42,7 @@ func (a *agent) serveSocket(ctx context.Context) error {
 	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.mesh.rotateHandler())
-	s.Handle("GET "+stream.Path, stream.Handler(a.policy.flows.Read))
+	s.Handle("GET "+stream.Path, stream.Handler(a.policy.flowRecorder.Read))
 	listener, err := server.Listen(a.cfg.Socket())
 	if err != nil {
 		return err

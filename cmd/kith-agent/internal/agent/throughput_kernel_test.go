@@ -53,7 +53,7 @@ func BenchmarkTunnelPolicy(b *testing.B) {
 		t := newTunnelLab(b, mode)
 		received := t.startReceiver()
 		rules := t.policyRulesets()
-		t.requireRulesFilter(rules)
+		t.requireRulesBlockOtherPort(rules)
 		var plain, tracked, policed []roundResult
 		for b.Loop() {
 			for i := range roundsPerIteration {
@@ -119,7 +119,7 @@ func tunnelPod(name, app string, addresses ...netip.Addr) identity.Pod {
 
 // requireRulesBlockOtherPort checks that the rules really filter traffic between the pods: a connection to a closed
 // port must be refused without the rules, and be dropped with them.
-func (t *tunnelLab) requireRulesFilter(rules [2]ruleset.Ruleset) {
+func (t *tunnelLab) requireRulesBlockOtherPort(rules [2]ruleset.Ruleset) {
 	t.Helper()
 	t.loadRulesets([2]ruleset.Ruleset{})
 	if _, err := t.dialPod(streamPort+1, tunnelTimeout); !isRefused(err) {
@@ -251,8 +251,8 @@ func (t *tunnelLab) measureRound(received *atomic.Int64, rules [2]ruleset.Rulese
 		gbitsPerSecond:     8 * bytes / float64(after.at.Sub(before.at).Nanoseconds()),
 		processCPU:         (after.processCPU - before.processCPU).Seconds() / (bytes / 1e9),
 		machineCPU:         (after.machineCPU - before.machineCPU).Seconds() / (bytes / 1e9),
-		sentPacketSize:     after.sent.avgPacketSize(before.sent),
-		receivedPacketSize: after.arrived.avgPacketSize(before.arrived),
+		sentPacketSize:     after.tunnelSent.avgPacketSize(before.tunnelSent),
+		receivedPacketSize: after.podDelivered.avgPacketSize(before.podDelivered),
 	}
 }
 
@@ -261,8 +261,8 @@ type usageSnapshot struct {
 	at                     time.Time
 	bytes                  int64
 	processCPU, machineCPU time.Duration
-	sent                   txCounters // sent by the first node's tunnel
-	arrived                txCounters // delivered to the second node's pod
+	tunnelSent             txCounters // sent by the first node's tunnel
+	podDelivered           txCounters // delivered to the second node's pod
 }
 
 // txCounters are the transmit counters of an interface.
@@ -295,7 +295,7 @@ const clockTick = 10 * time.Millisecond
 func (t *tunnelLab) readUsage(received *atomic.Int64) usageSnapshot {
 	t.Helper()
 	u := usageSnapshot{at: time.Now(), bytes: received.Load()}
-	u.sent, u.arrived = t.nodes[0].readTxCounters(t.TB, compile.Devices[:]...), t.nodes[1].readTxCounters(t.TB, t.nodes[1].attachment.HostInterface)
+	u.tunnelSent, u.podDelivered = t.nodes[0].readTxCounters(t.TB, compile.Devices[:]...), t.nodes[1].readTxCounters(t.TB, t.nodes[1].attachment.HostInterface)
 	var self unix.Rusage
 	mustDo(t.TB, "read the process's CPU time", unix.Getrusage(unix.RUSAGE_SELF, &self))
 	u.processCPU = time.Duration(self.Utime.Nano() + self.Stime.Nano())
@@ -352,18 +352,18 @@ func (t *tunnelLab) reportMetrics(b *testing.B, plain, tracked, policed []roundR
 
 // medianRatio divides the metric of each round in numerators by the metric of the same round in denominators, and
 // returns the median in percent.
-func medianRatio(one, other []roundResult, of func(roundResult) float64) float64 {
+func medianRatio(numerators, denominators []roundResult, metric func(roundResult) float64) float64 {
 	var all []float64
-	for i := range one {
-		all = append(all, 100*of(one[i])/of(other[i]))
+	for i := range numerators {
+		all = append(all, 100*metric(numerators[i])/metric(denominators[i]))
 	}
 	return medianValue(all)
 }
 
-func medianMetric(all []roundResult, of func(roundResult) float64) float64 {
+func medianMetric(all []roundResult, metric func(roundResult) float64) float64 {
 	values := make([]float64, 0, len(all))
 	for _, s := range all {
-		values = append(values, of(s))
+		values = append(values, metric(s))
 	}
 	return medianValue(values)
 }

@@ -50,9 +50,9 @@ type tunnelLab struct {
 
 // testNetns runs functions on a thread in its own network namespace.
 type testNetns struct {
-	work chan func()
-	path string
-	fd   int
+	funcQueue chan func()
+	path      string
+	fd        int
 }
 
 // tunnelNode is one node of a tunnelLab, with the state that its agent would hold, and its pod.
@@ -71,7 +71,7 @@ type tunnelNode struct {
 
 func newTestNetns(b testing.TB) *testNetns {
 	b.Helper()
-	p := &testNetns{work: make(chan func())}
+	p := &testNetns{funcQueue: make(chan func())}
 	ready := make(chan error)
 	go func() {
 		// The thread is never unlocked, so it exits together with its namespace.
@@ -82,13 +82,13 @@ func newTestNetns(b testing.TB) *testNetns {
 			p.fd, err = unix.Open(p.path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		}
 		ready <- err
-		for f := range p.work {
+		for f := range p.funcQueue {
 			f()
 		}
 	}()
 	mustDo(b, "make a network namespace, which needs root", <-ready)
 	b.Cleanup(func() {
-		close(p.work)
+		close(p.funcQueue)
 		unix.Close(p.fd)
 	})
 	return p
@@ -97,7 +97,7 @@ func newTestNetns(b testing.TB) *testNetns {
 // do runs f in the namespace and waits for it.
 func (n *testNetns) do(f func() error) error {
 	done := make(chan error)
-	n.work <- func() { done <- f() }
+	n.funcQueue <- func() { done <- f() }
 	return <-done
 }
 
@@ -244,8 +244,8 @@ func (t *tunnelLab) joinMesh(n *tunnelNode) {
 	n.mesh = want
 	var err error
 	for end := time.Now().Add(tunnelTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		var left bool
-		if left, err = n.applyPlan(t.Context(), want); err == nil && !left {
+		var changed bool
+		if changed, err = n.applyPlan(t.Context(), want); err == nil && !changed {
 			t.renameDevices(n)
 			return
 		}
