@@ -1,5 +1,5 @@
-// Package digests carries each node's digest of its ClusterNetworkPolicies to the writer: the first live agent by name,
-// which writes the policies' conditions.
+// Package digests delivers each node's digest of its ClusterNetworkPolicies to the writer. The writer is the agent that
+// writes the policies' status conditions: the first live agent by name.
 //
 // By default, the digest is an annotation of the Node, which other programs may read. Every agent watches every Node,
 // so the API traffic of one policy change then grows with the square of the number of nodes. With Exchange.Direct, the
@@ -7,8 +7,10 @@
 // authenticates the sender.
 //
 // Invariants:
-//   - A node counts as having a digest only after it has reported it. A marker equals no digest, for older agents too.
-//   - While the writer's own annotation is a digest, it may be an older agent, and all agents annotate their digests.
+//   - A node counts as enforcing a digest only after it has reported that digest. A marker never equals a digest, so
+//     older agents do not miscount either.
+//   - If the writer's annotation is a digest, the writer may be an older agent that reads only annotations. All agents
+//     then put their digests in annotations.
 //   - An older agent replaces the marker with its digest, so a rollback needs no cleanup.
 //
 // Out of scope: computing digests and conditions (policy/kube).
@@ -27,8 +29,9 @@ import (
 )
 
 const (
-	// markerPrefix starts a marker annotation. The node's name follows, so that a program that compares annotations
-	// does not conclude that nodes have the same policies.
+	// markerPrefix starts the annotation value of a node that sends its digest directly. The node's name follows, which
+	// makes each value unique, so that a program that compares annotations does not conclude that nodes have the same
+	// policies.
 	markerPrefix = "direct:"
 	// messagePrefix starts a message that carries a digest. It is not valid JSON, so an older agent discards the
 	// message.
@@ -65,7 +68,7 @@ type Exchange struct {
 	mu           sync.Mutex
 	digestByNode map[string]string    // latest digest by node name, including the local node
 	reportedAt   map[string]time.Time // when each node last reported its digest
-	writerSince  time.Time            // when this agent became the writer; zero while another agent is
+	writerSince  time.Time            // when this agent became the writer; zero if it is not the writer
 }
 
 // Publish makes this node's digest known to the writer. Call it after each change and every five seconds.
@@ -89,8 +92,9 @@ func (e *Exchange) Publish(ctx context.Context, digest string) error {
 
 func isMarker(annotation string) bool { return strings.HasPrefix(annotation, markerPrefix) }
 
-// recordLocal records the local digest, and drops the reports of deleted Nodes. If the digest changed, it also drops
-// reports of the previous one: deleting a new policy restores that digest, and each node must then confirm it again.
+// recordLocal records the local digest, and drops the reports of deleted Nodes. If the local digest changed, it also
+// drops other nodes' reports of the old digest. Reverting the policy change would make the old digest current again,
+// and stale reports must not count as confirming it.
 func (e *Exchange) recordLocal(digest string, annotations map[string]string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -137,9 +141,9 @@ func (e *Exchange) Digests() map[string]string {
 	return all
 }
 
-// Writes reports whether this agent should write conditions now. A new writer first gives all agents time to report to
-// it. An agent that is cut off from most nodes does not write, because it would keep overwriting the conditions of the
-// majority's writer.
+// Writes reports whether this agent should write conditions now. A new writer first waits for the other agents'
+// digests. An agent that is cut off from most nodes does not write, because it would keep overwriting the conditions
+// written by the majority's writer.
 func (e *Exchange) Writes() bool {
 	elapsed, writer := e.timeAsWriter()
 	if !writer {

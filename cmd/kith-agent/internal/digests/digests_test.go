@@ -92,7 +92,7 @@ func (a *fakeAgent) applyGeneration(generation int64) {
 	a.applied.Written()
 }
 
-// writer returns the name of the first agent that a can reach, which a considers the condition writer.
+// writer returns the agent that a considers the condition writer: the first by name among the agents that a can reach.
 func (a *fakeAgent) writer() string {
 	a.cluster.mu.Lock()
 	defer a.cluster.mu.Unlock()
