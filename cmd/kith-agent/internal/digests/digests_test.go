@@ -19,14 +19,14 @@ import (
 // fakeCluster runs the agents' real publishing and status loops against in-memory Nodes and an in-memory tunnel.
 type fakeCluster struct {
 	*testing.T
-	mu           sync.Mutex
-	agents       map[string]*fakeAgent
-	annotations  map[string]string
-	isolatedNode string // a partitioned node, which neither sends nor receives messages
-	generation   int64
-	nodeWrites   int
-	messages     int
-	conditions   []string // every Enforced condition written, in order
+	mu               sync.Mutex
+	agents           map[string]*fakeAgent
+	annotations      map[string]string
+	isolatedNode     string // a partitioned node, which neither sends nor receives messages
+	policyGeneration int64
+	nodeWrites       int
+	messageCount     int
+	conditions       []string // every Enforced condition written, in order
 }
 
 type fakeAgent struct {
@@ -52,12 +52,12 @@ func runFakeCluster(t *testing.T, size int, r publishMode, test func(*fakeCluste
 	// https://go.dev/issue/78156.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeCluster{T: t, agents: map[string]*fakeAgent{}, annotations: map[string]string{}, generation: 1}
+		f := &fakeCluster{T: t, agents: map[string]*fakeAgent{}, annotations: map[string]string{}, policyGeneration: 1}
 		for i := range size {
 			f.startAgent(i, r)
 		}
 		f.waitForConvergence()
-		f.wantEnforcedCount("at the start", size, size)
+		f.expectEnforcedCount("at the start", size, size)
 		test(f)
 	})
 }
@@ -81,7 +81,7 @@ func (a *fakeAgent) PublishEnforced(_ context.Context, value string) error {
 func (a *fakeAgent) send(to string, message []byte) {
 	a.cluster.mu.Lock()
 	defer a.cluster.mu.Unlock()
-	a.cluster.messages++
+	a.cluster.messageCount++
 	if peer := a.cluster.agents[to]; peer != nil && peer.exchange != nil && a.cluster.isolatedNode != a.name && a.cluster.isolatedNode != to {
 		peer.exchange.Receive(a.name, message)
 	}
@@ -133,7 +133,7 @@ func (f *fakeCluster) startAgent(i int, r publishMode) {
 	var loops sync.WaitGroup
 	a.stop = func() { cancel(); loops.Wait() }
 	f.Cleanup(a.stop)
-	a.applyGeneration(f.generation)
+	a.applyGeneration(f.policyGeneration)
 	f.withLock(func() { f.agents[a.name] = a })
 	loops.Go(func() { _ = a.applied.Publish(ctx, publish) }) // fails only when canceled
 	loops.Go(func() {
@@ -160,29 +160,29 @@ func (f *fakeCluster) waitForConvergence() { time.Sleep(30 * time.Second); synct
 // four seconds.
 func (f *fakeCluster) editPolicy(generation int64) (nodeWrites, messages int) {
 	f.withLock(func() {
-		f.generation = generation
+		f.policyGeneration = generation
 		f.nodeWrites = 0
-		f.messages = 0
+		f.messageCount = 0
 	})
 	for _, a := range f.agents {
 		a.applyGeneration(generation)
 	}
 	time.Sleep(4 * time.Second)
-	f.withLock(func() { nodeWrites, messages = f.nodeWrites, f.messages })
+	f.withLock(func() { nodeWrites, messages = f.nodeWrites, f.messageCount })
 	return nodeWrites, messages
 }
 
-func (f *fakeCluster) wantEnforcedCount(when string, enforced, all int) {
+func (f *fakeCluster) expectEnforcedCount(when string, enforced, all int) {
 	f.Helper()
 	f.withLock(func() {
-		want := fmt.Sprintf("%d: enforced on %d of %d nodes", f.generation, enforced, all)
+		want := fmt.Sprintf("%d: enforced on %d of %d nodes", f.policyGeneration, enforced, all)
 		if n := len(f.conditions); n == 0 || f.conditions[n-1] != want {
 			f.Errorf("%s: the last conditions are %q, want %q", when, f.conditions[max(0, n-3):], want)
 		}
 	})
 }
 
-func (f *fakeCluster) wantDigestsAnnotated(when string) {
+func (f *fakeCluster) expectDigestsAnnotated(when string) {
 	f.Helper()
 	for node, value := range f.agents[nodeName(0)].Enforced() {
 		if want := f.agents[node].applied.Digest(); value != want {
@@ -202,9 +202,9 @@ func TestDirectModeAvoidsNodeWritesOnPolicyEdit(t *testing.T) {
 				if writes != wantWrites || messages > 2*size {
 					f.Errorf("%d nodes: want %d Node writes and at most two messages per node", size, wantWrites)
 				}
-				f.wantEnforcedCount("after the edit", size, size)
+				f.expectEnforcedCount("after the edit", size, size)
 				if r == modeAnnotate {
-					f.wantDigestsAnnotated("by default")
+					f.expectDigestsAnnotated("by default")
 				}
 			})
 		}
@@ -216,29 +216,29 @@ func TestUnconfirmedNodeIsNotCountedAsEnforcing(t *testing.T) {
 		f.withLock(func() { f.isolatedNode = nodeName(7) })
 		f.stopAgent(8)
 		f.waitForConvergence()
-		f.wantEnforcedCount("without an edit", largeClusterSize, largeClusterSize)
+		f.expectEnforcedCount("without an edit", largeClusterSize, largeClusterSize)
 		f.editPolicy(2)
 		f.waitForConvergence()
-		f.wantEnforcedCount("after an edit", largeClusterSize-2, largeClusterSize)
+		f.expectEnforcedCount("after an edit", largeClusterSize-2, largeClusterSize)
 		f.editPolicy(1)
 		f.waitForConvergence()
-		f.wantEnforcedCount("with the earlier digest again", largeClusterSize-2, largeClusterSize)
+		f.expectEnforcedCount("with the earlier digest again", largeClusterSize-2, largeClusterSize)
 		f.withLock(func() {
 			f.isolatedNode = ""
 			delete(f.annotations, nodeName(8))
 			f.annotations["z"] = f.agents[nodeName(0)].applied.Digest()
 		})
 		f.waitForConvergence()
-		f.wantEnforcedCount("after the tunnel is back and a Node was replaced", largeClusterSize, largeClusterSize)
+		f.expectEnforcedCount("after the tunnel is back and a Node was replaced", largeClusterSize, largeClusterSize)
 	})
 }
 
-func TestNewWriterKeepsConditions(t *testing.T) {
+func TestConditionsStayStableWhenWriterRestarts(t *testing.T) {
 	runFakeCluster(t, largeClusterSize, modeDirect, func(f *fakeCluster) {
 		f.withLock(func() { f.conditions, f.nodeWrites = nil, 0 })
 		f.startAgent(0, modeDirect)
 		f.waitForConvergence()
-		f.wantEnforcedCount("after the writer restarted", largeClusterSize, largeClusterSize)
+		f.expectEnforcedCount("after the writer restarted", largeClusterSize, largeClusterSize)
 		f.withLock(func() {
 			if distinct := slices.Compact(slices.Clone(f.conditions)); len(distinct) != 1 || f.nodeWrites != 0 {
 				f.Errorf("conditions %q and %d Node writes", distinct, f.nodeWrites)
@@ -247,7 +247,7 @@ func TestNewWriterKeepsConditions(t *testing.T) {
 		f.stopAgent(0)
 		f.editPolicy(2)
 		f.waitForConvergence()
-		f.wantEnforcedCount("after the writer died", largeClusterSize-1, largeClusterSize)
+		f.expectEnforcedCount("after the writer died", largeClusterSize-1, largeClusterSize)
 	})
 }
 
@@ -260,7 +260,7 @@ func TestIsolatedAgentDoesNotWriteConditions(t *testing.T) {
 			f.waitForConvergence()
 			f.withLock(func() { f.conditions = nil })
 			f.waitForConvergence()
-			f.wantEnforcedCount("with an isolated node", largeClusterSize-1, largeClusterSize)
+			f.expectEnforcedCount("with an isolated node", largeClusterSize-1, largeClusterSize)
 			f.withLock(func() {
 				if distinct := slices.Compact(f.conditions); len(distinct) != 1 {
 					f.Errorf("node %d is isolated: conditions %q", isolated, distinct)
@@ -292,13 +292,13 @@ func TestConditionsStayCorrectDuringUpgradeAndRollback(t *testing.T) {
 				f.startAgent(i, step.to)
 			}
 			f.waitForConvergence()
-			if writes, _ := f.editPolicy(f.generation + 1); writes != step.writes {
+			if writes, _ := f.editPolicy(f.policyGeneration + 1); writes != step.writes {
 				f.Errorf("%s: %d Node writes, want %d", step.name, writes, step.writes)
 			}
 			f.waitForConvergence()
-			f.wantEnforcedCount(step.name, largeClusterSize, largeClusterSize)
+			f.expectEnforcedCount(step.name, largeClusterSize, largeClusterSize)
 			if step.writes == largeClusterSize {
-				f.wantDigestsAnnotated(step.name)
+				f.expectDigestsAnnotated(step.name)
 			}
 		}
 	})
