@@ -17,15 +17,15 @@ const (
 
 	arpRequest, arpReply                                = 1, 2
 	typeNeighborSolicitation, typeNeighborAdvertisement = 135, 136
-	// routerSolicitedOverride sets the R, S and O flags of a neighbor advertisement (RFC 4861, section 4.4).
+	// routerSolicitedOverrideFlags sets the R, S and O flags of a neighbor advertisement (RFC 4861, section 4.4).
 	routerSolicitedOverride = 0xe0
 )
 
 // neighborProtocol describes how to recognize and reply to an ARP request or an IPv6 neighbor solicitation.
 type neighborProtocol struct {
 	etherType []byte
-	// requestFields are the values that identify a request for the gateway. buildReply must not read past the last of
-	// them.
+	// requestFields are the values that identify a request for the gateway. Only they are checked against the frame's
+	// length, so buildReply must not read past the last field.
 	requestFields []packetField
 	buildReply    func(request []byte) []byte
 }
