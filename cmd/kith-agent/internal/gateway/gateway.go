@@ -112,7 +112,7 @@ func openPacketSocket(index int, p neighborProtocol) (*os.File, error) {
 // serveRequests replies to requests until the socket is closed. It ignores other errors, which are transient: the
 // interface is down, or its queue is full.
 func serveRequests(socket *os.File, p neighborProtocol, to cni.MAC) {
-	for frame := make([]byte, snapLength); ; time.Sleep(minRequestInterval) {
+	for frame := make([]byte, maxCaptureBytes); ; time.Sleep(minRequestInterval) {
 		n, err := socket.Read(frame)
 		if errors.Is(err, os.ErrClosed) {
 			return

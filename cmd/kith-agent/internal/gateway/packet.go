@@ -13,12 +13,12 @@ import (
 
 const (
 	ethernetHeaderLen = 14
-	snapLength        = 128
+	maxCaptureBytes   = 128
 
 	arpRequest, arpReply                                = 1, 2
 	typeNeighborSolicitation, typeNeighborAdvertisement = 135, 136
 	// routerSolicitedOverrideFlags sets the R, S and O flags of a neighbor advertisement (RFC 4861, section 4.4).
-	routerSolicitedOverride = 0xe0
+	routerSolicitedOverrideFlags = 0xe0
 )
 
 // neighborProtocol describes how to recognize and reply to an ARP request or an IPv6 neighbor solicitation.
@@ -54,7 +54,7 @@ func neighborProtocolFor(pod netip.Addr) neighborProtocol {
 		requestFields: []packetField{{6, []byte{unix.IPPROTO_ICMPV6, 255}}, {40, []byte{typeNeighborSolicitation, 0}}, {48, gateway}},
 		buildReply: func(request []byte) []byte {
 			sender := request[8:24]
-			message := slices.Concat([]byte{typeNeighborAdvertisement, 0, 0, 0, routerSolicitedOverride, 0, 0, 0}, gateway, []byte{2, 1}, mac[:])
+			message := slices.Concat([]byte{typeNeighborAdvertisement, 0, 0, 0, routerSolicitedOverrideFlags, 0, 0, 0}, gateway, []byte{2, 1}, mac[:])
 			size := byte(len(message))
 			binary.BigEndian.PutUint16(message[2:], checksum(slices.Concat(gateway, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
 			return slices.Concat([]byte{0x60, 0, 0, 0, 0, size, unix.IPPROTO_ICMPV6, 255}, gateway, sender, message)
@@ -85,7 +85,7 @@ func (p neighborProtocol) socketFilter() []unix.SockFilter {
 			)
 		}
 	}
-	return append(program, unix.SockFilter{Code: unix.BPF_RET, K: snapLength})
+	return append(program, unix.SockFilter{Code: unix.BPF_RET, K: maxCaptureBytes})
 }
 
 // checksum returns the Internet checksum of data, whose length must be even.
