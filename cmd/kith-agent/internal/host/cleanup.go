@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/cni/conflist"
 )
 
-// routeProtocol is the rtnetlink protocol number on all routes and routing rules that the agent creates.
+// kithRouteProtocol is the rtnetlink protocol number on all routes and routing rules that the agent creates.
 const routeProtocol = 75
 
 // kithLinkPattern matches the names of the WireGuard devices and of the host ends of the pods' veths.
@@ -27,8 +27,8 @@ var kithLinkPattern = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
 
 func isKithLink(name string) bool { return kithLinkPattern.MatchString(name) }
 
-// cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has
-// none.
+// cleanup removes Kith from the node. loopback holds the bytes of Kith's loopback plugin binary: the node's loopback
+// plugin is removed only if it is identical, which means that the agent installed it.
 func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
 	if conn, err := net.Dial("unix", t.hostPath(t.cfg.Socket())); err == nil {
 		return errors.Join(errors.New("an agent is still running on this node: delete its pod first"), conn.Close())
@@ -72,7 +72,7 @@ func (t *taskRunner) removeKithFiles(loopback []byte) error {
 }
 
 // removeDirectory removes dir only if its name contains "kith", because the configuration may name a directory that
-// other software shares. key is the configuration key, for the note to the operator.
+// other software shares. Otherwise it adds a note for the operator, which mentions the configuration key.
 func (t *taskRunner) removeDirectory(key, dir string) error {
 	if !strings.Contains(filepath.Base(dir), "kith") {
 		t.addNote("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
@@ -81,7 +81,7 @@ func (t *taskRunner) removeDirectory(key, dir string) error {
 	if err := removeFiles(listMatching(t.hostPath(dir), "*")...); err != nil {
 		return err
 	}
-	// EBUSY: dir is a mount point
+	// Ignore EBUSY, which means that dir is a mount point.
 	if err := os.Remove(t.hostPath(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
 		return err
 	}
@@ -126,7 +126,8 @@ func allRoutes() ([]netlink.Route, error) {
 
 func deleteRoutes(selected func(netlink.Route) bool) error {
 	return deleteMatching("route", allRoutes, selected, func(r netlink.Route) error {
-		r.Flags &= unix.RTNH_F_ONLINK // the kernel dumps other flags, but rejects them in a request
+		// clear the status flags, which the kernel reports in a dump but rejects in a request
+		r.Flags &= unix.RTNH_F_ONLINK
 		return netlink.RouteDel(&r)
 	})
 }
@@ -134,7 +135,8 @@ func deleteRoutes(selected func(netlink.Route) bool) error {
 func deleteRoutingRules() error {
 	rules := func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) }
 	return deleteMatching("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
-		// The kernel deletes the first rule that matches these fields, and each such rule is Kith's.
+		// The kernel deletes the first rule that matches these fields. That need not be r, but it has Kith's protocol
+		// number, so it is to be deleted too.
 		key := netlink.NewRule()
 		key.Family = r.Family
 		key.Priority = r.Priority
@@ -143,8 +145,9 @@ func deleteRoutingRules() error {
 	})
 }
 
-// unpinNeighbors deletes the dynamic neighbor entries that NTF_EXT_LEARNED exempts from garbage collection. The kernel
-// resolves them again. EVPN daemons use the same flag, but their entries are static.
+// deletePinnedNeighbors deletes the dynamic neighbor entries that the agent exempted from garbage collection with
+// NTF_EXT_LEARNED. The kernel resolves the neighbors again when needed. EVPN daemons use the same flag, but their
+// entries are static and are kept.
 func unpinNeighbors() error {
 	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
 	return deleteMatching("neighbor entry", neighbors, func(n netlink.Neigh) bool {

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// otherSoftwareSetup creates state that belongs to other software, including a host port that still needs portmap's
-// chains.
+// otherSoftwareSetup is a shell script that creates network state that cleanup must keep, including portmap's chains
+// with a rule that is still in use.
 const otherSoftwareSetup = `
 ip link add uplink type veth peer name kithara; ip link set uplink up; ip link set kithara up
 ip address add 192.0.2.1/24 dev uplink

@@ -25,7 +25,8 @@ func removeKithFirewall() error {
 				}
 			}
 		case t.Name == "cni_hostport":
-			// portmap labels each pod's rules with its container ID.
+			// portmap puts the container ID in the comment of each pod's rules, so the table is unused if no rule has a
+			// comment.
 			if !slices.ContainsFunc(slices.Concat(t.rules("hostports"), t.rules("hostip_hostports")), func(r *nftables.Rule) bool { return ruleComment(r) != "" }) {
 				t.conn.DelTable(t.Table)
 			}
@@ -94,8 +95,9 @@ func (t *tableEditor) rules(chain string) []*nftables.Rule {
 	return rules
 }
 
-// deleteChains deletes the chains whose names have the prefix, and the jumps to them. It also deletes base chains that
-// contained only such jumps and have policy accept, because iptables creates its built-in chains on demand.
+// deleteChains deletes the chains whose names have the prefix, and the jumps to them. It also deletes base chains with
+// policy accept that become empty, because iptables created them on demand for those jumps. If no chain remains, it
+// deletes the table.
 func (t *tableEditor) deleteChains(prefix string) {
 	var toDelete []*nftables.Chain
 	for _, c := range t.chains {

@@ -31,7 +31,8 @@ type taskRunner struct {
 	result nodetask.Result
 }
 
-// Run runs a task in a pod that the CLI has created. ports returns the ports that an agent would use.
+// Run runs a task in a pod that the CLI has created. ports returns the ports that an agent with a given configuration
+// would use.
 func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.ReservedPorts) error {
 	n := &taskRunner{root: "/"}
 	if err := json.Unmarshal([]byte(os.Getenv(nodetask.RequestVariable)), &n.Request); err != nil {
@@ -54,7 +55,8 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 		return err
 	}
 	defer func() { _ = message.Close() }()
-	// The node's absolute symbolic links, and the programs that portmap runs, resolve only under its own root.
+	// Chroot into the node's file system, so that its absolute symbolic links resolve and portmap finds the programs
+	// that it runs.
 	if err := errors.Join(unix.Chroot(nodetask.HostRoot), os.Chdir("/")); err != nil {
 		return fmt.Errorf("enter the node's root directory at %s: %w", nodetask.HostRoot, err)
 	}

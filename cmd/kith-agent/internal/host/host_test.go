@@ -61,7 +61,7 @@ func FuzzRuntime(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		text = strings.ReplaceAll(text, "..", "") // stay in the test's directory
+		text = strings.ReplaceAll(text, "..", "") // keep imported paths inside the test's directory
 		r := newRunnerWithFiles(t, map[string]string{"/v3.toml": text}).readRuntimeConfig("/v3.toml")
 		if known := len(r.BinDirs) > 0 && r.ConfDir != ""; known == (r.Error != "") {
 			t.Errorf("%+v", r)

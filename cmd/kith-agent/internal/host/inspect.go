@@ -23,8 +23,8 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
-// inspectAndServe prints what it finds out about the node as JSON, and then responds to port probes until ctx is
-// canceled.
+// inspectAndServe prints the node's kernel features, network and CNI setup as JSON, and then responds to port probes
+// until ctx is canceled.
 func (t *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
 	var f nodetask.Facts
 	t.inspectKernel(&f)
@@ -46,7 +46,7 @@ func (t *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPort
 }
 
 func (t *taskRunner) inspectKernel(f *nodetask.Facts) {
-	table, err := nft.Open() // probes the required features in transactions that are rolled back
+	table, err := nft.Open() // Open tests the required nftables features, in transactions that are rolled back
 	if f.NftablesError = errorText(err); err == nil {
 		_ = table.Close()
 		for _, err := range []error{nft.CanLimit(), nft.CanReport(), nft.CanReset()} {
@@ -99,8 +99,8 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 	return nil
 }
 
-// selectUnderlayAddr selects the underlay address as the agent does: by the configuration, else the InternalIP, else
-// the route to the API server.
+// selectUnderlayAddr selects the underlay address in the same order as the agent: from the configuration, else the
+// Node's InternalIP, else the source address of the route to the API server.
 func (t *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr, error) {
 	u := t.cfg.Underlay
 	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
@@ -158,7 +158,7 @@ func (t *taskRunner) cniConfigs() (all, shadowing []string) {
 		if name == conflist.FileName || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)) {
 			continue
 		}
-		data, _ := readLimitedFile(path) // a file that cannot be read still takes precedence
+		data, _ := readLimitedFile(path) // ignore the error: an unreadable file can still shadow Kith's configuration
 		var conf struct{ Type string }
 		if _ = json.Unmarshal(data, &conf); conf.Type == "loopback" && name > conflist.FileName || strings.Contains(string(data), "kith") {
 			continue

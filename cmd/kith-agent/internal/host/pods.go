@@ -31,8 +31,9 @@ type cachedAttachment struct {
 	}
 }
 
-// releaseAttachments removes the host ports, bandwidth limits and cache files of the selected attachments. The runtime
-// would not remove them, because it sends DEL to whichever plugin is configured at that time.
+// releaseAttachments removes the host ports, bandwidth limits and cache files of the selected attachments. The
+// container runtime would leave them behind, because it sends DEL to the plugin that is configured when the pod is
+// deleted, not to the plugin that added the pod.
 func (t *taskRunner) releaseAttachments(ctx context.Context, selected func(cachedAttachment) bool) error {
 	var failed error
 	shapers := map[string]bool{}

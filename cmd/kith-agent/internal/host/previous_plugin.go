@@ -17,8 +17,9 @@ func (t *taskRunner) isPodIP(addr netip.Addr) bool {
 	return slices.ContainsFunc(t.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })
 }
 
-// detachPreviousPlugin frees the node's pod CIDRs for Kith. The previous CNI plugin's network between nodes stays, and
-// that plugin recreates its bridge if it gets another pod.
+// detachPreviousPlugin frees the node's pod CIDRs for Kith, by deleting the previous CNI plugin's bridge, veths and IP
+// leases. It keeps that plugin's network between nodes. The plugin recreates its bridge if it is asked to add another
+// pod.
 func (t *taskRunner) detachPreviousPlugin(ctx context.Context) error {
 	routes, err := dumpWithRetry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// The reply is shorter than the request and is not itself a request, so a responder neither amplifies nor loops.
+	// probeRequest and probeReply are the payloads of a UDP port probe. The reply is shorter than the request and
+	// differs from it, so that a responder can neither amplify traffic nor loop with another responder.
 	probeRequest = "kith-preflight?"
 	probeReply   = "kith!"
 	// probeTimeout is how long to wait for a port to respond, and probeInterval is the time between attempts.
@@ -29,8 +30,8 @@ const (
 	probeInterval = 500 * time.Millisecond
 )
 
-// listenOnPorts tries to bind Kith's ports. It returns the ports that must be open between nodes, which stay bound
-// until ctx is canceled, and the ports that are already in use.
+// listenOnPorts tries to bind Kith's ports. listening returns the WireGuard and gossip ports, which stay bound until
+// ctx is canceled so that other nodes can probe them. busy returns the ports that are already in use.
 func listenOnPorts(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nodetask.Port) {
 	for _, p := range ports {
 		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.Setting}
@@ -64,7 +65,7 @@ func startResponder(p nodetask.Port) (io.Closer, error) {
 				return
 			}
 			if bytes.HasPrefix(buffer[:n], []byte(probeRequest)) {
-				_, _ = conn.WriteTo([]byte(probeReply), from) // the prober retries
+				_, _ = conn.WriteTo([]byte(probeReply), from) // ignore errors, because the prober retries
 			}
 		}
 	}()
@@ -131,7 +132,7 @@ func portResponds(ctx context.Context, addr netip.Addr, port nodetask.Port, size
 	for range probeTimeout / probeInterval {
 		next := time.Now().Add(probeInterval)
 		_ = conn.SetDeadline(next)
-		_, _ = conn.Write(request) // treat a firewall's error like a missing reply
+		_, _ = conn.Write(request) // a local firewall can fail the write; treat that like a missing reply
 		if n, err := conn.Read(reply); err == nil && string(reply[:n]) == probeReply {
 			return true
 		}
