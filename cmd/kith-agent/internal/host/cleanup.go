@@ -20,7 +20,7 @@ import (
 )
 
 // kithRouteProtocol is the rtnetlink protocol number on all routes and routing rules that the agent creates.
-const routeProtocol = 75
+const kithRouteProtocol = 75
 
 // kithLinkPattern matches the names of the WireGuard devices and of the host ends of the pods' veths.
 var kithLinkPattern = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
@@ -45,8 +45,8 @@ func (t *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
 	}
 	return errors.Join(
 		deleteRoutingRules(),
-		deleteRoutes(func(r netlink.Route) bool { return r.Protocol == routeProtocol }),
-		unpinNeighbors(), removeKithFirewall(), t.removeKithFiles(loopback),
+		deleteRoutes(func(r netlink.Route) bool { return r.Protocol == kithRouteProtocol }),
+		deletePinnedNeighbors(), removeKithFirewall(), t.removeKithFiles(loopback),
 	)
 }
 
@@ -134,13 +134,13 @@ func deleteRoutes(selected func(netlink.Route) bool) error {
 
 func deleteRoutingRules() error {
 	rules := func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) }
-	return deleteMatching("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
+	return deleteMatching("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == kithRouteProtocol }, func(r netlink.Rule) error {
 		// The kernel deletes the first rule that matches these fields. That need not be r, but it has Kith's protocol
 		// number, so it is to be deleted too.
 		key := netlink.NewRule()
 		key.Family = r.Family
 		key.Priority = r.Priority
-		key.Protocol = routeProtocol
+		key.Protocol = kithRouteProtocol
 		return netlink.RuleDel(key)
 	})
 }
@@ -148,7 +148,7 @@ func deleteRoutingRules() error {
 // deletePinnedNeighbors deletes the dynamic neighbor entries that the agent exempted from garbage collection with
 // NTF_EXT_LEARNED. The kernel resolves the neighbors again when needed. EVPN daemons use the same flag, but their
 // entries are static and are kept.
-func unpinNeighbors() error {
+func deletePinnedNeighbors() error {
 	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
 	return deleteMatching("neighbor entry", neighbors, func(n netlink.Neigh) bool {
 		isIP := n.Family == unix.AF_INET || n.Family == unix.AF_INET6

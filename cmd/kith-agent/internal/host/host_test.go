@@ -34,7 +34,7 @@ func runtimeConfigFiles() map[string]string {
 	}
 }
 
-func TestDetectRuntimeFindsCNIDirectories(t *testing.T) {
+func TestCNIDirectoriesAreReadFromRuntimeConfig(t *testing.T) {
 	n := newRunnerWithFiles(t, runtimeConfigFiles())
 	for commands, want := range map[string]string{
 		"/usr/bin/containerd":                     "[/usr/lib/cni] /etc/cni/net.d",
@@ -69,7 +69,7 @@ func FuzzRuntime(f *testing.F) {
 	})
 }
 
-func TestCNIConfigsListsOtherAndShadowingPlugins(t *testing.T) {
+func TestOtherPluginsCNIConfigsAreDetected(t *testing.T) {
 	const dir = "/etc/cni/net.d/"
 	all, shadowing := newRunnerWithFiles(t, map[string]string{
 		dir + "00-multus.conf": `{"delegates": [{"type": "kith-cni"}]}`, dir + "05-cilium.conflist": "{}", dir + "05-kith.conflist": "{}",

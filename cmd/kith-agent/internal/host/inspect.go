@@ -92,7 +92,7 @@ func (t *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 		return fmt.Errorf("list routes: %w", err)
 	}
 	for _, r := range routes {
-		if to := routeDestination(r); to.Bits() > 0 && r.Protocol != routeProtocol && !isKithLink(names[r.LinkIndex]) {
+		if to := routeDestination(r); to.Bits() > 0 && r.Protocol != kithRouteProtocol && !isKithLink(names[r.LinkIndex]) {
 			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex]})
 		}
 	}

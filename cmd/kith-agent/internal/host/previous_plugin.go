@@ -63,7 +63,7 @@ func (t *taskRunner) removePreviousPlugin() error {
 	return errors.Join(
 		deleteLinks(func(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Name, "flannel") }),
 		deleteRoutes(func(r netlink.Route) bool {
-			return r.Table == unix.RT_TABLE_MAIN && r.Protocol != routeProtocol && slices.Contains(t.PodCIDRs, routeDestination(r))
+			return r.Table == unix.RT_TABLE_MAIN && r.Protocol != kithRouteProtocol && slices.Contains(t.PodCIDRs, routeDestination(r))
 		}),
 		removeFlannelFirewall(),
 		removeFiles(slices.Concat(listMatching(dir, "*flannel*"), listMatching(dir, "*canal*"), listMatching(dir, "*kindnet*"), []string{t.hostPath("/run/flannel")})...),
