@@ -30,20 +30,21 @@ import (
 
 const (
 	tableName = "kith_hostports"
-	// portsPerTransaction is how many host ports one transaction adds. The kernel echoes every rule, and the replies
-	// must fit the socket's buffer.
+	// portsPerTransaction is how many host ports one nftables transaction adds. It is limited because the kernel echoes
+	// every rule, and the replies must fit the netlink socket's buffer.
 	portsPerTransaction = 16
 )
 
 // Restorer restores lost host port rules, in the network namespace of the calling thread. The zero value is ready to
 // use.
 type Restorer struct {
-	// usesNftables records evidence that portmap writes to nftables on this node, even if iptables-legacy is loaded
-	// too.
+	// portmapUsesNftables is set once Sync has seen that portmap writes to nftables on this node. From then on, rules
+	// are restored even if iptables-legacy also has a nat table.
 	usesNftables bool
 }
 
-// Sync updates the table. If it had to write rules, it returns the number of host ports in the table.
+// Sync updates the table kith_hostports, so that it has rules for the forwards whose portmap rules are missing. It
+// returns the number of host ports in the table if it rewrote the table, and zero otherwise.
 func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetReadBuffer(1 << 20) }))
 	if err != nil {

@@ -82,8 +82,8 @@ func TestHostPortsAreRestoredAfterRulesetFlush(t *testing.T) {
 	})
 }
 
-// flushAndRestore gives pod a host port, flushes the ruleset, and checks the restored ports from the network namespace
-// client. It then deletes the pod.
+// flushAndRestore gives pod a host port, flushes the ruleset, restores the ports, and checks that they work. client is
+// the path of the network namespace to connect from. Finally it deletes the pod.
 func flushAndRestore(t *testing.T, portmap, client string, pod cni.Attachment) {
 	runPortmap(t, portmap, "ADD", pod)
 	podIPs := pod.Addresses
@@ -124,8 +124,8 @@ func flushAndRestore(t *testing.T, portmap, client string, pod cni.Attachment) {
 	}
 	sync("with portmap's rules", 0)
 
-	// On a real node, the agent first restores its own table, which keeps conntrack and NAT active. Table t stands in
-	// for it.
+	// On a real node, the agent first restores Kith's main table, whose rules keep the kernel's conntrack and NAT hooks
+	// active. Add a dummy table t for the same effect.
 	runCommand(t, "nft", "flush ruleset; add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
 	if _, err := dial(client, "tcp", "192.0.2.1:8080"); err == nil {
 		t.Fatal("the host port survived the flush")

@@ -98,7 +98,7 @@ func masqueradeExprs(f localpod.Forward, from netip.Addr) []expr.Any {
 	)
 }
 
-// The positions of the two addresses in an IP header.
+// Indexes of the source and destination among the two consecutive address fields of an IP header.
 const (
 	sourceAddrField = iota
 	destinationAddrField
