@@ -40,7 +40,7 @@ const (
 type Restorer struct {
 	// portmapUsesNftables is set once Sync has seen that portmap writes to nftables on this node. From then on, rules
 	// are restored even if iptables-legacy also has a nat table.
-	usesNftables bool
+	portmapUsesNftables bool
 }
 
 // Sync updates the table kith_hostports, so that it has rules for the forwards whose portmap rules are missing. It
@@ -58,9 +58,9 @@ func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
 	if rules.err != nil {
 		return 0, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
 	}
-	r.usesNftables = r.usesNftables || len(current) > 0 || len(lost) < len(forwards)
+	r.portmapUsesNftables = r.portmapUsesNftables || len(current) > 0 || len(lost) < len(forwards)
 	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == ruleComment(f) })
-	if unchanged || !r.usesNftables && hasLegacyNAT() {
+	if unchanged || !r.portmapUsesNftables && hasLegacyNAT() {
 		return 0, nil
 	}
 	if err := replaceTable(conn, table, lost); err != nil {
