@@ -1,11 +1,11 @@
 // Package inspect verifies a flow's path on this node for `kith why`.
 //
-// Input: a flow, the cluster's nodes, and the local pods' attachments. Output: the checks of an agentapi.Passage, from
-// the node's and the pods' network namespaces; and on request an agentapi.Probe, the result of a real connection
-// attempt.
+// Input: a flow, the cluster's nodes, and the local pods' attachments. Output: the results of checks in the node's and
+// the pods' network namespaces, added to the flow's trace (agentapi.Passage); and on request an agentapi.Probe, the
+// result of a real connection attempt.
 //
 // Invariants:
-//   - A check passes only if it was read from the kernel or observed.
+//   - A check passes only on evidence: state read from the kernel, or a reply that was received.
 //   - Inspect sends nothing but ICMP echo requests to the next node.
 //   - A probe starts only from this node or one of its pods, is subject to their policies, and has a timeout.
 //
@@ -42,7 +42,7 @@ const (
 	externalHost      location = iota
 	localPod                   // a pod that Kith attached on this node
 	localNode                  // one of this node's addresses
-	unattachedPodIP            // in this node's pod CIDR, without an attachment
+	unattachedPodIP            // an IP in this node's pod CIDR that no attached pod has
 	remoteNode                 // another node's address
 	remotePodCIDR              // in another node's pod CIDR, reached through the tunnel
 	unmigratedPodCIDR          // in the pod CIDR of a node that still uses the previous CNI plugin
@@ -53,8 +53,8 @@ type endpoint struct {
 	address netip.Addr
 	node    policy.Node
 	pod     cni.Attachment
-	// interfaces lists the interfaces that lead to a remoteNode or unmigratedPodCIDR address, if the main routing table
-	// does not determine them.
+	// interfaces lists the interfaces through which a remoteNode or unmigratedPodCIDR address must be reached. It is
+	// empty if any route is acceptable.
 	interfaces []string
 }
 
@@ -175,7 +175,8 @@ func anyPrefixContains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// addrOfSameFamily returns the first address in all that has the IP family of like, or like itself if there is none.
+// addrOfSameFamily returns the first address in all that has the same IP family as reference. If there is none, it
+// returns reference.
 func addrOfSameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
 		return all[i]

@@ -81,8 +81,8 @@ func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 	}
 }
 
-// TestProbeReportsOutcomePerProtocol checks the outcomes of TCP, UDP and ICMP probes. The pod's own firewall drops
-// replies from port 82, which shows that probes start in the pod's namespace.
+// TestProbeReportsOutcomePerProtocol checks the outcomes of TCP, UDP and ICMP probes. A firewall inside the pod drops
+// replies from port 82, so a timeout on that port shows that probes start in the pod's namespace.
 func TestProbeReportsOutcomePerProtocol(t *testing.T) {
 	const script = "nft 'table inet t { chain c { type filter hook input priority 0; tcp sport 82 drop; icmp type destination-unreachable @th,240,16 82 drop; }; }'"
 	runInTestNode(t, script, func(n Node) {

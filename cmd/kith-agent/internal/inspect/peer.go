@@ -17,8 +17,8 @@ import (
 const peerPingTimeout = 1500 * time.Millisecond
 
 // checkPeers verifies the hop between two nodes. The sending node pings the receiving node, whose kernel replies even
-// if its agent is down. Each node reports if its own routes or firewalls block that ping, in which case a missing reply
-// proves nothing.
+// if its agent is down. If a node's own routes or firewalls would block the ping, the result is unknown, because a
+// missing reply then says nothing about the tunnel.
 func checkPeers(ctx context.Context, network compile.Network, from, to endpoint) []agentapi.Check {
 	local, peer := addrOfSameFamily(localNodeOf(network).Mesh, to.address), addrOfSameFamily(to.node.Mesh, to.address)
 	switch {

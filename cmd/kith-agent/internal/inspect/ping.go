@@ -21,7 +21,7 @@ const pingInterval = 250 * time.Millisecond
 // ping sends echo requests from the calling thread's network namespace until one gets a reply or ctx ends.
 func ping(ctx context.Context, to netip.Addr) error {
 	token := make([]byte, 16)
-	_, _ = rand.Read(token) // it never fails
+	_, _ = rand.Read(token) // crypto/rand.Read never fails
 	message := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(binary.BigEndian.Uint16(token)), Data: token}}
 	network, replyType := "ip4:1", byte(ipv4.ICMPTypeEchoReply)
 	if to.Is6() {

@@ -16,14 +16,14 @@ func nodeFacingSide(pod cni.Attachment) netwalk.Side {
 	return netwalk.Side{Interfaces: []string{pod.IfName}, Multihomed: true}
 }
 
-// checkClient follows a connection through the network namespace of the pod that opens it.
+// checkClient simulates a connection inside the network namespace of the client pod.
 func (n Node) checkClient(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	return n.checkPod(ctx, agentapi.CheckSource, pod, netwalk.Connection{
 		Protocol: c.Protocol, Source: c.Source, Dialed: c.Dialed, Target: c.Dialed, Client: netwalk.Side{Local: true}, Server: nodeFacingSide(pod),
 	})
 }
 
-// checkServer follows a connection through the network namespace of the pod that receives it.
+// checkServer simulates a connection inside the network namespace of the server pod.
 func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	inside := netwalk.Connection{
 		Protocol: c.Protocol, Source: c.Source, Dialed: c.Target, Target: c.Target, Client: nodeFacingSide(pod), Server: netwalk.Side{Local: true},
@@ -33,7 +33,7 @@ func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Con
 		if c.Dialed == c.Target {
 			inside.Client = netwalk.Side{Local: true}
 		}
-	case c.Target.Addr(): // hairpin traffic is masqueraded
+	case c.Target.Addr(): // a pod that reaches itself through a Service is masqueraded to the node's IP
 		inside.Source = addrOfSameFamily(localNodeOf(n.Network()).Addresses, c.Source)
 	}
 	return n.checkPod(ctx, agentapi.CheckDestination, pod, inside)
@@ -61,12 +61,12 @@ func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Att
 	return newCheck(kind, agentapi.CheckPassed, "the pod's interface, routes and firewall")
 }
 
-// foreignStackReason explains why the pod's traffic may bypass the kernel's network stack in the calling thread's
+// kernelBypassReason explains why the pod's traffic may bypass the kernel's network stack in the calling thread's
 // namespace, as with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
 func foreignStackReason(pod cni.Attachment) string {
 	link, err := netlink.LinkByName(pod.IfName)
 	if err != nil || link.Attrs().OperState == netlink.OperDown {
-		return "" // the route lookup reports a missing or down interface
+		return "" // netwalk reports a missing or down interface later
 	}
 	links, _ := netlink.LinkList()
 	if link.Attrs().MasterIndex != 0 || slices.ContainsFunc(links, func(l netlink.Link) bool {

@@ -108,14 +108,16 @@ func attemptConnection(ctx context.Context, protocol uint8, to netip.AddrPort) a
 
 // connectTCP completes a handshake and sends no data.
 func connectTCP(ctx context.Context, to netip.AddrPort) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String()) // a literal address is dialed on this thread
+	// for a literal IP, Go creates the socket on this thread, and so in its network namespace
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
 	if err != nil {
 		return err
 	}
 	return conn.Close()
 }
 
-// exchangeUDP sends one datagram and waits for any response: an empty DNS query to port 53, and otherwise a newline.
+// exchangeUDP sends one datagram and waits for any response. The datagram is an empty DNS query for port 53, and a
+// newline for other ports.
 func exchangeUDP(ctx context.Context, to netip.AddrPort) error {
 	const dnsPort, dnsHeaderSize = 53, 12
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))

@@ -24,8 +24,8 @@ func routesThroughMesh(protocol uint8, sourcePort uint16, to netip.AddrPort) boo
 	return err == nil && slices.Contains(compile.Devices[:], name)
 }
 
-// sourceAfterSNAT returns the source as it arrives, after SNAT on its own node: a node uses its mesh IP toward pods,
-// and pods use their node's address toward other nodes.
+// sourceAfterSNAT returns the source endpoint as this node sees it, after the sending node's SNAT. A node's traffic to
+// pods has the node's mesh IP as its source, and a pod's traffic to another node has the address of the pod's node.
 func sourceAfterSNAT(f agentapi.Flow, from, dialed endpoint) endpoint {
 	toPodCIDR := dialed.location == localPod || anyPrefixContains(dialed.node.PodCIDRs, dialed.address)
 	switch {
@@ -40,9 +40,9 @@ func sourceAfterSNAT(f agentapi.Flow, from, dialed endpoint) endpoint {
 	return from
 }
 
-// routeDestination looks up whether a flow to another node enters the tunnel, records that in p, and returns the
-// destination with its expected interfaces. A destination that the node guard covers is reachable only through the
-// mesh, so netwalk fails on any other route.
+// resolveDestinationRoute looks up whether a flow to another node enters the tunnel, records that in p.Encrypted, and
+// returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
+// (guard.Covers), only the WireGuard devices are expected, so that netwalk reports any other route as a failure.
 func routeDestination(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// InspectWithLimits is like Inspect, but also reports traffic that Kith drops by design, such as multicast. That check
-// is inserted before the failures that follow from it.
+// InspectWithLimits is like Inspect, but adds a failed check for traffic that Kith drops by design, such as multicast.
+// The added check is the root cause, so it is inserted before the other failed checks.
 func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	n.Inspect(ctx, f, p)
 	if limit, found := n.checkUnsupportedTraffic(f); found {
@@ -44,7 +44,8 @@ func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 	return agentapi.Check{}, false
 }
 
-// routingPod returns the local pod through which the node routes an external address.
+// gatewayPodFor returns the local pod that is the next hop of the node's route to an external address, if there is such
+// a pod.
 func (n Node) routingPod(e endpoint) (cni.Attachment, bool) {
 	if e.location != externalHost {
 		return cni.Attachment{}, false
