@@ -63,7 +63,7 @@ func (e endpoint) tunnelled() bool {
 	return e.location == remotePodCIDR || e.location == remoteNode && len(e.interfaces) > 0
 }
 
-func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
+func (n Node) classifyAddr(network compile.Network, a netip.Addr) endpoint {
 	for _, pod := range n.Attachments() {
 		if slices.Contains(pod.Addresses, a) {
 			return endpoint{location: localPod, address: a, pod: pod}
@@ -90,7 +90,7 @@ func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
 	return endpoint{address: a}
 }
 
-func (e endpoint) walkSide() netwalk.Side {
+func (e endpoint) netwalkSide() netwalk.Side {
 	switch e.location {
 	case localPod:
 		return netwalk.Side{Interfaces: []string{e.pod.HostInterface}}
@@ -110,13 +110,13 @@ func (e endpoint) podName() string {
 // Inspect adds this node's checks of flow f to the trace p.
 func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	network := n.Network()
-	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
+	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
-	from = sourceAfterSNAT(f, from, n.locate(network, f.Dialed().Addr()))
-	to = routeDestination(network.Exceptions.NodeGuard, f, to, p)
+	from = sourceAfterSNAT(f, from, n.classifyAddr(network, f.Dialed().Addr()))
+	to = resolveDestinationRoute(network.Exceptions.NodeGuard, f, to, p)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
-		Client: from.walkSide(), Server: to.walkSide(), Masquerade: isMasqueraded(network, from, to),
+		Client: from.netwalkSide(), Server: to.netwalkSide(), Masquerade: isMasqueraded(network, from, to),
 	}
 	if from.location != localPod || f.Source != c.Dialed.Addr() { // a pod's traffic to its own IP stays inside the pod
 		if from.location == localPod {
@@ -177,9 +177,9 @@ func anyPrefixContains(prefixes []netip.Prefix, a netip.Addr) bool {
 
 // addrOfSameFamily returns the first address in all that has the same IP family as reference. If there is none, it
 // returns reference.
-func addrOfSameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
-	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
+func addrOfSameFamily(all []netip.Addr, reference netip.Addr) netip.Addr {
+	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == reference.Is4() }); i >= 0 {
 		return all[i]
 	}
-	return like
+	return reference
 }

@@ -25,14 +25,14 @@ func checkPeers(ctx context.Context, network compile.Network, from, to endpoint)
 	case to.tunnelled() && respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckPassed, "%s responds to a ping through the tunnel", to.node.Name)}
 	case to.tunnelled():
-		if blocked := checkPingBlocked(local, peer, netwalk.Side{Local: true}, to.walkSide()); blocked != nil {
+		if blocked := checkPingBlocked(local, peer, netwalk.Side{Local: true}, to.netwalkSide()); blocked != nil {
 			return blocked
 		}
 		return []agentapi.Check{newCheck(agentapi.CheckTunnel, agentapi.CheckFailed, "%s does not respond to a ping through the tunnel", to.node.Name)}
 	case to.location == remoteNode && !respondsToPing(ctx, to.address) && !respondsToPing(ctx, peer):
 		return []agentapi.Check{newCheck(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at %s or through the tunnel", to.node.Name, to.address)}
 	case from.tunnelled():
-		return checkPingBlocked(addrOfSameFamily(from.node.Mesh, from.address), local, from.walkSide(), netwalk.Side{Local: true})
+		return checkPingBlocked(addrOfSameFamily(from.node.Mesh, from.address), local, from.netwalkSide(), netwalk.Side{Local: true})
 	}
 	return nil
 }

@@ -42,7 +42,7 @@ func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Con
 func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	var checks []agentapi.Check
 	err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error {
-		if reason := foreignStackReason(pod); reason != "" {
+		if reason := kernelBypassReason(pod); reason != "" {
 			checks = append(checks, newCheck(kind, agentapi.CheckDiverted, "%s", reason))
 		} else {
 			checks = netwalk.Walk(c)
@@ -63,7 +63,7 @@ func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Att
 
 // kernelBypassReason explains why the pod's traffic may bypass the kernel's network stack in the calling thread's
 // namespace, as with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
-func foreignStackReason(pod cni.Attachment) string {
+func kernelBypassReason(pod cni.Attachment) string {
 	link, err := netlink.LinkByName(pod.IfName)
 	if err != nil || link.Attrs().OperState == netlink.OperDown {
 		return "" // netwalk reports a missing or down interface later

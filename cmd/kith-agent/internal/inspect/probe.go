@@ -54,7 +54,7 @@ func inconclusiveProbe(format string, args ...any) agentapi.Probe {
 }
 
 func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe) {
-	from, to := n.locate(n.Network(), f.Source), f.Dialed()
+	from, to := n.classifyAddr(n.Network(), f.Source), f.Dialed()
 	switch {
 	case !to.Addr().IsGlobalUnicast() && !to.Addr().IsLinkLocalUnicast():
 		return inconclusiveProbe("%s is a loopback, multicast, broadcast or unspecified address", to.Addr())
@@ -64,7 +64,7 @@ func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe
 		return inconclusiveProbe("%s belongs neither to this node nor to a pod that Kith has attached here", f.Source)
 	}
 	err := ns.WithNetNSPath(from.pod.Netns, func(ns.NetNS) error {
-		if reason := foreignStackReason(from.pod); reason != "" {
+		if reason := kernelBypassReason(from.pod); reason != "" {
 			return errors.New(reason)
 		}
 		result = attemptConnection(ctx, f.Protocol, to)

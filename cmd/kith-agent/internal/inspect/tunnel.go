@@ -43,7 +43,7 @@ func sourceAfterSNAT(f agentapi.Flow, from, dialed endpoint) endpoint {
 // resolveDestinationRoute looks up whether a flow to another node enters the tunnel, records that in p.Encrypted, and
 // returns the destination with its expected interfaces. If nftables drops unencrypted traffic to the destination
 // (guard.Covers), only the WireGuard devices are expected, so that netwalk reports any other route as a failure.
-func routeDestination(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
+func resolveDestinationRoute(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to
 	}

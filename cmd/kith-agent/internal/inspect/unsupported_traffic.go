@@ -29,15 +29,15 @@ func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentap
 func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 	const spoofingDetail = "Kith drops packets from a pod whose source is not that pod's IP"
 	network := n.Network()
-	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
+	from, to := n.classifyAddr(network, f.Source), n.classifyAddr(network, f.Destination)
 	if from.location == localPod && (f.Destination.IsMulticast() || f.Destination == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
 	}
-	if router, found := n.routingPod(from); found && router.Key != to.pod.Key {
+	if router, found := n.gatewayPodFor(from); found && router.Key != to.pod.Key {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s: masquerade in that pod",
 			f.Source, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
 	}
-	if router, found := n.routingPod(to); found && router.Key != from.pod.Key {
+	if router, found := n.gatewayPodFor(to); found && router.Key != from.pod.Key {
 		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s, so no reply arrives: run that pod with hostNetwork",
 			f.Destination, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
 	}
@@ -46,7 +46,7 @@ func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
 
 // gatewayPodFor returns the local pod that is the next hop of the node's route to an external address, if there is such
 // a pod.
-func (n Node) routingPod(e endpoint) (cni.Attachment, bool) {
+func (n Node) gatewayPodFor(e endpoint) (cni.Attachment, bool) {
 	if e.location != externalHost {
 		return cni.Attachment{}, false
 	}
