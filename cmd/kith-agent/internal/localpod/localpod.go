@@ -47,7 +47,7 @@ type Node struct {
 	Reserved cni.ReservedPorts
 }
 
-// attachmentOf returns the pod's attachment, which must have one of the IPs in the pod's status.
+// attachmentOf returns the attachment that has the pod's name and one of the IPs in the pod's status.
 func (n Node) attachmentOf(p Pod) (cni.Attachment, bool) {
 	inStatus := func(addr netip.Addr) bool { return slices.Contains(p.Addresses, addr) }
 	for _, a := range n.Attachments {

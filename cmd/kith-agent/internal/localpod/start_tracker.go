@@ -18,8 +18,8 @@ import (
 const (
 	// startGracePeriod is how long the ADDs of a pod may fail or hang before it is reported.
 	startGracePeriod = 20 * time.Second
-	// retryWindow is how long a failure stays relevant without another ADD. The kubelet retries a sandbox every 10 to
-	// 15 seconds.
+	// failureExpiry is how long a failed ADD is remembered if no further ADD follows. The kubelet retries a sandbox
+	// every 10 to 15 seconds.
 	retryWindow = 30 * time.Second
 )
 
@@ -51,8 +51,8 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	t.pods[pod] = a
 }
 
-// Finish records the result of an ADD that has started. A success keeps the history, because the CNI binary can still
-// fail afterward.
+// Finish records the result of an ADD that has started. A success does not clear the history, because the CNI binary
+// can still fail after the agent has done its part.
 func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	a := t.pods[pod]
 	a.running, a.lastErr = a.running-1, nil
