@@ -84,7 +84,7 @@ func podReportMutants() []mutant {
 		},
 		{
 			name: "a failed pod start is reported forever", file: starts,
-			right: "!wanted || !a.active(now)", wrong: "!wanted",
+			right: "!wanted || !a.runningOrRecentlyFailed(now)", wrong: "!wanted",
 			pkg: "./cmd/kith-agent/internal/localpod", test: test, says: "no further attempt",
 		},
 		{

@@ -50,7 +50,7 @@ func TestCheckerReportsPodProblemsAfterGracePeriod(t *testing.T) {
 	expect(3*attachmentGracePeriod, start.Add(4*attachmentGracePeriod))
 }
 
-func TestForwardsSkipsReservedPortsAndUnattachedPods(t *testing.T) {
+func TestReservedPortsAndUnattachedPodsAreNotForwarded(t *testing.T) {
 	web, foreign := newPod("web", "10.1.0.2"), newPod("foreign", "10.1.0.3")
 	web.Addresses = append(web.Addresses, netip.MustParseAddr("fd00::2"))
 	web.HostPorts = []cni.HostPort{{Protocol: "tcp", Port: 80}, {Protocol: "udp", Port: 80}, {Protocol: "tcp", Port: 81, HostIP: netip.IPv4Unspecified()}}

@@ -20,7 +20,7 @@ const (
 	startGracePeriod = 20 * time.Second
 	// failureExpiry is how long a failed ADD is remembered if no further ADD follows. The kubelet retries a sandbox
 	// every 10 to 15 seconds.
-	retryWindow = 30 * time.Second
+	failureExpiry = 30 * time.Second
 )
 
 // StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for
@@ -34,8 +34,8 @@ type addHistory struct {
 	lastErr                            error // error of the last ADD that finished
 }
 
-func (a addHistory) active(now time.Time) bool {
-	return a.running > 0 || now.Sub(a.lastFailure) < retryWindow
+func (a addHistory) runningOrRecentlyFailed(now time.Time) bool {
+	return a.running > 0 || now.Sub(a.lastFailure) < failureExpiry
 }
 
 // Start records that an ADD of the pod has started.
@@ -43,7 +43,7 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	if t.pods == nil {
 		t.pods = map[cni.Pod]addHistory{}
 	}
-	maps.DeleteFunc(t.pods, func(_ cni.Pod, a addHistory) bool { return !a.active(now) })
+	maps.DeleteFunc(t.pods, func(_ cni.Pod, a addHistory) bool { return !a.runningOrRecentlyFailed(now) })
 	a := t.pods[pod]
 	a.firstStart = cmp.Or(a.firstStart, now)
 	a.lastStart = now
@@ -82,7 +82,7 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 		// is missing from the API is reported only if it is static or has had several attempts.
 		wanted := inAPI || isStaticPod(pod) || a.failures+a.running > 1
 		switch {
-		case !wanted || !a.active(now):
+		case !wanted || !a.runningOrRecentlyFailed(now):
 			continue
 		case a.lastErr != nil && now.Sub(a.firstStart) >= startGracePeriod:
 			p.Detail = fmt.Sprintf("CNI ADD fails: %v", a.lastErr)
