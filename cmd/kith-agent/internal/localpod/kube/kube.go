@@ -28,7 +28,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-const multusDefaultNetwork = "v1.multus-cni.io/default-network"
+const multusDefaultNetworkAnnotation = "v1.multus-cni.io/default-network"
 
 // Watch watches the pods of a node. It is safe for concurrent use.
 type Watch struct{ informer cache.SharedIndexInformer }
@@ -108,7 +108,7 @@ func toLocalPod(p *corev1.Pod) *localpod.Pod {
 	})
 	pod := &localpod.Pod{
 		Namespace: p.Namespace, Name: p.Name,
-		NeedsAttachment: p.DeletionTimestamp == nil && !noSandbox && p.Annotations[multusDefaultNetwork] == "",
+		NeedsAttachment: p.DeletionTimestamp == nil && !noSandbox && p.Annotations[multusDefaultNetworkAnnotation] == "",
 	}
 	for _, ip := range p.Status.PodIPs {
 		if addr, err := netip.ParseAddr(ip.IP); err == nil {

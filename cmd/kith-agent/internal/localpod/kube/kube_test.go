@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestToLocalPodTranslatesSpecAndStatus(t *testing.T) {
+func TestAPIPodIsConvertedToLocalPod(t *testing.T) {
 	for text, want := range map[string]*localpod.Pod{
 		`spec: {hostNetwork: true}`:                                                  nil,
 		`status: {phase: Succeeded}`:                                                 nil,
