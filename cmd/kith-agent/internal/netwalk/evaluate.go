@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
-// Netfilter's verdict codes. Those of nftables (unix.NFT_JUMP and so on) are negative.
+// Netfilter's verdict codes NF_DROP and NF_ACCEPT. The nftables verdict codes (unix.NFT_JUMP and so on) are negative,
+// so both kinds fit in one field.
 const (
 	codeDrop   = 0
 	codeAccept = 1
@@ -25,7 +26,8 @@ type verdict struct {
 	rule  rule
 }
 
-// runBaseChain evaluates a base chain. It returns a findingError unless the chain accepts the packet.
+// runBaseChain evaluates a base chain. Unless the chain accepts the packet, it returns a findingError that describes
+// why not.
 func (w *walk) runBaseChain(c baseChain) (verdict, error) {
 	v, err := w.runChain(c, c.nftObject)
 	switch {
@@ -134,11 +136,12 @@ func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
 	}
 }
 
-// mismatch stops evaluating a rule whose condition is false.
+// markNoMatch stops evaluating a rule whose condition is false.
 func (e *ruleEval) mismatch() { e.verdict.code = unix.NFT_BREAK }
 
-// statementApplies reports whether a statement takes effect. After an uncertain condition, the walk tries both
-// outcomes. It branches only here, so rules that just log or count add no alternatives.
+// statementApplies reports whether a statement takes effect. If an earlier condition of the rule could not be
+// evaluated, the simulation is run once for each outcome. Branching here instead of at the condition means that rules
+// that only log or count cause no extra runs.
 func (e *ruleEval) statementApplies() bool {
 	if e.uncertain && e.alternatives.choose(2) == 1 {
 		e.mismatch()
@@ -168,7 +171,8 @@ func (e *ruleEval) notrack() {
 	}
 }
 
-// assign stores a constant or a map's value in a register. In the verdict register, it becomes the rule's verdict.
+// assignRegister stores a constant or a map's value in a register. A value for the verdict register becomes the rule's
+// verdict.
 func (e *ruleEval) assign(register uint32, data nfnetlink.Attributes) {
 	if register != unix.NFT_REG_VERDICT {
 		e.registers.store(register, data.Bytes(unix.NFTA_DATA_VALUE))
@@ -184,8 +188,9 @@ func (e *ruleEval) assign(register uint32, data nfnetlink.Attributes) {
 	e.setVerdict(code)
 }
 
-// numgen tries every value that the numgen expression can yield, as for a load balancer's choice of endpoint. A larger
-// modulus expresses a probability, so its value stays unknown.
+// evalNumgen makes the simulation run once for every value that the numgen expression can yield, as for a load
+// balancer's choice of endpoint. A modulus above maxEndpoints is assumed to express a probability, and the value stays
+// unknown.
 func (e *ruleEval) numgen(x nfnetlink.Expression) {
 	const maxEndpoints = 5000
 	var value []byte
@@ -196,7 +201,7 @@ func (e *ruleEval) numgen(x nfnetlink.Expression) {
 }
 
 func (e *ruleEval) bitwise(x nfnetlink.Expression) {
-	// a shift has no mask or xor, and yields an unknown value
+	// A shift operation has no mask or xor attribute, so its result is stored as unknown.
 	mask, xor := x.DataValue(unix.NFTA_BITWISE_MASK), x.DataValue(unix.NFTA_BITWISE_XOR)
 	value := e.registers.load(x.Uint32(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
 	for i := range value {
@@ -205,7 +210,8 @@ func (e *ruleEval) bitwise(x nfnetlink.Expression) {
 	e.registers.store(x.Uint32(unix.NFTA_BITWISE_DREG), value)
 }
 
-// byteOrder converts one 32-bit value to big-endian, as nft does for an ordered comparison of a length or mark.
+// evalByteOrder converts one 32-bit value to big-endian. nft emits this conversion before an ordered comparison of a
+// length or mark.
 func (e *ruleEval) byteOrder(x nfnetlink.Expression) {
 	var converted []byte
 	value := e.registers.load(x.Uint32(unix.NFTA_BYTEORDER_SREG), int(x.Uint32(unix.NFTA_BYTEORDER_LEN)))

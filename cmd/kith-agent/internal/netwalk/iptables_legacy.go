@@ -27,10 +27,11 @@ const (
 	legacyAcceptVerdict = -codeAccept - 1
 )
 
-// legacyHooks returns, for each hook, an iptables-legacy table that has rules or a drop policy there. Empty tables are
-// common, because listing a table creates it.
+// legacyTablesByHook returns, for each hook, the name of an iptables-legacy table that has rules or a drop policy at
+// that hook. Empty tables are ignored: they are common, because merely listing a table creates it.
 func legacyHooks(family uint8) (map[uint32]string, error) {
-	// A policy is a struct ipt_entry or ip6t_entry, a struct xt_entry_target, and the verdict.
+	// A chain's policy is stored as a struct ipt_entry (112 bytes) or ip6t_entry (168 bytes), followed by a struct
+	// xt_entry_target (32 bytes) and the verdict.
 	file, level, verdictOffset := "ip_tables_names", unix.SOL_IP, 112+32
 	if family == unix.AF_INET6 {
 		file, level, verdictOffset = "ip6_tables_names", unix.SOL_IPV6, 168+32

@@ -12,7 +12,7 @@ import (
 )
 
 // kernelReader reads the routes and nftables rules of one network namespace for one address family. It caches what it
-// reads, so that repeated walks see the same state.
+// reads, so that all simulation runs for a connection see the same state.
 type kernelReader struct {
 	family                   uint8 // AF_INET or AF_INET6, which equal NFPROTO_IPV4 and NFPROTO_IPV6
 	netfilterConn, routeConn *netlink.Conn

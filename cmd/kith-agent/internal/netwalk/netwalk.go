@@ -5,7 +5,7 @@
 // connection.
 //
 // Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is
-// unknown unless all alternatives agree. The work for one connection is bounded by maxSteps.
+// unknown unless all alternatives agree. The work for one connection is bounded by maxRuleEvaluations.
 //
 // Out of scope: Kith's policy tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy
 // rules are detected but not evaluated.
@@ -26,7 +26,7 @@ type Connection struct {
 	Source   netip.Addr
 	// Dialed is the destination before DNAT, and Target the one after it.
 	Dialed, Target netip.AddrPort
-	// Masquerade reports that the source is translated to the address of the outgoing interface.
+	// Masquerade is set if the source is translated to the address of the outgoing interface.
 	Masquerade     bool
 	Client, Server Side
 }
@@ -37,11 +37,12 @@ type Side struct {
 	Local bool
 	// Interfaces lists the interfaces through which the client or server can be reached.
 	Interfaces []string
-	// Multihomed reports whether other interfaces may lead there too, on a path that is unknown to the caller.
+	// Multihomed is set if the client or server may also be reachable through interfaces that are not listed. A route
+	// through another interface is then reported as diverted instead of failed.
 	Multihomed bool
 }
 
-// maxSteps limits the number of rule evaluations for one connection, over all alternatives.
+// maxRuleEvaluations limits the number of rule evaluations for one connection, summed over all simulation runs.
 const maxSteps = 1_000_000
 
 // Walk follows the handshake of a connection through the network namespace of the calling thread.
@@ -86,7 +87,8 @@ func Walk(c Connection) []agentapi.Check {
 	return stopped[:1]
 }
 
-// findingError is an error that stops a walk and carries its result.
+// findingError is an error that ends the simulation early. It carries the check to report, such as the rule that drops
+// the packet.
 type findingError agentapi.Check
 
 func (f findingError) Error() string { return f.Detail }
@@ -102,8 +104,9 @@ func checkFromError(err error) agentapi.Check {
 	return agentapi.Check{Kind: agentapi.CheckFirewall, Result: agentapi.CheckUnknown, Detail: "routes and firewalls were not checked: " + err.Error()}
 }
 
-// alternatives enumerates, depth first, the outcomes of conditions that cannot be evaluated. Each walk replays the
-// previous walk's choices up to the last one that has an untried value.
+// alternatives enumerates, depth first, the outcomes of conditions that cannot be evaluated. The handshake is simulated
+// once per combination. Each run repeats the previous run's choices, but advances the last choice that has an untried
+// value.
 type alternatives struct {
 	choices        []choicePoint
 	position       int
@@ -112,7 +115,7 @@ type alternatives struct {
 
 type choicePoint struct{ selected, valueCount uint32 }
 
-// choose returns the value in [0, n) that the current walk takes at its next choice point.
+// choose returns the value in [0, n) that the current run takes at its next choice point.
 func (a *alternatives) choose(n uint32) uint32 {
 	if a.position == len(a.choices) {
 		a.choices = append(a.choices, choicePoint{valueCount: n})
@@ -121,7 +124,7 @@ func (a *alternatives) choose(n uint32) uint32 {
 	return a.choices[a.position-1].selected
 }
 
-// next prepares the next walk, and reports whether there is one.
+// next prepares the choices for the next run. It returns false once all combinations have been tried.
 func (a *alternatives) next() bool {
 	a.position = 0
 	for i, c := range slices.Backward(a.choices) {

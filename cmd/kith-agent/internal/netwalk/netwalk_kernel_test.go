@@ -70,7 +70,7 @@ func forwardChainScript(rules string) string { return nftChainScript("filter", "
 
 type walkCase struct {
 	name, setup    string
-	dialed, target string // default to the server's port 80
+	dialed, target string // destination before and after DNAT; both default to port 80 of the server
 	fromRouter     bool
 	want           agentapi.CheckResult
 	detail         string
@@ -131,15 +131,15 @@ iptables-nft -A FORWARD -m conntrack --ctstate NEW -m mark ! --mark 0x4000/0x400
 	}
 }
 
-// TestWalkAgreesWithKernel compares each prediction for a router with a real TCP connection.
+// TestPredictedOutcomeMatchesRealConnection compares each prediction for a router with a real TCP connection.
 func TestWalkAgreesWithKernel(t *testing.T) {
 	for _, tt := range walkCases() {
 		t.Run(tt.name, tt.run)
 	}
 }
 
-// TestWalkDetectsIptablesLegacyRules checks that iptables-legacy makes the result unknown only if it has a rule or a
-// drop policy on the packet's path.
+// TestIptablesLegacyRulesMakePredictionUnknown checks that iptables-legacy makes the result unknown only if it has a
+// rule or a drop policy on the packet's path.
 func TestWalkDetectsIptablesLegacyRules(t *testing.T) {
 	if _, err := os.Stat("/proc/net/ip_tables_names"); err != nil {
 		t.Skip("this kernel has no ip_tables")

@@ -57,8 +57,9 @@ func (p packet) networkHeader(protocol uint8) []byte {
 	return slices.Concat(fixed, p.source.Addr().AsSlice(), p.destination.Addr().AsSlice())
 }
 
-// transportHeader returns the predictable start of the transport header. ICMP is an echo request or reply with an
-// arbitrary checksum, because kube-proxy looks up those bytes as the destination port of any protocol.
+// transportHeader returns the leading bytes of the transport header, as far as they can be predicted. For ICMP it
+// returns an echo request or reply with an arbitrary checksum. The checksum must have a value, because kube-proxy's
+// rules read bytes 2 and 3 as the destination port for every protocol.
 func (p packet) transportHeader(protocol uint8) []byte {
 	ports := slices.Concat(bigEndian16(p.source.Port()), bigEndian16(p.destination.Port()))
 	switch protocol {

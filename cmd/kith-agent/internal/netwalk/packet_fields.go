@@ -164,7 +164,7 @@ func (e *ruleEval) conntrackValue(key uint32, t tuple) []byte {
 	return nil
 }
 
-// fib evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
+// evalFIB evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
 // unknown.
 func (e *ruleEval) fib(x nfnetlink.Expression) {
 	flags, address := x.Uint32(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()

@@ -99,7 +99,7 @@ func (k *kernelReader) lookupRoute(l routeQuery) (route, error) { return k.route
 // readRoute sends RTM_GETROUTE. It builds the request by hand because vishvananda/netlink cannot pass the protocol and
 // ports.
 func (k *kernelReader) readRoute(l routeQuery) (route, error) {
-	const offsetType = 7 // in struct rtmsg
+	const offsetType = 7 // offset of rtm_type in struct rtmsg
 	header := zeroPadded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
 	header = append(header, nativeEndian32(unix.RTM_F_LOOKUP_TABLE)...)
 	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
@@ -109,7 +109,7 @@ func (k *kernelReader) readRoute(l routeQuery) (route, error) {
 	m := responses[0]
 	r := route{kind: m.Header[offsetType]}
 	if k.family == unix.AF_INET6 && !r.isLocal() && k.forwardingDisabled(l.in) != "" {
-		// the kernel's IPv6 lookup ignores the forwarding sysctl
+		// The kernel's IPv6 route lookup succeeds even if forwarding is disabled, so report that failure here.
 		return route{}, k.explainRouteError(l, unix.EHOSTUNREACH)
 	}
 	r.source, _ = netip.AddrFromSlice(m.Bytes(unix.RTA_PREFSRC))
@@ -158,7 +158,8 @@ func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
 	return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
 }
 
-// forwardingDisabled returns the sysctl that prevents forwarding from an interface, if there is one.
+// disabledForwardingSysctl returns the name of the sysctl that prevents forwarding from an interface, or "" if
+// forwarding is enabled.
 func (k *kernelReader) forwardingDisabled(in link) string {
 	if in.name == "" {
 		return ""
@@ -177,7 +178,7 @@ func (k *kernelReader) forwardingDisabled(in link) string {
 func (k *kernelReader) describeTable(table uint32) string {
 	text := fmt.Sprint("table ", table)
 	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
-	// on error, name only the table
+	// Ignore errors: without the rules, the description names only the table.
 	rules, _ := nfnetlink.Request(k.routeConn, dump, zeroPadded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
 	var priorities []string
 	for _, r := range rules {
@@ -200,7 +201,7 @@ func (k *kernelReader) linkByName(name string) (link, error) {
 }
 
 func (k *kernelReader) readLink(index uint32, encode func(*netlink.AttributeEncoder)) (link, error) {
-	const offsetType, offsetIndex, offsetFlags = 2, 4, 8 // in struct ifinfomsg
+	const offsetType, offsetIndex, offsetFlags = 2, 4, 8 // field offsets in struct ifinfomsg
 	header := make([]byte, unix.SizeofIfInfomsg)
 	copy(header[offsetIndex:], nativeEndian32(index))
 	responses, err := nfnetlink.Request(k.routeConn, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)

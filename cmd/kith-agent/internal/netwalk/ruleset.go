@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
-// The per-device hooks, numbered after those of the IP layer.
+// Numbers for the per-device (netdev) hooks, which continue after the five IP hooks so that one map can hold all hooks.
 const (
 	hookIngress = 5 // NF_INET_INGRESS
 	hookEgress  = 6
@@ -75,8 +75,7 @@ func (r rule) String() string {
 	return fmt.Sprintf("the rule with handle %d in nftables chain %s", r.Handle, r.chain)
 }
 
-// readBaseChains reads the base chains of all active tables. Of Kith's own tables, it includes only the one for
-// hostPorts.
+// readBaseChains reads the base chains of all active tables. It skips Kith's own tables, except for kith_hostports.
 func (k *kernelReader) readBaseChains() error {
 	everything := func(*netlink.AttributeEncoder) {}
 	tables, err := nfnetlink.NftablesRequest(k.netfilterConn, unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
@@ -99,7 +98,7 @@ func (k *kernelReader) readBaseChains() error {
 		if t := (nftObject{family: m.Header[0], table: m.Text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.Has(unix.NFTA_CHAIN_HOOK) {
 			c := parseBaseChain(t, m.Attributes)
 			at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
-			// as in the kernel, before older chains of equal priority
+			// Insert the chain before older chains of equal priority, which is the kernel's order.
 			k.chainsByHook[c.hook] = slices.Insert(k.chainsByHook[c.hook], at, c)
 		}
 	}

@@ -20,15 +20,15 @@ const (
 // clientPort is an arbitrary ephemeral port for the simulated client.
 const clientPort = 50123
 
-// walk is one simulated handshake through the namespace. Its methods return a findingError when the connection is
-// stopped or diverted.
+// walk is one simulated handshake through the network namespace. Its methods return a findingError when the connection
+// is blocked or diverted.
 type walk struct {
 	Connection
 	kernel       *kernelReader
 	alternatives *alternatives
 	packet       packet
 
-	// original and reply are the tuples of the conntrack entry.
+	// originalTuple and replyTuple are the tuples of the simulated conntrack entry.
 	original, reply tuple
 	connMark        uint32
 
@@ -59,7 +59,7 @@ func (w *walk) handshake() error {
 	return w.send(packet{tuple: w.original, phase: phaseAck}, w.Client, w.Server)
 }
 
-// send takes a packet through all netfilter hooks between two sides.
+// send simulates one packet's way through all netfilter hooks, from one side of the connection to the other.
 func (w *walk) send(p packet, from, to Side) (err error) {
 	w.packet = p
 	if from.Local {
@@ -94,7 +94,7 @@ func (w *walk) send(p packet, from, to Side) (err error) {
 	return w.runHooks(unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING, hookEgress)
 }
 
-// sendLocal takes a locally generated packet up to its final routing decision.
+// sendLocal simulates a locally generated packet up to and including the output hook.
 func (w *walk) sendLocal() error {
 	r, err := w.kernel.lookupRoute(w.currentRouteQuery())
 	if err != nil {
@@ -104,7 +104,7 @@ func (w *walk) sendLocal() error {
 	return w.runHooks(unix.NF_INET_LOCAL_OUT)
 }
 
-// receive takes an incoming packet up to the routing decision.
+// receive simulates an incoming packet up to and including the prerouting hook.
 func (w *walk) receive(from Side) error {
 	back, err := w.kernel.routeFromPort(w.Protocol, w.packet.destination.Port(), w.packet.source)
 	switch {
@@ -242,8 +242,8 @@ func (w *walk) translateSource(hook uint32) error {
 	return nil
 }
 
-// recordUnknown records the first reason why a kind of check is incomplete. The walk continues, since it may still find
-// a definite failure.
+// recordUnknown records the first reason why a kind of check is incomplete. The simulation continues, since it may
+// still find a definite failure.
 func (w *walk) recordUnknown(kind agentapi.CheckKind, detail string) {
 	if !w.hasUnknown(kind) {
 		w.unknownChecks = append(w.unknownChecks, agentapi.Check{Kind: kind, Result: agentapi.CheckUnknown, Detail: detail})

@@ -16,12 +16,13 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 	case xtExtension{"tcp", 0}:
 		matches = e.matchTCP(info)
 	case xtExtension{"udp", 0}:
-		const invert = 8 // struct xt_udp
+		const invert = 8 // field offset in struct xt_udp
 		matches = e.matchPorts(info, info.u8(invert))
 	case xtExtension{"multiport", 1}:
 		matches = e.matchMultiport(info)
 	case xtExtension{"icmp", 0}, xtExtension{"icmp6", 0}:
-		const kind, firstCode, invert, anyKind = 0, 1, 3, 0xff // struct ipt_icmp
+		// three field offsets in struct ipt_icmp, and the type that matches any ICMP message
+		const kind, firstCode, invert, anyKind = 0, 1, 3, 0xff
 		echo := info.u8(kind) == e.packet.transportHeader(e.Protocol)[0] && info.u8(firstCode) == 0
 		matches = (echo || info.u8(kind) == anyKind) != (info.u8(invert) != 0)
 	case xtExtension{"mark", 1}:
@@ -41,11 +42,11 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 }
 
 func matchMark(info cStruct, mark uint32) bool {
-	const value, mask, invert = 0, 4, 8 // struct xt_mark_mtinfo1
+	const value, mask, invert = 0, 4, 8 // field offsets in struct xt_mark_mtinfo1
 	return (mark&info.u32(mask) == info.u32(value)) != (info.u8(invert) != 0)
 }
 
-// matchPorts evaluates the two port ranges with which xt_tcp and xt_udp begin.
+// matchPorts evaluates the source and destination port ranges at the start of struct xt_tcp and struct xt_udp.
 func (e *ruleEval) matchPorts(info cStruct, invert uint8) bool {
 	for i, port := range []uint16{e.packet.source.Port(), e.packet.destination.Port()} {
 		if inside := info.u16(4*i) <= port && port <= info.u16(4*i+2); inside == (invert&(1<<i) != 0) {
@@ -56,14 +57,15 @@ func (e *ruleEval) matchPorts(info cStruct, invert uint8) bool {
 }
 
 func (e *ruleEval) matchTCP(info cStruct) bool {
-	const option, mask, flags, invert, invertFlags = 8, 9, 10, 11, 1 << 2 // struct xt_tcp
+	// four field offsets in struct xt_tcp, and the bit XT_TCP_INV_FLAGS
+	const option, mask, flags, invert, invertFlags = 8, 9, 10, 11, 1 << 2
 	e.uncertain = e.uncertain || info.u8(option) != 0
 	equal := e.packet.phase.tcpFlags()&info.u8(mask) == info.u8(flags)
 	return e.matchPorts(info, info.u8(invert)) && equal != (info.u8(invert)&invertFlags != 0)
 }
 
 func (e *ruleEval) matchMultiport(info cStruct) bool {
-	const direction, count, ports, isRange, invert = 0, 1, 2, 32, 47 // struct xt_multiport_v1
+	const direction, count, ports, isRange, invert = 0, 1, 2, 32, 47 // field offsets in struct xt_multiport_v1
 	const onlySource, onlyDestination = 0, 1
 	source, destination, listed := e.packet.source.Port(), e.packet.destination.Port(), false
 	for i := 0; i < int(info.u8(count)); i++ {
@@ -79,7 +81,8 @@ func (e *ruleEval) matchMultiport(info cStruct) bool {
 }
 
 func (e *ruleEval) matchAddressType(info cStruct) bool {
-	const flags, limitedToInterface = 4, 1<<2 | 1<<3 // struct xt_addrtype_info_v1
+	// a field offset in struct xt_addrtype_info_v1, and the flags XT_ADDRTYPE_LIMIT_IFACE_IN and _OUT
+	const flags, limitedToInterface = 4, 1<<2 | 1<<3
 	if info.u32(flags)&limitedToInterface != 0 {
 		e.uncertain = true
 		return true
@@ -94,10 +97,12 @@ func (e *ruleEval) matchAddressType(info cStruct) bool {
 
 // matchConntrack evaluates the --ctstate option of the conntrack match. Other options make the rule uncertain.
 func (e *ruleEval) matchConntrack(info cStruct) bool {
-	const options, invert, states = 146, 148, 150 // struct xt_conntrack_mtinfo2 and 3
+	// field offsets in struct xt_conntrack_mtinfo2 and xt_conntrack_mtinfo3
+	const options, invert, states = 146, 148, 150
 	const byState, stateAlias = 1 << 0, 1 << 13
 	e.uncertain = e.uncertain || info.u16(options)&^(byState|stateAlias) != 0
-	// In iptables' state mask, the bits for SNAT, DNAT and untracked are two positions higher.
+	// Convert to iptables' state mask, in which the bits for SNAT, DNAT and untracked are two positions higher than in
+	// nftables.
 	state := e.conntrackState()&^stateUntracked | e.conntrackState()&stateUntracked<<2
 	if e.hasConntrackEntry() {
 		state |= e.conntrackStatus() & (statusSNAT | statusDNAT) << 2
@@ -115,14 +120,15 @@ func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
 	case "NOTRACK":
 		e.notrack()
 	case "CT":
-		const flags, zone, notrack = 0, 2, 1<<0 | 1<<1 // struct xt_ct_target_info
+		// two field offsets in struct xt_ct_target_info, and the flags XT_CT_NOTRACK and XT_CT_NOTRACK_ALIAS
+		const flags, zone, notrack = 0, 2, 1<<0 | 1<<1
 		if info.u16(zone) != 0 {
 			e.reportUnsupported("a conntrack zone")
 		} else if info.u16(flags)&notrack != 0 {
 			e.notrack()
 		}
 	case "MARK":
-		const value, mask = 0, 4 // struct xt_mark_tginfo2
+		const value, mask = 0, 4 // field offsets in struct xt_mark_tginfo2
 		e.setMark(&e.packet.mark, nativeEndian32(e.packet.mark&^info.u32(mask)^info.u32(value)))
 	case "DNAT":
 		e.targetDNAT(revision, info)
@@ -132,9 +138,9 @@ func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
 }
 
 func (e *ruleEval) targetDNAT(revision uint32, info cStruct) {
-	flags, firstAddress, firstPort := 0, 4, 36 // struct nf_nat_range
+	flags, firstAddress, firstPort := 0, 4, 36 // field offsets in struct nf_nat_range
 	if revision == 0 {
-		flags, firstAddress, firstPort = 4, 8, 16 // struct nf_nat_ipv4_multi_range_compat
+		flags, firstAddress, firstPort = 4, 8, 16 // field offsets in struct nf_nat_ipv4_multi_range_compat
 	}
 	address, port := e.packet.destination.Addr().AsSlice(), bigEndian16(e.packet.destination.Port())
 	if info.u32(flags)&unix.NF_NAT_RANGE_MAP_IPS != 0 {
