@@ -15,15 +15,15 @@ import (
 // Netfilter's verdict codes NF_DROP and NF_ACCEPT. The nftables verdict codes (unix.NFT_JUMP and so on) are negative,
 // so both kinds fit in one field.
 const (
-	codeDrop   = 0
-	codeAccept = 1
+	verdictDrop   = 0
+	verdictAccept = 1
 )
 
 type verdict struct {
-	code  int32
-	chain string         // target of a jump or goto
-	dnat  netip.AddrPort // the new destination, if the rule translates it
-	rule  rule
+	code       int32
+	chain      string         // target of a jump or goto
+	dnatTarget netip.AddrPort // the new destination, if the rule translates it
+	rule       rule
 }
 
 // runBaseChain evaluates a base chain. Unless the chain accepts the packet, it returns a findingError that describes
@@ -33,7 +33,7 @@ func (w *walk) runBaseChain(c baseChain) (verdict, error) {
 	switch {
 	case err != nil:
 		return v, err
-	case v.code == codeDrop:
+	case v.code == verdictDrop:
 		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `nft -a list chain %s`)", v.rule, w.packet.phase, v.rule.chain)
 	case v.code == unix.NFT_RETURN && c.policyDrop:
 		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "nftables chain %s has policy drop, and no rule accepts %s", c, w.packet.phase)
@@ -49,8 +49,8 @@ func (w *walk) runChain(base baseChain, chain nftObject) (verdict, error) {
 		return verdict{}, err
 	}
 	for _, r := range rules {
-		if w.alternatives.rulesEvaluated++; w.alternatives.rulesEvaluated > maxSteps {
-			return verdict{}, fmt.Errorf("the nftables ruleset needs more than %d rule evaluations", maxSteps)
+		if w.alternatives.rulesEvaluated++; w.alternatives.rulesEvaluated > maxRuleEvaluations {
+			return verdict{}, fmt.Errorf("the nftables ruleset needs more than %d rule evaluations", maxRuleEvaluations)
 		}
 		e := ruleEval{walk: w, base: base, verdict: verdict{code: unix.NFT_CONTINUE, rule: r}}
 		v, err := e.evalRule()
@@ -98,33 +98,33 @@ func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
 	case "exthdr", "rt", "socket", "hash", "osf", "xfrm", "tunnel", "inner":
 		e.registers = registers{}
 	case "meta":
-		e.meta(x)
+		e.evalMeta(x)
 	case "payload":
-		e.payload(x)
+		e.evalPayload(x)
 	case "ct":
-		e.conntrack(x)
+		e.evalCT(x)
 	case "fib":
-		e.fib(x)
+		e.evalFIB(x)
 	case "numgen":
-		e.numgen(x)
+		e.evalNumgen(x)
 	case "immediate":
-		e.assign(x.Uint32(unix.NFTA_IMMEDIATE_DREG), x.Nested(unix.NFTA_IMMEDIATE_DATA))
+		e.assignRegister(x.Uint32(unix.NFTA_IMMEDIATE_DREG), x.Nested(unix.NFTA_IMMEDIATE_DATA))
 	case "bitwise":
-		e.bitwise(x)
+		e.evalBitwise(x)
 	case "byteorder":
-		e.byteOrder(x)
+		e.evalByteOrder(x)
 	case "cmp":
-		e.compare(x)
+		e.evalCmp(x)
 	case "range":
-		e.inRange(x)
+		e.evalRange(x)
 	case "lookup":
-		e.lookupSet(x)
+		e.evalLookup(x)
 	case "reject":
-		e.setVerdict(codeDrop)
+		e.setVerdict(verdictDrop)
 	case "notrack":
-		e.notrack()
+		e.applyNotrack()
 	case "nat":
-		e.nat(x)
+		e.evalNAT(x)
 	case "redir", "tproxy":
 		e.reportRedirect()
 	case "match":
@@ -137,14 +137,14 @@ func (e *ruleEval) evalExpression(x nfnetlink.Expression) {
 }
 
 // markNoMatch stops evaluating a rule whose condition is false.
-func (e *ruleEval) mismatch() { e.verdict.code = unix.NFT_BREAK }
+func (e *ruleEval) markNoMatch() { e.verdict.code = unix.NFT_BREAK }
 
 // statementApplies reports whether a statement takes effect. If an earlier condition of the rule could not be
 // evaluated, the simulation is run once for each outcome. Branching here instead of at the condition means that rules
 // that only log or count cause no extra runs.
 func (e *ruleEval) statementApplies() bool {
 	if e.uncertain && e.alternatives.choose(2) == 1 {
-		e.mismatch()
+		e.markNoMatch()
 		return false
 	}
 	e.uncertain = false
@@ -165,22 +165,22 @@ func (e *ruleEval) reportRedirect() {
 	e.err = newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
 }
 
-func (e *ruleEval) notrack() {
-	if e.base.beforeConntrack() && e.statementApplies() {
+func (e *ruleEval) applyNotrack() {
+	if e.base.runsBeforeConntrack() && e.statementApplies() {
 		e.packet.untracked = true
 	}
 }
 
 // assignRegister stores a constant or a map's value in a register. A value for the verdict register becomes the rule's
 // verdict.
-func (e *ruleEval) assign(register uint32, data nfnetlink.Attributes) {
+func (e *ruleEval) assignRegister(register uint32, data nfnetlink.Attributes) {
 	if register != unix.NFT_REG_VERDICT {
 		e.registers.store(register, data.Bytes(unix.NFTA_DATA_VALUE))
 		return
 	}
 	v := data.Nested(unix.NFTA_DATA_VERDICT)
 	code := int32(v.Uint32(unix.NFTA_VERDICT_CODE))
-	if code > codeAccept {
+	if code > verdictAccept {
 		e.reportUnsupported("queue")
 		return
 	}
@@ -191,7 +191,7 @@ func (e *ruleEval) assign(register uint32, data nfnetlink.Attributes) {
 // evalNumgen makes the simulation run once for every value that the numgen expression can yield, as for a load
 // balancer's choice of endpoint. A modulus above maxEndpoints is assumed to express a probability, and the value stays
 // unknown.
-func (e *ruleEval) numgen(x nfnetlink.Expression) {
+func (e *ruleEval) evalNumgen(x nfnetlink.Expression) {
 	const maxEndpoints = 5000
 	var value []byte
 	if n := x.Uint32(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
@@ -200,7 +200,7 @@ func (e *ruleEval) numgen(x nfnetlink.Expression) {
 	e.registers.store(x.Uint32(unix.NFTA_NG_DREG), value)
 }
 
-func (e *ruleEval) bitwise(x nfnetlink.Expression) {
+func (e *ruleEval) evalBitwise(x nfnetlink.Expression) {
 	// A shift operation has no mask or xor attribute, so its result is stored as unknown.
 	mask, xor := x.DataValue(unix.NFTA_BITWISE_MASK), x.DataValue(unix.NFTA_BITWISE_XOR)
 	value := e.registers.load(x.Uint32(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
@@ -212,7 +212,7 @@ func (e *ruleEval) bitwise(x nfnetlink.Expression) {
 
 // evalByteOrder converts one 32-bit value to big-endian. nft emits this conversion before an ordered comparison of a
 // length or mark.
-func (e *ruleEval) byteOrder(x nfnetlink.Expression) {
+func (e *ruleEval) evalByteOrder(x nfnetlink.Expression) {
 	var converted []byte
 	value := e.registers.load(x.Uint32(unix.NFTA_BYTEORDER_SREG), int(x.Uint32(unix.NFTA_BYTEORDER_LEN)))
 	if len(value) == wordSize && x.Uint32(unix.NFTA_BYTEORDER_SIZE) == wordSize {
@@ -221,7 +221,7 @@ func (e *ruleEval) byteOrder(x nfnetlink.Expression) {
 	e.registers.store(x.Uint32(unix.NFTA_BYTEORDER_DREG), converted)
 }
 
-func (e *ruleEval) compare(x nfnetlink.Expression) {
+func (e *ruleEval) evalCmp(x nfnetlink.Expression) {
 	constant := x.DataValue(unix.NFTA_CMP_DATA)
 	value := e.registers.load(x.Uint32(unix.NFTA_CMP_SREG), len(constant))
 	order := bytes.Compare(value, constant)
@@ -232,28 +232,28 @@ func (e *ruleEval) compare(x nfnetlink.Expression) {
 	if op := x.Uint32(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(matches)) {
 		e.uncertain = true
 	} else if !matches[op] {
-		e.mismatch()
+		e.markNoMatch()
 	}
 }
 
-func (e *ruleEval) inRange(x nfnetlink.Expression) {
+func (e *ruleEval) evalRange(x nfnetlink.Expression) {
 	from, to := x.DataValue(unix.NFTA_RANGE_FROM_DATA), x.DataValue(unix.NFTA_RANGE_TO_DATA)
 	value := e.registers.load(x.Uint32(unix.NFTA_RANGE_SREG), len(from))
 	inside := bytes.Compare(from, value) <= 0 && bytes.Compare(value, to) <= 0
 	if value == nil {
 		e.uncertain = true
 	} else if inside != (x.Uint32(unix.NFTA_RANGE_OP) == unix.NFT_RANGE_EQ) {
-		e.mismatch()
+		e.markNoMatch()
 	}
 }
 
-func (e *ruleEval) lookupSet(x nfnetlink.Expression) {
+func (e *ruleEval) evalLookup(x nfnetlink.Expression) {
 	set, isMap := e.base.inSameTable(x.Text(unix.NFTA_LOOKUP_SET)), x.Has(unix.NFTA_LOOKUP_DREG)
-	size, err := e.kernel.keySizes.get(set, e.kernel.readKeySize)
+	size, err := e.kernel.keySizeBySet.get(set, e.kernel.readKeySize)
 	var element nfnetlink.Attributes
 	key := e.registers.load(x.Uint32(unix.NFTA_LOOKUP_SREG), int(size))
 	if key != nil {
-		element, err = e.kernel.elements.get(elementKey{set, string(key)}, e.kernel.readElement)
+		element, err = e.kernel.setElements.get(elementKey{set, string(key)}, e.kernel.readElement)
 	}
 	switch inverted := x.Uint32(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0; {
 	case err != nil:
@@ -263,13 +263,13 @@ func (e *ruleEval) lookupSet(x nfnetlink.Expression) {
 	case key == nil:
 		e.uncertain = true
 	case (element != nil) == inverted:
-		e.mismatch()
+		e.markNoMatch()
 	case isMap:
-		e.assign(x.Uint32(unix.NFTA_LOOKUP_DREG), element.Nested(unix.NFTA_SET_ELEM_DATA))
+		e.assignRegister(x.Uint32(unix.NFTA_LOOKUP_DREG), element.Nested(unix.NFTA_SET_ELEM_DATA))
 	}
 }
 
-func (e *ruleEval) nat(x nfnetlink.Expression) {
+func (e *ruleEval) evalNAT(x nfnetlink.Expression) {
 	if family := x.Uint32(unix.NFTA_NAT_FAMILY); family != uint32(e.kernel.family) && family != unix.NFPROTO_INET {
 		return
 	}
@@ -280,15 +280,15 @@ func (e *ruleEval) nat(x nfnetlink.Expression) {
 	if x.Has(unix.NFTA_NAT_REG_PROTO_MIN) {
 		port = e.registers.load(x.Uint32(unix.NFTA_NAT_REG_PROTO_MIN), len(port))
 	}
-	e.dnat(address, port)
+	e.applyDNAT(address, port)
 }
 
-func (e *ruleEval) dnat(address, port []byte) {
+func (e *ruleEval) applyDNAT(address, port []byte) {
 	to, known := netip.AddrFromSlice(address)
 	if !known || port == nil {
 		e.reportUnsupported("DNAT to an unpredictable address")
 		return
 	}
-	e.verdict.dnat = netip.AddrPortFrom(to, binary.BigEndian.Uint16(port))
-	e.setVerdict(codeAccept)
+	e.verdict.dnatTarget = netip.AddrPortFrom(to, binary.BigEndian.Uint16(port))
+	e.setVerdict(verdictAccept)
 }

@@ -13,10 +13,10 @@ import (
 
 // The socket options of ip_tables and ip6_tables, and offsets in struct ipt_getinfo and struct ipt_get_entries.
 const (
-	legacyGetInfo    = 64
-	legacyGetEntries = 65
+	sockoptGetInfo    = 64
+	sockoptGetEntries = 65
 
-	legacyNameSize     = 32
+	tableNameSize      = 32
 	offsetValidHooks   = 32
 	offsetHookEntries  = 36
 	offsetHookPolicies = 56
@@ -24,12 +24,12 @@ const (
 	getinfoSize        = 84
 	offsetEntries      = 40
 
-	legacyAcceptVerdict = -codeAccept - 1
+	legacyAcceptVerdict = -verdictAccept - 1
 )
 
 // legacyTablesByHook returns, for each hook, the name of an iptables-legacy table that has rules or a drop policy at
 // that hook. Empty tables are ignored: they are common, because merely listing a table creates it.
-func legacyHooks(family uint8) (map[uint32]string, error) {
+func legacyTablesByHook(family uint8) (map[uint32]string, error) {
 	// A chain's policy is stored as a struct ipt_entry (112 bytes) or ip6t_entry (168 bytes), followed by a struct
 	// xt_entry_target (32 bytes) and the verdict.
 	file, level, verdictOffset := "ip_tables_names", unix.SOL_IP, 112+32
@@ -50,12 +50,12 @@ func legacyHooks(family uint8) (map[uint32]string, error) {
 	used := map[uint32]string{}
 	for name := range strings.FieldsSeq(string(names)) {
 		info := cStruct(zeroPadded([]byte(name), getinfoSize))
-		if err := getsockopt(fd, level, legacyGetInfo, info); err != nil {
+		if err := getsockopt(fd, level, sockoptGetInfo, info); err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}
 		entries := cStruct(zeroPadded([]byte(name), offsetEntries+int(info.u32(offsetTableSize))))
-		copy(entries[legacyNameSize:], info[offsetTableSize:])
-		if err := getsockopt(fd, level, legacyGetEntries, entries); err != nil {
+		copy(entries[tableNameSize:], info[offsetTableSize:])
+		if err := getsockopt(fd, level, sockoptGetEntries, entries); err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}
 		for hook := range unix.NF_INET_NUMHOOKS {

@@ -20,17 +20,17 @@ type kernelReader struct {
 	chainsByHook      map[uint32][]baseChain // base chains by hook, sorted by priority
 	legacyTableByHook map[uint32]string      // by hook, the name of an iptables-legacy table that has rules there
 	rulesByChain      cache[nftObject, []rule]
-	keySizes          cache[nftObject, uint32]
-	elements          cache[elementKey, nfnetlink.Attributes]
+	keySizeBySet      cache[nftObject, uint32]
+	setElements       cache[elementKey, nfnetlink.Attributes]
 	routes            cache[routeQuery, route]
 }
 
-func openKernelReader(like netip.Addr) (k *kernelReader, err error) {
+func openKernelReader(familyAddr netip.Addr) (k *kernelReader, err error) {
 	k = &kernelReader{family: unix.AF_INET}
-	if like.Is6() {
+	if familyAddr.Is6() {
 		k.family = unix.AF_INET6
 	}
-	if k.legacyTableByHook, err = legacyHooks(k.family); err != nil {
+	if k.legacyTableByHook, err = legacyTablesByHook(k.family); err != nil {
 		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
 	}
 	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {

@@ -43,7 +43,7 @@ type Side struct {
 }
 
 // maxRuleEvaluations limits the number of rule evaluations for one connection, summed over all simulation runs.
-const maxSteps = 1_000_000
+const maxRuleEvaluations = 1_000_000
 
 // Walk follows the handshake of a connection through the network namespace of the calling thread.
 func Walk(c Connection) []agentapi.Check {
@@ -53,27 +53,27 @@ func Walk(c Connection) []agentapi.Check {
 	}
 	defer k.close()
 	var (
-		options  alternatives
-		passed   []agentapi.Check
-		stopped  []agentapi.Check
-		balanced error
+		options          alternatives
+		passed           []agentapi.Check
+		stopped          []agentapi.Check
+		otherEndpointErr error
 	)
 	for more := true; more; more = options.next() {
 		w := walk{Connection: c, kernel: k, alternatives: &options}
-		switch err := w.handshake(); {
-		case options.rulesEvaluated > maxSteps:
+		switch err := w.simulateHandshake(); {
+		case options.rulesEvaluated > maxRuleEvaluations:
 			return []agentapi.Check{checkFromError(err)}
 		case err == nil:
 			passed = w.successChecks()
 		case w.choseOtherEndpoint:
-			balanced = err
+			otherEndpointErr = err
 		default:
 			stopped = append(stopped, checkFromError(err))
 		}
 	}
 	switch {
 	case len(stopped) == 0 && passed == nil:
-		return []agentapi.Check{checkFromError(balanced)}
+		return []agentapi.Check{checkFromError(otherEndpointErr)}
 	case len(stopped) == 0:
 		return passed
 	}
@@ -108,25 +108,25 @@ func checkFromError(err error) agentapi.Check {
 // once per combination. Each run repeats the previous run's choices, but advances the last choice that has an untried
 // value.
 type alternatives struct {
-	choices        []choicePoint
-	position       int
-	rulesEvaluated int
+	choices         []choicePoint
+	nextChoiceIndex int
+	rulesEvaluated  int
 }
 
 type choicePoint struct{ selected, valueCount uint32 }
 
 // choose returns the value in [0, n) that the current run takes at its next choice point.
 func (a *alternatives) choose(n uint32) uint32 {
-	if a.position == len(a.choices) {
+	if a.nextChoiceIndex == len(a.choices) {
 		a.choices = append(a.choices, choicePoint{valueCount: n})
 	}
-	a.position++
-	return a.choices[a.position-1].selected
+	a.nextChoiceIndex++
+	return a.choices[a.nextChoiceIndex-1].selected
 }
 
 // next prepares the choices for the next run. It returns false once all combinations have been tried.
 func (a *alternatives) next() bool {
-	a.position = 0
+	a.nextChoiceIndex = 0
 	for i, c := range slices.Backward(a.choices) {
 		if c.selected+1 < c.valueCount {
 			a.choices[i].selected++

@@ -69,11 +69,11 @@ func nftChainScript(kind, hook string, priority int, rules string) string {
 func forwardChainScript(rules string) string { return nftChainScript("filter", "forward", 0, rules) }
 
 type walkCase struct {
-	name, setup    string
-	dialed, target string // destination before and after DNAT; both default to port 80 of the server
-	fromRouter     bool
-	want           agentapi.CheckResult
-	detail         string
+	name, setupScript string
+	dialed, target    string // destination before and after DNAT; both default to port 80 of the server
+	fromRouter        bool
+	want              agentapi.CheckResult
+	wantDetail        string
 }
 
 func walkCases() []walkCase {
@@ -86,53 +86,53 @@ func walkCases() []walkCase {
 	)
 	dnat := nftChainScript("nat", "prerouting", -100, dnatToServerRule)
 	return []walkCase{
-		{name: "no rules", want: passed, detail: "route (dev r2) and return route (dev r1)"},
-		{name: "VPN table", setup: vpnRouteScript + "10.0.2.0/24", want: failed, detail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
-		{name: "VPN takes replies", setup: vpnRouteScript + "10.0.1.0/24", want: failed, detail: "instead of r1"},
-		{name: "blackhole", setup: "ip route add blackhole 10.0.2.2", want: failed, detail: "blackhole"},
-		{name: "rule by port", setup: "ip rule add ipproto tcp dport 80 prohibit", want: failed, detail: "prohibit"},
-		{name: "rule by mark", setup: nftChainScript("filter", "prerouting", -150, "meta mark set 7") + "ip rule add fwmark 7 prohibit", want: failed, detail: "mark 0x7"},
-		{name: "no forwarding", setup: "echo 0 >/proc/sys/net/ipv4/conf/r2/forwarding", want: failed, detail: "r2/forwarding is 0"},
-		{name: "no IPv6 forwarding", setup: "echo 0 >/proc/sys/net/ipv6/conf/all/forwarding", target: server6, want: failed, detail: "forwarding is 0"},
-		{name: "interface down", setup: "ip link set r1 down", want: failed, detail: "r1 is down"},
-		{name: "drop policy", setup: forwardChainScript("policy drop"), want: failed, detail: "inet other forward_filter has policy drop"},
-		{name: "dormant table", setup: forwardChainScript("drop") + "nft 'add table inet other { flags dormant; }'", want: passed},
-		{name: "stateless", setup: forwardChainScript("policy drop; tcp dport 80 accept"), want: failed, detail: "the reply"},
-		{name: "stateful", setup: forwardChainScript(`policy drop; ct state vmap { established: accept, invalid: drop }; iifname "r*" tcp dport { 22, 80 } accept`), want: passed},
-		{name: "near misses", setup: forwardChainScript("tcp dport { 70-79, 81-90 } drop; udp dport 80 drop; ip saddr != 10.0.0.0/22 drop; meta length > 1300 drop"), want: passed},
-		{name: "interval", setup: forwardChainScript("tcp dport { 1-9, 70-80 } reject"), want: failed, detail: "nft -a list chain inet other forward_filter"},
-		{name: "concatenation", setup: forwardChainScript("ip daddr . tcp dport { 10.0.2.0/24 . 70-90 } drop"), want: failed},
-		{name: "catch-all", setup: forwardChainScript("tcp dport vmap { 22: accept, *: drop }"), want: failed},
-		{name: "IPv6 drop", setup: forwardChainScript("ip6 daddr fd00:2::/64 tcp dport != 1-79 drop"), target: server6, want: failed},
-		{name: "IPv6 reverse path", setup: nftChainScript("filter", "prerouting", 0, "ip protocol tcp drop; tcp dport 80 fib saddr . iif oif missing drop"), target: server6, want: passed},
-		{name: "netdev", setup: "nft 'table netdev n { chain c { type filter hook ingress device r2 priority 0; tcp sport 80 drop; }; }'", want: failed, detail: "the reply"},
-		{name: "rate limit", setup: forwardChainScript("limit rate over 5/second drop"), want: unknown, detail: "cannot evaluate"},
-		{name: "harmless limit", setup: forwardChainScript("limit rate 5/second counter; limit rate 5/second accept"), want: passed},
-		{name: "input", setup: nftChainScript("filter", "input", 0, "tcp dport 80 drop"), target: router, want: failed},
-		{name: "not forwarded", setup: forwardChainScript("drop"), target: router, want: passed, detail: "route (local)"},
-		{name: "loopback", setup: nftChainScript("filter", "input", 0, "policy drop; iif lo accept"), fromRouter: true, target: router, want: passed},
-		{name: "output", setup: nftChainScript("filter", "output", 0, "oifname r2 drop"), fromRouter: true, want: failed},
-		{name: "DNAT", setup: dnat + forwardChainScript("policy drop; tcp dport 81 drop; ct status dnat ct original ip daddr 10.96.0.1 accept"), dialed: service, want: passed, detail: "DNAT from"},
-		{name: "local DNAT", setup: nftChainScript("nat", "output", -100, "fib daddr type local "+dnatToServerRule), fromRouter: true, dialed: "10.0.1.1:81", want: passed},
-		{name: "before DNAT", setup: dnat + nftChainScript("filter", "prerouting", -300, "tcp dport 81 drop"), dialed: service, want: failed},
-		{name: "missing DNAT", dialed: service, want: failed, detail: "no NAT rule"},
-		{name: "unexpected DNAT", setup: dnat, target: "10.0.2.2:81", want: diverted},
-		{name: "load balancer", setup: nftChainScript("nat", "prerouting", -100, "dnat ip to numgen random mod 2 map { 0: 10.0.2.1, 1: 10.0.2.2 }"), dialed: "10.96.0.1:80", want: passed},
-		{name: "iptables DNAT", setup: `iptables-nft -t nat -N PORTS
+		{name: "no rules", want: passed, wantDetail: "route (dev r2) and return route (dev r1)"},
+		{name: "VPN table", setupScript: vpnRouteScript + "10.0.2.0/24", want: failed, wantDetail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
+		{name: "VPN takes replies", setupScript: vpnRouteScript + "10.0.1.0/24", want: failed, wantDetail: "instead of r1"},
+		{name: "blackhole", setupScript: "ip route add blackhole 10.0.2.2", want: failed, wantDetail: "blackhole"},
+		{name: "rule by port", setupScript: "ip rule add ipproto tcp dport 80 prohibit", want: failed, wantDetail: "prohibit"},
+		{name: "rule by mark", setupScript: nftChainScript("filter", "prerouting", -150, "meta mark set 7") + "ip rule add fwmark 7 prohibit", want: failed, wantDetail: "mark 0x7"},
+		{name: "no forwarding", setupScript: "echo 0 >/proc/sys/net/ipv4/conf/r2/forwarding", want: failed, wantDetail: "r2/forwarding is 0"},
+		{name: "no IPv6 forwarding", setupScript: "echo 0 >/proc/sys/net/ipv6/conf/all/forwarding", target: server6, want: failed, wantDetail: "forwarding is 0"},
+		{name: "interface down", setupScript: "ip link set r1 down", want: failed, wantDetail: "r1 is down"},
+		{name: "drop policy", setupScript: forwardChainScript("policy drop"), want: failed, wantDetail: "inet other forward_filter has policy drop"},
+		{name: "dormant table", setupScript: forwardChainScript("drop") + "nft 'add table inet other { flags dormant; }'", want: passed},
+		{name: "stateless", setupScript: forwardChainScript("policy drop; tcp dport 80 accept"), want: failed, wantDetail: "the reply"},
+		{name: "stateful", setupScript: forwardChainScript(`policy drop; ct state vmap { established: accept, invalid: drop }; iifname "r*" tcp dport { 22, 80 } accept`), want: passed},
+		{name: "near misses", setupScript: forwardChainScript("tcp dport { 70-79, 81-90 } drop; udp dport 80 drop; ip saddr != 10.0.0.0/22 drop; meta length > 1300 drop"), want: passed},
+		{name: "interval", setupScript: forwardChainScript("tcp dport { 1-9, 70-80 } reject"), want: failed, wantDetail: "nft -a list chain inet other forward_filter"},
+		{name: "concatenation", setupScript: forwardChainScript("ip daddr . tcp dport { 10.0.2.0/24 . 70-90 } drop"), want: failed},
+		{name: "catch-all", setupScript: forwardChainScript("tcp dport vmap { 22: accept, *: drop }"), want: failed},
+		{name: "IPv6 drop", setupScript: forwardChainScript("ip6 daddr fd00:2::/64 tcp dport != 1-79 drop"), target: server6, want: failed},
+		{name: "IPv6 reverse path", setupScript: nftChainScript("filter", "prerouting", 0, "ip protocol tcp drop; tcp dport 80 fib saddr . iif oif missing drop"), target: server6, want: passed},
+		{name: "netdev", setupScript: "nft 'table netdev n { chain c { type filter hook ingress device r2 priority 0; tcp sport 80 drop; }; }'", want: failed, wantDetail: "the reply"},
+		{name: "rate limit", setupScript: forwardChainScript("limit rate over 5/second drop"), want: unknown, wantDetail: "cannot evaluate"},
+		{name: "harmless limit", setupScript: forwardChainScript("limit rate 5/second counter; limit rate 5/second accept"), want: passed},
+		{name: "input", setupScript: nftChainScript("filter", "input", 0, "tcp dport 80 drop"), target: router, want: failed},
+		{name: "not forwarded", setupScript: forwardChainScript("drop"), target: router, want: passed, wantDetail: "route (local)"},
+		{name: "loopback", setupScript: nftChainScript("filter", "input", 0, "policy drop; iif lo accept"), fromRouter: true, target: router, want: passed},
+		{name: "output", setupScript: nftChainScript("filter", "output", 0, "oifname r2 drop"), fromRouter: true, want: failed},
+		{name: "DNAT", setupScript: dnat + forwardChainScript("policy drop; tcp dport 81 drop; ct status dnat ct original ip daddr 10.96.0.1 accept"), dialed: service, want: passed, wantDetail: "DNAT from"},
+		{name: "local DNAT", setupScript: nftChainScript("nat", "output", -100, "fib daddr type local "+dnatToServerRule), fromRouter: true, dialed: "10.0.1.1:81", want: passed},
+		{name: "before DNAT", setupScript: dnat + nftChainScript("filter", "prerouting", -300, "tcp dport 81 drop"), dialed: service, want: failed},
+		{name: "missing DNAT", dialed: service, want: failed, wantDetail: "no NAT rule"},
+		{name: "unexpected DNAT", setupScript: dnat, target: "10.0.2.2:81", want: diverted},
+		{name: "load balancer", setupScript: nftChainScript("nat", "prerouting", -100, "dnat ip to numgen random mod 2 map { 0: 10.0.2.1, 1: 10.0.2.2 }"), dialed: "10.96.0.1:80", want: passed},
+		{name: "iptables DNAT", setupScript: `iptables-nft -t nat -N PORTS
 iptables-nft -t nat -A PREROUTING -m addrtype --dst-type LOCAL -p tcp -m multiport --dports 1:5,81 -m comment --comment x -j PORTS
 iptables-nft -t nat -A PORTS -j MARK --or-mark 0x4000
 iptables-nft -t nat -A PORTS -p tcp -m statistic --mode random --probability 0.5 -j DNAT --to 10.0.2.1:80
 iptables-nft -t nat -A PORTS -p tcp -j DNAT --to 10.0.2.2:80
 iptables-nft -A FORWARD -m conntrack ! --ctstate DNAT -j DROP
 iptables-nft -A FORWARD -m conntrack --ctstate NEW -m mark ! --mark 0x4000/0x4000 -j DROP`, dialed: "10.0.1.1:81", want: passed},
-		{name: "iptables reject", setup: "iptables-nft -A FORWARD -p tcp --syn --dport 80 -m state --state NEW -j REJECT", want: failed, detail: "ip filter FORWARD"},
-		{name: "proxy", setup: "iptables-nft -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 15001", want: diverted},
-		{name: "queue", setup: "iptables-nft -A FORWARD -j NFQUEUE", want: unknown, detail: "NFQUEUE"},
+		{name: "iptables reject", setupScript: "iptables-nft -A FORWARD -p tcp --syn --dport 80 -m state --state NEW -j REJECT", want: failed, wantDetail: "ip filter FORWARD"},
+		{name: "proxy", setupScript: "iptables-nft -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 15001", want: diverted},
+		{name: "queue", setupScript: "iptables-nft -A FORWARD -j NFQUEUE", want: unknown, wantDetail: "NFQUEUE"},
 	}
 }
 
 // TestPredictedOutcomeMatchesRealConnection compares each prediction for a router with a real TCP connection.
-func TestWalkAgreesWithKernel(t *testing.T) {
+func TestPredictedOutcomeMatchesRealConnection(t *testing.T) {
 	for _, tt := range walkCases() {
 		t.Run(tt.name, tt.run)
 	}
@@ -140,15 +140,15 @@ func TestWalkAgreesWithKernel(t *testing.T) {
 
 // TestIptablesLegacyRulesMakePredictionUnknown checks that iptables-legacy makes the result unknown only if it has a
 // rule or a drop policy on the packet's path.
-func TestWalkDetectsIptablesLegacyRules(t *testing.T) {
+func TestIptablesLegacyRulesMakePredictionUnknown(t *testing.T) {
 	if _, err := os.Stat("/proc/net/ip_tables_names"); err != nil {
 		t.Skip("this kernel has no ip_tables")
 	}
 	for _, tt := range []walkCase{
-		{name: "other hook", setup: "iptables-legacy -w -A INPUT -j DROP", want: agentapi.CheckPassed},
-		{name: "other hook, IPv6", setup: "ip6tables-legacy -w -A INPUT -p tcp -j DROP", target: "[fd00:2::2]:80", want: agentapi.CheckPassed},
-		{name: "rule", setup: "iptables-legacy -w -A FORWARD -j DROP", want: agentapi.CheckUnknown, detail: "rules in table filter"},
-		{name: "policy", setup: "iptables-legacy -w -P FORWARD DROP", want: agentapi.CheckUnknown, detail: "rules in table filter"},
+		{name: "other hook", setupScript: "iptables-legacy -w -A INPUT -j DROP", want: agentapi.CheckPassed},
+		{name: "other hook, IPv6", setupScript: "ip6tables-legacy -w -A INPUT -p tcp -j DROP", target: "[fd00:2::2]:80", want: agentapi.CheckPassed},
+		{name: "rule", setupScript: "iptables-legacy -w -A FORWARD -j DROP", want: agentapi.CheckUnknown, wantDetail: "rules in table filter"},
+		{name: "policy", setupScript: "iptables-legacy -w -P FORWARD DROP", want: agentapi.CheckUnknown, wantDetail: "rules in table filter"},
 	} {
 		t.Run(tt.name, tt.run)
 	}
@@ -157,7 +157,7 @@ func TestWalkDetectsIptablesLegacyRules(t *testing.T) {
 func (w walkCase) run(t *testing.T) {
 	t.Parallel()
 	client, router := newRoutedTopology(t)
-	runShell(t, router, w.setup)
+	runShell(t, router, w.setupScript)
 	target := cmp.Or(w.target, "10.0.2.2:80")
 	c := Connection{
 		Protocol: unix.IPPROTO_TCP, Source: netip.MustParseAddr("10.0.1.2"),
@@ -175,8 +175,8 @@ func (w walkCase) run(t *testing.T) {
 	}
 	var checks []agentapi.Check
 	kithtest.Inside(t, router, func() { checks = Walk(c) })
-	if checks[len(checks)-1].Result != w.want || !strings.Contains(fmt.Sprint(checks), w.detail) {
-		t.Errorf("got %v, want %s with %q", checks, w.want, w.detail)
+	if checks[len(checks)-1].Result != w.want || !strings.Contains(fmt.Sprint(checks), w.wantDetail) {
+		t.Errorf("got %v, want %s with %q", checks, w.want, w.wantDetail)
 	}
 	timeout, definite := map[agentapi.CheckResult]time.Duration{agentapi.CheckPassed: 20 * time.Second, agentapi.CheckFailed: 150 * time.Millisecond}[w.want]
 	if !definite {

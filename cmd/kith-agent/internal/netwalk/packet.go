@@ -36,11 +36,11 @@ func (p handshakePhase) tcpFlags() byte {
 // packet holds the fields of a simulated packet that rules can match.
 type packet struct {
 	tuple
-	phase     handshakePhase
-	in, out   link
-	mark      uint32
-	untracked bool
-	looped    bool // has already passed through the loopback interface
+	phase       handshakePhase
+	in, out     link
+	mark        uint32
+	untracked   bool
+	viaLoopback bool // has already passed through the loopback interface
 }
 
 // The length and TTL of a typical SYN.

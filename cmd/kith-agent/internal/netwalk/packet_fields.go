@@ -21,7 +21,7 @@ const (
 	statusDNAT      = 1 << 5
 )
 
-func (e *ruleEval) meta(x nfnetlink.Expression) {
+func (e *ruleEval) evalMeta(x nfnetlink.Expression) {
 	switch key := x.Uint32(unix.NFTA_META_KEY); {
 	case x.Has(unix.NFTA_META_DREG):
 		e.registers.store(x.Uint32(unix.NFTA_META_DREG), e.metaValue(key))
@@ -69,7 +69,7 @@ func (e *ruleEval) metaValue(key uint32) []byte {
 	return nil
 }
 
-func (e *ruleEval) payload(x nfnetlink.Expression) {
+func (e *ruleEval) evalPayload(x nfnetlink.Expression) {
 	if !x.Has(unix.NFTA_PAYLOAD_DREG) {
 		e.reportUnsupported("packet rewriting")
 		return
@@ -91,7 +91,7 @@ func (e *ruleEval) conntrackState() uint32 {
 	switch {
 	case e.packet.untracked:
 		return stateUntracked
-	case e.base.beforeConntrack() && !e.packet.looped:
+	case e.base.runsBeforeConntrack() && !e.packet.viaLoopback:
 		return stateInvalid
 	case e.packet.phase == phaseRequest:
 		return stateNew
@@ -107,23 +107,23 @@ func (e *ruleEval) conntrackStatus() (bits uint32) {
 	if e.packet.phase != phaseRequest {
 		bits |= statusSeenReply | statusConfirmed
 	}
-	if e.original.source != e.reply.destination {
+	if e.originalTuple.source != e.replyTuple.destination {
 		bits |= statusSNAT
 	}
-	if e.original.destination != e.reply.source {
+	if e.originalTuple.destination != e.replyTuple.source {
 		bits |= statusDNAT
 	}
 	return bits
 }
 
-func (e *ruleEval) conntrack(x nfnetlink.Expression) {
+func (e *ruleEval) evalCT(x nfnetlink.Expression) {
 	switch key, loads := x.Uint32(unix.NFTA_CT_KEY), x.Has(unix.NFTA_CT_DREG); {
 	case loads && key != unix.NFT_CT_STATE && !e.hasConntrackEntry():
-		e.mismatch()
+		e.markNoMatch()
 	case loads && cStruct(x.Bytes(unix.NFTA_CT_DIRECTION)).u8(0) == 0:
-		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.original))
+		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.originalTuple))
 	case loads:
-		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.reply))
+		e.registers.store(x.Uint32(unix.NFTA_CT_DREG), e.conntrackValue(key, e.replyTuple))
 	case key == unix.NFT_CT_MARK && e.hasConntrackEntry():
 		e.setMark(&e.connMark, e.registers.load(x.Uint32(unix.NFTA_CT_SREG), wordSize))
 	case key == unix.NFT_CT_ZONE:
@@ -166,7 +166,7 @@ func (e *ruleEval) conntrackValue(key uint32, t tuple) []byte {
 
 // evalFIB evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
 // unknown.
-func (e *ruleEval) fib(x nfnetlink.Expression) {
+func (e *ruleEval) evalFIB(x nfnetlink.Expression) {
 	flags, address := x.Uint32(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
 	if flags&unix.NFTA_FIB_F_SADDR != 0 {
 		address = e.packet.source.Addr()

@@ -47,10 +47,10 @@ func (q routeQuery) String() string {
 
 // route is the result of a routeQuery.
 type route struct {
-	kind   uint8 // route type (RTN_*)
-	link   link
-	source netip.Addr // preferred source address
-	table  string     // description of the routing table; empty for the main table
+	kind             uint8 // route type (RTN_*)
+	link             link
+	source           netip.Addr // preferred source address
+	tableDescription string     // description of the routing table; empty for the main table
 }
 
 func (r route) isLocal() bool { return r.kind == unix.RTN_LOCAL }
@@ -59,7 +59,7 @@ func (r route) String() string {
 	if r.isLocal() {
 		return "local"
 	}
-	return strings.TrimSpace("dev " + r.link.name + " " + r.table)
+	return strings.TrimSpace("dev " + r.link.name + " " + r.tableDescription)
 }
 
 func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
@@ -108,13 +108,13 @@ func (k *kernelReader) readRoute(l routeQuery) (route, error) {
 	}
 	m := responses[0]
 	r := route{kind: m.Header[offsetType]}
-	if k.family == unix.AF_INET6 && !r.isLocal() && k.forwardingDisabled(l.in) != "" {
+	if k.family == unix.AF_INET6 && !r.isLocal() && k.disabledForwardingSysctl(l.in) != "" {
 		// The kernel's IPv6 route lookup succeeds even if forwarding is disabled, so report that failure here.
 		return route{}, k.explainRouteError(l, unix.EHOSTUNREACH)
 	}
 	r.source, _ = netip.AddrFromSlice(m.Bytes(unix.RTA_PREFSRC))
 	if table := cStruct(m.Bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.isLocal() {
-		r.table = k.describeTable(table)
+		r.tableDescription = k.describeTable(table)
 	}
 	r.link, err = k.readLink(cStruct(m.Bytes(unix.RTA_OIF)).u32(0), func(*netlink.AttributeEncoder) {})
 	return r, err
@@ -152,7 +152,7 @@ func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
 	if reason == "" {
 		return fmt.Errorf("%s: %w", l, err)
 	}
-	if setting := k.forwardingDisabled(l.in); errno == unix.EHOSTUNREACH && setting != "" {
+	if setting := k.disabledForwardingSysctl(l.in); errno == unix.EHOSTUNREACH && setting != "" {
 		reason = "sysctl " + setting + " is 0"
 	}
 	return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
@@ -160,7 +160,7 @@ func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
 
 // disabledForwardingSysctl returns the name of the sysctl that prevents forwarding from an interface, or "" if
 // forwarding is enabled.
-func (k *kernelReader) forwardingDisabled(in link) string {
+func (k *kernelReader) disabledForwardingSysctl(in link) string {
 	if in.name == "" {
 		return ""
 	}

@@ -21,8 +21,8 @@ const (
 
 // Constants of nf_tables.h that x/sys lacks.
 const (
-	attrHookDevices = 4
-	elementCatchAll = 2
+	attrHookDevices  = 4
+	elemFlagCatchAll = 2
 )
 
 // nftObject names an nftables chain or set.
@@ -61,7 +61,7 @@ func (c baseChain) appliesTo(p packet) bool {
 	return true
 }
 
-func (c baseChain) beforeConntrack() bool {
+func (c baseChain) runsBeforeConntrack() bool {
 	return c.hook == hookIngress || c.priority < priorityConntrack && (c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT)
 }
 
@@ -108,7 +108,7 @@ func (k *kernelReader) readBaseChains() error {
 func parseBaseChain(table nftObject, a nfnetlink.Attributes) baseChain {
 	hook := a.Nested(unix.NFTA_CHAIN_HOOK)
 	c := baseChain{
-		nftObject: table.inSameTable(a.Text(unix.NFTA_CHAIN_NAME)), isNAT: a.Text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.Uint32(unix.NFTA_CHAIN_POLICY) == codeDrop,
+		nftObject: table.inSameTable(a.Text(unix.NFTA_CHAIN_NAME)), isNAT: a.Text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.Uint32(unix.NFTA_CHAIN_POLICY) == verdictDrop,
 		hook: hook.Uint32(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.Uint32(unix.NFTA_HOOK_PRIORITY)),
 	}
 	if c.family == unix.NFPROTO_NETDEV {
@@ -160,7 +160,7 @@ func (k *kernelReader) readElement(at elementKey) (nfnetlink.Attributes, error) 
 	})
 	if errors.Is(err, unix.ENOENT) {
 		element, err = k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
-			e.Bytes(unix.NFTA_SET_ELEM_FLAGS, bigEndian32(elementCatchAll))
+			e.Bytes(unix.NFTA_SET_ELEM_FLAGS, bigEndian32(elemFlagCatchAll))
 			return nil
 		})
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // older kernels have no catch-all elements

@@ -29,34 +29,34 @@ type walk struct {
 	packet       packet
 
 	// originalTuple and replyTuple are the tuples of the simulated conntrack entry.
-	original, reply tuple
-	connMark        uint32
+	originalTuple, replyTuple tuple
+	connMark                  uint32
 
 	choseOtherEndpoint bool // a load balancer chose an endpoint other than Target
-	routes             [2]route
+	routesByPhase      [2]route
 	unknownChecks      []agentapi.Check
 }
 
-func (w *walk) handshake() error {
-	w.original = tuple{netip.AddrPortFrom(w.Source, clientPort), w.Dialed}
+func (w *walk) simulateHandshake() error {
+	w.originalTuple = tuple{netip.AddrPortFrom(w.Source, clientPort), w.Dialed}
 	if w.Client.Local {
 		r, err := w.kernel.routeFromPort(w.Protocol, clientPort, w.Dialed)
 		if err != nil {
 			return err
 		}
 		if r.source.IsValid() {
-			w.original.source = netip.AddrPortFrom(r.source, clientPort)
+			w.originalTuple.source = netip.AddrPortFrom(r.source, clientPort)
 		}
 	}
-	w.reply = w.original.reversed()
-	if err := w.send(packet{tuple: w.original, phase: phaseRequest}, w.Client, w.Server); err != nil {
+	w.replyTuple = w.originalTuple.reversed()
+	if err := w.send(packet{tuple: w.originalTuple, phase: phaseRequest}, w.Client, w.Server); err != nil {
 		return err
 	}
-	w.Server.Local = w.routes[phaseRequest].isLocal()
-	if err := w.send(packet{tuple: w.reply, phase: phaseResponse}, w.Server, w.Client); err != nil || w.Protocol != unix.IPPROTO_TCP {
+	w.Server.Local = w.routesByPhase[phaseRequest].isLocal()
+	if err := w.send(packet{tuple: w.replyTuple, phase: phaseResponse}, w.Server, w.Client); err != nil || w.Protocol != unix.IPPROTO_TCP {
 		return err
 	}
-	return w.send(packet{tuple: w.original, phase: phaseAck}, w.Client, w.Server)
+	return w.send(packet{tuple: w.originalTuple, phase: phaseAck}, w.Client, w.Server)
 }
 
 // send simulates one packet's way through all netfilter hooks, from one side of the connection to the other.
@@ -81,7 +81,7 @@ func (w *walk) send(p packet, from, to Side) (err error) {
 		}
 		w.packet.in = w.packet.out
 		w.packet.out = link{}
-		w.packet.looped = true
+		w.packet.viaLoopback = true
 		return w.runHooks(unix.NF_INET_PRE_ROUTING, unix.NF_INET_LOCAL_IN)
 	case r.isLocal():
 		w.packet.out = link{}
@@ -109,7 +109,7 @@ func (w *walk) receive(from Side) error {
 	back, err := w.kernel.routeFromPort(w.Protocol, w.packet.destination.Port(), w.packet.source)
 	switch {
 	case w.packet.phase == phaseResponse:
-		back, err = w.routes[phaseRequest], nil
+		back, err = w.routesByPhase[phaseRequest], nil
 	case len(from.Interfaces) > 0 && !slices.Contains(from.Interfaces, back.link.name):
 		back.link, err = w.kernel.linkByName(from.Interfaces[0])
 	}
@@ -146,7 +146,7 @@ func (w *walk) routePacket(to Side) (route, error) {
 		return r, newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "the route to %s uses %s, which is down", address, r)
 	}
 	if w.packet.out = r.link; w.packet.phase != phaseAck {
-		w.routes[w.packet.phase] = r
+		w.routesByPhase[w.packet.phase] = r
 	}
 	return r, nil
 }
@@ -193,15 +193,15 @@ func (w *walk) runFilterChains(chains []baseChain) error {
 func (w *walk) translateDestination(hook uint32) error {
 	switch {
 	case w.packet.phase == phaseResponse:
-		w.packet.destination = w.original.source
+		w.packet.destination = w.originalTuple.source
 		return nil
-	case w.packet.phase == phaseAck || w.packet.looped:
-		w.packet.destination = w.reply.source
+	case w.packet.phase == phaseAck || w.packet.viaLoopback:
+		w.packet.destination = w.replyTuple.source
 		return nil
 	}
 	var v verdict
 	for _, c := range w.kernel.chainsByHook[hook] {
-		if !c.isNAT || w.packet.untracked || v.dnat.IsValid() {
+		if !c.isNAT || w.packet.untracked || v.dnatTarget.IsValid() {
 			continue
 		}
 		var err error
@@ -210,10 +210,10 @@ func (w *walk) translateDestination(hook uint32) error {
 		}
 	}
 	switch {
-	case v.dnat == w.Target, !v.dnat.IsValid() && w.Dialed == w.Target:
-	case v.dnat.IsValid():
+	case v.dnatTarget == w.Target, !v.dnatTarget.IsValid() && w.Dialed == w.Target:
+	case v.dnatTarget.IsValid():
 		w.choseOtherEndpoint = w.Dialed != w.Target
-		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s translates %s to %s, not to %s", v.rule, w.Dialed, v.dnat, w.Target)
+		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s translates %s to %s, not to %s", v.rule, w.Dialed, v.dnatTarget, w.Target)
 	case w.packet.untracked:
 		return newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s is exempt from conntrack and is not translated, as with NodeLocal DNSCache", w.Dialed)
 	case w.kernel.usesIPVS():
@@ -223,7 +223,7 @@ func (w *walk) translateDestination(hook uint32) error {
 	default:
 		return newFinding(agentapi.CheckNAT, agentapi.CheckFailed, "no NAT rule translates %s to %s", w.Dialed, w.Target)
 	}
-	w.packet.destination, w.reply.source = w.Target, w.Target
+	w.packet.destination, w.replyTuple.source = w.Target, w.Target
 	return nil
 }
 
@@ -232,11 +232,11 @@ func (w *walk) translateSource(hook uint32) error {
 	switch {
 	case hook != unix.NF_INET_POST_ROUTING && hook != unix.NF_INET_LOCAL_IN:
 	case w.packet.phase == phaseResponse:
-		w.packet.source = w.original.destination
+		w.packet.source = w.originalTuple.destination
 	case w.Masquerade && hook == unix.NF_INET_POST_ROUTING:
 		if r, err := w.kernel.routeTo(w.Target.Addr()); err == nil && r.source.IsValid() {
 			w.packet.source = netip.AddrPortFrom(r.source, clientPort)
-			w.reply.destination = w.packet.source
+			w.replyTuple.destination = w.packet.source
 		}
 	}
 	return nil
@@ -265,7 +265,7 @@ func (w *walk) successChecks() []agentapi.Check {
 	if w.Dialed != w.Target {
 		pass(agentapi.CheckNAT, fmt.Sprintf("DNAT from %s to %s", w.Dialed, w.Target))
 	}
-	pass(agentapi.CheckRoute, fmt.Sprintf("route (%s) and return route (%s)", w.routes[phaseRequest], w.routes[phaseResponse]))
+	pass(agentapi.CheckRoute, fmt.Sprintf("route (%s) and return route (%s)", w.routesByPhase[phaseRequest], w.routesByPhase[phaseResponse]))
 	pass(agentapi.CheckFirewall, "other firewalls")
 	return append(all, w.unknownChecks...)
 }

@@ -37,7 +37,7 @@ func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
 		e.uncertain = true
 	}
 	if !matches {
-		e.mismatch()
+		e.markNoMatch()
 	}
 }
 
@@ -114,30 +114,30 @@ func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
 	switch name {
 	case "LOG", "NFLOG", "TRACE", "AUDIT", "TCPMSS", "CHECKSUM", "CLASSIFY":
 	case "REJECT":
-		e.setVerdict(codeDrop)
+		e.setVerdict(verdictDrop)
 	case "REDIRECT", "TPROXY":
 		e.reportRedirect()
 	case "NOTRACK":
-		e.notrack()
+		e.applyNotrack()
 	case "CT":
 		// two field offsets in struct xt_ct_target_info, and the flags XT_CT_NOTRACK and XT_CT_NOTRACK_ALIAS
 		const flags, zone, notrack = 0, 2, 1<<0 | 1<<1
 		if info.u16(zone) != 0 {
 			e.reportUnsupported("a conntrack zone")
 		} else if info.u16(flags)&notrack != 0 {
-			e.notrack()
+			e.applyNotrack()
 		}
 	case "MARK":
 		const value, mask = 0, 4 // field offsets in struct xt_mark_tginfo2
 		e.setMark(&e.packet.mark, nativeEndian32(e.packet.mark&^info.u32(mask)^info.u32(value)))
 	case "DNAT":
-		e.targetDNAT(revision, info)
+		e.evalDNATTarget(revision, info)
 	default:
 		e.reportUnsupported("the iptables target " + name)
 	}
 }
 
-func (e *ruleEval) targetDNAT(revision uint32, info cStruct) {
+func (e *ruleEval) evalDNATTarget(revision uint32, info cStruct) {
 	flags, firstAddress, firstPort := 0, 4, 36 // field offsets in struct nf_nat_range
 	if revision == 0 {
 		flags, firstAddress, firstPort = 4, 8, 16 // field offsets in struct nf_nat_ipv4_multi_range_compat
@@ -149,5 +149,5 @@ func (e *ruleEval) targetDNAT(revision uint32, info cStruct) {
 	if info.u32(flags)&unix.NF_NAT_RANGE_PROTO_SPECIFIED != 0 {
 		port = info.field(firstPort, len(port))
 	}
-	e.dnat(address, port)
+	e.applyDNAT(address, port)
 }
