@@ -39,18 +39,21 @@ const (
 	Denied  Verdict = "denied"
 )
 
-// Record is a new connection or a denied packet, as evaluated in one direction. It represents Count occurrences that
-// differ only in source port. If Lost is not zero, it instead reports that many missing records, and only Time, Node,
-// Verdict and Cause are set.
+// Record describes a new connection or a denied packet, as evaluated in one direction. One Record represents Count
+// occurrences that differ only in source port.
+//
+// A Record with a nonzero Lost is a loss record: it reports that Lost records are missing, and only Time, Node, Verdict
+// and Cause are also set.
 type Record struct {
 	Time time.Time `json:"time"` // time of the last occurrence
 	Node string    `json:"node"` // the node that recorded the flow
-	// Heard is true in a copy of the record that the source pod's node keeps after Node, which denied the flow,
-	// notified it.
+	// Heard is true if the record is stored on the source pod's node, and comes from a denial notice that was sent by
+	// Node, the destination's node.
 	Heard   bool    `json:"heard,omitempty"`
 	End     End     `json:"end,omitempty"`
-	Verdict Verdict `json:"verdict,omitempty"` // what the kernel did
-	// Specified is the verdict of the current policies at the time of recording, if it differs from Verdict.
+	Verdict Verdict `json:"verdict,omitempty"` // the verdict that the kernel gave
+	// Specified is the verdict that the policies gave when the flow was recorded. It is set only if it differs from
+	// Verdict.
 	Specified   Verdict `json:"specified,omitempty"`
 	Protocol    string  `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
 	Source      Party   `json:"source,omitzero"`
@@ -58,7 +61,8 @@ type Record struct {
 	// Service is the original destination, if DNAT changed it.
 	Service netip.AddrPort `json:"service,omitzero"`
 	*Why
-	// Audit is the verdict that enforcing the audited policies would give, if it differs.
+	// Audit is the verdict that the flow would get if the policies in audit mode were enforced. It is set only if that
+	// verdict differs.
 	Audit *Audit `json:"audit,omitempty"`
 	Count uint64 `json:"count,omitempty"`
 	*Ending
@@ -71,7 +75,8 @@ type Record struct {
 type Party struct {
 	Address netip.Addr `json:"address"`
 	Port    uint16     `json:"port,omitempty"`
-	// Domain is the name that the source pod most recently resolved to Address. It is not verified.
+	// Domain is the DNS name that the source pod most recently resolved to Address. The pod may have connected to the
+	// IP for another reason.
 	Domain string `json:"domain,omitempty"`
 	*Who
 }
@@ -103,8 +108,8 @@ type Audit struct {
 	Why
 }
 
-// Ending holds the statistics of an allowed connection when its conntrack entry was removed. Among merged repeats, only
-// the first record has it.
+// Ending holds the final statistics of an allowed connection, from the time its conntrack entry was removed. When
+// repeated connections are merged, only the record of the first connection has an Ending.
 type Ending struct {
 	Answered bool          `json:"answered"`
 	Duration time.Duration `json:"durationNanoseconds"`
@@ -119,8 +124,9 @@ type Connection struct {
 	Service             netip.AddrPort // original destination, if DNAT changed it
 }
 
-// ViaService reports whether an observed connection went through a Service. Some kernels do not report the original
-// destination of a denied packet, but a pod's packet to itself can reach the node only through a Service.
+// ViaService reports whether an observed connection went through a Service. A connection from a pod to its own IP
+// counts even if Service is unset: some kernels do not report the original destination of a denied packet, and such a
+// packet leaves the pod only if it was addressed to a Service.
 func (c Connection) ViaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
@@ -171,8 +177,8 @@ type recordKey struct {
 	source, destination netip.AddrPort
 }
 
-// Once iterates over the distinct records in all, since saved files may overlap. It skips records that only report
-// losses.
+// Once iterates over the records in all and skips duplicates, which occur when saved files overlap. It also skips loss
+// records (Lost > 0).
 func Once(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		known := map[recordKey]bool{}

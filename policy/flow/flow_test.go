@@ -48,7 +48,8 @@ func auditedRecord() Record {
 	return r
 }
 
-// TestRecordJSONMatchesDocumentedForm also checks that a record survives a round trip.
+// TestRecordJSONMatchesDocumentedForm checks the exact JSON encoding of a record, and that decoding it yields the same
+// record.
 func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 	r := allowedRecord()
 	text, err := json.Marshal(r)
@@ -198,8 +199,8 @@ func TestRingStaysWithinMemoryLimit(t *testing.T) {
 	runtime.KeepAlive(r)
 }
 
-// TestRingMergesRepeatsWithinWindow checks that the first record appears at once, and that its repeats appear as one
-// counted record after Window or on Flush.
+// TestRingMergesRepeatsWithinWindow checks that the first record of a flow is stored immediately, and that later
+// identical records are stored as one record with a count, after Window or on Flush.
 func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	r := NewRing(8 << 20)
 	x, seen := allowedRecord(), uint64(0)
@@ -240,8 +241,8 @@ func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	expect("another flow, and the first after an idle window", "[1 1]")
 }
 
-// TestRingEndUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to the
-// record with the same tuple and direction.
+// TestConnectionCloseUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to
+// the record with the same tuple and direction.
 func TestRingEndUpdatesMatchingRecord(t *testing.T) {
 	r := NewRing(8 << 20)
 	x := allowedRecord()

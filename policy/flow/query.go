@@ -17,8 +17,8 @@ type Query struct {
 	Filter
 }
 
-// Newest returns the last q.Last records of all, which must be sorted by time. Loss records match every filter, so they
-// do not count toward the limit, but at most q.Last of them are kept.
+// Newest returns the last q.Last records of all, which must be sorted by time. Loss records (Lost > 0) match every
+// filter and could crowd out real records, so they are counted separately: the result has up to q.Last of each kind.
 func (q Query) Newest(all []Record) []Record {
 	if q.Last == 0 {
 		return all
@@ -71,7 +71,7 @@ func (q Query) Matcher() (Matcher, error) {
 		case r.Time.Before(q.Since):
 			return false
 		case r.Lost > 0:
-			// a loss record has no other fields to match
+			// A loss record, which reports missing records, can be filtered only by time and verdict.
 			return r.Verdict == "" || q.Verdict == "" || r.Verdict == q.Verdict
 		case q.Verdict != "" && r.Verdict != q.Verdict, q.Audit && r.Audit == nil:
 			return false
@@ -116,8 +116,7 @@ func (f Filter) matchers() (all []Matcher, err error) {
 	return all, nil
 }
 
-// canonicalProtocol converts a protocol name or number to the name used in records. The empty string is valid and
-// returned as is.
+// canonicalProtocol converts a protocol name or number to the name used in records. Empty text is valid and yields "".
 func canonicalProtocol(text string) (name string, ok bool) {
 	for n := range 256 {
 		name = Connection{Protocol: uint8(n)}.Name()
@@ -134,8 +133,8 @@ func (f Filter) policyMatcher() Matcher {
 	return func(r *Record) bool { return r.Why != nil && names(r.Why) || r.Audit != nil && names(&r.Audit.Why) }
 }
 
-// nameGlob returns a matcher for names of the form prefix/name. A pattern without a slash is matched against the part
-// after the slash.
+// qualifiedNameGlob returns a wildcard matcher for qualified names such as namespace/name or kind/name. A pattern
+// without a slash is matched against only the part after the slash.
 func nameGlob(pattern string) func(string) bool {
 	matches := Glob(pattern)
 	if strings.Contains(pattern, "/") {

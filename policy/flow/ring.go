@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Window is the period in which repeats of a record are merged. The first record is stored at once, and its repeats as
-// one record when the period ends.
+// Window is the period during which repeats of a record are merged. The first record is stored immediately. Its repeats
+// are stored as one record when the period ends.
 const Window = 5 * time.Second
 
-// Estimated memory use in bytes, including the Ring's indexes.
+// The sizeOf constants estimate memory use in bytes, including each item's share of the Ring's indexes.
 const (
 	sizeOfRecord = 900
 	sizeOfWho    = 256
@@ -26,8 +26,8 @@ const (
 type Ring struct {
 	maxBytes, usedBytes int
 	records             []*Record
-	dropped             uint64             // number of records dropped so far, which is the position of records[0]
-	refCounts           map[sharedPart]int // number of records that refer to each shared part
+	dropped             uint64             // number of records evicted so far, and therefore the position of records[0]
+	refCounts           map[sharedPart]int // number of stored records that point to each sharedValue
 	repeatGroups        map[repeatKey]*pendingRepeats
 	openConnections     map[connectionKey]*Record
 }
@@ -92,7 +92,8 @@ func (r *Record) connectionKey() connectionKey {
 	}
 }
 
-// End attaches the statistics in e to the connection's record for the given direction, if it is still stored.
+// End attaches the final statistics from the conntrack destroy event e to the connection's record for direction at. It
+// does nothing if the record is no longer stored.
 func (r *Ring) End(at End, e Event) {
 	name := connectionKey{at, e.Name(), e.Source, e.Destination, e.Service}
 	x := r.openConnections[name]
@@ -115,8 +116,8 @@ func (r *pendingRepeats) add(x Record) {
 	r.merged.Count++
 }
 
-// Settle stores the merged repeats whose window has ended. It reports whether any windows remain open, so that it must
-// be called again.
+// Settle stores the merged repeats of every flow whose merge window has ended. It reports whether any windows are still
+// open, in which case the caller must call Settle again later.
 func (r *Ring) Settle(now time.Time) bool {
 	for g, repeats := range r.repeatGroups {
 		switch {
@@ -141,7 +142,7 @@ func (r *Ring) Flush() {
 	}
 }
 
-// Lose stores a record that reports missing records.
+// Lose stores a loss record, which tells readers how many records are missing.
 func (r *Ring) Lose(missing Record) { r.push(&missing) }
 
 // push appends a record, and drops the oldest ones until the ring is within its limit.
@@ -181,10 +182,11 @@ func (r *Ring) dropOldest() {
 	}
 }
 
-// sharedPart is a value that several records may point to, and whose size is counted only once.
+// sharedValue is a value that several records may point to, and whose size counts toward the memory limit only once.
 type sharedPart interface{ size() int }
 
-// sharedParts returns the record's Who, Why and Audit values. Missing ones are nil.
+// sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why) and audit verdict. Missing
+// values are nil.
 func (r *Record) sharedParts() (all [4]sharedPart) {
 	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
 		if w != nil {
@@ -229,8 +231,8 @@ func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
 	return records, r.dropped + uint64(len(r.records)), missed
 }
 
-// Back returns the position from which the newest n matching records follow. If fewer match, it returns the oldest
-// position.
+// Back returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
+// match, it returns the position of the oldest record.
 func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
 	for i := len(r.records) - 1; i >= 0; i-- {
 		if n == 0 {

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Selector reports whether a flow's endpoint matches.
+// Selector reports whether an endpoint of a flow (a Party) matches.
 type Selector func(Party) bool
 
 // ParseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may

@@ -67,7 +67,8 @@ func (r Record) decisionText() string {
 	return s
 }
 
-// policySuffix returns the text that follows a verdict to name the deciding or isolating policies, or "".
+// policySuffix returns the text that is printed after a verdict, such as " by data/db". It names the deciding policy or
+// the isolating policies, and is empty if there are none.
 func (w *Why) policySuffix() string {
 	switch {
 	case w == nil:

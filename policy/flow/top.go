@@ -20,7 +20,7 @@ type Total struct {
 // Totals aggregates records by workload. The zero value is ready to use.
 type Totals struct {
 	Lost uint64           // number of missing records
-	sums map[Total]*Total // keyed by a Total without Count and Last
+	sums map[Total]*Total // the key is the Total with Count and Last set to zero
 }
 
 // Add adds r to the totals.

@@ -7,7 +7,7 @@ const (
 	labelReplicaSet  = "pod-template-hash"
 	labelStatefulSet = "statefulset.kubernetes.io/pod-name"
 	labelJob         = "batch.kubernetes.io/job-name"
-	labelDaemonSet   = "controller-revision-hash" // StatefulSet pods have this label too
+	labelDaemonSet   = "controller-revision-hash" // set on both DaemonSet and StatefulSet pods
 )
 
 // Workload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
