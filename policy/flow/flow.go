@@ -181,16 +181,16 @@ type recordKey struct {
 // records (Lost > 0).
 func Once(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
-		known := map[recordKey]bool{}
+		seen := map[recordKey]bool{}
 		for _, r := range all {
-			is := recordKey{
+			key := recordKey{
 				r.Time.UnixNano(), r.Node, r.End, r.Protocol,
 				netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port),
 			}
-			if r.Lost > 0 || known[is] {
+			if r.Lost > 0 || seen[key] {
 				continue
 			}
-			known[is] = true
+			seen[key] = true
 			if !yield(r) {
 				return
 			}

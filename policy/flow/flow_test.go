@@ -80,7 +80,7 @@ func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
 	}
 }
 
-func TestRecordStringAndWideFormats(t *testing.T) {
+func TestRecordIsFormattedAsShortAndWideText(t *testing.T) {
 	outside, changed := deniedRecord(), deniedRecord()
 	outside.Source = Party{Address: netip.MustParseAddr("2001:db8::1")}
 	outside.Count = 1234
@@ -186,15 +186,15 @@ func TestRingStaysWithinMemoryLimit(t *testing.T) {
 	if got := int(after.HeapAlloc) - int(before.HeapAlloc); got > bytes {
 		t.Errorf("a ring limited to %d bytes uses %d", bytes, got)
 	}
-	some, next, missed := r.After(0)
-	if next != 100_000 || missed+uint64(len(some)) != next || len(some) < 1000 {
-		t.Errorf("got %d records, %d missed and next position %d, want at least 1000 records and 100000 in total", len(some), missed, next)
+	records, next, missed := r.After(0)
+	if next != 100_000 || missed+uint64(len(records)) != next || len(records) < 1000 {
+		t.Errorf("got %d records, %d missed and next position %d, want at least 1000 records and 100000 in total", len(records), missed, next)
 	}
-	if last := some[len(some)-1].Source.Address; last != netip.AddrFrom4([4]byte{10, 1, 134, 159}) {
+	if last := records[len(records)-1].Source.Address; last != netip.AddrFrom4([4]byte{10, 1, 134, 159}) {
 		t.Errorf("got newest source %s, want 10.1.134.159", last)
 	}
-	if len(r.refCounts) != 3*len(some) || len(r.openConnections) != len(some) || len(r.repeatGroups) > maxRepeatGroups {
-		t.Errorf("indexes leak: %d shared parts, %d open connections and %d repeat groups for %d records", len(r.refCounts), len(r.openConnections), len(r.repeatGroups), len(some))
+	if len(r.refCounts) != 3*len(records) || len(r.openConnections) != len(records) || len(r.repeatGroups) > maxRepeatGroups {
+		t.Errorf("indexes leak: %d shared parts, %d open connections and %d repeat groups for %d records", len(r.refCounts), len(r.openConnections), len(r.repeatGroups), len(records))
 	}
 	runtime.KeepAlive(r)
 }
@@ -205,10 +205,10 @@ func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	r := NewRing(8 << 20)
 	x, seen := allowedRecord(), uint64(0)
 	counts := func() string {
-		some, next, _ := r.After(seen)
+		records, next, _ := r.After(seen)
 		seen = next
 		var out []uint64
-		for _, s := range some {
+		for _, s := range records {
 			out = append(out, s.Count)
 		}
 		return fmt.Sprint(out)
@@ -243,7 +243,7 @@ func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 
 // TestConnectionCloseUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to
 // the record with the same tuple and direction.
-func TestRingEndUpdatesMatchingRecord(t *testing.T) {
+func TestConnectionCloseUpdatesMatchingRecord(t *testing.T) {
 	r := NewRing(8 << 20)
 	x := allowedRecord()
 	r.Add(x)
@@ -257,8 +257,8 @@ func TestRingEndUpdatesMatchingRecord(t *testing.T) {
 	r.End(Ingress, over)
 	over.At = testTime.Add(time.Hour)
 	r.End(Ingress, over)
-	some, _, _ := r.After(0)
-	if got := some[0].Ending; got == nil || *got != (Ending{true, time.Minute, 5, 500}) {
+	records, _, _ := r.After(0)
+	if got := records[0].Ending; got == nil || *got != (Ending{true, time.Minute, 5, 500}) {
 		t.Errorf("got ending %+v, want answered, 1m, 5 packets and 500 bytes", got)
 	}
 	if len(r.openConnections) > 0 {
@@ -266,7 +266,7 @@ func TestRingEndUpdatesMatchingRecord(t *testing.T) {
 	}
 }
 
-func TestRingBackFindsNthNewestMatch(t *testing.T) {
+func TestRingFindsPositionOfNthNewestMatchingRecord(t *testing.T) {
 	r := NewRing(8 << 20)
 	for i := range 10 {
 		x := allowedRecord()
@@ -287,11 +287,11 @@ func TestWorkloadIsDerivedFromControllerLabels(t *testing.T) {
 		labels map[string]string
 		want   string
 	}{
-		{"web-6f9c7-abcde", map[string]string{labelReplicaSet: "6f9c7"}, "Deployment/web"},
-		{"web-abcde", map[string]string{labelReplicaSet: "other"}, ""},
-		{"db-10", map[string]string{labelStatefulSet: "db-10", labelDaemonSet: "db-77"}, "StatefulSet/db"},
-		{"backup-29-xyz", map[string]string{labelJob: "backup-29"}, "Job/backup-29"},
-		{"kith-x7k2p", map[string]string{labelDaemonSet: "5d8"}, "DaemonSet/kith"},
+		{"web-6f9c7-abcde", map[string]string{labelPodTemplateHash: "6f9c7"}, "Deployment/web"},
+		{"web-abcde", map[string]string{labelPodTemplateHash: "other"}, ""},
+		{"db-10", map[string]string{labelStatefulSetPodName: "db-10", labelControllerRevisionHash: "db-77"}, "StatefulSet/db"},
+		{"backup-29-xyz", map[string]string{labelJobName: "backup-29"}, "Job/backup-29"},
+		{"kith-x7k2p", map[string]string{labelControllerRevisionHash: "5d8"}, "DaemonSet/kith"},
 		{"alone", nil, ""},
 	} {
 		if got := Workload(tt.pod, tt.labels); got != tt.want {

@@ -59,7 +59,7 @@ func (q Query) Matcher() (Matcher, error) {
 	if q.Last < 0 {
 		return nil, fmt.Errorf("invalid number of records %d: use 0 or more", q.Last)
 	}
-	all, err := q.Filter.matchers()
+	all, err := q.Filter.fieldMatchers()
 	switch {
 	case err != nil:
 		return nil, err
@@ -80,7 +80,7 @@ func (q Query) Matcher() (Matcher, error) {
 	}, nil
 }
 
-func (f Filter) matchers() (all []Matcher, err error) {
+func (f Filter) fieldMatchers() (all []Matcher, err error) {
 	protocol, known := canonicalProtocol(f.Protocol)
 	if !known {
 		return nil, fmt.Errorf("protocol %s: use TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255", f.Protocol)
@@ -91,13 +91,13 @@ func (f Filter) matchers() (all []Matcher, err error) {
 		}
 	}
 	either := func(pattern string, text func(Party) string) Matcher {
-		matches := nameGlob(pattern)
+		matches := qualifiedNameGlob(pattern)
 		return func(r *Record) bool { return matches(text(r.Source)) || matches(text(r.Destination)) }
 	}
 	add(protocol != "", func(r *Record) bool { return r.Protocol == protocol })
 	add(f.Port != 0, func(r *Record) bool { return r.Destination.Port == f.Port || r.Service.Port() == f.Port })
 	add(f.Namespace != "", either(f.Namespace, Party.namespace))
-	add(f.Pod != "", either(f.Pod, Party.podName))
+	add(f.Pod != "", either(f.Pod, Party.qualifiedPodName))
 	add(f.Workload != "", either(f.Workload, Party.workload))
 	add(f.Policy != "", f.policyMatcher())
 	from, err := parseSelectors(f.From)
@@ -128,14 +128,14 @@ func canonicalProtocol(text string) (name string, ok bool) {
 }
 
 func (f Filter) policyMatcher() Matcher {
-	matches := nameGlob(f.Policy)
+	matches := qualifiedNameGlob(f.Policy)
 	names := func(w *Why) bool { return matches(w.Policy) || slices.ContainsFunc(w.IsolatedBy, matches) }
 	return func(r *Record) bool { return r.Why != nil && names(r.Why) || r.Audit != nil && names(&r.Audit.Why) }
 }
 
 // qualifiedNameGlob returns a wildcard matcher for qualified names such as namespace/name or kind/name. A pattern
 // without a slash is matched against only the part after the slash.
-func nameGlob(pattern string) func(string) bool {
+func qualifiedNameGlob(pattern string) func(string) bool {
 	matches := Glob(pattern)
 	if strings.Contains(pattern, "/") {
 		return matches
@@ -150,7 +150,7 @@ func (p Party) namespace() string {
 	return p.Namespace
 }
 
-func (p Party) podName() string {
+func (p Party) qualifiedPodName() string {
 	if p.Who == nil || p.Pod == "" {
 		return ""
 	}

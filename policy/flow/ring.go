@@ -11,14 +11,14 @@ const Window = 5 * time.Second
 
 // The sizeOf constants estimate memory use in bytes, including each item's share of the Ring's indexes.
 const (
-	sizeOfRecord = 900
-	sizeOfWho    = 256
-	sizeOfWhy    = 192
-	sizeOfLabel  = 64
+	sizeOfRecord       = 900
+	sizeOfEndpointInfo = 256
+	sizeOfPolicyReason = 192
+	sizeOfLabel        = 64
 	// maxRepeatGroups limits the distinct flows whose repeats are being merged. Repeats of further flows are stored
 	// individually.
-	maxRepeatGroups = 2048
-	sizeOfGroup     = 1024
+	maxRepeatGroups   = 2048
+	sizeOfRepeatGroup = 1024
 )
 
 // Ring stores the newest records within a memory limit. Each record has a position, counted from the first record ever
@@ -26,22 +26,23 @@ const (
 type Ring struct {
 	maxBytes, usedBytes int
 	records             []*Record
-	dropped             uint64             // number of records evicted so far, and therefore the position of records[0]
-	refCounts           map[sharedPart]int // number of stored records that point to each sharedValue
-	repeatGroups        map[repeatKey]*pendingRepeats
-	openConnections     map[connectionKey]*Record
+	// number of records evicted so far, and therefore the position of records[0]
+	evictedCount    uint64
+	refCounts       map[sharedValue]int // number of stored records that point to each sharedValue
+	repeatGroups    map[repeatKey]*pendingRepeats
+	openConnections map[connectionKey]*Record
 }
 
 // repeatKey holds the fields that must be equal for records to be merged.
 type repeatKey struct {
-	direction          End
-	verdict, specified Verdict
-	protocol           string
-	source             netip.Addr
-	destination        netip.AddrPort
-	domain             string
-	why                *Why
-	audit              *Audit
+	direction              End
+	verdict, policyVerdict Verdict
+	protocol               string
+	source                 netip.Addr
+	destination            netip.AddrPort
+	domain                 string
+	policyReason           *Why
+	audit                  *Audit
 }
 
 // pendingRepeats accumulates the repeats of a stored record until its window ends.
@@ -53,7 +54,7 @@ type pendingRepeats struct {
 // NewRing returns a Ring that uses at most the given number of bytes.
 func NewRing(bytes int) *Ring {
 	return &Ring{
-		maxBytes: bytes - maxRepeatGroups*sizeOfGroup, refCounts: map[sharedPart]int{}, repeatGroups: map[repeatKey]*pendingRepeats{}, openConnections: map[connectionKey]*Record{},
+		maxBytes: bytes - maxRepeatGroups*sizeOfRepeatGroup, refCounts: map[sharedValue]int{}, repeatGroups: map[repeatKey]*pendingRepeats{}, openConnections: map[connectionKey]*Record{},
 	}
 }
 
@@ -149,7 +150,7 @@ func (r *Ring) Lose(missing Record) { r.push(&missing) }
 func (r *Ring) push(x *Record) {
 	r.records = append(r.records, x)
 	r.usedBytes += sizeOfRecord + len(x.Destination.Domain)
-	for _, p := range x.sharedParts() {
+	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue
 		}
@@ -166,9 +167,9 @@ func (r *Ring) dropOldest() {
 	x := r.records[0]
 	r.records[0] = nil
 	r.records = r.records[1:]
-	r.dropped++
+	r.evictedCount++
 	r.usedBytes -= sizeOfRecord + len(x.Destination.Domain)
-	for _, p := range x.sharedParts() {
+	for _, p := range x.sharedValues() {
 		if p == nil {
 			continue
 		}
@@ -183,11 +184,11 @@ func (r *Ring) dropOldest() {
 }
 
 // sharedValue is a value that several records may point to, and whose size counts toward the memory limit only once.
-type sharedPart interface{ size() int }
+type sharedValue interface{ size() int }
 
 // sharedValues returns the record's pointers to endpoint details (Who), policy reason (Why) and audit verdict. Missing
 // values are nil.
-func (r *Record) sharedParts() (all [4]sharedPart) {
+func (r *Record) sharedValues() (all [4]sharedValue) {
 	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
 		if w != nil {
 			all[i] = w
@@ -203,7 +204,7 @@ func (r *Record) sharedParts() (all [4]sharedPart) {
 }
 
 func (w *Who) size() int {
-	n := sizeOfWho + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)
+	n := sizeOfEndpointInfo + len(w.Namespace) + len(w.Pod) + len(w.Workload) + len(w.Node)
 	for k, v := range w.Labels {
 		n += sizeOfLabel + len(k) + len(v)
 	}
@@ -211,7 +212,7 @@ func (w *Who) size() int {
 }
 
 func (w *Why) size() int {
-	n := sizeOfWhy + len(w.Policy) + len(w.Reason)
+	n := sizeOfPolicyReason + len(w.Policy) + len(w.Reason)
 	for _, p := range w.IsolatedBy {
 		n += sizeOfLabel + len(p)
 	}
@@ -221,14 +222,14 @@ func (w *Why) size() int {
 // After returns the records from the given position on, the position after them, and the number of requested records
 // that were already dropped.
 func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
-	if position < r.dropped {
-		missed, position = r.dropped-position, r.dropped
+	if position < r.evictedCount {
+		missed, position = r.evictedCount-position, r.evictedCount
 	}
-	from := min(int(position-r.dropped), len(r.records))
+	from := min(int(position-r.evictedCount), len(r.records))
 	for _, x := range r.records[from:] {
 		records = append(records, *x)
 	}
-	return records, r.dropped + uint64(len(r.records)), missed
+	return records, r.evictedCount + uint64(len(r.records)), missed
 }
 
 // Back returns the position at which a reader must start in order to get the newest n matching records. If fewer than n
@@ -236,14 +237,14 @@ func (r *Ring) After(position uint64) (records []Record, next, missed uint64) {
 func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
 	for i := len(r.records) - 1; i >= 0; i-- {
 		if n == 0 {
-			return r.dropped + uint64(i) + 1
+			return r.evictedCount + uint64(i) + 1
 		}
 		if matches(r.records[i]) {
 			n--
 		}
 	}
-	return r.dropped
+	return r.evictedCount
 }
 
 // Oldest returns the position of the oldest record.
-func (r *Ring) Oldest() uint64 { return r.dropped }
+func (r *Ring) Oldest() uint64 { return r.evictedCount }

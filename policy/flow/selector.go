@@ -26,7 +26,7 @@ func ParseSelector(text string) (Selector, error) {
 		namespace, rest, slash = "*", text, true
 	}
 	inNamespace := Glob(namespace)
-	within := func(p Party) bool { return p.podName() != "" && inNamespace(p.Namespace) }
+	within := func(p Party) bool { return p.qualifiedPodName() != "" && inNamespace(p.Namespace) }
 	switch {
 	case !slash:
 		return within, nil
@@ -41,7 +41,7 @@ func ParseSelector(text string) (Selector, error) {
 		return nil, errors.New("use a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network")
 	}
 	matches := Glob(text)
-	return func(p Party) bool { return matches(p.podName()) }, nil
+	return func(p Party) bool { return matches(p.qualifiedPodName()) }, nil
 }
 
 // Glob returns a matcher for pattern, in which * matches any string.

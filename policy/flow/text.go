@@ -83,8 +83,8 @@ func (w *Why) policySuffix() string {
 // String returns the endpoint's pod name, node name or IP.
 func (p Party) String() string {
 	switch {
-	case p.podName() != "":
-		return p.podName()
+	case p.qualifiedPodName() != "":
+		return p.qualifiedPodName()
 	case p.Who != nil:
 		return "node " + p.Node
 	}

@@ -19,8 +19,8 @@ type Total struct {
 
 // Totals aggregates records by workload. The zero value is ready to use.
 type Totals struct {
-	Lost uint64           // number of missing records
-	sums map[Total]*Total // the key is the Total with Count and Last set to zero
+	Lost        uint64           // number of missing records
+	totalsByKey map[Total]*Total // the key is the Total with Count and Last set to zero
 }
 
 // Add adds r to the totals.
@@ -32,13 +32,13 @@ func (t *Totals) Add(r Record) {
 	if r.Destination.Port > 0 {
 		key.Destination += ":" + strconv.Itoa(int(r.Destination.Port))
 	}
-	if t.sums == nil {
-		t.sums = map[Total]*Total{}
+	if t.totalsByKey == nil {
+		t.totalsByKey = map[Total]*Total{}
 	}
-	sum := t.sums[key]
+	sum := t.totalsByKey[key]
 	if sum == nil {
 		sum = &key
-		t.sums[key] = sum
+		t.totalsByKey[key] = sum
 	}
 	sum.Count += r.Count
 	if r.Time.After(sum.Last) {
@@ -49,7 +49,7 @@ func (t *Totals) Add(r Record) {
 // Most returns the n largest totals in descending order, or all if n is 0.
 func (t *Totals) Most(n int) []Total {
 	out := []Total{}
-	for _, sum := range t.sums {
+	for _, sum := range t.totalsByKey {
 		out = append(out, *sum)
 	}
 	slices.SortFunc(out, func(a, b Total) int {
