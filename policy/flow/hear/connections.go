@@ -20,11 +20,11 @@ const (
 )
 
 const (
-	// batchDelay is how long events accumulate in the socket before they are read. An isolated event is read at once.
-	// Waking up for each event would cost several times as much as the event itself.
+	// batchDelay is how long events accumulate in the socket before they are read, because waking up for each event
+	// would cost several times as much as processing it. An event that follows an idle period is read immediately.
 	batchDelay = 50 * time.Millisecond
-	// maxEventsPerRead limits one batch, and eventBufferBytes is the socket's receive buffer. Events that overflow it
-	// are lost.
+	// maxEventsPerRead limits the size of one batch. eventRcvBufBytes is the size of the socket's receive buffer;
+	// events that overflow the buffer are lost.
 	maxEventsPerRead = 1 << 13
 	eventBufferBytes = 16 << 20
 	maxMessageBytes  = 8 << 10
@@ -36,11 +36,12 @@ const (
 	samplingPause     = 200 * time.Millisecond
 )
 
-// Connections passes batches of conntrack events for new and ended connections to take, until ctx is canceled or
+// Connections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
 // reading fails. take must not retain the slice.
 //
-// missed counts the gaps since the last call, not the lost events. A gap is a buffer overflow or a pause in sampling
-// mode. At high connection rates, end events are omitted.
+// The missed argument is the number of gaps in the event stream since the last call; the number of lost events is
+// unknown. A gap is a buffer overflow, or a pause in sampling mode. Sampling mode applies at high connection rates, and
+// also omits the events for ended connections.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEventSocket()
 	if err != nil {
@@ -62,7 +63,7 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 	}
 }
 
-// groupMask is a set of netlink multicast groups, with the kernel's bit for each.
+// groupMask is a set of netlink multicast groups. As in the kernel, group n is bit n-1.
 type groupMask uint32
 
 const (
@@ -71,8 +72,8 @@ const (
 	allGroups                = samplingGroups | 1<<(groupConntrackDestroy-1)
 )
 
-// groupsForNextBatch returns the groups to subscribe to after the given batch. It selects sampling if too many
-// connections started.
+// groupsForNextBatch returns the multicast groups to subscribe to after the batch all. It returns samplingGroups if the
+// batch has more than samplingThreshold new connections.
 func groupsForNextBatch(all []flow.Event) groupMask {
 	started := 0
 	for _, e := range all {
@@ -105,7 +106,8 @@ func openEventSocket() (*eventSocket, error) {
 	if s.waiter, err = newSocketWaiter(s.fd); err == nil {
 		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBufferBytes)
 	}
-	if errors.Is(err, unix.EPERM) { // in a user namespace, where net.core.rmem_max limits the buffer
+	// Forcing the size is not allowed in a user namespace, so accept the net.core.rmem_max limit.
+	if errors.Is(err, unix.EPERM) {
 		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBufferBytes)
 	}
 	if err == nil {
@@ -126,7 +128,7 @@ func (s *eventSocket) close() {
 }
 
 // readBatch subscribes to the groups in next, waits for events and appends them to all. It also returns the number of
-// gaps. In sampling mode it first unsubscribes for samplingPause.
+// gaps (overflows and pauses) in the event stream. In sampling mode it first unsubscribes for samplingPause.
 func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
 	if next == samplingGroups {
 		missed++
@@ -151,8 +153,8 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 	return all, missed + full, err
 }
 
-// subscribe joins and leaves multicast groups to match want. It skips unchanged groups, because the kernel counts each
-// join.
+// subscribe joins and leaves multicast groups so that the socket's membership equals want. It does not rejoin a group
+// that the socket is already in, because the kernel counts each join.
 func (s *eventSocket) subscribe(want groupMask) error {
 	for _, group := range []int{groupConntrackNew, groupConntrackDestroy} {
 		bit, option := groupMask(1)<<(group-1), unix.NETLINK_DROP_MEMBERSHIP

@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestConnectionsSamplesBurstsAndRecovers checks that a burst of connections is sampled and reported as gaps, and that
-// start and end events are complete at low rates, also after the burst.
+// TestConnectionBurstIsSampledThenFullReportingResumes checks that only a sample of a burst of connections is reported,
+// along with gaps. Before and after the burst, start and end events must arrive as usual.
 func TestConnectionsSamplesBurstsAndRecovers(t *testing.T) {
 	ns := newConntrackNamespace(t)
 	var started, ended, gaps atomic.Int64

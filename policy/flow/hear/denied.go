@@ -25,17 +25,17 @@ import (
 )
 
 const (
-	// snaplenBytes is how much of each packet NFLOG copies: up to the ports quoted in an ICMP error, with options in
-	// both IP headers.
+	// snaplenBytes is how much of each packet NFLOG copies. It is enough to reach the ports quoted in an ICMP error: an
+	// IPv4 header with options (60), the ICMP header (8), the quoted IPv4 header (60) and two ports (4).
 	snaplenBytes = 60 + 8 + 60 + 4
 	// nflogBatchSize is the number of messages that the kernel collects before it delivers them.
 	nflogBatchSize = 32
-	// nflogBufferBytes fits a few thousand messages.
+	// nflogRcvBufBytes is the size of the socket's receive buffer, enough for a few thousand messages.
 	nflogBufferBytes = 1 << 20
 )
 
-// Denied passes batches of denied packets to take, with the number of messages lost since the last call, until ctx is
-// canceled or reading fails.
+// Denied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
+// last call. It runs until ctx is canceled or reading fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
 	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogBufferBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
 	if err != nil {
@@ -72,7 +72,7 @@ type sequenceTracker struct {
 	next    uint32
 }
 
-// advance records sequence number n and returns how many messages were lost before it.
+// advance records sequence number n, and returns the number of messages lost between the previous message and n.
 func (s *sequenceTracker) advance(n uint32) uint64 {
 	lost := n - s.next
 	if !s.started {

@@ -13,12 +13,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// parseDenied attributes a logged packet to its connection. It returns false if the prefix is not a direction or the
-// connection is unknown.
+// parseDenied returns the connection and direction of a packet that was logged as denied. It returns false if the log
+// prefix is neither "ingress" nor "egress", or if the connection cannot be determined.
 func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
 	if !p.Entry.Valid() {
-		// The rules see a packet between DNAT and SNAT, where it has the IPs of the real client and server.
+		// The message has no conntrack entry, so use the packet's headers. The policy rules run after DNAT and before
+		// SNAT, so the headers have the IPs of the real client and server.
 		t := conntrackTuple(p.Payload)
 		if reply {
 			t = t.Reverse()
@@ -29,7 +30,8 @@ func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	return s, p.Entry.Valid() && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 
-// connectionFromEntry converts a conntrack entry. The reply's source is the real server, after DNAT.
+// connectionFromEntry converts a conntrack entry to a flow.Connection. The destination is taken from the source of the
+// reply tuple, which is the real server after DNAT.
 func connectionFromEntry(e nfnetlink.Entry) flow.Connection {
 	c := flow.Connection{Protocol: e.Original.Protocol, Source: e.Original.Source, Destination: e.Reply.Source}
 	if e.Original.Destination != e.Reply.Source {
@@ -60,8 +62,8 @@ func isICMPError(protocol, typ uint8) bool {
 	return protocol == unix.IPPROTO_ICMPV6 && typ < firstInformational6
 }
 
-// parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero in later fragments and
-// after IPv6 extension headers.
+// parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero for non-first fragments
+// and for packets with IPv6 extension headers.
 func parseIPHeader(b []byte) (e nfnetlink.Tuple, rest []byte) {
 	const short4, short6 = 20, 40
 	var from, to netip.Addr

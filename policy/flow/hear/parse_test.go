@@ -106,7 +106,8 @@ func TestParseDeniedFindsClientAndServer(t *testing.T) {
 	}
 }
 
-// TestParseEventDecodesStartAndEnd also checks that an end event sums the counters of both directions.
+// TestConntrackNewAndDestroyEventsAreDecoded checks that both events yield the connection, and that a destroy event
+// sums the counters of both directions.
 func TestParseEventDecodesStartAndEnd(t *testing.T) {
 	counted := func(typ uint16, packets, bytes byte) netlink.Attribute {
 		return netlink.Attribute{Type: typ | flagNested, Data: marshalAttrs(
@@ -133,7 +134,7 @@ func TestParseEventDecodesStartAndEnd(t *testing.T) {
 	}
 }
 
-// TestParseStartEventDoesNotAllocate guards the hot path: a node may open ten thousand connections per second.
+// TestParsingNewConnectionEventDoesNotAllocate guards a hot path: a node may open ten thousand connections per second.
 func TestParseStartEventDoesNotAllocate(t *testing.T) {
 	data := append([]byte{2, 0, 0, 0}, marshalAttrs(
 		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),

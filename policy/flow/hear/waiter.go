@@ -10,9 +10,10 @@ import (
 
 // socketWaiter waits until a socket is readable without registering the socket with the Go runtime's poller.
 //
-// A registered socket would wake a thread for every message, even while no goroutine is waiting. Blocking in poll(2)
-// would keep the runtime's sysmon thread busy for 10 ms each time, in about sixty short sleeps. Instead, the runtime
-// polls a one-shot epoll(7) instance, which reports the socket once per wait.
+// Both simpler designs waste CPU. A socket registered with the poller wakes a thread for every message, even while no
+// goroutine is waiting. Blocking in poll(2) keeps the runtime's sysmon thread active for 10 ms per call, in about sixty
+// short sleeps. Instead, the socket is added to a one-shot epoll(7) instance, and only that instance is registered with
+// the poller, so there is one wakeup per wait.
 type socketWaiter struct {
 	socket int
 	epoll  *os.File
