@@ -26,7 +26,7 @@ const (
 	// maxEventsPerRead limits the size of one batch. eventRcvBufBytes is the size of the socket's receive buffer;
 	// events that overflow the buffer are lost.
 	maxEventsPerRead = 1 << 13
-	eventBufferBytes = 16 << 20
+	eventRcvBufBytes = 16 << 20
 	maxMessageBytes  = 8 << 10
 	// samplingThreshold is the number of new connections per batch above which events are only sampled. While there is
 	// a subscriber, the kernel generates an event for every connection, which slows a node that opens thousands per
@@ -90,25 +90,25 @@ func groupsForNextBatch(all []flow.Event) groupMask {
 // eventSocket is a netlink socket for conntrack events. It is not registered with the Go runtime's poller, which would
 // wake up for every event.
 type eventSocket struct {
-	fd         int
-	waiter     *socketWaiter
-	subscribed groupMask
-	lastRead   time.Time // time of the last read
-	buffer     []byte
+	fd               int
+	waiter           *socketWaiter
+	subscribedGroups groupMask
+	lastRead         time.Time // time of the last read
+	buffer           []byte
 }
 
 func openEventSocket() (*eventSocket, error) {
-	s := &eventSocket{subscribed: allGroups, buffer: make([]byte, maxMessageBytes)}
+	s := &eventSocket{subscribedGroups: allGroups, buffer: make([]byte, maxMessageBytes)}
 	var err error
 	if s.fd, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER); err != nil {
 		return nil, err
 	}
 	if s.waiter, err = newSocketWaiter(s.fd); err == nil {
-		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBufferBytes)
+		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventRcvBufBytes)
 	}
 	// Forcing the size is not allowed in a user namespace, so accept the net.core.rmem_max limit.
 	if errors.Is(err, unix.EPERM) {
-		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBufferBytes)
+		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventRcvBufBytes)
 	}
 	if err == nil {
 		err = unix.Bind(s.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: uint32(allGroups)})
@@ -149,8 +149,8 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 		sleepCtx(ctx, batchDelay)
 	}
 	s.lastRead = time.Now()
-	all, full, err := s.readPending(all)
-	return all, missed + full, err
+	all, overflows, err := s.readPending(all)
+	return all, missed + overflows, err
 }
 
 // subscribe joins and leaves multicast groups so that the socket's membership equals want. It does not rejoin a group
@@ -158,7 +158,7 @@ func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.
 func (s *eventSocket) subscribe(want groupMask) error {
 	for _, group := range []int{groupConntrackNew, groupConntrackDestroy} {
 		bit, option := groupMask(1)<<(group-1), unix.NETLINK_DROP_MEMBERSHIP
-		if want&bit == s.subscribed&bit {
+		if want&bit == s.subscribedGroups&bit {
 			continue
 		}
 		if want&bit != 0 {
@@ -167,7 +167,7 @@ func (s *eventSocket) subscribe(want groupMask) error {
 		if err := unix.SetsockoptInt(s.fd, unix.SOL_NETLINK, option, group); err != nil {
 			return err
 		}
-		s.subscribed ^= bit
+		s.subscribedGroups ^= bit
 	}
 	return nil
 }
@@ -210,13 +210,13 @@ func (s *eventSocket) readPending(all []flow.Event) (_ []flow.Event, missed uint
 
 // parseEvent decodes a conntrack new or destroy message.
 func parseEvent(typ uint16, data []byte) (flow.Event, bool) {
-	over := typ == msgConntrackDelete
-	if !over && typ != msgConntrackNew || len(data) < nfnetlink.HeaderLen {
+	isDestroy := typ == msgConntrackDelete
+	if !isDestroy && typ != msgConntrackNew || len(data) < nfnetlink.HeaderLen {
 		return flow.Event{}, false
 	}
 	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
 	e := flow.Event{Connection: connectionFromEntry(entry)}
-	if over {
+	if isDestroy {
 		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}
 	return e, entry.Valid()

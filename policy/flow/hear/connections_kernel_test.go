@@ -19,7 +19,7 @@ import (
 
 // TestConnectionBurstIsSampledThenFullReportingResumes checks that only a sample of a burst of connections is reported,
 // along with gaps. Before and after the burst, start and end events must arrive as usual.
-func TestConnectionsSamplesBurstsAndRecovers(t *testing.T) {
+func TestConnectionBurstIsSampledThenFullReportingResumes(t *testing.T) {
 	ns := newConntrackNamespace(t)
 	var started, ended, gaps atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())

@@ -31,13 +31,13 @@ const (
 	// nflogBatchSize is the number of messages that the kernel collects before it delivers them.
 	nflogBatchSize = 32
 	// nflogRcvBufBytes is the size of the socket's receive buffer, enough for a few thousand messages.
-	nflogBufferBytes = 1 << 20
+	nflogRcvBufBytes = 1 << 20
 )
 
 // Denied calls take with batches of denied packets from an NFLOG group, and with the number of messages lost since the
 // last call. It runs until ctx is canceled or reading fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
-	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogBufferBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
+	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogRcvBufBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
 	if err != nil {
 		return fmt.Errorf("receive denied packets: %w", err)
 	}

@@ -43,11 +43,11 @@ func connectionFromEntry(e nfnetlink.Entry) flow.Connection {
 // conntrackTuple returns the tuple by which conntrack looks up a packet. For an ICMP error, that is the reverse of the
 // quoted packet's tuple.
 func conntrackTuple(packet []byte) nfnetlink.Tuple {
-	const icmpHeader = 8
+	const icmpHeaderLen = 8
 	t, transport := parseIPHeader(packet)
-	if len(transport) > icmpHeader && isICMPError(t.Protocol, transport[0]) {
+	if len(transport) > icmpHeaderLen && isICMPError(t.Protocol, transport[0]) {
 		// Like conntrack, accept only an error that is addressed to the sender of the quoted packet.
-		if quoted, _ := parseIPHeader(transport[icmpHeader:]); quoted.Source.Addr() == t.Destination.Addr() {
+		if quoted, _ := parseIPHeader(transport[icmpHeaderLen:]); quoted.Source.Addr() == t.Destination.Addr() {
 			return quoted.Reverse()
 		}
 	}
@@ -65,7 +65,7 @@ func isICMPError(protocol, typ uint8) bool {
 // parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero for non-first fragments
 // and for packets with IPv6 extension headers.
 func parseIPHeader(b []byte) (e nfnetlink.Tuple, rest []byte) {
-	const short4, short6 = 20, 40
+	const short4, ipv6HeaderLen = 20, 40
 	var from, to netip.Addr
 	switch {
 	case len(b) >= short4 && b[0]>>4 == 4:
@@ -75,11 +75,11 @@ func parseIPHeader(b []byte) (e nfnetlink.Tuple, rest []byte) {
 		if fragment := binary.BigEndian.Uint16(b[6:]) & 0x1fff; fragment == 0 {
 			rest = b[min(int(b[0]&15)*4, len(b)):]
 		}
-	case len(b) >= short6 && b[0]>>4 == 6:
+	case len(b) >= ipv6HeaderLen && b[0]>>4 == 6:
 		e.Protocol = b[6]
 		from, _ = netip.AddrFromSlice(b[8:24])
 		to, _ = netip.AddrFromSlice(b[24:40])
-		rest = b[short6:]
+		rest = b[ipv6HeaderLen:]
 	default:
 		return e, rest
 	}

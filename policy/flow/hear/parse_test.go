@@ -14,12 +14,12 @@ import (
 // Attribute types of NFLOG and conntrack messages.
 const (
 	flagNested                                                                     = 1 << 15
-	attrPayload, attrPrefix, attrSequence, attrConnection                          = 9, 10, 12, 18
+	attrPayload, attrPrefix, attrSequence, attrConntrack                           = 9, 10, 12, 18
 	attrTupleOrig, attrTupleReply, attrStatus, attrCountersOrig, attrCountersReply = 1, 2, 3, 9, 10
-	tupleAddresses, tupleProtocol                                                  = 1, 2
-	source4, source6                                                               = 1, 3
-	protocolNumber, sourcePort, destinationPort                                    = 1, 2, 3
-	counterPackets, counterBytes                                                   = 1, 2
+	attrTupleIP, attrTupleProto                                                    = 1, 2
+	attrIPv4Src, attrIPv6Src                                                       = 1, 3
+	attrProtoNum, attrProtoSrcPort, attrProtoDstPort                               = 1, 2, 3
+	attrCounterPackets, attrCounterBytes                                           = 1, 2
 )
 
 func parseNFLOGMessage(b []byte) (flow.Sight, bool) { return parseDenied(nfnetlink.ParsePacket(b)) }
@@ -34,18 +34,18 @@ func marshalAttrs(all ...netlink.Attribute) []byte {
 
 func tupleAttr(typ uint16, from, to string) netlink.Attribute {
 	a, b := netip.MustParseAddrPort(from), netip.MustParseAddrPort(to)
-	first := uint16(source4)
+	first := uint16(attrIPv4Src)
 	if a.Addr().Is6() {
-		first = source6
+		first = attrIPv6Src
 	}
 	port := func(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 	return netlink.Attribute{Type: typ | flagNested, Data: marshalAttrs(
-		netlink.Attribute{Type: tupleAddresses | flagNested, Data: marshalAttrs(
+		netlink.Attribute{Type: attrTupleIP | flagNested, Data: marshalAttrs(
 			netlink.Attribute{Type: first, Data: a.Addr().AsSlice()}, netlink.Attribute{Type: first + 1, Data: b.Addr().AsSlice()},
 		)},
-		netlink.Attribute{Type: tupleProtocol | flagNested, Data: marshalAttrs(
-			netlink.Attribute{Type: protocolNumber, Data: []byte{6}},
-			netlink.Attribute{Type: sourcePort, Data: port(a.Port())}, netlink.Attribute{Type: destinationPort, Data: port(b.Port())},
+		netlink.Attribute{Type: attrTupleProto | flagNested, Data: marshalAttrs(
+			netlink.Attribute{Type: attrProtoNum, Data: []byte{6}},
+			netlink.Attribute{Type: attrProtoSrcPort, Data: port(a.Port())}, netlink.Attribute{Type: attrProtoDstPort, Data: port(b.Port())},
 		)},
 	)}
 }
@@ -66,7 +66,7 @@ func nflogMessage(more ...netlink.Attribute) []byte {
 	}, more...)...)
 }
 
-func TestParseDeniedFindsClientAndServer(t *testing.T) {
+func TestDeniedPacketIsAttributedToClientAndServer(t *testing.T) {
 	port := netip.MustParseAddrPort
 	reply := netlink.Attribute{Type: attrPrefix, Data: []byte("ingress reply\x00")}
 	for name, tt := range map[string]struct {
@@ -83,7 +83,7 @@ func TestParseDeniedFindsClientAndServer(t *testing.T) {
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
 		"an answer, through a Service": {
-			nflogMessage(reply, netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(
+			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(
 				tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{
@@ -91,7 +91,7 @@ func TestParseDeniedFindsClientAndServer(t *testing.T) {
 			}},
 		},
 		"IPv6, without a Service": {
-			nflogMessage(reply, netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(
+			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(
 				tupleAttr(attrTupleOrig, "[fd00::1]:4000", "[fd00::2]:443"), tupleAttr(attrTupleReply, "[fd00::2]:443", "[fd00::1]:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("[fd00::1]:4000"), Destination: port("[fd00::2]:443")}},
@@ -108,10 +108,10 @@ func TestParseDeniedFindsClientAndServer(t *testing.T) {
 
 // TestConntrackNewAndDestroyEventsAreDecoded checks that both events yield the connection, and that a destroy event
 // sums the counters of both directions.
-func TestParseEventDecodesStartAndEnd(t *testing.T) {
+func TestConntrackNewAndDestroyEventsAreDecoded(t *testing.T) {
 	counted := func(typ uint16, packets, bytes byte) netlink.Attribute {
 		return netlink.Attribute{Type: typ | flagNested, Data: marshalAttrs(
-			netlink.Attribute{Type: counterPackets, Data: []byte{0, 0, 0, 0, 0, 0, 0, packets}}, netlink.Attribute{Type: counterBytes, Data: []byte{0, 0, 0, 0, 0, 0, 1, bytes}},
+			netlink.Attribute{Type: attrCounterPackets, Data: []byte{0, 0, 0, 0, 0, 0, 0, packets}}, netlink.Attribute{Type: attrCounterBytes, Data: []byte{0, 0, 0, 0, 0, 0, 1, bytes}},
 		)}
 	}
 	data := append([]byte{2, 0, 0, 0}, marshalAttrs(
@@ -135,7 +135,7 @@ func TestParseEventDecodesStartAndEnd(t *testing.T) {
 }
 
 // TestParsingNewConnectionEventDoesNotAllocate guards a hot path: a node may open ten thousand connections per second.
-func TestParseStartEventDoesNotAllocate(t *testing.T) {
+func TestParsingNewConnectionEventDoesNotAllocate(t *testing.T) {
 	data := append([]byte{2, 0, 0, 0}, marshalAttrs(
 		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 	)...)
@@ -159,7 +159,7 @@ func TestSequenceTrackerCountsGaps(t *testing.T) {
 // FuzzParse checks that an NFLOG message is either rejected or has valid IPs and a valid direction.
 func FuzzParse(f *testing.F) {
 	f.Add(nflogMessage())
-	f.Add(nflogMessage(netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))}))
+	f.Add(nflogMessage(netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, ok := parseNFLOGMessage(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.End == flow.Egress || r.End == flow.Ingress)) {
 			t.Errorf("accepted an invalid message: %+v", r)
