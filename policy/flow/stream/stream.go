@@ -25,8 +25,8 @@ import (
 // Path is the URL path at which the agent serves flow records.
 const Path = "/v1/flows"
 
-// Source passes the records that match q to send. It may return an error before the first call to send; after that, it
-// returns only send's errors.
+// Source passes the records that match q to send. It may return its own error only before the first call to send. After
+// the first call, it may return only an error that send returned.
 type Source func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error
 
 // Handler returns an HTTP handler that streams the records of a Source.

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestReadStreamsRecordsFromHandler checks that the query arrives intact, that records are flushed immediately, and
-// that the handler stops when the client disconnects.
+// TestClientReceivesRecordsStreamedByHandler checks that the query arrives intact, that records are flushed
+// immediately, and that the handler stops when the client disconnects.
 func TestReadStreamsRecordsFromHandler(t *testing.T) {
 	queries, ended := make(chan flow.Query, 1), make(chan struct{})
 	socket := serveOnUnixSocket(t, Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
@@ -70,7 +70,7 @@ func TestReadReportsInvalidQueryAndUnreachableAgent(t *testing.T) {
 
 func serveOnUnixSocket(t *testing.T, h http.Handler) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "kith") // the path of a Unix socket must be short
+	dir, err := os.MkdirTemp("", "kith") // not t.TempDir, whose path may be too long for a Unix socket
 	if err != nil {
 		t.Fatal(err)
 	}
