@@ -43,9 +43,9 @@ func Handler(from Source) http.Handler {
 		flush := http.NewResponseController(w).Flush
 		lines := json.NewEncoder(w)
 		started := false
-		err := from(r.Context(), q, func(some []flow.Record) error {
+		err := from(r.Context(), q, func(records []flow.Record) error {
 			started = true
-			for _, record := range some {
+			for _, record := range records {
 				if err := lines.Encode(record); err != nil {
 					return err
 				}

@@ -16,7 +16,7 @@ import (
 
 // TestClientReceivesRecordsStreamedByHandler checks that the query arrives intact, that records are flushed
 // immediately, and that the handler stops when the client disconnects.
-func TestReadStreamsRecordsFromHandler(t *testing.T) {
+func TestClientReceivesRecordsStreamedByHandler(t *testing.T) {
 	queries, ended := make(chan flow.Query, 1), make(chan struct{})
 	socket := serveOnUnixSocket(t, Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
 		queries <- q
@@ -47,7 +47,7 @@ func TestReadStreamsRecordsFromHandler(t *testing.T) {
 	}
 }
 
-func TestReadReportsInvalidQueryAndUnreachableAgent(t *testing.T) {
+func TestInvalidQueryAndUnreachableAgentReturnErrors(t *testing.T) {
 	handler := Handler(func(_ context.Context, q flow.Query, _ func([]flow.Record) error) error {
 		_, err := q.Matcher()
 		return err
