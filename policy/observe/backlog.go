@@ -7,20 +7,22 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// backlog holds the kernel events of one verdict that await attribution, and the ring of finished records. Each verdict
-// has its own backlog, so that allowed traffic cannot displace denied traffic.
+// backlog queues the kernel events of one verdict (allowed or denied) until they are converted to flow records, and
+// stores the finished records. Each verdict has its own backlog, so that allowed traffic cannot displace denied
+// traffic.
 type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int
-	pending        []flow.Sight          // the first event of each group of duplicates
-	counts         map[flow.Sight]uint64 // number of duplicates, by dedupKey
+	pending        []flow.Sight          // queued events, without duplicates
+	counts         map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
 	connectionEnds []connectionEnd
 	lost           map[string]uint64    // number of lost records, by cause
 	lastLossReport map[string]time.Time // when a loss was last recorded, by cause
 	ring           *flow.Ring
 }
 
-// connectionEnd is a conntrack destroy event, with the direction whose record it completes.
+// connectionEnd is a conntrack destroy event, with the direction (ingress or egress) of the flow record that should get
+// the connection's final statistics.
 type connectionEnd struct {
 	direction flow.End
 	flow.Event
@@ -30,7 +32,7 @@ func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
 	return &backlog{verdict: v, maxPending: maxPending, counts: map[flow.Sight]uint64{}, lost: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
 }
 
-// dedupKey clears the fields that differ between retries of one connection: the time and the source port.
+// dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
 func dedupKey(s flow.Sight) flow.Sight {
 	s.At, s.Source = time.Time{}, netip.AddrPortFrom(s.Source.Addr(), 0)
 	return s
@@ -49,15 +51,15 @@ func (b *backlog) add(s flow.Sight) {
 	}
 }
 
-// addConnectionEnd queues the end of a connection until its record exists. If the queue is full, the record never gets
-// its final statistics.
+// addConnectionEnd queues a conntrack destroy event for the next batch, by which time the connection's record exists.
+// If the queue is full, the event is dropped and the record never gets its final statistics.
 func (b *backlog) addConnectionEnd(at flow.End, e flow.Event) {
 	if len(b.connectionEnds) < maxPendingEnds {
 		b.connectionEnds = append(b.connectionEnds, connectionEnd{at, e})
 	}
 }
 
-// eventBatch is the events taken from a backlog for one round of attribution.
+// eventBatch holds the events that are taken from a backlog and converted to flow records together.
 type eventBatch struct {
 	events         []flow.Sight
 	counts         map[flow.Sight]uint64
@@ -73,8 +75,9 @@ func (b *backlog) takeBatch() eventBatch {
 	return t
 }
 
-// storeBatch adds a batch's records, connection ends and loss records to the ring. It reports whether it must be called
-// again later, to flush merged repeats or unreported losses.
+// storeBatch adds a batch's records to the ring, applies its conntrack destroy events, and adds records that report
+// losses. It reports whether merged repeats or losses remain to be stored, in which case the caller must call it again
+// later.
 func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, now time.Time) bool {
 	for i, r := range records {
 		for range t.counts[dedupKey(t.events[i])] {

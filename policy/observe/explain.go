@@ -16,7 +16,8 @@ type recordBuilder struct {
 	identities internPool[flow.Who]
 	reasons    internPool[flow.Why]
 	audits     internPool[flow.Audit]
-	// remoteReasons interns the reasons that other nodes report, separately so that they cannot displace local ones.
+	// remoteReasonPool interns the policy reasons that other nodes report. It is separate from reasonPool so that
+	// remote reasons cannot displace local ones.
 	remoteReasons internPool[flow.Why]
 	nameOf        func(pod, address netip.Addr) string
 }
@@ -47,8 +48,8 @@ func (p internPool[T]) intern(v T) *T {
 	return known
 }
 
-// build returns the record for an event to which the kernel gave the verdict kernelVerdict. part holds the cluster
-// objects that are relevant to the two endpoints.
+// build returns the flow record for the kernel event d, whose verdict was kernelVerdict. part holds the cluster objects
+// that are relevant to the two endpoints.
 func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part policy.Cluster) flow.Record {
 	r := flow.Record{
 		Time: d.At, Node: b.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
@@ -71,7 +72,7 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 	case !slices.ContainsFunc(part.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, subject) }):
 		// The pod was deleted, so its policies are no longer known.
 	case specified != kernelVerdict && kernelVerdict == flow.Allowed && hasDomainRules(part, decided.Direction):
-		// Only the kernel knows which IPs the domain names resolved to.
+		// A domain name rule may have allowed the flow, but only the kernel knows which IPs the names resolved to.
 		r.Why = b.reasons.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})
 	case specified != kernelVerdict:
 		r.Specified = specified
@@ -112,7 +113,7 @@ func hasDomainRules(part policy.Cluster, d policy.Direction) bool {
 	})
 }
 
-// resolveEndpoint returns the endpoint for a, with the pod or node that has its IP.
+// resolveEndpoint returns the flow endpoint for address a, including the pod or node that owns the IP.
 func (b recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) flow.Party {
 	p := flow.Party{Address: a.Addr(), Port: a.Port()}
 	var who flow.Who

@@ -34,12 +34,12 @@ import (
 )
 
 const (
-	// batchInterval is the minimum time between two batches, each of which queries the compiler. The other two
-	// constants limit the distinct denied and allowed flows in one batch.
+	// batchInterval is the minimum time between two batches of events, because each batch queries the policy compiler.
+	// maxDeniedPerBatch and maxAllowedPerBatch limit the distinct flows in one batch.
 	batchInterval      = 200 * time.Millisecond
 	maxDeniedPerBatch  = 100
 	maxAllowedPerBatch = 200
-	// maxPendingEnds limits the connection ends that are queued for one batch.
+	// maxPendingConnectionEnds limits the conntrack destroy events that are queued for one batch.
 	maxPendingEnds = 1 << 14
 )
 
@@ -58,10 +58,10 @@ type Options struct {
 	Memory int // bytes for records; 0 disables recording
 	// Able returns an error if the kernel cannot log denied packets.
 	Able func() error
-	// Denied passes denied packets and the number of lost messages to take, until ctx is canceled or it fails.
+	// Denied calls take with denied packets and the number of lost messages, until ctx is canceled or reading fails.
 	Denied func(ctx context.Context, take func(all []flow.Sight, lost uint64)) error
-	// Connections passes conntrack events and the number of gaps to take. If it is nil, allowed traffic is not
-	// recorded.
+	// Connections calls take with conntrack events and the number of gaps in the event stream. If Connections is nil,
+	// allowed traffic is not recorded.
 	Connections func(ctx context.Context, take func(all []flow.Event, missed uint64)) error
 	// Ask runs a function on the goroutine that owns the compiler.
 	Ask func(ctx context.Context, question func(*compile.Compiler)) error
@@ -69,7 +69,8 @@ type Options struct {
 	Differs func(flow.Sight, flow.Record)
 	// NameOf, if set, returns the domain name that a pod resolved to address, or "".
 	NameOf func(pod, address netip.Addr) string
-	// Tell, if set, sends a denial notice to the node of a pod, which passes it to [Observer.Hear]. It must not block.
+	// Tell, if set, sends note, a notice that this node denied a connection, to the node that hosts the source pod. The
+	// receiving node passes the notice to [Observer.Hear]. Tell must not block.
 	Tell func(pod netip.Addr, note []byte)
 }
 
@@ -77,12 +78,12 @@ type Options struct {
 type Observer struct {
 	Options
 	kernelSupport func() error
-	eventsQueued  task.Signal // signaled when events or notices are queued
+	eventsQueued  task.Signal // signaled when kernel events or denial notices are queued
 	recordsAdded  task.Signal // signaled when records are added
 
 	mu              sync.Mutex
 	denied, allowed *backlog
-	remoteDenied    *backlog // denials that other nodes reported; nil if Memory is too small
+	remoteDenied    *backlog // denials that other nodes reported; nil if Options.Memory is too small to store them
 	notices         []denialNotice
 	problems        map[string]string // last error, by event stream name
 	podCIDRs        []netip.Prefix    // this node's pod CIDRs
@@ -123,7 +124,8 @@ func (o *Observer) SetNetwork(n compile.Network) {
 	}
 }
 
-// Reports reports whether the nftables rules should log denied packets.
+// Reports returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
+// packets.
 func (o *Observer) Reports() bool { return o.Memory > 0 && o.kernelSupport() == nil }
 
 // Problems returns Diagnostics as text.
@@ -196,8 +198,8 @@ func (o *Observer) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call its
-// argument whenever it receives events.
+// listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call
+// onReceive whenever it receives events, which resets the backoff and clears the stream's error.
 func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen func(heard func()) error) {
 	var backoff task.Backoff
 	for ctx.Err() == nil {
@@ -226,7 +228,7 @@ func (o *Observer) setProblem(stream string, err error) {
 	}
 }
 
-// enqueueDenied queues denied packets for attribution without blocking.
+// enqueueDenied queues denied packets for conversion to flow records. It does not block.
 func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -239,8 +241,8 @@ func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 	o.eventsQueued.Notify()
 }
 
-// enqueueEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between the node
-// and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
+// enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between
+// the node and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
 func (o *Observer) enqueueEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -86,7 +86,7 @@ func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {
 	return o, k
 }
 
-// readLines returns the records that match q as text, one per line, without timestamps.
+// readRecordsAsText returns the records that match q as text, one per line, without timestamps.
 func readLines(t *testing.T, o *Observer, q flow.Query) string {
 	t.Helper()
 	var out []string
@@ -102,8 +102,8 @@ func readLines(t *testing.T, o *Observer, q flow.Query) string {
 	return strings.Join(out, "\n")
 }
 
-// TestDeniedRecordNamesDecidingPolicy covers both kinds of policy, a denial that the current policies would allow, and
-// a deleted pod.
+// TestDenialIsAttributedToDecidingPolicy covers a NetworkPolicy, a ClusterNetworkPolicy, a denial that the current
+// policies would allow, and a deleted pod.
 func TestDeniedRecordNamesDecidingPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
@@ -127,7 +127,8 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the curr
 	})
 }
 
-// TestRecordShowsAndCountsAuditVerdict checks flows whose verdict the policies in audit mode would change.
+// TestAuditVerdictIsRecordedAndCounted checks flows whose verdict would change if the policies in audit mode were
+// enforced.
 func TestRecordShowsAndCountsAuditVerdict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
@@ -168,7 +169,7 @@ func TestRecordHasDomainOnlyForExternalEgress(t *testing.T) {
 }
 
 // TestFloodOfDenialsIsLimitedAndCounted checks that distinct flows beyond the batch limit are reported as lost, and
-// that duplicates use one slot.
+// that duplicates of one flow count only once toward the limit.
 func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
@@ -193,8 +194,8 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 	})
 }
 
-// TestSlowFollowerIsToldOfMissedRecords checks that the records that a blocked reader receives and those reported as
-// lost add up to the total.
+// TestSlowReaderIsNotifiedOfMissedRecords blocks a reader, and checks that the records it receives plus the records
+// reported as lost equal the records produced.
 func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
@@ -238,8 +239,8 @@ func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
 	})
 }
 
-// TestAllowedConnectionIsRecordedWithRuleAndStats also checks that traffic between the node and its pods is not
-// recorded.
+// TestAllowedConnectionIsRecordedWithRuleAndStats checks the allowing rule and the final statistics of a connection,
+// and that traffic between the node and its pods is not recorded.
 func TestAllowedConnectionIsRecordedWithRuleAndStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
@@ -326,7 +327,7 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 	}
 }
 
-// BenchmarkExplain measures the attribution of one distinct flow in a cluster of 1,000 nodes.
+// BenchmarkExplain measures building the flow record for one denied packet in a cluster of 1,000 nodes.
 func BenchmarkExplain(b *testing.B) {
 	c := newShopCompiler()
 	var n compile.Network
@@ -343,8 +344,8 @@ func BenchmarkExplain(b *testing.B) {
 	}
 }
 
-// TestSamplingGapsAreReportedPeriodically checks that gaps produce about one loss record per flow.Window, and that all
-// are counted.
+// TestSamplingGapsAreReportedPeriodically checks that gaps in the conntrack event stream produce about one loss record
+// per flow.Window, and that every gap is counted.
 func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, _ := startObserver(t, newShopCompiler())
@@ -369,7 +370,8 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 	})
 }
 
-// TestLossRecordsDoNotCountTowardLast checks that a matching record is returned even if many loss records are newer.
+// TestLossRecordsDoNotCountTowardQueryLimit checks that a query with Last set returns a matching record even if many
+// records that report losses are newer.
 func TestLossRecordsDoNotCountTowardLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
@@ -388,7 +390,7 @@ func TestLossRecordsDoNotCountTowardLast(t *testing.T) {
 
 // TestReadDoesNotLeakMemory guards against a leak per reader, which would accumulate over the agent's lifetime.
 func TestReadDoesNotLeakMemory(t *testing.T) {
-	const readers, eachAtMost = 50_000, 20 // bytes; a leaked channel would take about 100
+	const readers, eachAtMost = 50_000, 20 // maxLeakBytes is per reader; a leaked channel would take about 100 bytes
 	o, _ := startObserver(t, newShopCompiler())
 	heap := func() int64 {
 		var m runtime.MemStats

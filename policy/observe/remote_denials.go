@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// Limits on denial notices per batch: those sent, those received, and those sent for one pod or received from one
-	// node.
+	// Limits on the denial notices in one batch. maxNoticesPerSource applies both to the notices sent about one pod and
+	// to the notices received from one node.
 	maxNoticesSent, maxNoticesReceived, maxNoticesPerSource = 20, 50, 5
-	// remoteDenialBytes is the memory for records of remote denials. It is taken from the budget for denied packets.
+	// remoteDenialBytes is the memory reserved for records of denials that other nodes report. It is subtracted from
+	// the memory for local denials.
 	remoteDenialBytes = 3 << 20
 )
 
@@ -33,8 +34,8 @@ type denialNotice struct {
 	node       string
 }
 
-// notifySourceNodes sends a notice for each ingress denial of a remote pod to that pod's node, within the limits per
-// batch.
+// notifySourceNodes sends a denial notice for each connection from a remote pod that this node denied at ingress. The
+// notice goes to the source pod's node. Notices beyond the per-batch limits are dropped.
 func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record) {
 	if o.Tell == nil {
 		return
@@ -57,8 +58,8 @@ func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record)
 	}
 }
 
-// Hear handles a notice from another node that it denied a connection from a local pod. its is that node's pod CIDRs.
-// Hear ignores notices for destinations outside them, malformed notices, and those over the limits.
+// Hear handles note, a notice from another node that it denied a connection from a local pod. It ignores malformed
+// notices, notices beyond the per-batch limits, and notices whose destination is outside senderPodCIDRs.
 func (o *Observer) Hear(node string, its []netip.Prefix, note []byte) {
 	if !o.canAcceptNotice(node) {
 		return

@@ -16,7 +16,7 @@ import (
 )
 
 // TestIngressDenialIsReportedToSourceNode checks that the source pod's node records the denial under the denying node's
-// name, ignores invalid notices, and that both nodes limit the number of notices.
+// name and ignores invalid notices. It also checks that both nodes limit the number of notices.
 func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
