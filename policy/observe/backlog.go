@@ -14,9 +14,9 @@ type backlog struct {
 	verdict        flow.Verdict
 	maxPending     int
 	pending        []flow.Sight          // queued events, without duplicates
-	counts         map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
+	occurrences    map[flow.Sight]uint64 // number of occurrences of each pending event, by dedupKey
 	connectionEnds []connectionEnd
-	lost           map[string]uint64    // number of lost records, by cause
+	lostByCause    map[string]uint64    // number of lost records, by cause
 	lastLossReport map[string]time.Time // when a loss was last recorded, by cause
 	ring           *flow.Ring
 }
@@ -29,7 +29,7 @@ type connectionEnd struct {
 }
 
 func newBacklog(v flow.Verdict, maxPending, memory int) *backlog {
-	return &backlog{verdict: v, maxPending: maxPending, counts: map[flow.Sight]uint64{}, lost: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
+	return &backlog{verdict: v, maxPending: maxPending, occurrences: map[flow.Sight]uint64{}, lostByCause: map[string]uint64{}, lastLossReport: map[string]time.Time{}, ring: flow.NewRing(memory)}
 }
 
 // dedupKey returns s without the fields that differ between retries of one connection: the time and the source port.
@@ -40,21 +40,21 @@ func dedupKey(s flow.Sight) flow.Sight {
 
 func (b *backlog) add(s flow.Sight) {
 	k := dedupKey(s)
-	switch _, waits := b.counts[k]; {
-	case waits:
-		b.counts[k]++
+	switch _, isPending := b.occurrences[k]; {
+	case isPending:
+		b.occurrences[k]++
 	case len(b.pending) == b.maxPending:
-		b.lost[causeRateLimit]++
+		b.lostByCause[causeRateLimit]++
 	default:
 		b.pending = append(b.pending, s)
-		b.counts[k] = 1
+		b.occurrences[k] = 1
 	}
 }
 
 // addConnectionEnd queues a conntrack destroy event for the next batch, by which time the connection's record exists.
 // If the queue is full, the event is dropped and the record never gets its final statistics.
 func (b *backlog) addConnectionEnd(at flow.End, e flow.Event) {
-	if len(b.connectionEnds) < maxPendingEnds {
+	if len(b.connectionEnds) < maxPendingConnectionEnds {
 		b.connectionEnds = append(b.connectionEnds, connectionEnd{at, e})
 	}
 }
@@ -62,15 +62,15 @@ func (b *backlog) addConnectionEnd(at flow.End, e flow.Event) {
 // eventBatch holds the events that are taken from a backlog and converted to flow records together.
 type eventBatch struct {
 	events         []flow.Sight
-	counts         map[flow.Sight]uint64
+	occurrences    map[flow.Sight]uint64
 	connectionEnds []connectionEnd
 }
 
 // takeBatch removes and returns the pending events.
 func (b *backlog) takeBatch() eventBatch {
-	t := eventBatch{b.pending, b.counts, b.connectionEnds}
+	t := eventBatch{b.pending, b.occurrences, b.connectionEnds}
 	b.pending = nil
-	b.counts = map[flow.Sight]uint64{}
+	b.occurrences = map[flow.Sight]uint64{}
 	b.connectionEnds = make([]connectionEnd, 0, len(b.connectionEnds))
 	return t
 }
@@ -80,7 +80,7 @@ func (b *backlog) takeBatch() eventBatch {
 // later.
 func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, now time.Time) bool {
 	for i, r := range records {
-		for range t.counts[dedupKey(t.events[i])] {
+		for range t.occurrences[dedupKey(t.events[i])] {
 			b.ring.Add(r)
 		}
 	}
@@ -88,11 +88,11 @@ func (b *backlog) storeBatch(t eventBatch, records []flow.Record, node string, n
 		b.ring.End(e.direction, e.Event)
 	}
 	for _, cause := range []string{causeRateLimit, causeNFLOGOverflow, causeSampling} {
-		if n := b.lost[cause]; n > 0 && now.Sub(b.lastLossReport[cause]) >= flow.Window {
+		if n := b.lostByCause[cause]; n > 0 && now.Sub(b.lastLossReport[cause]) >= flow.Window {
 			b.ring.Lose(flow.Record{Time: now, Node: node, Verdict: b.verdict, Lost: n, Cause: cause})
 			b.lastLossReport[cause] = now
-			delete(b.lost, cause)
+			delete(b.lostByCause, cause)
 		}
 	}
-	return b.ring.Settle(now) || len(b.lost) > 0
+	return b.ring.Settle(now) || len(b.lostByCause) > 0
 }

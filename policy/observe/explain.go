@@ -12,14 +12,14 @@ import (
 
 // recordBuilder turns kernel events into flow records. It attributes IPs to pods and nodes, and verdicts to policies.
 type recordBuilder struct {
-	node       string
-	identities internPool[flow.Who]
-	reasons    internPool[flow.Why]
-	audits     internPool[flow.Audit]
+	node         string
+	endpointPool internPool[flow.Who]
+	reasonPool   internPool[flow.Why]
+	auditPool    internPool[flow.Audit]
 	// remoteReasonPool interns the policy reasons that other nodes report. It is separate from reasonPool so that
 	// remote reasons cannot displace local ones.
-	remoteReasons internPool[flow.Why]
-	nameOf        func(pod, address netip.Addr) string
+	remoteReasonPool internPool[flow.Why]
+	resolvedDomainOf func(pod, address netip.Addr) string
 }
 
 func newRecordBuilder(node string, nameOf func(pod, address netip.Addr) string) recordBuilder {
@@ -55,8 +55,8 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		Time: d.At, Node: b.node, End: d.End, Verdict: kernelVerdict, Protocol: d.Name(),
 		Source: b.resolveEndpoint(d.Source, part), Destination: b.resolveEndpoint(d.Destination, part), Service: d.Service,
 	}
-	if d.End == flow.Egress && r.Destination.Who == nil && b.nameOf != nil {
-		r.Destination.Domain = b.nameOf(d.Source.Addr(), d.Destination.Addr())
+	if d.End == flow.Egress && r.Destination.Who == nil && b.resolvedDomainOf != nil {
+		r.Destination.Domain = b.resolvedDomainOf(d.Source.Addr(), d.Destination.Addr())
 	}
 	f := policy.Flow{
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
@@ -73,13 +73,13 @@ func (b recordBuilder) build(kernelVerdict flow.Verdict, d flow.Sight, part poli
 		// The pod was deleted, so its policies are no longer known.
 	case specified != kernelVerdict && kernelVerdict == flow.Allowed && hasDomainRules(part, decided.Direction):
 		// A domain name rule may have allowed the flow, but only the kernel knows which IPs the names resolved to.
-		r.Why = b.reasons.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})
+		r.Why = b.reasonPool.intern(flow.Why{Reason: "a rule with domain names may have allowed it"})
 	case specified != kernelVerdict:
 		r.Specified = specified
 	default:
-		r.Why = b.reasons.intern(reasonOf(decided, part.Isolating(subject, decided.Direction)))
-		if would, differs := part.Audit(f, decided); differs {
-			r.Audit = b.audits.intern(flow.Audit{Verdict: verdictOf(would), Why: reasonOf(would, part.AllEnforced().Isolating(subject, would.Direction))})
+		r.Why = b.reasonPool.intern(reasonOf(decided, part.Isolating(subject, decided.Direction)))
+		if auditDecision, differs := part.Audit(f, decided); differs {
+			r.Audit = b.auditPool.intern(flow.Audit{Verdict: verdictOf(auditDecision), Why: reasonOf(auditDecision, part.AllEnforced().Isolating(subject, auditDecision.Direction))})
 		}
 	}
 	return r
@@ -130,7 +130,7 @@ func (b recordBuilder) resolveEndpoint(a netip.AddrPort, part policy.Cluster) fl
 		}
 	}
 	if who.Pod != "" || who.Node != "" {
-		p.Who = b.identities.intern(who)
+		p.Who = b.endpointPool.intern(who)
 	}
 	return p
 }

@@ -40,7 +40,7 @@ const (
 	maxDeniedPerBatch  = 100
 	maxAllowedPerBatch = 200
 	// maxPendingConnectionEnds limits the conntrack destroy events that are queued for one batch.
-	maxPendingEnds = 1 << 14
+	maxPendingConnectionEnds = 1 << 14
 )
 
 // Causes of lost records, as shown to the operator.
@@ -77,26 +77,26 @@ type Options struct {
 // Observer records a node's flows and serves them to readers.
 type Observer struct {
 	Options
-	kernelSupport func() error
-	eventsQueued  task.Signal // signaled when kernel events or denial notices are queued
-	recordsAdded  task.Signal // signaled when records are added
+	checkKernelSupport func() error
+	eventsQueued       task.Signal // signaled when kernel events or denial notices are queued
+	recordsAdded       task.Signal // signaled when records are added
 
-	mu              sync.Mutex
-	denied, allowed *backlog
-	remoteDenied    *backlog // denials that other nodes reported; nil if Options.Memory is too small to store them
-	notices         []denialNotice
-	problems        map[string]string // last error, by event stream name
-	podCIDRs        []netip.Prefix    // this node's pod CIDRs
-	nodeIPs         []netip.Addr      // this node's IPs
-	auditCounts     map[flow.Verdict]uint64
-	samplingGaps    uint64
+	mu                  sync.Mutex
+	denied, allowed     *backlog
+	remoteDenied        *backlog // denials that other nodes reported; nil if Options.Memory is too small to store them
+	pendingNotices      []denialNotice
+	errorByStream       map[string]string // last error, by event stream name
+	podCIDRs            []netip.Prefix    // this node's pod CIDRs
+	nodeIPs             []netip.Addr      // this node's IPs
+	countByAuditVerdict map[flow.Verdict]uint64
+	samplingGaps        uint64
 
 	builder recordBuilder // used only by the goroutine of recordLoop
 }
 
 // New returns an Observer. Run starts it.
 func New(o Options) *Observer {
-	out := &Observer{Options: o, kernelSupport: sync.OnceValue(o.Able), problems: map[string]string{}, auditCounts: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
+	out := &Observer{Options: o, checkKernelSupport: sync.OnceValue(o.Able), errorByStream: map[string]string{}, countByAuditVerdict: map[flow.Verdict]uint64{}, builder: newRecordBuilder(o.Node, o.NameOf)}
 	denied := o.Memory / 2
 	if denied > 2*remoteDenialBytes {
 		denied -= remoteDenialBytes
@@ -126,7 +126,7 @@ func (o *Observer) SetNetwork(n compile.Network) {
 
 // Reports returns true if recording is enabled and the kernel supports it, so that the nftables rules should log denied
 // packets.
-func (o *Observer) Reports() bool { return o.Memory > 0 && o.kernelSupport() == nil }
+func (o *Observer) Reports() bool { return o.Memory > 0 && o.checkKernelSupport() == nil }
 
 // Problems returns Diagnostics as text.
 func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
@@ -136,7 +136,7 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	if o.Memory == 0 {
 		return nil
 	}
-	if err := o.kernelSupport(); err != nil {
+	if err := o.checkKernelSupport(); err != nil {
 		return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeKernelFeatureMissing,
 			Detail: err.Error(),
@@ -146,10 +146,10 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var out []agentapi.Problem
-	for _, what := range slices.Sorted(maps.Keys(o.problems)) {
+	for _, what := range slices.Sorted(maps.Keys(o.errorByStream)) {
 		out = append(out, problems.WithDefaults(agentapi.Problem{
 			Code:   agentapi.CodeFlowRecordingFailed,
-			Detail: o.problems[what],
+			Detail: o.errorByStream[what],
 			Effect: "`kith flows` has no records of this node's " + what + ".",
 		}))
 	}
@@ -161,7 +161,7 @@ func (o *Observer) Diagnostics() []agentapi.Problem {
 func (o *Observer) Audited() (denied, allowed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.auditCounts[flow.Denied], o.auditCounts[flow.Allowed]
+	return o.countByAuditVerdict[flow.Denied], o.countByAuditVerdict[flow.Allowed]
 }
 
 // Sampled returns the number of gaps in the conntrack event stream, during which new connections were not recorded.
@@ -175,7 +175,7 @@ func (o *Observer) Sampled() uint64 {
 func (o *Observer) Run(ctx context.Context) error {
 	if !o.Reports() {
 		if o.Memory > 0 {
-			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.kernelSupport())
+			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.checkKernelSupport())
 		}
 		return nil
 	}
@@ -190,7 +190,7 @@ func (o *Observer) Run(ctx context.Context) error {
 	if o.Connections != nil {
 		g.Go(func() error {
 			o.listenWithRetry(ctx, "connections", func(onReceive func()) error {
-				return o.Connections(ctx, func(all []flow.Event, missed uint64) { onReceive(); o.enqueueEvents(all, missed) })
+				return o.Connections(ctx, func(all []flow.Event, missed uint64) { onReceive(); o.enqueueConntrackEvents(all, missed) })
 			})
 			return nil
 		})
@@ -200,17 +200,17 @@ func (o *Observer) Run(ctx context.Context) error {
 
 // listenWithRetry runs listen until ctx is canceled, and restarts it with backoff when it fails. listen must call
 // onReceive whenever it receives events, which resets the backoff and clears the stream's error.
-func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen func(heard func()) error) {
+func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen func(onReceive func()) error) {
 	var backoff task.Backoff
 	for ctx.Err() == nil {
-		err := listen(func() { backoff.Reset(); o.setProblem(stream, nil) })
+		err := listen(func() { backoff.Reset(); o.setStreamError(stream, nil) })
 		if ctx.Err() != nil {
 			return
 		}
 		if err == nil {
 			err = errors.New("the kernel's event stream ended")
 		}
-		o.setProblem(stream, err)
+		o.setStreamError(stream, err)
 		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", stream, "error", err)
 		select {
 		case <-ctx.Done():
@@ -219,12 +219,12 @@ func (o *Observer) listenWithRetry(ctx context.Context, stream string, listen fu
 	}
 }
 
-func (o *Observer) setProblem(stream string, err error) {
+func (o *Observer) setStreamError(stream string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.problems, stream)
+	delete(o.errorByStream, stream)
 	if err != nil {
-		o.problems[stream] = err.Error()
+		o.errorByStream[stream] = err.Error()
 	}
 }
 
@@ -236,14 +236,14 @@ func (o *Observer) enqueueDenied(all []flow.Sight, lost uint64) {
 		o.denied.add(s)
 	}
 	if lost > 0 {
-		o.denied.lost[causeNFLOGOverflow] += lost
+		o.denied.lostByCause[causeNFLOGOverflow] += lost
 	}
 	o.eventsQueued.Notify()
 }
 
 // enqueueConntrackEvents queues conntrack events, once for each endpoint that is a local pod. It skips traffic between
 // the node and its pods, which is mostly kubelet probes and is always allowed by NetworkPolicies.
-func (o *Observer) enqueueEvents(all []flow.Event, missed uint64) {
+func (o *Observer) enqueueConntrackEvents(all []flow.Event, missed uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
@@ -264,10 +264,10 @@ func (o *Observer) enqueueEvents(all []flow.Event, missed uint64) {
 		}
 	}
 	if missed > 0 {
-		o.allowed.lost[causeSampling] += missed
+		o.allowed.lostByCause[causeSampling] += missed
 		o.samplingGaps += missed
 	}
-	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lost) > 0 {
+	if len(o.allowed.pending)+len(o.allowed.connectionEnds)+len(o.allowed.lostByCause) > 0 {
 		o.eventsQueued.Notify()
 	}
 }
@@ -298,14 +298,14 @@ func (o *Observer) recordLoop(ctx context.Context) {
 func (o *Observer) processBatch(ctx context.Context) (more bool) {
 	backlogs := o.backlogs()
 	batches, parts := make([]eventBatch, len(backlogs)), make([][]policy.Cluster, len(backlogs))
-	sights := 0
+	eventCount := 0
 	o.mu.Lock()
 	for i, b := range backlogs {
 		batches[i] = b.takeBatch()
-		sights += len(batches[i].events)
+		eventCount += len(batches[i].events)
 	}
 	o.mu.Unlock()
-	if sights > 0 {
+	if eventCount > 0 {
 		err := o.Ask(ctx, func(c *compile.Compiler) {
 			for i, t := range batches {
 				for _, s := range t.events {
@@ -333,7 +333,7 @@ func (o *Observer) processBatch(ctx context.Context) (more bool) {
 		o.mu.Lock()
 		for j, r := range records {
 			if r.Audit != nil {
-				o.auditCounts[r.Audit.Verdict] += batches[i].counts[dedupKey(batches[i].events[j])]
+				o.countByAuditVerdict[r.Audit.Verdict] += batches[i].occurrences[dedupKey(batches[i].events[j])]
 			}
 		}
 		more = b.storeBatch(batches[i], records, o.Node, now) || more

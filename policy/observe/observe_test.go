@@ -58,11 +58,11 @@ func (n fakeNFLOG) listen(ctx context.Context, take func([]flow.Sight, uint64)) 
 		select {
 		case <-ctx.Done():
 			return nil
-		case say := <-n:
-			if say == nil {
+		case deliver := <-n:
+			if deliver == nil {
 				return errors.New("the socket broke")
 			}
-			say(take)
+			deliver(take)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func startObserver(t *testing.T, c *compile.Compiler) (*Observer, fakeNFLOG) {
 }
 
 // readRecordsAsText returns the records that match q as text, one per line, without timestamps.
-func readLines(t *testing.T, o *Observer, q flow.Query) string {
+func readRecordsAsText(t *testing.T, o *Observer, q flow.Query) string {
 	t.Helper()
 	var out []string
 	err := o.Read(t.Context(), q, func(records []flow.Record) error {
@@ -104,7 +104,7 @@ func readLines(t *testing.T, o *Observer, q flow.Query) string {
 
 // TestDenialIsAttributedToDecidingPolicy covers a NetworkPolicy, a ClusterNetworkPolicy, a denial that the current
 // policies would allow, and a deleted pod.
-func TestDeniedRecordNamesDecidingPolicy(t *testing.T) {
+func TestDenialIsAttributedToDecidingPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
 		k.sendDenied(
@@ -118,10 +118,10 @@ data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside
 node one → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the current policies
 192.0.2.9 → 10.244.2.99:80 TCP  denied at ingress`
-		if got := readLines(t, o, flow.Query{}); got != want {
+		if got := readRecordsAsText(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if got := readLines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Workload: "Deployment/web", Policy: "default-deny"}}); got != strings.Split(want, "\n")[0] {
+		if got := readRecordsAsText(t, o, flow.Query{Last: 1, Filter: flow.Filter{Workload: "Deployment/web", Policy: "default-deny"}}); got != strings.Split(want, "\n")[0] {
 			t.Errorf("filtered by workload and policy: got %q, want only the first record", got)
 		}
 	})
@@ -129,7 +129,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the curr
 
 // TestAuditVerdictIsRecordedAndCounted checks flows whose verdict would change if the policies in audit mode were
 // enforced.
-func TestRecordShowsAndCountsAuditVerdict(t *testing.T) {
+func TestAuditVerdictIsRecordedAndCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newShopCompiler()
 		web := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"app": "web"})}
@@ -138,10 +138,10 @@ func TestRecordShowsAndCountsAuditVerdict(t *testing.T) {
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Ingress, "10.244.1.5:4001", "10.244.2.7:5432"), deniedPacket(flow.Ingress, "192.0.2.9:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it; audit: would be allowed by data/db`
-		if got := readLines(t, o, flow.Query{Last: 1, Filter: flow.Filter{Audit: true}}); got != want {
+		if got := readRecordsAsText(t, o, flow.Query{Last: 1, Filter: flow.Filter{Audit: true}}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
+		if got := readRecordsAsText(t, o, flow.Query{Filter: flow.Filter{Not: true, From: []string{"shop"}}}); strings.Contains(got, "audit") || !strings.HasPrefix(got, "192.0.2.9") {
 			t.Errorf("inverted filter: got %q, want only the external client, without an audit verdict", got)
 		}
 		if denied, allowed := o.Audited(); denied != 0 || allowed != 2 {
@@ -180,7 +180,7 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 		k.sendDenied(flood...)
 		k <- func(take func([]flow.Sight, uint64)) { take(nil, 7) }
 		time.Sleep(time.Second)
-		got := strings.Split(readLines(t, o, flow.Query{}), "\n")
+		got := strings.Split(readRecordsAsText(t, o, flow.Query{}), "\n")
 		if len(got) != maxDeniedPerBatch+2 || !strings.HasPrefix(got[maxDeniedPerBatch], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*maxDeniedPerBatch)) || !strings.HasPrefix(got[maxDeniedPerBatch+1], "two: 7 records of denied traffic are missing: the agent") {
 			t.Errorf("got %d records ending in %q, want %d ending in two loss records", len(got), got[len(got)-2:], maxDeniedPerBatch+2)
 		}
@@ -188,7 +188,7 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 			k.sendDenied(deniedPacket(flow.Ingress, fmt.Sprintf("10.244.1.5:%d", i+1), "10.244.2.7:8080"))
 		}
 		time.Sleep(time.Second)
-		if got := readLines(t, o, flow.Query{Last: 1}); !strings.HasSuffix(got, fmt.Sprintf("×%d", 5*maxDeniedPerBatch-1)) {
+		if got := readRecordsAsText(t, o, flow.Query{Last: 1}); !strings.HasSuffix(got, fmt.Sprintf("×%d", 5*maxDeniedPerBatch-1)) {
 			t.Errorf("got %q, want the duplicates merged into one count", got)
 		}
 	})
@@ -196,7 +196,7 @@ func TestFloodOfDenialsIsLimitedAndCounted(t *testing.T) {
 
 // TestSlowReaderIsNotifiedOfMissedRecords blocks a reader, and checks that the records it receives plus the records
 // reported as lost equal the records produced.
-func TestSlowFollowerIsToldOfMissedRecords(t *testing.T) {
+func TestSlowReaderIsNotifiedOfMissedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
 		o.denied.ring = flow.NewRing(3 << 20) // small enough to overflow
@@ -273,7 +273,7 @@ func TestAllowedConnectionIsRecordedWithRuleAndStats(t *testing.T) {
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db
 data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
-		if got := readLines(t, o, flow.Query{}); got != want {
+		if got := readRecordsAsText(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		first.At, first.Ending = first.At.Add(time.Minute), &flow.Ending{Answered: true, Packets: 9, Bytes: 900}
@@ -290,7 +290,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 		if text := strings.Join(wide, "\n"); !strings.Contains(text, "; for 1m0s; 9 packets, 900 bytes; ingress rule 0 of data/db; ") || !strings.Contains(text, "1 records of allowed traffic are missing") {
 			t.Error(text)
 		}
-		if got := readLines(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
+		if got := readRecordsAsText(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
 			t.Errorf("got denied records %q, want none", got)
 		}
 	})
@@ -307,7 +307,7 @@ func TestRecordingFailureIsReportedAndRetried(t *testing.T) {
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))
 		time.Sleep(time.Second)
-		if got := o.Problems(); len(got) > 0 || readLines(t, o, flow.Query{}) == "" {
+		if got := o.Problems(); len(got) > 0 || readRecordsAsText(t, o, flow.Query{}) == "" {
 			t.Errorf("unexpected problems: %q", got)
 		}
 	})
@@ -351,7 +351,7 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 		o, _ := startObserver(t, newShopCompiler())
 		const samples = 100
 		for range samples {
-			o.enqueueEvents(nil, 1)
+			o.enqueueConntrackEvents(nil, 1)
 			time.Sleep(flow.Window / 20)
 		}
 		time.Sleep(2 * flow.Window)
@@ -372,16 +372,16 @@ func TestSamplingGapsAreReportedPeriodically(t *testing.T) {
 
 // TestLossRecordsDoNotCountTowardQueryLimit checks that a query with Last set returns a matching record even if many
 // records that report losses are newer.
-func TestLossRecordsDoNotCountTowardLast(t *testing.T) {
+func TestLossRecordsDoNotCountTowardQueryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, k := startObserver(t, newShopCompiler())
 		k.sendDenied(deniedPacket(flow.Ingress, "192.0.2.1:1000", "192.0.2.2:81"))
 		for range 10 {
 			time.Sleep(flow.Window)
-			o.enqueueEvents(nil, 1)
+			o.enqueueConntrackEvents(nil, 1)
 		}
 		time.Sleep(2 * flow.Window)
-		got := strings.Split(readLines(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
+		got := strings.Split(readRecordsAsText(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
 		if len(got) != 3 || !strings.Contains(got[0], "192.0.2.1") {
 			t.Errorf("want the record and the last two losses, got %q", got)
 		}
@@ -390,7 +390,7 @@ func TestLossRecordsDoNotCountTowardLast(t *testing.T) {
 
 // TestReadDoesNotLeakMemory guards against a leak per reader, which would accumulate over the agent's lifetime.
 func TestReadDoesNotLeakMemory(t *testing.T) {
-	const readers, eachAtMost = 50_000, 20 // maxLeakBytes is per reader; a leaked channel would take about 100 bytes
+	const readers, maxLeakBytes = 50_000, 20 // maxLeakBytes is per reader; a leaked channel would take about 100 bytes
 	o, _ := startObserver(t, newShopCompiler())
 	heap := func() int64 {
 		var m runtime.MemStats
@@ -400,9 +400,9 @@ func TestReadDoesNotLeakMemory(t *testing.T) {
 	}
 	before := heap()
 	for range readers {
-		readLines(t, o, flow.Query{})
+		readRecordsAsText(t, o, flow.Query{})
 	}
-	if each := (heap() - before) / readers; each > eachAtMost {
-		t.Errorf("each Read leaks %d bytes, want at most %d", each, eachAtMost)
+	if each := (heap() - before) / readers; each > maxLeakBytes {
+		t.Errorf("each Read leaks %d bytes, want at most %d", each, maxLeakBytes)
 	}
 }

@@ -21,8 +21,8 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 		return fmt.Errorf("read records: %w", err)
 	case o.Memory == 0:
 		return errRecordingDisabled
-	case o.kernelSupport() != nil:
-		return o.kernelSupport()
+	case o.checkKernelSupport() != nil:
+		return o.checkKernelSupport()
 	}
 	changed := o.recordsAdded.Subscribe()
 	defer o.recordsAdded.Unsubscribe(changed)

@@ -31,7 +31,7 @@ type denialNotice struct {
 	Why         flow.Why       `json:"why"`
 
 	receivedAt time.Time
-	node       string
+	senderNode string
 }
 
 // notifySourceNodes sends a denial notice for each connection from a remote pod that this node denied at ingress. The
@@ -60,21 +60,21 @@ func (o *Observer) notifySourceNodes(sights []flow.Sight, records []flow.Record)
 
 // Hear handles note, a notice from another node that it denied a connection from a local pod. It ignores malformed
 // notices, notices beyond the per-batch limits, and notices whose destination is outside senderPodCIDRs.
-func (o *Observer) Hear(node string, its []netip.Prefix, note []byte) {
+func (o *Observer) Hear(node string, senderPodCIDRs []netip.Prefix, note []byte) {
 	if !o.canAcceptNotice(node) {
 		return
 	}
-	c := denialNotice{receivedAt: time.Now(), node: node}
+	c := denialNotice{receivedAt: time.Now(), senderNode: node}
 	within := func(all []netip.Prefix, a netip.AddrPort) bool {
 		return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a.Addr()) })
 	}
-	if json.Unmarshal(note, &c) != nil || !within(its, c.Destination) || !isPrintable(c.Why) {
+	if json.Unmarshal(note, &c) != nil || !within(senderPodCIDRs, c.Destination) || !isPrintable(c.Why) {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if within(o.podCIDRs, c.Source) {
-		o.notices = append(o.notices, c)
+		o.pendingNotices = append(o.pendingNotices, c)
 		o.eventsQueued.Notify()
 	}
 }
@@ -84,12 +84,12 @@ func (o *Observer) canAcceptNotice(node string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	fromNode := 0
-	for _, c := range o.notices {
-		if c.node == node {
+	for _, c := range o.pendingNotices {
+		if c.senderNode == node {
 			fromNode++
 		}
 	}
-	return o.remoteDenied != nil && len(o.notices) < maxNoticesReceived && fromNode < maxNoticesPerSource
+	return o.remoteDenied != nil && len(o.pendingNotices) < maxNoticesReceived && fromNode < maxNoticesPerSource
 }
 
 // isPrintable reports whether the text fields of w are safe to print to a terminal.
@@ -101,16 +101,16 @@ func isPrintable(w flow.Why) bool {
 // recordRemoteDenials converts the received notices to flow records.
 func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	o.mu.Lock()
-	notices := o.notices
-	o.notices = nil
+	notices := o.pendingNotices
+	o.pendingNotices = nil
 	o.mu.Unlock()
 	if len(notices) == 0 {
 		return nil
 	}
 	parts := make([]policy.Cluster, len(notices))
-	err := o.Ask(ctx, func(now *compile.Compiler) {
+	err := o.Ask(ctx, func(compiler *compile.Compiler) {
 		for i, c := range notices {
-			parts[i] = now.Part(c.Source.Addr(), c.Destination.Addr())
+			parts[i] = compiler.Part(c.Source.Addr(), c.Destination.Addr())
 		}
 	})
 	if err != nil {
@@ -120,8 +120,8 @@ func (o *Observer) recordRemoteDenials(ctx context.Context) error {
 	defer o.mu.Unlock()
 	for i, c := range notices {
 		o.remoteDenied.ring.Add(flow.Record{
-			Time: c.receivedAt, Node: c.node, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: flow.Connection{Protocol: c.Protocol}.Name(),
-			Source: o.builder.resolveEndpoint(c.Source, parts[i]), Destination: o.builder.resolveEndpoint(c.Destination, parts[i]), Why: o.builder.remoteReasons.intern(c.Why),
+			Time: c.receivedAt, Node: c.senderNode, Heard: true, End: flow.Ingress, Verdict: flow.Denied, Protocol: flow.Connection{Protocol: c.Protocol}.Name(),
+			Source: o.builder.resolveEndpoint(c.Source, parts[i]), Destination: o.builder.resolveEndpoint(c.Destination, parts[i]), Why: o.builder.remoteReasonPool.intern(c.Why),
 		})
 	}
 	return nil

@@ -27,40 +27,40 @@ func TestIngressDenialIsReportedToSourceNode(t *testing.T) {
 		one.SetNetwork(compile.Network{Nodes: c.Part().Nodes})
 		go func() { _ = one.Run(t.Context()) }()
 		sent := 0
-		its := kithtest.Prefixes("10.244.2.0/24")
+		senderPodCIDRs := kithtest.Prefixes("10.244.2.0/24")
 		two, k := startObserver(t, c)
 		two.Tell = func(pod netip.Addr, note []byte) {
 			sent++
 			if pod != netip.MustParseAddr("10.244.1.5") {
 				t.Errorf("sent a notice for pod %s, want only 10.244.1.5", pod)
 			}
-			one.Hear("two", its, note)
+			one.Hear("two", senderPodCIDRs, note)
 			one.Hear("three", kithtest.Prefixes("10.244.3.0/24"), note)
 		}
 		k.sendDenied(deniedPacket(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), deniedPacket(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), deniedPacket(flow.Ingress, "192.0.2.9:1", "10.244.2.7:80"))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		want := "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it, reported by two"
-		if got := readLines(t, one, flow.Query{}); got != want || sent != 1 {
+		if got := readRecordsAsText(t, one, flow.Query{}); got != want || sent != 1 {
 			t.Errorf("sent %d notices (want 1); got records\n%s\nwant\n%s", sent, got, want)
 		}
 		note := func(source, policy string) []byte {
 			return []byte(`{"protocol":6,"source":"` + source + `:1","destination":"10.244.2.7:80","why":{"policy":"` + policy + `"}}`)
 		}
 		for _, bad := range []string{"", "{", string(note("10.244.9.5", "a")), string(note("10.244.1.5", `\u001b[2J`))} {
-			one.Hear("two", its, []byte(bad))
+			one.Hear("two", senderPodCIDRs, []byte(bad))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if got := readLines(t, one, flow.Query{}); got != want {
+		if got := readRecordsAsText(t, one, flow.Query{}); got != want {
 			t.Errorf("an invalid notice changed the records:\n%s", got)
 		}
 		for i := range 10 * maxNoticesReceived {
-			one.Hear("two", its, note("10.244.1.5", fmt.Sprint(i)))
+			one.Hear("two", senderPodCIDRs, note("10.244.1.5", fmt.Sprint(i)))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if n := strings.Count(readLines(t, one, flow.Query{}), "\n"); n > 2*maxNoticesPerSource {
+		if n := strings.Count(readRecordsAsText(t, one, flow.Query{}), "\n"); n > 2*maxNoticesPerSource {
 			t.Errorf("got %d records for a flood of notices, want at most %d", n, 2*maxNoticesPerSource)
 		}
 		var many []flow.Sight

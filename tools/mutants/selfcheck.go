@@ -27,7 +27,7 @@ func selfCheckMutants() []mutant {
 		},
 		{
 			name: "a node can report denials for another node's pods", file: "policy/observe/remote_denials.go",
-			right: "|| !within(its, c.Destination) ||", wrong: "||",
+			right: "|| !within(senderPodCIDRs, c.Destination) ||", wrong: "||",
 			pkg: "./policy/observe", test: "TestIngressDenialIsReportedToSourceNode", says: "got records",
 		},
 	}
