@@ -20,8 +20,8 @@ const (
 	resultMismatch
 )
 
-// compareWithPolicies compares trace, the result of running f through the node's rules, with the policies of those
-// endpoints that are on the node. It also returns the decision that the result is about.
+// compareWithPolicies compares trace, the result of simulating f against the node's nftables rules, with the policies
+// of f's local endpoints. It also returns the ingress or egress decision that was compared.
 func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace agentapi.Passage) (policy.Decision, checkResult) {
 	v := policy.Decide(part, f)
 	here := func(a netip.Addr) bool {
@@ -40,7 +40,8 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 		switch {
 		case !here(e.subject):
 		case !known(e.subject):
-			return e.Decision, resultUnknown // the pod was deleted, or the IP is the node's mesh IP
+			// the pod was deleted, or the IP is the node's own IP in the WireGuard mesh
+			return e.Decision, resultUnknown
 		default:
 			decisions = append(decisions, e.Decision)
 		}
@@ -63,7 +64,8 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 		switch {
 		case d.Allowed:
 		case hasDomainRules(part, d.Direction):
-			return d, resultUnknown // only the kernel knows which IPs the domain names resolved to
+			// a domain name rule may allow the flow, but only the kernel knows which IPs the names resolved to
+			return d, resultUnknown
 		default:
 			return d, resultMismatch
 		}
@@ -71,7 +73,8 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 	return decisions[0], resultMatch
 }
 
-// droppingChain returns the chain in a Passage's DroppedBy, which has the form "node hook chain: rule".
+// droppingChain extracts the nftables chain name from the DroppedBy field of a trace, which has the form "node hook
+// chain: rule".
 func droppingChain(droppedBy string) string {
 	words := strings.Fields(droppedBy)
 	if len(words) < 3 {

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// maxInputBytes limits the description of one pod, namespace or policy, and maxInputs the number of descriptions.
+	// maxInputBytes limits the length of the text that describes one pod, namespace or policy. maxInputs limits the
+	// number of such descriptions.
 	maxInputBytes = 2 << 10
 	maxInputs     = 32
 )

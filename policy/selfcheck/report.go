@@ -11,10 +11,12 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// minLogInterval limits how often mismatches are logged, because each message includes all inputs.
+// minLogInterval limits how often mismatches are logged. Each message is large, because it describes all pods,
+// namespaces and policies involved.
 const minLogInterval = 10 * time.Second
 
-// reportMismatch records a mismatch with the inputs of its decision, and logs it if it is the first for its flow.
+// reportMismatch stores a mismatch between the kernel and the policies, with the pods, namespaces and policies
+// involved. It logs only the first mismatch of each flow.
 func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agentapi.Disagreement) {
 	found.Source = whyArgument(d.Source)
 	found.Destination = whyArgument(d.Destination)
@@ -32,7 +34,8 @@ func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agent
 		"reason", found.Reason, "inputs", found.Inputs)
 }
 
-// storeMismatch merges found with any earlier mismatch of the same flow and verdict. It reports whether to log it.
+// storeMismatch stores found, merged with any earlier mismatch of the same flow and verdict. It reports whether the
+// caller should log the mismatch.
 func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +56,7 @@ func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
 	return true
 }
 
-// whyArgument formats an endpoint as an argument for "kith why".
+// formatAsWhyArg formats an endpoint as a command-line argument for "kith why".
 func whyArgument(p flow.Party) string {
 	switch {
 	case p.Who == nil && p.Address.Is6():

@@ -27,15 +27,15 @@ import (
 )
 
 const (
-	// settleDelay lets changes in flight reach the kernel before a flow is checked.
+	// settleDelay is how long a flow waits before it is checked, so that policy changes in flight can reach the kernel.
 	settleDelay = 2 * time.Second
-	// maxBatchSize limits the flows checked at once. maxAttempts limits the checks of one flow while the table keeps
-	// changing.
+	// maxBatchSize limits the number of flows checked together. maxAttempts limits how often one flow's check is
+	// retried because the nftables table changed during the check.
 	maxBatchSize, maxAttempts = 16, 10
-	// maxHistory limits both the stored mismatches and the stored passed checks.
+	// maxHistory limits the length of Checker.mismatches and of Checker.passedChecks.
 	maxHistory = 16
-	// The interval between full resyncs of the table grows from minResyncInterval to maxResyncInterval while they find
-	// no drift. A resync blocks the node's other commits.
+	// The minimum interval between full resyncs of the nftables table starts at minResyncInterval, and doubles up to
+	// maxResyncInterval while resyncs find no drift. Resyncs are limited because they block the node's other commits.
 	minResyncInterval, maxResyncInterval = 5 * time.Second, 10 * time.Minute
 	// problemTTL is how long a mismatch is reported as a problem.
 	problemTTL = time.Hour
@@ -67,12 +67,13 @@ type Checker struct {
 	mismatchCount uint64
 	lastLogged    time.Time
 
-	// The time of the last full resync, and the minimum interval until the next. Only the goroutine of Run uses them.
+	// lastResync is the time of the last full resync, and resyncInterval is the minimum wait until the next resync.
+	// Only the goroutine of Run uses these two fields.
 	lastResync     time.Time
 	resyncInterval time.Duration
 }
 
-// suspectFlow is a recorded flow whose kernel verdict differed from the policies, and that awaits a check.
+// suspectFlow is a recorded flow whose kernel verdict differed from the policies, queued to be checked again.
 type suspectFlow struct {
 	flow.Record
 	key      flowKey
@@ -85,10 +86,11 @@ type flowKey struct {
 	policy.Flow
 }
 
-// passedCheck records that the rules matched the policies for a flow. If the kernel gives the wrong verdict again with
-// no commit in between, it is not following its own rules.
+// passedCheck records that the nftables rules matched the policies for a flow. If the kernel gives that flow the wrong
+// verdict again, with no commit since the check, then the kernel is not following its installed rules.
 type passedCheck struct {
-	key       flowKey
+	key flowKey
+	// packets before this time may predate the checked rules
 	settledAt time.Time
 	commitSeq uint64
 }
@@ -96,8 +98,8 @@ type passedCheck struct {
 // New returns a Checker. Run starts it.
 func New(o Options) *Checker { return &Checker{Options: o} }
 
-// Take queues a flow whose record has a Verdict that differs from Specified. It does not block. If the queue is full,
-// it drops the flow, since a lasting fault will recur.
+// Take queues a flow whose kernel verdict (r.Verdict) differs from the policies' verdict (r.Specified). It does not
+// block. If the queue is full, it drops the flow, because a persistent fault will be reported again.
 func (c *Checker) Take(s flow.Sight, r flow.Record) {
 	d := suspectFlow{Record: r, key: flowKey{s.End, policy.Flow{
 		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.ViaService(),
@@ -128,8 +130,8 @@ func (c *Checker) Run(ctx context.Context) error {
 	}
 }
 
-// checkPending checks all queued flows, or requeues them if the table changed meanwhile. It resyncs the table if its
-// rules differ from the policies.
+// checkPending checks all queued flows, or requeues them if the nftables table changed during the check. If the table's
+// rules differ from the policies, it resyncs the table.
 func (c *Checker) checkPending(ctx context.Context) {
 	c.mu.Lock()
 	suspects := c.pending
@@ -220,7 +222,8 @@ func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.P
 	return false
 }
 
-// resyncTable checks the whole table for drift, unless that was done too recently.
+// resyncTable checks the whole nftables table for drift and repairs it, unless the last resync was less than
+// resyncInterval ago.
 func (c *Checker) resyncTable(ctx context.Context) {
 	since := time.Since(c.lastResync)
 	if since < c.resyncInterval {

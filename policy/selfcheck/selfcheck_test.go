@@ -36,8 +36,8 @@ type fakeNode struct {
 	commitCount   uint64
 	commitUnacked bool // a commit has reached the kernel, but commitCount does not include it yet
 	resyncCount   int
-	driftFound    bool   // result of the Compare callback
-	onWait        func() // called whenever the checker waits for a dependency
+	driftFound    bool   // the value that Options.Compare returns
+	onWait        func() // runs when the Checker calls Ask or Pass, so that tests can inject concurrent changes
 }
 
 var (
@@ -86,7 +86,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 	return w
 }
 
-// commit applies the compiler's ruleset to the table. The commit is counted only later, by ackCommit.
+// commit applies the compiler's ruleset to the simulated table. commitCount is incremented only later, by ackCommit.
 func (n *fakeNode) commit() {
 	n.ackCommit()
 	n.compiler.Commit()
@@ -124,8 +124,8 @@ func (n *fakeNode) sendPacket() []flow.Record {
 	return []flow.Record{{End: flow.End(direction.String()), Verdict: flow.Denied}}
 }
 
-// observe compares records with the current policies, as policy/observe does, and passes those that differ to the
-// Checker.
+// submitDifferingRecords compares records with the current policies, as policy/observe does, and passes the records
+// whose verdict differs to the Checker.
 func (n *fakeNode) observe(all []flow.Record) {
 	part := n.compiler.Part(webIP, dbIP)
 	v := policy.Decide(part, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
@@ -276,8 +276,8 @@ func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 	}
 }
 
-// TestRepeatedWrongVerdictWithCorrectRulesIsMismatch checks that a wrong verdict is reported if it recurs with no
-// commit after a check found the rules correct.
+// TestRecurringWrongVerdictIsReportedDespiteCorrectRules checks that a mismatch is reported if a check finds the rules
+// correct, and the kernel then gives the wrong verdict again without any commit in between.
 func TestRepeatedWrongVerdictWithCorrectRulesIsMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNode(t)
@@ -304,7 +304,7 @@ func TestRepeatedWrongVerdictWithCorrectRulesIsMismatch(t *testing.T) {
 	})
 }
 
-// TestBatchSizeAndAttemptsAreBounded floods the checker with flows that can never be checked.
+// TestBatchSizeAndAttemptsAreBounded floods the checker with flows while every read of the kernel's rules fails.
 func TestBatchSizeAndAttemptsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNode(t)
