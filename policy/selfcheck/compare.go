@@ -24,12 +24,12 @@ const (
 // of f's local endpoints. It also returns the ingress or egress decision that was compared.
 func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace agentapi.Passage) (policy.Decision, checkResult) {
 	v := policy.Decide(part, f)
-	here := func(a netip.Addr) bool {
+	isLocal := func(a netip.Addr) bool {
 		return slices.ContainsFunc(part.Nodes, func(n policy.Node) bool {
 			return n.Name == node && slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 		})
 	}
-	known := func(a netip.Addr) bool {
+	isKnownPod := func(a netip.Addr) bool {
 		return slices.ContainsFunc(part.Pods, func(p identity.Pod) bool { return slices.Contains(p.Addresses, a) })
 	}
 	var decisions []policy.Decision
@@ -38,8 +38,8 @@ func compareWithPolicies(node string, f policy.Flow, part policy.Cluster, trace 
 		policy.Decision
 	}{{f.Source, v.Egress}, {f.Destination, v.Ingress}} {
 		switch {
-		case !here(e.subject):
-		case !known(e.subject):
+		case !isLocal(e.subject):
+		case !isKnownPod(e.subject):
 			// the pod was deleted, or the IP is the node's own IP in the WireGuard mesh
 			return e.Decision, resultUnknown
 		default:

@@ -18,8 +18,8 @@ const minLogInterval = 10 * time.Second
 // reportMismatch stores a mismatch between the kernel and the policies, with the pods, namespaces and policies
 // involved. It logs only the first mismatch of each flow.
 func (c *Checker) reportMismatch(d suspectFlow, part policy.Cluster, found agentapi.Disagreement) {
-	found.Source = whyArgument(d.Source)
-	found.Destination = whyArgument(d.Destination)
+	found.Source = formatAsWhyArg(d.Source)
+	found.Destination = formatAsWhyArg(d.Destination)
 	found.Protocol = d.Protocol
 	if d.Destination.Port > 0 {
 		found.Destination = fmt.Sprintf("%s:%d", found.Destination, d.Destination.Port)
@@ -57,7 +57,7 @@ func (c *Checker) storeMismatch(found *agentapi.Disagreement) bool {
 }
 
 // formatAsWhyArg formats an endpoint as a command-line argument for "kith why".
-func whyArgument(p flow.Party) string {
+func formatAsWhyArg(p flow.Party) string {
 	switch {
 	case p.Who == nil && p.Address.Is6():
 		return "[" + p.Address.String() + "]"

@@ -143,10 +143,10 @@ func (c *Checker) checkPending(ctx context.Context) {
 	}
 	var before, after uint64
 	var syncedBefore, syncedAfter bool
-	err := c.Ask(ctx, func(now *compile.Compiler) {
+	err := c.Ask(ctx, func(compiler *compile.Compiler) {
 		before, syncedBefore = c.Written()
 		for i, f := range flows {
-			parts[i] = now.Part(f.Source, f.Destination)
+			parts[i] = compiler.Part(f.Source, f.Destination)
 		}
 	})
 	if err != nil {
@@ -185,7 +185,7 @@ func (c *Checker) requeue(suspects []suspectFlow) {
 
 // checkFlow evaluates one suspect flow and records any mismatch. It reports whether the kernel's rules differ from the
 // policies.
-func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.Passage, written uint64) bool {
+func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.Passage, commitSeq uint64) bool {
 	now := time.Now()
 	decided, found := compareWithPolicies(c.Node, d.key.Flow, part, trace)
 	switch found {
@@ -203,11 +203,11 @@ func (c *Checker) checkFlow(d suspectFlow, part policy.Cluster, trace agentapi.P
 	}
 	c.mu.Lock()
 	i := slices.IndexFunc(c.passedChecks, func(k passedCheck) bool { return k.key == d.key })
-	recurred := i >= 0 && c.passedChecks[i].commitSeq == written && d.Time.After(c.passedChecks[i].settledAt)
+	recurred := i >= 0 && c.passedChecks[i].commitSeq == commitSeq && d.Time.After(c.passedChecks[i].settledAt)
 	if i >= 0 {
 		c.passedChecks = slices.Delete(c.passedChecks, i, i+1)
 	}
-	c.passedChecks = append(c.passedChecks[max(0, len(c.passedChecks)-maxHistory+1):], passedCheck{d.key, now.Add(settleDelay), written})
+	c.passedChecks = append(c.passedChecks[max(0, len(c.passedChecks)-maxHistory+1):], passedCheck{d.key, now.Add(settleDelay), commitSeq})
 	c.mu.Unlock()
 	if recurred {
 		v := policy.Decide(part, d.key.Flow)

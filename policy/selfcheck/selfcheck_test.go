@@ -29,15 +29,15 @@ import (
 type fakeNode struct {
 	t *testing.T
 	*Checker
-	compiler      *compile.Compiler
-	network       compile.Network
-	attached      []compile.Attachment
-	table         ruleset.Ruleset // the kernel's table
-	commitCount   uint64
-	commitUnacked bool // a commit has reached the kernel, but commitCount does not include it yet
-	resyncCount   int
-	driftFound    bool   // the value that Options.Compare returns
-	onWait        func() // runs when the Checker calls Ask or Pass, so that tests can inject concurrent changes
+	compiler         *compile.Compiler
+	network          compile.Network
+	attached         []compile.Attachment
+	table            ruleset.Ruleset // the kernel's table
+	commitCount      uint64
+	commitUnacked    bool // a commit has reached the kernel, but commitCount does not include it yet
+	resyncCount      int
+	driftFound       bool   // the value that Options.Compare returns
+	onDependencyCall func() // runs when the Checker calls Ask or Pass, so that tests can inject concurrent changes
 }
 
 var (
@@ -56,7 +56,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 	}
 	in := sim.Input(c, "n-1")
 	in.Network.Reports = true
-	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onWait: func() {}}
+	w := &fakeNode{t: t, compiler: compile.CompilerOf(in), network: in.Network, attached: in.Attachments, onDependencyCall: func() {}}
 	w.commit()
 	node := passage.Node{
 		Network: func() compile.Network { return w.network },
@@ -71,15 +71,15 @@ func newFakeNode(t *testing.T) *fakeNode {
 	w.Checker = New(Options{
 		Log: slog.New(slog.DiscardHandler), Node: "n-1", Compare: func(context.Context) bool { w.resyncCount++; return w.driftFound },
 		Ask: func(_ context.Context, question func(*compile.Compiler)) error {
-			w.onWait()
+			w.onDependencyCall()
 			w.ackCommit()
 			question(w.compiler)
 			return nil
 		},
 		Written: func() (uint64, bool) { return w.commitCount, true },
 		Pass: func(flows []policy.Flow) ([]agentapi.Passage, error) {
-			w.onWait()
-			defer w.onWait()
+			w.onDependencyCall()
+			defer w.onDependencyCall()
 			return node.Pass(flows)
 		},
 	})
@@ -126,7 +126,7 @@ func (n *fakeNode) sendPacket() []flow.Record {
 
 // submitDifferingRecords compares records with the current policies, as policy/observe does, and passes the records
 // whose verdict differs to the Checker.
-func (n *fakeNode) observe(all []flow.Record) {
+func (n *fakeNode) submitDifferingRecords(all []flow.Record) {
 	part := n.compiler.Part(webIP, dbIP)
 	v := policy.Decide(part, policy.Flow{Source: webIP, Destination: dbIP, Protocol: identity.TCP, Port: 80})
 	for _, r := range all {
@@ -178,7 +178,7 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w, random := newFakeNode(t), rand.New(rand.NewPCG(seed, 0))
 			change := func() { w.setPolicies(states[random.IntN(len(states))]...) }
-			w.onWait = func() {
+			w.onDependencyCall = func() {
 				if random.IntN(4) == 0 {
 					change()
 				}
@@ -189,7 +189,7 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 					change()
 				}
 				w.ackCommit()
-				w.observe(reports)
+				w.submitDifferingRecords(reports)
 				differed += len(w.pending)
 				time.Sleep(settleDelay)
 				synctest.Wait()
@@ -198,12 +198,12 @@ func TestPolicyChangeRacesAreNotMismatches(t *testing.T) {
 			if got := w.State(); got.Disagreements > 0 {
 				t.Fatalf("seed %d: got %+v, want no mismatch", seed, got)
 			}
-			w.onWait = func() {}
+			w.onDependencyCall = func() {}
 			w.setPolicies(states[1]...)
 			w.ackCommit()
 			w.table.Sets[ruleset.SetIsolatedIngress4].Elements = nil
 			w.pending = nil
-			w.observe(w.sendPacket())
+			w.submitDifferingRecords(w.sendPacket())
 			w.checkPending(t.Context())
 			if got := w.State(); got.Disagreements != 1 || w.resyncCount != 1 {
 				t.Fatalf("seed %d: corrupt table: got %+v and %d resyncs, want one mismatch and one resync", seed, got, w.resyncCount)
@@ -225,7 +225,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 			w.setPolicies(p)
 			w.ackCommit()
 			w.table.Sets[set].Elements = nil
-			w.observe(w.sendPacket())
+			w.submitDifferingRecords(w.sendPacket())
 			time.Sleep(2 * settleDelay)
 			synctest.Wait()
 		}
@@ -242,7 +242,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 		corruptSet(isolatingPolicy("a", "db", policy.Ingress, policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}), ruleset.MapIdentity4)
 		checkProblemsContain(t, w, "the kernel denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: ingress rule 0 of shop/a; the kernel's rule is n-1 forward in_")
 		for range 300 {
-			w.observe(w.sendPacket())
+			w.submitDifferingRecords(w.sendPacket())
 			time.Sleep(12 * time.Second)
 			synctest.Wait()
 		}
@@ -253,7 +253,7 @@ func TestMismatchIsReportedAndResyncBacksOff(t *testing.T) {
 		synctest.Wait()
 		w.resyncCount, w.driftFound = 0, true
 		for range 10 {
-			w.observe(w.sendPacket())
+			w.submitDifferingRecords(w.sendPacket())
 			time.Sleep(12 * time.Second)
 			synctest.Wait()
 		}
@@ -278,7 +278,7 @@ func checkProblemsContain(t *testing.T, w *fakeNode, want ...string) {
 
 // TestRecurringWrongVerdictIsReportedDespiteCorrectRules checks that a mismatch is reported if a check finds the rules
 // correct, and the kernel then gives the wrong verdict again without any commit in between.
-func TestRepeatedWrongVerdictWithCorrectRulesIsMismatch(t *testing.T) {
+func TestRecurringWrongVerdictIsReportedDespiteCorrectRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeNode(t)
 		go func() { _ = w.Run(t.Context()) }()

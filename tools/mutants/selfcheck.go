@@ -12,8 +12,8 @@ func selfCheckMutants() []mutant {
 		},
 		{
 			name: "a policy change between self-checks is reported as a mismatch", file: file,
-			right: "c.passedChecks[i].commitSeq == written", wrong: "c.passedChecks[i].commitSeq <= written",
-			pkg: pkg, test: "TestRepeatedWrongVerdictWithCorrectRulesIsMismatch", says: "despite a commit between the checks",
+			right: "c.passedChecks[i].commitSeq == commitSeq", wrong: "c.passedChecks[i].commitSeq <= commitSeq",
+			pkg: pkg, test: "TestRecurringWrongVerdictIsReportedDespiteCorrectRules", says: "despite a commit between the checks",
 		},
 		{
 			name: "external changes to the table are repaired but not reported", file: "policy/enforce/drift.go",
