@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	// shortConnection is the duration below which a single connection counts as a one-off. It exceeds the two minutes
-	// for which conntrack keeps a closed connection.
+	// shortConnectionDuration is the duration below which a single connection counts as a one-off. It must exceed two
+	// minutes, because conntrack keeps a closed connection for that long.
 	shortConnection = 5 * time.Minute
-	// Traffic counts as a port scan if it uses at least manyPortsThreshold ports, each at most maxScanAttempts times.
-	// More than manyPortsThreshold ports in one rule become a range.
+	// Traffic between two endpoints counts as a port scan if it uses at least manyPortsThreshold ports, each at most
+	// maxScanAttempts times. Separately, a rule with more than manyPortsThreshold ports gets a port range instead.
 	manyPortsThreshold, maxScanAttempts = 10, 2
 )
 
 // reasonPortScan is the reason given for leaving out a port scan.
 const reasonPortScan = "this looks like a port scan"
 
-// cannotAllowReason returns why no additional policy can or should allow t, or "". It removes the samples that current
-// policies deny.
+// cannotAllowReason returns the reason why a new policy cannot or should not allow t, or "" if there is none. As a side
+// effect, it deletes the connections that the current policies deny from t.samples.
 func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		if t.denied[d] > 0 && t.allowed[d] == 0 {
@@ -58,10 +58,12 @@ func (cs *clusterSnapshot) cannotAllowReason(t *trafficGroup) string {
 	return ""
 }
 
-// trafficStats counts similar connections, and the briefly used ports between each pair of endpoints.
+// trafficStats holds the counts used to detect one-off connections and port scans.
 type trafficStats struct {
+	// number of connections, by generalized key
 	similarCount map[trafficKey]uint64
-	probedPorts  map[trafficKey]int
+	// number of briefly used ports, by pair of endpoints
+	probedPorts map[trafficKey]int
 }
 
 func newTrafficStats(all []*trafficGroup) trafficStats {
@@ -75,13 +77,13 @@ func newTrafficStats(all []*trafficGroup) trafficStats {
 	return h
 }
 
-// isProbe reports whether t has so few and such short connections that it could be part of a port scan.
+// mayBePortScan reports whether t has so few and such short connections that it could be part of a port scan.
 func (t *trafficGroup) isProbe() bool {
 	return t.port != 0 && t.count() <= maxScanAttempts && t.maxDuration < shortConnection
 }
 
-// generalize returns the key under which similar traffic is counted. All external clients count as one, as do the
-// external servers of one /16 (IPv6: /32).
+// generalize returns the key under which similar traffic is counted. All external clients are treated as one endpoint,
+// and so are all external servers in the same IPv4 /16 or IPv6 /32.
 func (k trafficKey) generalize() trafficKey {
 	if k.from.isExternal() {
 		k.from.address = netip.Addr{}
@@ -101,7 +103,7 @@ func (k trafficKey) generalize() trafficKey {
 // isExternal reports whether the endpoint is neither a workload nor a node.
 func (e endpoint) isExternal() bool { return e.workload == nil && e.node == "" }
 
-// anomalyReason returns why t does not look like traffic that a workload needs, or "".
+// anomalyReason returns a reason if t went unanswered or looks like a port scan, and otherwise "".
 func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
 	case t.unanswered && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
@@ -112,8 +114,8 @@ func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	return ""
 }
 
-// oneOffReason returns a reason if t is a single short connection, which may have been a manual test. It exempts Jobs,
-// which run once, and DNS.
+// oneOffReason returns a reason to leave out t if t is a single short connection, which may have been a manual test. It
+// returns "" for DNS and for traffic from Jobs, which normally run only once.
 func (s trafficStats) oneOffReason(t *trafficGroup) string {
 	if s.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnection || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""

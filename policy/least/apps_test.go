@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// corednsSpec is the scenario line for the cluster's DNS server.
+// corednsSpec declares the cluster's DNS server, in the format of newScenario.
 const corednsSpec = "kube-system Deployment/coredns 2 k8s-app=kube-dns metrics=9153\n"
 
 // applicationSpecs holds ten application topologies in the format of newScenario.
@@ -22,8 +22,8 @@ const corednsSpec = "kube-system Deployment/coredns 2 k8s-app=kube-dns metrics=9
 //go:embed testdata/applications.txt
 var applicationSpecs string
 
-// TestSuggestAllowsOnlyRecordedTraffic checks five variants of each application: the recorded connections must be
-// allowed, and 100 other random connections denied.
+// TestSuggestedPoliciesAllowOnlyRecordedTraffic checks five variants of each application: the recorded connections must
+// be allowed, and 100 other random connections must be denied.
 func TestSuggestAllowsOnlyRecordedTraffic(t *testing.T) {
 	for _, shape := range strings.Split(applicationSpecs, "\n\n")[1:] {
 		name, lines, _ := strings.Cut(shape, "\n")
@@ -99,10 +99,10 @@ func (s *scenario) randomAddr(random *rand.Rand, outside []netip.Addr) netip.Add
 	return outside[random.IntN(len(outside))]
 }
 
-// flowClass returns a key for the flows that one rule may allow together: the two workloads and the port. DNS over UDP
-// and TCP share a key.
+// flowClassKey returns a key that is equal for flows that one rule may allow together. It consists of the two workloads
+// and the port. DNS over UDP and over TCP have the same key.
 func (s *scenario) flowClass(f policy.Flow) string {
-	// no stable label distinguishes these workloads
+	// Treat web-canary as web, and migrate as backup, because no stable label distinguishes them.
 	oneFor := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	name := func(a netip.Addr) string {
 		for group, pods := range s.podsByWorkload {

@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// minAddrsPerBlock is the number of IPs in one /24 or /64 from which a single CIDR replaces them.
+	// minAddrsPerBlock is the minimum number of IPs in one /24 or /64 that are merged into a single CIDR.
 	minAddrsPerBlock = 3
-	// maxBlocks is the number of CIDRs in one IP family above which a rule allows all addresses instead.
+	// maxBlocks is the maximum number of CIDRs per IP family in one rule. A rule that needs more allows 0.0.0.0/0 or
+	// ::/0 instead.
 	maxBlocks = 20
 )
 
@@ -85,8 +86,8 @@ func commonPrefix(a, b netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, 0).Masked()
 }
 
-// podRangeException returns the prefix that covers all pod CIDRs, to be excepted from a /0 block, since pods are
-// selected by label. It returns nil if that prefix contains a recorded IP.
+// podRangeException returns the "except" list for a /0 ipBlock: one prefix that covers all pod CIDRs. Pods are excluded
+// because they are selected by label instead. It returns nil if the prefix contains any IP in seen.
 func (cs *clusterSnapshot) podRangeException(seen []netip.Addr) []netip.Prefix {
 	var whole netip.Prefix
 	for _, n := range cs.Nodes {

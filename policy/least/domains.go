@@ -10,11 +10,12 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// lowestPrecedence is the highest priority value, so that any other Admin policy can override the generated one.
+// lowestPrecedence is the largest valid ClusterNetworkPolicy priority. Larger numbers are evaluated later, so any other
+// Admin policy can override the generated policy.
 const lowestPrecedence = 1000
 
-// destinationFor returns the domain name that the source resolved, if a rule may use it for this external destination.
-// Otherwise it returns to.
+// destinationFor returns the endpoint that a rule should use as the destination of r. That is the domain name that the
+// source resolved, if the destination is external and the source may use domain rules. Otherwise it is the endpoint to.
 func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endpoint {
 	if r.Destination.Domain == "" || !to.isExternal() || from.workload == nil || !cs.canUseDomains(from.workload) {
 		return to
@@ -22,8 +23,9 @@ func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endp
 	return endpoint{domain: policy.Domain(r.Destination.Domain)}
 }
 
-// canUseDomains reports whether a workload's rules may use domain names. They may not if a current policy can deny its
-// egress, because an Admin rule would override that for any IP that the name resolves to.
+// canUseDomains reports whether a workload's rules may use domain names. It returns false if an existing policy can
+// deny the workload's egress: domain rules are in the Admin tier, so they would override the denial for any IP that the
+// name resolves to.
 func (cs *clusterSnapshot) canUseDomains(one *workload) bool {
 	known, is := cs.domainsAllowed[one]
 	if !is {

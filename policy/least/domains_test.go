@@ -12,8 +12,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestSuggestUsesDomainNamesWhenSafe checks that resolved destinations are allowed by name, which covers new IPs too.
-// IPs are used instead with ByAddress, or if a name could override an existing Deny rule.
+// TestSuggestedRulesUseDomainNamesWhenSafe checks that destinations found through DNS are allowed by domain name, which
+// also covers the name's future IPs. The rules must use IPs instead if ByAddress is set, or if a domain rule could
+// override an existing Deny rule.
 func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 	apart := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
 		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},

@@ -33,9 +33,10 @@ type Question struct {
 	Records    []flow.Record
 	Targets    []Target
 	Directions []policy.Direction
-	// Rare also allows connections that were recorded only once.
+	// Rare makes the policies also allow connections that were recorded only once.
 	Rare bool
-	// ByAddress uses IPs instead of domain names, for users who may not create ClusterNetworkPolicies.
+	// ByAddress makes the rules use IPs instead of domain names. Domain rules need a ClusterNetworkPolicy, which some
+	// users may not create.
 	ByAddress bool
 }
 
@@ -72,7 +73,7 @@ type Policy struct {
 	Beside string
 }
 
-// Left describes recorded connections that the suggested policies do not allow, and the reason.
+// Left describes recorded connections that were left out of the suggested policies, and the reason.
 type Left struct {
 	From, To string
 	Port     string // for example "80/TCP"
@@ -142,8 +143,8 @@ func (r Result) Check(added []policy.Policy) error {
 	return nil
 }
 
-// noteRecordingGaps sets Since, and warns about connections that the records may lack: lost records, and connections
-// opened before the first record.
+// noteRecordingGaps sets r.Since to the time of the oldest record. It adds a warning if connections may be missing,
+// because records were lost or because a workload started before the oldest record.
 func (r *Result) noteRecordingGaps(records []flow.Record, subjects []*workload) {
 	for _, x := range records {
 		if x.Lost > 0 && x.Verdict != flow.Denied {
@@ -163,7 +164,8 @@ func (r *Result) noteRecordingGaps(records []flow.Record, subjects []*workload) 
 	}
 }
 
-// classifyTraffic divides the subjects' traffic into connections to allow and connections to leave out.
+// classifyTraffic adds each traffic group of the target workloads (subjects) either to r.allowedTraffic or, with a
+// reason, to r.Left.
 func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*workload) {
 	concerns := func(t *trafficGroup) bool {
 		return slices.ContainsFunc(q.Directions, func(d policy.Direction) bool { return slices.Contains(subjects, t.subject(d).workload) })
@@ -186,7 +188,8 @@ func (r *Result) classifyTraffic(all []*trafficGroup, q Question, subjects []*wo
 	}
 }
 
-// leaveOut adds t to r.Left. It merges entries that differ only in the external client's IP or in the ports of a scan.
+// leaveOut adds t to r.Left, the list of connections that the policies will not allow. It merges entries that differ
+// only in the external client's IP or in the ports of a scan.
 func (r *Result) leaveOut(t *trafficGroup, why string) {
 	l := Left{From: t.from.displayName(), To: t.to.displayName(), Port: t.portText(), Count: max(t.count(), t.denied[policy.Egress], t.denied[policy.Ingress]), Why: why}
 	if t.from.isExternal() {
@@ -204,7 +207,8 @@ func (r *Result) leaveOut(t *trafficGroup, why string) {
 	r.Left = append(r.Left, l)
 }
 
-// networkPolicyFor returns the NetworkPolicy for workload s, or false if it needs none or cannot be selected.
+// networkPolicyFor returns the NetworkPolicy for workload s. It returns false if s needs no policy, or has no label
+// that a policy could select.
 func (r *Result) networkPolicyFor(s *workload, directions []policy.Direction) (Policy, bool) {
 	p := Policy{Policy: policy.Policy{Namespace: s.namespace, Subject: s.selector}, For: s.describe()}
 	concerned := slices.ContainsFunc(r.allowedTraffic, func(t *trafficGroup) bool { return t.from.workload == s || t.to.workload == s })

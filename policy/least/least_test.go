@@ -36,10 +36,11 @@ func (r Result) fullText() string {
 	return b.String() + strings.Join(r.Notes, "\n")
 }
 
-// webAndDB is the base scenario of most tests: web pods that connect to a database.
+// webAndDBSpec is the base scenario of most tests: web pods that connect to a database.
 const webAndDB = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
 
-// TestSuggestLeavesOutAnomalousTraffic checks each reason for leaving out a connection.
+// TestAnomalousTrafficIsOmittedFromSuggestions checks each reason for leaving a connection out of the suggested
+// policies.
 func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 	scan := "den Deployment/thief 1 app=thief\n"
 	for port := range 12 {
@@ -70,8 +71,8 @@ func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 	}
 }
 
-// TestSuggestSkipsDeniedAndUnansweredTraffic also covers traffic that was allowed when recorded but that current
-// policies deny.
+// TestDeniedAndUnansweredTrafficIsOmittedFromSuggestions covers traffic that was denied when recorded, traffic that got
+// no reply, and traffic that only the current policies deny.
 func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 	s := newScenario(t, webAndDB+"shop/db > shop/web:80 40")
 	for i := range s.records {
@@ -100,8 +101,8 @@ func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 	}
 }
 
-// TestSuggestRespectsExistingPolicies checks that traffic that is already allowed gets no rule, and that policy names
-// are not reused.
+// TestSuggestionsDoNotDuplicateExistingPolicies checks that traffic that is already allowed gets no rule, and that
+// policy names are not reused.
 func TestSuggestRespectsExistingPolicies(t *testing.T) {
 	s := newScenario(t, webAndDB+"shop/web > 198.51.100.7:443 30")
 	web := labels.SelectorFromSet(labels.Set{"app": "web"})
@@ -130,7 +131,8 @@ func TestSuggestRespectsExistingPolicies(t *testing.T) {
 	}
 }
 
-// TestAggregatedRuleIsExplainedInItsName checks rules that allow more than was recorded, and rules for node IPs.
+// TestWidenedRuleHasExplanatoryName checks the Name of rules that allow more than was recorded, and of rules for node
+// IPs.
 func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
 	clients, ports := "", ""
 	for n := range 40 {
@@ -153,8 +155,8 @@ func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
 	}
 }
 
-// TestSuggestAttributesReusedIPsByRecord checks that flows are attributed to the pod in the record, even if a rollout
-// has since given its IP to another pod.
+// TestFlowIsAttributedToRecordedPodAfterIPReuse checks that a flow is attributed to the pod named in its record, even
+// if a rollout has since given the IP to another pod.
 func TestSuggestAttributesReusedIPsByRecord(t *testing.T) {
 	s := newScenario(t, "shop Deployment/web 1 app=web http=80\nshop Deployment/api 1 app=api\nshop/api > shop/web:80 20\n")
 	web, api := &s.Pods[0], &s.Pods[1]
@@ -169,7 +171,8 @@ func TestSuggestAttributesReusedIPsByRecord(t *testing.T) {
 	}
 }
 
-// TestSingleJobOrDNSConnectionIsAllowed also checks that a node's mesh IP is replaced by its node IP.
+// TestSingleJobOrDNSConnectionIsAllowed checks that Job and DNS connections are allowed even if recorded only once. It
+// also checks that rules use a node's primary IP instead of its WireGuard mesh IP.
 func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
 	s := newScenario(t, webAndDB+corednsSpec+`
 		shop Job/migrate 1 topology.kubernetes.io/zone=a
@@ -194,7 +197,8 @@ func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
 	if t.Failed() || len(r.Left) > 0 {
 		t.Errorf("%s", r.fullText())
 	}
-	// Three workloads need the same port, but a fourth in the namespace does not, so each gets its own selector.
+	// Three workloads need the same port. A fourth workload in the namespace does not, so the rule must list the three
+	// separately instead of selecting the whole namespace.
 	s = newScenario(t, webAndDB+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "pods {app=a} here or pods {app=b} here or pods {app=web} here") {
 		t.Error(r.fullText())

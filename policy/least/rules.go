@@ -44,17 +44,17 @@ type peerPorts struct {
 	endpoint
 	peerKind
 	ports     []policy.Port
-	rangeNote string // set if ports has a range that includes unrecorded ports
+	rangeNote string // explanation for the user, set if ports has a range that includes unrecorded ports
 }
 
-// networkPolicyRules returns the rules that workload s needs in direction d, except those for domain names. Traffic
-// that is allowed anyway gets no rule.
+// networkPolicyRules returns the rules that workload s needs in direction d, except the rules for domain names. Traffic
+// that existing policies already allow gets no rule.
 func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rules {
 	return r.rulesForPeers(s, d, func(p endpoint) bool { return p.domain == "" })
 }
 
-// rulesForPeers returns the rules that workload s needs in direction d for the peers that match a filter. Peers of one
-// kind with the same ports share a rule.
+// rulesForPeers returns the rules that workload s needs in direction d, for the peers for which include returns true.
+// Peers of the same kind that need the same ports share a rule.
 func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(endpoint) bool) policy.Rules {
 	var needs []*peerPorts
 	for _, t := range r.allowedTraffic {
@@ -128,7 +128,8 @@ func (pp *peerPorts) compactPorts() {
 	}
 }
 
-// portName returns the name that all pods of w give to a port, or "".
+// portName returns the container port name that all pods of w declare for the given number and protocol, or "" if they
+// have none in common.
 func portName(w *workload, protocol identity.Protocol, number uint16) string {
 	if w == nil {
 		return ""
@@ -224,7 +225,7 @@ func (cs *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers 
 	return peers, wideningNotes
 }
 
-// minSharedWorkloads is the smallest number of workloads that are merged into one selector.
+// minSharedWorkloads is the minimum number of workloads that may be merged into one selector.
 const minSharedWorkloads = 3
 
 // sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names

@@ -15,11 +15,18 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// scenario is a cluster and its flow records, parsed from lines of these forms:
+// scenario is a cluster and its flow records, parsed from lines of text. A workload line has the namespace, kind/name,
+// number of replicas, labels and named ports:
 //
-//	shop Deployment/web 2 app=web http=8080  a workload with its replicas, labels and named ports
-//	shop/web > shop/api:8080 40              40 connections; the port may end in /UDP; either side may be an IP or a node
-//	shop/web > 203.0.113.7:443 1 odd         "odd": a suggestion must leave it out; "open": it has not ended
+//	shop Deployment/web 2 app=web http=8080
+//
+// A connection line has the source, destination and number of connections. Either side may be a workload, an IP or a
+// node, and the port may end in /UDP:
+//
+//	shop/web > shop/api:8080 40
+//
+// A connection line may end in "odd" (anomalous: suggested policies must not allow it) or "open" (the connection has
+// not ended).
 type scenario struct {
 	policy.Cluster
 	podsByWorkload   map[string][]identity.Pod // pods by namespace/workload

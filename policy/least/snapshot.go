@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// clusterSnapshot is the cluster, extended by the deleted pods that appear in flow records, and grouped into workloads.
+// clusterSnapshot holds the cluster's objects, with the pods grouped into workloads. It also includes deleted pods that
+// appear in flow records.
 type clusterSnapshot struct {
 	policy.Cluster
 	workloads      []*workload
@@ -71,8 +72,8 @@ func (cs *clusterSnapshot) hasNamespace(name string) bool {
 	return slices.ContainsFunc(cs.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
 }
 
-// inheritPorts copies the named ports of a workload's live pod to its deleted pods, because flow records do not include
-// them.
+// copyPortsToDeletedPods copies the named ports of one of a workload's live pods to its deleted pods, which are known
+// only from flow records and so have no ports.
 func (cs *clusterSnapshot) inheritPorts(one *workload) {
 	there := map[identity.PodKey]bool{}
 	for _, p := range cs.Pods {
@@ -106,8 +107,8 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 	return policy.Decide(c, s.Flow)
 }
 
-// needsRule reports whether any connection of t would be denied in direction d if its subject were isolated, with only
-// the current policies' rules.
+// needsRule reports whether t needs a new rule in direction d. It does if any of t's connections would be denied once
+// the workload is isolated, given only the existing policies' rules.
 func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 	closed := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
 	with := slices.Concat(cs.Policies, []policy.Policy{closed})
@@ -120,7 +121,8 @@ func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
 	return false
 }
 
-// withInferredDNSAnswer adds a DNS answer to s if the current policies allow it only through a domain name rule.
+// withInferredDNSAnswer returns s with a made-up DNS answer for its destination, if the current policies allow s only
+// through a domain name rule. The connection was allowed, so the source must have resolved such a name.
 func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 	if len(s.pods) == 0 || cs.decide(s, cs.Policies).Allowed {
 		return s
@@ -144,7 +146,7 @@ func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 	return s
 }
 
-// exampleName returns a domain name that matches the pattern d.
+// exampleDomainName returns a domain name that matches the pattern d.
 func exampleName(d policy.Domain) policy.Domain {
 	if d != "" && d[0] == '*' {
 		return "any" + d[1:]
@@ -178,7 +180,7 @@ func (cs *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
 	})
 }
 
-// unusedName returns base, with a numeric suffix if that name is taken, and marks the result as taken.
+// reserveUniqueName returns base, with a numeric suffix if that name is taken, and adds the result to taken.
 func unusedName(taken map[policy.Name]bool, namespace, base string) string {
 	name := policy.Name{Namespace: namespace, Name: base}
 	for n := 2; taken[name]; n++ {

@@ -51,7 +51,7 @@ func (k trafficKey) portText() string {
 	return fmt.Sprintf("%d/%s", k.port, k.protocol)
 }
 
-// subject returns the endpoint whose policies apply in direction d.
+// subject returns the endpoint whose policies apply in direction d: the source for egress, the destination for ingress.
 func (k trafficKey) subject(d policy.Direction) endpoint {
 	if d == policy.Egress {
 		return k.from
@@ -67,11 +67,11 @@ func (k trafficKey) peer(d policy.Direction) endpoint {
 type trafficGroup struct {
 	trafficKey
 	samples              map[sampleKey]flowSample
-	allowed, denied      [2]uint64 // number of connections, by the direction that recorded them
+	allowed, denied      [2]uint64 // number of connections, indexed by the policy.Direction in which they were recorded
 	denialReason         string    // reason of the last denial
-	unattributedReason   string    // why an endpoint cannot be attributed, or ""
+	unattributedReason   string    // why an endpoint matches no workload, node or external host; usually ""
 	maxDuration          time.Duration
-	answered, unanswered bool // whether any connection got a reply, and whether any got none
+	answered, unanswered bool // whether at least one connection got a reply, and whether at least one got no reply
 }
 
 // sampleKey identifies a connection's endpoints by both pod and IP, because a pod can get a new IP and an IP can be
@@ -81,7 +81,8 @@ type sampleKey struct {
 	fromAddress, toAddress netip.Addr
 }
 
-// count returns the number of allowed connections, which both directions may have recorded.
+// count returns the number of allowed connections. A connection may be recorded at both egress and ingress, so count
+// takes the larger of the two totals.
 func (t *trafficGroup) count() uint64 {
 	return max(t.allowed[policy.Ingress], t.allowed[policy.Egress])
 }
@@ -126,8 +127,8 @@ func podKeyOf(p flow.Party) identity.PodKey {
 	return identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 }
 
-// endpointOf converts a record's endpoint. For a node, it uses the IP that an ipBlock in the peer's policy would be
-// compared with.
+// endpointOf converts an endpoint of a flow record to the form that a rule would match. A node has several IPs, so for
+// a node it chooses the IP that the policy evaluator compares with ipBlocks.
 func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
 	if one := cs.workloadByPod[podKeyOf(p)]; one != nil {
 		return endpoint{workload: one}
@@ -155,7 +156,8 @@ func (cs *clusterSnapshot) attributionProblem(p flow.Party) string {
 	return ""
 }
 
-// addRecord adds r to the counts. newest is the time of the latest record of all.
+// addRecord adds r to the group's counts and maximum duration. newest is the time of the latest record in the whole
+// input.
 func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 	at, count := policy.Ingress, max(r.Count, 1)
 	if r.End == flow.Egress {
@@ -169,7 +171,7 @@ func (t *trafficGroup) addRecord(r flow.Record, newest time.Time) {
 		return
 	}
 	t.allowed[at] += count
-	lasted := newest.Sub(r.Time) // without an end event, assume that it is still open
+	lasted := newest.Sub(r.Time) // if the record has no end event, assume that the connection is still open
 	if r.Ending != nil {
 		lasted = r.Duration
 		t.answered, t.unanswered = t.answered || r.Answered, t.unanswered || !r.Answered

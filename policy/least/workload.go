@@ -90,7 +90,8 @@ func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 // merge adds the names and pods of o to w.
 func (w *workload) merge(o *workload) {
 	w.names, w.pods = append(w.names, o.names...), append(w.pods, o.pods...)
-	// List controllers before bare pods, which may only represent a controller from a manifest.
+	// List controllers before bare pods, because a bare pod may be only a stand-in that was generated from a
+	// controller's manifest.
 	slices.SortStableFunc(w.names, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }
 
@@ -121,12 +122,13 @@ func workloadName(p identity.Pod) string {
 	if name != "" {
 		return name
 	}
-	alone, _, _ := strings.Cut(p.Name, " ") // the second pod generated from a manifest has a suffix after a space
+	// A second replica that is generated from a manifest has a name suffix that starts with a space. Strip the suffix.
+	alone, _, _ := strings.Cut(p.Name, " ")
 	return "Pod/" + ordinalSuffix.ReplaceAllString(alone, "")
 }
 
-// minimalSelector returns a selector for pods, with few of their common labels, that excludes others. If that is
-// impossible, the selector also matches some of others, or is nil.
+// minimalSelector returns a selector that matches every pod in pods and no pod in others, using few labels. If no such
+// selector exists, the result also matches some pods in others, or is nil.
 func minimalSelector(pods, others []identity.Pod) labels.Selector {
 	shared := commonStableLabels(pods)
 	chosen, left := labels.Set{}, others
@@ -145,8 +147,9 @@ func minimalSelector(pods, others []identity.Pod) labels.Selector {
 	return jobSelector(pods, others)
 }
 
-// jobSelector returns a selector for pods that have only the labels of the Job controller, or nil. A CronJob's Job
-// names change with every run, so its pods are selected as Job pods that lack the labels of other Jobs.
+// jobSelector returns a selector for pods whose only labels come from the Job controller, or nil if they are not Job
+// pods. The job-name label of a CronJob's pods changes with every run. Those pods are therefore selected as "has a
+// job-name label, but none of the labels of the other Jobs".
 func jobSelector(pods, others []identity.Pod) labels.Selector {
 	jobs := map[string]bool{}
 	for _, p := range pods {
