@@ -14,7 +14,7 @@ import (
 const (
 	// shortConnectionDuration is the duration below which a single connection counts as a one-off. It must exceed two
 	// minutes, because conntrack keeps a closed connection for that long.
-	shortConnection = 5 * time.Minute
+	shortConnectionDuration = 5 * time.Minute
 	// Traffic between two endpoints counts as a port scan if it uses at least manyPortsThreshold ports, each at most
 	// maxScanAttempts times. Separately, a rule with more than manyPortsThreshold ports gets a port range instead.
 	manyPortsThreshold, maxScanAttempts = 10, 2
@@ -63,23 +63,23 @@ type trafficStats struct {
 	// number of connections, by generalized key
 	similarCount map[trafficKey]uint64
 	// number of briefly used ports, by pair of endpoints
-	probedPorts map[trafficKey]int
+	scannedPortCount map[trafficKey]int
 }
 
 func newTrafficStats(all []*trafficGroup) trafficStats {
 	h := trafficStats{map[trafficKey]uint64{}, map[trafficKey]int{}}
 	for _, t := range all {
 		h.similarCount[t.generalize()] += t.count()
-		if t.isProbe() {
-			h.probedPorts[trafficKey{from: t.from, to: t.to}]++
+		if t.mayBePortScan() {
+			h.scannedPortCount[trafficKey{from: t.from, to: t.to}]++
 		}
 	}
 	return h
 }
 
 // mayBePortScan reports whether t has so few and such short connections that it could be part of a port scan.
-func (t *trafficGroup) isProbe() bool {
-	return t.port != 0 && t.count() <= maxScanAttempts && t.maxDuration < shortConnection
+func (t *trafficGroup) mayBePortScan() bool {
+	return t.port != 0 && t.count() <= maxScanAttempts && t.maxDuration < shortConnectionDuration
 }
 
 // generalize returns the key under which similar traffic is counted. All external clients are treated as one endpoint,
@@ -108,7 +108,7 @@ func (s trafficStats) anomalyReason(t *trafficGroup) string {
 	switch {
 	case t.unanswered && !t.answered && protocolOf(t.protocol) != identity.UDP: // some UDP clients expect no reply
 		return "the destination did not respond"
-	case t.isProbe() && s.probedPorts[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
+	case t.mayBePortScan() && s.scannedPortCount[trafficKey{from: t.from, to: t.to}] >= manyPortsThreshold:
 		return reasonPortScan
 	}
 	return ""
@@ -117,7 +117,7 @@ func (s trafficStats) anomalyReason(t *trafficGroup) string {
 // oneOffReason returns a reason to leave out t if t is a single short connection, which may have been a manual test. It
 // returns "" for DNS and for traffic from Jobs, which normally run only once.
 func (s trafficStats) oneOffReason(t *trafficGroup) string {
-	if s.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnection || t.isDNS() || t.from.workload != nil && t.from.isJob() {
+	if s.similarCount[t.generalize()] > 1 || t.maxDuration >= shortConnectionDuration || t.isDNS() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
 	return "only one connection was recorded"

@@ -24,7 +24,7 @@ var applicationSpecs string
 
 // TestSuggestedPoliciesAllowOnlyRecordedTraffic checks five variants of each application: the recorded connections must
 // be allowed, and 100 other random connections must be denied.
-func TestSuggestAllowsOnlyRecordedTraffic(t *testing.T) {
+func TestSuggestedPoliciesAllowOnlyRecordedTraffic(t *testing.T) {
 	for _, shape := range strings.Split(applicationSpecs, "\n\n")[1:] {
 		name, lines, _ := strings.Cut(shape, "\n")
 		for form := range 5 {
@@ -50,23 +50,23 @@ func TestSuggestAllowsOnlyRecordedTraffic(t *testing.T) {
 func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 	t.Helper()
 	with := s.Cluster
-	with.Policies = slices.Concat(s.Policies, r.modelPolicies())
+	with.Policies = slices.Concat(s.Policies, r.plainPolicies())
 	seen := map[string]bool{}
-	left := uint64(0)
+	omittedCount := uint64(0)
 	for _, l := range r.Left {
-		left += l.Count
+		omittedCount += l.Count
 	}
 	for _, x := range s.records {
 		f := policy.Flow{Source: x.Source.Address, Destination: x.Destination.Address, Protocol: protocolOf(x.Protocol), Port: x.Destination.Port}
 		anomalous := slices.ContainsFunc(s.anomalousRecords, func(o flow.Record) bool {
 			return o.Source.Address == x.Source.Address && o.Destination.Address == x.Destination.Address && o.Destination.Port == x.Destination.Port
 		})
-		seen[s.flowClass(f)] = seen[s.flowClass(f)] || !anomalous
+		seen[s.flowClassKey(f)] = seen[s.flowClassKey(f)] || !anomalous
 		if v := policy.Decide(with, f); v.Allowed == anomalous {
 			t.Errorf("%s → %s: got allowed %t, want the opposite\n%s\n%s", x.Source, x.Destination, anomalous, v.Egress.Reason, v.Ingress.Reason)
 		}
 	}
-	if len(s.anomalousRecords) == 0 && left > 0 || len(s.anomalousRecords) > 0 && left == 0 {
+	if len(s.anomalousRecords) == 0 && omittedCount > 0 || len(s.anomalousRecords) > 0 && omittedCount == 0 {
 		t.Errorf("the scenario has %d anomalous records, but got Left = %v", len(s.anomalousRecords), r.Left)
 	}
 	ports := []uint16{22, 53, 80, 443, 3306, 8443}
@@ -82,11 +82,11 @@ func (s *scenario) checkSuggestion(t *testing.T, r Result, random *rand.Rand) {
 		if random.IntN(4) == 0 {
 			f.Protocol = identity.UDP
 		}
-		if seen[s.flowClass(f)] || !s.coveredBySuggestion(f, r) {
+		if seen[s.flowClassKey(f)] || !s.coveredBySuggestion(f, r) {
 			continue
 		}
 		if v := policy.Decide(with, f); v.Allowed {
-			t.Fatalf("%s is allowed but was not recorded: %s; %s", s.flowClass(f), v.Egress.Reason, v.Ingress.Reason)
+			t.Fatalf("%s is allowed but was not recorded: %s; %s", s.flowClassKey(f), v.Egress.Reason, v.Ingress.Reason)
 		}
 		denied++
 	}
@@ -101,13 +101,13 @@ func (s *scenario) randomAddr(random *rand.Rand, outside []netip.Addr) netip.Add
 
 // flowClassKey returns a key that is equal for flows that one rule may allow together. It consists of the two workloads
 // and the port. DNS over UDP and over TCP have the same key.
-func (s *scenario) flowClass(f policy.Flow) string {
+func (s *scenario) flowClassKey(f policy.Flow) string {
 	// Treat web-canary as web, and migrate as backup, because no stable label distinguishes them.
-	oneFor := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
+	mergeWorkloads := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	name := func(a netip.Addr) string {
 		for group, pods := range s.podsByWorkload {
 			if slices.ContainsFunc(pods, func(p identity.Pod) bool { return p.Addresses[0] == a }) {
-				return oneFor.Replace(group)
+				return mergeWorkloads.Replace(group)
 			}
 		}
 		return a.String()

@@ -26,12 +26,12 @@ func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pe
 		}
 	}
 	slices.SortFunc(addresses, netip.Addr.Compare)
-	for _, four := range []bool{true, false} {
-		family := slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return a.Is4() != four })
+	for _, isIPv4 := range []bool{true, false} {
+		family := slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return a.Is4() != isIPv4 })
 		blocks := aggregateAddrs(family)
 		if len(blocks) > maxBlocks {
 			all := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-			if four {
+			if isIPv4 {
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
 			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: cs.podRangeException(family)}})
@@ -54,24 +54,24 @@ func (cs *clusterSnapshot) blockPeers(peerGroup []*peerPorts) (peers []policy.Pe
 func aggregateAddrs(sorted []netip.Addr) (blocks []netip.Prefix) {
 	for len(sorted) > 0 {
 		first := sorted[0]
-		small := 24
+		subnetBits := 24
 		if first.Is6() {
-			small = 64
+			subnetBits = 64
 		}
-		network, err := first.Prefix(small)
+		network, err := first.Prefix(subnetBits)
 		n := slices.IndexFunc(sorted, func(a netip.Addr) bool { return err != nil || !network.Contains(a) })
 		if n < 0 {
 			n = len(sorted)
 		}
-		some := sorted[:max(n, 1)]
-		if len(some) < minAddrsPerBlock {
-			for _, a := range some {
+		inSubnet := sorted[:max(n, 1)]
+		if len(inSubnet) < minAddrsPerBlock {
+			for _, a := range inSubnet {
 				blocks = append(blocks, netip.PrefixFrom(a, a.BitLen()))
 			}
 		} else {
-			blocks = append(blocks, commonPrefix(some[0], some[len(some)-1]))
+			blocks = append(blocks, commonPrefix(inSubnet[0], inSubnet[len(inSubnet)-1]))
 		}
-		sorted = sorted[len(some):]
+		sorted = sorted[len(inSubnet):]
 	}
 	return blocks
 }

@@ -26,18 +26,18 @@ func (cs *clusterSnapshot) destinationFor(from, to endpoint, r flow.Record) endp
 // canUseDomains reports whether a workload's rules may use domain names. It returns false if an existing policy can
 // deny the workload's egress: domain rules are in the Admin tier, so they would override the denial for any IP that the
 // name resolves to.
-func (cs *clusterSnapshot) canUseDomains(one *workload) bool {
-	known, is := cs.domainsAllowed[one]
-	if !is {
-		known = !cs.byAddress && one.selector != nil && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
+func (cs *clusterSnapshot) canUseDomains(wl *workload) bool {
+	allowed, cached := cs.domainsAllowed[wl]
+	if !cached {
+		allowed = !cs.disableDomainRules && wl.selector != nil && !slices.ContainsFunc(cs.Policies, func(p policy.Policy) bool {
 			denies := p.Egress != nil && (p.Tier == policy.NetworkPolicy || slices.ContainsFunc(*p.Egress, func(r policy.Rule) bool { return r.Action == policy.Deny }))
-			return denies && slices.ContainsFunc(one.pods, func(pod identity.Pod) bool {
+			return denies && slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool {
 				return p.Selects(pod.Namespace, cs.namespaceLabels(pod.Namespace), labels.Set(pod.Labels))
 			})
 		})
-		cs.domainsAllowed[one] = known
+		cs.domainsAllowed[wl] = allowed
 	}
-	return known
+	return allowed
 }
 
 func (cs *clusterSnapshot) namespaceLabels(namespace string) labels.Set {

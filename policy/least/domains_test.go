@@ -15,8 +15,8 @@ import (
 // TestSuggestedRulesUseDomainNamesWhenSafe checks that destinations found through DNS are allowed by domain name, which
 // also covers the name's future IPs. The rules must use IPs instead if ByAddress is set, or if a domain rule could
 // override an existing Deny rule.
-func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
-	apart := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
+func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
+	denyPolicies := []policy.Policy{{Tier: policy.Baseline, Name: "apart", Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{
 		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: kithtest.Prefixes("203.0.113.128/25")[0]}}}, AllPorts: true},
 	}}}
 	for _, tt := range []struct {
@@ -24,9 +24,9 @@ func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 		policies  []policy.Policy
 		byAddress bool
 		want      bool
-	}{{"by name", nil, false, true}, {"something is denied", apart, false, false}, {"by address", nil, true, false}} {
+	}{{"by name", nil, false, true}, {"something is denied", denyPolicies, false, false}, {"by address", nil, true, false}} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScenario(t, webAndDB+"shop/web > 203.0.113.7:443 30\nshop/web > 203.0.113.90:443 1\nshop/web > 198.51.100.1:443 30")
+			s := newScenario(t, webAndDBSpec+"shop/web > 203.0.113.7:443 30\nshop/web > 203.0.113.90:443 1\nshop/web > 198.51.100.1:443 30")
 			s.Policies = tt.policies
 			for i := range s.records {
 				if d := &s.records[i].Destination; strings.HasPrefix(d.Address.String(), "203.") {
@@ -42,7 +42,7 @@ func TestSuggestUsesDomainNamesWhenSafe(t *testing.T) {
 			}
 			at := slices.IndexFunc(s.Pods, func(p identity.Pod) bool { return p.Labels["app"] == "web" })
 			c, elsewhere := s.Cluster, kithtest.Addrs("203.0.113.99")[0]
-			c.Policies = append(slices.Clone(c.Policies), r.modelPolicies()...)
+			c.Policies = append(slices.Clone(c.Policies), r.plainPolicies()...)
 			c.Answers = []policy.Answer{{Pod: s.Pods[at].Key(), Name: "api.example.com", Address: elsewhere}}
 			f := policy.Flow{Source: s.Pods[at].Addresses[0], Destination: elsewhere, Protocol: identity.TCP, Port: 443}
 			if v := policy.Decide(c, f); v.Allowed != tt.want {

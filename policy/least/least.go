@@ -107,9 +107,9 @@ func Suggest(q Question) (Result, error) {
 		if !ok {
 			continue
 		}
-		p.Name = unusedName(names, s.namespace, s.shortName())
+		p.Name = reserveUniqueName(names, s.namespace, s.shortName())
 		if more, ok := r.domainPolicyFor(s); ok && slices.Contains(q.Directions, policy.Egress) {
-			more.Name = unusedName(names, "", s.namespace+"-"+s.shortName())
+			more.Name = reserveUniqueName(names, "", s.namespace+"-"+s.shortName())
 			p.Beside = more.Name
 			r.Policies = append(r.Policies, more)
 		}
@@ -155,7 +155,9 @@ func (r *Result) noteRecordingGaps(records []flow.Record, subjects []*workload) 
 	}
 	var older []string
 	for _, s := range subjects {
-		if slices.ContainsFunc(s.pods, func(p identity.Pod) bool { return !p.Created.IsZero() && r.Since.Sub(p.Created) > shortConnection }) {
+		if slices.ContainsFunc(s.pods, func(p identity.Pod) bool {
+			return !p.Created.IsZero() && r.Since.Sub(p.Created) > shortConnectionDuration
+		}) {
 			older = append(older, s.String())
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // fullText renders the policies, rule names, omitted connections and notes of r, for substring checks.
 func (r Result) fullText() string {
 	var b strings.Builder
-	b.WriteString(random.Describe(policy.Cluster{Policies: r.modelPolicies()}))
+	b.WriteString(random.Describe(policy.Cluster{Policies: r.plainPolicies()}))
 	for _, p := range r.Policies {
 		fmt.Fprintf(&b, "for %s\n", p.For)
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
@@ -37,16 +37,16 @@ func (r Result) fullText() string {
 }
 
 // webAndDBSpec is the base scenario of most tests: web pods that connect to a database.
-const webAndDB = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
+const webAndDBSpec = "shop Deployment/web 2 app=web\nshop StatefulSet/db 2 app=db postgres=5432\nshop/web > shop/db:5432 20\n"
 
 // TestAnomalousTrafficIsOmittedFromSuggestions checks each reason for leaving a connection out of the suggested
 // policies.
-func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
+func TestAnomalousTrafficIsOmittedFromSuggestions(t *testing.T) {
 	scan := "den Deployment/thief 1 app=thief\n"
 	for port := range 12 {
 		scan += fmt.Sprintf("den/thief > shop/db:%d 2\n", 5430+port)
 	}
-	for _, tt := range []struct{ name, more, want string }{
+	for _, tt := range []struct{ name, extraSpec, want string }{
 		{"once", "shop/db > 192.0.2.7:443 1", "left out: shop/db → 192.0.2.7 443/TCP, once: only one connection was recorded"},
 		{"scan", scan, "left out: den/thief → shop/db at many ports, 24 times: this looks like a port scan"},
 		{"ping", "shop/db > shop/web:0/ICMP 50", "left out: shop/db → shop/web ICMP, 50 times: only a rule for all ports would allow ICMP"},
@@ -54,13 +54,13 @@ func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 		{"gone", "10.244.2.99 > shop/db:5432 50", "left out: outside the cluster → shop/db 5432/TCP, 50 times: no pod is known to have had the address 10.244.2.99"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := newScenario(t, webAndDB+tt.more)
+			s := newScenario(t, webAndDBSpec+tt.extraSpec)
 			if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), tt.want) || len(r.Left) != 1 || r.Seen != 20 {
 				t.Errorf("lacks %q\n%s", tt.want, r.fullText())
 			}
 		})
 	}
-	s := newScenario(t, webAndDB+"shop/db > 192.0.2.7:443 1")
+	s := newScenario(t, webAndDBSpec+"shop/db > 192.0.2.7:443 1")
 	s.records = append(s.records, s.records...) // as if read from two overlapping files
 	if r := s.suggest(t, Target{Namespace: "shop"}); len(r.Left) != 1 || r.Seen != 20 {
 		t.Errorf("duplicate records were counted twice:\n%s", r.fullText())
@@ -73,8 +73,8 @@ func TestSuggestLeavesOutAnomalousTraffic(t *testing.T) {
 
 // TestDeniedAndUnansweredTrafficIsOmittedFromSuggestions covers traffic that was denied when recorded, traffic that got
 // no reply, and traffic that only the current policies deny.
-func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
-	s := newScenario(t, webAndDB+"shop/db > shop/web:80 40")
+func TestDeniedAndUnansweredTrafficIsOmittedFromSuggestions(t *testing.T) {
+	s := newScenario(t, webAndDBSpec+"shop/db > shop/web:80 40")
 	for i := range s.records {
 		if r := &s.records[i]; r.Destination.Port == 80 && r.End == flow.Ingress {
 			r.Verdict = flow.Denied
@@ -85,7 +85,7 @@ func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "shop/db → shop/web 80/TCP, 40 times: it was denied: no rule") {
 		t.Error(r.fullText())
 	}
-	s = newScenario(t, webAndDB+"shop/db > shop/web:80 40")
+	s = newScenario(t, webAndDBSpec+"shop/db > shop/web:80 40")
 	for i := range s.records {
 		if s.records[i].Destination.Port == 80 {
 			s.records[i].Ending = &flow.Ending{}
@@ -94,7 +94,7 @@ func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "40 times: the destination did not respond") {
 		t.Error(r.fullText())
 	}
-	s = newScenario(t, webAndDB)
+	s = newScenario(t, webAndDBSpec)
 	s.Policies = []policy.Policy{{Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}}}
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "current policies deny it: shop/db-") || len(r.Policies) > 0 {
 		t.Error(r.fullText())
@@ -103,8 +103,8 @@ func TestSuggestSkipsDeniedAndUnansweredTraffic(t *testing.T) {
 
 // TestSuggestionsDoNotDuplicateExistingPolicies checks that traffic that is already allowed gets no rule, and that
 // policy names are not reused.
-func TestSuggestRespectsExistingPolicies(t *testing.T) {
-	s := newScenario(t, webAndDB+"shop/web > 198.51.100.7:443 30")
+func TestSuggestionsDoNotDuplicateExistingPolicies(t *testing.T) {
+	s := newScenario(t, webAndDBSpec+"shop/web > 198.51.100.7:443 30")
 	web := labels.SelectorFromSet(labels.Set{"app": "web"})
 	s.Policies = []policy.Policy{
 		{Namespace: "shop", Name: "web", Subject: web, Ingress: &policy.Rules{}},
@@ -133,7 +133,7 @@ func TestSuggestRespectsExistingPolicies(t *testing.T) {
 
 // TestWidenedRuleHasExplanatoryName checks the Name of rules that allow more than was recorded, and of rules for node
 // IPs.
-func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
+func TestWidenedRuleHasExplanatoryName(t *testing.T) {
 	clients, ports := "", ""
 	for n := range 40 {
 		clients += fmt.Sprintf("%d.0.2.7 > shop/web:443 2\n", 20+n)
@@ -141,14 +141,14 @@ func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
 	for n := range 11 {
 		ports += fmt.Sprintf("shop/web > shop/db:%d 30\n", 7000+2*n)
 	}
-	for _, tt := range []struct{ name, more, want, wantRuleName string }{
+	for _, tt := range []struct{ name, extraSpec, want, wantRuleName string }{
 		{"clients", clients, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 covers them"},
 		{"ports", ports, "{TCP 7000 7020 }", "11 ports were seen from 7000 to 7020"},
 		{"network", "shop/db > 192.0.2.1:443 9\nshop/db > 192.0.2.2:443 9\nshop/db > 192.0.2.3:443 9", "192.0.2.0/30 except []", "3 addresses of 192.0.2.0/30 were seen"},
 		{"namespace", "den Job/a 1 app=a\nden Job/b 1 app=b\nden Job/c 1 app=c\nden/a > shop/db:80 9\nden/b > shop/db:80 9\nden/c > shop/db:80 9", "pods {} of namespaces {kubernetes.io/metadata.name=den}", "all pods of den"},
 		{"nodes", "node-2 > shop/web:80 40\nshop/web > node-1:6443 40", "Accept 192.168.0.2/32", "egress: the Kubernetes API; node node-1"},
 	} {
-		r := newScenario(t, webAndDB+tt.more).suggest(t, Target{Namespace: "shop"})
+		r := newScenario(t, webAndDBSpec+tt.extraSpec).suggest(t, Target{Namespace: "shop"})
 		if !strings.Contains(r.fullText(), tt.want) || !strings.Contains(r.fullText(), tt.wantRuleName) {
 			t.Errorf("%s: lacks %q or %q\n%s", tt.name, tt.want, tt.wantRuleName, r.fullText())
 		}
@@ -157,7 +157,7 @@ func TestAggregatedRuleIsExplainedInItsName(t *testing.T) {
 
 // TestFlowIsAttributedToRecordedPodAfterIPReuse checks that a flow is attributed to the pod named in its record, even
 // if a rollout has since given the IP to another pod.
-func TestSuggestAttributesReusedIPsByRecord(t *testing.T) {
+func TestFlowIsAttributedToRecordedPodAfterIPReuse(t *testing.T) {
 	s := newScenario(t, "shop Deployment/web 1 app=web http=80\nshop Deployment/api 1 app=api\nshop/api > shop/web:80 20\n")
 	web, api := &s.Pods[0], &s.Pods[1]
 	web.Name, api.Name = "web-6f-new", "api-6f-new"
@@ -174,7 +174,7 @@ func TestSuggestAttributesReusedIPsByRecord(t *testing.T) {
 // TestSingleJobOrDNSConnectionIsAllowed checks that Job and DNS connections are allowed even if recorded only once. It
 // also checks that rules use a node's primary IP instead of its WireGuard mesh IP.
 func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
-	s := newScenario(t, webAndDB+corednsSpec+`
+	s := newScenario(t, webAndDBSpec+corednsSpec+`
 		shop Job/migrate 1 topology.kubernetes.io/zone=a
 		shop Deployment/idle 1 app=idle
 		shop/migrate > shop/db:5432 1
@@ -199,14 +199,14 @@ func TestSingleJobOrDNSConnectionIsAllowed(t *testing.T) {
 	}
 	// Three workloads need the same port. A fourth workload in the namespace does not, so the rule must list the three
 	// separately instead of selecting the whole namespace.
-	s = newScenario(t, webAndDB+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
+	s = newScenario(t, webAndDBSpec+"shop Job/a 1 app=a\nshop Job/b 1 app=b\nshop/a > shop/db:5432 9\nshop/b > shop/db:5432 9\nshop Pod/c 1 app=c")
 	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.fullText(), "pods {app=a} here or pods {app=b} here or pods {app=web} here") {
 		t.Error(r.fullText())
 	}
 }
 
 func TestUnknownTargetAndMissingRuleAreErrors(t *testing.T) {
-	s := newScenario(t, webAndDB)
+	s := newScenario(t, webAndDBSpec)
 	for target, want := range map[Target]string{
 		{"shop", "wep"}: "shop/wep: there is no such workload; shop has web, db", {"den", ""}: "den: the namespace has no current or recorded pods",
 	} {
@@ -216,7 +216,7 @@ func TestUnknownTargetAndMissingRuleAreErrors(t *testing.T) {
 	}
 	// Check must fail if the rule that allows a recorded connection is removed.
 	r := s.suggest(t, Target{Namespace: "shop"})
-	broken := slices.Clone(r.modelPolicies())
+	broken := slices.Clone(r.plainPolicies())
 	broken[0].Ingress = &policy.Rules{}
 	if err := r.Check(broken); err == nil || !strings.Contains(err.Error(), "no policies were found that allow shop/web → shop/db 5432/TCP") {
 		t.Errorf("Check without the needed rule: got %v, want an error that names the connection", err)

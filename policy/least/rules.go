@@ -56,27 +56,27 @@ func (r *Result) networkPolicyRules(s *workload, d policy.Direction) policy.Rule
 // rulesForPeers returns the rules that workload s needs in direction d, for the peers for which include returns true.
 // Peers of the same kind that need the same ports share a rule.
 func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(endpoint) bool) policy.Rules {
-	var needs []*peerPorts
+	var neededPeers []*peerPorts
 	for _, t := range r.allowedTraffic {
 		if t.subject(d).workload != s || !include(t.peer(d)) || !r.snapshot.needsRule(t, d) {
 			continue
 		}
-		n := slices.IndexFunc(needs, func(n *peerPorts) bool { return n.endpoint == t.peer(d) && n.peerKind == t.peerKindFor(d) })
+		n := slices.IndexFunc(neededPeers, func(n *peerPorts) bool { return n.endpoint == t.peer(d) && n.peerKind == t.peerKindFor(d) })
 		if n < 0 {
-			n = len(needs)
-			needs = append(needs, &peerPorts{endpoint: t.peer(d), peerKind: t.peerKindFor(d)})
+			n = len(neededPeers)
+			neededPeers = append(neededPeers, &peerPorts{endpoint: t.peer(d), peerKind: t.peerKindFor(d)})
 		}
-		needs[n].addPort(t)
+		neededPeers[n].addPort(t)
 	}
-	for _, n := range needs {
+	for _, n := range neededPeers {
 		n.compactPorts()
 	}
-	slices.SortStableFunc(needs, func(a, b *peerPorts) int { return cmp.Compare(a.peerKind, b.peerKind) })
+	slices.SortStableFunc(neededPeers, func(a, b *peerPorts) int { return cmp.Compare(a.peerKind, b.peerKind) })
 	rules := policy.Rules{}
-	for len(needs) > 0 {
-		first := needs[0]
+	for len(neededPeers) > 0 {
+		first := neededPeers[0]
 		var peerGroup, rest []*peerPorts
-		for _, n := range needs {
+		for _, n := range neededPeers {
 			if n.peerKind == first.peerKind && slices.Equal(n.ports, first.ports) {
 				peerGroup = append(peerGroup, n)
 			} else {
@@ -84,7 +84,7 @@ func (r *Result) rulesForPeers(s *workload, d policy.Direction, include func(end
 			}
 		}
 		rules = append(rules, r.buildRule(s, d, peerGroup))
-		needs = rest
+		neededPeers = rest
 	}
 	return rules
 }
@@ -135,10 +135,10 @@ func portName(w *workload, protocol identity.Protocol, number uint16) string {
 		return ""
 	}
 	for _, p := range w.pods[0].Ports {
-		means := func(pod identity.Pod) bool {
+		resolvesToNumber := func(pod identity.Pod) bool {
 			return slices.Equal(identity.PortNumbers(pod.Ports, protocol, p.Name), []uint16{number})
 		}
-		if p.Name != "" && p.Protocol == protocol && !slices.ContainsFunc(w.pods, func(pod identity.Pod) bool { return !means(pod) }) {
+		if p.Name != "" && p.Protocol == protocol && !slices.ContainsFunc(w.pods, func(pod identity.Pod) bool { return !resolvesToNumber(pod) }) {
 			return p.Name
 		}
 	}
@@ -206,12 +206,12 @@ func (cs *clusterSnapshot) podPeers(s *workload, peerGroup []*peerPorts) (peers 
 	}
 	for _, namespace := range order {
 		var selectors []labels.Selector
-		some := byNamespace[namespace]
-		if one, what := cs.sharedSelector(namespace, some); one != nil {
-			selectors, wideningNotes = []labels.Selector{one}, append(wideningNotes, what)
+		workloads := byNamespace[namespace]
+		if wl, what := cs.sharedSelector(namespace, workloads); wl != nil {
+			selectors, wideningNotes = []labels.Selector{wl}, append(wideningNotes, what)
 		} else {
-			for _, one := range some {
-				selectors = append(selectors, one.selector)
+			for _, wl := range workloads {
+				selectors = append(selectors, wl.selector)
 			}
 		}
 		for _, selector := range selectors {
@@ -230,30 +230,30 @@ const minSharedWorkloads = 3
 
 // sharedSelector returns a selector that matches exactly the given workloads of a namespace, and a note that names
 // them. It returns nil if there is none.
-func (cs *clusterSnapshot) sharedSelector(namespace string, some []*workload) (labels.Selector, string) {
-	if len(some) < minSharedWorkloads {
+func (cs *clusterSnapshot) sharedSelector(namespace string, workloads []*workload) (labels.Selector, string) {
+	if len(workloads) < minSharedWorkloads {
 		return nil, ""
 	}
 	var names []string
-	var inside, besides []identity.Pod
-	for _, one := range cs.workloads {
+	var selectedPods, otherPods []identity.Pod
+	for _, wl := range cs.workloads {
 		switch {
-		case one.namespace != namespace:
-		case slices.Contains(some, one):
-			inside = append(inside, one.pods...)
-			names = append(names, one.shortName())
+		case wl.namespace != namespace:
+		case slices.Contains(workloads, wl):
+			selectedPods = append(selectedPods, wl.pods...)
+			names = append(names, wl.shortName())
 		default:
-			besides = append(besides, one.pods...)
+			otherPods = append(otherPods, wl.pods...)
 		}
 	}
-	if len(besides) == 0 {
+	if len(otherPods) == 0 {
 		return labels.Everything(), "all pods of " + namespace
 	}
-	if len(commonStableLabels(inside)) == 0 {
+	if len(commonStableLabels(selectedPods)) == 0 {
 		return nil, ""
 	}
-	selector := minimalSelector(inside, besides)
-	if slices.ContainsFunc(besides, func(p identity.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }) {
+	selector := minimalSelector(selectedPods, otherPods)
+	if slices.ContainsFunc(otherPods, func(p identity.Pod) bool { return selector.Matches(labels.Set(p.Labels)) }) {
 		return nil, ""
 	}
 	return selector, "these are " + joinNames(names)

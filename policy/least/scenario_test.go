@@ -105,14 +105,14 @@ func (s *scenario) addConnections(t *testing.T, words []string) {
 	port, count := mustAtoi(t, text), mustAtoi(t, words[3])
 	from, to := s.resolveEndpoints(t, words[0]), s.resolveEndpoints(t, words[2][:colon])
 	// Spread the connections over the replicas.
-	several := min(max(len(from), len(to)), count)
+	recordCount := min(max(len(from), len(to)), count)
 	if words[0] == words[2][:colon] {
 		to = append(to[1:], to[0]) // within one workload, connect each replica to the next
 	}
-	for i := range several {
+	for i := range recordCount {
 		r := flow.Record{
 			Time: s.now, Verdict: flow.Allowed, Protocol: protocol, Source: from[i%len(from)], Destination: to[i%len(to)],
-			Count: uint64(count / several), Ending: &flow.Ending{Answered: true, Duration: time.Second},
+			Count: uint64(count / recordCount), Ending: &flow.Ending{Answered: true, Duration: time.Second},
 		}
 		r.Source.Port, r.Destination.Port = 40000, uint16(port)
 		if len(words) > 4 && words[4] == "open" {
@@ -182,7 +182,7 @@ func (s *scenario) suggest(t *testing.T, targets ...Target) Result {
 	return r
 }
 
-func (r Result) modelPolicies() (all []policy.Policy) {
+func (r Result) plainPolicies() (all []policy.Policy) {
 	for _, p := range r.Policies {
 		all = append(all, p.Policy)
 	}

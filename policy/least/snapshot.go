@@ -18,17 +18,17 @@ import (
 // appear in flow records.
 type clusterSnapshot struct {
 	policy.Cluster
-	workloads      []*workload
-	workloadByPod  map[identity.PodKey]*workload
-	pods           map[identity.PodKey]identity.Pod
-	nodeByAddr     map[netip.Addr]policy.Node // keyed by each of the node's IPs
-	domainsAllowed map[*workload]bool         // cache of canUseDomains
-	byAddress      bool
+	workloads          []*workload
+	workloadByPod      map[identity.PodKey]*workload
+	pods               map[identity.PodKey]identity.Pod
+	nodeByAddr         map[netip.Addr]policy.Node // keyed by each of the node's IPs
+	domainsAllowed     map[*workload]bool         // cache of canUseDomains
+	disableDomainRules bool
 }
 
 func newClusterSnapshot(q Question) *clusterSnapshot {
 	w := &clusterSnapshot{Cluster: q.Cluster, workloadByPod: map[identity.PodKey]*workload{}, pods: map[identity.PodKey]identity.Pod{}, nodeByAddr: map[netip.Addr]policy.Node{}, domainsAllowed: map[*workload]bool{},
-		byAddress: q.ByAddress}
+		disableDomainRules: q.ByAddress}
 	for _, n := range q.Cluster.Nodes {
 		for _, a := range n.All() {
 			w.nodeByAddr[a] = n
@@ -55,10 +55,10 @@ func newClusterSnapshot(q Question) *clusterSnapshot {
 	for _, name := range slices.Sorted(maps.Keys(byNamespace)) {
 		w.workloads = append(w.workloads, groupIntoWorkloads(name, byNamespace[name])...)
 	}
-	for _, one := range w.workloads {
-		w.inheritPorts(one)
-		for _, p := range one.pods {
-			w.workloadByPod[p.Key()] = one
+	for _, wl := range w.workloads {
+		w.copyPortsToDeletedPods(wl)
+		for _, p := range wl.pods {
+			w.workloadByPod[p.Key()] = wl
 		}
 	}
 	return w
@@ -74,19 +74,19 @@ func (cs *clusterSnapshot) hasNamespace(name string) bool {
 
 // copyPortsToDeletedPods copies the named ports of one of a workload's live pods to its deleted pods, which are known
 // only from flow records and so have no ports.
-func (cs *clusterSnapshot) inheritPorts(one *workload) {
-	there := map[identity.PodKey]bool{}
+func (cs *clusterSnapshot) copyPortsToDeletedPods(wl *workload) {
+	isLive := map[identity.PodKey]bool{}
 	for _, p := range cs.Pods {
-		there[p.Key()] = true
+		isLive[p.Key()] = true
 	}
-	n := slices.IndexFunc(one.pods, func(p identity.Pod) bool { return there[p.Key()] })
+	n := slices.IndexFunc(wl.pods, func(p identity.Pod) bool { return isLive[p.Key()] })
 	if n < 0 {
 		return
 	}
-	for i, p := range one.pods {
-		if !there[p.Key()] {
-			one.pods[i].Ports = one.pods[n].Ports
-			cs.pods[p.Key()] = one.pods[i]
+	for i, p := range wl.pods {
+		if !isLive[p.Key()] {
+			wl.pods[i].Ports = wl.pods[n].Ports
+			cs.pods[p.Key()] = wl.pods[i]
 		}
 	}
 }
@@ -110,8 +110,8 @@ func (cs *clusterSnapshot) decide(s flowSample, with []policy.Policy) policy.Ver
 // needsRule reports whether t needs a new rule in direction d. It does if any of t's connections would be denied once
 // the workload is isolated, given only the existing policies' rules.
 func (cs *clusterSnapshot) needsRule(t *trafficGroup, d policy.Direction) bool {
-	closed := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
-	with := slices.Concat(cs.Policies, []policy.Policy{closed})
+	denyAll := policy.Policy{Namespace: t.subject(d).namespace, Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}
+	with := slices.Concat(cs.Policies, []policy.Policy{denyAll})
 	for _, s := range t.samples {
 		v := cs.decide(s, with)
 		if d == policy.Egress && !v.Egress.Allowed || d == policy.Ingress && !v.Ingress.Allowed {
@@ -135,7 +135,7 @@ func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 			for _, peer := range rule.Peers {
 				for _, domain := range peer.Domains {
 					with := s
-					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleName(domain), Address: s.Destination}}
+					with.dnsAnswers = []policy.Answer{{Pod: s.pods[0].Key(), Name: exampleDomainName(domain), Address: s.Destination}}
 					if cs.decide(with, cs.Policies).Allowed {
 						return with
 					}
@@ -147,7 +147,7 @@ func (cs *clusterSnapshot) withInferredDNSAnswer(s flowSample) flowSample {
 }
 
 // exampleDomainName returns a domain name that matches the pattern d.
-func exampleName(d policy.Domain) policy.Domain {
+func exampleDomainName(d policy.Domain) policy.Domain {
 	if d != "" && d[0] == '*' {
 		return "any" + d[1:]
 	}
@@ -155,10 +155,10 @@ func exampleName(d policy.Domain) policy.Domain {
 }
 
 // isolatingPolicies returns the names of the NetworkPolicies that isolate any pod of a workload in direction d.
-func (cs *clusterSnapshot) isolatingPolicies(one *workload, d policy.Direction) (names []string) {
+func (cs *clusterSnapshot) isolatingPolicies(wl *workload, d policy.Direction) (names []string) {
 	for _, p := range cs.Policies {
-		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == one.namespace &&
-			slices.ContainsFunc(one.pods, func(pod identity.Pod) bool { return p.Subject != nil && p.Subject.Matches(labels.Set(pod.Labels)) }) {
+		if p.Tier == policy.NetworkPolicy && p.In(d) != nil && p.Namespace == wl.namespace &&
+			slices.ContainsFunc(wl.pods, func(pod identity.Pod) bool { return p.Subject != nil && p.Subject.Matches(labels.Set(pod.Labels)) }) {
 			names = append(names, p.Key().String())
 		}
 	}
@@ -181,7 +181,7 @@ func (cs *clusterSnapshot) inPodCIDR(a netip.Addr) bool {
 }
 
 // reserveUniqueName returns base, with a numeric suffix if that name is taken, and adds the result to taken.
-func unusedName(taken map[policy.Name]bool, namespace, base string) string {
+func reserveUniqueName(taken map[policy.Name]bool, namespace, base string) string {
 	name := policy.Name{Namespace: namespace, Name: base}
 	for n := 2; taken[name]; n++ {
 		name.Name = fmt.Sprintf("%s-%d", base, n)

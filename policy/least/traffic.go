@@ -101,12 +101,12 @@ func (cs *clusterSnapshot) groupTraffic(records []flow.Record) []*trafficGroup {
 		if from == to && from.Name != "" {
 			continue // a pod can always reach itself
 		}
-		which := trafficKey{cs.endpointOf(r.Source, policy.Egress), cs.endpointOf(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
-		which.to = cs.destinationFor(which.from, which.to, r)
-		t := all[which]
+		groupKey := trafficKey{cs.endpointOf(r.Source, policy.Egress), cs.endpointOf(r.Destination, policy.Ingress), r.Protocol, r.Destination.Port}
+		groupKey.to = cs.destinationFor(groupKey.from, groupKey.to, r)
+		t := all[groupKey]
 		if t == nil {
-			t = &trafficGroup{trafficKey: which, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))}
-			all[which] = t
+			t = &trafficGroup{trafficKey: groupKey, samples: map[sampleKey]flowSample{}, unattributedReason: cmp.Or(cs.attributionProblem(r.Source), cs.attributionProblem(r.Destination))}
+			all[groupKey] = t
 		}
 		t.addRecord(r, newest)
 		key := sampleKey{from, to, r.Source.Address, r.Destination.Address}
@@ -130,8 +130,8 @@ func podKeyOf(p flow.Party) identity.PodKey {
 // endpointOf converts an endpoint of a flow record to the form that a rule would match. A node has several IPs, so for
 // a node it chooses the IP that the policy evaluator compares with ipBlocks.
 func (cs *clusterSnapshot) endpointOf(p flow.Party, at policy.Direction) endpoint {
-	if one := cs.workloadByPod[podKeyOf(p)]; one != nil {
-		return endpoint{workload: one}
+	if wl := cs.workloadByPod[podKeyOf(p)]; wl != nil {
+		return endpoint{workload: wl}
 	}
 	n, isNode := cs.nodeByAddr[p.Address]
 	if !isNode {

@@ -20,10 +20,10 @@ const jobLabel = "batch.kubernetes.io/job-name"
 
 // workload is a group of pods that one selector can separate from the other pods of their namespace.
 type workload struct {
-	namespace string
-	names     []string // kind/name of each controller; several if no label distinguishes their pods
-	pods      []identity.Pod
-	selector  labels.Selector // nil if the pods have no usable label
+	namespace       string
+	controllerNames []string // kind/name of each controller; several if no label distinguishes their pods
+	pods            []identity.Pod
+	selector        labels.Selector // nil if the pods have no usable label
 }
 
 // String returns the workload as namespace/name.
@@ -31,14 +31,14 @@ func (w *workload) String() string { return w.namespace + "/" + w.shortName() }
 
 // shortName returns the workload's name without its kind.
 func (w *workload) shortName() string {
-	_, name, _ := strings.Cut(w.names[0], "/")
+	_, name, _ := strings.Cut(w.controllerNames[0], "/")
 	return name
 }
 
 // describe lists the controllers whose pods the selector matches.
 func (w *workload) describe() string {
-	all := strings.Join(w.names, ", ")
-	if len(w.names) > 1 {
+	all := strings.Join(w.controllerNames, ", ")
+	if len(w.controllerNames) > 1 {
 		all += ": no stable label distinguishes them"
 	}
 	return all
@@ -46,7 +46,7 @@ func (w *workload) describe() string {
 
 // isJob reports whether the workload includes a Job or CronJob.
 func (w *workload) isJob() bool {
-	return slices.ContainsFunc(w.names, func(n string) bool { return strings.HasPrefix(n, "Job/") || strings.HasPrefix(n, "CronJob/") })
+	return slices.ContainsFunc(w.controllerNames, func(n string) bool { return strings.HasPrefix(n, "Job/") || strings.HasPrefix(n, "CronJob/") })
 }
 
 // matches reports whether the workload's selector matches p, which must be in the same namespace.
@@ -62,7 +62,7 @@ func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 		name := workloadName(p)
 		w := byName[name]
 		if w == nil {
-			w = &workload{namespace: namespace, names: []string{name}}
+			w = &workload{namespace: namespace, controllerNames: []string{name}}
 			byName[name] = w
 		}
 		w.pods = append(w.pods, p)
@@ -89,10 +89,10 @@ func groupIntoWorkloads(namespace string, pods []identity.Pod) []*workload {
 
 // merge adds the names and pods of o to w.
 func (w *workload) merge(o *workload) {
-	w.names, w.pods = append(w.names, o.names...), append(w.pods, o.pods...)
+	w.controllerNames, w.pods = append(w.controllerNames, o.controllerNames...), append(w.pods, o.pods...)
 	// List controllers before bare pods, because a bare pod may be only a stand-in that was generated from a
 	// controller's manifest.
-	slices.SortStableFunc(w.names, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
+	slices.SortStableFunc(w.controllerNames, func(a, b string) int { return cmp.Compare(strings.Count(a, "Pod/"), strings.Count(b, "Pod/")) })
 }
 
 // podsExcept returns the pods of all workloads except the given ones.
@@ -131,14 +131,14 @@ func workloadName(p identity.Pod) string {
 // selector exists, the result also matches some pods in others, or is nil.
 func minimalSelector(pods, others []identity.Pod) labels.Selector {
 	shared := commonStableLabels(pods)
-	chosen, left := labels.Set{}, others
+	chosen, stillMatched := labels.Set{}, others
 	for _, key := range slices.SortedFunc(maps.Keys(shared), compareLabelKeys) {
-		if len(chosen) > 0 && len(left) == 0 {
+		if len(chosen) > 0 && len(stillMatched) == 0 {
 			break
 		}
-		fewer := slices.DeleteFunc(slices.Clone(left), func(p identity.Pod) bool { return p.Labels[key] != shared[key] })
-		if len(chosen) == 0 || len(fewer) < len(left) {
-			chosen[key], left = shared[key], fewer
+		fewer := slices.DeleteFunc(slices.Clone(stillMatched), func(p identity.Pod) bool { return p.Labels[key] != shared[key] })
+		if len(chosen) == 0 || len(fewer) < len(stillMatched) {
+			chosen[key], stillMatched = shared[key], fewer
 		}
 	}
 	if len(chosen) > 0 {
@@ -225,17 +225,17 @@ func (cs *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) 
 	var all []*workload
 	for _, t := range wanted {
 		matches, before, here := flow.Glob(t.Workload), len(all), []string{}
-		for _, one := range cs.workloads {
-			if one.namespace != t.Namespace {
+		for _, wl := range cs.workloads {
+			if wl.namespace != t.Namespace {
 				continue
 			}
-			here = append(here, one.shortName())
-			named := t.Workload == "" || slices.ContainsFunc(one.names, func(n string) bool {
+			here = append(here, wl.shortName())
+			named := t.Workload == "" || slices.ContainsFunc(wl.controllerNames, func(n string) bool {
 				_, short, _ := strings.Cut(n, "/")
 				return matches(n) || matches(short)
 			})
 			if named {
-				all = append(all, one)
+				all = append(all, wl)
 			}
 		}
 		switch {
@@ -246,9 +246,9 @@ func (cs *clusterSnapshot) resolveTargets(wanted []Target) ([]*workload, error) 
 		}
 	}
 	seen := map[*workload]bool{}
-	return slices.DeleteFunc(all, func(one *workload) bool {
-		again := seen[one]
-		seen[one] = true
+	return slices.DeleteFunc(all, func(wl *workload) bool {
+		again := seen[wl]
+		seen[wl] = true
 		return again
 	}), nil
 }
