@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// addrInfo describes an IP as policies see it. IPs of one equivalence class differ only in their node.
+// addrInfo holds what policy evaluation needs to know about an IP. IPs with the same classID form an equivalence class:
+// no policy distinguishes them, although they may be on different nodes.
 type addrInfo struct {
 	pod        *identity.Pod // nil if the IP is not a pod's
 	isNodeAddr bool          // the IP belongs to a node
@@ -49,7 +50,7 @@ func (m *Matrix) lookupAddr(a netip.Addr) *addrInfo {
 	return s
 }
 
-// internClass returns the ID of the equivalence class with the given key.
+// internClass returns the ID of the equivalence class with the given key, and assigns a new ID if the key is new.
 func (m *Matrix) internClass(name string) int {
 	n, known := m.classIDs[name]
 	if !known {
@@ -73,7 +74,8 @@ func (m *Matrix) selectingPolicies(id *identity.Identity) []int {
 	return found
 }
 
-// blockMembershipKey encodes which of the policies' CIDR blocks contain a.
+// blockMembershipKey returns a string that encodes which of the policies' ipBlocks contain a, for use in an equivalence
+// class key.
 func (m *Matrix) blockMembershipKey(a netip.Addr) string {
 	var in []byte
 	for i, b := range m.blocks {

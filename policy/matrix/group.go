@@ -15,8 +15,9 @@ type Group struct {
 	Ends []End
 }
 
-// Groups partitions ends into equivalent groups. others are the endpoints on the other axis of the matrix. Unless all
-// of those are pods, pods on different nodes are kept separate.
+// Groups partitions the endpoints in ends into groups with identical connectivity. others holds the endpoints on the
+// other axis of the matrix. If any of them is not a pod, then pods on different nodes are put in different groups,
+// because a verdict may depend on the node.
 func (m *Matrix) Groups(ends, others []End) []Group {
 	withNodes := slices.ContainsFunc(others, func(e End) bool {
 		return slices.ContainsFunc(e.Addresses, func(a netip.Addr) bool { return m.lookupAddr(a).pod == nil })

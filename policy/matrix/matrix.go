@@ -45,7 +45,8 @@ type Cell struct {
 // Verdict returns the result of policy.Decide for the cell's flow.
 func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.src, c.dst) }
 
-// VerdictAs is like Verdict, but uses from and to, such as group names, for the two pods in the reason text.
+// VerdictAs is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group names
+// instead of pod names.
 func (c Cell) VerdictAs(from, to string) policy.Verdict {
 	v := *c.verdict
 	names := strings.NewReplacer(sourcePlaceholder, from, destinationPlaceholder, to)
@@ -59,7 +60,7 @@ type Matrix struct {
 	namespaces         map[string]identity.Namespace
 	podByAddr          map[netip.Addr]*identity.Pod
 	nodeAddrs          map[netip.Addr]bool // the IPs of all nodes
-	podHasNodeAddr     bool                // some pod has a node's IP
+	podHasNodeAddr     bool                // whether any pod has the same IP as a node
 	blocks             []policy.Block
 	classIDs           map[string]int
 	policiesByIdentity map[identity.Key][]int // indexes of the policies that select each identity
@@ -147,8 +148,8 @@ func (m *Matrix) Between(from, to *End, p Port) []Cell {
 	return cells
 }
 
-// distinctReplicas returns the source and destination IP for traffic from IP a to itself. It substitutes the Twin's IP
-// on one side, if there is one.
+// distinctReplicas returns the source and destination IP for traffic from the IP a to itself. If either endpoint has a
+// second replica (End.Twin), the replica's IP replaces a on that side.
 func distinctReplicas(from, to *End, a netip.Addr) (src, dst netip.Addr) {
 	if twin, ok := firstOfFamily(to.Twin, a); ok {
 		return a, twin
@@ -159,8 +160,8 @@ func distinctReplicas(from, to *End, a netip.Addr) (src, dst netip.Addr) {
 	return a, a
 }
 
-// Hairpin takes the cell for a pod's traffic to its own IP, and returns the cell for the same traffic through a
-// Service. It returns false if c is another kind of cell or the verdict is the same.
+// Hairpin converts c, the cell for a pod's traffic to its own IP, to the cell for the same traffic sent through a
+// Service. It returns false if c is not traffic from a pod to itself, or if both cells have the same verdict.
 func (m *Matrix) Hairpin(c Cell) (other Cell, ok bool) {
 	src, dst := m.lookupAddr(c.Flow.Source), m.lookupAddr(c.Flow.Destination)
 	if src.pod == nil || src.pod != dst.pod || c.Flow.Hairpin {

@@ -78,7 +78,7 @@ func allEndpoints(c policy.Cluster) []matrix.End {
 	return out
 }
 
-// TestMatrixAgreesWithDecide checks on random clusters that every cell has the same verdict and reason as
+// TestMatrixAgreesWithReferenceEvaluator checks on random clusters that every cell has the same verdict and reason as
 // policy.Decide.
 func TestMatrixAgreesWithDecide(t *testing.T) {
 	ports := []matrix.Port{{Protocol: identity.TCP, Number: 80}, {Protocol: identity.UDP, Number: 53}, {Protocol: 1}}
@@ -112,8 +112,8 @@ func TestMatrixAgreesWithDecide(t *testing.T) {
 	}
 }
 
-// TestTwinIsUsedOnlyForTrafficToSelf checks that an endpoint with several replicas uses the second one only when it is
-// both source and destination.
+// TestSecondReplicaIsUsedOnlyForTrafficToSameWorkload checks that the IPs of an endpoint's second replica (Twin) are
+// used only when the endpoint is both source and destination.
 func TestTwinIsUsedOnlyForTrafficToSelf(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
@@ -144,7 +144,8 @@ func TestTwinIsUsedOnlyForTrafficToSelf(t *testing.T) {
 	}
 }
 
-// TestGroupMembersHaveEqualConnectivity checks both directions on random clusters.
+// TestGroupMembersHaveEqualConnectivity checks on random clusters that all members of a group get the same verdicts,
+// both as source and as destination.
 func TestGroupMembersHaveEqualConnectivity(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	grouped := 0
@@ -242,7 +243,8 @@ func TestParsePortDefaultsToTCPAndRejectsInvalid(t *testing.T) {
 	}
 }
 
-// largeCluster returns a cluster of 10,000 pods in 500 classes, with 1,000 policies.
+// largeCluster returns a cluster with 1,000 policies and 10,000 pods, which have 500 distinct combinations of namespace
+// and labels.
 func largeCluster(t testing.TB) (policy.Cluster, []matrix.End) {
 	t.Helper()
 	selector := func(app int) labels.Selector {

@@ -15,8 +15,9 @@ type verdictKey struct {
 	port               Port
 }
 
-// maxCachedVerdicts limits the cache to about 100 MB. There is one key per pair of classes and port. Clearing a full
-// cache costs little, because cells are computed row by row and mostly reuse recent entries.
+// maxCachedVerdicts limits the cache to about 100 MB. The cache has one entry per source class, destination class and
+// port, and is cleared when full. Clearing is cheap, because cells are computed row by row and mostly reuse recent
+// entries.
 const maxCachedVerdicts = 200_000
 
 // Placeholder pod names, which no real pod can have, used in the reasons of cached verdicts. Cell.Verdict substitutes
@@ -26,8 +27,8 @@ const (
 	destinationPlaceholder = "\x02"
 )
 
-// needsFullCluster reports whether the cache must be bypassed, because an endpoint is a node IP and some pod also has a
-// node's IP.
+// needsFullCluster reports whether a flow must be evaluated against the whole cluster, without the cache. That is the
+// case if src or dst is a node IP, and some pod in the cluster shares an IP with a node.
 func (m *Matrix) needsFullCluster(src, dst *addrInfo) bool {
 	return m.podHasNodeAddr && (src.isNodeAddr || dst.isNodeAddr)
 }
@@ -39,7 +40,7 @@ func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow) *policy.Verdic
 	}
 	q := verdictKey{srcClass: src.classID, dstClass: dst.classID, fromNode: -1, toNode: -1, port: Port{f.Protocol, f.Port}}
 	q.samePod, q.hairpin = src.pod != nil && src.pod == dst.pod, f.Hairpin
-	// Nodes are irrelevant to traffic between two pods.
+	// The verdict between two pods does not depend on their nodes, so leave the nodes out of the key.
 	betweenPods := src.pod != nil && dst.pod != nil
 	if !betweenPods {
 		q.fromNode, q.toNode = src.nodeIndex, dst.nodeIndex
@@ -85,7 +86,8 @@ func (m *Matrix) minimalCluster(src, dst *addrInfo, f policy.Flow) policy.Cluste
 	return c
 }
 
-// relevantNodes returns the nodes that have or host an endpoint of f, or that share a mesh IP with its source node.
+// relevantNodes returns the nodes needed to evaluate f: nodes that own f's source or destination IP or have it in a pod
+// CIDR, and nodes that share a WireGuard mesh IP with the source node.
 func (m *Matrix) relevantNodes(f policy.Flow) []policy.Node {
 	near := map[netip.Addr]bool{f.Source: true, f.Destination: true}
 	has := func(n policy.Node) bool {
