@@ -12,11 +12,11 @@ import (
 // addrInfo holds what policy evaluation needs to know about an IP. IPs with the same classID form an equivalence class:
 // no policy distinguishes them, although they may be on different nodes.
 type addrInfo struct {
-	pod        *identity.Pod // nil if the IP is not a pod's
-	isNodeAddr bool          // the IP belongs to a node
-	classID    int
-	nodeIndex  int   // index of the node whose pod CIDRs contain the IP, or -1
-	policies   []int // indexes of the policies that select the pod
+	pod           *identity.Pod // nil if the IP is not a pod's
+	isNodeAddr    bool          // the IP belongs to a node
+	classID       int
+	nodeIndex     int   // index of the node whose pod CIDRs contain the IP, or -1
+	policyIndexes []int // indexes of the policies that select the pod
 }
 
 func (i *addrInfo) podName() string {
@@ -45,17 +45,17 @@ func (m *Matrix) lookupAddr(a netip.Addr) *addrInfo {
 	}
 	id := identity.New(ns, *p)
 	key := id.Key()
-	s.pod, s.policies = p, m.selectingPolicies(id)
+	s.pod, s.policyIndexes = p, m.selectingPolicies(id)
 	s.classID = m.internClass("pod " + string(key[:]) + m.blockMembershipKey(a))
 	return s
 }
 
 // internClass returns the ID of the equivalence class with the given key, and assigns a new ID if the key is new.
-func (m *Matrix) internClass(name string) int {
-	n, known := m.classIDs[name]
+func (m *Matrix) internClass(key string) int {
+	n, known := m.classIDs[key]
 	if !known {
 		n = len(m.classIDs)
-		m.classIDs[name] = n
+		m.classIDs[key] = n
 	}
 	return n
 }

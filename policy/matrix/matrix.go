@@ -38,12 +38,12 @@ type Cell struct {
 	Family  string
 	Allowed bool
 
-	verdict  *policy.Verdict
-	src, dst string // pod names, without namespace
+	verdict                *policy.Verdict
+	srcPodName, dstPodName string // pod names, without namespace
 }
 
 // Verdict returns the result of policy.Decide for the cell's flow.
-func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.src, c.dst) }
+func (c Cell) Verdict() policy.Verdict { return c.VerdictAs(c.srcPodName, c.dstPodName) }
 
 // VerdictAs is like Verdict, but names the two pods from and to in the reason text. Callers use it to show group names
 // instead of pod names.
@@ -66,7 +66,7 @@ type Matrix struct {
 	policiesByIdentity map[identity.Key][]int // indexes of the policies that select each identity
 	addrInfos          map[netip.Addr]*addrInfo
 	verdictCache       map[verdictKey]*policy.Verdict
-	maxCached          int // size limit of verdictCache
+	maxCacheEntries    int // size limit of verdictCache
 }
 
 // New returns a Matrix for c.
@@ -74,7 +74,7 @@ func New(c policy.Cluster) *Matrix {
 	m := &Matrix{
 		cluster: c, namespaces: map[string]identity.Namespace{}, podByAddr: map[netip.Addr]*identity.Pod{},
 		nodeAddrs: map[netip.Addr]bool{}, blocks: distinctBlocks(c.Policies), classIDs: map[string]int{},
-		policiesByIdentity: map[identity.Key][]int{}, addrInfos: map[netip.Addr]*addrInfo{}, verdictCache: map[verdictKey]*policy.Verdict{}, maxCached: maxCachedVerdicts,
+		policiesByIdentity: map[identity.Key][]int{}, addrInfos: map[netip.Addr]*addrInfo{}, verdictCache: map[verdictKey]*policy.Verdict{}, maxCacheEntries: maxCachedVerdicts,
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
 		m.namespaces[ns.Name] = ns
@@ -193,5 +193,5 @@ func familyName(a netip.Addr) string {
 func (m *Matrix) newCell(from, to *End, f policy.Flow) Cell {
 	src, dst := m.lookupAddr(f.Source), m.lookupAddr(f.Destination)
 	v := m.cachedVerdict(src, dst, f)
-	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, verdict: v, src: src.podName(), dst: dst.podName()}
+	return Cell{From: from, To: to, Flow: f, Allowed: v.Allowed, verdict: v, srcPodName: src.podName(), dstPodName: dst.podName()}
 }

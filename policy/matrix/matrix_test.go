@@ -23,14 +23,14 @@ func addEdgeCases(r *rand.Rand, c *policy.Cluster) {
 	for i := range c.Policies {
 		maybeMakeClusterPolicy(r, &c.Policies[i])
 	}
-	some := func() *identity.Pod { return &c.Pods[r.IntN(len(c.Pods))] }
+	randomPod := func() *identity.Pod { return &c.Pods[r.IntN(len(c.Pods))] }
 	switch r.IntN(8) {
 	case 0:
-		some().Addresses = append(some().Addresses, c.Nodes[0].Mesh...)
+		randomPod().Addresses = append(randomPod().Addresses, c.Nodes[0].Mesh...)
 	case 1:
-		some().Addresses = append(some().Addresses, c.Nodes[1].Addresses[0])
+		randomPod().Addresses = append(randomPod().Addresses, c.Nodes[1].Addresses[0])
 	case 2:
-		some().Namespace = "unknown"
+		randomPod().Namespace = "unknown"
 	case 3:
 		c.Nodes[1].Mesh = c.Nodes[0].Mesh
 	case 4:
@@ -80,7 +80,7 @@ func allEndpoints(c policy.Cluster) []matrix.End {
 
 // TestMatrixAgreesWithReferenceEvaluator checks on random clusters that every cell has the same verdict and reason as
 // policy.Decide.
-func TestMatrixAgreesWithDecide(t *testing.T) {
+func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 	ports := []matrix.Port{{Protocol: identity.TCP, Number: 80}, {Protocol: identity.UDP, Number: 53}, {Protocol: 1}}
 	cells, twice, hairpins := 0, 0, 0
 	for seed := range uint64(60) {
@@ -114,7 +114,7 @@ func TestMatrixAgreesWithDecide(t *testing.T) {
 
 // TestSecondReplicaIsUsedOnlyForTrafficToSameWorkload checks that the IPs of an endpoint's second replica (Twin) are
 // used only when the endpoint is both source and destination.
-func TestTwinIsUsedOnlyForTrafficToSelf(t *testing.T) {
+func TestSecondReplicaIsUsedOnlyForTrafficToSameWorkload(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
 	db := matrix.End{Name: "a/db", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.3")}}
@@ -218,7 +218,7 @@ func TestGroupIsNamedByCommonPrefix(t *testing.T) {
 	}
 }
 
-func TestPortsListsThoseInPolicies(t *testing.T) {
+func TestPortsAreCollectedFromPolicyRules(t *testing.T) {
 	tcp := func(first, last uint16) policy.Port {
 		return policy.Port{Protocol: identity.TCP, First: first, Last: last}
 	}

@@ -53,7 +53,7 @@ func (m *Matrix) cachedVerdict(src, dst *addrInfo, f policy.Flow) *policy.Verdic
 		c.Nodes = m.relevantNodes(f)
 	}
 	v := policy.Decide(c, f)
-	if len(m.verdictCache) >= m.maxCached {
+	if len(m.verdictCache) >= m.maxCacheEntries {
 		clear(m.verdictCache)
 	}
 	m.verdictCache[q] = &v
@@ -78,7 +78,7 @@ func (m *Matrix) minimalCluster(src, dst *addrInfo, f policy.Flow) policy.Cluste
 		add(src, sourcePlaceholder, f.Source)
 		add(dst, destinationPlaceholder, f.Destination)
 	}
-	which := slices.Concat(src.policies, dst.policies)
+	which := slices.Concat(src.policyIndexes, dst.policyIndexes)
 	slices.Sort(which)
 	for _, i := range slices.Compact(which) {
 		c.Policies = append(c.Policies, m.cluster.Policies[i])
@@ -89,14 +89,14 @@ func (m *Matrix) minimalCluster(src, dst *addrInfo, f policy.Flow) policy.Cluste
 // relevantNodes returns the nodes needed to evaluate f: nodes that own f's source or destination IP or have it in a pod
 // CIDR, and nodes that share a WireGuard mesh IP with the source node.
 func (m *Matrix) relevantNodes(f policy.Flow) []policy.Node {
-	near := map[netip.Addr]bool{f.Source: true, f.Destination: true}
+	relevantIPs := map[netip.Addr]bool{f.Source: true, f.Destination: true}
 	has := func(n policy.Node) bool {
-		return slices.ContainsFunc(n.All(), func(a netip.Addr) bool { return near[a] })
+		return slices.ContainsFunc(n.All(), func(a netip.Addr) bool { return relevantIPs[a] })
 	}
 	for _, n := range m.cluster.Nodes {
 		if slices.Contains(n.Addresses, f.Source) {
 			for _, a := range n.Mesh {
-				near[a] = true
+				relevantIPs[a] = true
 			}
 		}
 	}

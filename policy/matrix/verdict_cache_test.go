@@ -27,11 +27,11 @@ func TestVerdictCacheIsBoundedAndCorrect(t *testing.T) {
 		})
 	}
 	m := New(c)
-	m.maxCached = 100
+	m.maxCacheEntries = 100
 	cells := 0
 	for cell := range m.Cells(ends, ends, []Port{{identity.TCP, 80}, {identity.UDP, 53}}) {
-		if cells++; len(m.verdictCache) > m.maxCached {
-			t.Fatalf("got %d cached verdicts, want at most %d", len(m.verdictCache), m.maxCached)
+		if cells++; len(m.verdictCache) > m.maxCacheEntries {
+			t.Fatalf("got %d cached verdicts, want at most %d", len(m.verdictCache), m.maxCacheEntries)
 		}
 		if want := policy.Decide(c, cell.Flow); cell.Verdict() != want {
 			t.Fatalf("%v: %+v, want %+v", cell.Flow, cell.Verdict(), want)
