@@ -31,7 +31,7 @@ func (r agentResponses) byNode(node string) Answer {
 	return r.byIndex(slices.IndexFunc(r.requests, func(a Ask) bool { return a.Node == node }))
 }
 
-// hasNodeChecks reports whether the agent responded, and is recent enough to check its node.
+// hasNodeChecks reports whether the agent responded with checks of its node. Older agents do not perform node checks.
 func (a Answer) hasNodeChecks() bool { return a.Passage != nil && len(a.Passage.Checks) > 0 }
 
 func (a Answer) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
@@ -55,7 +55,8 @@ func (s *Station) applyChecks(a Answer, kinds ...agentapi.CheckKind) {
 		case agentapi.CheckFailed:
 			s.markStopped(s.Node + ": " + s.addNote("%s", c.Detail))
 			if c.Kind == agentapi.CheckFirewall {
-				s.Notes = append(s.Notes, a.Passage.Obstacles...) // the obstacles include the remedy
+				// Obstacles has the description of the firewall, including how to fix it.
+				s.Notes = append(s.Notes, a.Passage.Obstacles...)
 			}
 		case agentapi.CheckDiverted:
 			s.markDiverted(s.Node + ": " + s.addNote("%s", c.Detail))
@@ -68,12 +69,14 @@ func (s *Station) applyChecks(a Answer, kinds ...agentapi.CheckKind) {
 	}
 }
 
-// checksCutShort reports whether a check that did not pass may have kept the agent from checking the rest of the path.
+// mayHaveSkippedChecks reports whether the agent may have skipped the remaining checks because an earlier check did not
+// pass.
 func (a Answer) checksCutShort() bool {
 	return slices.ContainsFunc(a.Passage.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
-// explainUnverified marks the hop as unclear, with the reason, if its node's agent did not respond or is too old.
+// markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or is too
+// old to check the node.
 func (r agentResponses) explainUnverified(s *Station, a Answer) {
 	switch {
 	case a.Passage == nil:

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// TestCorrectRulesAreNeverReportedAsDiffering traces random flows through correctly compiled rulesets, and checks that
-// no hop reports a difference between the kernel and the policies.
+// TestCorrectRulesNeverCauseKernelPolicyMismatch traces random flows through correctly compiled rulesets, and checks
+// that no hop reports a difference between the kernel and the policies.
 func TestCorrectRulesAreNeverReportedAsDiffering(t *testing.T) {
 	requests := 0
 	for s := range uint64(60) {

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// overallVerdict returns the verdict of a trace, with the deciding hop and cause. That is the first hop that stops the
-// connection, or else the first unclear hop that has a cause.
+// overallVerdict returns the verdict of a whole trace, with the kind of the deciding hop and its cause. The deciding
+// hop is the first hop that stops the connection, or else the first Unclear hop that has a cause.
 func overallVerdict(all []Station) (v Verdict, at Kind, cause string) {
 	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Stops }); i >= 0 {
 		return Stops, all[i].Kind, cmp.Or(all[i].cause, all[i].Says)
@@ -39,7 +39,8 @@ func (c *connectionPath) recentFlows(answers []Answer) []flow.Record {
 	return all[max(0, len(all)-maxRecentFlows):]
 }
 
-// matchesRecord reports whether a recorded endpoint could be the pod that has this IP now.
+// matchesRecord reports whether an endpoint in a flow record could be e. It returns false only if the record names a
+// different pod, which had e's IP earlier.
 func (e endpoint) matchesRecord(recorded flow.Party) bool {
 	if e.pod == nil || recorded.Who == nil || recorded.Pod == "" {
 		return true

@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// policyCaveats returns a note for each policy behind decision d that has an expiry time or is not enforced as written.
+// policyCaveats returns warnings about the policies that contributed to decision d: one for each policy that expires,
+// and one for each policy that is invalid and so not enforced as written.
 func (c *connectionPath) policyCaveats(f policy.Flow, d policy.Decision) (notes []string) {
 	subject := f.Destination
 	if d.Direction == policy.Egress {

@@ -10,8 +10,8 @@ import (
 // clusterDomain is the default DNS suffix of Service names.
 const clusterDomain = "svc.cluster.local"
 
-// destinationDomain returns the DNS name that the source resolves to the destination's IP: an external domain or a
-// headless Service. Otherwise it returns "".
+// destinationDomain returns the DNS name that the source looks up to get the destination's IP: an external domain or
+// the name of a headless Service. It returns "" for other destinations.
 func (c *connectionPath) destinationDomain(to Target) string {
 	switch {
 	case len(to.Resolved) > 0:
@@ -30,9 +30,10 @@ func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Dom
 	return cluster
 }
 
-// inferDNSAnswer returns the path, updated with the DNS answer that the source's kernel must have. Only that kernel
-// knows what a pod has resolved. If it allows traffic that only a domain name rule could allow, the pod must have
-// resolved that name.
+// withInferredDNSAnswer returns a copy of the path that accounts for DNS lookups by the source pod. Only the source
+// node's kernel knows which names the pod has resolved. If the kernel's verdict p allows traffic that only a domain
+// name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that DNS
+// answer.
 func (c connectionPath) inferDNSAnswer(p *agentapi.Passage) *connectionPath {
 	if p == nil || !p.Passes || c.Egress.Allowed || c.from.pod == nil {
 		return &c

@@ -38,8 +38,9 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 	return s
 }
 
-// verifyPod checks that a pod from the API matches its node's CNI attachment, is within the node's pod CIDRs, and has
-// no reported errors.
+// verifyPod adds findings about the pod of endpoint p to the hop s. It checks that the pod is the one to which the
+// node's CNI assigned the IP (attachedPod), that the IP is in the node's pod CIDRs, and that the node's report has no
+// errors about the pod.
 func (c *connectionPath) verifyPod(s *Station, p endpoint, attached string, r *agentapi.Report) {
 	if p.pod == nil || p.pod.HostNetwork {
 		return
@@ -102,7 +103,7 @@ func (c *connectionPath) serviceHop(h agentResponses) Station {
 	return s
 }
 
-// verifyDNATNode adds the checks of the node that performs the DNAT.
+// verifyDNATNode adds to the hop s the agent's checks from the node that performs the Service's DNAT.
 func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 	a := h.byNode(c.dnatNode)
 	s.Node = c.dnatNode

@@ -8,16 +8,17 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Gaps describes what is missing from a World because the user has limited permissions.
+// Gaps describes what is missing from the cluster snapshot (World) because the user lacks permission to read it.
 type Gaps struct {
 	// Unchecked lists what could not be read, each entry with the missing permission.
 	Unchecked []string
-	// Addresses is true if pods, Services or nodes are missing, so that an unknown IP need not be external.
+	// Addresses is true if pods, Services or nodes are missing from the snapshot. An IP that matches no known object
+	// may then still be inside the cluster.
 	Addresses bool
 }
 
-// mayBeUnreadable reports whether an object that is missing from the World could have the endpoint's IP. Public IPs
-// count as external.
+// mayBeUnreadable reports whether the IP of p might belong to a pod, Service or node that the user may not read. Public
+// IPs are assumed to be outside the cluster.
 func (g Gaps) mayBeUnreadable(p endpoint) bool {
 	shared := netip.MustParsePrefix("100.64.0.0/10")
 	return g.Addresses && p.pod == nil && (p.node != "" || p.unassignedKind != "" || p.address.IsPrivate() || shared.Contains(p.address))
@@ -34,8 +35,8 @@ func (w World) WithUnreadable(t Target) (World, Target) {
 
 func (e endpoint) isPlaceholder() bool { return e.pod != nil && e.pod.hidden }
 
-// dependsOnHiddenPeer reports whether decision d could change with the labels, ports or IP of a pod that the user may
-// not read.
+// dependsOnHiddenPeer reports whether decision d depends on the labels, ports or IP of a pod that the user may not
+// read, and so cannot be trusted.
 func (c *connectionPath) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
 	if !c.from.isPlaceholder() && !c.to.isPlaceholder() {
 		return false

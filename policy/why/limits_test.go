@@ -19,8 +19,9 @@ func TestMulticastFromPodIsNotForwarded(t *testing.T) {
 	}
 }
 
-// TestPrivateExternalSourceMentionsForwardingPods checks for a note about masquerading. Only the destination's node is
-// queried, so a forwarding pod on another node cannot be ruled out.
+// TestPrivateExternalSourceGetsMasqueradeNote checks that a trace from a private IP outside the cluster warns that pods
+// must masquerade the traffic that they forward. The trace queries only the destination's node, so it cannot tell
+// whether a pod on another node forwards the traffic.
 func TestPrivateExternalSourceMentionsForwardingPods(t *testing.T) {
 	j, err := planTrace(t, shopWorld(), "192.168.82.5", "api-0:8080")
 	if err != nil {

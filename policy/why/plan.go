@@ -18,12 +18,13 @@ type connectionPath struct {
 	egressFlow, ingressFlow policy.Flow
 	service                 *serviceAccess
 	sendingNode             string         // the node that sends the traffic to the destination's node
-	dialed                  netip.AddrPort // the IP and port that the client connects to
-	dnatNode                string         // the node that DNATs dialed to the destination, if any
+	dialed                  netip.AddrPort // the IP and port that the client connects to, before any DNAT
+	dnatNode                string         // the node that DNATs dialedAddr to the destination, if any
 	cluster                 policy.Cluster
-	refusedPolicies         map[policy.Name]string // from World.Refused
+	refusedPolicies         map[policy.Name]string // validation errors of invalid policies, by name
 	policy.Verdict
-	// the domain that the source has resolved to the destination, as inferred by inferDNSAnswer
+	// resolvedDomain is the name that the source pod must have resolved to the destination's IP, as inferred by
+	// withInferredDNSAnswer.
 	resolvedDomain policy.Domain
 }
 
@@ -33,13 +34,14 @@ type Journey struct {
 	path              *connectionPath // nil if the connection fails before a packet is sent
 	failedHops        []Station
 	otherPathsSummary string
-	nodeConditions    map[string]string // from World.Unfit
+	nodeConditions    map[string]string // unhealthy Node conditions, by node name
 	gaps              Gaps
 	alternatives      []connectionPath // paths from the same source to other destination pods
-	fallbackProbe     *Ask             // the probe to run if path is nil
+	fallbackProbe     *Ask             // the real connection to attempt with --probe if path is nil
 }
 
-// maxPaths limits the paths that are evaluated, since both source and destination can be many pods.
+// maxPaths limits the number of paths that are evaluated. The source and destination can each match many pods, and
+// every pair is a path.
 const maxPaths = 200
 
 // Plan finds the path of the connection in q. It returns an error if a target or port does not exist or is ambiguous.
@@ -106,7 +108,7 @@ func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kin
 	return all, Balancing, fmt.Sprintf("Service %s %s", a.Service, reason), nil
 }
 
-// stoppedAt returns j as a trace that consists of one failed hop.
+// stoppedAt returns a copy of j whose only hop is of kind at and stops the connection for the given reason.
 func (j Journey) stoppedAt(at Kind, reason string) Journey {
 	j.failedHops = []Station{{Kind: at, Verdict: Stops, Says: reason}}
 	return j
@@ -155,7 +157,8 @@ func (p Port) resolveFor(t endpoint) (Port, error) {
 	return Port{Number: number, Protocol: protocol}, nil
 }
 
-// choosePath evaluates the policies on each path, and selects the first that they deny, or else the first path.
+// choosePath evaluates the policies on each path in all, and returns j with the first denied path selected. If no path
+// is denied, it selects the first path.
 func (w World) choosePath(j Journey, all []connectionPath) Journey {
 	of, stopped := fmt.Sprint(len(all)), 0
 	if len(all) > maxPaths {
@@ -259,7 +262,8 @@ func (j Journey) Asks() []Ask {
 	return all
 }
 
-// isRelayed reports whether a third node, which hosts neither endpoint, forwards the connection from its NodePort.
+// isRelayed reports whether the connection goes through a NodePort on a third node, which hosts neither the source nor
+// the destination.
 func (c *connectionPath) isRelayed() bool {
 	return c.dnatNode != "" && c.dnatNode != c.from.node && c.dnatNode != c.to.node
 }

@@ -16,7 +16,8 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 	}
 	s := c.hopFromDecision(d, f)
 	s.Kind, s.Node = kind, node
-	// If one request covered both endpoints, its findings appear at the ingress hop.
+	// If both endpoints are on one node, a single agent response covers both. Show its findings only at the ingress
+	// hop.
 	shared := len(h.requests) == 1 && c.from.node == c.to.node
 	if shared && kind == Egress {
 		if !a.hasNodeChecks() {
@@ -76,8 +77,8 @@ func (c *connectionPath) hopFromDecision(d policy.Decision, f policy.Flow) Stati
 	return s
 }
 
-// awaitsDNS reports whether the kernel at a hop may drop the connection only because the source has not resolved the
-// destination's name yet.
+// awaitsDNS reports whether a kernel drop at this hop is expected: only a domain name rule allows the connection, and
+// the source pod may not have looked up the name yet.
 func (c *connectionPath) awaitsDNS(kind Kind, h agentResponses) bool {
 	return (kind == Egress || len(h.requests) == 1 && c.Allowed) && c.allowedOnlyByDomain()
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Probing is the value of Result.At if a real connection failed although no hop was predicted to stop it.
+// Probing is the value of Result.At if the trace predicted no failure, but the real connection attempt failed.
 const Probing Kind = "probe"
 
 // Probe is a real connection attempt, compared with the prediction.
@@ -44,7 +44,8 @@ func newProbeRequest(from endpoint, protocol identity.Protocol, to netip.AddrPor
 	return Ask{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
 }
 
-// serviceProbe returns the probe for a Service that is not expected to forward the connection, or nil.
+// serviceProbe returns the request for a real connection attempt to a Service for which the trace found no path. It
+// returns nil if no attempt is possible.
 func (w World) serviceProbe(q Question, from []endpoint) *Ask {
 	a, _, err := w.findServiceAccess(q.To, q.Port)
 	if a == nil || err != nil {
@@ -59,7 +60,8 @@ func (w World) serviceProbe(q Question, from []endpoint) *Ask {
 	return nil
 }
 
-// Probed adds the outcome of ProbeRequest to r. A conclusive outcome replaces the predicted verdict.
+// Probed returns r with the outcome of the real connection attempt (see ProbeRequest) added. A conclusive outcome
+// replaces the predicted verdict.
 func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
 	request, _ := j.ProbeRequest()
 	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedAt: r.At, PredictedCause: r.Cause}

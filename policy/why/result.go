@@ -70,9 +70,11 @@ type Station struct {
 	// Checks holds the findings of the node's agent. Notes includes them as text.
 	Checks []agentapi.Check `json:"checks,omitempty"`
 
-	// cause is why the hop is unclear, or why it stops the connection if Says does not explain that. An unclear hop
-	// without a cause does not decide the result: it is outside the cluster, or another hop has the reason.
-	cause    string
+	// cause explains why the hop is Unclear. For a hop that stops the connection, it is set only if Says does not
+	// already give the reason. An Unclear hop with an empty cause does not affect the overall verdict: either the hop
+	// is outside the cluster, or another hop reports the cause.
+	cause string
+	// diverted is true if the connection may leave the predicted path at this hop.
 	diverted bool
 }
 
@@ -89,7 +91,8 @@ type Decision struct {
 	Nearest *Nearest `json:"nearest,omitempty"`
 }
 
-// Nearest is a rule that nearly matched, with a description of each mismatch.
+// Nearest is a rule that nearly allowed the connection. Differs describes each condition of the rule that did not
+// match.
 type Nearest struct {
 	Policy  string   `json:"policy"`
 	Rule    int      `json:"rule"`
@@ -144,14 +147,16 @@ func (c *connectionPath) buildHops(h agentResponses) []Station {
 	return all
 }
 
-// markStopped records that the connection stops at this hop. The first reason becomes the cause.
+// markStopped records that the connection stops at this hop. It does nothing if the hop is already marked as stopped or
+// diverted, so the first reason is kept.
 func (s *Station) markStopped(reason string) {
 	if s.Verdict != Stops && !s.diverted {
 		s.Verdict, s.cause = Stops, reason
 	}
 }
 
-// markUnclear records why the hop could not be verified, unless it already has a cause.
+// markUnclear records that the hop could not be verified, and why. It does nothing if the hop stops the connection or
+// already has a cause.
 func (s *Station) markUnclear(reason string) {
 	if s.Verdict == Passes || s.Verdict == Unclear && s.cause == "" {
 		s.Verdict, s.cause = Unclear, reason

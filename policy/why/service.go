@@ -34,8 +34,8 @@ type serviceAccess struct {
 	usesPodPort bool       // the client uses a pod's own port, which a headless Service does not translate
 }
 
-// inferKind resolves a target that has no kind. It prefers a pod of that name, then a Service. A domain name keeps an
-// empty kind.
+// inferKind returns t with its Kind filled in, if the user gave a bare name. A pod of that name takes precedence over a
+// Service. Kind becomes Service for a Service, and stays empty for a pod or a domain name.
 func (w World) inferKind(t Target) Target {
 	if t.Kind != "" || t.Address.IsValid() || slices.ContainsFunc(w.Pods, func(p Pod) bool { return p.Namespace == t.Namespace && p.Name == t.Name }) {
 		return t
@@ -90,8 +90,8 @@ func (w World) selectedPods(s *Service) []Pod {
 	return out
 }
 
-// findServiceAccess returns the Service that t refers to, or nil. reason is set if the Service does not accept the
-// port.
+// findServiceAccess returns the Service, frontend and port that t refers to, or nil if t is not a Service. reason is
+// set if the Service does not accept the requested port.
 func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, reason string, err error) {
 	if t.Kind == kindService {
 		s, err := w.findService(t)
@@ -120,8 +120,8 @@ func (w World) findServiceAccess(t Target, requested Port) (a *serviceAccess, re
 	return a, reason, err
 }
 
-// selectPort sets a.port to the requested Service port, or to the only port if none is specified. reason is set if
-// there is no such port.
+// selectPort sets a.port to the requested Service port, or to the Service's only port if none was requested. It returns
+// a reason if the Service has no such port.
 func (a *serviceAccess) selectPort(requested Port) (reason string, err error) {
 	if a.usesPodPort = a.frontendType == viaHeadless && (requested.Number > 0 || requested.Protocol == icmp); a.usesPodPort {
 		a.port = ServicePort{Number: requested.Number, Protocol: requested.Protocol}
@@ -161,7 +161,8 @@ func (w World) findNodePort(t Target, requested Port) *serviceAccess {
 	return nil
 }
 
-// servicePaths returns every path from an endpoint through a Service. If there is none, it returns the reason.
+// servicePaths returns every path from an endpoint through a Service to one of its backends. If there is no path, it
+// returns the reason.
 func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPath, reason string) {
 	if from.node == "" && a.frontendType == viaClusterIP {
 		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
@@ -213,7 +214,8 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry stri
 	}
 	c.dialed, c.dnatNode = w.frontendAddr(a, from.address), cmp.Or(entry, c.to.node)
 	if from.node == c.dnatNode {
-		// Kith preserves a pod's source IP in the tunnel, although kube-proxy marks the packet for masquerading
+		// The source's own node performs the DNAT. Policies then see the real source IP: kube-proxy marks the packet
+		// for masquerading, but Kith preserves a pod's IP in the tunnel.
 		return c
 	}
 	c.sendingNode = c.dnatNode
@@ -242,7 +244,7 @@ func (w World) frontendAddr(a serviceAccess, client netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(a.address, a.port.Number)
 }
 
-// hostPortPaths returns the paths to the pod that has the destination as a hostPort, if there is one.
+// hostPortPaths returns the paths to the pod, if any, that exposes the destination's node IP and port as a hostPort.
 func (w World) hostPortPaths(q Question, from []endpoint) (all []connectionPath) {
 	node := w.endpointAt(q.To.Address)
 	if q.To.Kind == kindNode {

@@ -54,7 +54,7 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 			other = end.Destination
 		}
 		s.Block = netip.PrefixFrom(other, other.BitLen())
-		// After SNAT, the policy sees a node's IP, so the peer cannot be selected by label.
+		// Select the peer by label only if the policy sees the peer's own IP. After SNAT it sees a node's IP instead.
 		if end.peer != nil && !end.peer.HostNetwork && slices.Contains(end.peer.Addresses, other) && len(identity.WorkloadLabels(end.peer.Labels)) > 0 {
 			s.Peer = end.peer.PodKey
 			s.PeerLabels = identity.WorkloadLabels(end.peer.Labels)

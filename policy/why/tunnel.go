@@ -15,10 +15,12 @@ func (c *connectionPath) usesTunnel() bool {
 	return c.sendingNode != "" && c.to.node != "" && c.sendingNode != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
 }
 
-// tunnelHop returns the hop between two nodes, based on the sender's status or else the receiver's.
+// tunnelHop returns the hop for the WireGuard tunnel between two nodes. It uses the sending node's status, or the
+// receiving node's if the sender's is unavailable.
 //
-// It has two sources. The agents' periodic probes lag by seconds, and also fail when only the other agent is down. The
-// sender's ping is current, but may be lost. The tunnel is therefore down only if both fail.
+// It combines two signals, each unreliable alone. The agents' periodic probes lag by seconds, and also fail when the
+// tunnel works but the other agent is down. A ping that the sender makes for this trace is current, but may be lost.
+// The tunnel is therefore reported as down only if both fail.
 func (c *connectionPath) tunnelHop(h agentResponses) Station {
 	from, to := c.sendingNode, c.to.node
 	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
@@ -71,8 +73,8 @@ func (c *connectionPath) tunnelHop(h agentResponses) Station {
 	return s
 }
 
-// tunnelPing returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not
-// block pings.
+// tunnelPing returns the result of the sender's ping through the tunnel. If the ping did not succeed and the receiver
+// also reports a tunnel check (it does if it blocks pings), the receiver's check is returned instead.
 func (r agentResponses) tunnelPing(sender string) (result agentapi.Check) {
 	for _, c := range slices.Concat(r.byNode(sender).checksOfKind(agentapi.CheckTunnel), r.last().checksOfKind(agentapi.CheckTunnel)) {
 		if result.Result != agentapi.CheckPassed {
@@ -82,8 +84,8 @@ func (r agentResponses) tunnelPing(sender string) (result agentapi.Check) {
 	return result
 }
 
-// describeTunnel summarizes what a node reports about a WireGuard peer. It returns the probe statistics and whether the
-// peer exists.
+// describeTunnel sets the hop's summary from what the report r says about a WireGuard peer. It returns the statistics
+// of the periodic probes to the peer, and whether the peer is configured.
 func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.Way, configured bool) {
 	i := slices.IndexFunc(r.Peers, func(p agentapi.Peer) bool { return p.Node == peer })
 	if i < 0 {

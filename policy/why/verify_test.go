@@ -16,7 +16,7 @@ func (a Answer) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {
 	a.Passage.Checks = append(a.Passage.Checks, agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprint(kind, " ", result)})
 }
 
-// worldWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
+// clusterWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
 func worldWithoutPolicies() World {
 	w := shopWorld()
 	w.Cluster.Policies = nil
@@ -36,8 +36,8 @@ func mustPlan(t *testing.T, w World, from, to string) Journey {
 	return j
 }
 
-// TestOnlyVerifiedPathsPass checks on every kind of path that a missing, outdated, failed or unknown check of any node
-// changes the verdict.
+// TestTracePassesOnlyIfAllNodeChecksPass checks on every kind of path that the trace does not pass if any node's agent
+// does not respond, is too old, or reports a failed or unknown check.
 func TestOnlyVerifiedPathsPass(t *testing.T) {
 	results := map[agentapi.CheckResult]Verdict{
 		agentapi.CheckPassed: Passes, agentapi.CheckFailed: Stops, agentapi.CheckUnknown: Unclear, agentapi.CheckDiverted: Unclear, "future": Unclear,
@@ -136,7 +136,7 @@ func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 		{"deploy/web", "svc/api", "10.96.0.1:80", agentapi.ProbeInconclusive, Passes, false},
 		{"deploy/web", "svc/api:81", "10.96.0.1:81", agentapi.ProbeFailed, Stops, false},
 		{"den/thief-0", "api-0:http", "10.244.2.7:8080", agentapi.ProbeConnected, Passes, true},
-		// inconclusive, because the Service has two endpoints
+		// The probe is inconclusive, because it may have reached the Service's other endpoint.
 		{"den/thief-0", "node/n-2:30080", "192.0.2.2:30080", agentapi.ProbeConnected, Stops, false},
 	} {
 		j := mustPlan(t, shopWorld(), tt.from, tt.to)

@@ -32,7 +32,8 @@ type World struct {
 	ServiceCIDRs []netip.Prefix
 	// Unfit describes unhealthy Node conditions, such as NotReady or resource pressure, by node name.
 	Unfit map[string]string
-	// Refused holds the validation problems of policies. Cluster has such policies in their fail-closed form.
+	// Refused holds the validation errors of invalid policies, by name. Cluster contains those policies with their
+	// invalid rules failing closed.
 	Refused map[policy.Name]string
 	// Gaps describes what the user may not read.
 	Gaps Gaps
@@ -56,7 +57,7 @@ type Pod struct {
 	// Ports lists all container ports, including unnamed ones.
 	Ports     []identity.NamedPort
 	HostPorts []HostPort
-	hidden    bool // a placeholder for pods that the user may not read
+	hidden    bool // true for a placeholder that represents a pod the user may not read
 }
 
 // HostPort is a port of a pod's node that is forwarded to the pod.
@@ -82,7 +83,7 @@ type Service struct {
 	Backends                []Backend
 }
 
-// ServicePort is a port of a Service. Target is the targetPort, as a number or name. Node is the findNodePort, or 0.
+// ServicePort is a port of a Service. Target is the targetPort, as a number or name. Node is the nodePort, or 0.
 type ServicePort struct {
 	Name     string
 	Protocol identity.Protocol
@@ -118,10 +119,11 @@ var ErrNobody = errors.New("not found")
 
 // endpoint is one IP that a target resolves to, with its pod and node if it is in the cluster.
 type endpoint struct {
-	pod            *Pod
-	address        netip.Addr
-	node           string
-	unassignedKind string // "pod" or "Service" if the IP is in that range but unassigned
+	pod     *Pod
+	address netip.Addr
+	node    string
+	// "pod" or "Service" if the IP is in a pod CIDR or Service CIDR but is not assigned; otherwise empty
+	unassignedKind string
 }
 
 func (e endpoint) String() string {
@@ -249,7 +251,8 @@ func (w World) podNotFoundError(t Target) error {
 	}
 }
 
-// nodeAddress returns a node's IP in the family of like, or like itself if it has none.
+// nodeAddress returns the named node's IP that has the same family as sameFamily. If the node has no such IP, it
+// returns sameFamily.
 func (w World) nodeAddress(node string, like netip.Addr) netip.Addr {
 	for _, n := range w.Cluster.Nodes {
 		for _, a := range n.KnownBy(policy.Deny) {

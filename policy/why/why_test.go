@@ -18,8 +18,8 @@ import (
 
 func shopPodKey(name string) identity.PodKey { return identity.PodKey{Namespace: "shop", Name: name} }
 
-// shopWorld returns a two-node cluster. Only web pods may reach the api pods, on port 8080, and shy pods may reach only
-// example.com.
+// shopCluster returns a two-node cluster. Only pods with app=web may reach the api pods, on port 8080. Pods with
+// app=shy may reach only example.com.
 func shopWorld() World {
 	w := World{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "den"}},
@@ -130,8 +130,8 @@ func resultText(r Result) string {
 	return text
 }
 
-// TestTraceVerdictForEachKindOfTarget covers pods, workloads, Services, NodePorts, nodes, domain names and external
-// IPs.
+// TestTraceGivesExpectedVerdictForEachTargetKind covers pods, workloads, Services, NodePorts, nodes, domain names and
+// external IPs.
 func TestTraceVerdictForEachKindOfTarget(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
@@ -188,7 +188,8 @@ func TestTraceVerdictForEachKindOfTarget(t *testing.T) {
 	}
 }
 
-// TestPlanRejectsUnknownOrAmbiguousTargets also checks that the errors suggest alternatives.
+// TestPlanRejectsUnknownOrAmbiguousTargets checks the error for each invalid target, including the alternatives that
+// the error suggests.
 func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"web", "api-0:80", "pod shop/web: not found: did you mean shop/web-5d9-x?"},
@@ -214,8 +215,8 @@ func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 	}
 }
 
-// TestAuditedPolicyOnlyAddsNote checks that a policy in audit mode does not stop a connection, and that a note gives
-// its decision.
+// TestAuditModePolicyAddsNoteButDoesNotBlock checks that a policy in audit mode does not stop a connection, and that a
+// note says what the policy would decide.
 func TestAuditedPolicyOnlyAddsNote(t *testing.T) {
 	w := shopWorld()
 	for i := range w.Cluster.Policies {
@@ -334,7 +335,8 @@ func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
 	}
 }
 
-// TestSuggestSelectsPeerByLabelsOrIP also checks that no policy is suggested against an Admin Deny rule.
+// TestSuggestedPolicySelectsPeerByLabelsOrIP checks the suggestion for pod and non-pod peers. It also checks that
+// nothing is suggested if an Admin policy denies the connection.
 func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"deploy/web", "api-0:8080", "[]"},
