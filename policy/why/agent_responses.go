@@ -44,7 +44,7 @@ func (a Answer) checksOfKind(kinds ...agentapi.CheckKind) []agentapi.Check {
 // applyChecks updates the hop's verdict and notes from an agent's checks of the given kinds.
 func (s *Station) applyChecks(a Answer, kinds ...agentapi.CheckKind) {
 	checks := a.checksOfKind(kinds...)
-	if !a.hasNodeChecks() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && a.checksCutShort() {
+	if !a.hasNodeChecks() || len(checks) == 0 && slices.Contains(kinds, agentapi.CheckRoute) && a.mayHaveSkippedChecks() {
 		s.markUnclear("")
 	}
 	var passed []string
@@ -71,13 +71,13 @@ func (s *Station) applyChecks(a Answer, kinds ...agentapi.CheckKind) {
 
 // mayHaveSkippedChecks reports whether the agent may have skipped the remaining checks because an earlier check did not
 // pass.
-func (a Answer) checksCutShort() bool {
+func (a Answer) mayHaveSkippedChecks() bool {
 	return slices.ContainsFunc(a.Passage.Checks, func(c agentapi.Check) bool { return c.Result != agentapi.CheckPassed })
 }
 
 // markIfUnverified marks the hop s as Unclear and adds a note, if the agent of the hop's node did not respond or is too
 // old to check the node.
-func (r agentResponses) explainUnverified(s *Station, a Answer) {
+func (r agentResponses) markIfUnverified(s *Station, a Answer) {
 	switch {
 	case a.Passage == nil:
 		s.markUnclear(s.addNote("node %s was not checked: %s%s", s.Node, a.Error, r.nodeConditionsSuffix(s.Node)))

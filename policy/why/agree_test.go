@@ -15,7 +15,7 @@ import (
 
 // TestCorrectRulesNeverCauseKernelPolicyMismatch traces random flows through correctly compiled rulesets, and checks
 // that no hop reports a difference between the kernel and the policies.
-func TestCorrectRulesAreNeverReportedAsDiffering(t *testing.T) {
+func TestCorrectRulesNeverCauseKernelPolicyMismatch(t *testing.T) {
 	requests := 0
 	for s := range uint64(60) {
 		r := random.New(s)

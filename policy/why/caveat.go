@@ -19,7 +19,7 @@ func (c *connectionPath) policyCaveats(f policy.Flow, d policy.Decision) (notes 
 		if !p.Term.Until.IsZero() && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is enforced until "+p.Term.Until.Format(time.RFC3339))
 		}
-		if why := c.refusedPolicies[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
+		if why := c.invalidPolicies[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is not enforced as written: "+why)
 		}
 	}

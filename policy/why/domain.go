@@ -34,7 +34,7 @@ func (c *connectionPath) withDNSAnswer(cluster policy.Cluster, domain policy.Dom
 // node's kernel knows which names the pod has resolved. If the kernel's verdict p allows traffic that only a domain
 // name rule could allow, the pod must have resolved that name, so the egress decision is recomputed with that DNS
 // answer.
-func (c connectionPath) inferDNSAnswer(p *agentapi.Passage) *connectionPath {
+func (c connectionPath) withInferredDNSAnswer(p *agentapi.Passage) *connectionPath {
 	if p == nil || !p.Passes || c.Egress.Allowed || c.from.pod == nil {
 		return &c
 	}

@@ -41,17 +41,17 @@ func (c *connectionPath) sourceHop(h agentResponses) Station {
 // verifyPod adds findings about the pod of endpoint p to the hop s. It checks that the pod is the one to which the
 // node's CNI assigned the IP (attachedPod), that the IP is in the node's pod CIDRs, and that the node's report has no
 // errors about the pod.
-func (c *connectionPath) verifyPod(s *Station, p endpoint, attached string, r *agentapi.Report) {
+func (c *connectionPath) verifyPod(s *Station, p endpoint, attachedPod string, r *agentapi.Report) {
 	if p.pod == nil || p.pod.HostNetwork {
 		return
 	}
 	switch {
-	case attached == "":
+	case attachedPod == "":
 		if reason := s.addNote("Kith did not attach %s; if it predates Kith, recreate it", p.pod); s.Verdict != Stops {
 			s.markDiverted(reason)
 		}
-	case attached != p.pod.String():
-		s.markDiverted(s.addNote("on %s, %s belongs to pod %s", p.node, p.address, attached))
+	case attachedPod != p.pod.String():
+		s.markDiverted(s.addNote("on %s, %s belongs to pod %s", p.node, p.address, attachedPod))
 	case c.outsidePodCIDR(p):
 		reason := s.addNote("%s is outside the pod CIDR of %s; recreate the pod", p, p.node)
 		if s.markUnclear(reason); s.Kind == Destination && c.usesTunnel() {
@@ -113,7 +113,7 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 		s.markUnclear("")
 	case s.Verdict != Stops:
 	case c.service.frontendType == viaExternalIP:
-		s.markDiverted(s.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialed))
+		s.markDiverted(s.addNote("the node does not translate %s itself, and the load balancer was not checked", c.dialedAddr))
 	case c.service.frontendType == viaHostPort:
 		s.addNote("recreate the pod if its hostPort rules are not restored")
 	default:
@@ -121,7 +121,7 @@ func (c *connectionPath) verifyDNATNode(s *Station, h agentResponses) {
 	}
 	if c.isRelayed() {
 		s.applyChecks(a, agentapi.CheckRoute, agentapi.CheckFirewall, agentapi.CheckConntrack)
-		h.explainUnverified(s, a)
+		h.markIfUnverified(s, a)
 	}
 }
 

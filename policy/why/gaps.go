@@ -28,12 +28,12 @@ func (g Gaps) mayBeUnreadable(p endpoint) bool {
 // endpoint's policies can still be evaluated. It returns the target that refers to the placeholder.
 func (w World) WithUnreadable(t Target) (World, Target) {
 	dummies := []netip.Addr{netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")}
-	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, hidden: true})
+	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, placeholder: true})
 	t.Kind = kindPod
 	return w, t
 }
 
-func (e endpoint) isPlaceholder() bool { return e.pod != nil && e.pod.hidden }
+func (e endpoint) isPlaceholder() bool { return e.pod != nil && e.pod.placeholder }
 
 // dependsOnHiddenPeer reports whether decision d depends on the labels, ports or IP of a pod that the user may not
 // read, and so cannot be trusted.

@@ -9,7 +9,7 @@ import (
 
 func TestMulticastFromPodIsNotForwarded(t *testing.T) {
 	for _, to := range []string{"224.0.0.251:5353/UDP", "239.1.2.3", "255.255.255.255:67/UDP", "[ff05::2]:9/UDP"} {
-		j, err := planTrace(t, shopWorld(), "deploy/web", to)
+		j, err := planTrace(t, shopCluster(), "deploy/web", to)
 		if err != nil {
 			t.Fatalf("%s: %v", to, err)
 		}
@@ -22,8 +22,8 @@ func TestMulticastFromPodIsNotForwarded(t *testing.T) {
 // TestPrivateExternalSourceGetsMasqueradeNote checks that a trace from a private IP outside the cluster warns that pods
 // must masquerade the traffic that they forward. The trace queries only the destination's node, so it cannot tell
 // whether a pod on another node forwards the traffic.
-func TestPrivateExternalSourceMentionsForwardingPods(t *testing.T) {
-	j, err := planTrace(t, shopWorld(), "192.168.82.5", "api-0:8080")
+func TestPrivateExternalSourceGetsMasqueradeNote(t *testing.T) {
+	j, err := planTrace(t, shopCluster(), "192.168.82.5", "api-0:8080")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,10 +18,10 @@ type connectionPath struct {
 	egressFlow, ingressFlow policy.Flow
 	service                 *serviceAccess
 	sendingNode             string         // the node that sends the traffic to the destination's node
-	dialed                  netip.AddrPort // the IP and port that the client connects to, before any DNAT
+	dialedAddr              netip.AddrPort // the IP and port that the client connects to, before any DNAT
 	dnatNode                string         // the node that DNATs dialedAddr to the destination, if any
 	cluster                 policy.Cluster
-	refusedPolicies         map[policy.Name]string // validation errors of invalid policies, by name
+	invalidPolicies         map[policy.Name]string // validation errors of invalid policies, by name
 	policy.Verdict
 	// resolvedDomain is the name that the source pod must have resolved to the destination's IP, as inferred by
 	// withInferredDNSAnswer.
@@ -100,8 +100,8 @@ func (w World) findPaths(q Question, from []endpoint) (all []connectionPath, kin
 		return nil, Balancing, "", fmt.Errorf("the load balancer of Service %s chooses a node, and pods see that node's address: trace a NodePort instead, such as node/NAME:%d", a.Service, a.port.Node)
 	case reason == "":
 		for _, f := range from {
-			some, why := w.servicePaths(*a, f)
-			all = append(all, some...)
+			paths, why := w.servicePaths(*a, f)
+			all = append(all, paths...)
 			reason = why
 		}
 	}
@@ -130,7 +130,7 @@ func (w World) directPaths(q Question, from []endpoint) (all []connectionPath, k
 				continue
 			}
 			flow := policy.Flow{Source: f.address, Destination: t.address, Protocol: port.Protocol, Port: port.Number}
-			all = append(all, connectionPath{from: f, to: t, egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialed: netip.AddrPortFrom(t.address, port.Number)})
+			all = append(all, connectionPath{from: f, to: t, egressFlow: flow, ingressFlow: flow, sendingNode: f.node, dialedAddr: netip.AddrPortFrom(t.address, port.Number)})
 		}
 	}
 	return all, Destination, "the source and destination have no IP family in common", nil
@@ -160,18 +160,18 @@ func (p Port) resolveFor(t endpoint) (Port, error) {
 // choosePath evaluates the policies on each path in all, and returns j with the first denied path selected. If no path
 // is denied, it selects the first path.
 func (w World) choosePath(j Journey, all []connectionPath) Journey {
-	of, stopped := fmt.Sprint(len(all)), 0
+	countText, deniedCount := fmt.Sprint(len(all)), 0
 	if len(all) > maxPaths {
-		all, of = all[:maxPaths], fmt.Sprint("the first ", maxPaths)
+		all, countText = all[:maxPaths], fmt.Sprint("the first ", maxPaths)
 	}
 	for i := range all {
 		c := &all[i]
-		c.refusedPolicies = w.Refused
+		c.invalidPolicies = w.Refused
 		c.evaluatePolicies(w.Cluster, j.query.To)
 		if c.Allowed {
 			continue
 		}
-		if stopped++; stopped == 1 {
+		if deniedCount++; deniedCount == 1 {
 			j.path = c
 		}
 	}
@@ -184,7 +184,7 @@ func (w World) choosePath(j Journey, all []connectionPath) Journey {
 		}
 	}
 	if len(all) > 1 {
-		j.otherPathsSummary = fmt.Sprintf("one of %s paths, of which the policies deny %d", of, stopped)
+		j.otherPathsSummary = fmt.Sprintf("one of %s paths, of which the policies deny %d", countText, deniedCount)
 	}
 	return j
 }
@@ -244,7 +244,7 @@ func (j Journey) Asks() []Ask {
 	ask := func(node string, f policy.Flow) {
 		a := Ask{node, toAgentFlow(f)}
 		if node == c.dnatNode {
-			a.Flow.Via = c.dialed
+			a.Flow.Via = c.dialedAddr
 		}
 		all = append(all, a)
 	}

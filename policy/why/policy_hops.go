@@ -45,7 +45,7 @@ func (c *connectionPath) policyHop(kind Kind, h agentResponses) Station {
 	if node != c.dnatNode {
 		s.applyChecks(a, agentapi.CheckNAT)
 	}
-	h.explainUnverified(&s, a)
+	h.markIfUnverified(&s, a)
 	s.Notes = append(s.Notes, c.relevantProblems(a.Report, s.Kernel)...)
 	return s
 }

@@ -36,7 +36,7 @@ func (j Journey) ProbeRequest() (Ask, error) {
 	case c.from.node == "":
 		return Ask{}, errors.New("the source is outside the cluster")
 	default:
-		return newProbeRequest(c.from, c.egressFlow.Protocol, c.dialed), nil
+		return newProbeRequest(c.from, c.egressFlow.Protocol, c.dialedAddr), nil
 	}
 }
 

@@ -167,32 +167,32 @@ func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPat
 	if from.node == "" && a.frontendType == viaClusterIP {
 		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
 	}
-	entry := from.node // the node that DNATs to a backend
+	entryNode := from.node // the node that DNATs to a backend
 	if a.frontendType == viaNodePort {
-		entry = a.node
+		entryNode = a.node
 	}
-	localOnly := a.frontendType == viaClusterIP && a.NearOnly || a.frontendType == viaNodePort && a.OuterNearOnly && from.node != entry
-	family, there := 0, 0
+	localOnly := a.frontendType == viaClusterIP && a.NearOnly || a.frontendType == viaNodePort && a.OuterNearOnly && from.node != entryNode
+	sameFamilyCount, readyCount := 0, 0
 	for _, b := range a.Backends {
 		if !b.Ready || !a.usesPodPort && b.Port != a.port.Name {
 			continue
 		}
-		if there++; b.Address.Is4() != from.address.Is4() || a.address.IsValid() && a.address.Is4() != b.Address.Is4() {
+		if readyCount++; b.Address.Is4() != from.address.Is4() || a.address.IsValid() && a.address.Is4() != b.Address.Is4() {
 			continue
 		}
-		if family++; localOnly && b.Node != entry {
+		if sameFamilyCount++; localOnly && b.Node != entryNode {
 			continue
 		}
-		if c := w.backendPath(a, from, b, entry); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
+		if c := w.backendPath(a, from, b, entryNode); !slices.ContainsFunc(all, func(known connectionPath) bool { return known.ingressFlow == c.ingressFlow }) {
 			all = append(all, c) // a pod with several ports appears as several backends
 		}
 	}
 	switch {
 	case len(all) > 0:
 		return all, ""
-	case family > 0:
-		return nil, fmt.Sprintf("has the traffic policy Local, and none of its pods is on %s", entry)
-	case there > 0:
+	case sameFamilyCount > 0:
+		return nil, fmt.Sprintf("has the traffic policy Local, and none of its pods is on %s", entryNode)
+	case readyCount > 0:
 		return nil, "has no endpoint of the source's IP family"
 	}
 	return nil, w.noEndpointsReason(a)
@@ -200,7 +200,7 @@ func (w World) servicePaths(a serviceAccess, from endpoint) (all []connectionPat
 
 // backendPath returns the path to one backend. A node that forwards NodePort traffic to a pod on another node
 // masquerades it with its own IP.
-func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry string) connectionPath {
+func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entryNode string) connectionPath {
 	f := policy.Flow{Source: from.address, Destination: b.Address, Protocol: a.port.Protocol, Port: b.Number, Hairpin: from.address == b.Address}
 	if a.frontendType == viaHeadless {
 		f.Hairpin = false
@@ -208,11 +208,11 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry stri
 			f.Port = a.port.Number
 		}
 	}
-	c := connectionPath{from: from, to: w.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialed: netip.AddrPortFrom(b.Address, f.Port)}
+	c := connectionPath{from: from, to: w.endpointAt(b.Address), egressFlow: f, ingressFlow: f, sendingNode: from.node, service: &a, dialedAddr: netip.AddrPortFrom(b.Address, f.Port)}
 	if a.frontendType == viaHeadless {
 		return c
 	}
-	c.dialed, c.dnatNode = w.frontendAddr(a, from.address), cmp.Or(entry, c.to.node)
+	c.dialedAddr, c.dnatNode = w.frontendAddr(a, from.address), cmp.Or(entryNode, c.to.node)
 	if from.node == c.dnatNode {
 		// The source's own node performs the DNAT. Policies then see the real source IP: kube-proxy marks the packet
 		// for masquerading, but Kith preserves a pod's IP in the tunnel.
@@ -220,8 +220,8 @@ func (w World) backendPath(a serviceAccess, from endpoint, b Backend, entry stri
 	}
 	c.sendingNode = c.dnatNode
 	if from.node != "" {
-		c.egressFlow.Destination = c.dialed.Addr()
-		c.egressFlow.Port = c.dialed.Port()
+		c.egressFlow.Destination = c.dialedAddr.Addr()
+		c.egressFlow.Port = c.dialedAddr.Port()
 		c.egressFlow.Hairpin = false
 		c.ingressFlow.Source, c.ingressFlow.Hairpin = w.nodeAddress(from.node, from.address), false
 	}

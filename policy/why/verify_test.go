@@ -17,8 +17,8 @@ func (a Answer) addCheck(kind agentapi.CheckKind, result agentapi.CheckResult) {
 }
 
 // clusterWithoutPolicies returns the test cluster without policies, and with two hostPorts on api-0.
-func worldWithoutPolicies() World {
-	w := shopWorld()
+func clusterWithoutPolicies() World {
+	w := shopCluster()
 	w.Cluster.Policies = nil
 	w.Pods[1].HostPorts = []HostPort{
 		{Protocol: identity.TCP, Number: 81, Target: 8080},
@@ -38,13 +38,13 @@ func mustPlan(t *testing.T, w World, from, to string) Journey {
 
 // TestTracePassesOnlyIfAllNodeChecksPass checks on every kind of path that the trace does not pass if any node's agent
 // does not respond, is too old, or reports a failed or unknown check.
-func TestOnlyVerifiedPathsPass(t *testing.T) {
+func TestTracePassesOnlyIfAllNodeChecksPass(t *testing.T) {
 	results := map[agentapi.CheckResult]Verdict{
 		agentapi.CheckPassed: Passes, agentapi.CheckFailed: Stops, agentapi.CheckUnknown: Unclear, agentapi.CheckDiverted: Unclear, "future": Unclear,
 	}
 	for _, from := range []string{"deploy/web", "api-0", "node/n-1", "node/n-2", "203.0.113.7"} {
 		for _, to := range []string{"api-0:8080", "api-1:8080", "node/n-1:30080", "node/n-2:30080", "node/n-2:81", "node/n-1:22"} {
-			j := mustPlan(t, worldWithoutPolicies(), from, to)
+			j := mustPlan(t, clusterWithoutPolicies(), from, to)
 			for i := range j.Asks() {
 				expect := func(want Verdict, change func(*Answer)) {
 					t.Helper()
@@ -72,9 +72,9 @@ func TestAgentChecksDetermineVerdict(t *testing.T) {
 		a[0].addCheck(agentapi.CheckTunnel, ping)
 	}
 	for _, tt := range []struct {
-		change func([]Answer)
-		want   Verdict
-		text   string
+		modifyResponses func([]Answer)
+		want            Verdict
+		wantText        string
 	}{
 		{func(a []Answer) { a[1].Passage.Obstacles = []string{"a rule drops port 22"} }, Passes, ""},
 		{func(a []Answer) { a[1].Passage.Checks = nil }, Unclear, "the agent on n-2 is too old"},
@@ -97,17 +97,17 @@ func TestAgentChecksDetermineVerdict(t *testing.T) {
 			a[1].Report.Diagnostics = []agentapi.Problem{{Code: "Broken", Severity: agentapi.SeverityError, Object: "pod shop/api-0"}}
 		}, Unclear, "n-2 reports Broken for shop/api-0"},
 	} {
-		j := mustPlan(t, worldWithoutPolicies(), "deploy/web", "api-0:8080")
+		j := mustPlan(t, clusterWithoutPolicies(), "deploy/web", "api-0:8080")
 		answers := healthyResponses(j)
-		tt.change(answers)
-		if r := j.Arrive(answers, time.Unix(9, 0)); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.text) {
-			t.Errorf("want %s, %q\n%s", tt.want, tt.text, resultText(r))
+		tt.modifyResponses(answers)
+		if r := j.Arrive(answers, time.Unix(9, 0)); r.Verdict != tt.want || !strings.Contains(resultText(r), tt.wantText) {
+			t.Errorf("want %s, %q\n%s", tt.want, tt.wantText, resultText(r))
 		}
 	}
 }
 
 func TestPodOutsideNodeCIDRIsUnreachable(t *testing.T) {
-	w := worldWithoutPolicies()
+	w := clusterWithoutPolicies()
 	w.Cluster.Nodes[1].PodCIDRs = kithtest.Prefixes("10.244.9.0/24")
 	j := mustPlan(t, w, "deploy/web", "api-0:8080")
 	if r := j.Arrive(healthyResponses(j), time.Time{}); r.Verdict != Stops || !strings.Contains(r.Cause, "outside the pod CIDR of n-2") {
@@ -115,9 +115,9 @@ func TestPodOutsideNodeCIDRIsUnreachable(t *testing.T) {
 	}
 }
 
-func TestHostPortMatchesNodeProtocolAndHostIP(t *testing.T) {
+func TestHostPortForwardsOnlyMatchingNodeProtocolAndHostIP(t *testing.T) {
 	for to, forwarded := range map[string]bool{"node/n-2:81": true, "192.0.2.2:81": true, "node/n-2:81/UDP": false, "node/n-2:82": false, "node/n-1:81": false} {
-		asks := mustPlan(t, worldWithoutPolicies(), "deploy/web", to).Asks()
+		asks := mustPlan(t, clusterWithoutPolicies(), "deploy/web", to).Asks()
 		if got := fmt.Sprint(asks[len(asks)-1]); (got == "{n-2 {192.0.2.1 10.244.2.7 6 8080 192.0.2.2:81}}") != forwarded || !forwarded && strings.Contains(got, "8080") {
 			t.Errorf("%s: got last request %s, want forwarded to the pod: %t", to, got, forwarded)
 		}
@@ -126,10 +126,10 @@ func TestHostPortMatchesNodeProtocolAndHostIP(t *testing.T) {
 
 func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 	for _, tt := range []struct {
-		from, to, dialed string
-		outcome          agentapi.ProbeOutcome
-		want             Verdict
-		differs          bool
+		from, to, wantDialed string
+		outcome              agentapi.ProbeOutcome
+		want                 Verdict
+		wantDiffers          bool
 	}{
 		{"deploy/web", "svc/api", "10.96.0.1:80", agentapi.ProbeConnected, Passes, false},
 		{"deploy/web", "svc/api", "10.96.0.1:80", agentapi.ProbeFailed, Stops, true},
@@ -139,9 +139,9 @@ func TestConclusiveProbeOverridesPrediction(t *testing.T) {
 		// The probe is inconclusive, because it may have reached the Service's other endpoint.
 		{"den/thief-0", "node/n-2:30080", "192.0.2.2:30080", agentapi.ProbeConnected, Stops, false},
 	} {
-		j := mustPlan(t, shopWorld(), tt.from, tt.to)
+		j := mustPlan(t, shopCluster(), tt.from, tt.to)
 		r := j.Probed(j.Arrive(healthyResponses(j), time.Time{}), agentapi.Probe{Outcome: tt.outcome})
-		if r.Verdict != tt.want || r.Probe.Differs != tt.differs || r.Probe.Flow.Dialed().String() != tt.dialed {
+		if r.Verdict != tt.want || r.Probe.Differs != tt.wantDiffers || r.Probe.Flow.Dialed().String() != tt.wantDialed {
 			t.Errorf("case %+v: got verdict %s and probe %+v", tt, r.Verdict, r.Probe)
 		}
 	}

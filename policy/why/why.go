@@ -55,9 +55,9 @@ type Pod struct {
 	// unknown.
 	Unready string
 	// Ports lists all container ports, including unnamed ones.
-	Ports     []identity.NamedPort
-	HostPorts []HostPort
-	hidden    bool // true for a placeholder that represents a pod the user may not read
+	Ports       []identity.NamedPort
+	HostPorts   []HostPort
+	placeholder bool // true for a placeholder that represents a pod the user may not read
 }
 
 // HostPort is a port of a pod's node that is forwarded to the pod.
@@ -229,13 +229,13 @@ func (w World) resolveTarget(t Target) (all []endpoint, reason string, err error
 
 // podNotFoundError returns the error for a target that matches no pod, with similar names as suggestions.
 func (w World) podNotFoundError(t Target) error {
-	var near []string
+	var similarNames []string
 	for _, p := range w.Pods {
 		if p.Namespace == t.Namespace && strings.HasPrefix(p.Name, t.Name) || p.Name == t.Name {
-			near = append(near, p.String())
+			similarNames = append(similarNames, p.String())
 		}
 	}
-	slices.Sort(near)
+	slices.Sort(similarNames)
 	switch what := fmt.Sprintf("pod %s/%s", t.Namespace, t.Name); {
 	case t.Kind != "" && t.Kind != kindPod:
 		for _, p := range w.Pods {
@@ -244,8 +244,8 @@ func (w World) podNotFoundError(t Target) error {
 			}
 		}
 		return fmt.Errorf("a pod of %s %s/%s: %w", t.Kind, t.Namespace, t.Name, ErrNobody)
-	case len(near) > 0:
-		return fmt.Errorf("%s: %w: did you mean %s?", what, ErrNobody, strings.Join(near[:min(3, len(near))], " or "))
+	case len(similarNames) > 0:
+		return fmt.Errorf("%s: %w: did you mean %s?", what, ErrNobody, strings.Join(similarNames[:min(3, len(similarNames))], " or "))
 	default:
 		return fmt.Errorf("%s: %w", what, ErrNobody)
 	}
@@ -253,13 +253,13 @@ func (w World) podNotFoundError(t Target) error {
 
 // nodeAddress returns the named node's IP that has the same family as sameFamily. If the node has no such IP, it
 // returns sameFamily.
-func (w World) nodeAddress(node string, like netip.Addr) netip.Addr {
+func (w World) nodeAddress(node string, sameFamily netip.Addr) netip.Addr {
 	for _, n := range w.Cluster.Nodes {
 		for _, a := range n.KnownBy(policy.Deny) {
-			if n.Name == node && a.Is4() == like.Is4() {
+			if n.Name == node && a.Is4() == sameFamily.Is4() {
 				return a
 			}
 		}
 	}
-	return like
+	return sameFamily
 }

@@ -20,7 +20,7 @@ func shopPodKey(name string) identity.PodKey { return identity.PodKey{Namespace:
 
 // shopCluster returns a two-node cluster. Only pods with app=web may reach the api pods, on port 8080. Pods with
 // app=shy may reach only example.com.
-func shopWorld() World {
+func shopCluster() World {
 	w := World{Cluster: policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "shop"}, {Name: "den"}},
 		Nodes: []policy.Node{
@@ -132,7 +132,7 @@ func resultText(r Result) string {
 
 // TestTraceGivesExpectedVerdictForEachTargetKind covers pods, workloads, Services, NodePorts, nodes, domain names and
 // external IPs.
-func TestTraceVerdictForEachKindOfTarget(t *testing.T) {
+func TestTraceGivesExpectedVerdictForEachTargetKind(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
 		verdict  Verdict
@@ -176,7 +176,7 @@ func TestTraceVerdictForEachKindOfTarget(t *testing.T) {
 		{"svc/api", "deploy/web", Passes, "from n-2 passes: shop/api-0"},
 		{"deploy/web", "[fd00::1]:80", Stops, "no IP family in common"},
 	} {
-		j, err := planTrace(t, shopWorld(), tt.from, tt.to)
+		j, err := planTrace(t, shopCluster(), tt.from, tt.to)
 		if err != nil {
 			t.Errorf("%s → %s: %v", tt.from, tt.to, err)
 			continue
@@ -209,7 +209,7 @@ func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 		{"a/b/c", "api-0:80", `"a/b/c": the kind must be pod, svc`},
 		{"", "api-0:80", `"": use NS/POD`},
 	} {
-		if _, err := planTrace(t, shopWorld(), tt.from, tt.to); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := planTrace(t, shopCluster(), tt.from, tt.to); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%q → %q: %v, want %q", tt.from, tt.to, err, tt.want)
 		}
 	}
@@ -217,8 +217,8 @@ func TestPlanRejectsUnknownOrAmbiguousTargets(t *testing.T) {
 
 // TestAuditModePolicyAddsNoteButDoesNotBlock checks that a policy in audit mode does not stop a connection, and that a
 // note says what the policy would decide.
-func TestAuditedPolicyOnlyAddsNote(t *testing.T) {
-	w := shopWorld()
+func TestAuditModePolicyAddsNoteButDoesNotBlock(t *testing.T) {
+	w := shopCluster()
 	for i := range w.Cluster.Policies {
 		w.Cluster.Policies[i].Mode = policy.Audit
 	}
@@ -237,10 +237,10 @@ func TestAuditedPolicyOnlyAddsNote(t *testing.T) {
 func TestAgentResponsesAffectVerdict(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, tt := range []struct {
-		name, from, to string
-		change         func([]Answer)
-		verdict        Verdict
-		wantText       string
+		name, from, to  string
+		modifyResponses func([]Answer)
+		verdict         Verdict
+		wantText        string
 	}{
 		{"no agent", "deploy/web", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Unclear, "node n-2 was not checked: there is no pod"},
 		{"no agent, denied", "den/thief-0", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Stops, "there is no pod"},
@@ -268,14 +268,14 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"no tunnel", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report.Peers = nil }, Stops, "n-1 has no tunnel to n-2"},
 		{"only the receiver's status", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
 	} {
-		w := shopWorld()
+		w := shopCluster()
 		w.Unfit = map[string]string{"n-2": "Ready is Unknown, Kubelet stopped posting node status"}
 		j, err := planTrace(t, w, tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
 		answers := healthyResponses(j)
-		tt.change(answers)
+		tt.modifyResponses(answers)
 		r := j.Arrive(answers, now)
 		if text := resultText(r); r.Verdict != tt.verdict || !strings.Contains(text, tt.wantText) {
 			t.Errorf("%s: want %s, %q\n%s", tt.name, tt.verdict, tt.wantText, text)
@@ -283,12 +283,12 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 	}
 }
 
-func TestCauseNamesFailingHopAndReason(t *testing.T) {
-	w := shopWorld()
+func TestResultIdentifiesFailingHopAndReason(t *testing.T) {
+	w := shopCluster()
 	w.Pods[1].Unready = "its container c waits: CrashLoopBackOff"
 	for _, tt := range []struct {
-		from, to, want string
-		change         func([]Answer)
+		from, to, want  string
+		modifyResponses func([]Answer)
 	}{
 		{"deploy/web", "api-0:http", ": ", nil},
 		{"deploy/web", "api-0:9090", "ingress: shop/api-0 is isolated for ingress by shop/web-only and no rule allows it: the port is 9090/TCP, but the rule allows 8080/TCP", nil},
@@ -304,8 +304,8 @@ func TestCauseNamesFailingHopAndReason(t *testing.T) {
 			t.Fatal(err)
 		}
 		answers := healthyResponses(j)
-		if tt.change != nil {
-			tt.change(answers)
+		if tt.modifyResponses != nil {
+			tt.modifyResponses(answers)
 		}
 		if r := j.Arrive(answers, time.Unix(0, 0)); string(r.At)+": "+r.Cause != tt.want {
 			t.Errorf("%s → %s: %s: %s\nwant %s", tt.from, tt.to, r.At, r.Cause, tt.want)
@@ -316,7 +316,7 @@ func TestCauseNamesFailingHopAndReason(t *testing.T) {
 // TestRecentFlowsAreSortedAndExcludeFormerPods checks that the newest records of both nodes are merged, without those
 // of a pod that previously had the IP.
 func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
-	j, err := planTrace(t, shopWorld(), "deploy/web", "api-0:http")
+	j, err := planTrace(t, shopCluster(), "deploy/web", "api-0:http")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -337,14 +337,14 @@ func TestRecentFlowsAreSortedAndExcludeFormerPods(t *testing.T) {
 
 // TestSuggestedPolicySelectsPeerByLabelsOrIP checks the suggestion for pod and non-pod peers. It also checks that
 // nothing is suggested if an Admin policy denies the connection.
-func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
+func TestSuggestedPolicySelectsPeerByLabelsOrIP(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
 		{"deploy/web", "api-0:8080", "[]"},
 		{"den/thief-0", "svc/api", "[{ingress shop/api-0 map[app:api] den/thief-0 map[app:thief] invalid Prefix TCP 8080}]"},
 		{"shy-0", "api-0:9090", "[{egress shop/shy-0 map[app:shy] shop/api-0 map[app:api] invalid Prefix TCP 9090} {ingress shop/api-0 map[app:api] shop/shy-0 map[app:shy] invalid Prefix TCP 9090}]"},
 		{"203.0.113.7", "node/n-1:30080", "[{ingress shop/api-0 map[app:api] / map[] 192.0.2.1/32 TCP 8080}]"},
 	} {
-		j, err := planTrace(t, shopWorld(), tt.from, tt.to)
+		j, err := planTrace(t, shopCluster(), tt.from, tt.to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -353,7 +353,7 @@ func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
 			t.Errorf("%s → %s: %s, %v, want %s", tt.from, tt.to, got, err, tt.want)
 		}
 	}
-	w := shopWorld()
+	w := shopCluster()
 	w.Cluster.Policies = append(w.Cluster.Policies, policy.Policy{
 		Tier: policy.Admin, Name: "never", Namespaces: labels.Everything(), Subject: labels.Everything(), Ingress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}},
 	})
@@ -364,13 +364,13 @@ func TestSuggestSelectsPeerByLabelsOrIP(t *testing.T) {
 	if _, err := j.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
 		t.Error(err)
 	}
-	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shopWorld().Cluster) {
+	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shopCluster().Cluster) {
 		t.Error("AllowedIn does not follow the policies of the given cluster")
 	}
 }
 
-func TestTraceNotesExpiryOfDecidingPolicy(t *testing.T) {
-	w := shopWorld()
+func TestTraceMentionsExpiryOfDecidingPolicy(t *testing.T) {
+	w := shopCluster()
 	for i := range w.Cluster.Policies {
 		w.Cluster.Policies[i].Term.Until = time.Unix(2000, 0).UTC()
 	}
