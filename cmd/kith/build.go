@@ -18,8 +18,8 @@ func clientVersion() string {
 	return version
 }
 
-// releaseVersion matches the versions for which an image is published. It excludes pseudo-versions and development
-// tags.
+// releaseVersionPattern matches the versions for which an image is published. It excludes pseudo-versions and
+// development tags.
 var releaseVersion = regexp.MustCompile(`^v\d+\.\d+\.\d+(-(alpha|beta|rc)\.\d+)?$`)
 
 // releaseImage returns the container image of this CLI's release, or "" for a development build.

@@ -75,8 +75,8 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, prefix strin
 	return all, directive
 }
 
-// completeEndpoint completes the source or destination of a connection. If -n is set, it completes that namespace's
-// pods without a prefix.
+// completeEndpoint completes the source or destination of a connection as NS/POD. If -n is set, it offers the pods of
+// that namespace by bare name instead.
 func (f *clusterFlags) completeEndpoint(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	namespace := f.overrides.Context.Namespace
 	if namespace == "" || strings.Contains(prefix, "/") {
@@ -89,7 +89,7 @@ func (f *clusterFlags) completeEndpoint(cmd *cobra.Command, args []string, prefi
 	return all, directive
 }
 
-// completeTwoPods completes the source and destination arguments of a connection.
+// completeSourceAndDestination completes the two positional arguments that name the ends of a connection.
 func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp

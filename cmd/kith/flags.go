@@ -83,7 +83,7 @@ func (f *nodeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.socket, "socket", "/run/kith/agent.sock", "The `path` of the agent's socket")
 }
 
-// onlyLocalAgent reports whether the agent's socket exists but no kubeconfig does. This is the case in the agent's
+// hasOnlyLocalAgent reports whether the agent's socket exists but no kubeconfig does. This is the case in the agent's
 // container, and on a node without a kubeconfig.
 func (f *nodeFlags) onlyLocalAgent(cluster *clusterFlags) bool {
 	if cluster.hasKubeconfig() {
@@ -93,7 +93,7 @@ func (f *nodeFlags) onlyLocalAgent(cluster *clusterFlags) bool {
 	return err == nil
 }
 
-// formatFlag is the value of the flag -o. The first of its allowed formats is the default.
+// formatFlag is the value of the flag -o. The first of the allowed formats is the default.
 type formatFlag struct {
 	output.Format
 	allowed []string
@@ -105,6 +105,7 @@ func (f *formatFlag) add(cmd *cobra.Command, known ...string) {
 	completeFlag(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// formatChoices lists the allowed formats for messages, as in "table, json or yaml".
 func (f *formatFlag) choices() string {
 	last := len(f.allowed) - 1
 	return strings.Join(f.allowed[:last], ", ") + " or " + f.allowed[last]

@@ -22,12 +22,14 @@ type flowsFlags struct {
 	since        time.Duration
 	denied       bool
 	includeTests bool
-	relayQuery   string
-	output       formatFlag
-	totals       *flow.Totals // if non-nil, aggregates the records instead of printing them
+	// relayQuery is the JSON query that a remote CLI passes in the hidden flag --asked when it runs this command in the
+	// agent's container.
+	relayQuery string
+	output     formatFlag
+	totals     *flow.Totals // if non-nil, records are counted here instead of being printed
 }
 
-// defaultLastRecords is the number of records shown if no flag limits them.
+// defaultLastRecords is the number of most recent records that `kith flows` shows if no flag sets another limit.
 const defaultLastRecords = 100
 
 // flowsCommand returns the `kith flows` command.
@@ -67,7 +69,7 @@ Names may contain the wildcard *.`,
 	return cmd
 }
 
-// addFilter registers the flags that filter flow records.
+// addFilterFlags registers the flags that filter flow records.
 func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags, q := cmd.Flags(), &f.query
 	flags.DurationVar(&f.since, "since", 0, "Show only records newer than this `duration`, such as 10m")
@@ -116,9 +118,9 @@ func (p *portNumber) Set(text string) error {
 	return nil
 }
 
-// defaultLast returns the record limit to use if --last is not set. Zero means no limit.
+// defaultRecordLimit returns the record limit to use if --last is not set. Zero means no limit.
 func (f *flowsFlags) defaultLast() int {
-	// a silently truncated export would mislead its readers
+	// JSON output is typically exported for other commands, which could not tell that it had been truncated.
 	if f.since > 0 || f.query.Follow || f.output.Format == "json" {
 		return 0
 	}

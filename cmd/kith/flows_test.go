@@ -85,8 +85,8 @@ func TestLocalFlowsAppliesFiltersAndValidatesFlags(t *testing.T) {
 	}
 }
 
-// TestFollowExitsCleanlyOnInterruptOrDisconnect checks that --follow exits without an error on Ctrl-C, and that the
-// relay in the agent's container does so when the remote CLI disconnects.
+// TestFollowExitsCleanlyOnInterruptOrDisconnect checks that `kith flows --follow` exits without an error on Ctrl-C. The
+// relay process (`kith flows --asked`) in the agent's container must also exit cleanly when the remote CLI disconnects.
 func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 	socket := agentSocket(t, flowStreamHandler(deniedRecord(7, "n1")))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -119,8 +119,8 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 	}
 }
 
-// TestFlowsReportsUnresponsiveNodes checks that a node whose agent cannot be queried is named, and causes a non-zero
-// exit code.
+// TestFlowsCommandReportsUnresponsiveNodes checks that the output mentions each node whose agent cannot be queried, and
+// that the exit code is then non-zero.
 func TestFlowsReportsUnresponsiveNodes(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusForbidden, map[string]any{
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},

@@ -122,9 +122,9 @@ func documentedCommands(page string) (all []string) {
 	return all
 }
 
-// checkCommand returns an error for an unknown subcommand or flag.
+// checkCommandLine returns an error if a documented command line uses an unknown subcommand or flag.
 func checkCommand(command string) error {
-	command, _, _ = strings.Cut(command, ": ") // an error message follows
+	command, _, _ = strings.Cut(command, ": ") // in a quoted error such as "kith status: …", drop the message
 	cmd, rest, err := console{name: "kith"}.rootCommand().Find(strings.Fields(command))
 	if err != nil {
 		return err

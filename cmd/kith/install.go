@@ -45,16 +45,16 @@ func (f *setupFlags) addYes(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation")
 }
 
-// clusterSetup holds a cluster's installer, its current installation of Kith, and the settings that result from
-// applying the flags.
+// clusterSetup holds what the install, uninstall and migrate commands work with: the installer, the cluster's current
+// installation of Kith, and the desired settings (the current ones, overridden by the flags).
 type clusterSetup struct {
 	install.Installer
 	current install.Current
 	wanted  install.Settings
 }
 
-// imageReference matches a container image reference. It is deliberately loose, because the container runtime validates
-// it fully.
+// imageReferencePattern matches a container image reference. The pattern is deliberately loose, because the container
+// runtime does the full validation.
 var imageReference = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
 
 func (c console) loadSetup(ctx context.Context, f *setupFlags) (s clusterSetup, err error) {
@@ -122,7 +122,8 @@ func (c console) confirm(ctx context.Context, f *setupFlags) error {
 	return errors.New("not confirmed, and nothing was changed: answer y, or pass --yes")
 }
 
-// asExitFailure makes err exit with code 1 instead of the usage code. It returns nil if err is nil.
+// asExitFailure wraps err so that the program exits with code 1 instead of the usage code 2. It returns nil if err is
+// nil.
 func asExitFailure(err error) error {
 	if err == nil {
 		return nil
@@ -197,7 +198,8 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 			if err != nil {
 				return err
 			}
-			// A release's CLI upgrades to its own image, unless the cluster pulls from another repository.
+			// Without --image, a released CLI upgrades the cluster to the image of the CLI's own release. A cluster
+			// that pulls from another repository, such as a mirror, keeps its image.
 			if release := releaseImage(); f.image == "" && release != "" && install.Repository(release) == install.Repository(s.wanted.Image.Name) {
 				s.wanted.Image.Name = release
 			}

@@ -46,7 +46,7 @@ func runKith(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), err.String()
 }
 
-// agentSocket serves h on a Unix socket, as the agent does, and returns the socket's path.
+// startFakeAgent serves h on a Unix socket, as the agent does, and returns the socket's path.
 func agentSocket(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith")
@@ -203,8 +203,8 @@ func TestStatusExplainsUnresponsiveNodes(t *testing.T) {
 	}
 }
 
-// fakeAPIServer starts an API server that returns responses[path] as JSON, and the status code otherwise for any other
-// path. It returns the path of a kubeconfig for it.
+// fakeAPIServer starts an API server that returns responses[path] as JSON, and the HTTP status fallbackStatus for any
+// other path. It returns the path of a kubeconfig for that server.
 func fakeAPIServer(t *testing.T, otherwise int, responses map[string]any) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -226,8 +226,8 @@ func fakeAPIServer(t *testing.T, otherwise int, responses map[string]any) string
 	return kubeconfig
 }
 
-// TestAgentsAreFoundInAnotherNamespace checks that the agents are found in their DaemonSet's namespace, and that two
-// installations are rejected.
+// TestAgentsAreFoundInAnotherNamespace checks that the agents are found if their DaemonSet is not in kith-system, and
+// that a cluster with two such DaemonSets is rejected.
 func TestAgentsAreFoundInAnotherNamespace(t *testing.T) {
 	set := func(namespace string) appsv1.DaemonSet {
 		return appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "kith"},
@@ -260,8 +260,8 @@ func TestMissingKubeconfigErrorListsSearchedPaths(t *testing.T) {
 	}
 }
 
-// shopCluster starts a fake API server with two namespaces, a pod in each, and a default-deny policy in the namespace
-// shop.
+// startShopCluster starts a fake API server with the namespaces shop and den, a pod in each, and a default-deny policy
+// in shop. It returns the path of a kubeconfig for that server.
 func shopCluster(t *testing.T) (kubeconfig string) {
 	t.Helper()
 	space := func(name string) corev1.Namespace { return corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}} }

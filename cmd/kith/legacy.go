@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// legacyArgs rewrites the spellings of the first release, which used Go's flag package: long flags with one dash
-// (-local), short flags with two (--o), and `policy help`.
+// rewriteLegacyArgs translates command lines written for the first release, which used Go's flag package, into cobra's
+// syntax. It handles long flags with one dash (-local), short flags with two (--o), and `policy help`.
 func legacyArgs(root *cobra.Command, args []string) []string {
 	args = append([]string{}, args...) // must not be nil, or cobra would read os.Args
 	cmd, _, err := root.Find(args)
@@ -18,7 +18,8 @@ func legacyArgs(root *cobra.Command, args []string) []string {
 	if len(args) > 1 && args[0] == "policy" && args[1] == "help" {
 		return append([]string{"help", "policy"}, args[2:]...)
 	}
-	cmd.InitDefaultHelpFlag() // also merges the inherited flags
+	// as a side effect, this adds the inherited flags to cmd.Flags(), which the loop below searches
+	cmd.InitDefaultHelpFlag()
 	for i := 0; i < len(args) && args[i] != "--"; i++ {
 		text, isFlag := strings.CutPrefix(args[i], "-")
 		text = strings.TrimPrefix(text, "-")

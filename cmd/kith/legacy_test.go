@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// TestFirstReleaseCommandLinesStillWork runs every command and flag of release 81b3b15, with one dash and with two.
+// TestFirstReleaseCommandLinesStillWork runs every command and flag of the first release (commit 81b3b15), spelling
+// each flag both with one dash and with two.
 func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == agentapi.RotatePath {
@@ -32,12 +33,12 @@ func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
 		{"policy help", "kith policy COMMAND", 0},
 		{"policy -help", "kith policy COMMAND", 0},
 		{"status -h", "kith status [flags]", 0},
-		// the first release's CLI runs this in the agent's container
+		// The first release's CLI runs the next command line in the agent's container, so newer agents must accept it.
 		{"status -local -o json -socket " + socket, `"strangers": 0`, 0},
 		{"status -local=true -matrix -o=table -socket=" + socket, "PATH MTU", 0},
 		{"status -local -request-timeout 1h -timeout 1ms -socket " + hanging, "/v1/status", 1},
 		{"status" + kube, "daemonsets", 2},
-		// the first release's CLI parses this output
+		// The first release's CLI parses the next command's output, so its wording must not change.
 		{"mesh rotate -local -socket " + socket, "The mesh goes to generation 7", 0},
 		{"mesh rotate" + kube, "daemonsets", 1},
 		{"gossip rotate" + kube, "daemonsets", 1},
@@ -53,7 +54,8 @@ func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
 	}
 }
 
-// TestLegacyArgsKeepsValues checks that flag values, operands and combined short flags are not rewritten.
+// TestLegacyRewriteLeavesValuesAndOperandsUnchanged checks that flag values, operands and combined short flags are not
+// rewritten.
 func TestLegacyArgsKeepsValues(t *testing.T) {
 	for _, line := range []string{"status --socket -local", "status -ojson", "policy matrix -f - -- -from", "policy matrix -f -to", "why local o", "status -é"} {
 		if got := strings.Join(legacyArgs(console{name: "kith"}.rootCommand(), strings.Fields(line)), " "); got != line {

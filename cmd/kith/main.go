@@ -23,7 +23,8 @@ import (
 // version is set at link time in release builds.
 var version = "development"
 
-// Exit codes. Code 1 means a negative result, and code 2 a usage error or that the command could not run.
+// Exit codes. Code 1 means that the command ran and its result is negative: a node is not ready, or a comparison found
+// differences. Code 2 means a usage error, or that the command could not run.
 const (
 	exitReady     = 0
 	exitNotReady  = 1
@@ -41,8 +42,8 @@ type console struct {
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// client-go logs closed connections to standard error, even those that the CLI closes itself. Commands return their
-	// own errors.
+	// By default, client-go logs every closed connection to standard error, even if the CLI closed it on purpose.
+	// Disable that logging: each command reports its own errors.
 	utilruntime.ErrorHandlers = nil
 	c := console{name: programName(os.Args[0]), out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
 	os.Exit(c.run(ctx, os.Args[1:]))

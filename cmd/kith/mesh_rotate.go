@@ -48,7 +48,8 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 	return cmd
 }
 
-// requestRotation asks one agent to rotate its WireGuard keys. The other agents then follow it.
+// requestRotation asks one agent to rotate its WireGuard keys. The other agents see that agent's new key generation,
+// and then rotate their keys too.
 func requestRotation(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rotation, error) {
 	if node.local || node.onlyLocalAgent(f) {
 		timeout, err := f.timeout()

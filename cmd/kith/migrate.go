@@ -64,8 +64,8 @@ func (f *migrateFlags) addNodes(cmd *cobra.Command) {
 	completeFlag(cmd, "node", f.cluster.completeNodes)
 }
 
-// withMigrationAction adds the common flags to cmd, and makes it call run with a Migrator that asks for confirmation of
-// its plan.
+// withMigrationAction adds the flags that all migrate commands share to cmd, and sets cmd to call run. The Migrator
+// passed to run asks the user to confirm its plan, or stops after printing the plan if --dry-run is set.
 func (c console) withMigrationAction(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

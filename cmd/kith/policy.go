@@ -36,7 +36,7 @@ type objectFlags struct {
 	output   formatFlag
 }
 
-// defaultPodCIDRs is the pod range in kubeadm's and kind's examples.
+// defaultPodCIDRs is the default of --pod-cidr. It is the pod range that kubeadm's and kind's examples use.
 const defaultPodCIDRs = "10.244.0.0/16"
 
 const filenameHelp = "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file"
@@ -57,8 +57,8 @@ func (f *objectFlags) addFileArgs(_ *cobra.Command, args []string) error {
 // usesCluster reports whether the objects come from the cluster, because no files were given.
 func (f *objectFlags) usesCluster() bool { return len(f.files) == 0 }
 
-// readObjects reads the objects, and prints notes about them to notes. If the user may not read the whole cluster, it
-// reads only the fallback namespaces.
+// readObjects reads the objects from the files or the cluster, and prints any warnings about them to notes. If RBAC
+// forbids reading the whole cluster, it reads only the namespaces listed in fallback.
 func (f *objectFlags) readObjects(ctx context.Context, notes io.Writer, fallback ...string) (manifest.Manifests, error) {
 	source, err := f.manifestSource(ctx, notes, fallback)
 	if err != nil {
@@ -101,7 +101,7 @@ func (f *objectFlags) namespace() (string, error) {
 	return namespace, err
 }
 
-// manifestSource returns the files to read or, without any, a snapshot of the cluster's objects.
+// manifestSource returns the files given with -f or, if there are none, a snapshot of the cluster's objects.
 func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
 	source := manifest.Source{Paths: f.files, Stdin: os.Stdin}
 	if f.usesCluster() {

@@ -22,7 +22,8 @@ const minTrialDuration = 20 * time.Second
 type applyFlags struct {
 	objectFlags
 	confirmTimeout time.Duration
-	yesIfQuiet     bool
+	// yesIfQuiet confirms automatically if the policies denied nothing and no pod or node became unready.
+	yesIfQuiet bool
 }
 
 // policyApplyCommand returns the `kith policy apply` command.

@@ -75,8 +75,8 @@ func (c console) runPolicyDiff(ctx context.Context, f *diffFlags, args []string)
 	return nil
 }
 
-// sharedSource returns the objects that both versions share: the files of -f and, with --live, the cluster's objects
-// except its policies.
+// sharedSource returns the objects that OLD and NEW have in common: the files given with -f and, with --live, the
+// cluster's objects except its policies.
 func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Source, err error) {
 	s = manifest.Source{Paths: f.files, Stdin: c.in, Namespace: cmp.Or(f.cluster.overrides.Context.Namespace, "default")}
 	if err := checkNamespace(s.Namespace); err != nil {

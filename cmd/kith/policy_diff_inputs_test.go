@@ -8,13 +8,15 @@ import (
 	"testing"
 )
 
-// labObject returns a manifest in the namespace lab.
+// labObject returns the YAML manifest of an object in the namespace "lab". typeMeta is the apiVersion and the kind,
+// separated by a space.
 func labObject(typeMeta, name, spec string) string {
 	version, kind, _ := strings.Cut(typeMeta, " ")
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {namespace: lab, name: %s}, spec: {%s}}\n", version, kind, name, spec)
 }
 
-// writeLabFiles changes to a temporary directory, and fills it with the kinds of files that real repositories contain.
+// writeLabFiles makes a temporary directory the working directory, and fills it with the kinds of input that real
+// repositories contain: manifests for the namespace "lab", flow records, and broken or unrelated files.
 func writeLabFiles(t *testing.T) {
 	t.Helper()
 	workload := func(typeMeta, name, more string) string {
@@ -131,7 +133,7 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 	}
 }
 
-// TestDiffReadsPipes checks that standard input and process substitution give the same result as files.
+// TestPolicyDiffReadsInputFromPipes checks that standard input and process substitution give the same result as files.
 func TestDiffReadsPipes(t *testing.T) {
 	writeLabFiles(t)
 	pipe := func(name string) *os.File {

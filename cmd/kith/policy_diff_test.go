@@ -108,7 +108,8 @@ func TestPolicyDiffReadsGitRevisions(t *testing.T) {
 	}
 }
 
-// writeFlowsFile writes flow records between den/thief and shop/api, after those in more, and returns the file's path.
+// writeFlowsFile writes a file with extraRecords, followed by flow records between the pods den/thief and shop/api. It
+// returns the file's path.
 func writeFlowsFile(t *testing.T, more ...flow.Record) string {
 	t.Helper()
 	record := func(end flow.End, verdict flow.Verdict, from, address string) flow.Record {
@@ -180,8 +181,8 @@ func TestDryRunReportsAffectedConnections(t *testing.T) {
 	}
 }
 
-// TestDryRunIsInconclusiveWithUnresponsiveNode checks that a node that does not respond is named, and makes the result
-// unknown.
+// TestDryRunIsInconclusiveWithUnresponsiveNode checks that, if a node does not respond, the output mentions the node
+// and the exit code means "unknown".
 func TestDryRunIsInconclusiveWithUnresponsiveNode(t *testing.T) {
 	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 	kubeconfig := fakeAPIServer(t, http.StatusNotFound, map[string]any{

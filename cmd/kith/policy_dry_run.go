@@ -82,7 +82,8 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	return nil
 }
 
-// dryRunExitCode returns the exit code for a report. A known change takes precedence over an unknown result.
+// dryRunExitCode returns the exit code for a report. If any recorded connection changes its verdict, the code is 1,
+// even if other results are unknown.
 func dryRunExitCode(r impact.Report) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:

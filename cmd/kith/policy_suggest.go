@@ -92,7 +92,7 @@ func (f *policySuggestFlags) directions() (all []policy.Direction) {
 func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) error {
 	notes := c.err
 	if f.usesCluster() {
-		notes = io.Discard // the notes apply only to manifest files
+		notes = io.Discard // warnings about the input are useful only for manifest files
 	}
 	found, err := f.readObjects(ctx, notes)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestMatrixAndCheckMatchGolden checks the output and exit codes of `kith policy matrix` and `kith policy check`.
+// TestPolicyMatrixAndCheckOutputsMatchGolden checks the output and exit codes of `kith policy matrix` and `kith policy
+// check`.
 func TestMatrixAndCheckMatchGolden(t *testing.T) {
 	tests := []struct{ name, args string }{
 		{"matrix", "matrix -f shop.yaml"},
@@ -65,8 +66,8 @@ func TestMatrixAndCheckMatchGolden(t *testing.T) {
 	}
 }
 
-// TestMatrixOutputRoundTripsThroughExpect checks that --expect accepts the output of -o list and -o json without
-// differences.
+// TestMatrixOutputIsAcceptedAsExpectFile checks that the output of -o list and -o json can be passed to --expect, which
+// then finds no differences.
 func TestMatrixOutputRoundTripsThroughExpect(t *testing.T) {
 	for _, manifest := range []string{"testdata/offline/shop.yaml", "testdata/offline/dual.yaml"} {
 		for _, format := range []string{"list", "json"} {
@@ -153,7 +154,7 @@ type fullDiskWriter struct{}
 
 func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// TestWriteErrorFailsCommand checks that a command fails if it cannot write its output.
+// TestCommandFailsIfOutputCannotBeWritten runs the policy commands with an output that reports a full disk.
 func TestWriteErrorFailsCommand(t *testing.T) {
 	for _, args := range []string{
 		"matrix -f testdata/offline/shop.yaml", "matrix -f testdata/offline/shop.yaml -o list", "matrix -f testdata/offline/shop.yaml -o json",

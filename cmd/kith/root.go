@@ -52,7 +52,8 @@ func (c console) rootCommand() *cobra.Command {
 func commandGroup(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	g.AddCommand(commands...)
 	g.SuggestionsMinimumDistance = 2
-	g.FParseErrWhitelist.UnknownFlags = true // report the unknown subcommand, not its flags
+	// so that a misspelled subcommand is reported as such, instead of as an unknown flag
+	g.FParseErrWhitelist.UnknownFlags = true
 	g.Args = func(g *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return nil
@@ -94,7 +95,7 @@ const helpWidth = 110
 // printUsage prints a command's syntax, examples, subcommands and flags.
 func printUsage(cmd *cobra.Command) error {
 	var b strings.Builder
-	// the command does more than group subcommands
+	// runnable is false for a command that only groups subcommands.
 	runnable := !cmd.HasAvailableSubCommands() || cmd.HasParent() && cmd.HasExample()
 	b.WriteString("Usage:\n")
 	if runnable {
@@ -124,7 +125,7 @@ func printUsage(cmd *cobra.Command) error {
 	return err
 }
 
-// flagError adds a pointer to --help to the error for an unknown flag.
+// flagError extends the error for an unknown flag with the advice to run --help.
 func flagError(cmd *cobra.Command, err error) error {
 	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
 		return fmt.Errorf("%w: %s --help lists the flags", err, cmd.CommandPath())

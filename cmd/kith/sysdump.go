@@ -73,8 +73,8 @@ func (c console) runSysdump(ctx context.Context, f *sysdumpFlags) error {
 	return err
 }
 
-// printInventory prints the local agent's inventory as JSON. A remote CLI invokes it in the agent's container, with the
-// hidden flag --asked.
+// printInventory prints the local agent's inventory (a dump of the node's kernel networking state) as JSON. A remote
+// CLI gets here by running `kith sysdump` with the hidden flag --asked in the agent's container.
 func (c console) printInventory(ctx context.Context, f *sysdumpFlags) error {
 	inventory, err := client.Inventory(ctx, f.node.socket)
 	if err != nil {

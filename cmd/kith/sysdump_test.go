@@ -71,8 +71,8 @@ func listOf(version, kind string, items ...map[string]any) map[string]any {
 	return map[string]any{"apiVersion": version, "kind": kind + "List", "items": items}
 }
 
-// clusterWithSecrets returns the API responses of a cluster that is full of secrets. One node has no agent, and the
-// other's agent does not respond.
+// clusterWithSecrets returns the API responses of a two-node cluster whose objects contain secretMarker in many fields.
+// Node n2 has no agent, and the agent on n1 does not respond.
 func clusterWithSecrets() map[string]any {
 	env := []any{map[string]any{"name": "PASSWORD", "value": secretMarker}}
 	containers := []any{map[string]any{"name": "c", "image": "x", "env": env, "command": []any{"run", "--token=" + secretMarker},
@@ -151,8 +151,8 @@ func TestSysdumpOmitsSecrets(t *testing.T) {
 	}
 }
 
-// TestSysdumpIgnoresLogOfRemovedContainer checks that a previous log that the kubelet no longer has is not reported as
-// missing, whereas a forbidden one is.
+// TestSysdumpIgnoresLogOfRemovedContainer checks the log of a restarted container's previous instance. If the kubelet
+// no longer has that log, it is not reported as missing. If reading it is forbidden, it is.
 func TestSysdumpIgnoresLogOfRemovedContainer(t *testing.T) {
 	responses := clusterWithSecrets()
 	delete(responses, "/api/v1/namespaces/kith-system/pods/kith-a/log")

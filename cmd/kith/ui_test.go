@@ -19,7 +19,7 @@ func TestUIServesCommandResultsUntilInterrupted(t *testing.T) {
 	responses := exampleClusterLists(t)
 	responses["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}}
 	responses["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
-	// The UI's dry run must warn about a rejected policy, as the command does.
+	// Add an invalid policy. The UI's dry run must warn about it, as `kith policy dry-run` does.
 	policies := responses["/apis/networking.k8s.io/v1/networkpolicies"].(map[string]any)
 	policies["items"] = append(policies["items"].([]any), json.RawMessage(
 		`{"metadata": {"namespace": "den", "name": "rejected"}, "spec": {"ingress": [{"ports": [{"port": 9, "endPort": 1}]}]}}`))

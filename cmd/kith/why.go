@@ -28,7 +28,8 @@ type whyFlags struct {
 	output  formatFlag
 	suggest bool
 	probe   bool
-	via     netip.AddrPort
+	// via is the Service, NodePort or hostPort address that this node translates to the destination.
+	via netip.AddrPort
 }
 
 // whyCommand returns the `kith why` command.

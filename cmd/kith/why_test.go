@@ -125,8 +125,8 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 	}
 }
 
-// withFlowDetails adds the parts of the agents' responses that depend on the flow: the attached pods and the DNAT
-// check.
+// withFlowDetails completes canned agent responses with the fields that depend on the traced flow: the names of the
+// source and destination pods, and the DNAT check.
 func withFlowDetails(w why.World, j why.Journey, responses []why.Answer) []why.Answer {
 	pods := map[netip.Addr]string{}
 	for _, p := range w.Pods {
@@ -149,8 +149,8 @@ func withFlowDetails(w why.World, j why.Journey, responses []why.Answer) []why.A
 	return responses
 }
 
-// TestWhyWithoutAgentsUsesAPIObjects checks the output and exit code of `kith why` when the API server responds but the
-// agents do not.
+// TestWhyCommandUsesAPIObjectsIfAgentsAreUnreachable checks the output and exit code of `kith why` when the API server
+// responds but the agents do not.
 func TestWhyWithoutAgentsUsesAPIObjects(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusNotFound, exampleClusterLists(t))
 	for _, tt := range []struct {
@@ -219,8 +219,8 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 	}
 }
 
-// TestWhyLocalPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between two IP
-// addresses.
+// TestLocalWhyCommandPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between
+// two IP addresses.
 func TestWhyLocalPrintsAgentVerdict(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
