@@ -20,11 +20,11 @@ func clientVersion() string {
 
 // releaseVersionPattern matches the versions for which an image is published. It excludes pseudo-versions and
 // development tags.
-var releaseVersion = regexp.MustCompile(`^v\d+\.\d+\.\d+(-(alpha|beta|rc)\.\d+)?$`)
+var releaseVersionPattern = regexp.MustCompile(`^v\d+\.\d+\.\d+(-(alpha|beta|rc)\.\d+)?$`)
 
 // releaseImage returns the container image of this CLI's release, or "" for a development build.
 func releaseImage() string {
-	if image == "" && releaseVersion.MatchString(clientVersion()) {
+	if image == "" && releaseVersionPattern.MatchString(clientVersion()) {
 		return install.Repository(install.ManifestImage()) + ":" + clientVersion()
 	}
 	return image

@@ -22,7 +22,7 @@ func completeFlag(cmd *cobra.Command, flag string, values cobra.CompletionFunc) 
 func (f *clusterFlags) completeKubeconfigNames(cmd *cobra.Command) {
 	from := func(names func(*clientcmdapi.Config) []string) cobra.CompletionFunc {
 		return func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
-			config, err := f.rules.Load()
+			config, err := f.loadingRules.Load()
 			if err != nil {
 				return nil, cobra.ShellCompDirectiveError
 			}
@@ -60,8 +60,8 @@ func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ stri
 
 // completePods completes NS/POD in two steps: first the namespace, then the pod.
 func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	namespace, _, inside := strings.Cut(prefix, "/")
-	if !inside {
+	namespace, _, hasNamespace := strings.Cut(prefix, "/")
+	if !hasNamespace {
 		all, directive := f.completeResource(cmd, cluster.Namespaces)
 		for i := range all {
 			all[i] += "/"
@@ -90,7 +90,7 @@ func (f *clusterFlags) completeEndpoint(cmd *cobra.Command, args []string, prefi
 }
 
 // completeSourceAndDestination completes the two positional arguments that name the ends of a connection.
-func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) completeSourceAndDestination(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}

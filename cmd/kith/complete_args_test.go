@@ -8,7 +8,7 @@ import (
 // TestShellCompletionOffersExpectedCandidates checks the completions for partial command lines, and that every shell
 // has a script.
 func TestShellCompletionOffersExpectedCandidates(t *testing.T) {
-	kubeconfig := shopCluster(t)
+	kubeconfig := startShopCluster(t)
 	for _, tt := range []struct{ args, want string }{
 		{"sta", "status\t"},
 		{"policy check --from ", "den/\nshop/\n:6\n"},

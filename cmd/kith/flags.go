@@ -16,18 +16,18 @@ import (
 
 // clusterFlags select the cluster and the user. They have the same names and meanings as kubectl's flags.
 type clusterFlags struct {
-	rules     *clientcmd.ClientConfigLoadingRules
-	overrides clientcmd.ConfigOverrides
+	loadingRules *clientcmd.ClientConfigLoadingRules
+	overrides    clientcmd.ConfigOverrides
 }
 
 func newClusterFlags() *clusterFlags {
-	return &clusterFlags{rules: clientcmd.NewDefaultClientConfigLoadingRules()}
+	return &clusterFlags{loadingRules: clientcmd.NewDefaultClientConfigLoadingRules()}
 }
 
-// add registers the flags on cmd and all its subcommands.
-func (f *clusterFlags) add(cmd *cobra.Command) {
+// register registers the flags on cmd and all its subcommands.
+func (f *clusterFlags) register(cmd *cobra.Command) {
 	flags, recommended := cmd.PersistentFlags(), clientcmd.RecommendedConfigOverrideFlags("")
-	flags.StringVar(&f.rules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
+	flags.StringVar(&f.loadingRules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
 	recommended.Timeout.Default = "10s"
 	recommended.Timeout.Description = "Timeout for each request to the API server or an agent (0 for no limit)"
 	clientcmd.BindOverrideFlags(&f.overrides, flags, clientcmd.ConfigOverrideFlags{
@@ -42,16 +42,16 @@ func (f *clusterFlags) add(cmd *cobra.Command) {
 	f.completeKubeconfigNames(cmd)
 }
 
-// addNamespace registers -n on cmd and all its subcommands.
-func (f *clusterFlags) addNamespace(cmd *cobra.Command) {
+// addNamespaceFlag registers -n on cmd and all its subcommands.
+func (f *clusterFlags) addNamespaceFlag(cmd *cobra.Command) {
 	namespace := clientcmd.RecommendedContextOverrideFlags("").Namespace
 	namespace.Description = "Default namespace for pod names, for the matrix of a cluster, and for objects in manifests"
 	clientcmd.BindContextFlags(&f.overrides.Context, cmd.PersistentFlags(), clientcmd.ContextOverrideFlags{Namespace: namespace})
 	completeFlag(cmd, namespace.LongName, f.completeNamespaces)
 }
 
-func (f *clusterFlags) config() clientcmd.ClientConfig {
-	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(f.rules, &f.overrides)
+func (f *clusterFlags) clientConfig() clientcmd.ClientConfig {
+	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(f.loadingRules, &f.overrides)
 }
 
 // timeout returns the value of --request-timeout. Zero means no limit.
@@ -65,10 +65,10 @@ func (f *clusterFlags) timeout() (time.Duration, error) {
 
 // hasKubeconfig reports whether --kubeconfig is set, or the default kubeconfig defines a cluster or fails to load.
 func (f *clusterFlags) hasKubeconfig() bool {
-	if f.rules.ExplicitPath != "" {
+	if f.loadingRules.ExplicitPath != "" {
 		return true
 	}
-	config, err := f.rules.Load()
+	config, err := f.loadingRules.Load()
 	return err != nil || len(config.Clusters) > 0
 }
 
@@ -78,14 +78,14 @@ type nodeFlags struct {
 	socket string
 }
 
-func (f *nodeFlags) add(cmd *cobra.Command) {
+func (f *nodeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.local, "local", false, "Query only the agent on this node, through its socket")
 	cmd.Flags().StringVar(&f.socket, "socket", "/run/kith/agent.sock", "The `path` of the agent's socket")
 }
 
 // hasOnlyLocalAgent reports whether the agent's socket exists but no kubeconfig does. This is the case in the agent's
 // container, and on a node without a kubeconfig.
-func (f *nodeFlags) onlyLocalAgent(cluster *clusterFlags) bool {
+func (f *nodeFlags) hasOnlyLocalAgent(cluster *clusterFlags) bool {
 	if cluster.hasKubeconfig() {
 		return false
 	}
@@ -99,14 +99,14 @@ type formatFlag struct {
 	allowed []string
 }
 
-func (f *formatFlag) add(cmd *cobra.Command, known ...string) {
+func (f *formatFlag) register(cmd *cobra.Command, known ...string) {
 	f.Format, f.allowed = output.Format(known[0]), known
-	cmd.Flags().VarP(f, "output", "o", "Output `format`: "+f.choices())
+	cmd.Flags().VarP(f, "output", "o", "Output `format`: "+f.formatChoices())
 	completeFlag(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // formatChoices lists the allowed formats for messages, as in "table, json or yaml".
-func (f *formatFlag) choices() string {
+func (f *formatFlag) formatChoices() string {
 	last := len(f.allowed) - 1
 	return strings.Join(f.allowed[:last], ", ") + " or " + f.allowed[last]
 }
@@ -119,7 +119,7 @@ func (f *formatFlag) Type() string { return "format" }
 // Set selects one of the allowed formats.
 func (f *formatFlag) Set(s string) error {
 	if !slices.Contains(f.allowed, s) {
-		return fmt.Errorf("must be %s", f.choices())
+		return fmt.Errorf("must be %s", f.formatChoices())
 	}
 	f.Format = output.Format(s)
 	return nil
@@ -127,7 +127,7 @@ func (f *formatFlag) Set(s string) error {
 
 // namespace returns the namespace from -n or the kubeconfig.
 func (f *clusterFlags) namespace() (string, error) {
-	namespace, _, err := f.config().Namespace()
+	namespace, _, err := f.clientConfig().Namespace()
 	if err != nil {
 		return "", f.configError(err)
 	}
@@ -140,7 +140,7 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := f.config().ClientConfig()
+	config, err := f.clientConfig().ClientConfig()
 	if err != nil {
 		return nil, f.configError(err)
 	}
@@ -161,7 +161,7 @@ func kubeconfigError(err error) error {
 func (f *clusterFlags) configError(err error) error {
 	if clientcmd.IsEmptyConfig(err) {
 		return fmt.Errorf("no cluster is configured in %s: set --kubeconfig FILE or $KUBECONFIG",
-			strings.Join(f.rules.Precedence, ", "))
+			strings.Join(f.loadingRules.Precedence, ", "))
 	}
 	return kubeconfigError(err)
 }

@@ -20,7 +20,7 @@ type flowsFlags struct {
 	nodes        []string
 	query        flow.Query
 	since        time.Duration
-	denied       bool
+	onlyDenied   bool
 	includeTests bool
 	// relayQuery is the JSON query that a remote CLI passes in the hidden flag --asked when it runs this command in the
 	// agent's container.
@@ -52,7 +52,7 @@ Names may contain the wildcard *.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("last") {
-				f.query.Last = f.defaultLast()
+				f.query.Last = f.defaultRecordLimit()
 			}
 			f.buildQuery()
 			return c.runFlows(cmd.Context(), &f)
@@ -63,18 +63,18 @@ Names may contain the wildcard *.`,
 	flags.IntVar(&q.Last, "last", defaultLastRecords, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
 	flags.StringVar(&f.relayQuery, "asked", "", "")
 	_ = flags.MarkHidden("asked") // fails only if the flag does not exist
-	f.addFilter(cmd)
-	f.output.add(cmd, "compact", "wide", "json")
+	f.addFilterFlags(cmd)
+	f.output.register(cmd, "compact", "wide", "json")
 	cmd.AddCommand(c.topCommand(cluster))
 	return cmd
 }
 
 // addFilterFlags registers the flags that filter flow records.
-func (f *flowsFlags) addFilter(cmd *cobra.Command) {
+func (f *flowsFlags) addFilterFlags(cmd *cobra.Command) {
 	flags, q := cmd.Flags(), &f.query
 	flags.DurationVar(&f.since, "since", 0, "Show only records newer than this `duration`, such as 10m")
 	flags.StringVar((*string)(&q.Verdict), "verdict", "", "Filter by `verdict`: allowed or denied")
-	flags.BoolVar(&f.denied, "denied", false, "Show only denied flows (same as --verdict denied)")
+	flags.BoolVar(&f.onlyDenied, "denied", false, "Show only denied flows (same as --verdict denied)")
 	flags.BoolVar(&q.Audit, "audit", false, "Show only flows whose verdict would change if the policies in audit mode were enforced")
 	flags.StringVarP(&q.Namespace, "namespace", "n", "", "Filter by source or destination `namespace`")
 	flags.StringVar(&q.Pod, "pod", "", "Filter by source or destination `pod`: NAME or NS/NAME")
@@ -86,8 +86,8 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags.StringVar(&q.Policy, "policy", "", "Filter by `policy`: NAME or NS/NAME")
 	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --from, --to, --port, --protocol and --policy")
 	flags.StringSliceVar(&f.nodes, "node", nil, "Query only this `node` (repeatable)")
-	addIncludeTests(cmd, &f.includeTests)
-	f.node.add(cmd)
+	addIncludeTestsFlag(cmd, &f.includeTests)
+	f.node.register(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
 	completeFlag(cmd, "pod", f.cluster.completePods)
@@ -96,7 +96,7 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	})
 }
 
-func addIncludeTests(cmd *cobra.Command, value *bool) {
+func addIncludeTestsFlag(cmd *cobra.Command, value *bool) {
 	cmd.Flags().BoolVar(value, "include-tests", false, "Also show the flows of deleted 'kith test' namespaces")
 }
 
@@ -119,7 +119,7 @@ func (p *portNumber) Set(text string) error {
 }
 
 // defaultRecordLimit returns the record limit to use if --last is not set. Zero means no limit.
-func (f *flowsFlags) defaultLast() int {
+func (f *flowsFlags) defaultRecordLimit() int {
 	// JSON output is typically exported for other commands, which could not tell that it had been truncated.
 	if f.since > 0 || f.query.Follow || f.output.Format == "json" {
 		return 0
@@ -132,7 +132,7 @@ func (f *flowsFlags) buildQuery() {
 	if f.since > 0 {
 		f.query.Since = time.Now().Add(-f.since)
 	}
-	if f.denied {
+	if f.onlyDenied {
 		f.query.Verdict = flow.Denied
 	}
 }
@@ -156,7 +156,7 @@ func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	if !f.node.local && f.node.onlyLocalAgent(f.cluster) {
+	if !f.node.local && f.node.hasOnlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the flows of this node only.\n")
 		f.node.local = true
 	}

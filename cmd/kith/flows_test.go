@@ -47,8 +47,8 @@ func flowStreamHandler(all ...flow.Record) http.HandlerFunc {
 	}).ServeHTTP
 }
 
-func TestLocalFlowsAppliesFiltersAndValidatesFlags(t *testing.T) {
-	socket := agentSocket(t, flowStreamHandler(deniedRecord(7, "n1"), flow.Record{Time: deniedRecord(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, Cause: "c"}))
+func TestLocalFlowsCommandAppliesFiltersAndValidatesFlags(t *testing.T) {
+	socket := startFakeAgent(t, flowStreamHandler(deniedRecord(7, "n1"), flow.Record{Time: deniedRecord(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, Cause: "c"}))
 	for _, tt := range []struct {
 		args           string
 		code           int
@@ -88,7 +88,7 @@ func TestLocalFlowsAppliesFiltersAndValidatesFlags(t *testing.T) {
 // TestFollowExitsCleanlyOnInterruptOrDisconnect checks that `kith flows --follow` exits without an error on Ctrl-C. The
 // relay process (`kith flows --asked`) in the agent's container must also exit cleanly when the remote CLI disconnects.
 func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
-	socket := agentSocket(t, flowStreamHandler(deniedRecord(7, "n1")))
+	socket := startFakeAgent(t, flowStreamHandler(deniedRecord(7, "n1")))
 	ctx, cancel := context.WithCancel(t.Context())
 	in, end := io.Pipe()
 	for name, c := range map[string]struct {
@@ -101,11 +101,11 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 		var errors bytes.Buffer
 		out, lines := io.Pipe()
 		code := make(chan int)
-		under := ctx
+		runCtx := ctx
 		if name != "Ctrl-C" {
-			under = t.Context()
+			runCtx = t.Context()
 		}
-		go func() { code <- console{name: "kith", out: lines, err: &errors, in: in}.run(under, c.args) }()
+		go func() { code <- console{name: "kith", out: lines, err: &errors, in: in}.run(runCtx, c.args) }()
 		for text := make([]byte, 4096); ; {
 			if n, err := out.Read(text); err != nil || bytes.Contains(text[:n], []byte("db-0")) {
 				break
@@ -121,11 +121,11 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 
 // TestFlowsCommandReportsUnresponsiveNodes checks that the output mentions each node whose agent cannot be queried, and
 // that the exit code is then non-zero.
-func TestFlowsReportsUnresponsiveNodes(t *testing.T) {
+func TestFlowsCommandReportsUnresponsiveNodes(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusForbidden, map[string]any{
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},
 		"/api/v1/namespaces/kith-system/pods":                  corev1.PodList{Items: []corev1.Pod{agentPod("kith-a", "n1", 1, runningState)}},
-		"/api/v1/nodes":                                        corev1.NodeList{Items: []corev1.Node{*apiNode("n1"), *apiNode("n3")}},
+		"/api/v1/nodes":                                        corev1.NodeList{Items: []corev1.Node{*nodeNamed("n1"), *nodeNamed("n3")}},
 	})
 	code, _, stderr := runKith(t, "flows", "--kubeconfig", kubeconfig)
 	for _, want := range []string{"n1 is not responding: exec in pod kith-a: ", "n3 is not responding: there is no pod of DaemonSet kith-system/kith on this node"} {
@@ -141,7 +141,7 @@ func TestFlowsReportsUnresponsiveNodes(t *testing.T) {
 	}
 }
 
-func apiNode(name string) *corev1.Node {
+func nodeNamed(name string) *corev1.Node {
 	n := &corev1.Node{}
 	n.Name = name
 	return n
@@ -161,7 +161,7 @@ func TestFlowsTopSortsByCountAndGroupsWorkloads(t *testing.T) {
 	often.Source = flow.Party{Address: netip.MustParseAddr("fd00::1")}
 	often.Why = &flow.Why{Policy: "no-db"}
 	allowed.Verdict, allowed.Count = flow.Allowed, 100
-	socket := agentSocket(t, flowStreamHandler(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
+	socket := startFakeAgent(t, flowStreamHandler(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
 	for args, want := range map[string]string{
 		"":                     `7 \[fd00::1\] data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress by no-db 3 shop/Deployment/web data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress: no rule of data/default-deny allows it`,
 		"--most 1":             `7 \S+ data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress by no-db`,

@@ -39,7 +39,7 @@ policy. By default, only denied flows are counted. The exit code is 1 if an agen
 	}
 	cmd.Flags().IntVar(&limit, "limit", defaultTopRows, "Maximum `number` of rows to show (0 for no limit)")
 	addAlias(cmd, "most", "limit")
-	f.addFilter(cmd)
-	f.output.add(cmd, "table", "json")
+	f.addFilterFlags(cmd)
+	f.output.register(cmd, "table", "json")
 	return cmd
 }

@@ -19,30 +19,30 @@ import (
 
 // setupFlags are shared by the commands that install, check and remove Kith.
 type setupFlags struct {
-	cluster     *clusterFlags
-	image       string
-	pullSecrets []string
-	config      string
-	timeout     time.Duration
-	yes         bool
+	cluster          *clusterFlags
+	image            string
+	pullSecrets      []string
+	configFile       string
+	timeout          time.Duration
+	skipConfirmation bool
 }
 
-func (f *setupFlags) addSettings(cmd *cobra.Command) {
+func (f *setupFlags) addSettingsFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.image, "image", "", "Kith's `image` (default: the installed one, or that of this CLI's release)")
 	flags.StringSliceVar(&f.pullSecrets, "image-pull-secret", nil, "`Secrets` in kith-system with credentials for the image's registry")
-	flags.StringVar(&f.config, "config", "", "The agent's configuration `file` (default: the installed configuration)")
+	flags.StringVar(&f.configFile, "config", "", "The agent's configuration `file` (default: the installed configuration)")
 	completeFlag(cmd, "image", cobra.NoFileCompletions)
 	completeFlag(cmd, "image-pull-secret", cobra.NoFileCompletions)
 }
 
-func (f *setupFlags) addTimeout(cmd *cobra.Command) {
+func (f *setupFlags) addTimeoutFlag(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Minute, "How long to wait for each step that starts or stops pods")
 	completeFlag(cmd, "timeout", cobra.NoFileCompletions)
 }
 
-func (f *setupFlags) addYes(cmd *cobra.Command) {
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation")
+func (f *setupFlags) addYesFlag(cmd *cobra.Command) {
+	cmd.Flags().BoolVarP(&f.skipConfirmation, "yes", "y", false, "Do not ask for confirmation")
 }
 
 // clusterSetup holds what the install, uninstall and migrate commands work with: the installer, the cluster's current
@@ -50,18 +50,18 @@ func (f *setupFlags) addYes(cmd *cobra.Command) {
 type clusterSetup struct {
 	install.Installer
 	current install.Current
-	wanted  install.Settings
+	desired install.Settings
 }
 
 // imageReferencePattern matches a container image reference. The pattern is deliberately loose, because the container
 // runtime does the full validation.
-var imageReference = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
+var imageReferencePattern = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
 
 func (c console) loadSetup(ctx context.Context, f *setupFlags) (s clusterSetup, err error) {
 	if f.timeout <= 0 {
 		return s, fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
 	}
-	if f.image != "" && (!imageReference.MatchString(f.image) || strings.Contains(f.image, "://")) {
+	if f.image != "" && (!imageReferencePattern.MatchString(f.image) || strings.Contains(f.image, "://")) {
 		return s, fmt.Errorf("--image %q: must be an image reference such as registry.example.com/kith:TAG", f.image)
 	}
 	config, err := f.readConfig()
@@ -75,31 +75,31 @@ func (c console) loadSetup(ctx context.Context, f *setupFlags) (s clusterSetup, 
 	if s.current, err = install.Read(ctx, s.Client); err != nil {
 		return s, err
 	}
-	s.wanted = install.Settings{Image: s.current.Image, Config: s.current.Config}
-	s.wanted.Image.Name = cmp.Or(f.image, s.current.Image.Name, releaseImage(), install.ManifestImage())
+	s.desired = install.Settings{Image: s.current.Image, Config: s.current.Config}
+	s.desired.Image.Name = cmp.Or(f.image, s.current.Image.Name, releaseImage(), install.ManifestImage())
 	if f.pullSecrets != nil {
-		s.wanted.Image.PullSecrets = f.pullSecrets
+		s.desired.Image.PullSecrets = f.pullSecrets
 	}
-	if f.config != "" {
-		s.wanted.Config = config
+	if f.configFile != "" {
+		s.desired.Config = config
 	}
 	return s, nil
 }
 
 func (f *setupFlags) readConfig() (string, error) {
-	if f.config == "" {
+	if f.configFile == "" {
 		return "", nil
 	}
-	text, err := input.ReadFile(f.config, 1<<20)
+	text, err := input.ReadFile(f.configFile, 1<<20)
 	if err != nil {
 		return "", fmt.Errorf("--config: %w", err)
 	}
-	return install.CheckConfig(f.config, text)
+	return install.CheckConfig(f.configFile, text)
 }
 
 // confirm asks the user for confirmation on standard input, unless --yes is set.
 func (c console) confirm(ctx context.Context, f *setupFlags) error {
-	if f.yes {
+	if f.skipConfirmation {
 		return nil
 	}
 	fmt.Fprint(c.out, "Continue? [y/N] ")
@@ -131,8 +131,8 @@ func asExitFailure(err error) error {
 	return exitError{exitNotReady, err}
 }
 
-func (s clusterSetup) preflight(ctx context.Context) (preflight.Report, error) {
-	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.wanted.Image, Config: s.wanted.Config, Timeout: s.Wait})
+func (s clusterSetup) runPreflight(ctx context.Context) (preflight.Report, error) {
+	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.desired.Image, Config: s.desired.Config, Timeout: s.Wait})
 }
 
 // preflightCommand returns the `kith preflight` command.
@@ -154,8 +154,8 @@ The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(c.err, "Checking the cluster with image %s.\n", s.wanted.Image.Name)
-			report, err := s.preflight(cmd.Context())
+			fmt.Fprintf(c.err, "Checking the cluster with image %s.\n", s.desired.Image.Name)
+			report, err := s.runPreflight(cmd.Context())
 			if err == nil && output.Structured() {
 				err = output.Write(c.out, report)
 			} else if err == nil {
@@ -167,9 +167,9 @@ The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 
 			return err
 		},
 	}
-	f.addSettings(cmd)
-	f.addTimeout(cmd)
-	output.add(cmd, "text", "json", "yaml")
+	f.addSettingsFlags(cmd)
+	f.addTimeoutFlag(cmd)
+	output.register(cmd, "text", "json", "yaml")
 	return cmd
 }
 
@@ -200,14 +200,14 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 			}
 			// Without --image, a released CLI upgrades the cluster to the image of the CLI's own release. A cluster
 			// that pulls from another repository, such as a mirror, keeps its image.
-			if release := releaseImage(); f.image == "" && release != "" && install.Repository(release) == install.Repository(s.wanted.Image.Name) {
-				s.wanted.Image.Name = release
+			if release := releaseImage(); f.image == "" && release != "" && install.Repository(release) == install.Repository(s.desired.Image.Name) {
+				s.desired.Image.Name = release
 			}
 			return asExitFailure(s.install(cmd.Context(), f))
 		},
 	}
-	f.addSettings(cmd)
-	f.addTimeout(cmd)
+	f.addSettingsFlags(cmd)
+	f.addTimeoutFlag(cmd)
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the manifests, without running the preflight or changing the cluster")
 	cmd.Flags().BoolVar(&f.skipPreflight, "skip-preflight", false, "Do not run the preflight checks")
 	return cmd
@@ -221,15 +221,15 @@ func (s clusterSetup) install(ctx context.Context, f installFlags) error {
 		return errors.New("a migration is in progress: kith migrate accepts the same settings until kith migrate finish")
 	}
 	if f.dryRun {
-		objects, err := install.Render(s.wanted)
+		objects, err := install.Render(s.desired)
 		if err != nil {
 			return err
 		}
 		return install.Print(s.Out, objects)
 	}
 	if !f.skipPreflight {
-		s.Printf("Checking the cluster with image %s.", s.wanted.Image.Name)
-		report, err := s.preflight(ctx)
+		s.Printf("Checking the cluster with image %s.", s.desired.Image.Name)
+		report, err := s.runPreflight(ctx)
 		if err != nil {
 			return err
 		}
@@ -237,7 +237,7 @@ func (s clusterSetup) install(ctx context.Context, f installFlags) error {
 			return errors.New("the preflight failed, and nothing was changed")
 		}
 	}
-	if err := s.Install(ctx, s.current, s.wanted); err != nil {
+	if err := s.Install(ctx, s.current, s.desired); err != nil {
 		return err
 	}
 	s.Printf("Kith is ready. To verify the pod network, run: kith test")
@@ -266,11 +266,11 @@ helm uninstall, pass the image and the configuration that they used.`,
 			}
 			warning, remove := uninstallWarning, s.Uninstall
 			if cleanup {
-				warning, remove = cleanupWarning, func(ctx context.Context) error { return s.Purge(ctx, s.wanted) }
+				warning, remove = cleanupWarning, func(ctx context.Context) error { return s.Purge(ctx, s.desired) }
 			} else if !s.current.Installed {
 				warning = "Kith has no agents in this cluster. This deletes any other objects that are left of its manifests."
 			}
-			if err := s.canUninstall(); err != nil {
+			if err := s.checkCanUninstall(); err != nil {
 				return asExitFailure(err)
 			}
 			s.Printf("%s", warning)
@@ -281,9 +281,9 @@ helm uninstall, pass the image and the configuration that they used.`,
 		},
 	}
 	cmd.Flags().BoolVar(&cleanup, "cleanup", false, "Also remove everything that Kith left on the nodes and Node objects")
-	f.addSettings(cmd)
-	f.addTimeout(cmd)
-	f.addYes(cmd)
+	f.addSettingsFlags(cmd)
+	f.addTimeoutFlag(cmd)
+	f.addYesFlag(cmd)
 	return cmd
 }
 
@@ -294,9 +294,9 @@ const (
 		"POLICY ENFORCEMENT ENDS, and all pods that use Kith lose their network until another CNI plugin recreates them."
 )
 
-func (s clusterSetup) canUninstall() error {
+func (s clusterSetup) checkCanUninstall() error {
 	if s.current.Migrating {
 		return errors.New("a migration is in progress: run kith migrate rollback, or kith migrate finish first")
 	}
-	return s.current.CheckNotHelmManaged("run helm uninstall, and then kith uninstall --cleanup --image " + s.wanted.Image.Name)
+	return s.current.CheckNotHelmManaged("run helm uninstall, and then kith uninstall --cleanup --image " + s.desired.Image.Name)
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSetupRejectsBadInput(t *testing.T) {
+func TestInstallationCommandsRejectInvalidInput(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "kith.yaml")
 	if err := os.WriteFile(config, []byte("logLevel: info\nwireguard: {port: 0}\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestSetupRejectsBadInput(t *testing.T) {
 	}
 }
 
-func TestConfirmAcceptsOnlyYes(t *testing.T) {
+func TestConfirmationPromptAcceptsOnlyYes(t *testing.T) {
 	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "": false, "yesterday\n": false} {
 		c := console{out: io.Discard, in: strings.NewReader(answer)}
 		if err := c.confirm(t.Context(), &setupFlags{}); (err == nil) != want {
@@ -36,11 +36,11 @@ func TestConfirmAcceptsOnlyYes(t *testing.T) {
 	}
 }
 
-func TestOnlyReleasesHaveAnImage(t *testing.T) {
+func TestOnlyReleaseVersionsHavePublishedImage(t *testing.T) {
 	for version, want := range map[string]bool{
 		"v0.2.0": true, "v1.0.0-rc.1": true, "v0.2.0-0123456789ab": false, "v0.0.0-20260101000000-0123456789ab": false, "v0.2.0+dirty": false,
 	} {
-		if releaseVersion.MatchString(version) != want {
+		if releaseVersionPattern.MatchString(version) != want {
 			t.Errorf("%s: want %v", version, want)
 		}
 	}

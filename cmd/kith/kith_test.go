@@ -47,7 +47,7 @@ func runKith(t *testing.T, args ...string) (code int, stdout, stderr string) {
 }
 
 // startFakeAgent serves h on a Unix socket, as the agent does, and returns the socket's path.
-func agentSocket(t *testing.T, h http.HandlerFunc) string {
+func startFakeAgent(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith")
 	if err != nil {
@@ -75,15 +75,15 @@ func statusHandler(r agentapi.Report) http.HandlerFunc {
 	}
 }
 
-func TestLocalStatusOutputAndExitCodes(t *testing.T) {
+func TestLocalStatusReflectsAgentHealthInOutputAndExitCode(t *testing.T) {
 	unready := healthyReport("n2")
 	unready.Ready, unready.Reasons = false, []string{"waits for policies"}
-	ready, waiting := agentSocket(t, statusHandler(healthyReport("n1"))), agentSocket(t, statusHandler(unready))
+	ready, waiting := startFakeAgent(t, statusHandler(healthyReport("n1"))), startFakeAgent(t, statusHandler(unready))
 	conflict := healthyReport("n3")
 	conflict.Diagnostics = []agentapi.Problem{{Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError, Detail: "a route"}}
-	faulty := agentSocket(t, statusHandler(conflict))
-	broken := agentSocket(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })
-	hanging := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	faulty := startFakeAgent(t, statusHandler(conflict))
+	broken := startFakeAgent(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })
+	hanging := startFakeAgent(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	tests := []struct {
 		name           string
 		args           string
@@ -205,12 +205,12 @@ func TestStatusExplainsUnresponsiveNodes(t *testing.T) {
 
 // fakeAPIServer starts an API server that returns responses[path] as JSON, and the HTTP status fallbackStatus for any
 // other path. It returns the path of a kubeconfig for that server.
-func fakeAPIServer(t *testing.T, otherwise int, responses map[string]any) string {
+func fakeAPIServer(t *testing.T, fallbackStatus int, responses map[string]any) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		response, ok := responses[r.URL.Path]
 		if !ok {
-			http.Error(w, "not here", otherwise)
+			http.Error(w, "not here", fallbackStatus)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -253,7 +253,7 @@ func TestAgentsAreFoundInAnotherNamespace(t *testing.T) {
 	}
 }
 
-func TestMissingKubeconfigErrorListsSearchedPaths(t *testing.T) {
+func TestErrorForMissingKubeconfigIncludesSearchedPaths(t *testing.T) {
 	code, _, stderr := runKith(t, "status")
 	if code != exitUsage || !strings.Contains(stderr, "/absent: set --kubeconfig FILE or $KUBECONFIG") {
 		t.Errorf("code %d\n%s", code, stderr)
@@ -262,7 +262,7 @@ func TestMissingKubeconfigErrorListsSearchedPaths(t *testing.T) {
 
 // startShopCluster starts a fake API server with the namespaces shop and den, a pod in each, and a default-deny policy
 // in shop. It returns the path of a kubeconfig for that server.
-func shopCluster(t *testing.T) (kubeconfig string) {
+func startShopCluster(t *testing.T) (kubeconfig string) {
 	t.Helper()
 	space := func(name string) corev1.Namespace { return corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}} }
 	in := func(namespace, name, address string) corev1.Pod {

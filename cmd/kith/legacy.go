@@ -9,7 +9,7 @@ import (
 
 // rewriteLegacyArgs translates command lines written for the first release, which used Go's flag package, into cobra's
 // syntax. It handles long flags with one dash (-local), short flags with two (--o), and `policy help`.
-func legacyArgs(root *cobra.Command, args []string) []string {
+func rewriteLegacyArgs(root *cobra.Command, args []string) []string {
 	args = append([]string{}, args...) // must not be nil, or cobra would read os.Args
 	cmd, _, err := root.Find(args)
 	if err != nil {

@@ -12,14 +12,14 @@ import (
 // TestFirstReleaseCommandLinesStillWork runs every command and flag of the first release (commit 81b3b15), spelling
 // each flag both with one dash and with two.
 func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
-	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
+	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == agentapi.RotatePath {
 			_ = json.NewEncoder(w).Encode(agentapi.Rotation{Generation: 7})
 			return
 		}
 		statusHandler(healthyReport("n1"))(w, r)
 	})
-	hanging := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	hanging := startFakeAgent(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	kube := " -kubeconfig " + fakeAPIServer(t, http.StatusForbidden, nil) + " -context c -timeout 1m"
 	const file = "testdata/offline/shop.yaml"
 	for _, tt := range []struct {
@@ -56,9 +56,9 @@ func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
 
 // TestLegacyRewriteLeavesValuesAndOperandsUnchanged checks that flag values, operands and combined short flags are not
 // rewritten.
-func TestLegacyArgsKeepsValues(t *testing.T) {
+func TestLegacyRewriteLeavesValuesAndOperandsUnchanged(t *testing.T) {
 	for _, line := range []string{"status --socket -local", "status -ojson", "policy matrix -f - -- -from", "policy matrix -f -to", "why local o", "status -é"} {
-		if got := strings.Join(legacyArgs(console{name: "kith"}.rootCommand(), strings.Fields(line)), " "); got != line {
+		if got := strings.Join(rewriteLegacyArgs(console{name: "kith"}.rootCommand(), strings.Fields(line)), " "); got != line {
 			t.Errorf("%q became %q", line, got)
 		}
 	}

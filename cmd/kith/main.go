@@ -61,7 +61,7 @@ func programName(arg0 string) string {
 // run runs a command and returns its exit code.
 func (c console) run(ctx context.Context, args []string) int {
 	root := c.rootCommand()
-	root.SetArgs(legacyArgs(root, args))
+	root.SetArgs(rewriteLegacyArgs(root, args))
 	cmd, err := root.ExecuteContextC(ctx)
 	return c.reportError(cmd, err)
 }

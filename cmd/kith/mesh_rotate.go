@@ -42,16 +42,16 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 			return err
 		},
 	}
-	node.add(cmd)
+	node.register(cmd)
 	f.addLegacyTimeout(cmd)
-	output.add(cmd, "text", "json", "yaml")
+	output.register(cmd, "text", "json", "yaml")
 	return cmd
 }
 
 // requestRotation asks one agent to rotate its WireGuard keys. The other agents see that agent's new key generation,
 // and then rotate their keys too.
 func requestRotation(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rotation, error) {
-	if node.local || node.onlyLocalAgent(f) {
+	if node.local || node.hasOnlyLocalAgent(f) {
 		timeout, err := f.timeout()
 		if err != nil {
 			return agentapi.Rotation{}, err

@@ -36,8 +36,8 @@ If the command fails or is interrupted, run it again to resume.`,
 			"migrate                                                    # resume, with all other nodes",
 		),
 	})
-	f.addSettings(cmd)
-	f.addNodes(cmd)
+	f.addSettingsFlags(cmd)
+	f.addNodeFlags(cmd)
 	rollback := c.withMigrationAction(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Rollback(ctx) }, &cobra.Command{
 		Use:   "rollback",
 		Short: "Return migrated nodes to the previous CNI plugin",
@@ -45,7 +45,7 @@ If the command fails or is interrupted, run it again to resume.`,
 plugin must still be running.`,
 		Example: c.examples("migrate rollback", "migrate rollback --node worker-1"),
 	})
-	f.addNodes(rollback)
+	f.addNodeFlags(rollback)
 	cmd.AddCommand(rollback, c.withMigrationAction(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Finish(ctx) }, &cobra.Command{
 		Use:   "finish",
 		Short: "Remove what is left of the previous CNI plugin",
@@ -56,7 +56,7 @@ firewall rules and configuration from the nodes, and restart the agents without 
 	return cmd
 }
 
-func (f *migrateFlags) addNodes(cmd *cobra.Command) {
+func (f *migrateFlags) addNodeFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.options.Only, "node", nil, "Change only these `nodes`, in this order")
 	flags.BoolVar(&f.options.Force, "force", false, "Also evict pods that no controller recreates")
@@ -84,13 +84,13 @@ func (c console) withMigrationAction(f *migrateFlags, run func(context.Context, 
 			}
 			return c.confirm(cmd.Context(), &f.setupFlags)
 		}
-		if err := run(cmd.Context(), m, s.wanted); !errors.Is(err, errDryRun) {
+		if err := run(cmd.Context(), m, s.desired); !errors.Is(err, errDryRun) {
 			return asExitFailure(err)
 		}
 		return nil
 	}
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the plan and stop")
-	f.addTimeout(cmd)
-	f.addYes(cmd)
+	f.addTimeoutFlag(cmd)
+	f.addYesFlag(cmd)
 	return cmd
 }

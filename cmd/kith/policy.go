@@ -23,7 +23,7 @@ func (c console) policyCommand(f *clusterFlags) *cobra.Command {
 		Long: "Evaluate network policies and preview changes to them. With -f, matrix and check read manifests and do not contact a\n" +
 			"cluster. Without -f, they read the cluster of the current kubeconfig context.",
 	}, c.policyMatrixCommand(f), c.policyCheckCommand(f), c.policyDiffCommand(f), c.policyDryRunCommand(f), c.policyApplyCommand(f))
-	f.addNamespace(cmd)
+	f.addNamespaceFlag(cmd)
 	cmd.AddCommand(c.policySuggestCommand(f), c.policyConvertCommand(f))
 	return cmd
 }
@@ -41,10 +41,10 @@ const defaultPodCIDRs = "10.244.0.0/16"
 
 const filenameHelp = "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file"
 
-func (f *objectFlags) add(cmd *cobra.Command, outputs ...string) {
+func (f *objectFlags) register(cmd *cobra.Command, outputs ...string) {
 	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, filenameHelp)
 	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", defaultPodCIDRs, "`CIDR` for the placeholder IPs of pods without status.podIP; one per IP family, comma-separated")
-	f.output.add(cmd, outputs...)
+	f.output.register(cmd, outputs...)
 	cmd.Args = f.addFileArgs
 }
 

@@ -27,7 +27,7 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 		),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyCheck(cmd.Context(), f) },
 	}
-	f.add(cmd, "table", "json", "yaml")
+	f.register(cmd, "table", "json", "yaml")
 	cmd.Flags().StringVar(&f.From, "from", "", "Source `pod` (NS/POD) or IP")
 	cmd.Flags().StringVar(&f.To, "to", "", "Destination `pod` (NS/POD) or IP")
 	cmd.Flags().Var(&f.Ports, "port", "Destination `port`, such as 80/TCP")

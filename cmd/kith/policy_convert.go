@@ -14,8 +14,8 @@ import (
 
 type convertFlags struct {
 	convert.Options
-	source  manifest.Source
-	partial bool
+	source       manifest.Source
+	allowPartial bool
 }
 
 // policyConvertCommand returns the `kith policy convert` command.
@@ -55,7 +55,7 @@ func (c console) policyConvertCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().Func("node-cidr", "`CIDRs` or IPs that contain all nodes and no other hosts", networks(&f.Nodes))
 	cmd.Flags().Func("api-server", "The API server's endpoint `IPs` (not its ClusterIP), for the kube-apiserver entity", networks(&f.APIServers))
 	cmd.Flags().BoolVar(&f.AdminAccept, "admin-accept", false, "Convert toFQDNs to Admin-tier Accept rules, which override NetworkPolicies")
-	cmd.Flags().BoolVar(&f.partial, "partial", false, "Print the other policies even if some are not convertible; the result may allow more traffic")
+	cmd.Flags().BoolVar(&f.allowPartial, "partial", false, "Print the other policies even if some are not convertible; the result may allow more traffic")
 	return cmd
 }
 
@@ -70,7 +70,7 @@ func (c console) convertPolicies(f convertFlags) error {
 	r.Explain(c.err)
 	if r.Status == convert.NotConvertible {
 		fmt.Fprintln(c.err, "warning: without the policies that are not convertible, the others may allow more traffic; they are printed only with --partial")
-		if !f.partial {
+		if !f.allowPartial {
 			return exitError{code: exitDifferent}
 		}
 	}

@@ -18,8 +18,8 @@ import (
 // diffFlags are the flags of `kith policy diff`.
 type diffFlags struct {
 	objectFlags
-	live  bool
-	flows string
+	useLiveCluster bool
+	flowsFile      string
 }
 
 // policyDiffCommand returns the `kith policy diff` command.
@@ -39,10 +39,10 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 		),
 		RunE: func(cmd *cobra.Command, args []string) error { return c.runPolicyDiff(cmd.Context(), &f, args) },
 	}
-	f.add(cmd, "text", "markdown", "json", "yaml")
+	f.register(cmd, "text", "markdown", "json", "yaml")
 	cmd.Flags().Lookup("filename").Usage = "Manifests that both versions share, such as workloads: a `file`, a directory or -; repeatable"
-	cmd.Flags().BoolVar(&f.live, "live", false, "Add the cluster's pods, namespaces and nodes to both versions")
-	cmd.Flags().StringVar(&f.flows, "flows", "", "Count the affected connections in a `file` written by kith flows -o json (at most 512 MiB)")
+	cmd.Flags().BoolVar(&f.useLiveCluster, "live", false, "Add the cluster's pods, namespaces and nodes to both versions")
+	cmd.Flags().StringVar(&f.flowsFile, "flows", "", "Count the affected connections in a `file` written by kith flows -o json (at most 512 MiB)")
 	cmd.Args = cobra.ArbitraryArgs
 	return cmd
 }
@@ -51,7 +51,7 @@ func (c console) runPolicyDiff(ctx context.Context, f *diffFlags, args []string)
 	if len(args) != 2 {
 		return fmt.Errorf("specify two versions, OLD and NEW, got %q", args)
 	}
-	o := impact.DiffOptions{Old: args[0], New: args[1], Flows: f.flows}
+	o := impact.DiffOptions{Old: args[0], New: args[1], Flows: f.flowsFile}
 	if o.Old == "-" && o.New == "-" || slices.Contains(args, "-") && slices.Contains(f.files, "-") {
 		return errors.New("only one of OLD, NEW and -f can be standard input")
 	}
@@ -82,7 +82,7 @@ func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Sou
 	if err := checkNamespace(s.Namespace); err != nil {
 		return s, err
 	}
-	if s.PodCIDRs, err = f.parsePodCIDRs(); err != nil || !f.live {
+	if s.PodCIDRs, err = f.parsePodCIDRs(); err != nil || !f.useLiveCluster {
 		return s, err
 	}
 	k, err := f.cluster.connect()

@@ -134,7 +134,7 @@ func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 }
 
 // TestPolicyDiffReadsInputFromPipes checks that standard input and process substitution give the same result as files.
-func TestDiffReadsPipes(t *testing.T) {
+func TestPolicyDiffReadsInputFromPipes(t *testing.T) {
 	writeLabFiles(t)
 	pipe := func(name string) *os.File {
 		text, err := os.ReadFile(name)

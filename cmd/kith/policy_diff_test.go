@@ -110,7 +110,7 @@ func TestPolicyDiffReadsGitRevisions(t *testing.T) {
 
 // writeFlowsFile writes a file with extraRecords, followed by flow records between the pods den/thief and shop/api. It
 // returns the file's path.
-func writeFlowsFile(t *testing.T, more ...flow.Record) string {
+func writeFlowsFile(t *testing.T, extraRecords ...flow.Record) string {
 	t.Helper()
 	record := func(end flow.End, verdict flow.Verdict, from, address string) flow.Record {
 		return flow.Record{
@@ -128,7 +128,7 @@ func writeFlowsFile(t *testing.T, more ...flow.Record) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = out.Close() }()
-	for _, r := range append(more, record(flow.Egress, flow.Allowed, "thief", "10.244.1.2"), record(flow.Ingress, flow.Denied, "thief", "10.244.1.2"), back) {
+	for _, r := range append(extraRecords, record(flow.Egress, flow.Allowed, "thief", "10.244.1.2"), record(flow.Ingress, flow.Denied, "thief", "10.244.1.2"), back) {
 		if err := json.NewEncoder(out).Encode(r); err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +139,7 @@ func writeFlowsFile(t *testing.T, more ...flow.Record) string {
 // TestDryRunReportsAffectedConnections checks `kith policy dry-run` with a cluster's objects and a file of recorded
 // flows.
 func TestDryRunReportsAffectedConnections(t *testing.T) {
-	kubeconfig := shopCluster(t)
+	kubeconfig := startShopCluster(t)
 	file := filepath.Join(t.TempDir(), "policy.yaml")
 	policy := networkingv1.NetworkPolicy{
 		TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"}, ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "no-way-out"},
@@ -187,7 +187,7 @@ func TestDryRunIsInconclusiveWithUnresponsiveNode(t *testing.T) {
 	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 	kubeconfig := fakeAPIServer(t, http.StatusNotFound, map[string]any{
 		"/api/v1/namespaces": corev1.NamespaceList{TypeMeta: list("NamespaceList")},
-		"/api/v1/nodes":      corev1.NodeList{TypeMeta: list("NodeList"), Items: []corev1.Node{*apiNode("n1")}},
+		"/api/v1/nodes":      corev1.NodeList{TypeMeta: list("NodeList"), Items: []corev1.Node{*nodeNamed("n1")}},
 		"/api/v1/pods":       corev1.PodList{TypeMeta: list("PodList")},
 		"/apis/networking.k8s.io/v1/networkpolicies": networkingv1.NetworkPolicyList{
 			TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicyList"},
@@ -205,7 +205,7 @@ func TestDryRunIsInconclusiveWithUnresponsiveNode(t *testing.T) {
 // TestPolicyDiffTakesPodsFromClusterOrStdin checks that --live uses the cluster's pods but not its policies, and that
 // shared objects can come from standard input.
 func TestPolicyDiffTakesPodsFromClusterOrStdin(t *testing.T) {
-	kubeconfig := shopCluster(t)
+	kubeconfig := startShopCluster(t)
 	t.Chdir("testdata/diff")
 	const want = "shop/api\n  - from all pods, 0.0.0.0/0: all ports\n"
 	closed := filepath.Join(t.TempDir(), "closed.yaml")

@@ -18,7 +18,7 @@ import (
 type dryRunFlags struct {
 	objectFlags
 	flowSourceFlags
-	deleted []string
+	policiesToDelete []string
 }
 
 // policyDryRunCommand returns the `kith policy dry-run` command.
@@ -37,14 +37,14 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 		),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyDryRun(cmd.Context(), &f) },
 	}
-	f.objectFlags.add(cmd, "text", "json", "yaml")
-	f.flowSourceFlags.add(cmd)
-	cmd.Flags().StringArrayVar(&f.deleted, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
+	f.objectFlags.register(cmd, "text", "json", "yaml")
+	f.flowSourceFlags.register(cmd)
+	cmd.Flags().StringArrayVar(&f.policiesToDelete, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
 	return cmd
 }
 
 func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
-	if len(f.files)+len(f.deleted) == 0 {
+	if len(f.files)+len(f.policiesToDelete) == 0 {
 		return errors.New("specify policies to apply with -f, or policies to delete with --delete")
 	}
 	if err := f.validate(); err != nil {
@@ -54,7 +54,7 @@ func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if err != nil {
 		return err
 	}
-	p := impact.Proposal{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.deleted}
+	p := impact.Proposal{Apply: manifest.Source{Paths: f.files, Stdin: os.Stdin}, Delete: f.policiesToDelete}
 	if p.Apply.Namespace, err = f.cluster.namespace(); err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 // TestPolicyCommandsReadClusterWithoutFiles checks that, without -f, the commands use the cluster's objects, and that
 // -n and -A select pods as in kubectl.
 func TestPolicyCommandsReadClusterWithoutFiles(t *testing.T) {
-	kubeconfig := shopCluster(t)
+	kubeconfig := startShopCluster(t)
 	for _, tt := range []struct {
 		args, want string
 		code       int

@@ -31,7 +31,7 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 		),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyMatrix(cmd.Context(), &f) },
 	}
-	f.add(cmd, "table", "list", "json", "yaml")
+	f.register(cmd, "table", "list", "json", "yaml")
 	cmd.Flags().BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "Include the pods of all namespaces (the default with -f)")
 	cmd.Flags().Var(&f.From, "from", "Source "+selectorHelp)
 	cmd.Flags().Var(&f.To, "to", "Destination "+selectorHelp)

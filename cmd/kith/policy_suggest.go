@@ -46,8 +46,8 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 			return c.suggestPolicies(cmd.Context(), &f)
 		},
 	}
-	f.objectFlags.add(cmd, "yaml", "json")
-	f.flowSourceFlags.add(cmd)
+	f.objectFlags.register(cmd, "yaml", "json")
+	f.flowSourceFlags.register(cmd)
 	cmd.Args = nil // positional arguments are workloads here, not files
 	cmd.ValidArgsFunction = cluster.completeNamespaces
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")

@@ -12,7 +12,7 @@ import (
 
 // TestPolicyMatrixAndCheckOutputsMatchGolden checks the output and exit codes of `kith policy matrix` and `kith policy
 // check`.
-func TestMatrixAndCheckMatchGolden(t *testing.T) {
+func TestPolicyMatrixAndCheckOutputsMatchGolden(t *testing.T) {
 	tests := []struct{ name, args string }{
 		{"matrix", "matrix -f shop.yaml"},
 		{"matrix-ports", "matrix -f shop.yaml --ports 8080/TCP,53/UDP,80"},
@@ -68,7 +68,7 @@ func TestMatrixAndCheckMatchGolden(t *testing.T) {
 
 // TestMatrixOutputIsAcceptedAsExpectFile checks that the output of -o list and -o json can be passed to --expect, which
 // then finds no differences.
-func TestMatrixOutputRoundTripsThroughExpect(t *testing.T) {
+func TestMatrixOutputIsAcceptedAsExpectFile(t *testing.T) {
 	for _, manifest := range []string{"testdata/offline/shop.yaml", "testdata/offline/dual.yaml"} {
 		for _, format := range []string{"list", "json"} {
 			_, stdout, _ := runKith(t, "policy", "matrix", "-f", manifest, "--ports", "80,8080,53/UDP", "-o", format)
@@ -155,7 +155,7 @@ type fullDiskWriter struct{}
 func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // TestCommandFailsIfOutputCannotBeWritten runs the policy commands with an output that reports a full disk.
-func TestWriteErrorFailsCommand(t *testing.T) {
+func TestCommandFailsIfOutputCannotBeWritten(t *testing.T) {
 	for _, args := range []string{
 		"matrix -f testdata/offline/shop.yaml", "matrix -f testdata/offline/shop.yaml -o list", "matrix -f testdata/offline/shop.yaml -o json",
 		"matrix -f testdata/offline/shop.yaml --expect testdata/offline/expected.txt", "matrix -f ../../examples/policies.yaml -o json",

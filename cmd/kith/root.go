@@ -43,7 +43,7 @@ func (c console) rootCommand() *cobra.Command {
 	root.SetErr(c.err)
 	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
-	f.add(root)
+	f.register(root)
 	addLegacyVersion(root)
 	return root
 }

@@ -62,16 +62,16 @@ cannot reach another one, or the gossip port is blocked. It is 2 if the agents c
 	cmd.Flags().BoolVar(&f.summary, "summary", false, "Count each node's peers and include only unhealthy ones, in any output format")
 	cmd.Flags().StringSliceVar(&f.nodes, "node", nil, "Query only these `nodes`")
 	completeFlag(cmd, "node", cluster.completeNodes)
-	f.node.add(cmd)
+	f.node.register(cmd)
 	cmd.MarkFlagsMutuallyExclusive("summary", "matrix")
 	cmd.MarkFlagsMutuallyExclusive("node", "local")
 	cluster.addLegacyTimeout(cmd)
-	f.output.add(cmd, "table", "json", "yaml")
+	f.output.register(cmd, "table", "json", "yaml")
 	return cmd
 }
 
 func (c console) runStatus(ctx context.Context, f *statusFlags) error {
-	if !f.node.local && len(f.nodes) == 0 && f.node.onlyLocalAgent(f.cluster) {
+	if !f.node.local && len(f.nodes) == 0 && f.node.hasOnlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the status of this node only.\n\n")
 		f.node.local = true
 	}

@@ -37,7 +37,7 @@ Items that cannot be collected are reported and skipped. The last line of output
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runSysdump(cmd.Context(), &f) },
 	}
-	f.node.add(cmd)
+	f.node.register(cmd)
 	cmd.Flags().StringVarP(&f.file, "file", "f", "", "Output `file`, which must not exist (default kith-sysdump-TIME.tar.gz)")
 	cmd.Flags().BoolVar(&f.inventoryOnly, "asked", false, "")
 	_ = cmd.Flags().MarkHidden("asked") // fails only if the flag does not exist
@@ -53,7 +53,7 @@ func (c console) runSysdump(ctx context.Context, f *sysdumpFlags) error {
 		return err
 	}
 	collect := func(a *sysdump.Archive) { sysdump.CollectLocal(ctx, f.node.socket, timeout, a) }
-	if !f.node.local && !f.node.onlyLocalAgent(f.cluster) {
+	if !f.node.local && !f.node.hasOnlyLocalAgent(f.cluster) {
 		k, err := f.cluster.connect()
 		if err != nil {
 			return err

@@ -172,7 +172,7 @@ func TestSysdumpLocalCollectsFromAgentSocket(t *testing.T) {
 	flows := stream.Handler(func(_ context.Context, _ flow.Query, send func([]flow.Record) error) error {
 		return send([]flow.Record{record})
 	})
-	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
+	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case agentapi.StatusPath:
 			_ = json.NewEncoder(w).Encode(healthyReport("n1"))

@@ -53,7 +53,7 @@ The exit code is 0 if all checks pass, 1 if a check fails, and 2 if the tests co
 	completeFlag(cmd, "outside", cobra.NoFileCompletions)
 	completeFlag(cmd, "timeout", cobra.NoFileCompletions)
 	addAlias(cmd, "patience", "timeout")
-	f.output.add(cmd, "table", "json", "junit")
+	f.output.register(cmd, "table", "json", "junit")
 	return cmd
 }
 

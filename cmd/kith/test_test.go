@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTestCommandRejectsBadFlags(t *testing.T) {
+func TestConnectivityTestCommandRejectsInvalidFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--only pods,podz":          "--only podz: must be one of pods, mtu,",
 		"--patience 0s":             "--timeout 0s: must be a positive duration",

@@ -30,7 +30,7 @@ printed URL contains an access token: anyone on this machine who has the URL can
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.serveUI(cmd.Context(), cluster, port, &backend) },
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
-	addIncludeTests(cmd, &backend.IncludeTests)
+	addIncludeTestsFlag(cmd, &backend.IncludeTests)
 	return cmd
 }
 
@@ -42,11 +42,11 @@ func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, back
 	if _, err := k.Agents(ctx); err != nil {
 		return err // fail now, instead of on the browser's first request
 	}
-	raw, err := f.config().RawConfig()
+	raw, err := f.clientConfig().RawConfig()
 	if err != nil {
 		return kubeconfigError(err)
 	}
-	namespace, _, err := f.config().Namespace()
+	namespace, _, err := f.clientConfig().Namespace()
 	if err != nil {
 		return kubeconfigError(err)
 	}

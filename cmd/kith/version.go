@@ -39,13 +39,13 @@ does not respond.`,
 		},
 	}
 	cmd.Flags().BoolVar(&clientOnly, "client", false, "Show only the client version")
-	node.add(cmd)
-	output.add(cmd, "table", "json", "yaml")
+	node.register(cmd)
+	output.register(cmd, "table", "json", "yaml")
 	return cmd
 }
 
 func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]status.AgentVersion, error) {
-	if node.local || node.onlyLocalAgent(f) {
+	if node.local || node.hasOnlyLocalAgent(f) {
 		report, err := node.localReport(ctx, f)
 		if err != nil {
 			return nil, err

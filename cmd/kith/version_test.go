@@ -10,7 +10,7 @@ import (
 )
 
 func TestVersionShowsClientAndAgentVersions(t *testing.T) {
-	socket := agentSocket(t, statusHandler(healthyReport("n1")))
+	socket := startFakeAgent(t, statusHandler(healthyReport("n1")))
 	for _, tt := range []struct {
 		args, want string
 		code       int
@@ -30,7 +30,7 @@ func TestVersionShowsClientAndAgentVersions(t *testing.T) {
 // TestMeshRotatePrintsAgentResponse checks that `kith mesh rotate --local` prints the generation that the agent
 // returns.
 func TestMeshRotatePrintsAgentResponse(t *testing.T) {
-	socket := agentSocket(t, func(w http.ResponseWriter, req *http.Request) {
+	socket := startFakeAgent(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Method != http.MethodPost || req.URL.Path != agentapi.RotatePath {
 			http.Error(w, "no", http.StatusNotFound)
 			return

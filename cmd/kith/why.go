@@ -63,20 +63,20 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 			return nil
 		},
 		RunE:              func(cmd *cobra.Command, args []string) error { return c.runWhy(cmd.Context(), &f, args) },
-		ValidArgsFunction: cluster.completeTwoPods,
+		ValidArgsFunction: cluster.completeSourceAndDestination,
 	}
-	cluster.addNamespace(cmd)
+	cluster.addNamespaceFlag(cmd)
 	cmd.PersistentFlags().Lookup("namespace").Usage = "Namespace for names that do not include one"
-	f.node.add(cmd)
+	f.node.register(cmd)
 	cmd.Flags().BoolVar(&f.suggest, "suggest", false, "Print least-privilege NetworkPolicies that would allow a denied connection")
 	cmd.Flags().BoolVar(&f.probe, "probe", false, "Attempt a real connection from the source and compare it with the prediction")
 	cmd.Flags().TextVar(&f.via, "via", netip.AddrPort{}, "With --local, the Service, NodePort or hostPort `IP:PORT` that this node translates to DST")
-	f.output.add(cmd, "text", "json", "yaml")
+	f.output.register(cmd, "text", "json", "yaml")
 	return cmd
 }
 
 func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
-	namespace, _, err := f.cluster.config().Namespace()
+	namespace, _, err := f.cluster.clientConfig().Namespace()
 	if err != nil && !f.node.local {
 		if _, missing := f.cluster.connect(); missing != nil {
 			return missing // this error lists the kubeconfig paths that were searched

@@ -151,7 +151,7 @@ func withFlowDetails(w why.World, j why.Journey, responses []why.Answer) []why.A
 
 // TestWhyCommandUsesAPIObjectsIfAgentsAreUnreachable checks the output and exit code of `kith why` when the API server
 // responds but the agents do not.
-func TestWhyWithoutAgentsUsesAPIObjects(t *testing.T) {
+func TestWhyCommandUsesAPIObjectsIfAgentsAreUnreachable(t *testing.T) {
 	kubeconfig := fakeAPIServer(t, http.StatusNotFound, exampleClusterLists(t))
 	for _, tt := range []struct {
 		args, want string
@@ -186,16 +186,16 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 		fmt.Fprintf(&peers, "{namespaceSelector: {matchExpressions: [{key: k%d, operator: DoesNotExist}]}}, ", i)
 	}
 	large := "spec: {podSelector: {}, ingress: [{from: [" + peers.String() + "]}]}"
-	for _, tt := range []struct{ name, path, object, why, note string }{
+	for _, tt := range []struct{ name, path, object, wantInWhyOutput, wantInCheckOutput string }{
 		{name: "a pod without a node", path: "/api/v1/pods", object: "metadata: {name: x, namespace: den}"},
 		{name: "a template in a pod", path: "/api/v1/pods", object: `metadata: {name: x, namespace: den, annotations: {a: '{{ template "a" }}'}}, spec: {nodeName: node-1}`},
-		{name: "a node's address", path: "/api/v1/nodes", object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", note: "Node x (status.addresses[0]"},
+		{name: "a node's address", path: "/api/v1/nodes", object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", wantInCheckOutput: "Node x (status.addresses[0]"},
 		{
-			name: "what older API servers take", path: policiesPath, note: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
+			name: "what older API servers take", path: policiesPath, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
 			object: "metadata: {name: x, namespace: den}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}]}",
 		},
-		{name: "a refused policy", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, note: "NetworkPolicy den/x (spec.ingress[0]: "},
-		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, why: "shop/x is not enforced as written: spec.ingress[0]: "},
+		{name: "a refused policy", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0]: "},
+		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, wantInWhyOutput: "shop/x is not enforced as written: spec.ingress[0]: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var object any
@@ -207,11 +207,11 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 			list["items"] = append(list["items"].([]any), object)
 			kubeconfig := fakeAPIServer(t, http.StatusNotFound, all)
 			for args, want := range map[string]string{
-				"why den/thief shop/api-0:8080":                                 tt.why,
-				"policy check --from den/thief --to shop/api-0 --port 8080/TCP": tt.note,
+				"why den/thief shop/api-0:8080":                                 tt.wantInWhyOutput,
+				"policy check --from den/thief --to shop/api-0 --port 8080/TCP": tt.wantInCheckOutput,
 			} {
 				code, stdout, stderr := runKith(t, append(strings.Fields(args), "--kubeconfig", kubeconfig)...)
-				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.why == "" && strings.Contains(stdout, "as written") {
+				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.wantInWhyOutput == "" && strings.Contains(stdout, "as written") {
 					t.Errorf("%s: code %d, want a denial and %q\n%s%s", args, code, want, stdout, stderr)
 				}
 			}
@@ -221,8 +221,8 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 
 // TestLocalWhyCommandPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between
 // two IP addresses.
-func TestWhyLocalPrintsAgentVerdict(t *testing.T) {
-	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
+func TestLocalWhyCommandPrintsAgentVerdict(t *testing.T) {
+	socket := startFakeAgent(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case agentapi.StatusPath:
 			_ = json.NewEncoder(w).Encode(agentapi.Report{Node: "node-1"})
