@@ -18,8 +18,8 @@ func (n Node) isExternal(a netip.Addr) bool {
 	})
 }
 
-// checkDirectToPod evaluates a packet that an external host sends straight to a pod IP. Pass assumes instead that it
-// arrives at a NodePort or hostPort.
+// checkDirectToPod simulates a packet that an external host sends straight to a pod IP. [Node.Pass] does not cover this
+// case, because it assumes that external traffic arrives through a NodePort or hostPort.
 func (n Node) checkDirectToPod(f agentapi.Flow) (agentapi.Check, error) {
 	packet := sim.Packet{
 		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,

@@ -30,7 +30,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// Pod is a local pod's attachment, both as the CNI recorded it and as the compiler sees it (Seen).
+// Pod is a local pod. The embedded Attachment is the CNI's record of the pod, and Seen is the same pod as the policy
+// compiler's input.
 type Pod struct {
 	cni.Attachment
 	Seen compile.Attachment
@@ -40,10 +41,11 @@ type Pod struct {
 type Node struct {
 	Network func() compile.Network
 	Pods    func() []Pod
-	// Look calls a function with the kernel's table. It may call it again if the table changes meanwhile.
+	// Look calls its argument with the kernel's nftables table. If the table changes during the call, Look may call the
+	// argument again.
 	Look func(func(sim.Table) error) error
-	// Firewalls describes other firewalls that drop forwarded traffic. Full returns a message if the conntrack table is
-	// full.
+	// Firewalls returns a description of each other firewall on the node that drops forwarded traffic. Full returns a
+	// message if the conntrack table is full.
 	Firewalls, Full func() []string
 	// Listening reports whether a socket in the given pod listens on a protocol, IP and port. The zero Attachment means
 	// the host's network namespace.

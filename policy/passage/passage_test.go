@@ -67,7 +67,8 @@ func webToAPIQuery(port uint16, protocol uint8) string {
 	return agentapi.Flow{Source: netip.MustParseAddr("10.244.1.2"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: protocol, Port: port}.Query().Encode()
 }
 
-// TestHandlerReportsKernelVerdictAndListener also checks that Listening is omitted if it cannot be determined.
+// TestHandlerReportsKernelVerdictAndListener checks the kernel's verdict and whether the destination is listening.
+// Listening must be omitted if it cannot be determined.
 func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 	broken := newTestNode()
 	broken.Listening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
@@ -97,8 +98,9 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 	}
 }
 
-// TestHandlerReportsNodeTrafficAndObstacles covers listeners in the host namespace, the mesh IP of another node, a full
-// conntrack table, and other firewalls, which affect only forwarded traffic.
+// TestTraceCoversNodeIPsFirewallsAndFullConntrack checks traces to a listener in the host namespace, from another node
+// (seen as its WireGuard mesh IP), and with a full conntrack table. Other firewalls must be reported only for forwarded
+// traffic.
 func TestHandlerReportsNodeTrafficAndObstacles(t *testing.T) {
 	full := newTestNode()
 	full.Full = func() []string { return []string{"no room"} }
