@@ -147,13 +147,13 @@ func (n Node) isLocalAddr(address netip.Addr) bool {
 // Pass simulates flows against one consistent snapshot of the kernel's table.
 func (n Node) Pass(flows []policy.Flow) ([]agentapi.Passage, error) {
 	all := n.Pods()
-	seen := make([]compile.Attachment, len(all))
+	attachments := make([]compile.Attachment, len(all))
 	for i, pod := range all {
-		seen[i] = pod.Seen
+		attachments[i] = pod.Seen
 	}
 	out := make([]agentapi.Passage, len(flows))
 	err := n.Look(func(t sim.Table) (err error) {
-		paths := sim.Local(n.Network(), seen, t).At(time.Now())
+		paths := sim.Local(n.Network(), attachments, t).At(time.Now())
 		for i, f := range flows {
 			from, to := podAt(all, f.Source), podAt(all, f.Destination)
 			f.Hairpin = from != nil && from == to // a pod's traffic to itself reaches the node only through a Service

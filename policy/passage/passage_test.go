@@ -73,12 +73,12 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 	broken := newTestNode()
 	broken.Listening = func(cni.Attachment, uint8, netip.AddrPort) (bool, error) { return false, errors.New("no sandbox") }
 	for _, tt := range []struct {
-		name      string
-		node      Node
-		query     string
-		passes    bool
-		dropped   string
-		listening string
+		name                string
+		node                Node
+		query               string
+		wantPasses          bool
+		wantDroppedByPrefix string
+		wantListeningJSON   string
 	}{
 		{"open", newTestNode(), webToAPIQuery(80, 6), true, "", "true"},
 		{"closed", newTestNode(), webToAPIQuery(81, 6), false, "n-1 ", "false"},
@@ -92,8 +92,8 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 			continue
 		}
 		listening, _ := json.Marshal(p.Listening)
-		if p.Passes != tt.passes || !strings.HasPrefix(p.DroppedBy, tt.dropped) || (p.DroppedBy == "") != tt.passes || string(listening) != tt.listening {
-			t.Errorf("%s: got %s, want passes %t, dropped by %q and listening %s", tt.name, body, tt.passes, tt.dropped, tt.listening)
+		if p.Passes != tt.wantPasses || !strings.HasPrefix(p.DroppedBy, tt.wantDroppedByPrefix) || (p.DroppedBy == "") != tt.wantPasses || string(listening) != tt.wantListeningJSON {
+			t.Errorf("%s: got %s, want passes %t, dropped by %q and listening %s", tt.name, body, tt.wantPasses, tt.wantDroppedByPrefix, tt.wantListeningJSON)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestHandlerReportsKernelVerdictAndListener(t *testing.T) {
 // TestTraceCoversNodeIPsFirewallsAndFullConntrack checks traces to a listener in the host namespace, from another node
 // (seen as its WireGuard mesh IP), and with a full conntrack table. Other firewalls must be reported only for forwarded
 // traffic.
-func TestHandlerReportsNodeTrafficAndObstacles(t *testing.T) {
+func TestTraceCoversNodeIPsFirewallsAndFullConntrack(t *testing.T) {
 	full := newTestNode()
 	full.Full = func() []string { return []string{"no room"} }
 	for _, tt := range []struct {
