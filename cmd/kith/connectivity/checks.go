@@ -49,12 +49,13 @@ func Names() []string {
 	return []string{Pods, MTU, ClusterIP, Hairpin, NodePort, HostPort, DNS, Outside, Policy, Tunnel, Throughput}
 }
 
-// Place is the test topology: the nodes with their test pods, and the Services and ports that lead to the open pods.
+// Place is the test topology: the nodes with their test pods, and the Services and ports whose backends are the open
+// pods (the pods that no policy selects).
 type Place struct {
 	Namespace string
 	Nodes     []Node
-	// Service holds the ClusterIPs of the Service that leads to all open pods. Near holds those of the Service that
-	// leads only to the open pod on the client's node.
+	// Service holds the ClusterIPs of the Service whose backends are all open pods. Near holds the ClusterIPs of a
+	// second Service, which forwards only to the open pod on the client's node.
 	Service, Near []netip.Addr
 	NodePort      int
 	HostPort      int
@@ -88,13 +89,14 @@ type Check struct {
 
 // Way is one test connection: a client pod's request and the expected response.
 type Way struct {
-	// From and To name both ends in the output. Target is the destination in the syntax of `kith why`.
+	// From and To are the names of the client's node and of the destination, as shown in the output. Target is the
+	// destination in the syntax of `kith why`.
 	From, To, Target string
 	// Pod is the name of the client pod.
 	Pod      string
 	Question echo.Question
-	// Servers are the pods of which one must respond. Source are the addresses that the server may see as the client's.
-	// An empty list accepts any value.
+	// Servers lists the pods from which the response may come. Source lists the client addresses that the server may
+	// see. An empty list accepts any value.
 	Servers []string
 	Source  []netip.Addr
 }
@@ -116,12 +118,12 @@ func (w Way) Wrong(r echo.Reply) string {
 }
 
 const (
-	// largeTransferBytes is the payload in each direction of the MTU check. It is enough for many full-size packets,
-	// and negligible for a network in use.
+	// largeTransferBytes is the payload in each direction of the MTU check. It fills many full-size packets, but is too
+	// small to disturb a production network.
 	largeTransferBytes = 100_000
 	// servicePort is the port of the test Services, for TCP and UDP.
 	servicePort = 80
-	// serviceName is the name of the Service that leads to all open pods.
+	// serviceName is the name of the Service whose backends are the open pods of all nodes.
 	serviceName = "open"
 )
 
@@ -181,8 +183,8 @@ func (p Place) podConnections(from, to Node, client, server Pod, q echo.Question
 	return ways
 }
 
-// podToPod returns a check from each node to every other node, and to another pod on the same node. The server must see
-// the client's own IP, without NAT.
+// podToPodCheck returns a check of connections from each node to every other node, and to another pod on the same node.
+// The server must see the client's own IP, without NAT.
 func (p Place) podToPod(name, title string, q echo.Question) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
@@ -205,8 +207,8 @@ func (p Place) openPods() []string {
 	return all
 }
 
-// clusterIPCheck returns the check of the ClusterIP. Its clients are not backends of the Service, which hairpinCheck
-// covers.
+// clusterIPCheck returns the check of connections to the Service's ClusterIP. The clients are the closed pods, which
+// are not backends of the Service. hairpinCheck covers clients that are backends.
 func (p Place) clusterIPCheck() Check {
 	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range p.Nodes {

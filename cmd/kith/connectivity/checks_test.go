@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// testTopology returns a Place with the given number of nodes. Each of families is an address prefix, such as
-// "10.0.0.".
+// testTopology returns a topology with the given number of nodes. families has one textual address prefix per IP
+// family, such as "10.0.0." or "fd00::", to which a host number is appended.
 func testTopology(nodes int, families ...string) Place {
 	p := Place{Namespace: "kith-test-x", NodePort: 30001, HostPort: 20001, Patience: 10 * time.Second}
 	address := func(number int) (all []netip.Addr) {
@@ -98,8 +98,8 @@ func TestHeldConnectionsMustBeCutOnlyIfDenied(t *testing.T) {
 	}
 }
 
-// agentWithCounters returns the report of node n1 or n2, with inClear dropped unencrypted packets, and sent bytes to
-// the other node.
+// agentWithCounters returns the status of node n1 or n2. The node has dropped unencryptedDrops unencrypted packets, and
+// has sent sentBytes through the tunnel to the other node.
 func agentWithCounters(node string, inClear uint64, sent int64) Agent {
 	other := map[string]string{"n1": "n2", "n2": "n1"}[node]
 	return Agent{Node: node, Report: &agentapi.Report{

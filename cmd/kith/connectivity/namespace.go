@@ -18,12 +18,12 @@ const (
 	testNamespaceLabel = "kith.network/test"
 	// heartbeatAnnotation is updated periodically while a test runs.
 	heartbeatAnnotation = "kith.network/last-sign"
-	// heartbeatInterval is the interval between those updates. A test namespace without an update for abandonedAfter
-	// belongs to a killed run.
+	// heartbeatInterval is the interval between updates of heartbeatAnnotation. A test namespace that has not been
+	// updated for abandonedAfter is considered left over from a killed run.
 	heartbeatInterval = 10 * time.Second
 	abandonedAfter    = 4 * heartbeatInterval
-	// createTimeout limits the request that creates the namespace, and deleteTimeout the wait for its pods to
-	// terminate.
+	// createTimeout limits the request that creates the test namespace. deleteTimeout limits the wait for the test pods
+	// to terminate.
 	createTimeout = 10 * time.Second
 	deleteTimeout = time.Minute
 )
@@ -34,7 +34,8 @@ func (c Cluster) createNamespace(ctx context.Context) (*corev1.Namespace, error)
 		Name: "kith-test-" + rand.String(5),
 		Labels: map[string]string{
 			testNamespaceLabel: "true",
-			// Required only for the hostPorts. The pods have no other privileges.
+			// The privileged Pod Security level is needed only because the pods use hostPorts. They have no other
+			// privileges.
 			"pod-security.kubernetes.io/enforce": "privileged",
 		},
 	}}
@@ -62,8 +63,8 @@ func (c Cluster) keepAlive(ctx context.Context, namespace string) {
 	}
 }
 
-// deleteAbandonedNamespaces deletes the namespaces of killed runs, and returns their names. It takes the current time
-// from the creation timestamp of own, so that it compares only the API server's timestamps.
+// deleteAbandonedNamespaces deletes the namespaces left over from killed runs, and returns their names. It uses the
+// creation time of this run's namespace, own, as the current time, so that the local clock does not matter.
 func (c Cluster) deleteAbandonedNamespaces(ctx context.Context, own *corev1.Namespace) ([]string, error) {
 	all, err := c.Core.Namespaces().List(ctx, metav1.ListOptions{LabelSelector: testNamespaceLabel})
 	if err != nil {
@@ -109,7 +110,8 @@ func (t *Test) Remove(ctx context.Context) error {
 	pods := t.cluster.Core.Pods(name)
 	err := t.cluster.deleteNamespace(ctx, name, t.uid)
 	if err == nil {
-		// Deleting the namespace also deletes its pods, but only after other resources, which is slower.
+		// Delete the pods directly. Deleting the namespace would also delete them, but more slowly, because other
+		// resources go first.
 		err = pods.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 	}
 	if err == nil {

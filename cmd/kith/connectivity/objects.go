@@ -25,19 +25,19 @@ const (
 	// Container is the name of the test pods' only container.
 	Container   = "echo"
 	accountName = "kith-test"
-	// localServiceName is the name of the Service that leads only to pods on the client's node.
+	// localServiceName is the name of the Service that forwards only to pods on the client's node.
 	localServiceName = "near"
 
-	// podStartTimeout is how long the test waits for its pods to start. maxPodLifetime stops pods that are never
-	// deleted.
+	// podStartTimeout is how long the test waits for its pods to start. maxPodLifetime is the pods'
+	// activeDeadlineSeconds, which stops them if the CLI is killed before it can delete them.
 	podStartTimeout = 2 * time.Minute
 	maxPodLifetime  = 15 * time.Minute
 )
 
 func ptr[T any](v T) *T { return &v }
 
-// newServiceAccount returns the test pods' ServiceAccount. The default one cannot be used, because it appears only a
-// second or two after the namespace.
+// newServiceAccount returns the test pods' ServiceAccount. Using the namespace's default ServiceAccount would mean
+// waiting a second or two for Kubernetes to create it.
 func newServiceAccount() *corev1.ServiceAccount {
 	return &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: accountName}, AutomountServiceAccountToken: ptr(false)}
 }
@@ -59,8 +59,8 @@ func newLocalService() *corev1.Service {
 	}}
 }
 
-// newPod returns an unprivileged test pod for one node. It uses node affinity, so the scheduler still checks that the
-// node has capacity.
+// newPod returns an unprivileged test pod for one node. It uses node affinity instead of spec.nodeName, so that the
+// scheduler still checks that the node has capacity.
 func (t *Test) newPod(node, name, role string) *corev1.Pod {
 	container := corev1.Container{
 		Name: Container, Image: t.options.Image, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"/kith-echo"},
@@ -93,7 +93,7 @@ func (t *Test) newPod(node, name, role string) *corev1.Pod {
 	return p
 }
 
-// podsSettled reports whether every test pod is either ready or has failed permanently.
+// allPodsReadyOrFailed reports whether every test pod is either ready or has failed permanently.
 func (p Place) podsSettled(now map[string]*corev1.Pod) bool {
 	for _, n := range p.Nodes {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {

@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
 )
 
-// isolationPolicy returns a NetworkPolicy that allows the closed pods only one port, in both directions. The same pods
-// can then show both what it denies and what it allows.
+// isolationPolicy returns a NetworkPolicy that isolates the pods labeled roleClosed, and allows them only
+// echo.OtherPort, for ingress and egress. The same pods can then be used to test both denied and allowed connections.
 func isolationPolicy() *networkingv1.NetworkPolicy {
 	tcp, port := corev1.ProtocolTCP, intstr.FromInt32(echo.OtherPort)
 	ports := []networkingv1.NetworkPolicyPort{{Protocol: &tcp, Port: &port}}
@@ -32,8 +32,8 @@ func isolationPolicy() *networkingv1.NetworkPolicy {
 	}
 }
 
-// ringConnections returns connections from each node to the next, so that every node enforces the policy for both
-// egress and ingress.
+// ringConnections returns connections from each node to the next one in a ring, so that every node is tested as both
+// client and server. pickPods chooses the client and the server pod for a pair of nodes.
 func (p Place) ringConnections(port int, kind echo.Kind, ends func(from, to Node) (client, server Pod)) []Way {
 	var ways []Way
 	for i, from := range p.Nodes {
@@ -49,8 +49,8 @@ func (p Place) ringConnections(port int, kind echo.Kind, ends func(from, to Node
 	return ways
 }
 
-// ingressEnds returns the client and server of a connection that the policy checks at ingress. egressEnds does the same
-// for egress.
+// ingressClientAndServer picks the pods of a connection whose server is isolated, so that the policy's ingress rules
+// apply. egressClientAndServer picks an isolated client, so that the egress rules apply.
 func ingressEnds(from, to Node) (client, server Pod) { return from.Open, to.Closed }
 func egressEnds(from, to Node) (client, server Pod)  { return from.Closed, to.Open }
 
@@ -63,8 +63,8 @@ func UnderPolicy(p Place) []Check {
 	}
 }
 
-// Held returns the checks of connections that are already open when the test policy is created: those that it must cut,
-// and those that it must leave open.
+// Held returns two checks of connections that are established before the test policy is created. The policy must break
+// the connections of mustBreak, and must not affect those of mustSurvive.
 func Held(p Place) (cut, left Check) {
 	both := func(port int) []Way {
 		return slices.Concat(p.ringConnections(port, echo.Hold, ingressEnds), p.ringConnections(port, echo.Hold, egressEnds))
@@ -92,7 +92,8 @@ func (t *Test) runPolicyChecks(ctx context.Context) error {
 	}
 	t.runChecks(ctx, UnderPolicy(t.topology))
 	n := len(cut.Ways)
-	// Check the allowed connections only after the others are cut, which shows that every node has the policy.
+	// Wait for the denied connections to break first, because that shows that every node has applied the policy. Only
+	// then is it meaningful to check that the allowed connections still work.
 	h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way >= n || r.Silent })
 	now := h.waitUntil(ctx, t.topology.Patience, func(way int, r echo.Reply) bool { return way < n || !r.Silent || opened[way].Silent })
 	now = t.topology.evaluateHeldConnections(opened, now, n)
@@ -100,8 +101,9 @@ func (t *Test) runPolicyChecks(ctx context.Context) error {
 	return nil
 }
 
-// evaluateHeldConnections compares the state of the held connections before the policy (opened) and after it (now). The
-// policy must cut the first cut connections and leave the others open. Each result has an Error if that did not happen.
+// evaluateEstablishedConnections compares the state of the established connections before and after the policy was
+// created. The first deniedCount connections must have broken, and the others must still work. Each result has an Error
+// if its connection behaved otherwise.
 func (p Place) evaluateHeldConnections(opened, now []echo.Reply, cut int) []echo.Reply {
 	all := make([]echo.Reply, len(now))
 	for i := range now {
@@ -117,7 +119,7 @@ func (p Place) evaluateHeldConnections(opened, now []echo.Reply, cut int) []echo
 	return all
 }
 
-// heldConnections tracks the latest reply for each connection that is held open.
+// establishedConnections tracks the latest reply for each connection that is kept open while the policy is created.
 type heldConnections struct {
 	mu            sync.Mutex
 	latestReplies []echo.Reply
@@ -134,7 +136,7 @@ func (h *heldConnections) recordReply(way int, r echo.Reply) {
 	}
 }
 
-// waitUntil waits until good is true for every connection, or for at most limit. It returns the latest replies.
+// waitUntil waits until isDone is true for every connection, or for at most limit. It returns the latest replies.
 func (h *heldConnections) waitUntil(ctx context.Context, limit time.Duration, good func(way int, r echo.Reply) bool) []echo.Reply {
 	end := time.After(limit)
 	for {

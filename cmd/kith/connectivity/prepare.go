@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// maxNodes is the maximum number of nodes that are tested by default, because the number of connections grows with its
-// square.
+// maxNodes is the maximum number of nodes that are tested by default, because the number of connections grows with the
+// square of the number of nodes.
 const maxNodes = 50
 
 // Prepare creates the test pods and waits for them to start. If the returned Test is not nil, the caller must call its
@@ -202,7 +202,8 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	return nil
 }
 
-// watchUntilSettled returns the pods by name once all are ready or have failed, or their latest state when ctx is done.
+// watchUntilReadyOrFailed watches the test pods until each is ready or has failed, or until ctx is done. It returns
+// their latest state by name.
 func (t *Test) watchUntilSettled(ctx context.Context) (map[string]*corev1.Pod, error) {
 	now, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.topology.Namespace)
 	for { // list and watch again, because the API server closes watches periodically

@@ -87,7 +87,8 @@ func (f *fakeCluster) agentReports(context.Context) ([]Agent, error) {
 	return all, nil
 }
 
-// fakeEchoClient replies to a pod's requests as the checks expect, unless the check is broken.
+// fakeEchoClient simulates the kith-echo client in a pod. It gives every request the expected reply, except that the
+// requests of f.brokenCheck fail.
 func (f *fakeCluster) fakeEchoClient(_ context.Context, _, pod string, in io.Reader, out io.Writer) error {
 	var questions []echo.Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
@@ -172,6 +173,7 @@ func nonPassingOutcomes(r Report) string {
 	return strings.Join(all, "\n")
 }
 
+// healthyOutcomes is the result of nonPassingOutcomes for a fake cluster without faults.
 const healthyOutcomes = "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → external: not run\nthroughput of one connection: measured"
 
 func TestRunReportsFailedAndSkippedChecks(t *testing.T) {

@@ -55,7 +55,7 @@ type Options struct {
 	Done func(Result)
 }
 
-// selects reports whether any of the named checks is selected.
+// selectsAny reports whether at least one of the given checks is to be run.
 func (o Options) selects(checks ...string) bool {
 	return len(o.Only) == 0 || slices.ContainsFunc(checks, func(c string) bool { return slices.Contains(o.Only, c) })
 }
@@ -87,7 +87,7 @@ func (t *Test) runAll(ctx context.Context) error {
 	var first, others []Check
 	for _, c := range Checks(t.topology) {
 		switch {
-		// the Tunnel check needs the traffic of the MTU check
+		// Skip checks that are not selected. The MTU check also runs if Tunnel is selected, which measures its traffic.
 		case !t.options.selects(c.Name) && (c.Name != MTU || !t.options.selects(Tunnel)):
 		case c.Name == Pods:
 			first = append(first, c)
@@ -108,7 +108,7 @@ func (t *Test) runAll(ctx context.Context) error {
 		}
 		sent := int64(largeTransferBytes)
 		if slices.ContainsFunc(t.results, func(r Result) bool { return r.Check == MTU && r.Outcome == Failed }) {
-			sent = 0 // the MTU check has already reported this failure
+			sent = 0 // the large transfers failed, which the MTU check reports, so require no minimum byte count
 		}
 		t.addResult(checkTunnel(t.agentsBefore, after, t.topology.nodeNames(), sent))
 		if r, applies := checkNodeTraffic(after, t.topology.nodeNames()); applies {
@@ -177,7 +177,8 @@ func (t *Test) reportChecks(ctx context.Context, checks []Check, replies [][]ech
 			return
 		}
 		r, first := evaluateCheck(c, replies[i])
-		// a held connection predates the policy, so a trace would not explain it
+		// `kith why` traces a new connection, so it cannot explain the failure of one that was established before the
+		// policy (echo.Hold).
 		if r.Outcome == Failed && first.Question.Kind != echo.Hold {
 			r.Because = t.cluster.Why(ctx, t.topology.Namespace+"/"+first.Pod, first.Target)
 		}
@@ -219,8 +220,8 @@ func (t *Test) sendRequests(ctx context.Context, ways []Way, onReply func(way in
 }
 
 const (
-	// execTimeout is the time allowed for pods/exec in addition to the requests' own timeout. A node that goes down
-	// would never reply.
+	// execTimeout is the time allowed for pods/exec in addition to the requests' own timeout. Without this limit, the
+	// test would wait forever for a node that goes down.
 	execTimeout = 30 * time.Second
 	// clientExitGrace is how long a client has to exit after its input is closed, before its stream is canceled.
 	clientExitGrace = 5 * time.Second

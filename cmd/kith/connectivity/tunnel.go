@@ -26,11 +26,13 @@ func checkAgentsReady(agents []Agent, nodes []Node) Result {
 	return r
 }
 
-// unencryptedDropCauses returns the guard's drop causes for pod traffic that would cross the node network unencrypted.
+// unencryptedDropCauses returns the causes under which an agent's firewall rules (the guard) count pod packets that
+// they drop for leaving or arriving unencrypted.
 func unencryptedDropCauses() []string { return []string{"leaves-in-clear", "comes-in-clear"} }
 
-// checkTunnel compares the agents' counters before and after the pods on each pair of nodes exchanged sent bytes. At
-// least that many bytes must have gone through the tunnel, and no packet may have been dropped for bypassing it.
+// checkTunnel compares the agents' counters from before and after the test traffic, in which each node sent minBytes to
+// every other node. At least that many bytes must have gone through the tunnel, and no packet may have been dropped for
+// bypassing the tunnel.
 func checkTunnel(before, after []Agent, nodes []string, sent int64) Result {
 	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
@@ -62,8 +64,8 @@ func checkTunnel(before, after []Agent, nodes []string, sent int64) Result {
 	return r
 }
 
-// tunnelBypassFailures returns a failure for each cause for which the node's guard dropped unencrypted pod packets
-// between the two reports.
+// tunnelBypassFailures reports the unencrypted pod packets that the node dropped between the two status reports, with
+// one failure per drop cause.
 func tunnelBypassFailures(before, after *agentapi.Report) []Failure {
 	var all []Failure
 	for _, cause := range unencryptedDropCauses() {
