@@ -130,9 +130,9 @@ const (
 // Checks returns the checks that run before the NetworkPolicy is created.
 func Checks(p Place) []Check {
 	return append(p.unavailableChecks(),
-		p.podToPod(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
-		p.podToPod(Pods, "pod → pod over UDP", echo.Question{Network: "udp"}),
-		p.podToPod(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: largeTransferBytes}),
+		p.podToPodCheck(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
+		p.podToPodCheck(Pods, "pod → pod over UDP", echo.Question{Network: "udp"}),
+		p.podToPodCheck(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: largeTransferBytes}),
 		p.clusterIPCheck(),
 		p.hairpinCheck(),
 		p.nodePortCheck(NodePort, "pod → NodePort of each node", p.NodePort),
@@ -150,7 +150,7 @@ func (p Place) unavailableChecks() []Check {
 		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", NotRun: "only one node"})
 	}
 	for family, like := range map[string]netip.Addr{"IPv4": netip.IPv4Unspecified(), "IPv6": netip.IPv6Unspecified()} {
-		if !hasFamily(p.Nodes[0].Open.Addresses, like) {
+		if !hasAddressOfSameFamily(p.Nodes[0].Open.Addresses, like) {
 			all = append(all, Check{Name: Pods, Title: "pod → pod over " + family, NotRun: "pods have no " + family + " addresses"})
 		}
 	}
@@ -185,7 +185,7 @@ func (p Place) podConnections(from, to Node, client, server Pod, q echo.Question
 
 // podToPodCheck returns a check of connections from each node to every other node, and to another pod on the same node.
 // The server must see the client's own IP, without NAT.
-func (p Place) podToPod(name, title string, q echo.Question) Check {
+func (p Place) podToPodCheck(name, title string, q echo.Question) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
 		for _, to := range p.Nodes {
@@ -199,7 +199,7 @@ func (p Place) podToPod(name, title string, q echo.Question) Check {
 	return c
 }
 
-func (p Place) openPods() []string {
+func (p Place) openPodNames() []string {
 	var all []string
 	for _, n := range p.Nodes {
 		all = append(all, n.Open.Name)
@@ -215,7 +215,7 @@ func (p Place) clusterIPCheck() Check {
 		for _, a := range p.Service {
 			for _, network := range []string{"tcp", "udp"} {
 				c.Ways = append(c.Ways, Way{
-					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: p.openPods(),
+					From: n.Name, To: "Service " + serviceName, Pod: n.Closed.Name, Servers: p.openPodNames(),
 					Target:   fmt.Sprintf("svc/%s:%d/%s", serviceName, servicePort, strings.ToUpper(network)),
 					Question: p.newRequest(echo.Question{Network: network}, a.String(), servicePort),
 				})
@@ -246,12 +246,12 @@ func (p Place) nodePortCheck(name, title string, port int) Check {
 	c := Check{Name: name, Title: title}
 	for _, from := range p.Nodes {
 		for _, to := range p.Nodes {
-			servers := p.openPods()
+			servers := p.openPodNames()
 			if name == HostPort {
 				servers = []string{to.Open.Name}
 			}
 			for _, a := range to.Addresses {
-				if !hasFamily(from.Closed.Addresses, a) {
+				if !hasAddressOfSameFamily(from.Closed.Addresses, a) {
 					continue
 				}
 				c.Ways = append(c.Ways, Way{
@@ -269,7 +269,7 @@ func (p Place) dnsCheck() Check {
 	for _, n := range p.Nodes {
 		c.Ways = append(c.Ways, Way{
 			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
-			Question: p.newRequest(echo.Question{Network: "tcp"}, serviceName+"."+p.Namespace, servicePort), Servers: p.openPods(),
+			Question: p.newRequest(echo.Question{Network: "tcp"}, serviceName+"."+p.Namespace, servicePort), Servers: p.openPodNames(),
 		})
 	}
 	return c
@@ -301,6 +301,6 @@ func throughputCheck(p Place) Check {
 	return c
 }
 
-func hasFamily(all []netip.Addr, like netip.Addr) bool {
+func hasAddressOfSameFamily(all []netip.Addr, like netip.Addr) bool {
 	return slices.ContainsFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() })
 }

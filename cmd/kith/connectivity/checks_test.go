@@ -63,7 +63,7 @@ func TestPlannedConnectionsMatchGolden(t *testing.T) {
 	}
 }
 
-func TestWrongDescribesUnexpectedReplies(t *testing.T) {
+func TestUnexpectedReplyIsDescribedAsMismatch(t *testing.T) {
 	w := Way{Servers: []string{"a", "b"}, Source: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
 	denied := Way{Question: echo.Question{Kind: echo.Deny, Within: time.Second}}
 	for _, tt := range []struct {
@@ -84,12 +84,12 @@ func TestWrongDescribesUnexpectedReplies(t *testing.T) {
 	}
 }
 
-func TestHeldConnectionsMustBeCutOnlyIfDenied(t *testing.T) {
+func TestEstablishedConnectionsMustBreakOnlyIfPolicyDeniesThem(t *testing.T) {
 	open, closed := echo.Reply{Server: "a"}, echo.Reply{Silent: true}
 	opened := []echo.Reply{open, open, open, open, {Silent: true, Error: "no answer"}}
 	now := []echo.Reply{closed, open, open, closed, closed}
 	var got []string
-	for _, r := range testTopology(1, "10.0.0.").evaluateHeldConnections(opened, now, 2) {
+	for _, r := range testTopology(1, "10.0.0.").evaluateEstablishedConnections(opened, now, 2) {
 		got = append(got, r.Error)
 	}
 	want := []string{"", "is still open 10s after the policy was created", "", "was cut although the policy allows it", "failed to connect before the policy was created: no answer"}
@@ -100,11 +100,11 @@ func TestHeldConnectionsMustBeCutOnlyIfDenied(t *testing.T) {
 
 // agentWithCounters returns the status of node n1 or n2. The node has dropped unencryptedDrops unencrypted packets, and
 // has sent sentBytes through the tunnel to the other node.
-func agentWithCounters(node string, inClear uint64, sent int64) Agent {
+func agentWithCounters(node string, unencryptedDrops uint64, sentBytes int64) Agent {
 	other := map[string]string{"n1": "n2", "n2": "n1"}[node]
 	return Agent{Node: node, Report: &agentapi.Report{
-		Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear", Count: inClear}, {Cause: "spoofed", Count: inClear * 7}},
-		Peers: []agentapi.Peer{{Node: other, TxBytes: sent}, {Node: "elsewhere"}}, Ways: []agentapi.Way{{Node: other, MTU: 1400}},
+		Node: node, Ready: true, Guard: []agentapi.Dropped{{Cause: "leaves-in-clear", Count: unencryptedDrops}, {Cause: "spoofed", Count: unencryptedDrops * 7}},
+		Peers: []agentapi.Peer{{Node: other, TxBytes: sentBytes}, {Node: "elsewhere"}}, Ways: []agentapi.Way{{Node: other, MTU: 1400}},
 	}}
 }
 

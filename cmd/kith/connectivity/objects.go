@@ -23,8 +23,8 @@ const (
 	roleClosed = "closed"
 
 	// Container is the name of the test pods' only container.
-	Container   = "echo"
-	accountName = "kith-test"
+	Container          = "echo"
+	serviceAccountName = "kith-test"
 	// localServiceName is the name of the Service that forwards only to pods on the client's node.
 	localServiceName = "near"
 
@@ -39,7 +39,7 @@ func ptr[T any](v T) *T { return &v }
 // newServiceAccount returns the test pods' ServiceAccount. Using the namespace's default ServiceAccount would mean
 // waiting a second or two for Kubernetes to create it.
 func newServiceAccount() *corev1.ServiceAccount {
-	return &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: accountName}, AutomountServiceAccountToken: ptr(false)}
+	return &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: serviceAccountName}, AutomountServiceAccountToken: ptr(false)}
 }
 
 func newNodePortService() *corev1.Service {
@@ -72,12 +72,12 @@ func (t *Test) newPod(node, name, role string) *corev1.Pod {
 			Limits:   corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("128Mi")},
 		},
 	}
-	if role == roleOpen && t.options.selects(HostPort) {
+	if role == roleOpen && t.options.selectsAny(HostPort) {
 		container.Ports = []corev1.ContainerPort{{ContainerPort: echo.Port, HostPort: int32(t.topology.HostPort)}}
 	}
 	here := corev1.NodeSelectorRequirement{Key: "metadata.name", Operator: corev1.NodeSelectorOpIn, Values: []string{node}}
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{roleLabel: role}}, Spec: corev1.PodSpec{
-		Containers: []corev1.Container{container}, ServiceAccountName: accountName, AutomountServiceAccountToken: ptr(false),
+		Containers: []corev1.Container{container}, ServiceAccountName: serviceAccountName, AutomountServiceAccountToken: ptr(false),
 		EnableServiceLinks: ptr(false), TerminationGracePeriodSeconds: ptr(int64(1)), ActiveDeadlineSeconds: ptr(int64(maxPodLifetime.Seconds())),
 		Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 		SecurityContext: &corev1.PodSecurityContext{
@@ -94,10 +94,10 @@ func (t *Test) newPod(node, name, role string) *corev1.Pod {
 }
 
 // allPodsReadyOrFailed reports whether every test pod is either ready or has failed permanently.
-func (p Place) podsSettled(now map[string]*corev1.Pod) bool {
+func (p Place) allPodsReadyOrFailed(podsByName map[string]*corev1.Pod) bool {
 	for _, n := range p.Nodes {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
-			if pod := now[name]; notReadyReason(pod) != "" && !cannotStart(pod) {
+			if pod := podsByName[name]; notReadyReason(pod) != "" && !cannotStart(pod) {
 				return false
 			}
 		}
@@ -149,10 +149,10 @@ func (t *Test) lastWarningEvent(ctx context.Context, pod string) string {
 }
 
 // setPodIPs copies the test pods' IPs from their status into the topology.
-func (p Place) setPodIPs(now map[string]*corev1.Pod) {
+func (p Place) setPodIPs(podsByName map[string]*corev1.Pod) {
 	for i := range p.Nodes {
 		for _, pod := range []*Pod{&p.Nodes[i].Open, &p.Nodes[i].Closed} {
-			for _, ip := range now[pod.Name].Status.PodIPs {
+			for _, ip := range podsByName[pod.Name].Status.PodIPs {
 				pod.Addresses = append(pod.Addresses, parseIPs([]string{ip.IP})...)
 			}
 		}

@@ -169,7 +169,7 @@ func parseIPs(texts []string) []netip.Addr {
 func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	limited, cancel := context.WithTimeout(ctx, podStartTimeout)
 	defer cancel()
-	now, err := t.watchUntilSettled(limited)
+	podsByName, err := t.watchUntilReadyOrFailed(limited)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -179,14 +179,14 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 	r := Result{Check: Start, Title: "pods start on each node", Outcome: Passed}
 	t.topology.Nodes = slices.DeleteFunc(t.topology.Nodes, func(n Node) bool {
 		for _, name := range []string{n.Open.Name, n.Closed.Name} {
-			if reason := notReadyReason(now[name]); reason != "" {
+			if reason := notReadyReason(podsByName[name]); reason != "" {
 				r.Failures = append(r.Failures, Failure{From: n.Name, Seen: reason + t.lastWarningEvent(ctx, name)})
 				return true
 			}
 		}
 		return false
 	})
-	t.topology.setPodIPs(now)
+	t.topology.setPodIPs(podsByName)
 	r.Says = pluralize(len(t.topology.Nodes), "node")
 	if len(r.Failures) > 0 {
 		r.Outcome, r.Next = Failed, diagnosticCommand(Start)
@@ -204,32 +204,32 @@ func (t *Test) awaitPods(ctx context.Context, skipped []Failure) error {
 
 // watchUntilReadyOrFailed watches the test pods until each is ready or has failed, or until ctx is done. It returns
 // their latest state by name.
-func (t *Test) watchUntilSettled(ctx context.Context) (map[string]*corev1.Pod, error) {
-	now, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.topology.Namespace)
+func (t *Test) watchUntilReadyOrFailed(ctx context.Context) (map[string]*corev1.Pod, error) {
+	podsByName, pods := map[string]*corev1.Pod{}, t.cluster.Core.Pods(t.topology.Namespace)
 	for { // list and watch again, because the API server closes watches periodically
 		list, err := pods.List(ctx, metav1.ListOptions{})
 		if err != nil {
-			return now, err
+			return podsByName, err
 		}
 		for i := range list.Items {
-			now[list.Items[i].Name] = &list.Items[i]
+			podsByName[list.Items[i].Name] = &list.Items[i]
 		}
 		changes, err := pods.Watch(ctx, metav1.ListOptions{ResourceVersion: list.ResourceVersion})
 		if err != nil {
-			return now, err
+			return podsByName, err
 		}
 		for more := true; more; {
-			if t.topology.podsSettled(now) {
+			if t.topology.allPodsReadyOrFailed(podsByName) {
 				changes.Stop()
-				return now, nil
+				return podsByName, nil
 			}
 			select {
 			case <-ctx.Done():
 				changes.Stop()
-				return now, ctx.Err()
+				return podsByName, ctx.Err()
 			case change, open := <-changes.ResultChan():
 				if pod, is := change.Object.(*corev1.Pod); is {
-					now[pod.Name] = pod
+					podsByName[pod.Name] = pod
 				}
 				more = open
 			}

@@ -56,7 +56,7 @@ type Options struct {
 }
 
 // selectsAny reports whether at least one of the given checks is to be run.
-func (o Options) selects(checks ...string) bool {
+func (o Options) selectsAny(checks ...string) bool {
 	return len(o.Only) == 0 || slices.ContainsFunc(checks, func(c string) bool { return slices.Contains(o.Only, c) })
 }
 
@@ -88,7 +88,7 @@ func (t *Test) runAll(ctx context.Context) error {
 	for _, c := range Checks(t.topology) {
 		switch {
 		// Skip checks that are not selected. The MTU check also runs if Tunnel is selected, which measures its traffic.
-		case !t.options.selects(c.Name) && (c.Name != MTU || !t.options.selects(Tunnel)):
+		case !t.options.selectsAny(c.Name) && (c.Name != MTU || !t.options.selectsAny(Tunnel)):
 		case c.Name == Pods:
 			first = append(first, c)
 		default:
@@ -101,7 +101,7 @@ func (t *Test) runAll(ctx context.Context) error {
 		return nil
 	}
 	t.runChecks(ctx, others)
-	if t.options.selects(Tunnel) {
+	if t.options.selectsAny(Tunnel) {
 		after, err := t.cluster.Agents(ctx)
 		if err != nil {
 			return err
@@ -115,10 +115,10 @@ func (t *Test) runAll(ctx context.Context) error {
 			t.addResult(r)
 		}
 	}
-	if t.options.selects(Throughput) {
+	if t.options.selectsAny(Throughput) {
 		t.measureThroughput(ctx)
 	}
-	if t.options.selects(Policy) {
+	if t.options.selectsAny(Policy) {
 		return t.runPolicyChecks(ctx)
 	}
 	return nil
@@ -195,21 +195,21 @@ func (t *Test) sendRequests(ctx context.Context, ways []Way, onReply func(way in
 	}
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	for pod, own := range byPod {
+	for pod, indexes := range byPod {
 		all.Go(func() {
-			answered := make([]bool, len(own))
+			answered := make([]bool, len(indexes))
 			deliver := func(r echo.Reply) {
 				mu.Lock()
 				defer mu.Unlock()
 				answered[r.Question] = true
-				onReply(own[r.Question], r)
+				onReply(indexes[r.Question], r)
 			}
-			questions := make([]echo.Question, len(own))
-			for i, way := range own {
+			questions := make([]echo.Question, len(indexes))
+			for i, way := range indexes {
 				questions[i] = ways[way].Question
 			}
 			err := t.runEchoClient(ctx, pod, questions, deliver)
-			for i := range own {
+			for i := range indexes {
 				if !answered[i] {
 					deliver(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
 				}

@@ -33,22 +33,22 @@ func unencryptedDropCauses() []string { return []string{"leaves-in-clear", "come
 // checkTunnel compares the agents' counters from before and after the test traffic, in which each node sent minBytes to
 // every other node. At least that many bytes must have gone through the tunnel, and no packet may have been dropped for
 // bypassing the tunnel.
-func checkTunnel(before, after []Agent, nodes []string, sent int64) Result {
+func checkTunnel(before, after []Agent, nodes []string, minBytes int64) Result {
 	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
 		r.Outcome, r.Says = NotRun, "only one node, so there is no traffic between nodes"
 		return r
 	}
 	known, mtu := 0, 0
-	for _, now := range after {
-		i := slices.IndexFunc(before, func(a Agent) bool { return a.Node == now.Node })
-		if !slices.Contains(nodes, now.Node) || i < 0 || before[i].Report == nil || now.Report == nil || now.Report.Guard == nil {
+	for _, current := range after {
+		i := slices.IndexFunc(before, func(a Agent) bool { return a.Node == current.Node })
+		if !slices.Contains(nodes, current.Node) || i < 0 || before[i].Report == nil || current.Report == nil || current.Report.Guard == nil {
 			continue
 		}
 		known++
-		r.Failures = append(r.Failures, tunnelBypassFailures(before[i].Report, now.Report)...)
-		r.Failures = append(r.Failures, tunnelShortfallFailures(before[i].Report, now.Report, nodes, sent)...)
-		for _, w := range now.Report.Ways {
+		r.Failures = append(r.Failures, tunnelBypassFailures(before[i].Report, current.Report)...)
+		r.Failures = append(r.Failures, tunnelShortfallFailures(before[i].Report, current.Report, nodes, minBytes)...)
+		for _, w := range current.Report.Ways {
 			if w.MTU > 0 && (mtu == 0 || w.MTU < mtu) {
 				mtu = w.MTU
 			}
