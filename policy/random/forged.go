@@ -9,8 +9,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Forged returns the cluster's pods, each assigned to the node whose pod CIDR has its IP, plus forged pods. A forged
-// pod claims the IPs of a real one, is newer, and is on another node or on none.
+// Forged returns the cluster's pods, with Node set from the pod CIDRs, followed by some forged pods. A forged pod
+// simulates IP spoofing: it has the IPs of a real pod and a later creation time, but is on a different node or on no
+// node.
 func Forged(r *rand.Rand, c policy.Cluster) []identity.Pod {
 	s := generator{r}
 	pods := make([]identity.Pod, 0, 2*len(c.Pods))

@@ -6,7 +6,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// largeRuleOdds is the inverse of the probability of each kind of enlargement of a rule.
+// largeRuleOdds sets how rare large rules are: each kind of enlargement has a chance of 1 in largeRuleOdds.
 const largeRuleOdds = 20
 
 // maybeEnlargeRule occasionally adds many ports, many CIDRs, or a CIDR with many exceptions to r.
@@ -33,8 +33,8 @@ func (g generator) maybeEnlargeRule(r *policy.Rule) {
 	}
 }
 
-// maybeAddSimilarRules occasionally appends copies of existing rules with other ports. Some also get a new peer,
-// because the compiler puts rules with equal peers in one class.
+// maybeAddSimilarRules occasionally appends copies of existing rules with different ports. Half of the copies also get
+// a new peer, because the compiler would otherwise merge them with the rule that has the same peers.
 func (g generator) maybeAddSimilarRules(t policy.Tier, rules policy.Rules) *policy.Rules {
 	if len(rules) > 0 && g.IntN(largeRuleOdds) == 0 {
 		for range 3 + g.IntN(12) {
@@ -55,8 +55,8 @@ func (g generator) maybeAddSimilarRules(t policy.Tier, rules policy.Rules) *poli
 	return &rules
 }
 
-// smallNetworks returns many small CIDRs, mostly around pod and node IPs. Occasionally it returns more than the
-// compiler combines with each port.
+// randomSmallCIDRs returns many small CIDRs, mostly near pod and node IPs. Occasionally it returns 600, which exceeds
+// the number of CIDRs that the compiler expands into (CIDR, port) pairs.
 func (g generator) smallNetworks() []netip.Prefix {
 	var out []netip.Prefix
 	n := 4 + g.IntN(40)

@@ -43,7 +43,7 @@ func Cluster(r *rand.Rand) policy.Cluster {
 	return c
 }
 
-// Replicated returns a random cluster in which every pod has a replica at the next IPs.
+// Replicated returns a random cluster in which every pod has one replica, whose IPs are the original's IPs plus one.
 func Replicated(r *rand.Rand) policy.Cluster {
 	c := Cluster(r)
 	for _, p := range slices.Clone(c.Pods) {
@@ -77,8 +77,8 @@ func Flow(r *rand.Rand, c policy.Cluster) policy.Flow {
 	return f
 }
 
-// isRealisticFlow reports whether f can occur: at least one endpoint is a pod, and an unknown pod IP is not on the same
-// node as its peer, because a node always knows its own pods.
+// isRealisticFlow reports whether f could occur in a real cluster. At least one endpoint must be a known pod. If the
+// other endpoint is an unassigned pod IP, it must be on a different node, because a node always knows its own pods.
 func (g generator) isRealisticFlow(c policy.Cluster, f policy.Flow) bool {
 	source, destination := isPodIP(c, f.Source), isPodIP(c, f.Destination)
 	if source != destination {
@@ -220,7 +220,7 @@ func (g generator) randomRules(t policy.Tier, d policy.Direction) *policy.Rules 
 			r.Ports = nil
 		}
 		if g.IntN(20) == 0 {
-			r = policy.Rule{} // the fail-closed form of an invalid rule
+			r = policy.Rule{} // an empty rule, which is what an invalid rule is replaced with in order to fail closed
 		}
 		rules = append(rules, r)
 	}

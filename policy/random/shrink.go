@@ -58,8 +58,8 @@ func withoutIndex[T any](all []T, i int) ([]T, bool) {
 	return slices.Delete(slices.Clone(all), i, i+1), true
 }
 
-// withoutPolicyPart returns c without the ith part of its policies, counting directions, rules, peers and ports. It
-// returns false if there are not that many.
+// withoutPolicyPart returns a copy of c without the policy part at index i. The parts are all directions, rules, peers
+// and ports of all policies, numbered in order. It returns false if i is out of range.
 func withoutPolicyPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 	c.Policies = slices.Clone(c.Policies)
 	for n := range c.Policies {
@@ -84,8 +84,8 @@ func withoutPolicyPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 	return c, false
 }
 
-// withoutRulePart removes the ith rule, peer or port from a copy of rules and returns -1. If rules has fewer parts, it
-// returns i minus their number.
+// withoutRulePart returns a copy of rules without the rule, peer or port at index i, and -1. If i is out of range, it
+// returns rules unchanged, and i minus the number of parts so that the caller can continue with the next list.
 func withoutRulePart(rules policy.Rules, i int) (policy.Rules, int) {
 	for n, r := range rules {
 		if i == 0 {

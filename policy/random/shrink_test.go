@@ -6,7 +6,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestShrinkKeepsOnlyTheFailingPeer also checks that Shrink does not modify its input.
+// TestShrinkKeepsOnlyTheFailingPeer checks that Shrink reduces a cluster to the one peer that makes the test fail,
+// without modifying its input.
 func TestShrinkKeepsOnlyTheFailingPeer(t *testing.T) {
 	for seed := range uint64(30) {
 		c := Cluster(New(seed))
