@@ -18,13 +18,13 @@ func (g generator) maybeEnlargeRule(r *policy.Rule) {
 		}
 	}
 	if g.IntN(largeRuleOdds) == 0 {
-		for _, p := range g.smallNetworks() {
+		for _, p := range g.randomSmallCIDRs() {
 			r.Peers = append(r.Peers, policy.Peer{Block: &policy.Block{CIDR: p}})
 		}
 	}
 	if g.IntN(largeRuleOdds) == 0 {
 		b := policy.Block{CIDR: netip.MustParsePrefix(pickRandom(g, []string{"0.0.0.0/0", "::/0"}))}
-		for _, p := range g.smallNetworks() {
+		for _, p := range g.randomSmallCIDRs() {
 			if p.Addr().Is4() == b.CIDR.Addr().Is4() {
 				b.Except = append(b.Except, p)
 			}
@@ -57,7 +57,7 @@ func (g generator) maybeAddSimilarRules(t policy.Tier, rules policy.Rules) *poli
 
 // randomSmallCIDRs returns many small CIDRs, mostly near pod and node IPs. Occasionally it returns 600, which exceeds
 // the number of CIDRs that the compiler expands into (CIDR, port) pairs.
-func (g generator) smallNetworks() []netip.Prefix {
+func (g generator) randomSmallCIDRs() []netip.Prefix {
 	var out []netip.Prefix
 	n := 4 + g.IntN(40)
 	if g.IntN(8) == 0 {

@@ -73,12 +73,12 @@ func withoutPolicyPart(c policy.Cluster, i int) (policy.Cluster, bool) {
 				return c, true
 			}
 			i--
-			fewer, left := withoutRulePart(**rules, i)
-			if left < 0 {
+			fewer, remainingIndex := withoutRulePart(**rules, i)
+			if remainingIndex < 0 {
 				*rules = &fewer
 				return c, true
 			}
-			i = left
+			i = remainingIndex
 		}
 	}
 	return c, false
