@@ -85,9 +85,11 @@ func (q Question) execute(ctx context.Context, send func(Reply)) {
 	}
 }
 
-// retryUntilResponse retries with increasing timeouts until the server responds. Each attempt uses a new connection,
-// because one whose first packet was misrouted, for example to a Service that the node does not know yet, stays
-// misrouted. The caller must close the returned connection, which is nil for UDP and on failure.
+// retryUntilResponse retries with increasing timeouts until the server responds. The caller must close the returned
+// connection, which is nil for UDP and on failure.
+//
+// Each attempt uses a new connection, because conntrack keeps the NAT decision made for a connection's first packet.
+// For example, a connection to a Service that the node does not know yet would never recover.
 func (q Question) retryUntilResponse(ctx context.Context) (net.Conn, Reply) {
 	ctx, cancel := context.WithTimeout(ctx, q.Within)
 	defer cancel()
@@ -121,7 +123,8 @@ func (q Question) describeError(err error) string {
 	return err.Error()
 }
 
-// attempt makes one attempt. limit applies to both connecting and exchanging data.
+// attempt connects to the server once and, unless the request's kind is Connect, exchanges data. limit covers both
+// steps.
 func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -143,7 +146,8 @@ func (q Question) attempt(ctx context.Context, limit time.Duration) (net.Conn, R
 	return conn, r, nil
 }
 
-// exchange sends the request header and payload, and reads the server's identity line and payload.
+// exchange sends the request header and payload, and reads the response: the identity line (the server's name and the
+// client address that it sees), followed by the server's payload.
 func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	bytes := q.Bytes
 	want := requestHeader{uint32(bytes), uint32(bytes)}
@@ -165,7 +169,8 @@ func (q Question) exchange(conn net.Conn) (r Reply, err error) {
 	return r, err
 }
 
-// readIdentityLine reads the server's identity line, without consuming any of the data after it.
+// readIdentityLine reads the first line of the response, which holds the server's name and the client's address. It
+// consumes no data after that line.
 func (q Question) readIdentityLine(conn net.Conn) (string, error) {
 	b := make([]byte, 128)
 	for n := 0; n < len(b); {
@@ -233,7 +238,7 @@ func (q Question) holdOpen(ctx context.Context, send func(Reply)) {
 		case <-ctx.Done():
 			return
 		case <-keepalive.C:
-			_, _ = conn.Write([]byte{1}) // the reader goroutine detects a closed connection
+			_, _ = conn.Write([]byte{1}) // ignore the error: the reader goroutine detects a closed connection
 		case _, open := <-received:
 			if !open {
 				send(Reply{Silent: true, Error: "the connection was closed"})

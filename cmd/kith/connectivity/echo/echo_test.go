@@ -92,8 +92,8 @@ measure tcp: here saw "127.0.0.1", silent false, bytes true,
 	}
 }
 
-// TestHoldReportsStallRecoveryAndClose checks that a held connection reports when it opens, stalls, recovers and
-// closes.
+// TestLongLivedConnectionReportsStallRecoveryAndClose checks that a Hold request sends a reply when its connection
+// opens, stalls, recovers and closes.
 func TestHoldReportsStallRecoveryAndClose(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

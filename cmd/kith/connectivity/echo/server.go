@@ -52,7 +52,7 @@ func (s server) serveTCP(l net.Listener) error {
 		}
 		go func() {
 			defer func() { _ = conn.Close() }()
-			s.handleConn(conn) // errors are reported by the client
+			s.handleConn(conn) // failures are not logged here, because the client reports them
 		}()
 	}
 }
