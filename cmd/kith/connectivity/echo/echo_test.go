@@ -94,7 +94,7 @@ measure tcp: here saw "127.0.0.1", silent false, bytes true,
 
 // TestLongLivedConnectionReportsStallRecoveryAndClose checks that a Hold request sends a reply when its connection
 // opens, stalls, recovers and closes.
-func TestHoldReportsStallRecoveryAndClose(t *testing.T) {
+func TestLongLivedConnectionReportsStallRecoveryAndClose(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
