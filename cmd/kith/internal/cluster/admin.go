@@ -106,7 +106,8 @@ func (c *Client) EditNode(ctx context.Context, name string, change func(*corev1.
 func (c *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*corev1.Node)) error {
 	changed := node.DeepCopy()
 	change(changed)
-	node.ResourceVersion = "" // makes the patch include the resource version, which acts as a precondition
+	// the patch then differs in resourceVersion and includes it, so the API server rejects concurrent changes
+	node.ResourceVersion = ""
 	before, errBefore := json.Marshal(node)
 	after, errAfter := json.Marshal(changed)
 	patch, err := strategicpatch.CreateTwoWayMergePatch(before, after, corev1.Node{})

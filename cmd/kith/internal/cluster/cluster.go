@@ -30,7 +30,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// Names and label of the agents' objects in the manifests. Helm can install them in any namespace, with the same label.
+// The namespace, names and label of the agents' objects in Kith's manifests. Helm can install the objects in another
+// namespace, where they are found by agentsLabel.
 const (
 	defaultNamespace = "kith-system"
 	DaemonSet        = "kith"
@@ -53,7 +54,8 @@ type Client struct {
 	Timeout  time.Duration
 	// Namespace is the agents' namespace. Locate updates it.
 	Namespace string
-	// Warn, if not nil, is called when a denied request makes the list of agents incomplete.
+	// Warn, if not nil, is called with a message if RBAC forbids listing the nodes, because nodes without an agent pod
+	// then go unnoticed.
 	Warn func(string)
 }
 
@@ -210,6 +212,8 @@ func matchAgents(nodes []string, pods []corev1.Pod) []Agent {
 	return agents
 }
 
+// isBetterAgentPod reports whether pod should be queried instead of than: a pod that is not being deleted wins, and
+// otherwise the newer one.
 func preferPod(pod, than *corev1.Pod) bool {
 	if than == nil {
 		return true
@@ -232,7 +236,7 @@ func (c *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...
 	switch {
 	case decodeErr == nil:
 		return nil // valid JSON counts as success, regardless of the exit code
-	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // the context's or the connection's deadline
+	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // either the context or the connection timed out
 		err = fmt.Errorf("timed out after %s", c.Timeout)
 	case err == nil:
 		err = fmt.Errorf("decode the response: %w", decodeErr)

@@ -36,8 +36,8 @@ func (c *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 	return all, failed
 }
 
-// isDuplicate reports whether r is a copy that one node received from another, and the originating node was also
-// queried without error. The originating node's own record is then shown instead.
+// isDuplicate reports whether r should be dropped as a duplicate. Agents forward some flow records to other nodes
+// (r.Heard). Such a copy is redundant if the node that made the record was also queried successfully.
 func isDuplicate(r flow.Record, queried []Agent, failed []error) bool {
 	i := slices.IndexFunc(queried, func(a Agent) bool { return a.Node == r.Node })
 	return r.Heard && i >= 0 && (i >= len(failed) || failed[i] == nil)
@@ -46,8 +46,8 @@ func isDuplicate(r flow.Record, queried []Agent, failed []error) bool {
 const (
 	// reorderDelay is how long a record is buffered so that earlier records from other nodes can be printed first.
 	reorderDelay = time.Second
-	// flushInterval is how often buffered records are delivered. RetryInterval is the delay before reconnecting to an
-	// agent.
+	// flushInterval is how often buffered records are passed to OnRecord. RetryInterval is the delay before
+	// reconnecting to an agent.
 	flushInterval = reorderDelay / 4
 	RetryInterval = 5 * time.Second
 )
@@ -60,7 +60,7 @@ type Follower struct {
 }
 
 // Follow streams the agents' flow records to follower until ctx is done or follower.OnRecord fails. While OnRecord
-// blocks, records queue up in the agents, which count those that do not fit.
+// blocks, records queue up in the agents. An agent whose queue overflows drops records and counts the loss.
 func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follower Follower) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,8 +91,8 @@ func (c *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follo
 	}
 }
 
-// followNode sends one node's flow records to the records channel. When the stream ends, it looks up the node's agent
-// pod again, because it may have been replaced, and reconnects.
+// followNode sends one node's flow records to the records channel. When the stream ends, it reconnects, after looking
+// up the node's agent pod again in case the pod was replaced.
 func (c *Client) followNode(ctx context.Context, a Agent, q flow.Query, records chan<- flow.Record, warnings chan<- string) {
 	last := time.Now()
 	for lastWarning := ""; ; {
@@ -162,8 +162,8 @@ func (c *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	return nil
 }
 
-// idleWatchdog is a Writer that cancels a context if nothing is written for too long. Time spent inside Write does not
-// count, because then the local reader is the slow side.
+// idleWatchdog is a Writer that cancels a context if nothing is written for too long. Time spent blocked inside Write
+// does not count, because that delay is caused by the local reader, not by the agent.
 type idleWatchdog struct {
 	io.Writer
 	timer *time.Timer
@@ -207,8 +207,8 @@ func (b *reorderBuffer) add(r flow.Record, now time.Time) {
 	b.buffered = append(b.buffered, bufferedRecord{r, now})
 }
 
-// popReady removes and returns, in time order, the records that have been buffered for reorderDelay and all records
-// with an earlier or equal timestamp.
+// popReady removes and returns, in time order, every record that has been buffered for reorderDelay, along with any
+// record whose timestamp is not later than one of them.
 func (b *reorderBuffer) popReady(now time.Time) []flow.Record {
 	var until time.Time
 	for _, a := range b.buffered {

@@ -72,8 +72,8 @@ func TestIdleWatchdogIgnoresSlowReader(t *testing.T) {
 	})
 }
 
-// TestPeerReportedRecordIsShownOnce checks that a record that one node received from another is shown only if the
-// originating node does not report it itself.
+// TestPeerReportedRecordIsShownOnce checks that a flow record forwarded from node n2 to node n1 is shown only if n2
+// does not return the original.
 func TestPeerReportedRecordIsShownOnce(t *testing.T) {
 	own, copied := deniedRecord(1, "n2"), deniedRecord(1, "n2")
 	copied.Heard = true

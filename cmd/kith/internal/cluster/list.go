@@ -52,7 +52,7 @@ func (r Resource) In(namespace string) Resource {
 	return r
 }
 
-// String names the resource as kubectl auth can-i does.
+// String returns the resource's name in the syntax of `kubectl auth can-i`, followed by its namespace, if any.
 func (r Resource) String() string {
 	if r.Namespace == "" {
 		return r.GroupResource().String()
@@ -60,7 +60,7 @@ func (r Resource) String() string {
 	return r.GroupResource().String() + " in namespace " + r.Namespace
 }
 
-// Dynamic returns the client for a resource. Its requests are subject to the timeout.
+// Dynamic returns the dynamic client for a resource. Its requests time out after c.Timeout.
 func (c *Client) Dynamic(r Resource) dynamic.ResourceInterface {
 	return c.dynamic.Resource(r.GroupVersionResource).Namespace(r.Namespace)
 }
@@ -68,13 +68,15 @@ func (c *Client) Dynamic(r Resource) dynamic.ResourceInterface {
 // ServedClusterPolicies returns the preferred version of ClusterNetworkPolicy, if its CRD is installed.
 func (c *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served bool, err error) {
 	r = ClusterNetworkPolicies("")
-	// The discovery client's own methods cannot be canceled, and fail if an unrelated aggregated API is unavailable.
+	// Use raw requests, because the discovery client's methods cannot be canceled, and fail if an unrelated aggregated
+	// API is unavailable.
 	var group metav1.APIGroup
 	err = c.API.Discovery().RESTClient().Get().AbsPath("/apis", r.Group).Do(ctx).Into(&group)
 	if err != nil && !apierrors.IsNotFound(err) {
 		return r, false, fmt.Errorf("discover API group %s: %w", r.Group, err)
 	}
-	for _, v := range group.Versions { // in order of preference; a version may serve only other kinds of the group
+	// Versions are listed in order of preference. Each must be checked, because it may lack ClusterNetworkPolicy.
+	for _, v := range group.Versions {
 		r.Version = v.Version
 		var list metav1.APIResourceList
 		if err := c.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {

@@ -29,8 +29,9 @@ func (s Snapshot) Manifests() io.Reader {
 
 // Snapshot reads the objects on which policies depend.
 //
-// Without fallback namespaces, any denied request is an error. With them, the user only needs to read the pods and
-// NetworkPolicies of those namespaces, and Unchecked describes what is missing.
+// If fallback is empty, any request that RBAC forbids is an error. Otherwise, a resource that cannot be listed
+// cluster-wide is read only from the fallback namespaces, or not at all, and Unchecked describes what is missing. The
+// user must at least be able to read the pods and NetworkPolicies of those namespaces.
 func (c *Client) Snapshot(ctx context.Context, fallback ...string) (Snapshot, error) {
 	var s Snapshot
 	err := c.readSnapshot(ctx, &s, fallback)
@@ -106,7 +107,8 @@ func (c *Client) listInNamespaces(ctx context.Context, r Resource, namespaces []
 	return c.List(ctx, all...)
 }
 
-// getNamespaces reads Namespaces by name, which the roles view, edit and admin allow for their own namespace.
+// getNamespaces reads Namespaces one by one instead of listing them. The built-in roles view, edit and admin allow a
+// user to get the namespace in which the role is bound.
 func (c *Client) getNamespaces(ctx context.Context, r Resource, names []string) ([]byte, error) {
 	var list jsonList
 	for _, name := range names {

@@ -77,7 +77,7 @@ func collectReports(ctx context.Context, r agentRunner, agents []Agent, detail D
 	for i, a := range agents {
 		group.Go(func() error { nodes[i] = queryAgent(ctx, r, a, detail); return nil })
 	}
-	_ = group.Wait() // failures are in the results
+	_ = group.Wait() // always nil: each node's error is stored in its NodeStatus
 	return nodes
 }
 
@@ -99,7 +99,7 @@ func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) Node
 		return n
 	}
 	if detail == Summarized {
-		report = report.Summarize() // older agents send a full report
+		report = report.Summarize() // an older agent has no --summary and sent a full report
 	}
 	n.Report = &report
 	return n

@@ -22,7 +22,7 @@ import (
 type fakeAgents struct {
 	agents       []Agent
 	report       agentapi.Report
-	summaryError string // if set, the error that --summary causes, as in an older release
+	summaryError string // if set, a request with --summary fails with this error, as with an older agent
 	bytesSent    atomic.Int64
 }
 
@@ -107,7 +107,7 @@ func BenchmarkStatus(b *testing.B) {
 	heap := func() float64 {
 		var m runtime.MemStats
 		runtime.GC()
-		runtime.GC() // the second collection empties the pools
+		runtime.GC() // sync.Pool contents survive one collection
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
