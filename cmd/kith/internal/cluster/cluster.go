@@ -124,7 +124,7 @@ func (c *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string
 		LabelSelector: metav1.FormatLabelSelector(set.Spec.Selector), FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
 	}
 	err := EachItem(ctx, c.API.CoreV1().Pods(c.Namespace).List, selectors, func(p *corev1.Pod) error {
-		if p.Spec.NodeName == node && preferPod(p, a.Pod) {
+		if p.Spec.NodeName == node && isBetterAgentPod(p, a.Pod) {
 			a.Pod = p
 		}
 		return nil
@@ -201,7 +201,7 @@ func matchAgents(nodes []string, pods []corev1.Pod) []Agent {
 	}
 	for i := range pods {
 		pod := &pods[i]
-		if node := pod.Spec.NodeName; node != "" && preferPod(pod, byNode[node]) {
+		if node := pod.Spec.NodeName; node != "" && isBetterAgentPod(pod, byNode[node]) {
 			byNode[node] = pod
 		}
 	}
@@ -214,7 +214,7 @@ func matchAgents(nodes []string, pods []corev1.Pod) []Agent {
 
 // isBetterAgentPod reports whether pod should be queried instead of than: a pod that is not being deleted wins, and
 // otherwise the newer one.
-func preferPod(pod, than *corev1.Pod) bool {
+func isBetterAgentPod(pod, than *corev1.Pod) bool {
 	if than == nil {
 		return true
 	}

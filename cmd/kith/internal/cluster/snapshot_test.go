@@ -45,7 +45,7 @@ func newRestrictedClient(t *testing.T) *Client {
 	return k
 }
 
-func TestSnapshotFallsBackToNamespaces(t *testing.T) {
+func TestSnapshotReadsFallbackNamespacesIfClusterListIsForbidden(t *testing.T) {
 	s, err := newRestrictedClient(t).Snapshot(t.Context(), "shop", "shop")
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func TestSnapshotFallsBackToNamespaces(t *testing.T) {
 	}
 }
 
-func TestSnapshotNamesMissingPermissions(t *testing.T) {
+func TestSnapshotErrorMentionsMissingPermissions(t *testing.T) {
 	for fallback, want := range map[string]string{"": "list nodes at the cluster scope", "shop den": "list pods in namespace den"} {
 		if _, err := newRestrictedClient(t).Snapshot(t.Context(), strings.Fields(fallback)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("fallback %q: got %v, want %q", fallback, err, want)

@@ -58,7 +58,7 @@ func (f *fakeAgents) RunOnAgent(_ context.Context, a Agent, response any, args .
 	return errors.Join(err, json.Unmarshal(text, response))
 }
 
-func TestStatusTransferIsLinear(t *testing.T) {
+func TestStatusBytesTransferredGrowLinearlyWithNodeCount(t *testing.T) {
 	perNode := func(size int) int64 {
 		f := newFakeAgents(size)
 		collectReports(t.Context(), f, f.agents, Automatic)
@@ -69,7 +69,7 @@ func TestStatusTransferIsLinear(t *testing.T) {
 	}
 }
 
-func TestSmallClustersKeepFullReports(t *testing.T) {
+func TestFullReportsAreUsedInSmallClustersOrOnRequest(t *testing.T) {
 	for size, detail := range map[int]Detail{MaxFullReports: Automatic, MaxFullReports + 1: Full} {
 		f := newFakeAgents(size)
 		if r := collectReports(t.Context(), f, f.agents, detail)[0].Report; r.Summary != nil || len(r.Peers) != size-1 {
