@@ -60,7 +60,7 @@ func runAndCleanUp(ctx context.Context, cluster connectivity.Cluster, o connecti
 }
 
 // completeOptions sets the test pods' image and pull secrets to those of the agents' DaemonSet, because that image is
-// present on every node. The external target defaults to the API server.
+// present on every node. If no external host was specified, it uses the API server as the external host.
 func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
 	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
 	defer cancel()
@@ -87,7 +87,8 @@ func agentImage(set *appsv1.DaemonSet) string {
 	return ""
 }
 
-// apiServers returns at most one address of the API server, taken from the EndpointSlice default/kubernetes.
+// firstAPIServerAddress returns a slice with at most one IP:PORT of the API server, taken from the EndpointSlice
+// default/kubernetes.
 func apiServers(ctx context.Context, k *cluster.Client) ([]string, error) {
 	slice, err := k.API.DiscoveryV1().EndpointSlices("default").Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
