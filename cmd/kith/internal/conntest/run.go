@@ -73,7 +73,7 @@ func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Opti
 		o.PullSecrets = append(o.PullSecrets, secret.Name)
 	}
 	if len(o.Outside) == 0 {
-		o.Outside, err = apiServers(limited, k)
+		o.Outside, err = firstAPIServerAddress(limited, k)
 	}
 	return o, err
 }
@@ -89,7 +89,7 @@ func agentImage(set *appsv1.DaemonSet) string {
 
 // firstAPIServerAddress returns a slice with at most one IP:PORT of the API server, taken from the EndpointSlice
 // default/kubernetes.
-func apiServers(ctx context.Context, k *cluster.Client) ([]string, error) {
+func firstAPIServerAddress(ctx context.Context, k *cluster.Client) ([]string, error) {
 	slice, err := k.API.DiscoveryV1().EndpointSlices("default").Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("get EndpointSlice default/kubernetes: %w", err)
