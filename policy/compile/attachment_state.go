@@ -8,13 +8,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// attachmentState is an Attachment together with the chains and elements that it contributes to the ruleset.
+// attachmentState is an Attachment (a local pod's network interface) together with the chains and set elements that it
+// adds to the ruleset.
 type attachmentState struct {
 	Attachment
 	ingress, egress tierChains
-	switchovers     []switchover // upcoming changes of ingress and egress due to scheduled policies
-	sharedChains    []string     // the entry chains and timed chains that it holds a reference to
-	elements        []ruleset.ElementChange
+	// upcoming changes to the ingress and egress chains, as scheduled policies start or expire
+	switchovers  []switchover
+	sharedChains []string // names of the reference-counted chains (tiers_…, timed_…) that the attachment uses
+	elements     []ruleset.ElementChange
 }
 
 // tierChains holds the policy chains for one direction of a pod's traffic. Either may be nil.
@@ -23,7 +25,7 @@ type tierChains struct {
 	networkOrBaseline *policyChain // the NetworkPolicy chain, or the Baseline chain if there is none
 }
 
-// switchover holds the chains that apply to an attachment from a given time on.
+// switchover is a scheduled change of a pod's policies: the time of the change, and the chains that apply from then on.
 type switchover struct {
 	at              time.Time
 	ingress, egress tierChains
@@ -39,10 +41,11 @@ func (c tierChains) baselineChain() *policyChain {
 	return c.networkOrBaseline
 }
 
+// hasAnyPolicy reports whether a policy applies to the pod in either direction.
 func isSubject(ingress, egress tierChains) bool { return ingress.hasPolicy() || egress.hasPolicy() }
 
-// atAnyTime reports whether pred is true for the attachment's current chains, or for those after any scheduled
-// switchover.
+// holdsNowOrLater reports whether pred is true for the attachment's current chains, or for the chains after any
+// scheduled policy change.
 func (a *attachmentState) atAnyTime(pred func(ingress, egress tierChains) bool) bool {
 	return pred(a.ingress, a.egress) || slices.ContainsFunc(a.switchovers, func(t switchover) bool { return pred(t.ingress, t.egress) })
 }

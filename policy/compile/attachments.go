@@ -11,18 +11,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// attachmentManager owns the local pods' attachments. It acquires the policy chains of each one, and writes the
-// elements that open its interface and send its traffic to those chains.
+// attachmentManager tracks the local pods' network interfaces (attachments). For each attachment, it acquires the pod's
+// policy chains, and writes the set elements that unblock the interface and send its traffic to those chains.
 type attachmentManager struct {
-	identities    *identity.Table
-	policies      *policyStore
-	chains        *chainManager
-	entryChains   *entryChainPool
-	desired       *desiredRuleset
-	byInterface   map[string]*attachmentState // keyed by host interface name
-	addressClaims map[netip.Addr][]string     // the interfaces that claim each IP, sorted; the first one owns it
-	dirty         map[string]struct{}         // interfaces whose attachment the next update must reinstall
-	deleted       []*attachmentState          // deleted attachments that are still in the ruleset
+	identities  *identity.Table
+	policies    *policyStore
+	chains      *chainManager
+	entryChains *entryChainPool
+	desired     *desiredRuleset
+	byInterface map[string]*attachmentState // keyed by host interface name
+	// sorted names of the interfaces that have each IP; the first interface owns the IP
+	addressClaims map[netip.Addr][]string
+	dirty         map[string]struct{} // interfaces whose attachment the next update must reinstall
+	deleted       []*attachmentState  // deleted attachments that are still in the ruleset
 }
 
 func newAttachmentManager(identities *identity.Table, policies *policyStore, chains *chainManager, entryChains *entryChainPool, desired *desiredRuleset) *attachmentManager {
@@ -83,8 +84,9 @@ func (m *attachmentManager) replace(all []Attachment) {
 	}
 }
 
-// repinAddresses binds each address to the pod of the attachment that owns it, in the identity table. If several
-// attachments claim an address, the one whose interface name sorts first owns it.
+// refreshAddressOwners records in the identity table which local pod owns each of the addresses, and marks all
+// attachments with those addresses as dirty. If several attachments have the same address, the attachment whose
+// interface name sorts first owns it.
 func (m *attachmentManager) repinAddresses(addresses []netip.Addr) {
 	for _, addr := range addresses {
 		claims := m.addressClaims[addr]
@@ -110,7 +112,8 @@ func (m *attachmentManager) isLocalPod(k identity.PodKey) bool {
 	return false
 }
 
-// ownsAddress reports whether addr, one of the attachment's IPs, belongs to it and not to another claimant.
+// ownsAddress reports whether attachment a is the owner of addr, which must be one of a's IPs. An IP has only one
+// owner, even if several attachments are configured with it.
 func (m *attachmentManager) ownsAddress(a *attachmentState, addr netip.Addr) bool {
 	return m.addressClaims[addr][0] == a.Interface
 }
@@ -118,8 +121,8 @@ func (m *attachmentManager) ownsAddress(a *attachmentState, addr netip.Addr) boo
 // hasChanges reports whether update has anything to do.
 func (m *attachmentManager) hasChanges() bool { return len(m.dirty)+len(m.deleted) > 0 }
 
-// maxPolicyChecks is the number of changed policies above which an attachment is recomputed without checking whether
-// any of them affects it.
+// maxChangedPoliciesToCheck limits the work of mayBeAffected. If more policies than this have changed, an attachment is
+// recomputed without checking whether any of them selects its pod.
 const maxPolicyChecks = 64
 
 // markAffected marks an attachment as dirty if its pod or one of its policies changed.
@@ -158,8 +161,8 @@ func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.N
 	return false
 }
 
-// update removes the deleted attachments from the ruleset, and reinstalls the dirty ones. It clears all of them before
-// it installs any, because an IP may have moved from one to another.
+// update removes deleted attachments from the ruleset, and reinstalls dirty attachments. All old elements are removed
+// before any new element is added, because an IP may have moved from one attachment to another.
 func (m *attachmentManager) update() {
 	for _, a := range m.deleted {
 		m.clearAttachment(a)
@@ -177,8 +180,8 @@ func (m *attachmentManager) update() {
 	m.dirty, m.deleted = map[string]struct{}{}, nil
 }
 
-// installAttachment adds the chains and elements of a cleared attachment to the ruleset. The interface stays closed
-// until its pod and the pod's namespace are known.
+// installAttachment adds the chains and elements of an attachment that is not in the ruleset. It does nothing until the
+// pod and its namespace are known, so the interface stays blocked until then.
 func (m *attachmentManager) installAttachment(a *attachmentState) {
 	subject := m.identities.Match(a.Pod, a.UID)
 	if subject == nil {
@@ -198,7 +201,7 @@ func (m *attachmentManager) installAttachment(a *attachmentState) {
 	}
 }
 
-// clearAttachment removes an attachment's elements from the ruleset and releases its chains.
+// uninstallAttachment removes an attachment's elements from the ruleset and releases its chains.
 func (m *attachmentManager) clearAttachment(a *attachmentState) {
 	for _, e := range a.elements {
 		m.desired.deleteElement(e.Set, e.Key)
@@ -213,8 +216,8 @@ func (m *attachmentManager) clearAttachment(a *attachmentState) {
 	a.switchovers = nil
 }
 
-// attachmentElements returns the elements that open an attachment and send its traffic to its policies. They cover only
-// the IPs that it owns.
+// attachmentElements returns the set elements that unblock an attachment's interface and send its traffic to the pod's
+// policies. IPs that another attachment owns are left out.
 func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.ElementChange {
 	var own []netip.Addr
 	for _, addr := range a.Addresses {

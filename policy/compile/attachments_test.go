@@ -23,9 +23,9 @@ func formatElements(r ruleset.Ruleset, set string) []string {
 	return out
 }
 
-// TestAttachmentOpensOnlyWhenPodIsKnown checks that an interface stays closed until its pod and namespace are known,
-// that a pod with the same name but another UID does not open it, and that the transaction which opens it also installs
-// its policies.
+// TestInterfaceIsUnblockedOnlyWhenPodIsKnown checks that a pod's interface stays blocked until the pod and its
+// namespace are known, that a pod with the same name but another UID does not unblock the interface, and that the
+// unblocking transaction also installs the pod's policies.
 func TestAttachmentOpensOnlyWhenPodIsKnown(t *testing.T) {
 	in := coffeeCluster()
 	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: mustSelector(t, "*"), Ingress: isolate()}}
@@ -194,7 +194,7 @@ func TestAddressMovingBetweenAttachmentsKeepsPolicies(t *testing.T) {
 	first.Interface = "kith-0000000001"
 	in.Attachments = []Attachment{first, second}
 	want := Compile(in)
-	for range 32 { // attachments are processed in map order, so repeat
+	for range 32 { // repeat, because attachments are processed in random map order
 		c := CompilerOf(Input{Pods: in.Pods, Namespaces: in.Namespaces, Policies: in.Policies, Attachments: in.Attachments[1:], Network: in.Network})
 		c.Commit()
 		c.PutAttachment(first)

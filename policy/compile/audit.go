@@ -9,11 +9,12 @@ import (
 )
 
 // auditState holds the policies in audit mode. They are stored separately from enforced policies so that they can never
-// reach the ruleset. Only Part returns them.
+// reach the ruleset. They are used only to explain verdicts, through [Compiler.Part].
 type auditState struct {
-	policies       map[string]map[policy.Name]policy.Policy // keyed by namespace
-	namespaceModes map[string]string                        // the mode of each Namespace that sets one
-	// namespaces in which ChangePolicy deferred a switch to audit mode
+	policies map[string]map[policy.Name]policy.Policy // keyed by namespace
+	// policy mode (audit or enforce) by namespace, if the Namespace sets a mode
+	namespaceModes map[string]string
+	// namespaces with a policy that stays enforced until applyDeferredAudit is called
 	deferredNamespaces map[string]bool
 }
 
@@ -42,8 +43,9 @@ func (a auditState) count() (n int) {
 	return n
 }
 
-// putDeferringAudit is put, except that an enforced policy which only its namespace's mode would put in audit mode
-// stays enforced until settleNamespace. It reports whether that is the case.
+// putDeferringAudit stores p like put, with one exception: if p is currently enforced, and would switch to audit mode
+// only because of its namespace's default mode, p stays enforced until applyDeferredAudit is called. It reports whether
+// the switch was deferred.
 func (s *policyStore) putDeferringAudit(p policy.Policy) (waits bool) {
 	_, enforced := s.enforced[p.Key()]
 	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.audits.namespaceModes[p.Namespace]) {
@@ -55,15 +57,15 @@ func (s *policyStore) putDeferringAudit(p policy.Policy) (waits bool) {
 	return true
 }
 
-// settleNamespace applies the namespace's mode to the policies that putDeferringAudit kept enforced.
+// applyDeferredAudit applies the namespace's mode to the policies that putDeferringAudit kept enforced.
 func (s *policyStore) settleNamespace(name string) {
 	if s.audits.deferredNamespaces[name] {
 		s.reapplyNamespaceMode(name)
 	}
 }
 
-// setNamespaceMode records the default mode that a Namespace sets for its NetworkPolicies. Policies that become
-// enforced are compiled as if they were just created, and those that become audited as if they were deleted.
+// setNamespaceMode records the default mode (audit or enforce) that a Namespace sets for its NetworkPolicies. Policies
+// that become enforced are added to the ruleset, and policies that become audited are removed from it.
 func (s *policyStore) setNamespaceMode(namespace, mode string) {
 	before := s.audits.namespaceModes[namespace]
 	s.audits.namespaceModes[namespace] = mode

@@ -25,9 +25,9 @@ func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 	return c
 }
 
-// TestAuditedPoliciesAreNotWritten checks that the ruleset contains only enforced policies, whatever the order of
-// policy, namespace and mode changes. It also checks that Part returns enough to compute the verdict that audited
-// policies would give.
+// TestAuditedPoliciesStayOutOfRuleset checks that the ruleset contains only enforced policies, whatever the order of
+// policy, namespace and mode changes. It also checks that the cluster subset from Compiler.Part is enough to predict
+// the verdict if the audited policies were enforced.
 func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range uint64(80) {
@@ -68,7 +68,8 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited", seed, n, len(in.Policies), len(withAudited.Audited))
 		}
 		audited += len(withAudited.Audited)
-		c.ReplaceAttachments(nil) // the reference evaluator does not model several attachments with one IP
+		// remove the attachments, because policy.Decide does not model several attachments with one IP
+		c.ReplaceAttachments(nil)
 		differ += checkAuditVerdicts(t, c, withAudited, r)
 	}
 	if audited < 50 || differ < 50 {
@@ -77,7 +78,7 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 }
 
 // checkAuditVerdicts checks, for random flows, that the verdict predicted for audited policies equals the verdict when
-// they are enforced. It returns how often that differs from the current verdict.
+// those policies are enforced. It returns the number of predictions that differ from the verdict in audit mode.
 func checkAuditVerdicts(t *testing.T, c *Compiler, withAudited policy.Cluster, r *rand.Rand) (differ int) {
 	t.Helper()
 	enforced := withAudited.AllEnforced()

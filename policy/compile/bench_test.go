@@ -171,7 +171,8 @@ func BenchmarkDistinctSelectors(b *testing.B) {
 	}
 }
 
-// BenchmarkSoleUser adds and removes a local pod that is the only subject of 1,000 policies.
+// BenchmarkSoleUser adds and removes a local pod that is the only pod selected by 1,000 policies, so that their chains
+// are built and deleted in every iteration.
 func BenchmarkSoleUser(b *testing.B) {
 	in := bigCluster(b)
 	for i := range in.Policies {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestPartGivesSameVerdictAsWholeCluster checks that policy.Decide gives the same result for Part of any two pod IPs as
-// for the complete cluster.
+// TestClusterSubsetGivesSameVerdictAsWholeCluster checks, for every pair of pods, that policy.Decide gives the same
+// result on the subset from Compiler.Part as on the complete cluster.
 func TestPartGivesSameVerdictAsWholeCluster(t *testing.T) {
 	denied := 0
 	for seed := range uint64(60) {

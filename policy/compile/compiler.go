@@ -11,7 +11,7 @@ import (
 // Compiler maintains the desired ruleset incrementally, at a cost proportional to each change. The result equals that
 // of Compile, whatever the order of the calls and however often they are repeated. It is not safe for concurrent use.
 type Compiler struct {
-	// The package comment shows how data flows between these parts.
+	// See the package comment for a diagram of the data flow between the components below.
 	identities  *identity.Table
 	policies    *policyStore
 	network     *networkWriter
@@ -27,7 +27,7 @@ type Compiler struct {
 	desired     *desiredRuleset
 }
 
-// nameHash hashes the text that describes a chain or set, for use in its name.
+// nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
 type nameHash func(text string) string
 
 // hash128 returns the first 128 bits of the SHA-256 of s in hex, for use in chain and set names.

@@ -44,8 +44,8 @@ func firstNodeInput(c policy.Cluster) Input {
 	}
 }
 
-// shuffledEvents returns calls that feed in to a Compiler in random order. Each object first gets a wrong version or a
-// deletion, and later its final version.
+// shuffledEvents returns calls that load the given Input into a Compiler in random order. Each object is first put with
+// wrong contents or deleted, and later put in its final version.
 func shuffledEvents(in Input, r *rand.Rand) []inputEvent {
 	var es []inputEvent
 	add := func(before, after inputEvent) {
@@ -93,7 +93,8 @@ func shuffledEvents(in Input, r *rand.Rand) []inputEvent {
 }
 
 // TestIncrementalResultIsIndependentOfEventOrder feeds a cluster to a Compiler in random order, with duplicate and
-// superseded events. Both the final ruleset and the sum of the transactions must equal the result of Compile.
+// superseded events. The final ruleset, and the result of applying all committed transactions in turn, must both equal
+// the result of Compile.
 func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
 	for seed := range uint64(80) {
 		r := random.New(seed)
@@ -273,8 +274,8 @@ func TestPolicyChangeEvaluatesFewSelectors(t *testing.T) {
 	}
 }
 
-// TestNodeSelectorIsEvaluatedOncePerNode checks that a rule's peers are resolved once, however many chains contain its
-// policy.
+// TestNodeSelectorIsEvaluatedOncePerNode checks that a rule's node selector is evaluated once per node, even if the
+// rule's policy is compiled into many chains.
 func TestNodeSelectorIsEvaluatedOncePerNode(t *testing.T) {
 	in, times := coffeeCluster(), 0
 	everyone := policy.Policy{

@@ -9,9 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The rate limit for logging denied packets, in packets per second, for each denying chain and conntrack direction. It
-// bounds the load that a flood puts on the NFLOG listener, and keeps the flood from hiding the denials of other
-// policies.
+// The rate limit for logging denied packets, in packets per second. Each denying chain has a separate limit for each
+// conntrack direction, so that a flood can neither overload the NFLOG listener nor hide the denials of other policies.
 const (
 	denyLogRate  = 100
 	denyLogBurst = 200
@@ -33,10 +32,12 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 	return append(rules, policyDropRule(policies))
 }
 
-// newDenyChain returns the chain that logs and drops the packets that a Deny group matches, or nil if the group does
-// not deny or logging is off. Logging needs a separate chain because a packet over the rate limit ends its rule, and
-// would escape a drop in the same rule. The chain's name is a hash of the policy names, so its meaning never changes,
-// and groups with the same policies share it.
+// newDenyChain returns the chain that logs and drops the packets that a Deny rule group matches. It returns nil for
+// other actions, or if logging is off.
+//
+// Logging and dropping must be separate rules, and so need their own chain: once the log rate limit is exceeded,
+// nftables skips the rest of the rule, which would skip the drop. The chain's name contains a hash of the policy names,
+// so groups with the same policies share the chain, and a name is never reused for other policies.
 func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy.Name, hash nameHash) *ruleset.Chain {
 	if groupAction != policy.Deny || !ch.logsDenials {
 		return nil

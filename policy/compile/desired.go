@@ -8,14 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// desiredRuleset is the ruleset being built. It remembers the state at the last commit of every object modified since,
-// so that commit needs to compare only those.
+// desiredRuleset is the ruleset being built. When an object is first modified after a commit, its previous state is
+// saved, so that the next commit needs to compare only the modified objects.
 type desiredRuleset struct {
-	ruleset      ruleset.Ruleset
-	oldSets      map[string]*ruleset.SetSpec               // modified sets as of the last commit; nil for a new one
-	oldChains    map[string]*ruleset.Chain                 // modified chains as of the last commit; nil for a new one
-	oldElements  map[string]map[ruleset.Key]*ruleset.Value // modified elements as of the last commit; nil for a new one
-	elementCount int                                       // total number of elements in all sets
+	ruleset ruleset.Ruleset
+	// previous state of each set modified since the last commit; nil if the set is new
+	oldSets map[string]*ruleset.SetSpec
+	// previous state of each chain modified since the last commit; nil if the chain is new
+	oldChains map[string]*ruleset.Chain
+	// previous value of each element modified since the last commit; nil if the element is new
+	oldElements  map[string]map[ruleset.Key]*ruleset.Value
+	elementCount int // total number of elements in all sets
 }
 
 func newDesiredRuleset() *desiredRuleset {

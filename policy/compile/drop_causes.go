@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Cause is the reason for a drop that no policy decided. It is the comment of the drop rule, and the cause label of
-// kith_guard_dropped_packets_total.
+// Cause is the reason why a packet was dropped by a rule other than a policy rule. It appears as the drop rule's
+// comment, and as the "cause" label of the metric kith_guard_dropped_packets_total.
 type Cause string
 
 // The drop causes. Each comment describes the dropped packet.
@@ -16,13 +16,15 @@ const (
 	LeavesInClear Cause = base.LeavesInClear // for a remote pod or a tunneled node IP, but routed outside the tunnel
 	ComesInClear  Cause = base.ComesInClear  // from or to a pod IP, but received outside the tunnel
 	Untranslated  Cause = base.Untranslated  // about to leave the cluster with a pod's source IP, without SNAT
-	// sent by a pod with a forged source, as a router, or to the node's loopback
+	// sent by a pod with a forged source address, as a router advertisement or redirect, or to the node's loopback
+	// address
 	Spoofed   Cause = base.Spoofed
 	LinkLocal Cause = base.LinkLocal // routine IPv6 link-local traffic on a pod's interface
-	NotOpen   Cause = base.NotOpen   // from or to a pod whose interface is not open yet, or is already closed
-	NotHere   Cause = base.NotHere   // received through the tunnel, but not for a local pod
-	MeshPort  Cause = base.MeshPort  // for a port reserved for Kith's node-to-node traffic
-	// an ICMP error from an invalid sender, or contradicting the confirmed path MTU
+	// from or to a pod whose interface is blocked, because it is not set up yet or was removed
+	NotOpen  Cause = base.NotOpen
+	NotHere  Cause = base.NotHere  // received through the tunnel, but not for a local pod
+	MeshPort Cause = base.MeshPort // for a port reserved for Kith's node-to-node traffic
+	// an ICMP error from an invalid sender, or one that reports less than the confirmed path MTU
 	ICMPError    Cause = base.ICMPError
 	CutProbe     Cause = base.CutProbe     // another node's path MTU probe that arrived fragmented
 	NoConnection Cause = base.NoConnection // has no valid conntrack entry, so policies cannot evaluate it

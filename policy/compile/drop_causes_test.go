@@ -55,9 +55,9 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	return c
 }
 
-// TestEveryDropRuleNamesItsCause checks that each rule that drops or rejects has a counter and a comment, and that the
-// comment agrees with the metric that counts the rule: a guard's comment is its cause label, and a policy chain's names
-// policies. It also checks that every cause has a rule, whatever the kernel supports.
+// TestEveryDropRuleHasCounterAndCauseComment checks that each rule that drops or rejects has a counter and a comment
+// that agrees with the drop metrics: in a policy chain the comment lists the policies, and elsewhere it equals the
+// metric's cause label. It also checks that every cause has a rule, with and without optional kernel features.
 func TestEveryDropRuleNamesItsCause(t *testing.T) {
 	for _, fullKernel := range []bool{true, false} {
 		policyNames := map[string]bool{"no verdict": true}

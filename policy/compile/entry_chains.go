@@ -11,8 +11,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// entryChainPool owns the chains between the verdict maps and the policy chains: each pod's entry chains (tiers_…), and
-// the timed chains (timed_…) that switch between policy chains by the clock.
+// entryChainPool owns the chains that lie between the verdict maps and the policy chains. An entry chain (tiers_…)
+// calls a pod's policy chains in tier order. A timed chain (timed_…) chooses a policy chain by the current time, for
+// scheduled policies.
 type entryChainPool struct {
 	desired *desiredRuleset
 	hash    nameHash
@@ -43,8 +44,9 @@ func (p *entryChainPool) dispatchElements(a *attachmentState, addr netip.Addr) [
 	return elements
 }
 
-// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same
-// policies share the chain.
+// acquireEntryChain returns the name of an attachment's entry chain for the kind of traffic that d handles, creating
+// the chain if necessary. It returns "" if no current or scheduled policy applies. Pods with the same policies share
+// the chain.
 func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) string {
 	rules := []ruleset.Rule{rule.Jump(d.IdentifyChain)}
 	for tier := range 2 {
@@ -55,17 +57,17 @@ func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) strin
 	if len(rules) == 1 {
 		return ""
 	}
-	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is
-	// dropped.
+	// Add the default accept, unless the last tier is always a NetworkPolicy chain, which never returns. Leaving it out
+	// in that case fails closed: a packet that returns unexpectedly is dropped.
 	if rest := tiersFor(d, a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
 		rules = append(rules, d.DefaultAccept)
 	}
 	return p.acquireSharedChain(a, "tiers_", rules)
 }
 
-// jumpTarget returns the name of the chain that evaluates one tier for an attachment, or "" if no policy applies. That
-// is the policy chain itself or, if it changes at a switchover, a timed chain that selects it by the clock. pick
-// selects the tier's chain, and suffix is appended to its name.
+// acquireTierTarget returns the name of the chain that evaluates one tier for an attachment, or "" if no policy
+// applies. Normally that is the policy chain. If scheduled policies will replace the policy chain, it is a timed chain
+// that chooses by the current time. pick selects the tier's policy chain, and suffix is appended to that chain's name.
 func (p *entryChainPool) jumpTarget(a *attachmentState, pick func(ingress, egress tierChains) *policyChain, suffix string) string {
 	name := func(ch *policyChain) string {
 		if ch == nil {
@@ -122,8 +124,8 @@ func (p *entryChainPool) acquireSharedChain(a *attachmentState, prefix string, r
 	}
 }
 
-// releaseSharedChains drops an attachment's references to its entry chains and timed chains, and deletes those that
-// become unused.
+// releaseSharedChains drops an attachment's references to its entry chains and timed chains, and deletes the chains
+// that become unused.
 func (p *entryChainPool) releaseSharedChains(a *attachmentState) {
 	for _, name := range a.sharedChains {
 		if p.byName[name].refCount--; p.byName[name].refCount == 0 {
@@ -134,7 +136,8 @@ func (p *entryChainPool) releaseSharedChains(a *attachmentState) {
 	a.sharedChains = nil
 }
 
-// tiersFor returns the policy chains that apply to a dispatcher's traffic, in order of evaluation. Either may be nil.
+// policyChainsFor returns the policy chains that apply to the kind of traffic that d handles, in order of evaluation.
+// Either may be nil.
 func tiersFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
 	chains := egress
 	if d.Direction == policy.Ingress {

@@ -10,32 +10,34 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Exceptions configures traffic that the guard chains would otherwise drop: non-pod traffic inside the mesh, and pod
-// traffic outside it. The zero value adds no rule.
+// Exceptions permits traffic that the fixed anti-spoofing and anti-leak chains would otherwise drop: non-pod traffic
+// inside the WireGuard mesh, and pod traffic outside it. The zero value adds no rule.
 type Exceptions struct {
 	// NodeAddresses are this node's IPs if node encryption is on, and empty otherwise.
 	NodeAddresses []netip.Addr
 	// FirstPort and LastPort are the source port range for SNAT of connections to other nodes' IPs.
 	FirstPort, LastPort uint16
-	// FirstPrivilegedPort and LastPrivilegedPort are the SNAT port range for source ports below 1024, which servers
-	// such as NFS require.
+	// FirstPrivilegedPort and LastPrivilegedPort are the SNAT port range for connections from source ports below 1024.
+	// Servers such as NFS accept only such source ports.
 	FirstPrivilegedPort, LastPrivilegedPort uint16
-	// NodeGuard keeps traffic to other nodes' addresses in the mesh.
+	// NodeGuard configures the rules that stop traffic to other nodes' IPs from leaving outside the WireGuard mesh.
 	NodeGuard NodeGuard
-	// Relay contains the addresses of WireGuard packets that hubs forward inside the mesh.
+	// Relay is the range of the IPs used by relayed WireGuard packets, which a hub node forwards inside the mesh
+	// between peers that cannot reach each other.
 	Relay netip.Prefix
-	// PreviousInterfaces belong to another CNI plugin, and carry the traffic of the pods on PreviousNodes.
+	// PreviousInterfaces are the interfaces of the CNI plugin that Kith is replacing. They carry the pod traffic of the
+	// nodes that are not migrated yet, which PreviousNodes lists.
 	PreviousInterfaces []string
 	PreviousNodes      []string
 }
 
-// ipFamily has the fields and fixed sets of one IP family.
+// ipFamily holds the packet fields and set names that rules use for one IP family.
 type ipFamily struct {
 	source, destination              ruleset.Field
 	listPrefix, clusterSet, nodesSet string
 	contains                         func(netip.Addr) bool
 
-	tunneledSet, sameSiteSet, localSet, cleartextSet string // sets that exist only with a NodeGuard
+	tunneledSet, sameSiteSet, localSet, cleartextSet string // names of the sets that exist only with node encryption
 }
 
 func ipFamilies() []ipFamily {
@@ -51,7 +53,8 @@ func ipFamilies() []ipFamily {
 	}
 }
 
-// exceptionRules collects the rules to prepend to each fixed chain, and the lists that they use.
+// exceptionRules collects the rules to prepend to each fixed chain, and the names of the shared lists (immutable
+// interval sets) that those rules refer to.
 type exceptionRules struct {
 	writer       *networkWriter
 	rulesByChain map[string][]ruleset.Rule
@@ -62,7 +65,8 @@ func (r *exceptionRules) add(chain string, rules ...ruleset.Rule) {
 	r.rulesByChain[chain] = append(r.rulesByChain[chain], rules...)
 }
 
-// prefixList returns the name of a list with those prefixes that are of family f, or false if there are none.
+// acquirePrefixList takes a reference to a shared list that holds the prefixes of family f, and returns the list's
+// name. It returns false if no prefix is of that family.
 func (r *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
 	var ranges []addrRange
 	for _, p := range prefixes {
@@ -77,9 +81,10 @@ func (r *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string
 	return r.lists[len(r.lists)-1], true
 }
 
-// addNodeTrafficRules accepts packets from the mesh to this node's IPs. Packets that this node sends through the mesh
-// to other nodes' IPs get its node IP as their source, as they would outside the tunnel. If the source were the mesh
-// IP, a UDP server bound to the wildcard address would reply from its own mesh IP.
+// addNodeTrafficRules adds the rules for encrypted node-to-node traffic. They accept packets from the mesh to this
+// node's IPs, and SNAT the packets that this node sends through the mesh to other nodes' IPs, so that the source is the
+// node IP, as it would be outside the tunnel. If the source were the mesh IP, a UDP server bound to the wildcard
+// address would reply from its own mesh IP, which the client does not expect.
 func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	e := r.writer.current.Exceptions
 	own, ok := r.prefixList(f, hostPrefixes(e.NodeAddresses))
@@ -87,7 +92,7 @@ func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 		return
 	}
 	r.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
-	// allows gossip between sites
+	// Let node IPs reach Kith's own ports through the mesh, as gossip between sites does.
 	r.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
 	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], rule.NotInSet(f.destination, f.clusterSet)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
@@ -115,7 +120,8 @@ func (r *exceptionRules) addRelayRules() {
 		r.add("prerouting", rule.Accept(toRelay, rule.InInterface(device), from, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
 		r.add("postrouting", rule.Accept(toRelay, rule.OutInterface(device), from, ruleset.Protocol{Number: 17}))
 	}
-	// The node's own ICMP errors about relayed packets arrive on the loopback interface.
+	// Drop all other traffic to relay addresses, except on the loopback interface, where the node's own ICMP errors
+	// about relayed packets arrive.
 	r.add("prerouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
 	r.add("postrouting", rule.Goto(base.ChainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
 	r.add(base.ChainMeshNAT, rule.Accept(toRelay))
@@ -146,8 +152,9 @@ func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
 	}
 }
 
-// icmpErrorSourceRanges returns the ranges within which a sender in the mesh may report ICMP errors for an endpoint in
-// the same range: each node's pod CIDRs and, with node encryption, each node IP.
+// icmpErrorSourceRanges returns the address ranges that belong to a single node: each node's pod CIDRs and, with node
+// encryption, each node IP. An ICMP error from the mesh is accepted only if its sender and an endpoint of the
+// connection are in the same range.
 func (n Network) icmpErrorSourceRanges() []netip.Prefix {
 	var out []netip.Prefix
 	for _, node := range n.Nodes {

@@ -35,8 +35,9 @@ func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
 	}
 }
 
-// TestNodeGuardChangesOnlyElements checks that a change of tunneled IPs touches no rule or set, so that a packet in
-// flight never meets a rule whose set is new or deleted.
+// TestTunneledIPChangeUpdatesOnlySetElements checks that changing the node IPs that are routed through the tunnel adds
+// and deletes no rule or set. Otherwise a packet in flight could reach a rule whose set was just created or deleted,
+// and is empty for that packet.
 func TestNodeGuardChangesOnlyElements(t *testing.T) {
 	in := coffeeCluster()
 	in.Network.Exceptions = Exceptions{

@@ -7,9 +7,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// canUseFastPath reports whether a pod's verdicts change only when the table does. Verdicts of scheduled policies
-// change with the clock. Verdicts of FQDN rules change with DNS responses, and each packet must renew its connection's
-// element (see domainRule).
+// canUseFastPath reports whether the pod's established connections may skip policy evaluation. That is safe only if
+// their verdicts cannot change without a table update, which rules out scheduled policies (verdicts depend on the time)
+// and FQDN rules (verdicts depend on DNS responses, and each packet must refresh a set element's timeout; see
+// domainRule).
 func (a *attachmentState) canUseFastPath() bool {
 	return len(a.switchovers) == 0 && len(a.domains()) == 0
 }
@@ -26,8 +27,8 @@ func (c *Compiler) Steady() []string {
 	return all
 }
 
-// recomputePerPacket fills the sets of pod IPs that must not use the fast path. It runs after the chains are rebuilt,
-// because their domains may have changed.
+// updateFastPathExclusions fills the sets of pod IPs that must not use the fast path. It must run after the policy
+// chains are rebuilt, because rebuilding may add or remove FQDN rules.
 func (m *attachmentManager) recomputePerPacket() {
 	var addresses []netip.Addr
 	if len(m.chains.sets.domainRefs)+len(m.policies.schedule.windows) > 0 {

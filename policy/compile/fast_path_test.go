@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestSteadyExcludesScheduledAndFQDNPolicies checks that pods with scheduled policies or FQDN rules do not use the fast
-// path. The last pod is in another namespace than the policy, so it always does.
+// TestFastPathExcludesPodsWithScheduledOrFQDNPolicies checks which interfaces Steady lists as eligible for the fast
+// path. The last pod is outside the policy's namespace, so it is always eligible.
 func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
 	in := coffeeCluster()
 	var all []string

@@ -16,7 +16,8 @@ func AnswerElement(d policy.Domain, pod, address netip.Addr) ruleset.ElementChan
 	return ruleset.ElementChange{Set: ruleset.DomainSet(byFamily(address, ruleset.SetDNS4, ruleset.SetDNS6), d), Key: ruleset.ExactKey(ruleset.AddrPart(pod), ruleset.AddrPart(address))}
 }
 
-// Lessons returns the set elements to add for DNS answers that local pods with FQDN rules received.
+// Lessons converts DNS answers that local pods received into the set elements that let those pods reach the resolved
+// IPs under their FQDN rules.
 func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	listeners := c.Listeners()
@@ -34,7 +35,7 @@ func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 type Listener struct {
 	Interface string // host veth; distinguishes the pod from a later one with the same IP
 	Addresses []netip.Addr
-	Domains   []policy.Domain // the domains in its rules, sorted
+	Domains   []policy.Domain // the domains in the pod's FQDN rules, sorted
 }
 
 // Lessons returns the set elements to add when the pod resolves name to address: one for each matching domain and each
@@ -71,8 +72,8 @@ func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	return out
 }
 
-// domains returns the domains in a pod's egress policies, including those scheduled for later. A pod may resolve a name
-// once and cache the answer until after such a policy takes effect.
+// domains returns the domains in a pod's egress policies. It includes policies that are scheduled to start later,
+// because the pod may resolve a name now and still use the cached answer after such a policy has started.
 func (a *attachmentState) domains() []policy.Domain {
 	all := append(a.egress.admin.domains(), a.egress.networkOrBaseline.domains()...)
 	for _, s := range a.switchovers {
@@ -92,7 +93,7 @@ func (ch *policyChain) domains() (out []policy.Domain) {
 	return out
 }
 
-// domainRule matches connections to the IPs that some domains resolved to.
+// domainRule is an FQDN rule: it matches connections to the IPs that DNS returned for any of its domains.
 type domainRule struct {
 	domains      []policy.Domain
 	portListName string // name of the port list; empty for all ports
@@ -128,9 +129,9 @@ func (g *ruleGroup) domains() map[policy.Domain]struct{} {
 // connections after the TTL, as the API requires: "When the TTL for a DNS record expires, the implementor should stop
 // allowing new connections to that IP. Existing connection will still be allowed."
 //
-// An Update that finds its set full ends the rule, so open connections are recorded in a separate rule before the
-// accepting one. A full set therefore denies nothing before the TTL expires. Refreshing an existing element needs no
-// free capacity.
+// Open connections are recorded in a dynamic set. If that set is full, nftables skips the rest of the rule with the
+// Update, so recording and accepting are separate rules, and a full set denies nothing before the TTL expires.
+// Refreshing an existing element works even in a full set.
 func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 	var rs []ruleset.Rule
 	for _, d := range r.domains {
@@ -151,7 +152,8 @@ func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 	return rs
 }
 
-// portMatches returns the alternative matches for the rule's ports: one for each kind of packet in the IP family of f.
+// portMatches returns one list of match expressions for each packetKind of f's IP family. A packet is on one of the
+// rule's ports if it satisfies any of the lists.
 func (r domainRule) portMatches(f ruleset.Field) [][]ruleset.Expr {
 	if r.portListName == "" {
 		return [][]ruleset.Expr{nil}

@@ -95,7 +95,8 @@ func coffeeCluster() Input {
 	return Input{Pods: pods, Namespaces: namespaces, Attachments: attachments, Network: twoNodeNetwork()}
 }
 
-// isolate returns the rules for one direction of a policy. Without rules, that direction denies everything.
+// isolatingRules returns the rules for one direction of a policy, which isolates the pod in that direction. Without
+// arguments, all traffic in that direction is denied.
 func isolate(rules ...policy.Rule) *policy.Rules {
 	r := policy.Rules(rules)
 	return &r

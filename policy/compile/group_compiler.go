@@ -12,18 +12,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// groupCompiler turns runs of policy rules into rule groups. It takes references to the peer sets and lists that a
-// group needs, and leaves filling the group's own sets to the setFiller.
+// groupCompiler compiles each ruleRun (consecutive policy rules with the same action) into a ruleGroup. It acquires the
+// shared peer sets and lists that the group refers to. The group's own sets are filled later, by setFiller.
 type groupCompiler struct {
 	identities *identity.Table
 	peers      *peerIndex
 	lists      *listPool
 	network    *networkWriter
 	hash       nameHash
-	cache      ruleCache // must be reset after each recompute, which may delete the lists in it
+	cache      ruleCache // reset after each recompute, because it names lists that the recompute may have deleted
 }
 
-// buildGroup compiles a run of rules into a ruleGroup, and registers the chain as a user of the peer sets.
+// buildGroup compiles consecutive rules with the same action into a ruleGroup, and registers ch as a user of the peer
+// sets that the rules select.
 func (c *groupCompiler) buildGroup(ch *policyChain, g ruleRun) *ruleGroup {
 	b := groupBuilder{compiler: c, chain: ch, ruleGroup: ruleGroup{action: g.action, acceptChain: ch.acceptChainName(), setSuffixes: map[string]struct{}{}}}
 	for _, r := range g.rules {
@@ -62,8 +63,8 @@ func (c *groupCompiler) releaseGroup(ch *policyChain, x *ruleGroup) {
 	}
 }
 
-// groupSetPrefix returns the name prefix for the sets of a rule group. Groups of the chain share a prefix only if they
-// have the same action and text.
+// groupSetPrefix returns the name prefix for the sets of a rule group, which contains a hash of text, the group's
+// canonical description. On a hash collision with another group of the chain, it hashes again with a counter.
 func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHash) string {
 	for n := 0; ; n++ {
 		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
@@ -80,10 +81,10 @@ type groupBuilder struct {
 	compiler          *groupCompiler
 	chain             *policyChain
 	pendingPods       []pendingPodRule
-	pendingPodIndex   map[string]int // index into pendingPods, by the names of the peer sets
+	pendingPodIndex   map[string]int // index into pendingPods, keyed by the joined names of the rule's peer sets
 	allPortsRanges    []keyedRanges
 	pendingBlocks     []pendingBlockRule
-	pendingBlockIndex map[string]int // index into pendingBlocks, by the key of the IP ranges
+	pendingBlockIndex map[string]int // index into pendingBlocks, keyed by the encoded IP ranges of the rule
 	anyPeerPorts      []portRange
 }
 

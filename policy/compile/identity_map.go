@@ -7,20 +7,21 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// identityMapper maintains the maps from pod IP to identity number. They hold only the identities that rules select, or
-// all of them while any rule denies pods.
+// identityMapper maintains the nftables maps from pod IP to identity number. Normally the maps hold only the pods that
+// some rule selects. While any Deny rule selects pods, they hold all pods, because an unmapped pod IP would be denied
+// as unknown.
 type identityMapper struct {
 	identities *identity.Table
 	desired    *desiredRuleset
 	refs       map[*identity.Identity]*identityRef
-	// number of rule groups that deny pods, and therefore also unknown pod IPs
+	// number of rule groups with Deny rules that select pods; these also deny pod IPs without an identity
 	podDenyGroups int
 	mapsAllPods   bool                            // the maps hold all pod IPs, not only those that rules select
-	remapped      map[*identity.Identity]struct{} // identities whose IPs the next update must revisit
+	remapped      map[*identity.Identity]struct{} // identities whose map elements the next update must rewrite
 }
 
-// identityRef counts the rule groups that select an identity. While there are any, the identity's IPs must be in the
-// kernel's identity map.
+// identityRef counts the rule groups that select an identity. While the count is positive, the identity's IPs must be
+// in the kernel's identity map.
 type identityRef struct {
 	number     uint32
 	groupCount int
@@ -53,8 +54,8 @@ func (m *identityMapper) removeRef(id *identity.Identity) {
 	}
 }
 
-// numberInUse returns the number under which rule groups have elements for an identity, or false if none has. After the
-// identity was renumbered, that is the old number until all those elements are removed.
+// numberInUse returns the identity number that rule groups' set elements currently use for id, or false if no group has
+// elements for id. If id was renumbered, the old number is returned until all elements with it are removed.
 func (m *identityMapper) numberInUse(id *identity.Identity) (uint32, bool) {
 	if ref := m.refs[id]; ref != nil {
 		return ref.number, true
@@ -77,8 +78,8 @@ func (m *identityMapper) update(changes identity.Changes) {
 	m.remapped = map[*identity.Identity]struct{}{}
 }
 
-// recomputeUnknown schedules all pod IPs for the identity map while any group denies pods, because an unmapped pod IP
-// would be denied as unknown. It reverts that once no such group is left.
+// updateMapsAllPods decides whether the identity maps must hold all pod IPs, and marks the identities that this affects
+// as dirty. All IPs are needed while any Deny rule selects pods, because an unmapped pod IP would be denied as unknown.
 func (m *identityMapper) recomputeUnknown(changes identity.Changes) {
 	all := m.podDenyGroups > 0
 	switch {

@@ -18,8 +18,8 @@ type Input struct {
 	Network     Network
 }
 
-// Attachment is a pod's network interface on this node. It is opened to traffic once its pod and the pod's namespace
-// are known.
+// Attachment is a pod's network interface on this node. The ruleset blocks its traffic until the pod and the pod's
+// namespace are known.
 type Attachment struct {
 	Pod       identity.PodKey
 	UID       string      // the pod's UID; empty matches any
@@ -28,14 +28,14 @@ type Attachment struct {
 	Addresses []netip.Addr
 }
 
-// Network holds the node addresses and settings from which the guard and NAT chains are built.
+// Network holds the node addresses and settings from which the anti-spoofing, anti-leak and NAT chains are built.
 type Network struct {
 	Node         string // name of the local node in Nodes
 	Nodes        []policy.Node
-	Vacated      []netip.Prefix // pod CIDRs of deleted nodes, which may still receive traffic for a while
+	Vacated      []netip.Prefix // pod CIDRs of deleted nodes, which are still treated as cluster addresses for a while
 	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
-	Resets       bool // the kernel supports TCP reject, so connections lost by conntrack are reset
+	Resets       bool // the kernel can reject with a TCP RST; used for connections that lost their conntrack entry
 	Reports      bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
 }
@@ -44,15 +44,15 @@ type Network struct {
 type Ports struct {
 	Gossip    uint16 // UDP and TCP
 	WireGuard uint16 // UDP port of the first device; the second uses the next port
-	Probe     uint16 // UDP, on mesh IPs
-	Announce  uint16 // UDP, on mesh IPs
+	Probe     uint16 // UDP port for connectivity probes, on the mesh IPs
+	Announce  uint16 // UDP port for pod IP announcements, on the mesh IPs
 }
 
 // Side selects whether a Limit applies to an IP as the client or as the server of connections.
 type Side uint8
 
-// Opens limits the connections that an IP opens. Answers limits the connections that clients other than pods open to
-// it.
+// The sides of a Limit. Opens limits the new connections from the IP, as a client. Answers limits the new connections
+// to the IP, as a server, from clients that are not pods.
 const (
 	Opens Side = iota
 	Answers

@@ -74,8 +74,8 @@ func subtractRanges(r addrRange, holes []addrRange) []addrRange {
 	return append(out, r)
 }
 
-// nodeRanges returns the IPs of the nodes that a node peer selects. Which of a node's IPs count depends on the rule's
-// action.
+// nodeRanges returns the IPs of the nodes that peer p selects, including their mesh IPs. The rule's action decides
+// which of a node's other IPs are included; see [policy.Node.KnownBy].
 func nodeRanges(p policy.Peer, action policy.Action, nodes []policy.Node) []addrRange {
 	var out []addrRange
 	for _, n := range nodes {
@@ -100,8 +100,9 @@ func blockRanges(b policy.Block) []addrRange {
 	return subtractRanges(prefixRange(b.CIDR), holes)
 }
 
-// alignMeshIPs adjusts the merged ranges of ipBlocks so that they contain a node's mesh IP exactly if they contain the
-// node's underlying IP.
+// alignMeshIPs adds each node's mesh IP (its address inside the tunnel) to blocks if blocks contains the node's own IP,
+// and removes it otherwise, so that an ipBlock matches a node the same way inside and outside the tunnel. blocks must
+// be sorted and merged.
 func alignMeshIPs(blocks []addrRange, action policy.Action, nodes []policy.Node) []addrRange {
 	var in, out []addrRange
 	for _, n := range nodes {
@@ -135,12 +136,13 @@ type addrPortRange struct {
 	port portRange
 }
 
-// maxOverlap limits the work spent on splitting overlapping ranges, counted as overlaps summed over all pieces.
+// maxOverlapWork limits the work spent on splitting overlapping ranges. Work is counted as the number of input ranges
+// that cover each resulting segment, summed over all segments.
 const maxOverlap = 1 << 16
 
-// makeDisjoint splits ranges so that they cover the same IPs and ports but do not overlap. Whether the kernel rejects
-// overlapping elements depends on their order. The work is quadratic in the amount of overlap, so makeDisjoint gives up
-// and returns false beyond maxOverlap.
+// makeDisjoint splits ranges so that they cover the same IPs and ports but do not overlap, because the kernel may
+// reject overlapping elements, depending on their insertion order. The work is quadratic in the amount of overlap, so
+// makeDisjoint gives up and returns false beyond maxOverlapWork.
 func makeDisjoint(boxes []addrPortRange) ([]addrPortRange, bool) {
 	var out []addrPortRange
 	work := 0
@@ -167,14 +169,14 @@ func protocolsOf(boxes []addrPortRange) []uint8 {
 	return slices.Compact(ps)
 }
 
-// splitByAddress makes ranges of one protocol and IP family disjoint. It splits them at every IP where one starts or
-// ends, merges the ports within each piece, and then merges adjacent pieces with equal ports. It sorts boxes in place,
-// adds its cost to work, and returns false if that exceeds maxOverlap.
+// splitByAddress makes ranges of one protocol and IP family disjoint. It cuts the address space into segments at every
+// IP where a range starts or ends, merges the ports within each segment, and then joins adjacent segments with equal
+// ports. It sorts boxes in place, adds its cost to *work, and returns false if *work exceeds maxOverlapWork.
 func splitByAddress(boxes []addrPortRange, work *int) ([]addrPortRange, bool) {
 	slices.SortFunc(boxes, func(a, b addrPortRange) int { return a.addr.from.Compare(b.addr.from) })
-	var out, open []addrPortRange // open holds the ranges that contain the current piece
+	var out, open []addrPortRange // open holds the input ranges that cover the current segment
 	var last []portRange
-	first := 0 // index in out of the previous piece's first element
+	first := 0 // index in out of the previous segment's first element
 	for _, r := range addressPieces(boxes) {
 		open = slices.DeleteFunc(open, func(b addrPortRange) bool { return b.addr.to.Less(r.from) })
 		for len(boxes) > 0 && boxes[0].addr.from == r.from {
@@ -206,7 +208,8 @@ func mergedPortsOf(boxes []addrPortRange) []portRange {
 	return mergePorts(ports)
 }
 
-// addressPieces returns the consecutive IP ranges between the points where any of the boxes starts or ends.
+// addressSegments cuts the address space at every IP where one of the given ranges starts or ends, and returns the
+// resulting consecutive segments.
 func addressPieces(boxes []addrPortRange) []addrRange {
 	var starts []netip.Addr
 	for _, b := range boxes {

@@ -8,18 +8,20 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Stake lists the policies that must be up to date before a label change is applied, because with stale ones the change
-// could widen access: the NetworkPolicies of Namespaces, and every ClusterNetworkPolicy.
+// Stake names the policies that must be synced from the API server before a label change is applied, because applying
+// the change against stale policies could widen access. They are the NetworkPolicies in Namespaces, and all
+// ClusterNetworkPolicies.
 type Stake struct {
 	Namespaces []string // sorted
 }
 
-// PodStake reports whether replacing the known labels and named ports of a pod with those of p could widen access under
-// the current policies of local pods, and returns the policies that this depends on. It may return false positives, but
-// never false negatives.
+// PodStake reports whether updating a pod to the labels and named ports of p could widen access, under the policies
+// that currently apply to local pods. It also returns the policies that must be synced before the update. It may return
+// false positives, but never false negatives.
 func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	is := c.identities.Imagine(p)
-	// A pod in an unknown namespace has no identity. NamespaceStake covers the moment when the namespace appears.
+	// A pod in an unknown namespace has no identity, so its labels have no effect yet. NamespaceStake does the check
+	// when the namespace appears.
 	if is == nil || c.identities.SameLabels(p) {
 		return Stake{}, false
 	}
@@ -43,7 +45,8 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
 }
 
-// NamespaceStake is PodStake for a change to a namespace's labels, or for a switch of its policies to audit mode.
+// NamespaceStake reports whether updating a namespace to n could widen access, by changing its labels or by switching
+// its policies to audit mode. It also returns the policies that must be synced before the update.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.policies.audits.namespaceModes[n.Name])
 	if c.identities.SameNamespace(n) && !startsAuditing {
@@ -86,8 +89,8 @@ func (ch *policyChain) addPolicyNamespaces(namespaces map[string]struct{}) {
 	}
 }
 
-// chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from was to is.
-// Either may be nil.
+// chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from oldID to
+// newID. Either identity may be nil.
 func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyChain]struct{} {
 	before, now := pi.setsSelecting(was), pi.setsSelecting(is)
 	out := map[*policyChain]struct{}{}
@@ -114,7 +117,7 @@ func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyC
 	return out
 }
 
-// usesSetExceptFor reports whether the chain uses s in a rule group whose action is not ignored.
+// usesSetWithOtherAction reports whether the chain uses s in a rule group whose action differs from the ignored action.
 func (ch *policyChain) usesSetExceptFor(s *peerSet, ignored policy.Action) bool {
 	return slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { _, has := x.podRulesBySet[s]; return has && x.action != ignored })
 }
@@ -133,9 +136,9 @@ func (pi *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} 
 	return out
 }
 
-// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from was to is. That is
-// the case if it loses a policy, gains one that may allow more, or has different named ports. A pod that no policy
-// selected already had full access.
+// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from oldID to newID: if
+// a policy stops selecting the pod, if a policy that may allow more starts selecting it, or if its named ports change.
+// A pod that no policy selected cannot gain access, because it had full access already.
 func (s *policyStore) subjectMayGainAccess(was, is *identity.Identity) bool {
 	before, now := s.policyNamesFor(was), s.policyNamesFor(is)
 	if len(before) == 0 {
@@ -154,8 +157,9 @@ func (s *policyStore) subjectMayGainAccess(was, is *identity.Identity) bool {
 	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
 }
 
-// mayAllowMore reports whether adding p to a pod's current policies, others, could allow more traffic. A NetworkPolicy
-// can, if it extends other NetworkPolicies of its direction or overrides the Baseline tier.
+// mayAllowMore reports whether a pod could be allowed more traffic if p applied to it in addition to the policies in
+// others. A ClusterNetworkPolicy can do so with any rule that is not a Deny. A NetworkPolicy can do so if the pod
+// already has a NetworkPolicy or a Baseline policy in the same direction.
 func (s *policyStore) mayAllowMore(p policy.Policy, others map[policy.Name]struct{}) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		switch {

@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPodStakeReportsOnlyPoliciesThatCanWidenAccess gives an isolated pod a label that makes one more policy select it.
-// PodStake must report that unless the policy can only restrict traffic, so that quarantining a pod by label is never
-// delayed.
+// TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess gives an isolated pod a label that makes one more policy select it.
+// PodStake must flag the change, which delays it, unless the added policy can only restrict traffic. That way,
+// quarantining a pod by label is never delayed.
 func TestPodStakeReportsOnlyPoliciesThatCanWidenAccess(t *testing.T) {
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 	act := func(a policy.Action) *policy.Rules {

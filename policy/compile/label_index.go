@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// requiredLabel is a label key that every object matching a selector must have, with one of the values. The zero value
-// requires nothing.
+// requiredLabel is a label key and its allowed values. An object can match the selector that it was derived from only
+// if the object has this key with one of the values. The zero value requires nothing.
 type requiredLabel struct {
 	key    string
 	values []string
@@ -29,8 +29,8 @@ func requiredLabelOf(s labels.Selector) requiredLabel {
 	return best
 }
 
-// labelIndex finds the identities that have a label, and the peer sets that require one, so that not every selector has
-// to be evaluated for every identity. It indexes only label keys that some peer set requires.
+// labelIndex avoids evaluating every selector against every identity. It looks up identities by their labels, and peer
+// sets by the label that their selector requires. Only label keys that some peer set requires are indexed.
 type labelIndex struct {
 	identities map[string]map[string]map[*identity.Identity]struct{} // keyed by label key and value
 	peerSets   map[string]map[string]map[*peerSet]struct{}           // keyed by required label key and value

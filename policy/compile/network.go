@@ -11,16 +11,16 @@ import (
 )
 
 // networkWriter writes the parts of the ruleset that depend only on the Network: the sets of node addresses, and the
-// guard and NAT chains with their exceptions.
+// anti-spoofing (guard) and NAT chains with their configured exceptions.
 type networkWriter struct {
 	desired        *desiredRuleset
 	lists          *listPool
 	current        Network
-	dirty          bool     // current has changed since the last update
-	exceptionLists []string // lists that the guard chains hold a reference to
+	dirty          bool     // the Network has changed since the last update
+	exceptionLists []string // names of the shared lists that the exception rules currently use
 }
 
-// set replaces the Network. An equal one causes no work.
+// set replaces the Network, and marks the writer dirty only if the new value differs.
 func (w *networkWriter) set(n Network) {
 	if reflect.DeepEqual(w.current, n) {
 		return
@@ -63,8 +63,8 @@ func (w *networkWriter) update() {
 	w.desired.fillPrefixSets(ruleset.SetNoMasq4, ruleset.SetNoMasq6, w.current.NoMasquerade)
 }
 
-// sameNodeKeys returns the elements that match two IPs from the same one of the given CIDRs. Where CIDRs overlap, only
-// the larger is used, because concatenated intervals must not overlap.
+// sameNodeKeys returns set keys for (IP, IP) pairs in which both IPs lie in the same CIDR, and so on the same node.
+// Where CIDRs overlap, only the larger is used, because concatenated intervals must not overlap.
 func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 	ps := slices.Clone(nodes)
 	slices.SortFunc(ps, func(a, b netip.Prefix) int {
@@ -89,7 +89,7 @@ func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 	return keys4, keys6
 }
 
-// setKeys returns a protocol and port key for each port in use.
+// elementKeys returns a (protocol, port) set key for each port that is not zero.
 func (p Ports) setKeys() []ruleset.Key {
 	var keys []ruleset.Key
 	for _, l := range []struct {
@@ -106,7 +106,8 @@ func (p Ports) setKeys() []ruleset.Key {
 	return keys
 }
 
-// putGuardChains writes the fixed chains that can have exceptions. mesh holds this node's mesh IPs.
+// putGuardChains writes the fixed anti-spoofing and NAT chains, with the rules for the configured Exceptions prepended.
+// mesh holds this node's mesh IPs.
 func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 	x := exceptionRules{writer: w, rulesByChain: map[string][]ruleset.Rule{}}
 	x.addRelayRules()

@@ -11,19 +11,21 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// NodeGuard describes the traffic to other nodes' addresses that the routing rules send into the mesh. The table drops
-// such a packet if it is about to leave on another interface, unless it is a reply to a connection that arrived outside
-// the tunnel. Without addresses it adds no rule.
+// NodeGuard describes the traffic to other nodes' IPs that node encryption routes into the WireGuard mesh. The table
+// drops such a packet if it is about to leave on another interface, unless it is a reply on a connection that arrived
+// outside the tunnel. If Addresses is empty, no rule is added.
 type NodeGuard struct {
-	// Addresses are those of other nodes that are routed into the mesh, and SameSite are the ones in this node's site.
+	// Addresses are the IPs of other nodes that are routed into the mesh. SameSite is the subset of Addresses in this
+	// node's site.
 	Addresses, SameSite []netip.Addr
-	// ExemptPorts stay outside the tunnel, and so do SiteExemptPorts within a site.
+	// ExemptPorts are never tunneled. SiteExemptPorts are not tunneled between nodes of the same site.
 	ExemptPorts, SiteExemptPorts []ProtocolPort
-	// ExemptSources are local source addresses that peers would reject in the tunnel.
+	// ExemptSources are local source addresses whose traffic is not tunneled, because peers would reject them inside
+	// the tunnel.
 	ExemptSources []netip.Prefix
 	// UnderlayMark holds the bits of the packet mark that make a route lookup skip the mesh. At least two must be set.
 	UnderlayMark uint32
-	// Labels reports that the kernel has conntrack labels. Without them, replies are routed like new connections.
+	// Labels is true if the kernel supports conntrack labels. Without them, replies are routed like new connections.
 	Labels bool
 }
 
@@ -33,8 +35,8 @@ type ProtocolPort struct {
 	Port     uint16
 }
 
-// Covers reports whether the guard would drop a connection to the destination, from this node's IP or from a pod, if it
-// were routed outside the tunnel.
+// Covers reports whether a connection to the destination, from this node's IP or from a pod, must use the tunnel: its
+// packets would be dropped if they were routed outside it.
 func (g NodeGuard) Covers(protocol uint8, to netip.AddrPort) bool {
 	port := ProtocolPort{protocol, to.Port()}
 	exempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SameSite, to.Addr()) && slices.Contains(g.SiteExemptPorts, port)
@@ -76,7 +78,8 @@ const (
 	priorityNodeGuard   = 90
 )
 
-// CountsCleartext reports whether a chain's counters count unencrypted packets from peers. Such a chain drops nothing.
+// CountsCleartext reports whether chain is the chain that counts unencrypted packets from peers. Unlike all other
+// counters in the table, its counters do not count drops.
 func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
 // putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
@@ -135,16 +138,18 @@ func perFamily(build func(ipFamily) ruleset.Rule) (rules []ruleset.Rule) {
 // anyKithInterface matches the mesh's devices and the pods' veths.
 const anyKithInterface = "kith*"
 
-// nodeGuardChains keep traffic to tunneled addresses in the tunnel.
+// nodeGuardChains returns the chains that stop traffic to tunneled node IPs from leaving unencrypted.
 //
-// A local packet with a route outside the tunnel first gets a second route lookup. That repairs routes that were chosen
-// without protocol and port (IPVS, raw sockets), or that a socket cached before the routing rules existed.
+// A locally generated packet that is routed outside the tunnel first gets a second route lookup. That corrects routes
+// that were chosen without protocol and port (IPVS, raw sockets), or that a socket cached before the routing rules
+// existed.
 //
-// The guard drops specific packets instead of all remaining ones: with br_netfilter, the postrouting hook also sees the
-// frames of bridged VMs, which this node does not route.
+// The postrouting chain drops only specific packets instead of all remaining ones, because with br_netfilter it also
+// sees the frames of bridged VMs, which this node does not route.
 func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
-	// Changing the mark forces a new route lookup. Without its highest bit, the mark does not bypass the mesh. It keeps
-	// ArrivedBit, so it cannot pass for a fast path stamp if other software saves it to conntrack.
+	// Changing the packet mark forces a new route lookup. The new mark is UnderlayMark without its highest bit, so it
+	// does not match the routing rule that bypasses the mesh. It still contains ArrivedBit, so if other software copies
+	// it to the conntrack mark, it cannot be mistaken for the mark of a fast path connection.
 	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
 	toPeer := func(chain string) []ruleset.Rule {
 		return perFamily(func(f ipFamily) ruleset.Rule { return rule.Goto(chain, rule.InSet(f.tunneledSet, f.destination)) })
@@ -171,8 +176,8 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// exemptRules accept the traffic that the routing rules leave outside the tunnel. peer returns the field with the other
-// node's address.
+// tunnelExemptRules returns rules that accept the traffic which the routing rules leave outside the tunnel. peer
+// returns the packet field that holds the other node's address.
 func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	onPort := func(port ruleset.Field) []ruleset.Rule {
 		return append([]ruleset.Rule{rule.Accept(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestOmitRemovesOnlyOptionalRules checks that rules which affect verdicts cannot be omitted, and that omitted rules
+// TestOnlyOptionalRulesCanBeOmitted checks that Omit never removes rules that affect verdicts, and that omitted rules
 // stay out when the network changes.
 func TestOmitRemovesOnlyOptionalRules(t *testing.T) {
 	c := CompilerOf(coffeeCluster())

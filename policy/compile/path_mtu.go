@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// pathMTUWriter holds the confirmed path MTU of each peer IP, and writes the chains and sets that drop ICMP errors
-// which report a lower one.
+// pathMTUWriter holds the path MTU that probes confirmed for each peer IP, and writes the chains and sets that drop
+// ICMP errors reporting a lower MTU.
 type pathMTUWriter struct {
 	desired   *desiredRuleset
 	mtuByIP   map[netip.Addr]uint16

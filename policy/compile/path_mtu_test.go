@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestSetProvedReplacesEarlierPathMTUs checks that the ruleset depends only on the last call of SetProved, and that
-// repeating the call writes nothing.
+// TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetProved, which sets the
+// confirmed path MTUs, and that repeating the call writes nothing.
 func TestSetProvedReplacesEarlierPathMTUs(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	addrs := mustAddrs("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
@@ -55,8 +55,8 @@ func TestSetProvedKeepsSmallerMTUOfSharedIP(t *testing.T) {
 	}
 }
 
-// TestProofsReadsLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a verdict
-// map.
+// TestPathMTUsAreReadFromLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a
+// verdict map.
 func TestProofsReadsLegacyVerdictMap(t *testing.T) {
 	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
 	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{

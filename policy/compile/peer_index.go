@@ -14,7 +14,7 @@ import (
 // that the selectors are evaluated once per identity.
 type peerSet struct {
 	name              string
-	namespace         string          // the only namespace that it selects, or empty
+	namespace         string          // the only namespace that the peer selects; if empty, namespaceSelector applies
 	namespaceSelector labels.Selector // used if namespace is empty
 	podSelector       labels.Selector
 	required          requiredLabel // a label that the pod selector requires
@@ -26,8 +26,8 @@ type peerSet struct {
 // and the identities that a new set may contain.
 type peerIndex struct {
 	byName map[string]*peerSet
-	// byNamespace and clusterWide hold the sets that require no pod label: those limited to one namespace, and the
-	// others.
+	// Sets whose selector requires no pod label are in byNamespace if they are limited to one namespace, and in
+	// clusterWide otherwise.
 	byNamespace    map[string]map[*peerSet]struct{}
 	clusterWide    map[*peerSet]struct{}
 	byLabel        labelIndex // sets that require a pod label
@@ -50,8 +50,8 @@ func selectorKey(s labels.Selector) string {
 	return fmt.Sprintf("%t %s", s.Empty(), s)
 }
 
-// acquire returns the set for a peer that selects pods, creating it if necessary, and registers ch as a user.
-// policyNamespace is the namespace of the peer's policy.
+// acquire returns the peerSet for the selectors of p, creating it if necessary, and registers ch as a user of the set.
+// policyNamespace is the namespace of the policy that contains p.
 func (pi *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
 	s := &peerSet{namespaceSelector: p.Namespaces, podSelector: p.Pods}
 	if p.OwnNamespace {
@@ -85,8 +85,8 @@ func (pi *peerIndex) indexSet(s *peerSet) {
 	}
 }
 
-// findMembers fills a new set. It evaluates only the identities with the required label or, if there is none, those in
-// the selected namespaces.
+// findMembers adds the matching identities to a new set. To save work, it evaluates only the identities that have the
+// set's required label or, if the set requires no label, the identities in the selected namespaces.
 func (pi *peerIndex) findMembers(s *peerSet, t *identity.Table) {
 	if s.required.key != "" {
 		for id := range pi.byLabel.identitiesWith(s.required, t) {

@@ -21,13 +21,13 @@ type policyChain struct {
 	direction     policy.Direction
 	policies      []policy.Name // sorted by name
 	resolvedPorts resolvedPortNames
-	refCount      int // reference count, held by attachments
+	refCount      int // number of references from attachments
 	groups        []*ruleGroup
 	logsDenials   bool // denied packets are logged to NFLOG
 }
 
-// canonicalText returns the text that distinguishes the chain from others of its tier and direction. The chain's name
-// is a hash of it.
+// canonicalText returns the chain's policy names and resolved named ports as text, which identifies the chain within
+// its tier and direction. The chain's name contains a hash of this text.
 func (ch *policyChain) canonicalText() string {
 	var b strings.Builder
 	for _, p := range ch.policies {
@@ -186,8 +186,8 @@ func (m *chainManager) deleteChain(ch *policyChain) {
 	}
 }
 
-// rebuildChain recompiles a chain after one of its policies or the nodes changed. Objects that are removed and added
-// again do not appear in the transaction.
+// rebuildChain recompiles a chain after one of its policies or the nodes changed. It removes and re-adds all of the
+// chain's objects, but only the net changes appear in the next transaction.
 func (m *chainManager) rebuildChain(ch *policyChain) {
 	old := ch.groups
 	m.emptyChain(ch)
@@ -216,7 +216,7 @@ func (m *chainManager) installChain(ch *policyChain) {
 	}
 }
 
-// emptyChain reverts installChain, except that the chain and its own sets stay in the ruleset.
+// uninstallChainContents reverts installChain, except that the nftables chain and its emptied sets stay in the ruleset.
 func (m *chainManager) emptyChain(ch *policyChain) {
 	m.sets.emptyChainSets(ch)
 	for _, x := range ch.groups {

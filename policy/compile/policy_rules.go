@@ -13,9 +13,9 @@ import (
 // maxCommentLen is the maximum length of a rule comment, in bytes.
 const maxCommentLen = 127
 
-// rules returns the chain's rules. They match the peer: the client for ingress, and the server after DNAT for egress.
-// The entry chain has loaded the peer's identity into the packet's priority. A NetworkPolicy chain ends with a drop,
-// and the other tiers return.
+// rules returns the chain's nftables rules. They match on the peer, which is the client for ingress, and the server
+// after DNAT for egress. They expect the calling chain to have stored the peer's identity number in the packet's
+// priority field. A NetworkPolicy chain ends with a drop, whereas chains of the other tiers return to the caller.
 func (ch *policyChain) rules() []ruleset.Rule {
 	peer4, peer6 := ch.peerIPFields()
 	var rs []ruleset.Rule
@@ -53,7 +53,7 @@ func (ch *policyChain) peerIPFields() (four, six ruleset.Field) {
 type packetKind struct {
 	match          ruleset.Expr
 	protocol, port ruleset.Field
-	ipv4, ipv6     bool // the IP families in which it occurs
+	ipv4, ipv6     bool // whether packets of this kind occur in IPv4 and in IPv6
 }
 
 // packetKinds returns the kinds of packet that belong to a connection: the original and reply directions, and related
@@ -90,8 +90,8 @@ func (g *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
 	return rs
 }
 
-// portRules returns the group's rules that match a port, for one kind of packet. A class's port is checked before its
-// peers, because classes rarely share ports.
+// portRules returns the group's rules that match on a port, for one kind of packet. For a portClass, the port is
+// checked before the peer, because classes rarely share ports, so the port lookup rules out most packets.
 func (g *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []ruleset.Rule {
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
@@ -125,7 +125,8 @@ func (k packetKind) matchPorts(ports string) []ruleset.Expr {
 	return []ruleset.Expr{k.match, rule.InSet(ports, k.port, k.protocol)}
 }
 
-// hasField reports whether packets of this kind can be of the field's IP family.
+// canHaveField reports whether packets of this kind can contain the field. It is false only for an address field of the
+// other IP family.
 func (k packetKind) hasField(f ruleset.Field) bool {
 	switch f.Type() {
 	case ruleset.TypeIPv4Addr:
@@ -136,8 +137,7 @@ func (k packetKind) hasField(f ruleset.Field) bool {
 	return true
 }
 
-// setReferencePattern returns the full name of the group's set with the given suffix, or "" if the group has no such
-// set.
+// setName returns the full name of the group's set with the given suffix, or "" if the group has no such set.
 func (g *ruleGroup) setName(suffix string) string {
 	if _, ok := g.setSuffixes[suffix]; !ok {
 		return ""
@@ -149,7 +149,8 @@ func (g *ruleGroup) selectsPods() bool {
 	return g.setName(ruleset.SetAny) != "" || g.setName(ruleset.SetPort) != "" || slices.ContainsFunc(g.classes, func(c portClass) bool { return c.identitySet != "" })
 }
 
-// peerLookups returns the alternative lookups that match the class's peers.
+// peerLookups returns one lookup for each set of the class's peers (identities, IPv4 and IPv6 ranges). A peer belongs
+// to the class if any lookup matches.
 func (c portClass) peerLookups(prefix string, peer4, peer6 ruleset.Field) []ruleset.Lookup {
 	var out []ruleset.Lookup
 	if c.identitySet != "" {
@@ -164,8 +165,8 @@ func (c portClass) peerLookups(prefix string, peer4, peer6 ruleset.Field) []rule
 	return out
 }
 
-// actionRule returns a rule that applies the group's action to packets that match es. A denial is counted by a rule
-// whose comment names the policies.
+// actionRule returns a rule that applies the group's action to packets that match all of es. Denied packets end at a
+// counted drop rule whose comment lists the group's policies.
 func (g *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
 	switch g.action {
 	case policy.Deny:
@@ -179,8 +180,8 @@ func (g *ruleGroup) actionRule(es ...ruleset.Expr) ruleset.Rule {
 	return rule.Goto(g.acceptChain, es...)
 }
 
-// policyDropRule returns a drop rule whose comment names the given policies. The comment is part of the text that is
-// hashed for the name of a port dispatch chain, so its format must not change.
+// policyDropRule returns a drop rule whose comment lists the given policies. The comment's format must not change: the
+// names of port dispatch chains contain a hash of their rules, including this comment.
 func policyDropRule(policies []policy.Name, es ...ruleset.Expr) ruleset.Rule {
 	return rule.Drop(policyNamesComment(policies), es...)
 }

@@ -9,15 +9,17 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// policyStore holds all policies. It separates the enforced ones from those in audit mode or past their enforcement
-// window, finds the ones that select a pod, and records which ones changed.
+// policyStore holds all policies. It keeps enforced policies separate from audited and expired policies, looks up the
+// policies that select a pod, and records which policies changed.
 type policyStore struct {
 	enforced    map[policy.Name]policy.Policy
 	byNamespace map[string]map[policy.Name]struct{} // names of the enforced policies
-	subjects    subjectIndex                        // of the enforced policies
-	audits      auditState
-	schedule    policySchedule
-	// changed holds the previous version of each policy that changed since the last recompute, or nil for a new one.
+	// finds enforced policies by the labels of the pods that they select
+	subjects subjectIndex
+	audits   auditState
+	schedule policySchedule
+	// oldVersions holds the previous version of each policy that changed since the last recompute, or nil for a new
+	// policy.
 	changed map[policy.Name]*policy.Policy
 }
 

@@ -11,21 +11,21 @@ import (
 )
 
 const (
-	maxExpandedPerClass = 1024     // limit on IP ranges times port ranges that one class may expand to
-	maxExpandedPerGroup = 8 * 1024 // the same limit, summed over all classes of a rule group
+	maxExpandedPerClass = 1024     // most (IP range, port range) elements that one portClass may expand to
+	maxExpandedPerGroup = 8 * 1024 // most (IP range, port range) elements for all port classes of a rule group together
 )
 
-// pendingClass collects the rules that have the same ports while a portClass is being built.
+// pendingClass is a portClass under construction. It collects the peers of all rules that have the same ports.
 type pendingClass struct {
 	portClass
-	key          string // portsKey of ports
+	key          string // the ports, encoded by portsKey
 	ports        []portRange
 	addrRanges   []keyedRanges // the IP ranges of the rules
 	expandedSize int           // number of IP ranges times number of port ranges
 }
 
-// buildLookups turns the collected rules into lists, port classes, and the rules that generate each identity's
-// elements.
+// buildLookups converts the rules that addRule collected into the group's lookup structures: shared IP and port lists,
+// port classes, and the pod selector rules from which each identity's set elements are generated.
 func (b *groupBuilder) buildLookups() {
 	groups := b.groupBlocksByPorts()
 	b.buildPodLookups(groups)
@@ -87,8 +87,9 @@ func sortedBySize(groups map[string]*pendingClass) []*pendingClass {
 	return out
 }
 
-// buildPodLookups decides how each rule with pod selectors is looked up. A rule with a few single ports gets one
-// element per identity and port, and any other rule with ports joins a port class.
+// buildPodLookups decides how each rule with pod selectors is matched. A rule with at most maxExpandedPorts single
+// ports gets one set element per identity and port. A rule with more ports, or with port ranges, joins the portClass
+// for its ports, which matches port and identity in two separate lookups.
 func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 	b.podRulesBySet = map[*peerSet][]int{}
 	for i, r := range b.pendingPods {
@@ -134,8 +135,8 @@ func (b *groupBuilder) classSetSuffix(g *pendingClass) string {
 	}
 }
 
-// expandSmallClasses moves the IP ranges of classes with few ranges and ports into lists keyed by IP, protocol and
-// port, which need only one lookup.
+// expandSmallClasses speeds up port classes with few IP ranges and ports: it moves every combination of their ranges
+// and ports into lists keyed by (IP, protocol, port), which need one lookup instead of two.
 func (b *groupBuilder) expandSmallClasses(groups map[string]*pendingClass) {
 	var boxes []addrPortRange
 	var taken []*pendingClass
@@ -175,7 +176,7 @@ func unionRanges(all []keyedRanges) keyedRanges {
 	return newKeyedRanges(ranges)
 }
 
-// addressLists returns the names of the IPv4 and IPv6 lists that hold the given ranges.
+// acquireAddressLists takes references to the IPv4 and IPv6 lists that hold the given ranges, and returns their names.
 func (b *groupBuilder) addressLists(all []keyedRanges) familyLists {
 	r := unionRanges(all)
 	return b.cachedLists("addresses "+r.key, func() familyLists {
@@ -194,7 +195,7 @@ func keysByFamily[T any](items []T, key func(T) (netip.Addr, ruleset.Key)) (keys
 	return keys
 }
 
-// portList returns the name of the list that holds the given port ranges.
+// acquirePortList takes a reference to the list that holds the given port ranges, and returns its name.
 func (b *groupBuilder) portList(ranges []portRange) string {
 	ranges = mergePorts(slices.Clone(ranges))
 	return b.cachedLists("ports "+portsKey(ranges), func() familyLists {

@@ -11,12 +11,13 @@ import (
 )
 
 const (
-	maxSequentialClasses = 4    // with more port classes than this, a verdict map selects them by port
+	maxSequentialClasses = 4    // up to this many port classes are checked one by one; more use a portDispatch
 	maxDispatchRules     = 4096 // limit on the total rules in a group's port dispatch chains
 )
 
-// portDispatch is a verdict map from a packet's port to a chain that checks only the port classes containing that port.
-// It is used when a rule group has many classes, so that the cost per packet does not grow with the number of policies.
+// portDispatch is a verdict map from a packet's port to a chain that checks only the port classes (groups of rules with
+// the same ports) containing that port. It is used when a rule group has many classes, so that the cost per packet does
+// not grow with the number of policies.
 type portDispatch struct {
 	mapName          string // name of the verdict map
 	untrackedMapName string // name of the map for untracked packets; empty if not needed
@@ -26,7 +27,7 @@ type portDispatch struct {
 // portSegment is a range of ports that all belong to the same classes.
 type portSegment struct {
 	portRange
-	classes []int // sorted indexes of the classes
+	classes []int // sorted indexes of the port classes that contain the segment
 }
 
 // segmentPorts splits the ports of all classes wherever a class's range starts or ends. It returns false if the work
@@ -82,7 +83,8 @@ func (b *groupBuilder) buildClassLookups() {
 }
 
 // buildPortDispatch returns the group's portDispatch, or nil if that would need too many rules. It also returns nil for
-// a Pass group, whose return verdict would leave only the dispatch chain, not the tier's chain.
+// a group with the Pass action: Pass compiles to a return verdict, which must leave the tier's policy chain, but would
+// leave only the dispatch chain.
 func (b *groupBuilder) buildPortDispatch() *portDispatch {
 	segments, ok := segmentPorts(b.classes)
 	if !ok || b.action == policy.Pass {
@@ -112,8 +114,8 @@ func (b *groupBuilder) buildPortDispatch() *portDispatch {
 	return w
 }
 
-// buildDispatchChain returns the chain that checks the peers of the given classes. Its name contains a hash of its
-// rules, and differs from the names of others.
+// buildDispatchChain returns the chain that checks the peers of the given port classes. The chain is named after a hash
+// of its rules, which is rehashed if a chain in existing already has that name.
 func (b *groupBuilder) buildDispatchChain(classes []int, others []ruleset.Chain) ruleset.Chain {
 	var c ruleset.Chain
 	var text strings.Builder

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// matchPortRange is an inclusive range of ports of one protocol.
+// portRange is an inclusive range of ports of one protocol.
 type portRange struct {
 	protocol    uint8
 	first, last uint16
@@ -103,8 +103,8 @@ func (r resolvedPortNames) String() string {
 	return strings.Join(s, " ")
 }
 
-// portSpecOf splits a rule's ports into numeric ranges, including names resolved by known, and the names that must be
-// resolved for each destination. known is nil for egress rules.
+// portSpecOf converts a rule's ports to a portSpec. Named ports that are in known become numbers, and the other named
+// ports are kept, to be resolved for each destination pod. known is nil for egress rules.
 func portSpecOf(r policy.Rule, known resolvedPortNames) portSpec {
 	out := portSpec{all: r.AllPorts}
 	for _, p := range r.Ports {

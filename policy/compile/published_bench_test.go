@@ -38,7 +38,7 @@ func BenchmarkPublished(b *testing.B) {
 			}
 			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/compile")
 			b.ReportMetric((float64(liveHeapBytes())-float64(before))/1e6, "MB")
-			runtime.KeepAlive(in) // in is part of the baseline, so it must not be freed
+			runtime.KeepAlive(in) // the input was counted in the heap baseline, so it must stay alive until here
 			if c.Counts().Identities == 0 {
 				b.Error("there are no identities")
 			}

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Opened reports whether the attachment on an interface is open in the ruleset of the last Commit.
+// Opened reports whether the ruleset of the last Commit lets traffic pass on the named pod interface.
 func (c *Compiler) Opened(name string) bool {
 	_, ok := c.desired.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
 	return ok
@@ -33,9 +33,11 @@ func (c *Compiler) Unstated() []Attachment {
 	return out
 }
 
-// Counts holds the number of objects in a Compiler. Audited counts the policies that are in audit mode or outside their
-// enforcement window, Opened the attachments that may pass traffic, Subjects the attachments that a policy selects, and
-// Elements the elements of all sets except dynamic ones.
+// Counts holds the number of objects in a Compiler.
+//   - Audited: policies that are in audit mode or outside their enforcement window.
+//   - Opened: attachments whose interface is unblocked.
+//   - Subjects: attachments that a policy selects.
+//   - Elements: elements of all sets except dynamic sets.
 type Counts struct {
 	Pods, Namespaces, Identities, Policies, Audited int
 	Attachments, Opened, Subjects, Chains, Elements int
@@ -69,11 +71,12 @@ func (c *Compiler) Terms() map[policy.Name]policy.Term {
 	return maps.Clone(c.policies.schedule.windows)
 }
 
-// TermChanges returns a counter that changes whenever the result of Terms does.
+// TermChanges returns a counter that is incremented whenever a policy's enforcement window is added, changed or
+// removed.
 func (c *Compiler) TermChanges() int { return c.policies.schedule.changeCount }
 
-// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine
-// may call it.
+// Reserved returns a function that reports whether a destination is one of Kith's node-to-node ports on a node IP,
+// which the current ruleset exempts from DNAT. The function is safe for concurrent use.
 func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
 	ports, nodes := c.network.current.Ports.setKeys(), c.network.current.Nodes
 	return func(protocol uint8, to netip.AddrPort) bool {

@@ -57,7 +57,8 @@ func (w *rateLimitWriter) setPerAddress(all []Limit) {
 	w.perAddress = perAddress
 }
 
-// markAttachmentsChanged makes the next update revisit the default limits, of which each attachment has one.
+// markAttachmentsChanged makes the next update rewrite the limits if a default per-pod limit is set, because each
+// attachment has its own chain for that limit.
 func (w *rateLimitWriter) markAttachmentsChanged() { w.dirty = w.dirty || w.perPod > 0 }
 
 // update rewrites the rate-limiting chains and map elements, if they are out of date.

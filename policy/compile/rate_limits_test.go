@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestEachRateLimitHasItsOwnChain checks that each limited IP gets its own chain, and so its own token bucket, and that
-// a pod's IPv4 and IPv6 addresses share the default one.
+// TestEachRateLimitHasItsOwnChain checks that each IP with an individual limit gets its own chain, and so its own token
+// bucket, and that a pod's IPv4 and IPv6 addresses share one chain for the default limit.
 func TestEachRateLimitHasItsOwnChain(t *testing.T) {
 	in := coffeeCluster()
 	in.Attachments = append(in.Attachments, Attachment{Interface: "kith-0000000009", Addresses: mustAddrs("10.244.1.99", "fd00:1::99")})

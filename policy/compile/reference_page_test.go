@@ -56,8 +56,8 @@ func namePattern(name string) *regexp.Regexp {
 	return regexp.MustCompile("^" + placeholders.Replace(regexp.QuoteMeta(name)) + "$")
 }
 
-// checkSameNames checks that each actual name matches a documented one, and that each documented name matches an actual
-// one.
+// checkSameNames checks that the documented name patterns and the actual names correspond: each actual name must match
+// a pattern, and each pattern must match an actual name.
 func checkSameNames(t *testing.T, kind string, documented, actual []string) {
 	t.Helper()
 	for _, name := range documented {

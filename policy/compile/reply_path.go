@@ -9,27 +9,29 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The conntrack labels that record the path of a connection with a tunneled address. Labels, unlike the conntrack mark,
-// are not shared with the fast path or overwritten by other software. A rule cannot remove one, so labelTunneled is
-// final.
+// The conntrack label bits that record whether a connection with another node arrived inside or outside the tunnel.
+// Labels are used because the conntrack mark is shared with the fast path, and other software may overwrite it.
+// nftables cannot remove a label, so once labelTunneled is set, the connection stays in the tunnel.
 const (
 	labelClearSYN   = 125 // a SYN opened the connection outside the tunnel
 	labelClearReply = 126 // replies leave outside the tunnel
-	labelTunneled   = 127 // a packet arrived through the tunnel; overrides the others
+	labelTunneled   = 127 // a packet arrived through the tunnel; overrides the two cleartext labels
 )
 
 // firstEphemeralPort is where Linux's default ip_local_port_range starts.
 const firstEphemeralPort = 32768
 
-// replyPathChains send a reply outside the tunnel if its request arrived there: from a rebooted node whose agent is not
-// running yet, or for an address that peers do not route into the mesh.
+// replyPathChains returns the chains that route a reply outside the tunnel if its request arrived outside the tunnel.
+// Such requests come from a rebooted node whose agent is not running yet, or go to an address that peers do not route
+// into the mesh.
 //
-// Anyone on the node network can forge such a request, so it must not divert packets that this node would send anyway:
+// Anyone on the node network can forge such a request, and must not be able to divert this node's tunneled traffic into
+// cleartext that way:
 //   - Only the packet that creates a conntrack entry labels it.
 //   - A TCP connection is diverted only once the server has accepted the SYN. A forged SYN that replaces the conntrack
 //     entry of an established connection gets no SYN-ACK.
-//   - A UDP request must go from an ephemeral port to a lower one. Otherwise a local client's datagrams could pass for
-//     its replies.
+//   - A UDP request must go from an ephemeral port to a lower port. Otherwise a local client's datagrams could be
+//     mistaken for replies to the forged request.
 func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, admit, reply []ruleset.Rule
 	if g.Labels {
@@ -74,8 +76,8 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 		)),
 		rule.RegularChain(chainNodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
 		rule.BaseChain(chainNodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
-			// A packet that arrives with this node's address as its source is forged, and must not count as the
-			// SYN-ACK.
+			// An incoming packet with this node's address as its source is forged. Keep it out of chainNodeReply, where
+			// it could be mistaken for the local server's SYN-ACK.
 			perFamily(func(f ipFamily) ruleset.Rule {
 				return rule.Goto(chainNodeReply, rule.InSet(f.tunneledSet, f.destination), rule.NotInSet(f.source, f.localSet))
 			}),
@@ -88,8 +90,9 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// underlayRules mark the packets that are routed as if there were no tunnel: incoming ones, so that they pass strict
-// reverse path filtering, and replies.
+// underlayRules returns the rules that set the packet mark which makes routing bypass the tunnel. The admit rules mark
+// incoming cleartext packets, so that they pass strict reverse path filtering. The reply rules mark the replies to
+// those packets.
 func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	underlay := ruleset.SetMark{Mask: mark, Value: mark}
 	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelClearSYN}
@@ -99,12 +102,12 @@ func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 		rule.Return(tunneled),
 		rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
 		rule.Accept(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
-		rule.Accept(opened, ruleset.ResetFlag{}, underlay), // connection refused
+		rule.Accept(opened, ruleset.ResetFlag{}, underlay), // the server refused the connection with a RST
 		rule.Return(ruleset.Translated{}),
 	}
-	// A connection that is older than these rules cannot get labels, because conntrack allocates them only for new
-	// entries. If its server has an address that peers do not route into the mesh, it arrived outside the tunnel, and
-	// peers would drop its replies inside.
+	// Connections from before these rules existed have no labels, because conntrack allocates labels only for new
+	// entries. If the server of such a connection has an address that peers do not route into the mesh, the connection
+	// must have arrived outside the tunnel. Its replies must leave the same way, or the peer would drop them.
 	fromOtherAddress := perFamily(func(f ipFamily) ruleset.Rule {
 		return rule.Accept(ruleset.Direction{Of: ruleset.Reply}, rule.NotInSet(f.source, f.localSet), rule.NotInSet(f.source, f.clusterSet), underlay)
 	})

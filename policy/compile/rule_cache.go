@@ -2,8 +2,8 @@ package compile
 
 import "github.com/kithnet/kith/policy"
 
-// ruleCache caches results derived from policy rules for the duration of one recompute. One policy can be part of as
-// many chains as the node has pods.
+// ruleCache caches the IP ranges and lists derived from policy rules, for the duration of one recompute. Without it,
+// they would be derived again for each chain that contains the policy, which can be once per local pod.
 type ruleCache struct {
 	ranges map[peerSliceID]keyedRanges
 	lists  map[string]familyLists // list names, keyed by their contents
@@ -15,7 +15,7 @@ type peerSliceID struct {
 	length int
 }
 
-// keyedRanges holds sorted, disjoint IP ranges and their rangesKey.
+// keyedRanges holds sorted, disjoint IP ranges, and their encoding as a map key (see rangesKey).
 type keyedRanges struct {
 	ranges []addrRange
 	key    string
@@ -30,8 +30,8 @@ func newKeyedRanges(ranges []addrRange) keyedRanges {
 	return keyedRanges{ranges, rangesKey(ranges)}
 }
 
-// cachedLists takes a reference to the lists cached under key. On a cache miss it calls build, which takes the
-// references itself.
+// acquireCachedLists returns the names of the IPv4 and IPv6 lists cached under key, and takes a reference to each list.
+// On a cache miss it calls build, which must take those references.
 func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyLists {
 	known, ok := b.compiler.cache.lists[key]
 	if !ok {
@@ -48,8 +48,8 @@ func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyL
 	return known
 }
 
-// peerRanges returns the IP ranges of a rule's ipBlock and node peers. Which of a node's IPs count depends on the
-// rule's action.
+// peerRanges returns the IP ranges of a rule's ipBlock and node peers. The rule's action decides which of a node's IPs
+// are included; see [policy.Node.KnownBy].
 func (c *groupCompiler) peerRanges(peers []policy.Peer, action policy.Action) keyedRanges {
 	if len(peers) == 0 {
 		return keyedRanges{}

@@ -20,22 +20,22 @@ type groupElement struct {
 	key       ruleset.Key
 }
 
-// ruleGroup is the compiled form of consecutive policy rules with the same action in one chain. The elements for the
-// identities that its peers select are maintained separately, as pods change.
+// ruleGroup is the compiled form of consecutive policy rules with the same action in one chain. It does not hold the
+// set elements for the selected pods: setFiller updates those as pods change.
 type ruleGroup struct {
 	action          policy.Action
 	acceptChain     string        // the chain to which accepted packets go
 	policies        []policy.Name // the policies that the rules come from
 	setPrefix       string        // name prefix of the group's sets
-	prefixText      string        // the text whose hash is in setPrefix
+	prefixText      string        // canonical description of the rules; setPrefix contains its hash
 	matchesAll      bool          // some rule matches every peer and port
 	podRules        []podSelectorRule
-	podRulesBySet   map[*peerSet][]int // indexes into podRules, by the peer sets that they use
+	podRulesBySet   map[*peerSet][]int // for each peer set, the indexes of the podRules that use it
 	namedPortBlocks []namedPortBlock
 	domainRules     []domainRule
 	dependsOnNodes  bool // the group must be rebuilt when node IPs or labels change
 	setSuffixes     map[string]struct{}
-	namedPortsByIP  map[netip.Addr][]groupElement // the current result of namedPortElements for each pod IP
+	namedPortsByIP  map[netip.Addr][]groupElement // set elements currently installed for each pod IP's named ports
 
 	addrLists       familyLists // IP lists for rules without ports
 	addrPortLists   familyLists // IP and port lists for rules with few IP ranges and ports
@@ -43,11 +43,11 @@ type ruleGroup struct {
 	classes         []portClass
 	dispatch        *portDispatch  // selects classes by port; nil if they are checked in sequence
 	denyChain       *ruleset.Chain // logs and drops denied packets; nil if the rules drop directly
-	lists           []string       // the lists that the group uses, once per reference
+	lists           []string       // names of the shared lists to release with the group, once per reference taken
 }
 
-// portClass combines the rules that have the same ports, if these are too many to expand per peer. A packet matches if
-// its port is in the class and its peer is in one of the class's sets.
+// portClass combines the rules that have the same ports, when there are too many ports for one set element per peer and
+// port. A packet matches if its port is in the class and its peer is in one of the class's sets.
 type portClass struct {
 	portListName   string // name of the port list; empty if a portDispatch selects the class
 	identitySet    string // name suffix of the identity set; empty if no peer selects pods
@@ -60,14 +60,16 @@ type podSelectorRule struct {
 	peerSets    []*peerSet
 	allPorts    bool
 	singlePorts []portRange // ports that get one element per identity
-	classSet    string      // name suffix of the identity set of its port class, if any
+	classSet    string      // name suffix of the identity set of the rule's portClass; empty if it has no class
 	portNames   portNameSet // named ports, resolved for each selected identity
-	// unknownPodSet is set for Deny rules with named ports. It is the identity set of a class with every port of their
-	// protocols. Unknown pods are denied on all those ports, because their port names cannot be resolved.
+	// unknownPodSetSuffix is non-empty only for Deny rules with named ports. A pod without a known identity has no
+	// known port names, so such a rule denies it on all ports of the rule's protocols. This field names the identity
+	// set of the portClass for those ports.
 	unknownPodSet string
 }
 
-// namedPortBlock matches named ports of the pods whose IPs are in the sorted ranges.
+// namedPortBlock is an ipBlock rule with named ports. It matches those ports on every pod whose IP is in ranges, which
+// is sorted.
 type namedPortBlock struct {
 	ranges []addrRange
 	names  portNameSet

@@ -24,9 +24,9 @@ func matchesNothing(r policy.Rule) bool {
 	return !r.AllPeers && len(r.Peers) == 0 || !r.AllPorts && len(r.Ports) == 0
 }
 
-// canonicalText describes the run's pod selectors and ports, and the ipBlocks in which it resolves named ports. Set
-// names contain a hash of this text, so a set never changes its meaning: a changed policy fills new sets before the
-// chain's rules switch to them.
+// canonicalText describes the run's pod selectors and ports, and the ipBlocks in which it resolves named ports. The
+// names of the run's sets contain a hash of this text. A changed policy therefore gets new sets, which can be filled
+// before the chain's rules switch to them, and no existing set ever changes its meaning.
 func (rr ruleRun) canonicalText(named []namedPortBlock) string {
 	var b strings.Builder
 	for _, r := range rr.rules {

@@ -163,7 +163,8 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 	}
 }
 
-// TestPoliciesWithEqualCIDRsShareOneList also checks that the list is deleted with the last policy that uses it.
+// TestPoliciesWithEqualCIDRsShareOneList checks that policies with the same CIDRs use one nftables set, and that the
+// set is deleted with the last policy that uses it.
 func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 	in := coffeeCluster()
 	for i, name := range []string{"coffee", "tea"} {
@@ -196,13 +197,14 @@ func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 
 // TestHashCollisionsDoNotChangeRules checks that chains, lists and sets whose name hashes collide stay separate.
 func TestHashCollisionsDoNotChangeRules(t *testing.T) {
-	many := bigCluster(t) // many chains and lists
+	many := bigCluster(t) // a cluster with many chains and lists, whose names will collide
 	many.Pods, many.Policies = many.Pods[:2000], many.Policies[:200]
 	for i := range many.Policies {
 		many.Policies[i].Egress = isolate(policy.Rule{Peers: cidrPeers(i%7 + 1), Ports: nonAdjacentPorts(i%5 + 4)})
 	}
 	checkSameRulesWithHash(t, many, func(s string) string { return hash128(s)[:2] })
-	one := clusterWithEgressRules(distinctRemotePods(60)) // few chains, with many sets
+	// a cluster with few chains but many sets, whose names will collide
+	one := clusterWithEgressRules(distinctRemotePods(60))
 	for i := range 60 {
 		own := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, fmt.Sprintf("stranger!=%d", i))}
 		far := policy.Peer{Namespaces: mustSelector(t, "*"), Pods: own.Pods}
@@ -241,8 +243,8 @@ var (
 	chainReferencePattern = regexp.MustCompile(`(goto|jump) \S+_\S+`)
 )
 
-// expandedRulesBySubject returns, for each element of the fixed verdict maps, the expanded rules of the chain that it
-// jumps to.
+// expandedRulesBySubject returns the fully expanded rules (see expandChain) that apply to each pod IP, keyed by verdict
+// map name and IP.
 func expandedRulesBySubject(r ruleset.Ruleset) map[string]string {
 	out := map[string]string{}
 	for name, s := range r.Sets {

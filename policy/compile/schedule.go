@@ -8,13 +8,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// A policy may have an enforcement window (policy.Term). The kernel starts and ends it by the node's clock: a pod with
-// such a policy is sent to a timed chain, which compares the time and continues with the policy chain for that period.
-// A policy therefore expires even if the agent is down or cannot reach the API server. SetTime informs the compiler of
-// the time, so that it can remove the parts that are over.
+// A policy may have an enforcement window (policy.Term). The kernel applies the window by the node's clock: the pod's
+// traffic passes through a timed chain, which checks the current time and continues with the policy chain for that
+// period. A policy therefore expires even if the agent is down or cannot reach the API server. SetTime tells the
+// compiler the time, so that it can delete the chains for past periods.
 //
-// Only chains switch by the clock, not sets. Packets without a conntrack entry are dropped for a pod that is a subject
-// in any of the periods.
+// Set contents do not depend on the time. As a result, packets without a conntrack entry are dropped for a pod that a
+// policy selects in any of the periods.
 
 // policySchedule holds the enforcement windows of all policies that have one.
 type policySchedule struct {
@@ -50,7 +50,8 @@ func (s *policySchedule) nextBoundary() (next time.Time) {
 	return next
 }
 
-// setTime moves policies whose window has ended to the audited ones, and updates those whose window has started.
+// setTime records the current time. It moves policies whose window has ended to audit mode, and clears the start time
+// of policies whose window has started.
 func (s *policyStore) setTime(now time.Time) {
 	s.schedule.now = now
 	for n, t := range s.schedule.windows {
@@ -66,9 +67,9 @@ func (s *policyStore) setTime(now time.Time) {
 	}
 }
 
-// switchoverTimes returns at most two times at which a pod's policies change: the next one due to
-// ClusterNetworkPolicies, and the next one due to its namespace's policies. A namespace therefore cannot delay a change
-// that an administrator scheduled, and a pod never needs more than three sets of chains.
+// switchoverTimes returns at most two times at which a pod's policies change: the next scheduled change of a
+// ClusterNetworkPolicy, and the next scheduled change in the pod's namespace. The limit keeps a pod to three sets of
+// chains. Counting the two kinds separately prevents a namespace's schedules from crowding out an administrator's.
 func (s *policyStore) switchoverTimes(subject *identity.Identity) []time.Time {
 	if len(s.schedule.windows) == 0 {
 		return nil

@@ -78,8 +78,9 @@ func countTimedChains(c *Compiler) (n int) {
 	return n
 }
 
-// TestPodHasAtMostTwoSwitchovers checks that a pod gets one switchover from ClusterNetworkPolicies and one from its
-// namespace, and that its DNS responses are already inspected for FQDN rules that start later.
+// TestPodHasAtMostTwoScheduledPolicyChanges checks that only two scheduled changes are compiled for a pod: the next
+// from ClusterNetworkPolicies and the next from its namespace. It also checks that the pod's DNS responses are already
+// inspected for FQDN rules that start later.
 func TestPodHasAtMostTwoSwitchovers(t *testing.T) {
 	now, c := time.Unix(1_800_000_000, 0), NewCompiler()
 	c.SetTime(now)

@@ -145,8 +145,8 @@ func (f *setFiller) removeIdentity(x *ruleGroup, id *identity.Identity) {
 	}
 }
 
-// identityElements returns the elements that an identity with the given number adds to a group's sets. The result is
-// computed again to remove them, so it must not depend on state that changes in between.
+// identityElements returns the elements that an identity with the given number adds to a group's sets. The elements are
+// not stored: removeIdentity calls this function again, so it must return the same result as it did for addIdentity.
 func (f *setFiller) identityElements(x *ruleGroup, id *identity.Identity, number uint32) []groupElement {
 	var elements []groupElement
 	for _, i := range f.rulesSelecting(x, id) {

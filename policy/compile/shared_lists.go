@@ -18,7 +18,8 @@ type sharedList struct {
 // familyLists holds the names of an IPv4 list and an IPv6 list. A name is empty if that family has no elements.
 type familyLists struct{ ipv4, ipv6 string }
 
-// listPool owns the ruleset's shared lists, for both policy rules and guards.
+// listPool owns the ruleset's shared lists. Policy rules and fixed chains that need the same elements use the same
+// list.
 type listPool struct {
 	desired *desiredRuleset
 	hash    nameHash

@@ -8,12 +8,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// subjectIndex holds policy names, keyed by a label that their subjects must have, so that a pod need not be matched
-// against every policy of its namespace.
+// subjectIndex maps a pod label to the names of the policies whose pod selector requires that label, so that a pod need
+// not be matched against every policy of its namespace.
 type subjectIndex map[subjectLabel][]string
 
-// subjectLabel is a pod label in a policy's namespace, which is "" for a ClusterNetworkPolicy. An empty key stands for
-// any pod.
+// subjectLabel is a key of subjectIndex: a pod label, qualified by the policy's namespace ("" for a
+// ClusterNetworkPolicy). Policies that require no particular label are indexed under an empty label key.
 type subjectLabel struct{ namespace, key, value string }
 
 // maxSubjectLabels limits the index entries of one policy. A policy whose selector allows more values is matched

@@ -73,8 +73,8 @@ func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
 	}
 }
 
-// TestListenersAreThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under each of
-// their IPs, and that Lessons returns the matching elements.
+// TestDNSListenersAreExactlyThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under
+// each of their IPs, and that Lessons converts a DNS answer to the set elements of the matching domains.
 func TestListenersAreThePodsWithFQDNRules(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = []policy.Policy{{
@@ -142,7 +142,8 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 	}
 }
 
-// TestRestrainsIsFalseForAcceptSets checks that only elements of Deny and Pass sets are reported as restraining.
+// TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.Restrains, which must be true only for elements
+// of Deny and Pass sets.
 func TestRestrainsIsFalseForAcceptSets(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)

@@ -28,8 +28,8 @@ func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
 			unassigned.RemovePrefix(cidr)
 		}
 	}
-	// The builder skips invalid ranges and reports them here. They occur if another process has replaced the set with
-	// one of another type.
+	// The error is ignored: it only reports invalid ranges, which the builder has skipped. They occur if another
+	// process has replaced the set with a set of another type.
 	ips, _ := unassigned.IPSet()
 	return ips.Prefixes()
 }

@@ -46,8 +46,8 @@ func (f *setFiller) removeUnknownPodDenial(x *ruleGroup) {
 	}
 }
 
-// chainsDenyingUnknownPods returns the chains that deny IPs without an identity. They may allow a pod more once it
-// becomes known.
+// chainsDenyingUnknownPods returns the chains that deny pod IPs without a known identity. Such a chain may allow more
+// traffic for a pod once the pod's identity becomes known.
 func (m *chainManager) chainsDenyingUnknownPods() map[*policyChain]struct{} {
 	out := map[*policyChain]struct{}{}
 	if m.sets.identityMap.podDenyGroups == 0 {

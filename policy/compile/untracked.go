@@ -8,14 +8,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// appliesToOwnNode reports whether the chain also evaluates traffic from its pods to their own node, as
-// ClusterNetworkPolicy egress rules do.
+// appliesToOwnNode reports whether the chain also evaluates traffic from a pod to the node that it runs on. Only
+// ClusterNetworkPolicy egress chains do.
 func (ch *policyChain) appliesToOwnNode() bool {
 	return ch.direction == policy.Egress && ch.tier != policy.NetworkPolicy
 }
 
-// withUntrackedVariant returns the nftables chain for ch and, if it applies to the pod's own node, its variant for
-// untracked packets.
+// withUntrackedVariant returns the nftables chain for ch. If ch also evaluates traffic to the local node, the result
+// includes a second version of the chain, for packets that bypass conntrack.
 func (ch *policyChain) withUntrackedVariant() []ruleset.Chain {
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ch.name}, Rules: ch.rules()}
 	if !ch.appliesToOwnNode() {

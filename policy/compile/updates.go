@@ -20,7 +20,7 @@ func (c *Compiler) ReplacePods(pods []identity.Pod) { c.identities.ReplacePods(p
 // Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
 func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }
 
-// DropHints removes the announcements that have expired.
+// DropHints removes the pod IP announcements (see Hint) that have expired.
 func (c *Compiler) DropHints(now time.Time) { c.identities.DropHints(now) }
 
 // PutNamespace adds a namespace, or updates its labels and its audit mode.
@@ -41,9 +41,9 @@ func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
 	c.policies.replaceNamespaceModes(all)
 }
 
-// PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is visible only through
-// Part. A policy whose enforcement window has ended is treated likewise, but only from the next SetTime on, because the
-// time from the last call may be stale.
+// PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is returned only by
+// [Compiler.Part]. A policy whose enforcement window has ended is moved to audit mode by the next SetTime call, not
+// here, because the Compiler's stored time may be stale.
 func (c *Compiler) PutPolicy(p policy.Policy) { c.policies.put(p) }
 
 // DeletePolicy removes a policy, whether it is enforced or audited.
@@ -67,13 +67,13 @@ func (c *Compiler) SetTime(now time.Time) { c.policies.setTime(now) }
 // PutAttachment adds an attachment, or replaces the one on its interface.
 func (c *Compiler) PutAttachment(a Attachment) { c.attachments.put(a) }
 
-// DeleteAttachment removes the attachment on the named host interface, which closes the interface to traffic.
+// DeleteAttachment removes the attachment on the named host interface, which blocks the interface's traffic.
 func (c *Compiler) DeleteAttachment(name string) { c.attachments.delete(name) }
 
 // ReplaceAttachments replaces all attachments with the given ones.
 func (c *Compiler) ReplaceAttachments(all []Attachment) { c.attachments.replace(all) }
 
-// SetNetwork replaces the node addresses and settings from which the guard and NAT chains are built.
+// SetNetwork replaces the node addresses and settings from which the anti-spoofing and NAT chains are built.
 func (c *Compiler) SetNetwork(n Network) { c.network.set(n) }
 
 // SetRate limits the new connections per second of each local pod. Zero means unlimited.
