@@ -14,9 +14,9 @@ type attachmentState struct {
 	Attachment
 	ingress, egress tierChains
 	// upcoming changes to the ingress and egress chains, as scheduled policies start or expire
-	switchovers  []switchover
-	sharedChains []string // names of the reference-counted chains (tiers_…, timed_…) that the attachment uses
-	elements     []ruleset.ElementChange
+	switchovers      []switchover
+	sharedChainNames []string // names of the reference-counted chains (tiers_…, timed_…) that the attachment uses
+	elements         []ruleset.ElementChange
 }
 
 // tierChains holds the policy chains for one direction of a pod's traffic. Either may be nil.
@@ -42,11 +42,11 @@ func (c tierChains) baselineChain() *policyChain {
 }
 
 // hasAnyPolicy reports whether a policy applies to the pod in either direction.
-func isSubject(ingress, egress tierChains) bool { return ingress.hasPolicy() || egress.hasPolicy() }
+func hasAnyPolicy(ingress, egress tierChains) bool { return ingress.hasPolicy() || egress.hasPolicy() }
 
 // holdsNowOrLater reports whether pred is true for the attachment's current chains, or for the chains after any
 // scheduled policy change.
-func (a *attachmentState) atAnyTime(pred func(ingress, egress tierChains) bool) bool {
+func (a *attachmentState) holdsNowOrLater(pred func(ingress, egress tierChains) bool) bool {
 	return pred(a.ingress, a.egress) || slices.ContainsFunc(a.switchovers, func(t switchover) bool { return pred(t.ingress, t.egress) })
 }
 

@@ -21,21 +21,21 @@ type attachmentManager struct {
 	desired     *desiredRuleset
 	byInterface map[string]*attachmentState // keyed by host interface name
 	// sorted names of the interfaces that have each IP; the first interface owns the IP
-	addressClaims map[netip.Addr][]string
-	dirty         map[string]struct{} // interfaces whose attachment the next update must reinstall
-	deleted       []*attachmentState  // deleted attachments that are still in the ruleset
+	interfacesByIP map[netip.Addr][]string
+	dirty          map[string]struct{} // interfaces whose attachment the next update must reinstall
+	deleted        []*attachmentState  // deleted attachments that are still in the ruleset
 }
 
 func newAttachmentManager(identities *identity.Table, policies *policyStore, chains *chainManager, entryChains *entryChainPool, desired *desiredRuleset) *attachmentManager {
 	return &attachmentManager{
-		identities:    identities,
-		policies:      policies,
-		chains:        chains,
-		entryChains:   entryChains,
-		desired:       desired,
-		byInterface:   map[string]*attachmentState{},
-		addressClaims: map[netip.Addr][]string{},
-		dirty:         map[string]struct{}{},
+		identities:     identities,
+		policies:       policies,
+		chains:         chains,
+		entryChains:    entryChains,
+		desired:        desired,
+		byInterface:    map[string]*attachmentState{},
+		interfacesByIP: map[netip.Addr][]string{},
+		dirty:          map[string]struct{}{},
 	}
 }
 
@@ -48,11 +48,11 @@ func (m *attachmentManager) put(a Attachment) {
 	a.Addresses = slices.Clone(a.Addresses)
 	m.byInterface[a.Interface] = &attachmentState{Attachment: a}
 	for _, addr := range a.Addresses {
-		claims := append(m.addressClaims[addr], a.Interface)
+		claims := append(m.interfacesByIP[addr], a.Interface)
 		slices.Sort(claims)
-		m.addressClaims[addr] = claims
+		m.interfacesByIP[addr] = claims
 	}
-	m.repinAddresses(a.Addresses)
+	m.refreshAddressOwners(a.Addresses)
 	m.dirty[a.Interface] = struct{}{}
 }
 
@@ -63,9 +63,9 @@ func (m *attachmentManager) delete(name string) {
 	}
 	delete(m.byInterface, name)
 	for _, addr := range a.Addresses {
-		m.addressClaims[addr] = slices.DeleteFunc(m.addressClaims[addr], func(s string) bool { return s == name })
+		m.interfacesByIP[addr] = slices.DeleteFunc(m.interfacesByIP[addr], func(s string) bool { return s == name })
 	}
-	m.repinAddresses(a.Addresses)
+	m.refreshAddressOwners(a.Addresses)
 	m.deleted = append(m.deleted, a)
 }
 
@@ -87,11 +87,11 @@ func (m *attachmentManager) replace(all []Attachment) {
 // refreshAddressOwners records in the identity table which local pod owns each of the addresses, and marks all
 // attachments with those addresses as dirty. If several attachments have the same address, the attachment whose
 // interface name sorts first owns it.
-func (m *attachmentManager) repinAddresses(addresses []netip.Addr) {
+func (m *attachmentManager) refreshAddressOwners(addresses []netip.Addr) {
 	for _, addr := range addresses {
-		claims := m.addressClaims[addr]
+		claims := m.interfacesByIP[addr]
 		if len(claims) == 0 {
-			delete(m.addressClaims, addr)
+			delete(m.interfacesByIP, addr)
 			m.identities.Unpin(addr)
 			continue
 		}
@@ -115,7 +115,7 @@ func (m *attachmentManager) isLocalPod(k identity.PodKey) bool {
 // ownsAddress reports whether attachment a is the owner of addr, which must be one of a's IPs. An IP has only one
 // owner, even if several attachments are configured with it.
 func (m *attachmentManager) ownsAddress(a *attachmentState, addr netip.Addr) bool {
-	return m.addressClaims[addr][0] == a.Interface
+	return m.interfacesByIP[addr][0] == a.Interface
 }
 
 // hasChanges reports whether update has anything to do.
@@ -123,7 +123,7 @@ func (m *attachmentManager) hasChanges() bool { return len(m.dirty)+len(m.delete
 
 // maxChangedPoliciesToCheck limits the work of mayBeAffected. If more policies than this have changed, an attachment is
 // recomputed without checking whether any of them selects its pod.
-const maxPolicyChecks = 64
+const maxChangedPoliciesToCheck = 64
 
 // markAffected marks an attachment as dirty if its pod or one of its policies changed.
 func (m *attachmentManager) markAffected(changes identity.Changes, changedPolicies map[policy.Name]*policy.Policy) {
@@ -132,9 +132,9 @@ func (m *attachmentManager) markAffected(changes identity.Changes, changedPolici
 		byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
 	}
 	for name, a := range m.byInterface {
-		_, pod := changes.Pods[a.Pod]
+		_, podChanged := changes.Pods[a.Pod]
 		// ClusterNetworkPolicies have no namespace, and can select any pod.
-		if pod || m.mayBeAffected(a, byNamespace[""]) || m.mayBeAffected(a, byNamespace[a.Pod.Namespace]) {
+		if podChanged || m.mayBeAffected(a, byNamespace[""]) || m.mayBeAffected(a, byNamespace[a.Pod.Namespace]) {
 			m.dirty[name] = struct{}{}
 		}
 	}
@@ -143,7 +143,7 @@ func (m *attachmentManager) markAffected(changes identity.Changes, changedPolici
 // mayBeAffected reports whether one of the changed policies applies or applied to an attachment's pod. It may return
 // false positives.
 func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.Name) bool {
-	if len(changed) > maxPolicyChecks {
+	if len(changed) > maxChangedPoliciesToCheck {
 		return true
 	}
 	subject := m.identities.Match(a.Pod, a.UID)
@@ -165,11 +165,11 @@ func (m *attachmentManager) mayBeAffected(a *attachmentState, changed []policy.N
 // before any new element is added, because an IP may have moved from one attachment to another.
 func (m *attachmentManager) update() {
 	for _, a := range m.deleted {
-		m.clearAttachment(a)
+		m.uninstallAttachment(a)
 	}
 	for name := range m.dirty {
 		if a := m.byInterface[name]; a != nil {
-			m.clearAttachment(a)
+			m.uninstallAttachment(a)
 		}
 	}
 	for name := range m.dirty {
@@ -190,8 +190,8 @@ func (m *attachmentManager) installAttachment(a *attachmentState) {
 	chainsAt := func(at time.Time) switchover {
 		return switchover{at, m.chains.acquireTierChains(policy.Ingress, subject, at), m.chains.acquireTierChains(policy.Egress, subject, at)}
 	}
-	now := chainsAt(m.policies.schedule.now)
-	a.ingress, a.egress = now.ingress, now.egress
+	current := chainsAt(m.policies.schedule.now)
+	a.ingress, a.egress = current.ingress, current.egress
 	for _, at := range m.policies.switchoverTimes(subject) {
 		a.switchovers = append(a.switchovers, chainsAt(at))
 	}
@@ -202,7 +202,7 @@ func (m *attachmentManager) installAttachment(a *attachmentState) {
 }
 
 // uninstallAttachment removes an attachment's elements from the ruleset and releases its chains.
-func (m *attachmentManager) clearAttachment(a *attachmentState) {
+func (m *attachmentManager) uninstallAttachment(a *attachmentState) {
 	for _, e := range a.elements {
 		m.desired.deleteElement(e.Set, e.Key)
 	}
@@ -234,7 +234,7 @@ func (m *attachmentManager) attachmentElements(a *attachmentState) []ruleset.Ele
 			Set: byFamily(addr, ruleset.SetPods4, ruleset.SetPods6),
 			Key: ruleset.ExactKey(ruleset.InterfacePart(a.Interface), ruleset.MACPart(a.MAC), ruleset.AddrPart(addr)),
 		})
-		if a.atAnyTime(isSubject) {
+		if a.holdsNowOrLater(hasAnyPolicy) {
 			es = append(es, m.entryChains.dispatchElements(a, addr)...)
 		}
 		for _, other := range own {

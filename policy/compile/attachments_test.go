@@ -26,9 +26,9 @@ func formatElements(r ruleset.Ruleset, set string) []string {
 // TestInterfaceIsUnblockedOnlyWhenPodIsKnown checks that a pod's interface stays blocked until the pod and its
 // namespace are known, that a pod with the same name but another UID does not unblock the interface, and that the
 // unblocking transaction also installs the pod's policies.
-func TestAttachmentOpensOnlyWhenPodIsKnown(t *testing.T) {
+func TestInterfaceIsUnblockedOnlyWhenPodIsKnown(t *testing.T) {
 	in := coffeeCluster()
-	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: mustSelector(t, "*"), Ingress: isolate()}}
+	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: mustSelector(t, "*"), Ingress: isolatingRules()}}
 	pay, veth := in.Pods[1], in.Attachments[0]
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
@@ -72,14 +72,14 @@ func TestAttachmentOpensOnlyWhenPodIsKnown(t *testing.T) {
 	}
 }
 
-// TestLocalPodIPComesFromAttachment checks that a local pod is mapped to its identity before its IP appears in its
-// status.
-func TestLocalPodIPComesFromAttachment(t *testing.T) {
+// TestLocalPodGetsIdentityBeforeItsStatusHasAnIP checks that a local pod is mapped to its identity before its IP
+// appears in its status.
+func TestLocalPodGetsIdentityBeforeItsStatusHasAnIP(t *testing.T) {
 	in := coffeeCluster()
 	in.Pods[2].Addresses = nil
 	in.Policies = []policy.Policy{{
 		Namespace: "coffee", Name: "tea", Subject: mustSelector(t, "*"),
-		Ingress: isolate(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelector(t, "team=b"), Pods: mustSelector(t, "*")}}}),
+		Ingress: isolatingRules(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelector(t, "team=b"), Pods: mustSelector(t, "*")}}}),
 	}}
 	r := Compile(in)
 	if got := formatElements(r, ruleset.MapIdentity4); len(got) != 1 || !strings.HasPrefix(got[0], "10.244.1.11 : ") {
@@ -93,7 +93,7 @@ func TestNamedPortResolvesPerPodInIPBlock(t *testing.T) {
 	in := coffeeCluster()
 	in.Policies = []policy.Policy{{
 		Namespace: "coffee", Name: "named", Subject: mustSelector(t, "*"),
-		Egress: isolate(policy.Rule{
+		Egress: isolatingRules(policy.Rule{
 			Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.1.0/24")}}},
 			Ports: []policy.Port{{Protocol: identity.TCP, Name: "my-http"}},
 		}),
@@ -148,12 +148,12 @@ func TestDeletingAllInputLeavesNoState(t *testing.T) {
 		if d := cmp.Diff(empty, c.Ruleset().String()); d != "" {
 			t.Fatalf("seed %d: (-new +emptied)\n%s", seed, d)
 		}
-		left := len(c.policies.enforced) + len(c.policies.byNamespace) + len(c.policies.subjects) +
-			len(c.attachments.byInterface) + len(c.attachments.addressClaims) + len(c.chains.byName) + len(c.chains.byPolicy) +
-			len(c.sets.namedPortChains) + len(c.identityMap.refs) + c.identityMap.podDenyGroups +
+		indexEntries := len(c.policies.enforced) + len(c.policies.byNamespace) + len(c.policies.subjects) +
+			len(c.attachments.byInterface) + len(c.attachments.interfacesByIP) + len(c.chains.byName) + len(c.chains.byPolicy) +
+			len(c.sets.namedPortChains) + len(c.identityMap.refs) + c.identityMap.podDenyGroupCount +
 			len(c.peers.byName) + len(c.peers.byNamespace) + len(c.peers.clusterWide) + len(c.peers.setsByIdentity)
-		if left > 0 {
-			t.Fatalf("seed %d: got %d index entries, want none: %+v", seed, left, c)
+		if indexEntries > 0 {
+			t.Fatalf("seed %d: got %d index entries, want none: %+v", seed, indexEntries, c)
 		}
 	}
 }
@@ -164,7 +164,7 @@ func TestUnselectedPodAddsNoElements(t *testing.T) {
 	in := coffeeCluster()
 	in.Policies = []policy.Policy{{
 		Namespace: "coffee", Name: "shop", Subject: mustSelector(t, "role=api"),
-		Ingress: isolate(policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}}}),
+		Ingress: isolatingRules(policy.Rule{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}}}),
 	}}
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
@@ -184,11 +184,11 @@ func TestUnselectedPodAddsNoElements(t *testing.T) {
 	}
 }
 
-// TestAddressMovingBetweenAttachmentsKeepsPolicies checks that an IP stays subject to its policies when a second
+// TestPoliciesStillApplyAfterIPMovesToAnotherInterface checks that an IP stays subject to its policies when a second
 // attachment takes it over from the first.
-func TestAddressMovingBetweenAttachmentsKeepsPolicies(t *testing.T) {
+func TestPoliciesStillApplyAfterIPMovesToAnotherInterface(t *testing.T) {
 	in := coffeeCluster()
-	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: mustSelector(t, "*"), Ingress: isolate()}}
+	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: mustSelector(t, "*"), Ingress: isolatingRules()}}
 	second := in.Attachments[0]
 	first := second
 	first.Interface = "kith-0000000001"

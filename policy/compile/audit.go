@@ -37,8 +37,8 @@ func (a auditState) delete(n policy.Name) {
 }
 
 func (a auditState) count() (n int) {
-	for _, some := range a.policies {
-		n += len(some)
+	for _, inNamespace := range a.policies {
+		n += len(inNamespace)
 	}
 	return n
 }
@@ -46,7 +46,7 @@ func (a auditState) count() (n int) {
 // putDeferringAudit stores p like put, with one exception: if p is currently enforced, and would switch to audit mode
 // only because of its namespace's default mode, p stays enforced until applyDeferredAudit is called. It reports whether
 // the switch was deferred.
-func (s *policyStore) putDeferringAudit(p policy.Policy) (waits bool) {
+func (s *policyStore) putDeferringAudit(p policy.Policy) (deferred bool) {
 	_, enforced := s.enforced[p.Key()]
 	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.audits.namespaceModes[p.Namespace]) {
 		s.put(p)
@@ -58,7 +58,7 @@ func (s *policyStore) putDeferringAudit(p policy.Policy) (waits bool) {
 }
 
 // applyDeferredAudit applies the namespace's mode to the policies that putDeferringAudit kept enforced.
-func (s *policyStore) settleNamespace(name string) {
+func (s *policyStore) applyDeferredAudit(name string) {
 	if s.audits.deferredNamespaces[name] {
 		s.reapplyNamespaceMode(name)
 	}

@@ -28,7 +28,7 @@ func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 // TestAuditedPoliciesStayOutOfRuleset checks that the ruleset contains only enforced policies, whatever the order of
 // policy, namespace and mode changes. It also checks that the cluster subset from Compiler.Part is enough to predict
 // the verdict if the audited policies were enforced.
-func TestAuditedPoliciesAreNotWritten(t *testing.T) {
+func TestAuditedPoliciesStayOutOfRuleset(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range uint64(80) {
 		r := random.New(seed)

@@ -57,8 +57,8 @@ func bigClusterPolicy(b testing.TB, i int) policy.Policy {
 	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.7.0/24")}}
 	return policy.Policy{
 		Namespace: fmt.Sprintf("ns%d", i%50), Name: fmt.Sprintf("policy%d", i), Subject: mustSelector(b, fmt.Sprintf("tier=%d", i/50%3)),
-		Ingress: isolate(policy.Rule{Peers: []policy.Peer{own, team}, Ports: []policy.Port{tcpPorts(8080, 8080), tcpPorts(9000, 9010)}}),
-		Egress:  isolate(policy.Rule{Peers: []policy.Peer{team, block}, AllPorts: true}),
+		Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{own, team}, Ports: []policy.Port{tcpPorts(8080, 8080), tcpPorts(9000, 9010)}}),
+		Egress:  isolatingRules(policy.Rule{Peers: []policy.Peer{team, block}, AllPorts: true}),
 	}
 }
 
@@ -145,7 +145,7 @@ func BenchmarkPolicy(b *testing.B) {
 	for n := 0; b.Loop(); n++ {
 		p := bigClusterPolicy(b, 1)
 		if n%2 == 0 {
-			p.Egress = isolate()
+			p.Egress = isolatingRules()
 		}
 		c.PutPolicy(p)
 		c.Commit()
@@ -163,7 +163,7 @@ func BenchmarkDistinctSelectors(b *testing.B) {
 		peer := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("number=%d", i))}
 		in.Policies = append(in.Policies, policy.Policy{
 			Namespace: in.Pods[i].Namespace, Name: fmt.Sprintf("policy%d", i), Subject: mustSelector(b, fmt.Sprintf("tier=%d", i%3)),
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{tcpPorts(8080, 8080)}}),
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{tcpPorts(8080, 8080)}}),
 		})
 	}
 	for b.Loop() {
@@ -246,20 +246,20 @@ func benchmarkRule(b *testing.B, peers []policy.Peer, ports []policy.Port) {
 // benchmarkRules measures the time and memory to compile a policy with the given egress rules in bigCluster.
 func benchmarkRules(b *testing.B, rules []policy.Rule) {
 	in := bigCluster(b)
-	in.Policies = []policy.Policy{{Namespace: "ns0", Name: "one", Subject: mustSelector(b, "*"), Egress: isolate()}}
+	in.Policies = []policy.Policy{{Namespace: "ns0", Name: "one", Subject: mustSelector(b, "*"), Egress: isolatingRules()}}
 	c := CompilerOf(in)
 	c.Commit()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	before, n := m.TotalAlloc, 0
 	for b.Loop() {
-		in.Policies[0].Egress = isolate(rules...)
+		in.Policies[0].Egress = isolatingRules(rules...)
 		c.PutPolicy(in.Policies[0])
 		c.Commit()
 		b.StopTimer()
 		runtime.ReadMemStats(&m)
 		allocated := m.TotalAlloc
-		in.Policies[0].Egress = isolate()
+		in.Policies[0].Egress = isolatingRules()
 		c.PutPolicy(in.Policies[0])
 		c.Commit()
 		runtime.ReadMemStats(&m)

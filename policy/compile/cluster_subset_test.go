@@ -12,7 +12,7 @@ import (
 
 // TestClusterSubsetGivesSameVerdictAsWholeCluster checks, for every pair of pods, that policy.Decide gives the same
 // result on the subset from Compiler.Part as on the complete cluster.
-func TestPartGivesSameVerdictAsWholeCluster(t *testing.T) {
+func TestClusterSubsetGivesSameVerdictAsWholeCluster(t *testing.T) {
 	denied := 0
 	for seed := range uint64(60) {
 		r := random.New(seed)

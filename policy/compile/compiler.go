@@ -28,7 +28,7 @@ type Compiler struct {
 }
 
 // nameHashFunc hashes the canonical description of a chain or set. The result becomes part of the object's name.
-type nameHash func(text string) string
+type nameHashFunc func(text string) string
 
 // hash128 returns the first 128 bits of the SHA-256 of s in hex, for use in chain and set names.
 func hash128(s string) string {
@@ -41,7 +41,7 @@ func hash128(s string) string {
 func NewCompiler() *Compiler { return newCompilerWithHash(hash128) }
 
 // newCompilerWithHash wires the parts of a Compiler together. Tests pass a weak hash to provoke name collisions.
-func newCompilerWithHash(hash nameHash) *Compiler {
+func newCompilerWithHash(hash nameHashFunc) *Compiler {
 	c := &Compiler{identities: identity.NewTable(), policies: newPolicyStore(), peers: newPeerIndex(), desired: newDesiredRuleset()}
 	c.lists = newListPool(c.desired, hash)
 	c.network = &networkWriter{desired: c.desired, lists: c.lists, dirty: true}
@@ -76,7 +76,7 @@ func (c *Compiler) recompute() {
 
 	c.sets.recomputeNamedPorts(identityChanges)
 	c.identityMap.update(identityChanges)
-	c.attachments.recomputePerPacket()
+	c.attachments.updateFastPathExclusions()
 	c.limits.update()
 	c.pathMTUs.update()
 }

@@ -256,7 +256,7 @@ func TestPolicyChangeEvaluatesFewSelectors(t *testing.T) {
 	in, times := coffeeCluster(), 0
 	for i := range policies {
 		subject := countingSelector{mustSelector(t, fmt.Sprintf("app=app%d", i)), &times}
-		in.Policies = append(in.Policies, policy.Policy{Namespace: "coffee", Name: fmt.Sprint(i), Subject: subject, Ingress: isolate()})
+		in.Policies = append(in.Policies, policy.Policy{Namespace: "coffee", Name: fmt.Sprint(i), Subject: subject, Ingress: isolatingRules()})
 	}
 	for i := range 50 {
 		pod := identity.Pod{Namespace: "coffee", Name: fmt.Sprint(i), UID: fmt.Sprint(i), Labels: map[string]string{"app": fmt.Sprintf("app%d", i%3)}, Addresses: []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 1, byte(100 + i)})}}
@@ -266,7 +266,7 @@ func TestPolicyChangeEvaluatesFewSelectors(t *testing.T) {
 	c := CompilerOf(in)
 	c.Commit()
 	times = 0
-	in.Policies[200].Egress = isolate()
+	in.Policies[200].Egress = isolatingRules()
 	c.PutPolicy(in.Policies[200])
 	c.Commit()
 	if times > 100 {
@@ -280,7 +280,7 @@ func TestNodeSelectorIsEvaluatedOncePerNode(t *testing.T) {
 	in, times := coffeeCluster(), 0
 	everyone := policy.Policy{
 		Tier: policy.Admin, Name: "everyone", Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, "*"),
-		Egress: isolate(policy.Rule{Peers: []policy.Peer{{Nodes: countingSelector{mustSelector(t, "*"), &times}}}, Ports: nonAdjacentPorts(100)}),
+		Egress: isolatingRules(policy.Rule{Peers: []policy.Peer{{Nodes: countingSelector{mustSelector(t, "*"), &times}}}, Ports: nonAdjacentPorts(100)}),
 	}
 	in.Policies = []policy.Policy{everyone}
 	for i := range 50 {
@@ -288,7 +288,7 @@ func TestNodeSelectorIsEvaluatedOncePerNode(t *testing.T) {
 		in.Pods = append(in.Pods, pod)
 		in.Attachments = append(in.Attachments, Attachment{Pod: pod.Key(), UID: pod.UID, Interface: fmt.Sprintf("kith-%d", i), Addresses: pod.Addresses})
 		in.Policies = append(in.Policies, policy.Policy{
-			Tier: policy.Admin, Name: fmt.Sprint(i), Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, fmt.Sprintf("pod=%d", i)), Egress: isolate(),
+			Tier: policy.Admin, Name: fmt.Sprint(i), Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, fmt.Sprintf("pod=%d", i)), Egress: isolatingRules(),
 		})
 	}
 	c := CompilerOf(in)

@@ -38,7 +38,7 @@ func (ch *policyChain) denyRules(policies []policy.Name) []ruleset.Rule {
 // Logging and dropping must be separate rules, and so need their own chain: once the log rate limit is exceeded,
 // nftables skips the rest of the rule, which would skip the drop. The chain's name contains a hash of the policy names,
 // so groups with the same policies share the chain, and a name is never reused for other policies.
-func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy.Name, hash nameHash) *ruleset.Chain {
+func (ch *policyChain) newDenyChain(groupAction policy.Action, policies []policy.Name, hash nameHashFunc) *ruleset.Chain {
 	if groupAction != policy.Deny || !ch.logsDenials {
 		return nil
 	}

@@ -48,7 +48,7 @@ func CauseOf(chain string, sets []string) Cause {
 	switch {
 	case chain == chainNodeLeaving:
 		return LeavesInClear
-	case strings.HasPrefix(chain, limitPodPrefix):
+	case strings.HasPrefix(chain, podLimitChainPrefix):
 		return Limited
 	case strings.HasPrefix(chain, ruleset.MapProved4), strings.HasPrefix(chain, ruleset.MapProved6):
 		return ICMPError

@@ -30,15 +30,15 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 		manyClasses = append(manyClasses, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{nthCIDRPeer(i)}, Ports: nonAdjacentPorts(maxExpandedPorts + 1 + i)})
 	}
 	in.Policies = append(tieredPolicies(t), policy.Policy{
-		Tier: policy.Admin, Name: "classes", Priority: 1, Namespaces: everyone, Subject: everyone, Egress: isolate(manyClasses...),
+		Tier: policy.Admin, Name: "classes", Priority: 1, Namespaces: everyone, Subject: everyone, Egress: isolatingRules(manyClasses...),
 	}, policy.Policy{
 		Tier: policy.Admin, Name: "domains", Priority: 2, Namespaces: everyone, Subject: everyone,
-		Egress: isolate(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, AllPorts: true}),
+		Egress: isolatingRules(policy.Rule{Peers: []policy.Peer{{Domains: []policy.Domain{"example.org"}}}, AllPorts: true}),
 	}, policy.Policy{
 		Tier: policy.Baseline, Name: "scheduled", Namespaces: everyone, Subject: everyone, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)},
-		Ingress: isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{pods}, AllPorts: true}),
+		Ingress: isolatingRules(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{pods}, AllPorts: true}),
 	}, policy.Policy{
-		Namespace: "tea", Name: "ports", Subject: everyone, Egress: isolate(
+		Namespace: "tea", Name: "ports", Subject: everyone, Egress: isolatingRules(
 			policy.Rule{Peers: []policy.Peer{pods}, Ports: []policy.Port{tcpPorts(8000, 9000)}},
 			policy.Rule{Peers: podCIDRs, Ports: []policy.Port{{Protocol: identity.TCP, Name: "my-http"}}},
 			policy.Rule{Peers: podCIDRs, Ports: nonAdjacentPorts(maxExpandedPorts + 1)},
@@ -58,7 +58,7 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 // TestEveryDropRuleHasCounterAndCauseComment checks that each rule that drops or rejects has a counter and a comment
 // that agrees with the drop metrics: in a policy chain the comment lists the policies, and elsewhere it equals the
 // metric's cause label. It also checks that every cause has a rule, with and without optional kernel features.
-func TestEveryDropRuleNamesItsCause(t *testing.T) {
+func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 	for _, fullKernel := range []bool{true, false} {
 		policyNames := map[string]bool{"no verdict": true}
 		c := allFeaturesCompiler(t, func(in *Input) {
@@ -100,7 +100,7 @@ func TestEveryDropRuleNamesItsCause(t *testing.T) {
 	}
 }
 
-func TestDeciderOfRecognizesOnlyPolicyChains(t *testing.T) {
+func TestTierAndDirectionAreParsedOnlyFromPolicyChainNames(t *testing.T) {
 	if tier, direction, ok := ruleset.DeciderOf("input"); ok {
 		t.Errorf("DeciderOf(input) = %s, %s; want no policy chain", tier, direction)
 	}

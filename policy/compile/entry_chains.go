@@ -16,7 +16,7 @@ import (
 // scheduled policies.
 type entryChainPool struct {
 	desired *desiredRuleset
-	hash    nameHash
+	hash    nameHashFunc
 	byName  map[string]*sharedChain
 }
 
@@ -26,7 +26,7 @@ type sharedChain struct {
 	refCount  int
 }
 
-func newEntryChainPool(desired *desiredRuleset, hash nameHash) *entryChainPool {
+func newEntryChainPool(desired *desiredRuleset, hash nameHashFunc) *entryChainPool {
 	return &entryChainPool{desired: desired, hash: hash, byName: map[string]*sharedChain{}}
 }
 
@@ -35,10 +35,10 @@ func (p *entryChainPool) dispatchElements(a *attachmentState, addr netip.Addr) [
 	key, family := ruleset.ExactKey(ruleset.AddrPart(addr)), byFamily(addr, 0, 1)
 	elements := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
 	for _, d := range base.Dispatchers() {
-		if name := p.entryChain(a, d); name != "" {
+		if name := p.acquireEntryChain(a, d); name != "" {
 			elements = append(elements,
 				ruleset.ElementChange{Set: d.IsolatedSets[family], Key: key},
-				ruleset.ElementChange{Set: d.VerdictMaps[family], Key: key, Value: jumpValue(name)})
+				ruleset.ElementChange{Set: d.VerdictMaps[family], Key: key, Value: jumpVerdictValue(name)})
 		}
 	}
 	return elements
@@ -47,10 +47,10 @@ func (p *entryChainPool) dispatchElements(a *attachmentState, addr netip.Addr) [
 // acquireEntryChain returns the name of an attachment's entry chain for the kind of traffic that d handles, creating
 // the chain if necessary. It returns "" if no current or scheduled policy applies. Pods with the same policies share
 // the chain.
-func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) string {
+func (p *entryChainPool) acquireEntryChain(a *attachmentState, d base.Dispatcher) string {
 	rules := []ruleset.Rule{rule.Jump(d.IdentifyChain)}
 	for tier := range 2 {
-		if name := p.jumpTarget(a, func(ingress, egress tierChains) *policyChain { return tiersFor(d, ingress, egress)[tier] }, d.ChainSuffix); name != "" {
+		if name := p.acquireTierTarget(a, func(ingress, egress tierChains) *policyChain { return policyChainsFor(d, ingress, egress)[tier] }, d.ChainSuffix); name != "" {
 			rules = append(rules, rule.Jump(name))
 		}
 	}
@@ -59,7 +59,7 @@ func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) strin
 	}
 	// Add the default accept, unless the last tier is always a NetworkPolicy chain, which never returns. Leaving it out
 	// in that case fails closed: a packet that returns unexpectedly is dropped.
-	if rest := tiersFor(d, a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
+	if rest := policyChainsFor(d, a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
 		rules = append(rules, d.DefaultAccept)
 	}
 	return p.acquireSharedChain(a, "tiers_", rules)
@@ -68,7 +68,7 @@ func (p *entryChainPool) entryChain(a *attachmentState, d base.Dispatcher) strin
 // acquireTierTarget returns the name of the chain that evaluates one tier for an attachment, or "" if no policy
 // applies. Normally that is the policy chain. If scheduled policies will replace the policy chain, it is a timed chain
 // that chooses by the current time. pick selects the tier's policy chain, and suffix is appended to that chain's name.
-func (p *entryChainPool) jumpTarget(a *attachmentState, pick func(ingress, egress tierChains) *policyChain, suffix string) string {
+func (p *entryChainPool) acquireTierTarget(a *attachmentState, pick func(ingress, egress tierChains) *policyChain, suffix string) string {
 	name := func(ch *policyChain) string {
 		if ch == nil {
 			return ""
@@ -119,7 +119,7 @@ func (p *entryChainPool) acquireSharedChain(a *attachmentState, prefix string, r
 			p.desired.putChain(rule.RegularChain(name, rules))
 		}
 		known.refCount++
-		a.sharedChains = append(a.sharedChains, name)
+		a.sharedChainNames = append(a.sharedChainNames, name)
 		return name
 	}
 }
@@ -127,18 +127,18 @@ func (p *entryChainPool) acquireSharedChain(a *attachmentState, prefix string, r
 // releaseSharedChains drops an attachment's references to its entry chains and timed chains, and deletes the chains
 // that become unused.
 func (p *entryChainPool) releaseSharedChains(a *attachmentState) {
-	for _, name := range a.sharedChains {
+	for _, name := range a.sharedChainNames {
 		if p.byName[name].refCount--; p.byName[name].refCount == 0 {
 			delete(p.byName, name)
 			p.desired.deleteChain(name)
 		}
 	}
-	a.sharedChains = nil
+	a.sharedChainNames = nil
 }
 
 // policyChainsFor returns the policy chains that apply to the kind of traffic that d handles, in order of evaluation.
 // Either may be nil.
-func tiersFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
+func policyChainsFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
 	chains := egress
 	if d.Direction == policy.Ingress {
 		chains = ingress
@@ -149,6 +149,6 @@ func tiersFor(d base.Dispatcher, ingress, egress tierChains) [2]*policyChain {
 	return [2]*policyChain{chains.admin, chains.networkOrBaseline}
 }
 
-func jumpValue(chain string) ruleset.Value {
+func jumpVerdictValue(chain string) ruleset.Value {
 	return ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: chain}}
 }

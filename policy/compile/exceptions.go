@@ -33,9 +33,9 @@ type Exceptions struct {
 
 // ipFamily holds the packet fields and set names that rules use for one IP family.
 type ipFamily struct {
-	source, destination              ruleset.Field
-	listPrefix, clusterSet, nodesSet string
-	contains                         func(netip.Addr) bool
+	source, destination                  ruleset.Field
+	listNamePrefix, clusterSet, nodesSet string
+	isInFamily                           func(netip.Addr) bool
 
 	tunneledSet, sameSiteSet, localSet, cleartextSet string // names of the sets that exist only with node encryption
 }
@@ -58,7 +58,7 @@ func ipFamilies() []ipFamily {
 type exceptionRules struct {
 	writer       *networkWriter
 	rulesByChain map[string][]ruleset.Rule
-	lists        []string
+	listNames    []string
 }
 
 func (r *exceptionRules) add(chain string, rules ...ruleset.Rule) {
@@ -67,18 +67,18 @@ func (r *exceptionRules) add(chain string, rules ...ruleset.Rule) {
 
 // acquirePrefixList takes a reference to a shared list that holds the prefixes of family f, and returns the list's
 // name. It returns false if no prefix is of that family.
-func (r *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
+func (r *exceptionRules) acquirePrefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
 	var ranges []addrRange
 	for _, p := range prefixes {
-		if f.contains(p.Addr()) {
+		if f.isInFamily(p.Addr()) {
 			ranges = append(ranges, prefixRange(p))
 		}
 	}
 	if len(ranges) == 0 {
 		return "", false
 	}
-	r.lists = append(r.lists, r.writer.lists.acquire(f.listPrefix, rangeKeys(ranges), nil))
-	return r.lists[len(r.lists)-1], true
+	r.listNames = append(r.listNames, r.writer.lists.acquire(f.listNamePrefix, rangeKeys(ranges), nil))
+	return r.listNames[len(r.listNames)-1], true
 }
 
 // addNodeTrafficRules adds the rules for encrypted node-to-node traffic. They accept packets from the mesh to this
@@ -87,14 +87,14 @@ func (r *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string
 // address would reply from its own mesh IP, which the client does not expect.
 func (r *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	e := r.writer.current.Exceptions
-	own, ok := r.prefixList(f, hostPrefixes(e.NodeAddresses))
+	own, ok := r.acquirePrefixList(f, hostPrefixes(e.NodeAddresses))
 	if !ok {
 		return
 	}
 	r.add(base.ChainFromMesh, rule.Accept(rule.InSet(own, f.destination)))
 	// Let node IPs reach Kith's own ports through the mesh, as gossip between sites does.
 	r.add(base.ChainMeshOnly, rule.New(rule.InSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
-	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], rule.NotInSet(f.destination, f.clusterSet)
+	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.isInFamily)], rule.NotInSet(f.destination, f.clusterSet)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
 	privileged := r.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
@@ -114,7 +114,7 @@ func (r *exceptionRules) addRelayRules() {
 	if !prefix.IsValid() {
 		return
 	}
-	set, _ := r.prefixList(ipFamilies()[0], []netip.Prefix{prefix})
+	set, _ := r.acquirePrefixList(ipFamilies()[0], []netip.Prefix{prefix})
 	from, toRelay := rule.InSet(set, ruleset.IPSource), rule.InSet(set, ruleset.IPDestination)
 	for _, device := range Devices {
 		r.add("prerouting", rule.Accept(toRelay, rule.InInterface(device), from, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
@@ -138,11 +138,11 @@ func (r *exceptionRules) addPreviousPluginRules(f ipFamily) {
 			pods, nodes = append(pods, n.PodCIDRs...), append(nodes, hostPrefixes(n.Addresses)...)
 		}
 	}
-	destinations, ok := r.prefixList(f, pods)
+	destinations, ok := r.acquirePrefixList(f, pods)
 	if !ok {
 		return
 	}
-	sources, _ := r.prefixList(f, slices.Concat(pods, nodes))
+	sources, _ := r.acquirePrefixList(f, slices.Concat(pods, nodes))
 	for _, name := range network.Exceptions.PreviousInterfaces {
 		r.add("prerouting", rule.Accept(rule.InSet(sources, f.source), rule.InInterface(name)))
 		r.add("postrouting", rule.Accept(rule.InSet(destinations, f.destination), rule.OutInterface(name)))

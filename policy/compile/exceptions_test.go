@@ -38,7 +38,7 @@ func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
 // TestTunneledIPChangeUpdatesOnlySetElements checks that changing the node IPs that are routed through the tunnel adds
 // and deletes no rule or set. Otherwise a packet in flight could reach a rule whose set was just created or deleted,
 // and is empty for that packet.
-func TestNodeGuardChangesOnlyElements(t *testing.T) {
+func TestTunneledIPChangeUpdatesOnlySetElements(t *testing.T) {
 	in := coffeeCluster()
 	in.Network.Exceptions = Exceptions{
 		NodeAddresses: mustAddrs("172.18.0.2"), NodeGuard: NodeGuard{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, Labels: true},

@@ -29,9 +29,9 @@ func (c *Compiler) Steady() []string {
 
 // updateFastPathExclusions fills the sets of pod IPs that must not use the fast path. It must run after the policy
 // chains are rebuilt, because rebuilding may add or remove FQDN rules.
-func (m *attachmentManager) recomputePerPacket() {
+func (m *attachmentManager) updateFastPathExclusions() {
 	var addresses []netip.Addr
-	if len(m.chains.sets.domainRefs)+len(m.policies.schedule.windows) > 0 {
+	if len(m.chains.setFiller.domainRefs)+len(m.policies.schedule.windows) > 0 {
 		for _, a := range m.byInterface {
 			if !a.canUseFastPath() {
 				addresses = append(addresses, a.Addresses...)

@@ -109,7 +109,7 @@ func (b *groupBuilder) addDomainPeers(peers []policy.Peer, ports portSpec) {
 		return
 	}
 	if !ports.all {
-		r.portListName = b.portList(ports.ranges)
+		r.portListName = b.acquirePortList(ports.ranges)
 	}
 	b.domainRules = append(b.domainRules, r)
 }
@@ -139,11 +139,11 @@ func (r domainRule) rules(x *ruleGroup) []ruleset.Rule {
 			dnsPrefix, activePrefix string
 			clientAndServer         []ruleset.Field
 		}{{ruleset.SetDNS4, ruleset.SetActive4, []ruleset.Field{ruleset.OriginalSource, ruleset.ReplySource}}, {ruleset.SetDNS6, ruleset.SetActive6, []ruleset.Field{ruleset.OriginalSource6, ruleset.ReplySource6}}} {
-			answered, held := rule.InSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), rule.InSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
-			refresh := ruleset.Update{Fields: f.clientAndServer, Set: held.Set}
+			answered, active := rule.InSet(ruleset.DomainSet(f.dnsPrefix, d), f.clientAndServer...), rule.InSet(ruleset.DomainSet(f.activePrefix, d), f.clientAndServer...)
+			refresh := ruleset.Update{Fields: f.clientAndServer, Set: active.Set}
 			for _, p := range r.portMatches(f.clientAndServer[0]) {
 				rs = append(rs,
-					x.actionRule(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, held}, p, []ruleset.Expr{refresh})...),
+					x.actionRule(slices.Concat([]ruleset.Expr{ruleset.State{States: ruleset.StateEstablished | ruleset.StateRelated}, active}, p, []ruleset.Expr{refresh})...),
 					rule.New(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...),
 					x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))
 			}
@@ -160,7 +160,7 @@ func (r domainRule) portMatches(f ruleset.Field) [][]ruleset.Expr {
 	}
 	var out [][]ruleset.Expr
 	for _, v := range packetKinds() {
-		if v.hasField(f) {
+		if v.canHaveField(f) {
 			out = append(out, v.matchPorts(r.portListName))
 		}
 	}

@@ -97,7 +97,7 @@ func coffeeCluster() Input {
 
 // isolatingRules returns the rules for one direction of a policy, which isolates the pod in that direction. Without
 // arguments, all traffic in that direction is denied.
-func isolate(rules ...policy.Rule) *policy.Rules {
+func isolatingRules(rules ...policy.Rule) *policy.Rules {
 	r := policy.Rules(rules)
 	return &r
 }
@@ -117,34 +117,34 @@ func TestNetworkPoliciesMatchGoldenRulesets(t *testing.T) {
 		policies []policy.Policy
 	}{
 		{"none", nil},
-		{"deny-all", []policy.Policy{{Namespace: "coffee", Name: "deny-all", Subject: everyone, Ingress: isolate()}}},
-		{"default-deny", []policy.Policy{{Namespace: "coffee", Name: "default-deny", Subject: everyone, Ingress: isolate(), Egress: isolate()}}},
+		{"deny-all", []policy.Policy{{Namespace: "coffee", Name: "deny-all", Subject: everyone, Ingress: isolatingRules()}}},
+		{"default-deny", []policy.Policy{{Namespace: "coffee", Name: "default-deny", Subject: everyone, Ingress: isolatingRules(), Egress: isolatingRules()}}},
 		{"api-allow", []policy.Policy{{
 			Namespace: "coffee", Name: "api-allow", Subject: mustSelector(t, "app=payment-processor,role=api"),
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, AllPorts: true}),
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{shop}, AllPorts: true}),
 		}}},
 		{"named-port", []policy.Policy{{
 			Namespace: "coffee", Name: "allow-hello", Subject: everyone,
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{httpPort}}),
-			Egress:  isolate(policy.Rule{Peers: []policy.Peer{teamB, block}, Ports: []policy.Port{httpPort}}),
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{httpPort}}),
+			Egress:  isolatingRules(policy.Rule{Peers: []policy.Peer{teamB, block}, Ports: []policy.Port{httpPort}}),
 		}}},
 		{"blocks", []policy.Policy{{
 			Namespace: "coffee", Name: "blocks", Subject: everyone,
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{block}, AllPorts: true}),
-			Egress:  isolate(policy.Rule{Peers: []policy.Peer{block}, Ports: []policy.Port{tcpPorts(80, 80), tcpPorts(8000, 9000)}}),
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{block}, AllPorts: true}),
+			Egress:  isolatingRules(policy.Rule{Peers: []policy.Peer{block}, Ports: []policy.Port{tcpPorts(80, 80), tcpPorts(8000, 9000)}}),
 		}}},
 		{"ranges", []policy.Policy{
 			{
 				Namespace: "coffee", Name: "ranges", Subject: everyone,
-				Ingress: isolate(policy.Rule{Peers: []policy.Peer{teamB}, Ports: []policy.Port{tcpPorts(8000, 9000), tcpPorts(80, 80)}}),
+				Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{teamB}, Ports: []policy.Port{tcpPorts(8000, 9000), tcpPorts(80, 80)}}),
 			},
 			{
 				Namespace: "coffee", Name: "dns", Subject: everyone,
-				Egress: isolate(policy.Rule{AllPeers: true, Ports: []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}, {Protocol: identity.SCTP, First: 0, Last: 65535}}}),
+				Egress: isolatingRules(policy.Rule{AllPeers: true, Ports: []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}, {Protocol: identity.SCTP, First: 0, Last: 65535}}}),
 			},
 		}},
 		{"allow-all", []policy.Policy{{
-			Namespace: "coffee", Name: "allow-all", Subject: everyone, Ingress: isolate(policy.Rule{AllPeers: true, AllPorts: true}),
+			Namespace: "coffee", Name: "allow-all", Subject: everyone, Ingress: isolatingRules(policy.Rule{AllPeers: true, AllPorts: true}),
 		}}},
 	}
 	for _, tt := range tests {

@@ -19,7 +19,7 @@ type groupCompiler struct {
 	peers      *peerIndex
 	lists      *listPool
 	network    *networkWriter
-	hash       nameHash
+	hash       nameHashFunc
 	cache      ruleCache // reset after each recompute, because it names lists that the recompute may have deleted
 }
 
@@ -35,19 +35,19 @@ func (c *groupCompiler) buildGroup(ch *policyChain, g ruleRun) *ruleGroup {
 	}
 	b.denyChain = ch.newDenyChain(b.action, b.policies, c.hash)
 	if b.matchesAll {
-		for _, r := range b.pendingPods {
+		for _, r := range b.pendingPodRules {
 			c.peers.releaseAll(r.peerSets, ch)
 		}
-		for _, name := range b.lists {
+		for _, name := range b.acquiredLists {
 			c.lists.release(name)
 		}
 		return &ruleGroup{action: g.action, acceptChain: b.acceptChain, policies: b.policies, matchesAll: true, denyChain: b.denyChain}
 	}
 	b.buildLookups()
-	b.setPrefix = ch.name
+	b.setNamePrefix = ch.name
 	if ch.tier != policy.NetworkPolicy {
-		b.prefixText = g.canonicalText(b.namedPortBlocks)
-		b.setPrefix = ch.groupSetPrefix(g.action, b.prefixText, c.hash)
+		b.canonicalRuleText = g.canonicalText(b.namedPortBlocks)
+		b.setNamePrefix = ch.groupSetPrefix(g.action, b.canonicalRuleText, c.hash)
 	}
 	b.buildClassLookups()
 	return &b.ruleGroup
@@ -55,7 +55,7 @@ func (c *groupCompiler) buildGroup(ch *policyChain, g ruleRun) *ruleGroup {
 
 // releaseGroup drops the references to peer sets and lists that buildGroup took.
 func (c *groupCompiler) releaseGroup(ch *policyChain, x *ruleGroup) {
-	for _, name := range x.lists {
+	for _, name := range x.acquiredLists {
 		c.lists.release(name)
 	}
 	for _, r := range x.podRules {
@@ -65,10 +65,10 @@ func (c *groupCompiler) releaseGroup(ch *policyChain, x *ruleGroup) {
 
 // groupSetPrefix returns the name prefix for the sets of a rule group, which contains a hash of text, the group's
 // canonical description. On a hash collision with another group of the chain, it hashes again with a counter.
-func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHash) string {
+func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHashFunc) string {
 	for n := 0; ; n++ {
 		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
-		if !slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.setPrefix == prefix && x.prefixText != text }) {
+		if !slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.setNamePrefix == prefix && x.canonicalRuleText != text }) {
 			return prefix
 		}
 	}
@@ -78,14 +78,14 @@ func (ch *policyChain) groupSetPrefix(a policy.Action, text string, hash nameHas
 // ports.
 type groupBuilder struct {
 	ruleGroup
-	compiler          *groupCompiler
-	chain             *policyChain
-	pendingPods       []pendingPodRule
-	pendingPodIndex   map[string]int // index into pendingPods, keyed by the joined names of the rule's peer sets
-	allPortsRanges    []keyedRanges
-	pendingBlocks     []pendingBlockRule
-	pendingBlockIndex map[string]int // index into pendingBlocks, keyed by the encoded IP ranges of the rule
-	anyPeerPorts      []portRange
+	compiler             *groupCompiler
+	chain                *policyChain
+	pendingPodRules      []pendingPodRule
+	pendingPodIndex      map[string]int // index into pendingPodRules, keyed by the joined names of the rule's peer sets
+	ipRangesWithAllPorts []keyedRanges
+	pendingIPBlockRules  []pendingIPBlockRule
+	pendingIPBlockIndex  map[string]int // index into pendingIPBlockRules, keyed by the encoded IP ranges of the rule
+	portsForAnyPeer      []portRange
 }
 
 // pendingPodRule collects the ports of all rules that select the same pods.
@@ -94,8 +94,8 @@ type pendingPodRule struct {
 	portSpec
 }
 
-// pendingBlockRule collects the ports of all rules that match the same IP ranges.
-type pendingBlockRule struct {
+// pendingIPBlockRule collects the ports of all rules that match the same IP ranges.
+type pendingIPBlockRule struct {
 	keyedRanges
 	ports []portRange
 }
@@ -108,14 +108,14 @@ func (b *groupBuilder) addRule(p policy.Policy, r policy.Rule) {
 	case r.AllPeers && ports.all:
 		b.matchesAll = true
 	case r.AllPeers:
-		b.anyPeerPorts = append(b.anyPeerPorts, ports.ranges...)
+		b.portsForAnyPeer = append(b.portsForAnyPeer, ports.ranges...)
 		if len(ports.names) > 0 {
 			everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 			b.addPodPeers(p, []policy.Peer{everyone}, onlyNamedPorts(ports))
 		}
 	default:
 		b.addPodPeers(p, r.Peers, ports)
-		b.addBlockPeers(r.Peers, ports)
+		b.addIPRangePeers(r.Peers, ports)
 		b.addDomainPeers(r.Peers, ports)
 	}
 }
@@ -138,13 +138,13 @@ func (b *groupBuilder) addPodPeers(p policy.Policy, peers []policy.Peer, ports p
 	for i, s := range sets {
 		names[i] = s.name
 	}
-	at, known := indexOrInsert(&b.pendingPodIndex, strings.Join(slices.Compact(names), "\n\n"), len(b.pendingPods))
+	at, known := indexOrInsert(&b.pendingPodIndex, strings.Join(slices.Compact(names), "\n\n"), len(b.pendingPodRules))
 	if !known {
-		b.pendingPods = append(b.pendingPods, pendingPodRule{peerSets: sets})
+		b.pendingPodRules = append(b.pendingPodRules, pendingPodRule{peerSets: sets})
 	} else {
 		b.compiler.peers.releaseAll(sets, b.chain)
 	}
-	r := &b.pendingPods[at].portSpec
+	r := &b.pendingPodRules[at].portSpec
 	r.all = r.all || ports.all
 	r.ranges = append(r.ranges, ports.ranges...)
 	r.names = append(r.names, ports.names...)
@@ -162,23 +162,23 @@ func indexOrInsert(m *map[string]int, key string, next int) (index int, known bo
 	return index, known
 }
 
-// addBlockPeers adds the peers of a rule that are ipBlocks or node selectors.
-func (b *groupBuilder) addBlockPeers(peers []policy.Peer, ports portSpec) {
+// addIPRangePeers adds the peers of a rule that are ipBlocks or node selectors.
+func (b *groupBuilder) addIPRangePeers(peers []policy.Peer, ports portSpec) {
 	b.dependsOnNodes = b.dependsOnNodes || slices.ContainsFunc(peers, func(p policy.Peer) bool { return p.Block != nil || p.Nodes != nil })
 	r := b.compiler.peerRanges(peers, b.action)
 	if len(r.ranges) == 0 {
 		return
 	}
 	if ports.all {
-		b.allPortsRanges = append(b.allPortsRanges, r)
+		b.ipRangesWithAllPorts = append(b.ipRangesWithAllPorts, r)
 		return
 	}
 	if len(ports.ranges) > 0 {
-		at, known := indexOrInsert(&b.pendingBlockIndex, r.key, len(b.pendingBlocks))
+		at, known := indexOrInsert(&b.pendingIPBlockIndex, r.key, len(b.pendingIPBlockRules))
 		if !known {
-			b.pendingBlocks = append(b.pendingBlocks, pendingBlockRule{keyedRanges: r})
+			b.pendingIPBlockRules = append(b.pendingIPBlockRules, pendingIPBlockRule{keyedRanges: r})
 		}
-		b.pendingBlocks[at].ports = append(b.pendingBlocks[at].ports, ports.ranges...)
+		b.pendingIPBlockRules[at].ports = append(b.pendingIPBlockRules[at].ports, ports.ranges...)
 	}
 	if len(ports.names) > 0 {
 		b.namedPortBlocks = append(b.namedPortBlocks, namedPortBlock{r.ranges, newPortNameSet(ports.names)})

@@ -43,7 +43,7 @@ func benchmarkPolicies(b *testing.B, policies int, subject func(int) string, pod
 	for i := range policies {
 		p := bigClusterPolicy(b, i)
 		p.Namespace, p.Subject = "ns0", mustSelector(b, subject(i))
-		p.Ingress = isolate(policy.Rule{Peers: (*p.Ingress)[0].Peers, Ports: []policy.Port{tcpPorts(uint16(i+1), uint16(i+1))}})
+		p.Ingress = isolatingRules(policy.Rule{Peers: (*p.Ingress)[0].Peers, Ports: []policy.Port{tcpPorts(uint16(i+1), uint16(i+1))}})
 		in.Policies = append(in.Policies, p)
 	}
 	c := CompilerOf(in)
@@ -51,7 +51,7 @@ func benchmarkPolicies(b *testing.B, policies int, subject func(int) string, pod
 	for n := 0; b.Loop(); n++ {
 		p := in.Policies[0]
 		if n%2 == 0 {
-			p.Ingress = isolate()
+			p.Ingress = isolatingRules()
 		}
 		c.PutPolicy(p)
 		c.Commit()
@@ -68,13 +68,13 @@ func BenchmarkChainsOfAMonster(b *testing.B) {
 		p := &in.Pods[i]
 		p.Namespace, p.Labels = "ns0", map[string]string{"pod": fmt.Sprint(i)}
 		in.Attachments = append(in.Attachments, Attachment{Pod: p.Key(), UID: p.UID, Interface: fmt.Sprintf("kith-%010x", i), Addresses: p.Addresses})
-		in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprint(i), Subject: mustSelector(b, fmt.Sprintf("pod=%d", i)), Egress: isolate()})
+		in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprint(i), Subject: mustSelector(b, fmt.Sprintf("pod=%d", i)), Egress: isolatingRules()})
 	}
 	c := CompilerOf(in)
 	c.Commit()
 	p := policy.Policy{Namespace: "ns0", Name: "monster", Subject: mustSelector(b, "*")}
 	for n := 0; b.Loop(); n++ {
-		p.Egress = isolate(policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(32_000 - n)}}}, Ports: nonAdjacentPorts(30_000)})
+		p.Egress = isolatingRules(policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: nonAdjacentHostPrefixes(32_000 - n)}}}, Ports: nonAdjacentPorts(30_000)})
 		c.PutPolicy(p)
 		c.Commit()
 	}

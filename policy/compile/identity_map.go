@@ -15,9 +15,9 @@ type identityMapper struct {
 	desired    *desiredRuleset
 	refs       map[*identity.Identity]*identityRef
 	// number of rule groups with Deny rules that select pods; these also deny pod IPs without an identity
-	podDenyGroups int
-	mapsAllPods   bool                            // the maps hold all pod IPs, not only those that rules select
-	remapped      map[*identity.Identity]struct{} // identities whose map elements the next update must rewrite
+	podDenyGroupCount int
+	mapsAllPods       bool                            // the maps hold all pod IPs, not only those that rules select
+	dirtyIdentities   map[*identity.Identity]struct{} // identities whose map elements the next update must rewrite
 }
 
 // identityRef counts the rule groups that select an identity. While the count is positive, the identity's IPs must be
@@ -29,10 +29,10 @@ type identityRef struct {
 
 func newIdentityMapper(identities *identity.Table, desired *desiredRuleset) *identityMapper {
 	return &identityMapper{
-		identities: identities,
-		desired:    desired,
-		refs:       map[*identity.Identity]*identityRef{},
-		remapped:   map[*identity.Identity]struct{}{},
+		identities:      identities,
+		desired:         desired,
+		refs:            map[*identity.Identity]*identityRef{},
+		dirtyIdentities: map[*identity.Identity]struct{}{},
 	}
 }
 
@@ -40,7 +40,7 @@ func newIdentityMapper(identities *identity.Table, desired *desiredRuleset) *ide
 func (m *identityMapper) addRef(id *identity.Identity, number uint32) {
 	if m.refs[id] == nil {
 		m.refs[id] = &identityRef{number: number}
-		m.remapped[id] = struct{}{}
+		m.dirtyIdentities[id] = struct{}{}
 	}
 	m.refs[id].groupCount++
 }
@@ -50,7 +50,7 @@ func (m *identityMapper) removeRef(id *identity.Identity) {
 	ref := m.refs[id]
 	if ref.groupCount--; ref.groupCount == 0 {
 		delete(m.refs, id)
-		m.remapped[id] = struct{}{}
+		m.dirtyIdentities[id] = struct{}{}
 	}
 }
 
@@ -66,30 +66,30 @@ func (m *identityMapper) numberInUse(id *identity.Identity) (uint32, bool) {
 // update rewrites the map elements of IPs whose identity changed, and of identities that rules started or stopped
 // selecting.
 func (m *identityMapper) update(changes identity.Changes) {
-	m.recomputeUnknown(changes)
+	m.updateMapsAllPods(changes)
 	for a := range changes.Addresses {
 		m.recomputeAddress(a)
 	}
-	for id := range m.remapped {
+	for id := range m.dirtyIdentities {
 		for a := range m.identities.Addresses(id) {
 			m.recomputeAddress(a)
 		}
 	}
-	m.remapped = map[*identity.Identity]struct{}{}
+	m.dirtyIdentities = map[*identity.Identity]struct{}{}
 }
 
 // updateMapsAllPods decides whether the identity maps must hold all pod IPs, and marks the identities that this affects
 // as dirty. All IPs are needed while any Deny rule selects pods, because an unmapped pod IP would be denied as unknown.
-func (m *identityMapper) recomputeUnknown(changes identity.Changes) {
-	all := m.podDenyGroups > 0
+func (m *identityMapper) updateMapsAllPods(changes identity.Changes) {
+	all := m.podDenyGroupCount > 0
 	switch {
 	case all != m.mapsAllPods:
 		for id := range m.identities.Identities() {
-			m.remapped[id] = struct{}{}
+			m.dirtyIdentities[id] = struct{}{}
 		}
 	case all:
 		for id := range changes.Renumbered {
-			m.remapped[id] = struct{}{}
+			m.dirtyIdentities[id] = struct{}{}
 		}
 	}
 	m.mapsAllPods = all

@@ -88,8 +88,8 @@ func nodeRanges(p policy.Peer, action policy.Action, nodes []policy.Node) []addr
 	return out
 }
 
-// blockRanges returns the ranges of an ipBlock: its CIDR minus its exceptions.
-func blockRanges(b policy.Block) []addrRange {
+// ipBlockRanges returns the ranges of an ipBlock: its CIDR minus its exceptions.
+func ipBlockRanges(b policy.Block) []addrRange {
 	if !b.CIDR.IsValid() {
 		return nil
 	}
@@ -138,7 +138,7 @@ type addrPortRange struct {
 
 // maxOverlapWork limits the work spent on splitting overlapping ranges. Work is counted as the number of input ranges
 // that cover each resulting segment, summed over all segments.
-const maxOverlap = 1 << 16
+const maxOverlapWork = 1 << 16
 
 // makeDisjoint splits ranges so that they cover the same IPs and ports but do not overlap, because the kernel may
 // reject overlapping elements, depending on their insertion order. The work is quadratic in the amount of overlap, so
@@ -177,12 +177,12 @@ func splitByAddress(boxes []addrPortRange, work *int) ([]addrPortRange, bool) {
 	var out, open []addrPortRange // open holds the input ranges that cover the current segment
 	var last []portRange
 	first := 0 // index in out of the previous segment's first element
-	for _, r := range addressPieces(boxes) {
+	for _, r := range addressSegments(boxes) {
 		open = slices.DeleteFunc(open, func(b addrPortRange) bool { return b.addr.to.Less(r.from) })
 		for len(boxes) > 0 && boxes[0].addr.from == r.from {
 			open, boxes = append(open, boxes[0]), boxes[1:]
 		}
-		if *work += len(open); *work > maxOverlap {
+		if *work += len(open); *work > maxOverlapWork {
 			return nil, false
 		}
 		ports := mergedPortsOf(open)
@@ -210,7 +210,7 @@ func mergedPortsOf(boxes []addrPortRange) []portRange {
 
 // addressSegments cuts the address space at every IP where one of the given ranges starts or ends, and returns the
 // resulting consecutive segments.
-func addressPieces(boxes []addrPortRange) []addrRange {
+func addressSegments(boxes []addrPortRange) []addrRange {
 	var starts []netip.Addr
 	for _, b := range boxes {
 		starts = append(starts, b.addr.from)

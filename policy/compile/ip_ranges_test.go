@@ -10,11 +10,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-func lowAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{0, 0, 0, byte(i)}) }
+func addrWithLastOctet(i int) netip.Addr { return netip.AddrFrom4([4]byte{0, 0, 0, byte(i)}) }
 
-func randomLowRange(r *rand.Rand) addrRange {
+func randomLastOctetRange(r *rand.Rand) addrRange {
 	from := r.IntN(256)
-	return addrRange{lowAddr(from), lowAddr(from + r.IntN(256-from))}
+	return addrRange{addrWithLastOctet(from), addrWithLastOctet(from + r.IntN(256-from))}
 }
 
 func formatRanges(rs []addrRange) []string {
@@ -25,7 +25,7 @@ func formatRanges(rs []addrRange) []string {
 	return out
 }
 
-func TestBlockRangesApplyExceptionsAndMeshIPs(t *testing.T) {
+func TestIPBlockExcludesExceptionsAndMatchesMeshIPsLikeNodeIPs(t *testing.T) {
 	nodes := twoNodeNetwork().Nodes
 	tests := []struct {
 		name   string
@@ -51,21 +51,21 @@ func TestBlockRangesApplyExceptionsAndMeshIPs(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			b := policy.Block{CIDR: netip.MustParsePrefix(tt.cidr), Except: mustPrefixes(tt.except...)}
-			if d := cmp.Diff(tt.want, formatRanges(mergeRanges(alignMeshIPs(mergeRanges(blockRanges(b)), policy.Accept, nodes)))); d != "" {
+			if d := cmp.Diff(tt.want, formatRanges(mergeRanges(alignMeshIPs(mergeRanges(ipBlockRanges(b)), policy.Accept, nodes)))); d != "" {
 				t.Errorf("(-want +got)\n%s", d)
 			}
 		})
 	}
 }
 
-func TestSubtractRangesRemovesExactlyTheHoles(t *testing.T) {
+func TestRangeSubtractionRemovesExactlyTheExcludedIPs(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	for range 300 {
-		whole := randomLowRange(r)
-		holes := []addrRange{randomLowRange(r), randomLowRange(r)}
+		whole := randomLastOctetRange(r)
+		holes := []addrRange{randomLastOctetRange(r), randomLastOctetRange(r)}
 		left := subtractRanges(whole, holes)
 		for i := range 256 {
-			a := lowAddr(i)
+			a := addrWithLastOctet(i)
 			want := whole.contains(a) && !holes[0].contains(a) && !holes[1].contains(a)
 			got := 0
 			for _, l := range left {
@@ -80,19 +80,19 @@ func TestSubtractRangesRemovesExactlyTheHoles(t *testing.T) {
 	}
 }
 
-func TestMakeDisjointKeepsCoverageWithoutOverlap(t *testing.T) {
+func TestSplitRangesCoverSameIPsAndPortsWithoutOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 0))
 	for range 60 {
 		var boxes []addrPortRange
 		for range r.IntN(6) {
 			first := uint16(r.IntN(10))
-			boxes = append(boxes, addrPortRange{randomLowRange(r), portRange{uint8(6 + 11*r.IntN(2)), first, first + uint16(r.IntN(5))}})
+			boxes = append(boxes, addrPortRange{randomLastOctetRange(r), portRange{uint8(6 + 11*r.IntN(2)), first, first + uint16(r.IntN(5))}})
 		}
 		cut, _ := makeDisjoint(boxes)
 		for i := range 256 {
 			for port := range uint16(16) {
 				for _, proto := range []uint8{6, 17} {
-					in, out := countCovering(boxes, lowAddr(i), proto, port), countCovering(cut, lowAddr(i), proto, port)
+					in, out := countRangesContaining(boxes, addrWithLastOctet(i), proto, port), countRangesContaining(cut, addrWithLastOctet(i), proto, port)
 					if out > 1 || (in > 0) != (out == 1) {
 						t.Fatalf("%v split into %v: address %d, port %d/%d is in %d input and %d output ranges", boxes, cut, i, port, proto, in, out)
 					}
@@ -102,7 +102,7 @@ func TestMakeDisjointKeepsCoverageWithoutOverlap(t *testing.T) {
 	}
 }
 
-func countCovering(boxes []addrPortRange, a netip.Addr, protocol uint8, port uint16) int {
+func countRangesContaining(boxes []addrPortRange, a netip.Addr, protocol uint8, port uint16) int {
 	n := 0
 	for _, b := range boxes {
 		if b.addr.contains(a) && b.port.protocol == protocol && b.port.first <= port && port <= b.port.last {
@@ -112,7 +112,7 @@ func countCovering(boxes []addrPortRange, a netip.Addr, protocol uint8, port uin
 	return n
 }
 
-func TestMakeDisjointHandlesFirstAndLastAddress(t *testing.T) {
+func TestRangeSplittingDoesNotOverflowAtAddressSpaceEdges(t *testing.T) {
 	all := addrRange{netip.MustParseAddr("::"), netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")}
 	top := addrRange{netip.MustParseAddr("ffff::"), all.to}
 	got, _ := makeDisjoint([]addrPortRange{{all, portRange{6, 80, 80}}, {top, portRange{6, 0, 65535}}})

@@ -19,19 +19,19 @@ type Stake struct {
 // that currently apply to local pods. It also returns the policies that must be synced before the update. It may return
 // false positives, but never false negatives.
 func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
-	is := c.identities.Imagine(p)
+	newID := c.identities.Imagine(p)
 	// A pod in an unknown namespace has no identity, so its labels have no effect yet. NamespaceStake does the check
 	// when the namespace appears.
-	if is == nil || c.identities.SameLabels(p) {
+	if newID == nil || c.identities.SameLabels(p) {
 		return Stake{}, false
 	}
 	c.recomputeChains()
-	was := c.identities.Match(p.Key(), p.UID)
-	affected := c.peers.chainsThatMayWiden(was, is)
-	if len(is.NamedPorts()) > 0 {
+	oldID := c.identities.Match(p.Key(), p.UID)
+	affected := c.peers.chainsThatMayWiden(oldID, newID)
+	if len(newID.NamedPorts()) > 0 {
 		maps.Copy(affected, c.sets.namedPortChains)
 	}
-	if was == nil {
+	if oldID == nil {
 		maps.Copy(affected, c.chains.chainsDenyingUnknownPods())
 	}
 	namespaces := map[string]struct{}{}
@@ -39,7 +39,7 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 		ch.addPolicyNamespaces(namespaces)
 	}
 	mayWiden := len(affected) > 0
-	if was != nil && c.attachments.isLocalPod(p.Key()) && c.policies.subjectMayGainAccess(was, is) {
+	if oldID != nil && c.attachments.isLocalPod(p.Key()) && c.policies.subjectMayGainAccess(oldID, newID) {
 		namespaces[p.Namespace], mayWiden = struct{}{}, true
 	}
 	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
@@ -75,7 +75,7 @@ func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
 
 // recomputeChains brings the policy chains up to date if policies or attachments have changed.
 func (c *Compiler) recomputeChains() {
-	if len(c.policies.changed) > 0 || c.attachments.hasChanges() {
+	if len(c.policies.oldVersions) > 0 || c.attachments.hasChanges() {
 		c.recompute()
 	}
 }
@@ -91,8 +91,8 @@ func (ch *policyChain) addPolicyNamespaces(namespaces map[string]struct{}) {
 
 // chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from oldID to
 // newID. Either identity may be nil.
-func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyChain]struct{} {
-	before, now := pi.setsSelecting(was), pi.setsSelecting(is)
+func (pi *peerIndex) chainsThatMayWiden(oldID, newID *identity.Identity) map[*policyChain]struct{} {
+	before, now := pi.setsSelecting(oldID), pi.setsSelecting(newID)
 	out := map[*policyChain]struct{}{}
 	add := func(sets, others map[*peerSet]struct{}, ignored policy.Action) {
 		for s := range sets {
@@ -100,13 +100,13 @@ func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyC
 				continue
 			}
 			for ch := range s.refsByChain {
-				if ch.usesSetExceptFor(s, ignored) {
+				if ch.usesSetWithOtherAction(s, ignored) {
 					out[ch] = struct{}{}
 				}
 			}
 		}
 	}
-	if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {
+	if oldID != nil && newID != nil && !slices.Equal(oldID.NamedPorts(), newID.NamedPorts()) {
 		// Named ports now resolve differently, even in rules that select both identities.
 		add(before, nil, policy.Accept)
 		add(now, nil, policy.Deny)
@@ -118,7 +118,7 @@ func (pi *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyC
 }
 
 // usesSetWithOtherAction reports whether the chain uses s in a rule group whose action differs from the ignored action.
-func (ch *policyChain) usesSetExceptFor(s *peerSet, ignored policy.Action) bool {
+func (ch *policyChain) usesSetWithOtherAction(s *peerSet, ignored policy.Action) bool {
 	return slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { _, has := x.podRulesBySet[s]; return has && x.action != ignored })
 }
 
@@ -139,8 +139,8 @@ func (pi *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} 
 // subjectMayGainAccess reports whether a local pod could gain access when its identity changes from oldID to newID: if
 // a policy stops selecting the pod, if a policy that may allow more starts selecting it, or if its named ports change.
 // A pod that no policy selected cannot gain access, because it had full access already.
-func (s *policyStore) subjectMayGainAccess(was, is *identity.Identity) bool {
-	before, now := s.policyNamesFor(was), s.policyNamesFor(is)
+func (s *policyStore) subjectMayGainAccess(oldID, newID *identity.Identity) bool {
+	before, now := s.policyNamesFor(oldID), s.policyNamesFor(newID)
 	if len(before) == 0 {
 		return false
 	}
@@ -154,7 +154,7 @@ func (s *policyStore) subjectMayGainAccess(was, is *identity.Identity) bool {
 			return true
 		}
 	}
-	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
+	return !slices.Equal(oldID.NamedPorts(), newID.NamedPorts())
 }
 
 // mayAllowMore reports whether a pod could be allowed more traffic if p applied to it in addition to the policies in

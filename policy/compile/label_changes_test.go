@@ -12,10 +12,10 @@ import (
 // TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess gives an isolated pod a label that makes one more policy select it.
 // PodStake must flag the change, which delays it, unless the added policy can only restrict traffic. That way,
 // quarantining a pod by label is never delayed.
-func TestPodStakeReportsOnlyPoliciesThatCanWidenAccess(t *testing.T) {
+func TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess(t *testing.T) {
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 	act := func(a policy.Action) *policy.Rules {
-		return isolate(policy.Rule{Action: a, Peers: []policy.Peer{everyone}, AllPorts: true})
+		return isolatingRules(policy.Rule{Action: a, Peers: []policy.Peer{everyone}, AllPorts: true})
 	}
 	adminPolicy := func(rules *policy.Rules) policy.Policy {
 		return policy.Policy{Name: "more", Namespaces: labels.Everything(), Subject: mustSelector(t, "more"), Tier: policy.Admin, Ingress: rules}
@@ -24,11 +24,11 @@ func TestPodStakeReportsOnlyPoliciesThatCanWidenAccess(t *testing.T) {
 		existing, added policy.Policy
 		want            bool
 	}{
-		"of the same direction":          {policy.Policy{Ingress: isolate()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: act(policy.Accept)}, true},
-		"of the other direction":         {policy.Policy{Ingress: isolate()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Egress: act(policy.Accept)}, false},
-		"instead of the Baseline tier":   {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: isolate()}, true},
-		"of the Admin tier, that denies": {policy.Policy{Ingress: isolate()}, adminPolicy(act(policy.Deny)), false},
-		"that accepts":                   {policy.Policy{Ingress: isolate()}, adminPolicy(act(policy.Accept)), true},
+		"of the same direction":          {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: act(policy.Accept)}, true},
+		"of the other direction":         {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Egress: act(policy.Accept)}, false},
+		"instead of the Baseline tier":   {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: isolatingRules()}, true},
+		"of the Admin tier, that denies": {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Deny)), false},
+		"that accepts":                   {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Accept)), true},
 		"that passes on":                 {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, adminPolicy(act(policy.Pass)), true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -90,23 +90,23 @@ func (i *labelIndex) removeIdentity(id *identity.Identity) {
 
 // addPeerSet indexes a peer set under the label that it requires.
 func (i *labelIndex) addPeerSet(s *peerSet) {
-	if i.peerSets[s.required.key] == nil {
-		i.peerSets[s.required.key] = map[string]map[*peerSet]struct{}{}
+	if i.peerSets[s.requiredPodLabel.key] == nil {
+		i.peerSets[s.requiredPodLabel.key] = map[string]map[*peerSet]struct{}{}
 	}
-	for _, v := range s.required.values {
-		insertInto(i.peerSets[s.required.key], v, s)
+	for _, v := range s.requiredPodLabel.values {
+		insertInto(i.peerSets[s.requiredPodLabel.key], v, s)
 	}
 }
 
 // removePeerSet removes a peer set from the index. If no other set requires its label key, the identities indexed under
 // that key are removed too.
 func (i *labelIndex) removePeerSet(s *peerSet) {
-	for _, v := range s.required.values {
-		removeFrom(i.peerSets[s.required.key], v, s)
+	for _, v := range s.requiredPodLabel.values {
+		removeFrom(i.peerSets[s.requiredPodLabel.key], v, s)
 	}
-	if len(i.peerSets[s.required.key]) == 0 {
-		delete(i.peerSets, s.required.key)
-		delete(i.identities, s.required.key)
+	if len(i.peerSets[s.requiredPodLabel.key]) == 0 {
+		delete(i.peerSets, s.requiredPodLabel.key)
+		delete(i.identities, s.requiredPodLabel.key)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestMemoryPerRemotePodIsBelowOneKilobyte(t *testing.T) {
 	in := coffeeCluster()
 	in.Policies = []policy.Policy{{
 		Namespace: "coffee", Name: "all", Subject: mustSelector(t, "*"),
-		Ingress: isolate(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelector(t, "*"), Pods: mustSelector(t, "*")}}}),
+		Ingress: isolatingRules(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelector(t, "*"), Pods: mustSelector(t, "*")}}}),
 	}}
 	c := NewCompiler()
 	c.SetNetwork(in.Network)

@@ -58,8 +58,8 @@ func (w *networkWriter) update() {
 	w.desired.fillAddressSets(ruleset.SetMesh4, ruleset.SetMesh6, mesh)
 	w.desired.fillAddressSets(ruleset.SetMeshes4, ruleset.SetMeshes6, meshes)
 	w.desired.fillAddressSets(ruleset.SetNodes4, ruleset.SetNodes6, all)
-	w.desired.replaceElements(ruleset.SetMeshPorts, w.current.Ports.setKeys())
-	w.desired.replaceElements(ruleset.SetTunnels, Ports{WireGuard: w.current.Ports.WireGuard}.setKeys())
+	w.desired.replaceElements(ruleset.SetMeshPorts, w.current.Ports.elementKeys())
+	w.desired.replaceElements(ruleset.SetTunnels, Ports{WireGuard: w.current.Ports.WireGuard}.elementKeys())
 	w.desired.fillPrefixSets(ruleset.SetNoMasq4, ruleset.SetNoMasq6, w.current.NoMasquerade)
 }
 
@@ -90,7 +90,7 @@ func sameNodeKeys(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 }
 
 // elementKeys returns a (protocol, port) set key for each port that is not zero.
-func (p Ports) setKeys() []ruleset.Key {
+func (p Ports) elementKeys() []ruleset.Key {
 	var keys []ruleset.Key
 	for _, l := range []struct {
 		protocol identity.Protocol
@@ -111,7 +111,7 @@ func (p Ports) setKeys() []ruleset.Key {
 func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 	x := exceptionRules{writer: w, rulesByChain: map[string][]ruleset.Rule{}}
 	x.addRelayRules()
-	x.putNodeGuard()
+	x.putNodeEncryptionRules()
 	for _, f := range ipFamilies() {
 		x.addNodeTrafficRules(f)
 		x.addPreviousPluginRules(f)
@@ -123,5 +123,5 @@ func (w *networkWriter) putGuardChains(mesh []netip.Addr) {
 	for _, name := range w.exceptionLists {
 		w.lists.release(name)
 	}
-	w.exceptionLists = x.lists
+	w.exceptionLists = x.listNames
 }

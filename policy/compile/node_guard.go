@@ -82,8 +82,8 @@ const (
 // counters in the table, its counters do not count drops.
 func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
-// putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
-func (r *exceptionRules) putNodeGuard() {
+// putNodeEncryptionRules writes the sets and chains of node encryption, or deletes them if no address is tunneled.
+func (r *exceptionRules) putNodeEncryptionRules() {
 	want, e := r.writer.desired, r.writer.current.Exceptions
 	g := e.NodeGuard
 	if len(g.Addresses) == 0 {
@@ -155,9 +155,9 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 		return perFamily(func(f ipFamily) ruleset.Rule { return rule.Goto(chain, rule.InSet(f.tunneledSet, f.destination)) })
 	}
 	permitted := []ruleset.Rule{rule.Accept(rule.OutInterface(anyKithInterface)), rule.Jump(chainNodeExemptOut), rule.Jump(chainNodeReply)}
-	exempt := exemptRules(func(f ipFamily) ruleset.Field { return f.destination })
+	exempt := tunnelExemptRules(func(f ipFamily) ruleset.Field { return f.destination })
 	for _, f := range ipFamilies() {
-		if sources, ok := r.prefixList(f, g.ExemptSources); ok {
+		if sources, ok := r.acquirePrefixList(f, g.ExemptSources); ok {
 			exempt = append(exempt, rule.Accept(rule.InSet(sources, f.source)))
 		}
 	}
@@ -178,7 +178,7 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 
 // tunnelExemptRules returns rules that accept the traffic which the routing rules leave outside the tunnel. peer
 // returns the packet field that holds the other node's address.
-func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
+func tunnelExemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	onPort := func(port ruleset.Field) []ruleset.Rule {
 		return append([]ruleset.Rule{rule.Accept(rule.InSet(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
 			return rule.Accept(rule.InSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), rule.InSet(f.sameSiteSet, peer(f)))

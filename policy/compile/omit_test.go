@@ -10,7 +10,7 @@ import (
 
 // TestOnlyOptionalRulesCanBeOmitted checks that Omit never removes rules that affect verdicts, and that omitted rules
 // stay out when the network changes.
-func TestOmitRemovesOnlyOptionalRules(t *testing.T) {
+func TestOnlyOptionalRulesCanBeOmitted(t *testing.T) {
 	c := CompilerOf(coffeeCluster())
 	want := slices.DeleteFunc(strings.Split(c.Ruleset().String(), "\n"), func(line string) bool {
 		return strings.Contains(line, "frag-off set") || strings.Contains(line, "maxseg size set")

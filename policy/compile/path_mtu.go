@@ -13,10 +13,10 @@ import (
 // pathMTUWriter holds the path MTU that probes confirmed for each peer IP, and writes the chains and sets that drop
 // ICMP errors reporting a lower MTU.
 type pathMTUWriter struct {
-	desired   *desiredRuleset
-	mtuByIP   map[netip.Addr]uint16
-	installed []string // names of the installed sets, each of which has a chain of the same name
-	dirty     bool     // mtuByIP has changed since the last update
+	desired        *desiredRuleset
+	mtuByIP        map[netip.Addr]uint16
+	installedNames []string // names of the installed sets, each of which has a chain of the same name
+	dirty          bool     // mtuByIP has changed since the last update
 }
 
 func (w *pathMTUWriter) set(all []ruleset.Proof) {
@@ -42,15 +42,15 @@ func (w *pathMTUWriter) update() {
 		name := ruleset.Proof{Address: addr, Size: size}.Chain()
 		groups[name] = append(groups[name], addr)
 	}
-	for _, name := range w.installed {
+	for _, name := range w.installedNames {
 		if groups[name] == nil {
 			w.desired.deleteChain(name)
 			w.desired.deleteSet(name)
 		}
 	}
-	w.installed = slices.Sorted(maps.Keys(groups))
+	w.installedNames = slices.Sorted(maps.Keys(groups))
 	dispatch := map[string][]ruleset.Rule{ruleset.MapProved4: nil, ruleset.MapProved6: nil}
-	for _, name := range w.installed {
+	for _, name := range w.installedNames {
 		var keys []ruleset.Key
 		for _, addr := range groups[name] {
 			keys = append(keys, ruleset.ExactKey(ruleset.AddrPart(addr)))

@@ -12,7 +12,7 @@ import (
 
 // TestNewPathMTUsReplaceEarlierOnes checks that the ruleset depends only on the last call of SetProved, which sets the
 // confirmed path MTUs, and that repeating the call writes nothing.
-func TestSetProvedReplacesEarlierPathMTUs(t *testing.T) {
+func TestNewPathMTUsReplaceEarlierOnes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	addrs := mustAddrs("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
 	c := CompilerOf(coffeeCluster())
@@ -42,8 +42,8 @@ func TestSetProvedReplacesEarlierPathMTUs(t *testing.T) {
 	}
 }
 
-// TestSetProvedKeepsSmallerMTUOfSharedIP checks that the smaller MTU is used if two nodes are behind one IP.
-func TestSetProvedKeepsSmallerMTUOfSharedIP(t *testing.T) {
+// TestSmallerPathMTUWinsWhenNodesShareAnIP checks that the smaller MTU is used if two nodes are behind one IP.
+func TestSmallerPathMTUWinsWhenNodesShareAnIP(t *testing.T) {
 	shared := netip.MustParseAddr("172.18.0.3")
 	for _, all := range [][]ruleset.Proof{{{Address: shared, Size: 1500}, {Address: shared, Size: 1400}}, {{Address: shared, Size: 1400}, {Address: shared, Size: 1500}}} {
 		c := CompilerOf(coffeeCluster())
@@ -57,7 +57,7 @@ func TestSetProvedKeepsSmallerMTUOfSharedIP(t *testing.T) {
 
 // TestPathMTUsAreReadFromLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a
 // verdict map.
-func TestProofsReadsLegacyVerdictMap(t *testing.T) {
+func TestPathMTUsAreReadFromLegacyVerdictMap(t *testing.T) {
 	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
 	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{
 		ruleset.ExactKey(ruleset.AddrPart(want.Address)): {Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1400"}},

@@ -17,7 +17,7 @@ type peerSet struct {
 	namespace         string          // the only namespace that the peer selects; if empty, namespaceSelector applies
 	namespaceSelector labels.Selector // used if namespace is empty
 	podSelector       labels.Selector
-	required          requiredLabel // a label that the pod selector requires
+	requiredPodLabel  requiredLabel // a label that the pod selector requires
 	members           map[*identity.Identity]struct{}
 	refsByChain       map[*policyChain]int
 }
@@ -65,7 +65,7 @@ func (pi *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyCh
 		return known
 	}
 	if s.podSelector != nil {
-		s.required = requiredLabelOf(s.podSelector)
+		s.requiredPodLabel = requiredLabelOf(s.podSelector)
 	}
 	s.members, s.refsByChain = map[*identity.Identity]struct{}{}, map[*policyChain]int{ch: 1}
 	pi.indexSet(s)
@@ -76,7 +76,7 @@ func (pi *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyCh
 func (pi *peerIndex) indexSet(s *peerSet) {
 	pi.byName[s.name] = s
 	switch {
-	case s.required.key != "":
+	case s.requiredPodLabel.key != "":
 		pi.byLabel.addPeerSet(s)
 	case s.namespace == "":
 		pi.clusterWide[s] = struct{}{}
@@ -88,8 +88,8 @@ func (pi *peerIndex) indexSet(s *peerSet) {
 // findMembers adds the matching identities to a new set. To save work, it evaluates only the identities that have the
 // set's required label or, if the set requires no label, the identities in the selected namespaces.
 func (pi *peerIndex) findMembers(s *peerSet, t *identity.Table) {
-	if s.required.key != "" {
-		for id := range pi.byLabel.identitiesWith(s.required, t) {
+	if s.requiredPodLabel.key != "" {
+		for id := range pi.byLabel.identitiesWith(s.requiredPodLabel, t) {
 			pi.addIfSelected(s, id)
 		}
 		return
@@ -135,7 +135,7 @@ func (pi *peerIndex) release(s *peerSet, ch *policyChain) {
 	}
 	delete(pi.byName, s.name)
 	switch {
-	case s.required.key != "":
+	case s.requiredPodLabel.key != "":
 		pi.byLabel.removePeerSet(s)
 	case s.namespace == "":
 		delete(pi.clusterWide, s)

@@ -40,28 +40,28 @@ func (ch *policyChain) canonicalText() string {
 // chainManager owns the policy chains. It builds a chain when the first attachment needs it, rebuilds it when its
 // policies change, and deletes it after the last attachment has released it.
 type chainManager struct {
-	policies *policyStore
-	groups   *groupCompiler
-	sets     *setFiller
-	network  *networkWriter
-	desired  *desiredRuleset
-	hash     nameHash
-	byName   map[string]*policyChain
-	byPolicy map[policy.Name][]*policyChain
-	unused   map[*policyChain]struct{} // chains whose reference count has dropped to zero since the last update
+	policies      *policyStore
+	groupCompiler *groupCompiler
+	setFiller     *setFiller
+	network       *networkWriter
+	desired       *desiredRuleset
+	hash          nameHashFunc
+	byName        map[string]*policyChain
+	byPolicy      map[policy.Name][]*policyChain
+	unused        map[*policyChain]struct{} // chains whose reference count has dropped to zero since the last update
 }
 
 func newChainManager(policies *policyStore, groups *groupCompiler, sets *setFiller, desired *desiredRuleset) *chainManager {
 	return &chainManager{
-		policies: policies,
-		groups:   groups,
-		sets:     sets,
-		network:  groups.network,
-		desired:  desired,
-		hash:     groups.hash,
-		byName:   map[string]*policyChain{},
-		byPolicy: map[policy.Name][]*policyChain{},
-		unused:   map[*policyChain]struct{}{},
+		policies:      policies,
+		groupCompiler: groups,
+		setFiller:     sets,
+		network:       groups.network,
+		desired:       desired,
+		hash:          groups.hash,
+		byName:        map[string]*policyChain{},
+		byPolicy:      map[policy.Name][]*policyChain{},
+		unused:        map[*policyChain]struct{}{},
 	}
 }
 
@@ -104,13 +104,13 @@ func (m *chainManager) acquireChain(t policy.Tier, d policy.Direction, subject *
 
 // assignChainName sets ch.name, and returns the existing chain with the same policies, if any. A hash collision with a
 // different chain is resolved by hashing again with a counter.
-func (m *chainManager) assignChainName(ch *policyChain) (known *policyChain) {
+func (m *chainManager) assignChainName(ch *policyChain) (existing *policyChain) {
 	text := ch.canonicalText()
 	for n := 0; ; n++ {
 		ch.name = ruleset.ChainName(ch.tier, ch.direction, m.hash(fmt.Sprintf("%d\n%s", n, text)))
-		known = m.byName[ch.name]
-		if known == nil || known.canonicalText() == text {
-			return known
+		existing = m.byName[ch.name]
+		if existing == nil || existing.canonicalText() == text {
+			return existing
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (m *chainManager) staleChains(changed map[policy.Name]*policy.Policy) map[*
 	for n, was := range changed {
 		is, exists := m.policies.enforced[n]
 		for _, ch := range m.byPolicy[n] {
-			if !exists || was == nil || !sameRulesIn(*was, is, ch.direction) {
+			if !exists || was == nil || !sameRulesInDirection(*was, is, ch.direction) {
 				stale[ch] = struct{}{}
 			}
 		}
@@ -148,8 +148,8 @@ func (m *chainManager) staleChains(changed map[policy.Name]*policy.Policy) map[*
 	return stale
 }
 
-// sameRulesIn reports whether two versions of a policy have the same tier, priority and rules in direction d.
-func sameRulesIn(was, is policy.Policy, d policy.Direction) bool {
+// sameRulesInDirection reports whether two versions of a policy have the same tier, priority and rules in direction d.
+func sameRulesInDirection(was, is policy.Policy, d policy.Direction) bool {
 	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.In(d), is.In(d))
 }
 
@@ -171,8 +171,8 @@ func (m *chainManager) update(stale map[*policyChain]struct{}) {
 // deleteChain removes an unused chain and its sets from the ruleset.
 func (m *chainManager) deleteChain(ch *policyChain) {
 	old := ch.groups
-	m.emptyChain(ch)
-	m.sets.deleteGroupSets(old)
+	m.uninstallChainContents(ch)
+	m.setFiller.deleteGroupSets(old)
 	m.desired.deleteChain(ch.name)
 	if ch.appliesToOwnNode() {
 		m.desired.deleteChain(ch.name + base.UntrackedSuffix)
@@ -190,18 +190,18 @@ func (m *chainManager) deleteChain(ch *policyChain) {
 // chain's objects, but only the net changes appear in the next transaction.
 func (m *chainManager) rebuildChain(ch *policyChain) {
 	old := ch.groups
-	m.emptyChain(ch)
+	m.uninstallChainContents(ch)
 	m.installChain(ch)
-	m.sets.deleteGroupSets(old, ch.groups...)
+	m.setFiller.deleteGroupSets(old, ch.groups...)
 }
 
 // installChain compiles a chain's policies, and adds the chain with its sets and subchains to the ruleset.
 func (m *chainManager) installChain(ch *policyChain) {
 	ch.groups, ch.logsDenials = nil, m.network.current.Reports
 	for _, g := range m.policies.splitIntoRuns(ch) {
-		x := m.groups.buildGroup(ch, g)
+		x := m.groupCompiler.buildGroup(ch, g)
 		ch.groups = append(ch.groups, x)
-		m.sets.fillGroupSets(ch, x)
+		m.setFiller.fillGroupSets(ch, x)
 		if x.matchesAll {
 			break // the group matches every packet, so later rules are unreachable
 		}
@@ -217,10 +217,10 @@ func (m *chainManager) installChain(ch *policyChain) {
 }
 
 // uninstallChainContents reverts installChain, except that the nftables chain and its emptied sets stay in the ruleset.
-func (m *chainManager) emptyChain(ch *policyChain) {
-	m.sets.emptyChainSets(ch)
+func (m *chainManager) uninstallChainContents(ch *policyChain) {
+	m.setFiller.clearChainSets(ch)
 	for _, x := range ch.groups {
-		m.groups.releaseGroup(ch, x)
+		m.groupCompiler.releaseGroup(ch, x)
 		for _, subchain := range x.subchains() {
 			m.desired.deleteChain(subchain.Name)
 		}

@@ -95,7 +95,7 @@ func (g *ruleGroup) rules(peer4, peer6 ruleset.Field) []ruleset.Rule {
 func (g *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []ruleset.Rule {
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
-		if set != "" && v.hasField(f) {
+		if set != "" && v.canHaveField(f) {
 			rs = append(rs, g.actionRule(v.match, rule.InSet(set, f, v.protocol, v.port)))
 		}
 	}
@@ -110,9 +110,9 @@ func (g *ruleGroup) portRules(v packetKind, peer4, peer6 ruleset.Field) []rulese
 	if g.dispatch != nil {
 		return append(rs, rule.New(v.match, ruleset.VerdictMap{Fields: []ruleset.Field{v.port, v.protocol}, Map: g.dispatch.mapName}))
 	}
-	for _, c := range g.classes {
-		for _, peer := range c.peerLookups(g.setPrefix, peer4, peer6) {
-			if v.hasField(peer.Fields[0]) {
+	for _, c := range g.portClasses {
+		for _, peer := range c.peerLookups(g.setNamePrefix, peer4, peer6) {
+			if v.canHaveField(peer.Fields[0]) {
 				rs = append(rs, g.actionRule(append(v.matchPorts(c.portListName), peer)...))
 			}
 		}
@@ -127,7 +127,7 @@ func (k packetKind) matchPorts(ports string) []ruleset.Expr {
 
 // canHaveField reports whether packets of this kind can contain the field. It is false only for an address field of the
 // other IP family.
-func (k packetKind) hasField(f ruleset.Field) bool {
+func (k packetKind) canHaveField(f ruleset.Field) bool {
 	switch f.Type() {
 	case ruleset.TypeIPv4Addr:
 		return k.ipv4
@@ -142,19 +142,19 @@ func (g *ruleGroup) setName(suffix string) string {
 	if _, ok := g.setSuffixes[suffix]; !ok {
 		return ""
 	}
-	return g.setPrefix + suffix
+	return g.setNamePrefix + suffix
 }
 
 func (g *ruleGroup) selectsPods() bool {
-	return g.setName(ruleset.SetAny) != "" || g.setName(ruleset.SetPort) != "" || slices.ContainsFunc(g.classes, func(c portClass) bool { return c.identitySet != "" })
+	return g.setName(ruleset.SetAny) != "" || g.setName(ruleset.SetPort) != "" || slices.ContainsFunc(g.portClasses, func(c portClass) bool { return c.identitySetSuffix != "" })
 }
 
 // peerLookups returns one lookup for each set of the class's peers (identities, IPv4 and IPv6 ranges). A peer belongs
 // to the class if any lookup matches.
 func (c portClass) peerLookups(prefix string, peer4, peer6 ruleset.Field) []ruleset.Lookup {
 	var out []ruleset.Lookup
-	if c.identitySet != "" {
-		out = append(out, rule.InSet(prefix+c.identitySet, ruleset.Priority))
+	if c.identitySetSuffix != "" {
+		out = append(out, rule.InSet(prefix+c.identitySetSuffix, ruleset.Priority))
 	}
 	if c.classAddrLists.ipv4 != "" {
 		out = append(out, rule.InSet(c.classAddrLists.ipv4, peer4))

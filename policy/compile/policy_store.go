@@ -20,7 +20,7 @@ type policyStore struct {
 	schedule policySchedule
 	// oldVersions holds the previous version of each policy that changed since the last recompute, or nil for a new
 	// policy.
-	changed map[policy.Name]*policy.Policy
+	oldVersions map[policy.Name]*policy.Policy
 }
 
 func newPolicyStore() *policyStore {
@@ -30,7 +30,7 @@ func newPolicyStore() *policyStore {
 		subjects:    subjectIndex{},
 		audits:      newAuditState(),
 		schedule:    policySchedule{windows: map[policy.Name]policy.Term{}},
-		changed:     map[policy.Name]*policy.Policy{},
+		oldVersions: map[policy.Name]*policy.Policy{},
 	}
 }
 
@@ -115,18 +115,18 @@ func (s *policyStore) applicablePolicies(t policy.Tier, d policy.Direction, subj
 
 // markChanged must be called before an enforced policy changes. It saves the version from before the first change.
 func (s *policyStore) markChanged(n policy.Name) {
-	if _, saved := s.changed[n]; saved {
+	if _, saved := s.oldVersions[n]; saved {
 		return
 	}
-	s.changed[n] = nil
+	s.oldVersions[n] = nil
 	if was, ok := s.enforced[n]; ok {
-		s.changed[n] = &was
+		s.oldVersions[n] = &was
 	}
 }
 
 // takeChanges returns the previous version of each policy that changed since the last call, or nil for a new policy.
 func (s *policyStore) takeChanges() map[policy.Name]*policy.Policy {
-	changed := s.changed
-	s.changed = map[policy.Name]*policy.Policy{}
+	changed := s.oldVersions
+	s.oldVersions = map[policy.Name]*policy.Policy{}
 	return changed
 }

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	maxExpandedPerClass = 1024     // most (IP range, port range) elements that one portClass may expand to
-	maxExpandedPerGroup = 8 * 1024 // most (IP range, port range) elements for all port classes of a rule group together
+	maxExpandedElementsPerClass = 1024 // most (IP range, port range) elements that one portClass may expand to
+	// most (IP range, port range) elements for all port classes of a rule group together
+	maxExpandedElementsPerGroup = 8 * 1024
 )
 
 // pendingClass is a portClass under construction. It collects the peers of all rules that have the same ports.
@@ -30,25 +31,25 @@ func (b *groupBuilder) buildLookups() {
 	groups := b.groupBlocksByPorts()
 	b.buildPodLookups(groups)
 	b.expandSmallClasses(groups)
-	for _, g := range sortedBySize(groups) {
-		if g.identitySet == "" && len(g.addrRanges) == 0 {
+	for _, g := range classesByExpandedSize(groups) {
+		if g.identitySetSuffix == "" && len(g.addrRanges) == 0 {
 			continue
 		}
 		g.portRanges = g.ports
-		g.classAddrLists = b.addressLists(g.addrRanges)
-		b.classes = append(b.classes, g.portClass)
+		g.classAddrLists = b.acquireAddressLists(g.addrRanges)
+		b.portClasses = append(b.portClasses, g.portClass)
 	}
-	b.ruleGroup.addrLists = b.addressLists(b.allPortsRanges)
-	if len(b.anyPeerPorts) > 0 {
-		b.ruleGroup.anyPeerPortList = b.portList(b.anyPeerPorts)
+	b.ruleGroup.addrLists = b.acquireAddressLists(b.ipRangesWithAllPorts)
+	if len(b.portsForAnyPeer) > 0 {
+		b.ruleGroup.anyPeerPortList = b.acquirePortList(b.portsForAnyPeer)
 	}
 }
 
 // groupBlocksByPorts merges the IP ranges of rules that have the same ports. The result is keyed by portsKey.
 func (b *groupBuilder) groupBlocksByPorts() map[string]*pendingClass {
 	groups := map[string]*pendingClass{}
-	for _, r := range b.pendingBlocks {
-		g := classForPorts(groups, r.ports)
+	for _, r := range b.pendingIPBlockRules {
+		g := findOrAddClass(groups, r.ports)
 		g.addrRanges = append(g.addrRanges, r.keyedRanges)
 	}
 	for _, g := range groups {
@@ -58,7 +59,7 @@ func (b *groupBuilder) groupBlocksByPorts() map[string]*pendingClass {
 	return groups
 }
 
-func classForPorts(groups map[string]*pendingClass, ports []portRange) *pendingClass {
+func findOrAddClass(groups map[string]*pendingClass, ports []portRange) *pendingClass {
 	ports = mergePorts(slices.Clone(ports))
 	key := portsKey(ports)
 	if groups[key] == nil {
@@ -76,7 +77,7 @@ func portsKey(ports []portRange) string {
 	return string(b)
 }
 
-func sortedBySize(groups map[string]*pendingClass) []*pendingClass {
+func classesByExpandedSize(groups map[string]*pendingClass) []*pendingClass {
 	out := make([]*pendingClass, 0, len(groups))
 	for _, g := range groups {
 		out = append(out, g)
@@ -92,7 +93,7 @@ func sortedBySize(groups map[string]*pendingClass) []*pendingClass {
 // for its ports, which matches port and identity in two separate lookups.
 func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 	b.podRulesBySet = map[*peerSet][]int{}
-	for i, r := range b.pendingPods {
+	for i, r := range b.pendingPodRules {
 		rule := podSelectorRule{peerSets: r.peerSets, allPorts: r.all, portNames: newPortNameSet(r.names)}
 		single, wide := splitSinglePorts(r.ranges)
 		switch {
@@ -101,19 +102,19 @@ func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 		case len(wide) == 0 && len(single) <= maxExpandedPorts:
 			rule.singlePorts = single
 		default:
-			g := classForPorts(groups, r.ranges)
-			g.identitySet = b.classSetSuffix(g)
-			rule.classSet = g.identitySet
-			b.setSuffixes[g.identitySet] = struct{}{}
+			g := findOrAddClass(groups, r.ranges)
+			g.identitySetSuffix = b.classSetSuffix(g)
+			rule.classSetSuffix = g.identitySetSuffix
+			b.setSuffixes[g.identitySetSuffix] = struct{}{}
 		}
 		if !r.all && len(rule.singlePorts)+len(rule.portNames) > 0 {
 			b.setSuffixes[ruleset.SetPort] = struct{}{}
 		}
 		if b.action == policy.Deny && !r.all && len(rule.portNames) > 0 {
-			g := classForPorts(groups, allPortsOfProtocols(rule.portNames))
-			g.identitySet = b.classSetSuffix(g)
-			rule.unknownPodSet = g.identitySet
-			b.setSuffixes[g.identitySet] = struct{}{}
+			g := findOrAddClass(groups, allPortsOfProtocols(rule.portNames))
+			g.identitySetSuffix = b.classSetSuffix(g)
+			rule.unknownPodSetSuffix = g.identitySetSuffix
+			b.setSuffixes[g.identitySetSuffix] = struct{}{}
 		}
 		b.podRules = append(b.podRules, rule)
 		for _, s := range r.peerSets {
@@ -124,8 +125,8 @@ func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
 
 // classSetSuffix returns the name suffix of a class's identity set. It is unique within the rule group.
 func (b *groupBuilder) classSetSuffix(g *pendingClass) string {
-	if g.identitySet != "" {
-		return g.identitySet
+	if g.identitySetSuffix != "" {
+		return g.identitySetSuffix
 	}
 	for n := 0; ; n++ {
 		set := ruleset.SetAny + "." + b.compiler.hash(fmt.Sprintf("%d\n%s", n, g.key))
@@ -140,8 +141,8 @@ func (b *groupBuilder) classSetSuffix(g *pendingClass) string {
 func (b *groupBuilder) expandSmallClasses(groups map[string]*pendingClass) {
 	var boxes []addrPortRange
 	var taken []*pendingClass
-	for _, g := range sortedBySize(groups) {
-		if len(g.addrRanges) == 0 || len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedPerClass || len(boxes)+g.expandedSize > maxExpandedPerGroup {
+	for _, g := range classesByExpandedSize(groups) {
+		if len(g.addrRanges) == 0 || len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedElementsPerClass || len(boxes)+g.expandedSize > maxExpandedElementsPerGroup {
 			continue
 		}
 		for _, r := range g.addrRanges[0].ranges {
@@ -161,7 +162,7 @@ func (b *groupBuilder) expandSmallClasses(groups map[string]*pendingClass) {
 	keys := keysByFamily(cut, func(x addrPortRange) (netip.Addr, ruleset.Key) {
 		return x.addr.from, ruleset.IntervalKey(x.addr.keyPart(), ruleset.ProtocolPart(x.port.protocol), ruleset.PortPart(x.port.first, x.port.last))
 	})
-	b.ruleGroup.addrPortLists = familyLists{b.acquireList(ruleset.ListBlock4, keys[0]), b.acquireList(ruleset.ListBlock6, keys[1])}
+	b.ruleGroup.addrPortLists = familyListNames{b.acquireList(ruleset.ListBlock4, keys[0]), b.acquireList(ruleset.ListBlock6, keys[1])}
 }
 
 // unionRanges merges several lists of IP ranges into one.
@@ -177,11 +178,11 @@ func unionRanges(all []keyedRanges) keyedRanges {
 }
 
 // acquireAddressLists takes references to the IPv4 and IPv6 lists that hold the given ranges, and returns their names.
-func (b *groupBuilder) addressLists(all []keyedRanges) familyLists {
+func (b *groupBuilder) acquireAddressLists(all []keyedRanges) familyListNames {
 	r := unionRanges(all)
-	return b.cachedLists("addresses "+r.key, func() familyLists {
+	return b.acquireCachedLists("addresses "+r.key, func() familyListNames {
 		keys := keysByFamily(r.ranges, func(r addrRange) (netip.Addr, ruleset.Key) { return r.from, ruleset.IntervalKey(r.keyPart()) })
-		return familyLists{b.acquireList(ruleset.ListNet4, keys[0]), b.acquireList(ruleset.ListNet6, keys[1])}
+		return familyListNames{b.acquireList(ruleset.ListNet4, keys[0]), b.acquireList(ruleset.ListNet6, keys[1])}
 	})
 }
 
@@ -196,14 +197,14 @@ func keysByFamily[T any](items []T, key func(T) (netip.Addr, ruleset.Key)) (keys
 }
 
 // acquirePortList takes a reference to the list that holds the given port ranges, and returns its name.
-func (b *groupBuilder) portList(ranges []portRange) string {
+func (b *groupBuilder) acquirePortList(ranges []portRange) string {
 	ranges = mergePorts(slices.Clone(ranges))
-	return b.cachedLists("ports "+portsKey(ranges), func() familyLists {
+	return b.acquireCachedLists("ports "+portsKey(ranges), func() familyListNames {
 		var keys []ruleset.Key
 		for _, p := range ranges {
 			keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(p.first, p.last), ruleset.ProtocolPart(p.protocol)))
 		}
-		return familyLists{ipv4: b.acquireList(ruleset.ListPorts, keys)}
+		return familyListNames{ipv4: b.acquireList(ruleset.ListPorts, keys)}
 	}).ipv4
 }
 
@@ -214,6 +215,6 @@ func (b *groupBuilder) acquireList(kind string, keys []ruleset.Key) string {
 		return ""
 	}
 	name := b.compiler.lists.acquire(kind, keys, nil)
-	b.lists = append(b.lists, name)
+	b.acquiredLists = append(b.acquiredLists, name)
 	return name
 }

@@ -31,7 +31,7 @@ type portSegment struct {
 }
 
 // segmentPorts splits the ports of all classes wherever a class's range starts or ends. It returns false if the work
-// exceeds maxOverlap.
+// exceeds maxOverlapWork.
 func segmentPorts(classes []portClass) ([]portSegment, bool) {
 	type boundary struct {
 		protocol   uint8
@@ -61,7 +61,7 @@ func segmentPorts(classes []portClass) ([]portSegment, bool) {
 		if i+1 == len(boundaries) || len(open) == 0 || boundaries[i+1].protocol == b.protocol && boundaries[i+1].port == b.port {
 			continue
 		}
-		if work += len(open); work > maxOverlap {
+		if work += len(open); work > maxOverlapWork {
 			return nil, false
 		}
 		out = append(out, portSegment{portRange{b.protocol, uint16(b.port), uint16(boundaries[i+1].port - 1)}, slices.Clone(open)})
@@ -72,12 +72,12 @@ func segmentPorts(classes []portClass) ([]portSegment, bool) {
 // buildClassLookups builds a portDispatch if the group has many classes. Otherwise, or if that fails, it builds a port
 // list for each class.
 func (b *groupBuilder) buildClassLookups() {
-	if len(b.classes) > maxSequentialClasses {
+	if len(b.portClasses) > maxSequentialClasses {
 		b.dispatch = b.buildPortDispatch()
 	}
 	if b.dispatch == nil {
-		for i, c := range b.classes {
-			b.classes[i].portListName = b.portList(c.portRanges)
+		for i, c := range b.portClasses {
+			b.portClasses[i].portListName = b.acquirePortList(c.portRanges)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func (b *groupBuilder) buildClassLookups() {
 // a group with the Pass action: Pass compiles to a return verdict, which must leave the tier's policy chain, but would
 // leave only the dispatch chain.
 func (b *groupBuilder) buildPortDispatch() *portDispatch {
-	segments, ok := segmentPorts(b.classes)
+	segments, ok := segmentPorts(b.portClasses)
 	if !ok || b.action == policy.Pass {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (b *groupBuilder) buildPortDispatch() *portDispatch {
 		values = append(values, ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: names[which]}})
 	}
 	w.mapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
-	b.lists = append(b.lists, w.mapName)
+	b.acquiredLists = append(b.acquiredLists, w.mapName)
 	if b.chain.appliesToOwnNode() {
 		w.addUntrackedVariant(b, keys, values)
 	}
@@ -116,20 +116,20 @@ func (b *groupBuilder) buildPortDispatch() *portDispatch {
 
 // buildDispatchChain returns the chain that checks the peers of the given port classes. The chain is named after a hash
 // of its rules, which is rehashed if a chain in existing already has that name.
-func (b *groupBuilder) buildDispatchChain(classes []int, others []ruleset.Chain) ruleset.Chain {
+func (b *groupBuilder) buildDispatchChain(classes []int, existing []ruleset.Chain) ruleset.Chain {
 	var c ruleset.Chain
 	var text strings.Builder
 	peer4, peer6 := b.chain.peerIPFields()
 	for _, i := range classes {
-		for _, peer := range b.classes[i].peerLookups(b.setPrefix, peer4, peer6) {
+		for _, peer := range b.portClasses[i].peerLookups(b.setNamePrefix, peer4, peer6) {
 			c.Rules = append(c.Rules, b.actionRule(peer))
 		}
 	}
 	for _, r := range c.Rules {
 		fmt.Fprintln(&text, r)
 	}
-	for n := 0; c.Name == "" || slices.ContainsFunc(others, func(o ruleset.Chain) bool { return o.Name == c.Name }); n++ {
-		c.Name = b.setPrefix + "_to_" + b.compiler.hash(fmt.Sprintf("%d\n%s", n, text.String()))
+	for n := 0; c.Name == "" || slices.ContainsFunc(existing, func(o ruleset.Chain) bool { return o.Name == c.Name }); n++ {
+		c.Name = b.setNamePrefix + "_to_" + b.compiler.hash(fmt.Sprintf("%d\n%s", n, text.String()))
 	}
 	return c
 }

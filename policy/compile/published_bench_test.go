@@ -55,7 +55,7 @@ func (s clusterShape) input(b *testing.B) Input {
 		namespace := fmt.Sprintf("ns%d", n)
 		in.Namespaces = append(in.Namespaces, identity.Namespace{Name: namespace, Labels: map[string]string{"app": namespace}})
 		if s.denyAll {
-			in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: "default-deny-all", Subject: mustSelector(b, "*"), Ingress: isolate()})
+			in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: "default-deny-all", Subject: mustSelector(b, "*"), Ingress: isolatingRules()})
 		}
 		for k := range s.apps {
 			s.addApp(b, &in, namespace, k)
@@ -70,7 +70,7 @@ func (s clusterShape) addApp(b *testing.B, in *Input, namespace string, k int) {
 	same := mustSelector(b, key+"="+value)
 	for i := range s.policiesPerApp {
 		in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: fmt.Sprintf("np-%d-%d", k, i), Subject: same,
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: same}}, AllPorts: true})})
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: same}}, AllPorts: true})})
 	}
 	for range s.replicas {
 		i := len(in.Pods)
@@ -91,7 +91,7 @@ func BenchmarkPublishedUpdates(b *testing.B) {
 		for i := range selectors {
 			peer := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("app-0=scale-0,!without-%d", i))}
 			in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprintf("np-%d", i), Subject: mustSelector(b, "*"),
-				Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, AllPorts: true})})
+				Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{peer}, AllPorts: true})})
 		}
 		c := CompilerOf(in)
 		c.Commit()

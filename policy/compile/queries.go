@@ -78,7 +78,7 @@ func (c *Compiler) TermChanges() int { return c.policies.schedule.changeCount }
 // Reserved returns a function that reports whether a destination is one of Kith's node-to-node ports on a node IP,
 // which the current ruleset exempts from DNAT. The function is safe for concurrent use.
 func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
-	ports, nodes := c.network.current.Ports.setKeys(), c.network.current.Nodes
+	ports, nodes := c.network.current.Ports.elementKeys(), c.network.current.Nodes
 	return func(protocol uint8, to netip.AddrPort) bool {
 		return slices.Contains(ports, ruleset.ExactKey(ruleset.ProtocolPart(protocol), ruleset.PortPart(to.Port(), to.Port()))) &&
 			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.All(), to.Addr()) })

@@ -11,19 +11,19 @@ import (
 
 // Name prefixes of the chains that hold one rate limit each. IPs that share a chain share its token bucket.
 const (
-	limitPodPrefix    = "limit_"         // default limit of a local pod; followed by its interface name
-	limitClientPrefix = "limit_opens_"   // limit of one client; followed by its IP in hex
-	limitServerPrefix = "limit_answers_" // limit of one server; followed by its IP in hex
+	podLimitChainPrefix    = "limit_"         // default limit of a local pod; followed by its interface name
+	clientLimitChainPrefix = "limit_opens_"   // limit of one client; followed by its IP in hex
+	serverLimitChainPrefix = "limit_answers_" // limit of one server; followed by its IP in hex
 )
 
 // rateLimitWriter holds the configured connection rate limits, and writes their chains and map elements.
 type rateLimitWriter struct {
-	attachments *attachmentManager
-	desired     *desiredRuleset
-	perPod      uint32 // new connections per second for each local pod; 0 means unlimited
-	perAddress  map[Limit]struct{}
-	installed   limitRules
-	dirty       bool // the installed rules may be out of date
+	attachments      *attachmentManager
+	desired          *desiredRuleset
+	perPodRate       uint32 // new connections per second for each local pod; 0 means unlimited
+	perAddressLimits map[Limit]struct{}
+	installed        limitRules
+	dirty            bool // the installed rules may be out of date
 }
 
 // limitRules holds the rate of each limiting chain, and the verdict map elements that jump to those chains.
@@ -44,8 +44,8 @@ func (r limitRules) put(set string, addr netip.Addr, chain string, rate uint32) 
 }
 
 func (w *rateLimitWriter) setPerPod(perPod uint32) {
-	w.dirty = w.dirty || w.perPod != perPod
-	w.perPod = perPod
+	w.dirty = w.dirty || w.perPodRate != perPod
+	w.perPodRate = perPod
 }
 
 func (w *rateLimitWriter) setPerAddress(all []Limit) {
@@ -53,13 +53,13 @@ func (w *rateLimitWriter) setPerAddress(all []Limit) {
 	for _, l := range all {
 		perAddress[l] = struct{}{}
 	}
-	w.dirty = w.dirty || !maps.Equal(perAddress, w.perAddress)
-	w.perAddress = perAddress
+	w.dirty = w.dirty || !maps.Equal(perAddress, w.perAddressLimits)
+	w.perAddressLimits = perAddress
 }
 
 // markAttachmentsChanged makes the next update rewrite the limits if a default per-pod limit is set, because each
 // attachment has its own chain for that limit.
-func (w *rateLimitWriter) markAttachmentsChanged() { w.dirty = w.dirty || w.perPod > 0 }
+func (w *rateLimitWriter) markAttachmentsChanged() { w.dirty = w.dirty || w.perPodRate > 0 }
 
 // update rewrites the rate-limiting chains and map elements, if they are out of date.
 func (w *rateLimitWriter) update() {
@@ -95,26 +95,26 @@ func (w *rateLimitWriter) update() {
 // IPs.
 func (w *rateLimitWriter) desiredLimitRules() limitRules {
 	out := limitRules{map[string]uint32{}, map[string]map[ruleset.Key]ruleset.Value{}}
-	if w.perPod > 0 {
+	if w.perPodRate > 0 {
 		for _, a := range w.attachments.byInterface {
 			for _, addr := range a.Addresses {
 				if w.attachments.ownsAddress(a, addr) {
-					out.put(byFamily(addr, ruleset.MapOpens4, ruleset.MapOpens6), addr, limitPodPrefix+a.Interface, w.perPod)
+					out.put(byFamily(addr, ruleset.MapOpens4, ruleset.MapOpens6), addr, podLimitChainPrefix+a.Interface, w.perPodRate)
 				}
 			}
 		}
 	}
-	for l := range w.perAddress {
+	for l := range w.perAddressLimits {
 		name := hex.EncodeToString(l.Address.AsSlice())
 		if l.Side == Answers {
-			out.put(byFamily(l.Address, ruleset.MapAnswers4, ruleset.MapAnswers6), l.Address, limitServerPrefix+name, l.PerSecond)
+			out.put(byFamily(l.Address, ruleset.MapAnswers4, ruleset.MapAnswers6), l.Address, serverLimitChainPrefix+name, l.PerSecond)
 			continue
 		}
 		rate := l.PerSecond
-		if w.perPod > 0 {
-			rate = min(rate, w.perPod)
+		if w.perPodRate > 0 {
+			rate = min(rate, w.perPodRate)
 		}
-		out.put(byFamily(l.Address, ruleset.MapOpens4, ruleset.MapOpens6), l.Address, limitClientPrefix+name, rate)
+		out.put(byFamily(l.Address, ruleset.MapOpens4, ruleset.MapOpens6), l.Address, clientLimitChainPrefix+name, rate)
 	}
 	return out
 }

@@ -29,7 +29,7 @@ func TestEachRateLimitHasItsOwnChain(t *testing.T) {
 	c.SetRate(0)
 	c.SetLimits(nil)
 	c.Commit()
-	if left := chainNamesWithPrefix(c, limitPodPrefix); len(left) > 0 {
+	if left := chainNamesWithPrefix(c, podLimitChainPrefix); len(left) > 0 {
 		t.Errorf("got the chains %v without limits, want none", left)
 	}
 	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {
@@ -50,34 +50,34 @@ func chainNamesWithPrefix(c *Compiler, prefix string) []string {
 	return out
 }
 
-// TestLimitsDoNotDependOnOrder checks that the order of calls does not affect the rate limits, and that setting the
-// same limits again writes nothing.
-func TestLimitsDoNotDependOnOrder(t *testing.T) {
-	some := []Limit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
+// TestRateLimitsDoNotDependOnCallOrder checks that the order of calls does not affect the rate limits, and that setting
+// the same limits again writes nothing.
+func TestRateLimitsDoNotDependOnCallOrder(t *testing.T) {
+	limits := []Limit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
 	first := NewCompiler()
-	first.SetLimits(some)
+	first.SetLimits(limits)
 	first.SetRate(100)
 	for _, a := range coffeeCluster().Attachments {
 		first.PutAttachment(a)
 	}
-	then := CompilerOf(coffeeCluster())
-	then.SetRate(100)
-	then.Commit()
-	slices.Reverse(some)
-	then.SetLimits(some)
+	second := CompilerOf(coffeeCluster())
+	second.SetRate(100)
+	second.Commit()
+	slices.Reverse(limits)
+	second.SetLimits(limits)
 	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6} {
-		a, b := first.Ruleset().Sets[set], then.Ruleset().Sets[set]
+		a, b := first.Ruleset().Sets[set], second.Ruleset().Sets[set]
 		if tx := ruleset.Diff(ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: a}}, ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: b}}); !tx.Empty() {
 			t.Errorf("%s differs:\n%s", set, tx)
 		}
 	}
-	if a, b := chainNamesWithPrefix(first, limitPodPrefix), chainNamesWithPrefix(then, limitPodPrefix); !slices.Equal(a, b) || len(a) != 3 {
+	if a, b := chainNamesWithPrefix(first, podLimitChainPrefix), chainNamesWithPrefix(second, podLimitChainPrefix); !slices.Equal(a, b) || len(a) != 3 {
 		t.Errorf("got the chains %v and %v, want the same three", a, b)
 	}
-	then.Commit()
-	then.SetLimits(slices.Clone(some))
-	then.SetRate(100)
-	if tx := then.Commit(); !tx.Empty() {
+	second.Commit()
+	second.SetLimits(slices.Clone(limits))
+	second.SetRate(100)
+	if tx := second.Commit(); !tx.Empty() {
 		t.Errorf("setting the same limits again: want no transaction, got\n%s", tx)
 	}
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// referencePage is the page of the manual that describes the table.
-const referencePage = "../../docs/reference/nftables.md"
+// referencePagePath is the page of the manual that describes the table.
+const referencePagePath = "../../docs/reference/nftables.md"
 
 // referenceRows returns the cells of each table row in one section of the reference page, without the header.
 func referenceRows(t *testing.T, heading string) (rows [][]string) {
 	t.Helper()
-	page, err := os.ReadFile(referencePage)
+	page, err := os.ReadFile(referencePagePath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func referenceRows(t *testing.T, heading string) (rows [][]string) {
 		}
 	}
 	if len(rows) < 3 {
-		t.Fatalf("%s has no table under %q", referencePage, heading)
+		t.Fatalf("%s has no table under %q", referencePagePath, heading)
 	}
 	return rows[2:]
 }
@@ -97,7 +97,7 @@ func documentedObjects(t *testing.T) (chains, sets []string) {
 	return chains, sets
 }
 
-func TestReferencePageListsExactlyTheChainsAndSets(t *testing.T) {
+func TestDocumentedChainsAndSetsMatchRuleset(t *testing.T) {
 	table := allFeaturesCompiler(t, func(*Input) {}).Ruleset()
 	chains, sets := documentedObjects(t)
 	checkSameNames(t, "chain", chains, slices.Sorted(maps.Keys(table.Chains)))
@@ -111,7 +111,7 @@ func TestReferencePageListsExactlyTheChainsAndSets(t *testing.T) {
 	}
 }
 
-func TestReferencePageGivesEachHookAndPriority(t *testing.T) {
+func TestDocumentedHooksAndPrioritiesMatchRuleset(t *testing.T) {
 	want, got := map[string]string{}, map[string]string{}
 	for name, chain := range allFeaturesCompiler(t, func(*Input) {}).Ruleset().Chains {
 		if h := chain.Hook; h != nil {
@@ -126,7 +126,7 @@ func TestReferencePageGivesEachHookAndPriority(t *testing.T) {
 	}
 }
 
-func TestReferencePageGivesTheChainsOfEachDropCause(t *testing.T) {
+func TestDocumentedDropCausesMatchRuleset(t *testing.T) {
 	chainsByCause := map[string][]string{}
 	for name, chain := range allFeaturesCompiler(t, func(*Input) {}).Ruleset().Chains {
 		_, _, isPolicyChain := ruleset.DeciderOf(name)

@@ -13,9 +13,9 @@ import (
 // Labels are used because the conntrack mark is shared with the fast path, and other software may overwrite it.
 // nftables cannot remove a label, so once labelTunneled is set, the connection stays in the tunnel.
 const (
-	labelClearSYN   = 125 // a SYN opened the connection outside the tunnel
-	labelClearReply = 126 // replies leave outside the tunnel
-	labelTunneled   = 127 // a packet arrived through the tunnel; overrides the two cleartext labels
+	labelCleartextSYN   = 125 // a SYN opened the connection outside the tunnel
+	labelCleartextReply = 126 // replies leave outside the tunnel
+	labelTunneled       = 127 // a packet arrived through the tunnel; overrides the two cleartext labels
 )
 
 // firstEphemeralPort is where Linux's default ip_local_port_range starts.
@@ -39,11 +39,11 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 			return rule.New(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
 		}
 		fromTunnel = []ruleset.Rule{rule.New(rule.InInterface(anyKithInterface), ruleset.AddConnLabel{Bit: labelTunneled})}
-		toOtherAddress = []ruleset.Rule{label(labelClearReply)}
+		toOtherAddress = []ruleset.Rule{label(labelCleartextReply)}
 		requests = []ruleset.Rule{
-			rule.Accept(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
-			label(labelClearReply, ruleset.Protocol{Number: protocolICMP}), label(labelClearReply, ruleset.Protocol{Number: protocolICMPv6}),
-			label(labelClearReply, r.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
+			rule.Accept(ruleset.NotSYN{}), label(labelCleartextSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
+			label(labelCleartextReply, ruleset.Protocol{Number: protocolICMP}), label(labelCleartextReply, ruleset.Protocol{Number: protocolICMPv6}),
+			label(labelCleartextReply, r.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
 				r.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
 		}
 		admit, reply = underlayRules(g.UnderlayMark)
@@ -74,7 +74,7 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 			}),
 			requests,
 		)),
-		rule.RegularChain(chainNodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
+		rule.RegularChain(chainNodeExemptIn, tunnelExemptRules(func(f ipFamily) ruleset.Field { return f.source })),
 		rule.BaseChain(chainNodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
 			// An incoming packet with this node's address as its source is forged. Keep it out of chainNodeReply, where
 			// it could be mistaken for the local server's SYN-ACK.
@@ -95,13 +95,13 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 // those packets.
 func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	underlay := ruleset.SetMark{Mask: mark, Value: mark}
-	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelClearSYN}
+	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelCleartextSYN}
 	admit = []ruleset.Rule{rule.Accept(rule.InInterface(anyKithInterface)), rule.Accept(tunneled), rule.Jump(chainNodeExemptIn), rule.New(underlay)}
 	reply = []ruleset.Rule{
 		rule.Return(ruleset.Direction{Of: ruleset.Original}),
 		rule.Return(tunneled),
-		rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
-		rule.Accept(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
+		rule.New(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelCleartextReply}),
+		rule.Accept(ruleset.ConnLabel{Bit: labelCleartextReply}, underlay),
 		rule.Accept(opened, ruleset.ResetFlag{}, underlay), // the server refused the connection with a RST
 		rule.Return(ruleset.Translated{}),
 	}
@@ -120,6 +120,6 @@ func (r *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, 
 	for _, protocol := range protocols {
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(first, last), ruleset.ProtocolPart(uint8(protocol))))
 	}
-	r.lists = append(r.lists, r.writer.lists.acquire(ruleset.ListPorts, keys, nil))
-	return rule.InSet(r.lists[len(r.lists)-1], port, ruleset.L4Proto)
+	r.listNames = append(r.listNames, r.writer.lists.acquire(ruleset.ListPorts, keys, nil))
+	return rule.InSet(r.listNames[len(r.listNames)-1], port, ruleset.L4Proto)
 }

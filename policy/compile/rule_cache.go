@@ -6,7 +6,7 @@ import "github.com/kithnet/kith/policy"
 // they would be derived again for each chain that contains the policy, which can be once per local pod.
 type ruleCache struct {
 	ranges map[peerSliceID]keyedRanges
-	lists  map[string]familyLists // list names, keyed by their contents
+	lists  map[string]familyListNames // list names, keyed by their contents
 }
 
 // peerSliceID identifies a rule's peers by the address and length of their slice, which is never modified.
@@ -22,7 +22,7 @@ type keyedRanges struct {
 }
 
 func newRuleCache() ruleCache {
-	return ruleCache{map[peerSliceID]keyedRanges{}, map[string]familyLists{}}
+	return ruleCache{map[peerSliceID]keyedRanges{}, map[string]familyListNames{}}
 }
 
 func newKeyedRanges(ranges []addrRange) keyedRanges {
@@ -32,7 +32,7 @@ func newKeyedRanges(ranges []addrRange) keyedRanges {
 
 // acquireCachedLists returns the names of the IPv4 and IPv6 lists cached under key, and takes a reference to each list.
 // On a cache miss it calls build, which must take those references.
-func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyLists {
+func (b *groupBuilder) acquireCachedLists(key string, build func() familyListNames) familyListNames {
 	known, ok := b.compiler.cache.lists[key]
 	if !ok {
 		known = build()
@@ -42,7 +42,7 @@ func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyL
 	for _, name := range []string{known.ipv4, known.ipv6} {
 		if name != "" {
 			b.compiler.lists.byName[name].refCount++
-			b.lists = append(b.lists, name)
+			b.acquiredLists = append(b.acquiredLists, name)
 		}
 	}
 	return known
@@ -62,7 +62,7 @@ func (c *groupCompiler) peerRanges(peers []policy.Peer, action policy.Action) ke
 	for _, peer := range peers {
 		switch {
 		case peer.Block != nil:
-			blocks = append(blocks, blockRanges(*peer.Block)...)
+			blocks = append(blocks, ipBlockRanges(*peer.Block)...)
 		case peer.Nodes != nil:
 			nodes = append(nodes, nodeRanges(peer, action, c.network.current.Nodes)...)
 		}

@@ -23,49 +23,49 @@ type groupElement struct {
 // ruleGroup is the compiled form of consecutive policy rules with the same action in one chain. It does not hold the
 // set elements for the selected pods: setFiller updates those as pods change.
 type ruleGroup struct {
-	action          policy.Action
-	acceptChain     string        // the chain to which accepted packets go
-	policies        []policy.Name // the policies that the rules come from
-	setPrefix       string        // name prefix of the group's sets
-	prefixText      string        // canonical description of the rules; setPrefix contains its hash
-	matchesAll      bool          // some rule matches every peer and port
-	podRules        []podSelectorRule
-	podRulesBySet   map[*peerSet][]int // for each peer set, the indexes of the podRules that use it
-	namedPortBlocks []namedPortBlock
-	domainRules     []domainRule
-	dependsOnNodes  bool // the group must be rebuilt when node IPs or labels change
-	setSuffixes     map[string]struct{}
-	namedPortsByIP  map[netip.Addr][]groupElement // set elements currently installed for each pod IP's named ports
+	action            policy.Action
+	acceptChain       string        // the chain to which accepted packets go
+	policies          []policy.Name // the policies that the rules come from
+	setNamePrefix     string        // name prefix of the group's sets
+	canonicalRuleText string        // canonical description of the rules; setNamePrefix contains its hash
+	matchesAll        bool          // some rule matches every peer and port
+	podRules          []podSelectorRule
+	podRulesBySet     map[*peerSet][]int // for each peer set, the indexes of the podRules that use it
+	namedPortBlocks   []namedPortBlock
+	domainRules       []domainRule
+	dependsOnNodes    bool // the group must be rebuilt when node IPs or labels change
+	setSuffixes       map[string]struct{}
+	namedPortsByIP    map[netip.Addr][]groupElement // set elements currently installed for each pod IP's named ports
 
-	addrLists       familyLists // IP lists for rules without ports
-	addrPortLists   familyLists // IP and port lists for rules with few IP ranges and ports
-	anyPeerPortList string      // port list for rules that match any peer; empty if there are none
-	classes         []portClass
+	addrLists       familyListNames // IP lists for rules without ports
+	addrPortLists   familyListNames // IP and port lists for rules with few IP ranges and ports
+	anyPeerPortList string          // port list for rules that match any peer; empty if there are none
+	portClasses     []portClass
 	dispatch        *portDispatch  // selects classes by port; nil if they are checked in sequence
 	denyChain       *ruleset.Chain // logs and drops denied packets; nil if the rules drop directly
-	lists           []string       // names of the shared lists to release with the group, once per reference taken
+	acquiredLists   []string       // names of the shared lists to release with the group, once per reference taken
 }
 
 // portClass combines the rules that have the same ports, when there are too many ports for one set element per peer and
 // port. A packet matches if its port is in the class and its peer is in one of the class's sets.
 type portClass struct {
-	portListName   string // name of the port list; empty if a portDispatch selects the class
-	identitySet    string // name suffix of the identity set; empty if no peer selects pods
-	classAddrLists familyLists
-	portRanges     []portRange
+	portListName      string // name of the port list; empty if a portDispatch selects the class
+	identitySetSuffix string // name suffix of the identity set; empty if no peer selects pods
+	classAddrLists    familyListNames
+	portRanges        []portRange
 }
 
 // podSelectorRule combines the rules that select the same pods.
 type podSelectorRule struct {
-	peerSets    []*peerSet
-	allPorts    bool
-	singlePorts []portRange // ports that get one element per identity
-	classSet    string      // name suffix of the identity set of the rule's portClass; empty if it has no class
-	portNames   portNameSet // named ports, resolved for each selected identity
+	peerSets       []*peerSet
+	allPorts       bool
+	singlePorts    []portRange // ports that get one element per identity
+	classSetSuffix string      // name suffix of the identity set of the rule's portClass; empty if it has no class
+	portNames      portNameSet // named ports, resolved for each selected identity
 	// unknownPodSetSuffix is non-empty only for Deny rules with named ports. A pod without a known identity has no
 	// known port names, so such a rule denies it on all ports of the rule's protocols. This field names the identity
 	// set of the portClass for those ports.
-	unknownPodSet string
+	unknownPodSetSuffix string
 }
 
 // namedPortBlock is an ipBlock rule with named ports. It matches those ports on every pod whose IP is in ranges, which
@@ -95,8 +95,8 @@ func (r podSelectorRule) elements(number uint32, named []portRange) []groupEleme
 		return []groupElement{{ruleset.SetAny, ruleset.ExactKey(ruleset.NumberPart(number))}}
 	}
 	var elements []groupElement
-	if r.classSet != "" {
-		elements = append(elements, groupElement{r.classSet, ruleset.ExactKey(ruleset.NumberPart(number))})
+	if r.classSetSuffix != "" {
+		elements = append(elements, groupElement{r.classSetSuffix, ruleset.ExactKey(ruleset.NumberPart(number))})
 	}
 	for _, p := range slices.Concat(r.singlePorts, named) {
 		elements = append(elements, groupElement{ruleset.SetPort, ruleset.ExactKey(ruleset.NumberPart(number), ruleset.ProtocolPart(p.protocol), ruleset.PortPart(p.first, p.first))})

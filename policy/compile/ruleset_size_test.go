@@ -54,7 +54,7 @@ func distinctRemotePods(n int) []identity.Pod {
 func clusterWithEgressRules(pods []identity.Pod, rules ...policy.Rule) Input {
 	in := coffeeCluster()
 	in.Pods = append(in.Pods, pods...)
-	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "p", Egress: isolate(rules...)}}
+	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "p", Egress: isolatingRules(rules...)}}
 	return in
 }
 
@@ -109,8 +109,9 @@ func TestElementCountIsLinearInPeersAndPorts(t *testing.T) {
 	}
 }
 
-// TestSubtractRangesDoesNotAllocatePerHole checks that subtracting many exceptions from a CIDR builds a single slice.
-func TestSubtractRangesDoesNotAllocatePerHole(t *testing.T) {
+// TestRangeSubtractionDoesNotAllocatePerException checks that subtracting many exceptions from a CIDR builds a single
+// slice.
+func TestRangeSubtractionDoesNotAllocatePerException(t *testing.T) {
 	cost := func(n int) float64 {
 		holes := make([]addrRange, n)
 		for i := range holes {
@@ -147,7 +148,7 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 			}
 			c := CompilerOf(in)
 			c.Commit()
-			p.Egress = isolate(change[1])
+			p.Egress = isolatingRules(change[1])
 			c.PutPolicy(*p)
 			specs := c.Ruleset().Sets
 			tx := c.Commit()
@@ -168,7 +169,7 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 func TestPoliciesWithEqualCIDRsShareOneList(t *testing.T) {
 	in := coffeeCluster()
 	for i, name := range []string{"coffee", "tea"} {
-		in.Policies = append(in.Policies, policy.Policy{Namespace: name, Name: "p", Subject: mustSelector(t, "*"), Egress: isolate(
+		in.Policies = append(in.Policies, policy.Policy{Namespace: name, Name: "p", Subject: mustSelector(t, "*"), Egress: isolatingRules(
 			policy.Rule{Peers: slices.Concat(cidrPeers(300), []policy.Peer{nthCIDRPeer(0)}), Ports: nonAdjacentPorts(10 + i)},
 		)})
 	}
@@ -200,7 +201,7 @@ func TestHashCollisionsDoNotChangeRules(t *testing.T) {
 	many := bigCluster(t) // a cluster with many chains and lists, whose names will collide
 	many.Pods, many.Policies = many.Pods[:2000], many.Policies[:200]
 	for i := range many.Policies {
-		many.Policies[i].Egress = isolate(policy.Rule{Peers: cidrPeers(i%7 + 1), Ports: nonAdjacentPorts(i%5 + 4)})
+		many.Policies[i].Egress = isolatingRules(policy.Rule{Peers: cidrPeers(i%7 + 1), Ports: nonAdjacentPorts(i%5 + 4)})
 	}
 	checkSameRulesWithHash(t, many, func(s string) string { return hash128(s)[:2] })
 	// a cluster with few chains but many sets, whose names will collide
@@ -209,10 +210,10 @@ func TestHashCollisionsDoNotChangeRules(t *testing.T) {
 		own := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, fmt.Sprintf("stranger!=%d", i))}
 		far := policy.Peer{Namespaces: mustSelector(t, "*"), Pods: own.Pods}
 		one.Policies = append(one.Policies, policy.Policy{
-			Namespace: "coffee", Name: fmt.Sprint(i), Subject: mustSelector(t, "*"), Ingress: isolate(policy.Rule{Peers: []policy.Peer{own}, Ports: nonAdjacentPorts(5 + i)}),
+			Namespace: "coffee", Name: fmt.Sprint(i), Subject: mustSelector(t, "*"), Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{own}, Ports: nonAdjacentPorts(5 + i)}),
 		}, policy.Policy{
 			Tier: policy.Admin, Name: fmt.Sprint(i), Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, "*"), Priority: int32(i),
-			Ingress: isolate(policy.Rule{Action: policy.Action(i % 2), Peers: []policy.Peer{far}, AllPorts: true}),
+			Ingress: isolatingRules(policy.Rule{Action: policy.Action(i % 2), Peers: []policy.Peer{far}, AllPorts: true}),
 		})
 	}
 	checkSameRulesWithHash(t, one, func(s string) string { return hash128(s)[:1] + fmt.Sprint(hash128(s)[1]%5) })

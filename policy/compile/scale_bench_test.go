@@ -26,7 +26,7 @@ func scaledCompiler(b *testing.B, nodes, namespaces, pods, local int) *Compiler 
 	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("0.0.0.0/0"), Except: mustPrefixes("172.16.0.0/12")}}
 	for i := range min(namespaces, 100) {
 		c.PutPolicy(policy.Policy{Namespace: fmt.Sprintf("ns%d", i), Name: "all", Subject: mustSelector(b, "*"),
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(8080, 8080)}}, policy.Rule{Peers: []policy.Peer{block}, AllPorts: true})})
+			Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(8080, 8080)}}, policy.Rule{Peers: []policy.Peer{block}, AllPorts: true})})
 	}
 	for i := range pods {
 		p := scaledPod(i, namespaces)

@@ -18,9 +18,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestPastSchedulesLeaveNoTimedChains checks that once all enforcement windows have started or ended, the ruleset
-// contains only the policies still enforced and no timed chain, whatever the order of policy and clock events.
-func TestPastSchedulesLeaveNoTimedChains(t *testing.T) {
+// TestTimeBasedChainsAreDeletedOnceAllSchedulesHavePassed checks that once all enforcement windows have started or
+// ended, the ruleset contains only the policies still enforced and no timed chain, whatever the order of policy and
+// clock events.
+func TestTimeBasedChainsAreDeletedOnceAllSchedulesHavePassed(t *testing.T) {
 	start, lapsed := time.Unix(1_800_000_000, 0), 0
 	for seed := range uint64(60) {
 		r := random.New(seed)
@@ -81,7 +82,7 @@ func countTimedChains(c *Compiler) (n int) {
 // TestPodHasAtMostTwoScheduledPolicyChanges checks that only two scheduled changes are compiled for a pod: the next
 // from ClusterNetworkPolicies and the next from its namespace. It also checks that the pod's DNS responses are already
 // inspected for FQDN rules that start later.
-func TestPodHasAtMostTwoSwitchovers(t *testing.T) {
+func TestPodHasAtMostTwoScheduledPolicyChanges(t *testing.T) {
 	now, c := time.Unix(1_800_000_000, 0), NewCompiler()
 	c.SetTime(now)
 	in := func(minutes int) time.Time { return now.Add(time.Duration(minutes) * time.Minute) }

@@ -39,7 +39,7 @@ func newSetFiller(identities *identity.Table, peers *peerIndex, identityMap *ide
 // fillGroupSets creates the sets of one of the chain's groups, and adds the elements for all pods that it selects.
 func (f *setFiller) fillGroupSets(ch *policyChain, x *ruleGroup) {
 	for set := range x.setSuffixes {
-		f.desired.putSet(ruleset.SpecOf(x.setPrefix + set))
+		f.desired.putSet(ruleset.SpecOf(x.setNamePrefix + set))
 	}
 	f.acquireDomainSets(x)
 	f.addUnknownPodDenial(x)
@@ -57,8 +57,8 @@ func (f *setFiller) fillGroupSets(ch *policyChain, x *ruleGroup) {
 	}
 }
 
-// emptyChainSets reverts fillGroupSets for all groups of a chain, except that the emptied sets stay in the ruleset.
-func (f *setFiller) emptyChainSets(ch *policyChain) {
+// clearChainSets reverts fillGroupSets for all groups of a chain, except that the emptied sets stay in the ruleset.
+func (f *setFiller) clearChainSets(ch *policyChain) {
 	for _, x := range ch.groups {
 		f.releaseDomainSets(x)
 		f.removeUnknownPodDenial(x)
@@ -76,8 +76,11 @@ func (f *setFiller) emptyChainSets(ch *policyChain) {
 func (f *setFiller) deleteGroupSets(old []*ruleGroup, kept ...*ruleGroup) {
 	for _, x := range old {
 		for set := range x.setSuffixes {
-			if !slices.ContainsFunc(kept, func(o *ruleGroup) bool { _, has := o.setSuffixes[set]; return has && o.setPrefix == x.setPrefix }) {
-				f.desired.deleteSet(x.setPrefix + set)
+			if !slices.ContainsFunc(kept, func(o *ruleGroup) bool {
+				_, has := o.setSuffixes[set]
+				return has && o.setNamePrefix == x.setNamePrefix
+			}) {
+				f.desired.deleteSet(x.setNamePrefix + set)
 			}
 		}
 	}
@@ -125,7 +128,7 @@ func (f *setFiller) addIdentity(x *ruleGroup, id *identity.Identity) {
 	}
 	f.identityMap.addRef(id, number)
 	for _, e := range elements {
-		f.desired.putElement(x.setPrefix+e.setSuffix, e.key, ruleset.Value{})
+		f.desired.putElement(x.setNamePrefix+e.setSuffix, e.key, ruleset.Value{})
 	}
 }
 
@@ -141,7 +144,7 @@ func (f *setFiller) removeIdentity(x *ruleGroup, id *identity.Identity) {
 	}
 	f.identityMap.removeRef(id)
 	for _, e := range elements {
-		f.desired.deleteElement(x.setPrefix+e.setSuffix, e.key)
+		f.desired.deleteElement(x.setNamePrefix+e.setSuffix, e.key)
 	}
 }
 
@@ -201,13 +204,13 @@ func (f *setFiller) addNamedPorts(x *ruleGroup, p podAddress) {
 	}
 	x.namedPortsByIP[p.addr] = elements
 	for _, i := range elements {
-		f.desired.putElement(x.setPrefix+i.setSuffix, i.key, ruleset.Value{})
+		f.desired.putElement(x.setNamePrefix+i.setSuffix, i.key, ruleset.Value{})
 	}
 }
 
 func (f *setFiller) removeNamedPorts(x *ruleGroup, a netip.Addr) {
 	for _, i := range x.namedPortsByIP[a] {
-		f.desired.deleteElement(x.setPrefix+i.setSuffix, i.key)
+		f.desired.deleteElement(x.setNamePrefix+i.setSuffix, i.key)
 	}
 	delete(x.namedPortsByIP, a)
 }

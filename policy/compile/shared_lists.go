@@ -15,19 +15,19 @@ type sharedList struct {
 	refCount int
 }
 
-// familyLists holds the names of an IPv4 list and an IPv6 list. A name is empty if that family has no elements.
-type familyLists struct{ ipv4, ipv6 string }
+// familyListNames holds the names of an IPv4 list and an IPv6 list. A name is empty if that family has no elements.
+type familyListNames struct{ ipv4, ipv6 string }
 
 // listPool owns the ruleset's shared lists. Policy rules and fixed chains that need the same elements use the same
 // list.
 type listPool struct {
 	desired *desiredRuleset
-	hash    nameHash
+	hash    nameHashFunc
 	byName  map[string]*sharedList
 	unused  map[string]struct{} // lists whose reference count has dropped to zero since the last deleteUnused
 }
 
-func newListPool(desired *desiredRuleset, hash nameHash) *listPool {
+func newListPool(desired *desiredRuleset, hash nameHashFunc) *listPool {
 	return &listPool{desired: desired, hash: hash, byName: map[string]*sharedList{}, unused: map[string]struct{}{}}
 }
 

@@ -18,7 +18,7 @@ func TestSubjectIndexFindsEachPolicyOnce(t *testing.T) {
 	c, r := NewCompiler(), rand.New(rand.NewPCG(1, 2))
 	c.PutNamespace(identity.Namespace{Name: "shop"})
 	for step := range 1000 {
-		p := policy.Policy{Namespace: "shop", Name: fmt.Sprint(r.IntN(12)), Subject: mustSelector(t, selectors[r.IntN(len(selectors))]), Ingress: isolate()}
+		p := policy.Policy{Namespace: "shop", Name: fmt.Sprint(r.IntN(12)), Subject: mustSelector(t, selectors[r.IntN(len(selectors))]), Ingress: isolatingRules()}
 		c.PutPolicy(p)
 		if r.IntN(3) == 0 {
 			c.DeletePolicy(p.Key())

@@ -24,16 +24,16 @@ func tieredPolicies(t *testing.T) []policy.Policy {
 	return []policy.Policy{
 		{
 			Tier: policy.Admin, Name: "last", Priority: 20, Namespaces: everyone, Subject: everyone,
-			Ingress: isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea}, AllPorts: true}),
-			Egress:  isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea, outside}, AllPorts: true}, policy.Rule{}, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{two}, Ports: []policy.Port{tcpPorts(22, 22)}}),
+			Ingress: isolatingRules(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea}, AllPorts: true}),
+			Egress:  isolatingRules(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea, outside}, AllPorts: true}, policy.Rule{}, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{two}, Ports: []policy.Port{tcpPorts(22, 22)}}),
 		},
 		{
 			Tier: policy.Admin, Name: "first", Priority: 10, Namespaces: mustSelector(t, "team=a"), Subject: mustSelector(t, "role=api"),
-			Ingress: isolate(policy.Rule{Action: policy.Pass, Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}}),
-			Egress:  isolate(policy.Rule{Action: policy.Accept, Peers: []policy.Peer{anybody}, Ports: dns}),
+			Ingress: isolatingRules(policy.Rule{Action: policy.Pass, Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}}),
+			Egress:  isolatingRules(policy.Rule{Action: policy.Accept, Peers: []policy.Peer{anybody}, Ports: dns}),
 		},
-		{Namespace: "coffee", Name: "between", Subject: mustSelector(t, "role=api"), Ingress: isolate(policy.Rule{Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}})},
-		{Tier: policy.Baseline, Name: "else", Namespaces: everyone, Subject: everyone, Egress: isolate(policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, policy.Rule{AllPeers: true, AllPorts: true})},
+		{Namespace: "coffee", Name: "between", Subject: mustSelector(t, "role=api"), Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}})},
+		{Tier: policy.Baseline, Name: "else", Namespaces: everyone, Subject: everyone, Egress: isolatingRules(policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, policy.Rule{AllPeers: true, AllPorts: true})},
 	}
 }
 
@@ -75,7 +75,7 @@ func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
 
 // TestDNSListenersAreExactlyThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under
 // each of their IPs, and that Lessons converts a DNS answer to the set elements of the matching domains.
-func TestListenersAreThePodsWithFQDNRules(t *testing.T) {
+func TestDNSListenersAreExactlyThePodsWithFQDNRules(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = []policy.Policy{{
 		Tier: policy.Baseline, Name: "named", Namespaces: labels.Everything(), Subject: mustSelector(t, "role=api"),
@@ -123,13 +123,13 @@ func TestPriorityChangeMatchesGoldenTransaction(t *testing.T) {
 	checkGolden(t, "transaction/tiers-priority.nft", c.Commit().String())
 }
 
-// TestRuleAddedKeepsTheOtherSets checks that adding a rule does not rewrite the sets of the existing rules.
-func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
+// TestAddingRuleLeavesExistingSetsUnchanged checks that adding a rule does not rewrite the sets of the existing rules.
+func TestAddingRuleLeavesExistingSetsUnchanged(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)
 	before := Compile(in)
 	last := in.Policies[0]
-	last.Egress = isolate(append([]policy.Rule{{Action: policy.Pass, AllPeers: true, Ports: []policy.Port{tcpPorts(443, 443)}}}, *last.Egress...)...)
+	last.Egress = isolatingRules(append([]policy.Rule{{Action: policy.Pass, AllPeers: true, Ports: []policy.Port{tcpPorts(443, 443)}}}, *last.Egress...)...)
 	in.Policies[0] = last
 	tx := ruleset.Diff(before, Compile(in))
 	if len(tx.DeleteElements)+len(tx.DeleteSets)+len(tx.DeleteChains) > 0 {
@@ -144,7 +144,7 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 
 // TestAcceptSetElementsAreNotReportedAsRestrictive checks ElementChange.Restrains, which must be true only for elements
 // of Deny and Pass sets.
-func TestRestrainsIsFalseForAcceptSets(t *testing.T) {
+func TestAcceptSetElementsAreNotReportedAsRestrictive(t *testing.T) {
 	in := clusterWithNodeLabels()
 	in.Policies = tieredPolicies(t)
 	restrain, accept := 0, 0

@@ -14,12 +14,12 @@ func TestPodLifecycleMatchesGoldenTransactions(t *testing.T) {
 	shop := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}
 	first := policy.Policy{
 		Namespace: "coffee", Name: "first", Subject: mustSelector(t, "role=api"),
-		Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(80, 80)}}),
+		Ingress: isolatingRules(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(80, 80)}}),
 	}
 	second := first
-	second.Name, second.Ingress = "second", isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(90, 99)}})
+	second.Name, second.Ingress = "second", isolatingRules(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(90, 99)}})
 	changed := first
-	changed.Ingress = isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(81, 81)}})
+	changed.Ingress = isolatingRules(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(81, 81)}})
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
 	c.ReplaceNamespaces(in.Namespaces)

@@ -17,10 +17,10 @@ func tableWithCIDRs(cidrs []netip.Prefix) ruleset.Ruleset {
 	return c.Ruleset()
 }
 
-func TestUnassignedReturnsTableCIDRsMinusNodeCIDRs(t *testing.T) {
+func TestUnassignedCIDRsAreTableCIDRsMinusNodeCIDRs(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	address := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, byte(i)}) }
-	some := func() (out []netip.Prefix) {
+	randomCIDRs := func() (out []netip.Prefix) {
 		for range random.IntN(6) {
 			out = append(out, netip.PrefixFrom(address(random.IntN(256)), 25+random.IntN(8)).Masked())
 		}
@@ -30,7 +30,7 @@ func TestUnassignedReturnsTableCIDRsMinusNodeCIDRs(t *testing.T) {
 		return slices.ContainsFunc(all, func(p netip.Prefix) bool { return p.Contains(a) })
 	}
 	for range 200 {
-		found, assigned := some(), some()
+		found, assigned := randomCIDRs(), randomCIDRs()
 		got := Network{Nodes: []policy.Node{{PodCIDRs: assigned}}}.Unassigned(tableWithCIDRs(found))
 		for i := range 256 {
 			if a := address(i); covers(got, a) != (covers(found, a) && !covers(assigned, a)) {
@@ -40,7 +40,7 @@ func TestUnassignedReturnsTableCIDRsMinusNodeCIDRs(t *testing.T) {
 	}
 }
 
-func TestUnassignedHandlesFullRangeAndMalformedElements(t *testing.T) {
+func TestUnassignedCIDRsKeepFullRangeAndSkipMalformedElements(t *testing.T) {
 	everything := kithtest.Prefixes("0.0.0.0/0", "::/0")
 	if got := (Network{}).Unassigned(tableWithCIDRs(everything)); !slices.Equal(got, everything) {
 		t.Errorf("got %v, want %v", got, everything)

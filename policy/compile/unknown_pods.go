@@ -17,8 +17,8 @@ func (g *ruleGroup) unknownPodElements() []groupElement {
 	var elements []groupElement
 	for _, r := range g.podRules {
 		elements = append(elements, r.elements(identity.Unknown, nil)...)
-		if r.unknownPodSet != "" {
-			elements = append(elements, groupElement{r.unknownPodSet, ruleset.ExactKey(ruleset.NumberPart(identity.Unknown))})
+		if r.unknownPodSetSuffix != "" {
+			elements = append(elements, groupElement{r.unknownPodSetSuffix, ruleset.ExactKey(ruleset.NumberPart(identity.Unknown))})
 		}
 	}
 	return elements
@@ -29,9 +29,9 @@ func (f *setFiller) addUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return
 	}
-	f.identityMap.podDenyGroups++
+	f.identityMap.podDenyGroupCount++
 	for _, i := range x.unknownPodElements() {
-		f.desired.putElement(x.setPrefix+i.setSuffix, i.key, ruleset.Value{})
+		f.desired.putElement(x.setNamePrefix+i.setSuffix, i.key, ruleset.Value{})
 	}
 }
 
@@ -40,9 +40,9 @@ func (f *setFiller) removeUnknownPodDenial(x *ruleGroup) {
 	if !x.deniesPods() {
 		return
 	}
-	f.identityMap.podDenyGroups--
+	f.identityMap.podDenyGroupCount--
 	for _, i := range x.unknownPodElements() {
-		f.desired.deleteElement(x.setPrefix+i.setSuffix, i.key)
+		f.desired.deleteElement(x.setNamePrefix+i.setSuffix, i.key)
 	}
 }
 
@@ -50,7 +50,7 @@ func (f *setFiller) removeUnknownPodDenial(x *ruleGroup) {
 // traffic for a pod once the pod's identity becomes known.
 func (m *chainManager) chainsDenyingUnknownPods() map[*policyChain]struct{} {
 	out := map[*policyChain]struct{}{}
-	if m.sets.identityMap.podDenyGroups == 0 {
+	if m.setFiller.identityMap.podDenyGroupCount == 0 {
 		return out
 	}
 	for _, ch := range m.byName {

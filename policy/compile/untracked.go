@@ -40,7 +40,7 @@ func (d *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, 
 		values[i].Verdict.Chain += base.UntrackedSuffix
 	}
 	d.untrackedMapName = b.compiler.lists.acquire(ruleset.ListWays, keys, values)
-	b.lists = append(b.lists, d.untrackedMapName)
+	b.acquiredLists = append(b.acquiredLists, d.untrackedMapName)
 }
 
 // untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each

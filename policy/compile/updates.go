@@ -58,7 +58,7 @@ func (c *Compiler) ReplacePolicies(all []policy.Policy) { c.policies.replace(all
 func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) { return c.policies.putDeferringAudit(p) }
 
 // SettleNamespace applies the namespace's current mode to the policies that ChangePolicy kept enforced.
-func (c *Compiler) SettleNamespace(name string) { c.policies.settleNamespace(name) }
+func (c *Compiler) SettleNamespace(name string) { c.policies.applyDeferredAudit(name) }
 
 // SetTime sets the current time. A policy whose enforcement window has ended is then treated as audited. It stays so
 // until it is put again, even if the clock goes back.

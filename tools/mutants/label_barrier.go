@@ -55,11 +55,11 @@ func labelChangeMutants() []mutant {
 		{
 			name: "an additional policy is assumed never to widen access", file: "policy/compile/label_changes.go",
 			right: "!already && s.mayAllowMore(s.enforced[n], before)", wrong: "!already && false && s.mayAllowMore(s.enforced[n], before)",
-			pkg: "./policy/compile", test: "TestPodStakeReportsOnlyPoliciesThatCanWidenAccess",
+			pkg: "./policy/compile", test: "TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess",
 		},
 		{
 			name: "a named port change is assumed never to widen access", file: "policy/compile/label_changes.go",
-			right: "if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {", wrong: "if false {",
+			right: "if oldID != nil && newID != nil && !slices.Equal(oldID.NamedPorts(), newID.NamedPorts()) {", wrong: "if false {",
 			pkg: "./policy/ruleset/sim", test: "TestNamedPortChangeMustWaitForPolicies",
 		},
 		{

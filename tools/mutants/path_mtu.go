@@ -23,7 +23,7 @@ func pathMTUMutants() []mutant {
 		{
 			name: "the set of an outdated confirmed path MTU is not deleted", file: "policy/compile/path_mtu.go",
 			right: "w.desired.deleteSet(name)", wrong: "",
-			pkg: "./policy/compile", test: "TestSetProvedReplacesEarlierPathMTUs",
+			pkg: "./policy/compile", test: "TestNewPathMTUsReplaceEarlierOnes",
 		},
 		{
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,

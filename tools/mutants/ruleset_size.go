@@ -7,7 +7,7 @@ func setSizeAndHashMutants() []mutant {
 	return []mutant{
 		{
 			name: "CIDRs and ports are expanded to their cross product", file: "policy/compile/port_classes.go",
-			right: "len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedPerClass || len(boxes)+g.expandedSize > maxExpandedPerGroup", wrong: "false",
+			right: "len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedElementsPerClass || len(boxes)+g.expandedSize > maxExpandedElementsPerGroup", wrong: "false",
 			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "networks and ports",
 		},
 		{
@@ -18,7 +18,7 @@ func setSizeAndHashMutants() []mutant {
 		{
 			name: "an ipBlock matches nodes that its except list covers", file: "policy/compile/ip_ranges.go",
 			right: "case contained && !covered:", wrong: "case contained && !covered && false:",
-			pkg: pkg, test: "TestBlockRangesApplyExceptionsAndMeshIPs/everything",
+			pkg: pkg, test: "TestIPBlockExcludesExceptionsAndMatchesMeshIPsLikeNodeIPs/everything",
 		},
 		{
 			name: "shared lists with colliding hashes are merged", file: "policy/compile/shared_lists.go",
@@ -27,7 +27,7 @@ func setSizeAndHashMutants() []mutant {
 		},
 		{
 			name: "policy chains with colliding hashes are merged", file: "policy/compile/policy_chains.go",
-			right: "known == nil || known.canonicalText() == text", wrong: "true",
+			right: "existing == nil || existing.canonicalText() == text", wrong: "true",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
@@ -37,7 +37,7 @@ func setSizeAndHashMutants() []mutant {
 		},
 		{
 			name: "rule groups with colliding hashes are merged", file: "policy/compile/group_compiler.go",
-			right: "x.setPrefix == prefix && x.prefixText != text", wrong: "x.setPrefix == prefix && x.prefixText != text && false",
+			right: "x.setNamePrefix == prefix && x.canonicalRuleText != text", wrong: "x.setNamePrefix == prefix && x.canonicalRuleText != text && false",
 			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 	}
@@ -49,7 +49,7 @@ func dispatchAndLimitMutants() []mutant {
 	return []mutant{
 		{
 			name: "port classes are always matched sequentially", file: "policy/compile/port_dispatch.go",
-			right: "if len(b.classes) > maxSequentialClasses {", wrong: "if false {",
+			right: "if len(b.portClasses) > maxSequentialClasses {", wrong: "if false {",
 			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a port class per rule: chain",
 		},
 		{
