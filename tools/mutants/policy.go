@@ -86,7 +86,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "ICMP echo replies bypass policy", file: "policy/compile/internal/base/hooks.go",
-			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\trule.Goto", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\trule.Goto",
+			right: "rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// Check that the pod's interface is unblocked before evaluating policies, although the postrouting hook\n\t\t\t// checks it too. Otherwise a packet could arrive before the pod is attached, find no policies, and then\n\t\t\t// pass postrouting just after the pod was attached.\n\t\t\trule.Goto", wrong: "rule.Accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\trule.Goto",
 			pkg: knownBugsPkg, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{

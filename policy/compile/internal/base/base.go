@@ -26,10 +26,10 @@ const (
 	chainUnjudged  = "unjudged"  // invalid or untracked packets between this node and its pods
 	chainClosed    = "closed"    // invalid or untracked packets that are forwarded
 	chainLost      = "lost"      // forwarded TCP segments of connections that conntrack has lost
-	chainLostOwn   = "lost_own"  // like chainLost, between this node and its pods
+	chainLostOwn   = "lost_own"  // TCP segments between this node and its pods whose conntrack entry was lost
 	chainFromPod   = "from_pod"  // anti-spoofing checks for packets from a pod's veth
 	ChainFromMesh  = "from_mesh" // packets from the WireGuard devices
-	chainToPod     = "to_pod"    // drops packets for a veth that is not open
+	chainToPod     = "to_pod"    // drops packets for a pod's veth that is still or again blocked
 	ChainMeshNAT   = "mesh_nat"  // chooses the source IP of packets that enter the tunnel
 )
 
@@ -42,12 +42,14 @@ const (
 	ICMP6Redirect              = 137
 )
 
-// Hook priorities of the base chains. The guards run before conntrack and after NAT. A chain that gets another priority
-// needs another name, or an upgrade replaces the whole table and loses the addresses learned from DNS.
+// Hook priorities of the base chains. The anti-spoofing chain runs before conntrack, and the anti-leak chain after NAT.
+//
+// To change a chain's priority, rename the chain too. Otherwise an upgrade must replace the whole table, which loses
+// the addresses learned from DNS.
 const (
 	priorityBeforeDefrag = -450 // before the kernel reassembles fragments, at -400
 	priorityRaw          = -300
-	priorityBeforeDNAT   = -190 // before other tables' DNAT at -100; NAT chains must come after conntrack, at -200
+	priorityBeforeDNAT   = -190 // before other tables' DNAT (-100), but after conntrack (-200), as NAT chains must be
 	priorityFilter       = 0
 	priorityIngress      = 1
 	prioritySourceNAT    = 99  // before other tables' SNAT at 100; a tie would depend on registration order
@@ -55,8 +57,8 @@ const (
 	priorityLast         = 150
 )
 
-// Chains returns all fixed chains, as they are before the node's addresses and the kernel's features are known. The
-// fast path is suspended, so that every packet is evaluated until the enforcer resumes it.
+// Chains returns all fixed chains in their initial form, before the node's addresses and the kernel's features are
+// known. The fast path starts suspended, so policies evaluate every packet until the enforcer enables it.
 func Chains() []ruleset.Chain {
 	return slices.Concat(
 		GuardAndNATChains(nil), PolicyPathChains(), NoConnectionChains(KernelFeatures{}),
@@ -68,8 +70,8 @@ func Chains() []ruleset.Chain {
 	)
 }
 
-// GuardAndNATChains returns the fixed chains to which the compiler may prepend exceptions. mesh holds this node's mesh
-// IPs.
+// GuardAndNATChains returns the anti-spoofing, anti-leak and mesh NAT chains: the fixed chains to which the compiler
+// may prepend configured exceptions. mesh holds this node's mesh IPs.
 func GuardAndNATChains(mesh []netip.Addr) []ruleset.Chain {
 	return slices.Concat(guardChains(), meshPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)})
 }

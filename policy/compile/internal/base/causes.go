@@ -21,7 +21,8 @@ const (
 	NoConnection  = "no-connection"
 )
 
-// causeOfChain maps the name of a fixed chain to the cause of its drops. CauseOf handles the exceptions.
+// causeOfChain maps the name of a fixed chain to the usual cause of its drops. CauseOf handles the chains that drop for
+// more than one cause.
 var causeOfChain = map[string]string{
 	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, chainToPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,

@@ -10,8 +10,9 @@ import (
 //
 //	set of isolated IPs → verdict map → entry chain (tiers_…): identity lookup, then each tier in order → accept or drop
 //
-// A commit may happen between any two lookups. The packet therefore reads the pod's entry chain once and the peer's
-// identity once, in that order, and policy/internal/transition relies on that.
+// An nftables commit may happen between any two lookups. To get a consistent verdict, a packet looks up the pod's entry
+// chain exactly once, and then the peer's identity exactly once. Package policy/internal/transition relies on that
+// order.
 
 // The chains that load the peer's identity number into the packet's priority.
 const (
@@ -20,13 +21,13 @@ const (
 	chainIdentifyDestination = "identify_destination" // for untracked packets
 )
 
-// Dispatcher describes the lookup of a pod's entry chain for one kind of traffic. Arrays are indexed by IP family, IPv4
-// first.
+// Dispatcher describes how one kind of traffic finds a pod's entry chain, which calls the pod's policy chains in tier
+// order. Arrays are indexed by IP family, IPv4 first.
 type Dispatcher struct {
-	Direction           policy.Direction // of the policies that apply
+	Direction           policy.Direction // whether ingress or egress policies apply
 	OnlyClusterPolicies bool             // NetworkPolicies do not apply to this traffic
-	IsolatedSets        [2]string        // the pod IPs that must reach a verdict
-	VerdictMaps         [2]string        // from a pod IP to its entry chain
+	IsolatedSets        [2]string        // names of the sets of pod IPs that a policy selects
+	VerdictMaps         [2]string        // names of the maps from a pod IP to its entry chain
 	IdentifyChain       string           // loads the peer's identity; an entry chain calls it first
 	DefaultAccept       ruleset.Rule     // last rule of an entry chain, for packets that no tier decides
 	ChainSuffix         string           // appended to the names of the policy chains
@@ -35,8 +36,8 @@ type Dispatcher struct {
 	podIPFields [2]ruleset.Field // the packet or conntrack field that holds the pod's IP
 }
 
-// dispatcherChain gives a dispatcher's chain the name prefix of a NetworkPolicy chain, so that the metrics count its
-// drops as policy denials in that direction.
+// dispatcherChainName names a dispatcher's chain like a NetworkPolicy chain, so that the metrics count the chain's
+// drops as policy denials in direction d.
 func dispatcherChain(d policy.Direction, name string) string {
 	return ruleset.ChainName(policy.NetworkPolicy, d, name)
 }
@@ -65,7 +66,7 @@ func ingressDispatcher() Dispatcher {
 	}
 }
 
-// nodeDispatcher handles connections from a pod to its own node, to which only ClusterNetworkPolicies apply.
+// podToNodeDispatcher handles connections from a pod to its own node, to which only ClusterNetworkPolicies apply.
 func nodeDispatcher() Dispatcher {
 	return Dispatcher{
 		Direction:           policy.Egress,
@@ -79,7 +80,7 @@ func nodeDispatcher() Dispatcher {
 	}
 }
 
-// untrackedDispatcher is nodeDispatcher for packets without a conntrack entry.
+// untrackedDispatcher is like podToNodeDispatcher, but for packets without a conntrack entry.
 func untrackedDispatcher() Dispatcher {
 	d := nodeDispatcher()
 	d.chainName += UntrackedSuffix
@@ -95,15 +96,19 @@ func Dispatchers() []Dispatcher {
 	return []Dispatcher{egressDispatcher(), ingressDispatcher(), nodeDispatcher(), untrackedDispatcher()}
 }
 
-// entryRules returns the rules that jump to the policies of an isolated pod. Packets of other pods do not match them.
+// entryRules returns the rules that jump to the dispatcher's lookup chain if a policy selects the packet's pod. Packets
+// of other pods continue with the next rule.
 func (d Dispatcher) entryRules() []ruleset.Rule {
 	return []ruleset.Rule{rule.Jump(d.chainName, rule.InSet(d.IsolatedSets[0], d.podIPFields[0])), rule.Jump(d.chainName, rule.InSet(d.IsolatedSets[1], d.podIPFields[1]))}
 }
 
-// lookupChain drops an isolated pod's packet that reaches no verdict. Entry chains never return, so that happens only
-// if the map lookup fails: the element was removed by another process, or the kernel missed it while it was being
-// replaced (fixed by Linux commit b2f742c846ca, "restart set lookup on base_seq change"). The second set lookup lets
-// the packet continue if a commit has just ended the isolation.
+// lookupChain returns the chain that looks up a pod's entry chain in the verdict map, and fails closed if there is
+// none.
+//
+// Entry chains never return, so a packet gets past the lookup only if the map has no element for the pod: another
+// process removed it, or the kernel missed it while it was being replaced (fixed by Linux commit b2f742c846ca, "restart
+// set lookup on base_seq change"). The drop rule checks the set of isolated pods again, so that the packet passes if a
+// commit has just removed the pod's last policy.
 func (d Dispatcher) lookupChain() ruleset.Chain {
 	rules := []ruleset.Rule{rule.VerdictMap(d.podIPFields[0], d.VerdictMaps[0]), rule.VerdictMap(d.podIPFields[1], d.VerdictMaps[1])}
 	for family, set := range d.IsolatedSets {
@@ -112,8 +117,9 @@ func (d Dispatcher) lookupChain() ruleset.Chain {
 	return rule.RegularChain(d.chainName, rules)
 }
 
-// identifyChain loads the identity number of the IP in the given fields, or Unknown for a pod IP without one. It
-// repeats a failed lookup, which the kernel bug described at lookupChain may have caused.
+// identifyChain returns a chain that stores the identity number of the IP in the given fields in the packet's priority,
+// or Unknown for a pod IP without an identity. Each map lookup is tried twice, because the kernel can miss an element
+// that is being replaced (see lookupChain).
 func identifyChain(name string, four, six ruleset.Field) ruleset.Chain {
 	found := ruleset.Verdict{Kind: ruleset.Return}
 	lookup4 := rule.New(ruleset.PriorityMap{Field: four, Map: ruleset.MapIdentity4}, found)

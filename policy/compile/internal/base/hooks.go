@@ -8,10 +8,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// guardChains returns the chains that enforce three rules regardless of policy: pod traffic enters and leaves the node
-// only through the mesh or the pod's own veth, a pod sends only from its own addresses, and an interface that is not
-// open passes nothing. Nearly all packets belong to open pods, so the first rules accept those with one set lookup,
-// which costs no more than comparing an interface name.
+// guardChains returns the chains that enforce three rules regardless of policy:
+//   - Pod traffic enters and leaves the node only through the mesh or the pod's own veth.
+//   - A pod sends only from its own addresses.
+//   - A pod's veth passes nothing until it is in the set of opened (unblocked) interfaces.
+//
+// Nearly all packets belong to unblocked pods, so the first rules accept those with one set lookup, which costs no more
+// than comparing an interface name.
 func guardChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
@@ -29,7 +32,7 @@ func guardChains() []ruleset.Chain {
 				// other sender.
 				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh4, ruleset.IPSource)),
 				rule.Accept(rule.InInterface("lo"), rule.InSet(ruleset.SetMesh6, ruleset.IP6Source)),
-				// RSTs sent by NoConnectionChains
+				// Accept the TCP RSTs that NoConnectionChains generate.
 				rule.Accept(rule.InInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),
 				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPSource)),
 				rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Source)),
@@ -46,8 +49,8 @@ func guardChains() []ruleset.Chain {
 			rule.Accept(rule.InSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),
 			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
 			rule.Accept(rule.InSet(ruleset.SetOpened, ruleset.InInterface), rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
-			// A single drop would suffice. The first two rules count packets that are not spoofed under their own
-			// causes.
+			// A single drop rule would suffice. The first two rules exist only so that packets that are not spoofed are
+			// counted under the right cause.
 			rule.Drop(NotOpen, rule.NotInSet(ruleset.InInterface, ruleset.SetOpened)),
 			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
 			rule.Drop(Spoofed),
@@ -98,13 +101,13 @@ func enforcementChains() []ruleset.Chain {
 		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
 			rule.Jump(ruleset.ChainFastPath),
 			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
-			// The postrouting hook also checks that the interface is open, but this check must precede the policies.
-			// Otherwise a packet could find no policies while the interface is closed, and then find it open when it
-			// leaves.
+			// Check that the pod's interface is unblocked before evaluating policies, although the postrouting hook
+			// checks it too. Otherwise a packet could arrive before the pod is attached, find no policies, and then
+			// pass postrouting just after the pod was attached.
 			rule.Goto(chainReceivers, rule.InSet(ruleset.SetOpened, ruleset.OutInterface)),
 			rule.Drop(NotOpen, rule.OutInterface(veths)),
-			// Packets between local pods have left this chain already. They need no such check, because no node is
-			// behind a veth.
+			// Keep pods from reaching Kith's ports on other nodes. Packets between local pods skip this check, which is
+			// safe because they cannot be addressed to a node.
 			rule.Jump(chainFarPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 			rule.Goto(chainReceivers),
 		}),
@@ -121,7 +124,8 @@ func enforcementChains() []ruleset.Chain {
 			rule.Goto(chainOwnNode, rule.OutInterface(veths)),
 		}),
 		rule.RegularChain(chainOwnNode, slices.Concat([]ruleset.Rule{
-			// The postrouting hook checks this too, but by then the pod may have been attached along with its policies.
+			// The postrouting hook also drops packets for a blocked interface, but that is too late: the pod could be
+			// attached in between, and the packet would have skipped its policies.
 			rule.Drop(NotOpen, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
 			rule.Jump(chainUnjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			rule.Jump(chainLostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
@@ -131,14 +135,15 @@ func enforcementChains() []ruleset.Chain {
 	}
 }
 
-// dropDetached returns the rule that drops packets from a veth that is not open. It must follow the lookups of a pod's
-// policies: one transaction closes an attachment and removes its policies, so a packet that passed the prerouting hook
-// just before it finds none. The postrouting hook does the same for packets to the pod.
+// dropDetached returns the rule that drops packets from a blocked pod veth. The rule must come after the policy
+// lookups: one transaction blocks a pod's veth and removes its policies, so a packet that passed prerouting just before
+// that transaction finds no policies and would be accepted. The postrouting hook does the same for packets to the pod.
 func dropDetached() ruleset.Rule {
 	return rule.Drop(NotOpen, rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened))
 }
 
-// inputChain returns the base chain that protects the node itself, and that sets ArrivedBit on received packets.
+// inputChain returns the base chain that protects the node itself. It also sets ArrivedBit in the mark of received
+// packets, so that the output hook can recognize packets that IPVS forwards.
 func inputChain() ruleset.Chain {
 	veths := VethPrefix + "*"
 	return rule.BaseChain("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
@@ -156,10 +161,12 @@ func inputChain() ruleset.Chain {
 	}))
 }
 
-// meshNATChain returns the chain that rewrites the source of non-pod traffic into the mesh to this node's mesh IP. Pods
-// keep their source IP, even on NodePort connections that kube-proxy would masquerade: an accept would not stop a later
-// NAT chain, but a NAT binding to the same address does. The chain uses SNAT instead of masquerade, because a
-// masqueraded connection would end when its packets move to the other WireGuard device.
+// meshNATChain returns the chain that rewrites the source of non-pod traffic entering the mesh to this node's mesh IP.
+//
+// Pods keep their source IP, even on NodePort connections that kube-proxy would masquerade. For that, the chain SNATs
+// them to their own address, because an existing NAT binding stops later NAT chains, whereas an accept does not. The
+// chain uses SNAT instead of masquerade, because a masqueraded connection would end when its packets move to the other
+// WireGuard device.
 func meshNATChain(mesh []netip.Addr) ruleset.Chain {
 	rules := []ruleset.Rule{rule.Accept(rule.OutInterface(VethPrefix + "*")), rule.Accept(rule.OutInterface("lo"))}
 	for _, address := range mesh {

@@ -10,16 +10,17 @@ import (
 // The chains that validate ICMP errors. Conntrack classifies an error as RELATED by the packet that it quotes, and
 // ignores the sender. Without these chains, any pod could send errors about any connection, with an arbitrary payload.
 const (
-	// entry for RELATED packets; those that return continue to the connection's policies
+	// receives all RELATED packets; valid packets return, and continue to the connection's policies
 	ChainErrors        = "errors"
 	chainPodErrors     = "pod_errors"     // errors from a local pod's veth
 	ChainMeshErrors    = "mesh_errors"    // errors from the WireGuard devices
 	chainOuterErrors   = "outer_errors"   // errors from any other interface
-	chainErrorKinds    = "error_kinds"    // lets only useful ICMP error types pass
+	chainErrorKinds    = "error_kinds"    // drops all ICMP types except the errors that endpoints need
 	chainUnknownErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
 )
 
-// icmpErrorTypes returns the ICMP and ICMPv6 error types. The useless ones are source quench and redirect.
+// icmpErrorTypes returns the ICMP and ICMPv6 error types, split into those that endpoints need, and the unneeded source
+// quench and redirect.
 func icmpErrorTypes() (known, useless []ruleset.ICMPType) {
 	of := func(protocol uint8, types ...uint8) (out []ruleset.ICMPType) {
 		for _, t := range types {

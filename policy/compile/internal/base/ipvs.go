@@ -43,8 +43,9 @@ func ipvsChains() []ruleset.Chain {
 	}
 }
 
-// dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. It drops packets from
-// a local pod IP that is not paired with itself in the set self, as the IP of every open attachment is.
+// dropFromBlockedPodIP returns a rule that drops packets from a blocked pod in the output hook, where a packet has no
+// input interface to check. It checks the source IP instead: for every unblocked local pod, the set named self contains
+// the pair (IP, IP).
 func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
 	return rule.Drop(NotOpen, rule.InSet(own, source), rule.NotInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }

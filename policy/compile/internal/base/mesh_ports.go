@@ -5,8 +5,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The chains for packets whose destination port is one of Kith's node-to-node ports. They let replies pass, whose
-// destination port is a client's ephemeral port that only happens to have the same number.
+// The chains for packets whose destination port is one of Kith's node-to-node ports. They let replies pass, because a
+// reply's destination is a client's ephemeral port that only happens to have the same number.
 const (
 	chainFarPorts = "far_ports" // forwarded packets, dropped if addressed to any node
 	chainOwnPorts = "own_ports" // packets to this node from a pod or through DNAT
@@ -29,11 +29,12 @@ func meshPortChains() []ruleset.Chain {
 	}
 }
 
-// reservedPortChains keep other tables' DNAT rules, such as those of a hostPort or of a Service's external IP, from
-// capturing packets for the mesh's ports on a node's address. An accept would not stop a later NAT chain, but a NAT
-// binding does.
+// reservedPortChains returns the chains that keep other tables' DNAT rules, such as those of a hostPort or of a
+// Service's external IP, from redirecting packets for Kith's ports on a node IP. They DNAT such packets to their own
+// destination, because an existing NAT binding stops later NAT chains, whereas an accept does not.
 //
-// The source is not checked: a new node may send before this one knows it, and its conntrack entry would stay captured.
+// The source is not checked: a new node may send before this node knows of it, and its conntrack entry would then stay
+// redirected.
 func reservedPortChains() []ruleset.Chain {
 	reserved := rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)
 	rules := []ruleset.Rule{

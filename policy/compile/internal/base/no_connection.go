@@ -10,9 +10,9 @@ type KernelFeatures struct {
 	Resets bool // rules can reject with a TCP RST
 }
 
-// NoConnectionChains returns the chains for packets without a usable conntrack entry. Their client is unknown, so
-// policies cannot evaluate them, and they are dropped if a policy selects the source or destination pod. chainUntracked
-// is the exception.
+// NoConnectionChains returns the chains for packets without a usable conntrack entry. Without an entry it is unknown
+// which side is the client, so policies cannot evaluate such a packet, and it is dropped if a policy selects its source
+// or destination pod. Untracked packets between a pod and its own node are the exception: see chainUntracked.
 //
 // A TCP segment in state new that is not a SYN belongs to a connection that conntrack has lost. If the kernel supports
 // it, the sender gets a RST so that it does not wait forever (RFC 9293 §3.10.7.1). Invalid packets get no RST: they may

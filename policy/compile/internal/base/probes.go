@@ -7,9 +7,9 @@ import (
 
 const chainPieces = "pieces"
 
-// fragmentedProbeChain drops path MTU probes that a router has fragmented, which can happen if the sender's kernel does
-// not let rules set the DF flag. A response would confirm an MTU that is too large for the path, and the sender would
-// then drop genuine ICMP errors about it.
+// fragmentedProbeChain returns the chain that drops path MTU probes that a router has fragmented, which can happen if
+// the sender's kernel does not let rules set the DF flag. Answering such a probe would confirm an MTU that is too large
+// for the path, and the sender would then drop genuine "fragmentation needed" errors.
 func fragmentedProbeChain() ruleset.Chain {
 	return rule.BaseChain(chainPieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityBeforeDefrag}, []ruleset.Rule{
 		rule.Drop(CutProbe, ruleset.NotWhole{}, rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
