@@ -7,8 +7,8 @@ func detachMutants() []mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: kernelTag}
 	}
 	return []mutant{
-		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),
-		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), rule.Jump(", "{rule.Jump(", "→ pod2"),
-		inFlight("a detached pod reaches its node", static, ", []ruleset.Rule{dropDetached()}", "", "→ router"),
+		inFlight("a detached pod reaches a pod without policies", ipvs, "dropFromBlockedVeth(),", "", "delivers a reply"),
+		inFlight("an ingress rule admits a detached pod", static, "{dropFromBlockedVeth(), rule.Jump(", "{rule.Jump(", "→ pod2"),
+		inFlight("a detached pod reaches its node", static, ", []ruleset.Rule{dropFromBlockedVeth()}", "", "→ router"),
 	}
 }

@@ -60,7 +60,7 @@ func icmpErrorMutants() []mutant {
 	return []mutant{
 		{
 			name: "a pod can send ICMP errors about any connection", file: file, tags: kernelTag,
-			right: "rule.Goto(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainErrorKinds, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
 		{
@@ -85,7 +85,7 @@ func icmpErrorMutants() []mutant {
 		},
 		{
 			name: "a node can send ICMP errors about other nodes' connections", file: file,
-			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainErrorKinds, ruleset.Protocol{Number: protocol}",
+			right: "rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "rule.Goto(chainICMPErrorTypes, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}
@@ -97,17 +97,17 @@ func meshPortMutants() []mutant {
 	return []mutant{
 		{
 			name: "pods reach other nodes' mesh ports", file: file, tags: kernelTag,
-			right: "rule.Jump(chainFarPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainMeshPortsForward, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
 		},
 		{
 			name: "pods reach their node's mesh ports", file: file, tags: kernelTag,
-			right: "rule.Jump(chainOwnPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainMeshPortsInput, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
 			name: "a NodePort reaches the mesh ports", file: file, tags: kernelTag,
-			right: "rule.Jump(chainOwnPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
+			right: "rule.Jump(chainMeshPortsInput, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "external host by a node port, UDP port 8001: arrives true",
 		},
 		{
@@ -160,7 +160,7 @@ func underlayLeakMutants() []mutant {
 		},
 		{
 			name: "a NodePort hides a pod's source IP because of equal NAT priorities", file: "policy/compile/internal/base/base.go", tags: kernelTag,
-			right: "prioritySourceNAT    = 99", wrong: "prioritySourceNAT  = 100",
+			right: "prioritySourceNAT       = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{

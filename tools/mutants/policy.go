@@ -75,7 +75,7 @@ func policyBypassMutants() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2022-0567, an egress allow bypasses the destination's ingress policy", file: "policy/compile/internal/base/hooks.go",
-			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nrule.Accept(rule.InSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
+			right: "priorityIngressPolicies}, []ruleset.Rule{", wrong: "priorityIngressPolicies}, []ruleset.Rule{\nrule.Accept(rule.InSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
 			pkg: knownBugsPkg, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
@@ -91,7 +91,7 @@ func policyBypassMutants() []mutant {
 		},
 		{
 			name: "established connections bypass policy", file: "policy/compile/internal/base/hooks.go",
-			right: "rule.Goto(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "rule.Accept(ruleset.State{States: ruleset.StateEstablished}),",
+			right: "rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),", wrong: "rule.Accept(ruleset.State{States: ruleset.StateEstablished}),",
 			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{

@@ -11,7 +11,7 @@ func untrackedPacketMutants() []mutant {
 		},
 		{
 			name: "an invalid packet resets its connection", file: file,
-			right: "rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "rule.Jump(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
+			right: "rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
 			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{

@@ -18,19 +18,19 @@ var Devices = [...]string{"kith0", "kith1"}
 
 // Names of fixed chains.
 const (
-	ChainAllowed   = "allowed"   // final accept for packets that the egress policies allow
-	ChainAdmitted  = "admitted"  // final accept for packets that the ingress policies allow
-	chainSenders   = "senders"   // dispatches forwarded packets to the client's egress policies
-	chainReceivers = "receivers" // dispatches forwarded packets to the server's ingress policies
-	chainOwnNode   = "own_node"  // traffic between this node and its pods
-	chainUnjudged  = "unjudged"  // invalid or untracked packets between this node and its pods
-	chainClosed    = "closed"    // invalid or untracked packets that are forwarded
-	chainLost      = "lost"      // forwarded TCP segments of connections that conntrack has lost
-	chainLostOwn   = "lost_own"  // TCP segments between this node and its pods whose conntrack entry was lost
-	chainFromPod   = "from_pod"  // anti-spoofing checks for packets from a pod's veth
-	ChainFromMesh  = "from_mesh" // packets from the WireGuard devices
-	chainToPod     = "to_pod"    // drops packets for a pod's veth that is still or again blocked
-	ChainMeshNAT   = "mesh_nat"  // chooses the source IP of packets that enter the tunnel
+	ChainAllowed            = "allowed"   // final accept for packets that the egress policies allow
+	ChainAdmitted           = "admitted"  // final accept for packets that the ingress policies allow
+	chainEgressDispatch     = "senders"   // dispatches forwarded packets to the client's egress policies
+	chainIngressDispatch    = "receivers" // dispatches forwarded packets to the server's ingress policies
+	chainPodHostTraffic     = "own_node"  // traffic between this node and its pods
+	chainHostNoConntrack    = "unjudged"  // invalid or untracked packets between this node and its pods
+	chainForwardNoConntrack = "closed"    // invalid or untracked packets that are forwarded
+	chainForwardLostTCP     = "lost"      // forwarded TCP segments of connections that conntrack has lost
+	chainHostLostTCP        = "lost_own"  // TCP segments between this node and its pods whose conntrack entry was lost
+	chainFromPod            = "from_pod"  // anti-spoofing checks for packets from a pod's veth
+	ChainFromMesh           = "from_mesh" // packets from the WireGuard devices
+	chainToPod              = "to_pod"    // drops packets for a pod's veth that is still or again blocked
+	ChainMeshNAT            = "mesh_nat"  // chooses the source IP of packets that enter the tunnel
 )
 
 // The ICMPv6 types that rules match on.
@@ -49,12 +49,13 @@ const (
 const (
 	priorityBeforeDefrag = -450 // before the kernel reassembles fragments, at -400
 	priorityRaw          = -300
-	priorityBeforeDNAT   = -190 // before other tables' DNAT (-100), but after conntrack (-200), as NAT chains must be
-	priorityFilter       = 0
-	priorityIngress      = 1
-	prioritySourceNAT    = 99  // before other tables' SNAT at 100; a tie would depend on registration order
-	priorityMasquerade   = 140 // after administrators' SNAT rules: iptables has them at 100, firewalld at 110
-	priorityLast         = 150
+	// before other tables' DNAT (-100), but after conntrack (-200), as NAT chains must be
+	priorityBeforeDNAT      = -190
+	priorityFilter          = 0
+	priorityIngressPolicies = 1
+	prioritySourceNAT       = 99  // before other tables' SNAT at 100; a tie would depend on registration order
+	priorityMasquerade      = 140 // after administrators' SNAT rules: iptables has them at 100, firewalld at 110
+	priorityLast            = 150
 )
 
 // Chains returns all fixed chains in their initial form, before the node's addresses and the kernel's features are

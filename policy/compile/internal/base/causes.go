@@ -26,10 +26,10 @@ const (
 var causeOfChain = map[string]string{
 	"prerouting": ComesInClear, chainFromPod: Spoofed, ChainFromMesh: NotHere, "postrouting": LeavesInClear, chainToPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, chainIPVSIngress: NotOpen,
-	chainReceivers: NotOpen, ChainAdmitted: NotOpen, chainOwnNode: NotOpen, chainByIPVS: NotOpen,
-	chainPodErrors: ICMPError, ChainMeshErrors: ICMPError, chainOuterErrors: ICMPError, chainErrorKinds: ICMPError, chainUnknownErrors: ICMPError,
-	chainFarPorts: MeshPort, chainOwnPorts: MeshPort, ChainMeshOnly: MeshPort, chainPieces: CutProbe,
-	chainUnjudged: NoConnection, chainClosed: NoConnection, chainLost: NoConnection, chainLostOwn: NoConnection,
+	chainIngressDispatch: NotOpen, ChainAdmitted: NotOpen, chainPodHostTraffic: NotOpen, chainIPVSEgress: NotOpen,
+	chainPodICMPErrors: ICMPError, ChainMeshErrors: ICMPError, chainExternalICMPErrors: ICMPError, chainICMPErrorTypes: ICMPError, chainUntrackedICMPErrors: ICMPError,
+	chainMeshPortsForward: MeshPort, chainMeshPortsInput: MeshPort, ChainMeshOnly: MeshPort, chainFragmentedProbes: CutProbe,
+	chainHostNoConntrack: NoConnection, chainForwardNoConntrack: NoConnection, chainForwardLostTCP: NoConnection, chainHostLostTCP: NoConnection,
 }
 
 // CauseOf returns the cause of a drop rule, given its chain and the sets that it looks up. It returns false unless the

@@ -38,14 +38,14 @@ type Dispatcher struct {
 
 // dispatcherChainName names a dispatcher's chain like a NetworkPolicy chain, so that the metrics count the chain's
 // drops as policy denials in direction d.
-func dispatcherChain(d policy.Direction, name string) string {
+func dispatcherChainName(d policy.Direction, name string) string {
 	return ruleset.ChainName(policy.NetworkPolicy, d, name)
 }
 
 func egressDispatcher() Dispatcher {
 	return Dispatcher{
 		Direction:     policy.Egress,
-		chainName:     dispatcherChain(policy.Egress, "isolated"),
+		chainName:     dispatcherChainName(policy.Egress, "isolated"),
 		podIPFields:   [2]ruleset.Field{ruleset.OriginalSource, ruleset.OriginalSource6},
 		IsolatedSets:  [2]string{ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6},
 		VerdictMaps:   [2]string{ruleset.MapEgress4, ruleset.MapEgress6},
@@ -57,7 +57,7 @@ func egressDispatcher() Dispatcher {
 func ingressDispatcher() Dispatcher {
 	return Dispatcher{
 		Direction:     policy.Ingress,
-		chainName:     dispatcherChain(policy.Ingress, "isolated"),
+		chainName:     dispatcherChainName(policy.Ingress, "isolated"),
 		podIPFields:   [2]ruleset.Field{ruleset.ReplySource, ruleset.ReplySource6},
 		IsolatedSets:  [2]string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6},
 		VerdictMaps:   [2]string{ruleset.MapIngress4, ruleset.MapIngress6},
@@ -67,11 +67,11 @@ func ingressDispatcher() Dispatcher {
 }
 
 // podToNodeDispatcher handles connections from a pod to its own node, to which only ClusterNetworkPolicies apply.
-func nodeDispatcher() Dispatcher {
+func podToNodeDispatcher() Dispatcher {
 	return Dispatcher{
 		Direction:           policy.Egress,
 		OnlyClusterPolicies: true,
-		chainName:           dispatcherChain(policy.Egress, "isolated_node"),
+		chainName:           dispatcherChainName(policy.Egress, "isolated_node"),
 		podIPFields:         [2]ruleset.Field{ruleset.OriginalSource, ruleset.OriginalSource6},
 		IsolatedSets:        [2]string{ruleset.SetCNPEgress4, ruleset.SetCNPEgress6},
 		VerdictMaps:         [2]string{ruleset.MapAdminEgress4, ruleset.MapAdminEgress6},
@@ -82,7 +82,7 @@ func nodeDispatcher() Dispatcher {
 
 // untrackedDispatcher is like podToNodeDispatcher, but for packets without a conntrack entry.
 func untrackedDispatcher() Dispatcher {
-	d := nodeDispatcher()
+	d := podToNodeDispatcher()
 	d.chainName += UntrackedSuffix
 	d.podIPFields = [2]ruleset.Field{ruleset.IPSource, ruleset.IP6Source}
 	d.VerdictMaps = [2]string{ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6}
@@ -93,7 +93,7 @@ func untrackedDispatcher() Dispatcher {
 
 // Dispatchers returns one Dispatcher for each kind of traffic that policies evaluate.
 func Dispatchers() []Dispatcher {
-	return []Dispatcher{egressDispatcher(), ingressDispatcher(), nodeDispatcher(), untrackedDispatcher()}
+	return []Dispatcher{egressDispatcher(), ingressDispatcher(), podToNodeDispatcher(), untrackedDispatcher()}
 }
 
 // entryRules returns the rules that jump to the dispatcher's lookup chain if a policy selects the packet's pod. Packets
@@ -138,7 +138,7 @@ func dispatchChains() []ruleset.Chain {
 		identifyChain(chainIdentifyClient, ruleset.OriginalSource, ruleset.OriginalSource6),
 		identifyChain(chainIdentifyServer, ruleset.ReplySource, ruleset.ReplySource6),
 		identifyChain(chainIdentifyDestination, ruleset.IPDestination, ruleset.IP6Destination),
-		rule.RegularChain(ruleset.ChainRecheck, []ruleset.Rule{rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}), rule.Goto(chainSenders)}),
+		rule.RegularChain(ruleset.ChainRecheck, []ruleset.Rule{rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}), rule.Goto(chainEgressDispatch)}),
 	}
 	for _, d := range Dispatchers() {
 		chains = append(chains, d.lookupChain())

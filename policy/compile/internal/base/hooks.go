@@ -87,58 +87,58 @@ func enforcementChains() []ruleset.Chain {
 		rule.BaseChain("forward_egress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityFilter}, []ruleset.Rule{
 			rule.New(ruleset.ClampMSS{}),
 			rule.Jump(ruleset.ChainFastPath),
-			rule.Goto(chainSenders, ruleset.State{States: ruleset.StateEstablished}),
-			rule.Jump(chainMakers, ruleset.Unconfirmed{}),
-			rule.Jump(chainFarPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),
+			rule.Jump(chainRateLimits, ruleset.Unconfirmed{}),
+			rule.Jump(chainMeshPortsForward, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 			rule.Drop(LinkLocal, rule.InSet(ruleset.SetLinkLocal, ruleset.IP6Source)),
-			rule.Jump(chainUnknownErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-			rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-			rule.Jump(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+			rule.Jump(chainUntrackedICMPErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
-			rule.Goto(chainSenders),
+			rule.Goto(chainEgressDispatch),
 		}),
-		rule.RegularChain(chainSenders, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
-		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
+		rule.RegularChain(chainEgressDispatch, append(egressDispatcher().entryRules(), rule.Goto(ruleset.ChainStampEgress))),
+		rule.BaseChain("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngressPolicies}, []ruleset.Rule{
 			rule.Jump(ruleset.ChainFastPath),
 			rule.Jump(ChainErrors, ruleset.State{States: ruleset.StateRelated}),
 			// Check that the pod's interface is unblocked before evaluating policies, although the postrouting hook
 			// checks it too. Otherwise a packet could arrive before the pod is attached, find no policies, and then
 			// pass postrouting just after the pod was attached.
-			rule.Goto(chainReceivers, rule.InSet(ruleset.SetOpened, ruleset.OutInterface)),
+			rule.Goto(chainIngressDispatch, rule.InSet(ruleset.SetOpened, ruleset.OutInterface)),
 			rule.Drop(NotOpen, rule.OutInterface(veths)),
 			// Keep pods from reaching Kith's ports on other nodes. Packets between local pods skip this check, which is
 			// safe because they cannot be addressed to a node.
-			rule.Jump(chainFarPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-			rule.Goto(chainReceivers),
+			rule.Jump(chainMeshPortsForward, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Goto(chainIngressDispatch),
 		}),
-		rule.RegularChain(chainReceivers, ingressPolicyRules()),
+		rule.RegularChain(chainIngressDispatch, ingressPolicyRules()),
 		inputChain(),
 		rule.BaseChain("output", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityFilter}, []ruleset.Rule{
 			rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),
-			rule.Jump(chainErrorKinds, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
+			rule.Jump(chainICMPErrorTypes, rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}),
 			rule.Accept(rule.OutInterface(veths), ruleset.ResetFlag{}),
-			rule.Goto(chainByIPVS, ruleset.Arrived{}),
+			rule.Goto(chainIPVSEgress, ruleset.Arrived{}),
 			// ICMP errors from the node itself always pass, because it may send them on behalf of any router.
 			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 1}),
 			rule.Accept(rule.OutInterface(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
-			rule.Goto(chainOwnNode, rule.OutInterface(veths)),
+			rule.Goto(chainPodHostTraffic, rule.OutInterface(veths)),
 		}),
-		rule.RegularChain(chainOwnNode, slices.Concat([]ruleset.Rule{
+		rule.RegularChain(chainPodHostTraffic, slices.Concat([]ruleset.Rule{
 			// The postrouting hook also drops packets for a blocked interface, but that is too late: the pod could be
 			// attached in between, and the packet would have skipped its policies.
 			rule.Drop(NotOpen, rule.OutInterface(veths), rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
-			rule.Jump(chainUnjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-			rule.Jump(chainLostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-		}, nodeDispatcher().entryRules(), []ruleset.Rule{dropDetached()})),
+			rule.Jump(chainHostNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainHostLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+		}, podToNodeDispatcher().entryRules(), []ruleset.Rule{dropFromBlockedVeth()})),
 		rule.RegularChain(ChainAllowed, []ruleset.Rule{rule.Jump(ruleset.ChainStampEgress, ruleset.PriorityNone{}), rule.Accept()}),
-		rule.RegularChain(ChainAdmitted, []ruleset.Rule{dropDetached(), rule.Jump(ruleset.ChainStampIngress, ruleset.PriorityNone{}), rule.Accept()}),
+		rule.RegularChain(ChainAdmitted, []ruleset.Rule{dropFromBlockedVeth(), rule.Jump(ruleset.ChainStampIngress, ruleset.PriorityNone{}), rule.Accept()}),
 	}
 }
 
-// dropDetached returns the rule that drops packets from a blocked pod veth. The rule must come after the policy
+// dropFromBlockedVeth returns the rule that drops packets from a blocked pod veth. The rule must come after the policy
 // lookups: one transaction blocks a pod's veth and removes its policies, so a packet that passed prerouting just before
 // that transaction finds no policies and would be accepted. The postrouting hook does the same for packets to the pod.
-func dropDetached() ruleset.Rule {
+func dropFromBlockedVeth() ruleset.Rule {
 	return rule.Drop(NotOpen, rule.InInterface(VethPrefix+"*"), rule.NotInSet(ruleset.InInterface, ruleset.SetOpened))
 }
 
@@ -150,14 +150,14 @@ func inputChain() ruleset.Chain {
 		rule.New(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.SetArrived{}),
 		rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),
 		rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
-		rule.Jump(chainOwnPorts, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-		rule.Jump(chainOwnPorts, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Jump(chainMeshPortsInput, rule.InInterface(veths), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+		rule.Jump(chainMeshPortsInput, ruleset.Translated{}, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 	}, perMeshDevice(func(device string) ruleset.Rule {
 		return rule.Jump(ChainMeshOnly, rule.InInterface(device), rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort))
 	}), []ruleset.Rule{
 		rule.Jump(ChainErrors, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.State{States: ruleset.StateRelated}),
-		rule.Jump(chainUnknownErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-		rule.Jump(chainMakers, ruleset.Unconfirmed{}),
+		rule.Jump(chainUntrackedICMPErrors, rule.InInterface(veths), ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+		rule.Jump(chainRateLimits, ruleset.Unconfirmed{}),
 	}))
 }
 

@@ -11,24 +11,24 @@ import (
 // ignores the sender. Without these chains, any pod could send errors about any connection, with an arbitrary payload.
 const (
 	// receives all RELATED packets; valid packets return, and continue to the connection's policies
-	ChainErrors        = "errors"
-	chainPodErrors     = "pod_errors"     // errors from a local pod's veth
-	ChainMeshErrors    = "mesh_errors"    // errors from the WireGuard devices
-	chainOuterErrors   = "outer_errors"   // errors from any other interface
-	chainErrorKinds    = "error_kinds"    // drops all ICMP types except the errors that endpoints need
-	chainUnknownErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
+	ChainErrors              = "errors"
+	chainPodICMPErrors       = "pod_errors"     // errors from a local pod's veth
+	ChainMeshErrors          = "mesh_errors"    // errors from the WireGuard devices
+	chainExternalICMPErrors  = "outer_errors"   // errors from any other interface
+	chainICMPErrorTypes      = "error_kinds"    // drops all ICMP types except the errors that endpoints need
+	chainUntrackedICMPErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
 )
 
 // icmpErrorTypes returns the ICMP and ICMPv6 error types, split into those that endpoints need, and the unneeded source
 // quench and redirect.
-func icmpErrorTypes() (known, useless []ruleset.ICMPType) {
-	of := func(protocol uint8, types ...uint8) (out []ruleset.ICMPType) {
+func icmpErrorTypes() (needed, unneeded []ruleset.ICMPType) {
+	typesOf := func(protocol uint8, types ...uint8) (out []ruleset.ICMPType) {
 		for _, t := range types {
 			out = append(out, ruleset.ICMPType{Protocol: protocol, Type: t})
 		}
 		return out
 	}
-	return append(of(1, 3, 11, 12), of(58, 1, 2, 3, 4)...), of(1, 4, 5)
+	return append(typesOf(1, 3, 11, 12), typesOf(58, 1, 2, 3, 4)...), typesOf(1, 4, 5)
 }
 
 // icmpErrorChains returns the chains that check the sender of an ICMP error against the connection that it refers to:
@@ -42,8 +42,8 @@ func icmpErrorTypes() (known, useless []ruleset.ICMPType) {
 func icmpErrorChains() []ruleset.Chain {
 	fromEndpoint := func(chain, set4, set6 string) ruleset.Chain {
 		return rule.RegularChain(chain, []ruleset.Rule{
-			rule.Goto(chainErrorKinds, rule.InSet(set4, ruleset.IPSource, ruleset.OriginalSource)), rule.Goto(chainErrorKinds, rule.InSet(set4, ruleset.IPSource, ruleset.ReplySource)),
-			rule.Goto(chainErrorKinds, rule.InSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), rule.Goto(chainErrorKinds, rule.InSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
+			rule.Goto(chainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.OriginalSource)), rule.Goto(chainICMPErrorTypes, rule.InSet(set4, ruleset.IPSource, ruleset.ReplySource)),
+			rule.Goto(chainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.OriginalSource6)), rule.Goto(chainICMPErrorTypes, rule.InSet(set6, ruleset.IP6Source, ruleset.ReplySource6)),
 			rule.Drop(ICMPError),
 		})
 	}
@@ -57,22 +57,22 @@ func icmpErrorChains() []ruleset.Chain {
 	}
 	var first []ruleset.Rule
 	for _, protocol := range []uint8{1, 58} {
-		first = append(first, rule.Goto(chainPodErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(VethPrefix+"*")))
+		first = append(first, rule.Goto(chainPodICMPErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(VethPrefix+"*")))
 		first = append(first, perMeshDevice(func(device string) ruleset.Rule {
 			return rule.Goto(ChainMeshErrors, ruleset.Protocol{Number: protocol}, rule.InInterface(device))
 		})...)
-		first = append(first, rule.Goto(chainOuterErrors, ruleset.Protocol{Number: protocol}))
+		first = append(first, rule.Goto(chainExternalICMPErrors, ruleset.Protocol{Number: protocol}))
 	}
 	return []ruleset.Chain{
 		rule.RegularChain(ChainErrors, first),
-		fromEndpoint(chainPodErrors, ruleset.SetSelf4, ruleset.SetSelf6),
+		fromEndpoint(chainPodICMPErrors, ruleset.SetSelf4, ruleset.SetSelf6),
 		fromEndpoint(ChainMeshErrors, ruleset.SetHome4, ruleset.SetHome6),
-		rule.RegularChain(chainOuterErrors, []ruleset.Rule{
+		rule.RegularChain(chainExternalICMPErrors, []ruleset.Rule{
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster4, ruleset.OriginalSource), rule.InSet(ruleset.SetCluster4, ruleset.ReplySource)),
 			rule.Drop(ICMPError, rule.InSet(ruleset.SetCluster6, ruleset.OriginalSource6), rule.InSet(ruleset.SetCluster6, ruleset.ReplySource6)),
-			rule.Goto(chainErrorKinds),
+			rule.Goto(chainICMPErrorTypes),
 		}),
-		rule.RegularChain(chainErrorKinds, append(kinds, rule.Drop(ICMPError, ruleset.Protocol{Number: 1}), rule.Drop(ICMPError, ruleset.Protocol{Number: 58}))),
-		rule.RegularChain(chainUnknownErrors, unknown),
+		rule.RegularChain(chainICMPErrorTypes, append(kinds, rule.Drop(ICMPError, ruleset.Protocol{Number: 1}), rule.Drop(ICMPError, ruleset.Protocol{Number: 58}))),
+		rule.RegularChain(chainUntrackedICMPErrors, unknown),
 	}
 }

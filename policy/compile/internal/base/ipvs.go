@@ -8,7 +8,7 @@ import (
 // The chains for Service traffic in IPVS mode. IPVS takes a packet from the input hook and sends it on through the
 // output hook, so the packet never passes the forward hook.
 const (
-	chainByIPVS      = "by_ipvs"     // leads to the client's egress policies
+	chainIPVSEgress  = "by_ipvs"     // leads to the client's egress policies
 	chainIPVSIngress = "by_ipvs_for" // leads to the server's ingress policies
 )
 
@@ -20,25 +20,25 @@ const priorityAfterIPVS = 110
 // output hook, IPVS has chosen the backend and recorded it in the conntrack entry, because kube-proxy sets
 // net.ipv4.vs.conntrack.
 func ipvsChains() []ruleset.Chain {
-	reply := rule.Goto(chainOwnNode, ruleset.Direction{Of: ruleset.Reply})
+	reply := rule.Goto(chainPodHostTraffic, ruleset.Direction{Of: ruleset.Reply})
 	return []ruleset.Chain{
-		rule.RegularChain(chainByIPVS, []ruleset.Rule{
+		rule.RegularChain(chainIPVSEgress, []ruleset.Rule{
 			reply,
 			rule.New(ruleset.ClampMSS{}),
-			rule.Jump(chainFarPorts, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
-			rule.Jump(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
-			rule.Jump(chainLost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-			rule.Jump(chainSenders),
-			dropDetachedSource(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
-			dropDetachedSource(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
+			rule.Jump(chainMeshPortsForward, rule.InSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
+			rule.Jump(chainForwardNoConntrack, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
+			rule.Jump(chainForwardLostTCP, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
+			rule.Jump(chainEgressDispatch),
+			dropFromBlockedPodIP(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
+			dropFromBlockedPodIP(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
 		}),
-		rule.BaseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngress}, []ruleset.Rule{rule.Goto(chainIPVSIngress, ruleset.Arrived{}, rule.OutInterface(VethPrefix+"*"))}),
+		rule.BaseChain("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngressPolicies}, []ruleset.Rule{rule.Goto(chainIPVSIngress, ruleset.Arrived{}, rule.OutInterface(VethPrefix+"*"))}),
 		rule.RegularChain(chainIPVSIngress, append([]ruleset.Rule{
 			rule.Accept(ruleset.Direction{Of: ruleset.Reply}),
 			rule.Drop(NotOpen, rule.NotInSet(ruleset.OutInterface, ruleset.SetOpened)),
 		}, ingressPolicyRules()...)),
 		rule.BaseChain("to_node", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityAfterIPVS}, []ruleset.Rule{
-			rule.Goto(chainOwnNode, rule.InInterface(VethPrefix+"*")),
+			rule.Goto(chainPodHostTraffic, rule.InInterface(VethPrefix+"*")),
 		}),
 	}
 }
@@ -46,11 +46,11 @@ func ipvsChains() []ruleset.Chain {
 // dropFromBlockedPodIP returns a rule that drops packets from a blocked pod in the output hook, where a packet has no
 // input interface to check. It checks the source IP instead: for every unblocked local pod, the set named self contains
 // the pair (IP, IP).
-func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
+func dropFromBlockedPodIP(source ruleset.Field, own, mesh, self string) ruleset.Rule {
 	return rule.Drop(NotOpen, rule.InSet(own, source), rule.NotInSet(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
 // ingressPolicyRules returns the rules that evaluate the server's ingress policies.
 func ingressPolicyRules() []ruleset.Rule {
-	return append(ingressDispatcher().entryRules(), dropDetached(), rule.Goto(ruleset.ChainStampIngress))
+	return append(ingressDispatcher().entryRules(), dropFromBlockedVeth(), rule.Goto(ruleset.ChainStampIngress))
 }

@@ -8,9 +8,9 @@ import (
 // The chains for packets whose destination port is one of Kith's node-to-node ports. They let replies pass, because a
 // reply's destination is a client's ephemeral port that only happens to have the same number.
 const (
-	chainFarPorts = "far_ports" // forwarded packets, dropped if addressed to any node
-	chainOwnPorts = "own_ports" // packets to this node from a pod or through DNAT
-	ChainMeshOnly = "mesh_only" // packets to this node from the mesh, allowed only from mesh IPs
+	chainMeshPortsForward = "far_ports" // forwarded packets, dropped if addressed to any node
+	chainMeshPortsInput   = "own_ports" // packets to this node from a pod or through DNAT
+	ChainMeshOnly         = "mesh_only" // packets to this node from the mesh, allowed only from mesh IPs
 )
 
 // meshPortChains returns the chains that keep pods from reaching Kith's node-to-node ports, regardless of policy. After
@@ -19,8 +19,8 @@ const (
 func meshPortChains() []ruleset.Chain {
 	reply := rule.Return(ruleset.Direction{Of: ruleset.Reply})
 	return []ruleset.Chain{
-		rule.RegularChain(chainFarPorts, []ruleset.Rule{reply, rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes4, ruleset.IPDestination)), rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
-		rule.RegularChain(chainOwnPorts, []ruleset.Rule{reply, rule.Drop(MeshPort)}),
+		rule.RegularChain(chainMeshPortsForward, []ruleset.Rule{reply, rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes4, ruleset.IPDestination)), rule.Drop(MeshPort, rule.InSet(ruleset.SetNodes6, ruleset.IP6Destination))}),
+		rule.RegularChain(chainMeshPortsInput, []ruleset.Rule{reply, rule.Drop(MeshPort)}),
 		rule.RegularChain(ChainMeshOnly, []ruleset.Rule{
 			rule.Return(rule.InSet(ruleset.SetMeshes4, ruleset.IPSource)),
 			rule.Return(rule.InSet(ruleset.SetMeshes6, ruleset.IP6Source)),

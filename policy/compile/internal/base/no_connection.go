@@ -23,10 +23,10 @@ func NoConnectionChains(kernel KernelFeatures) []ruleset.Chain {
 		rule.Goto(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),
 	}
 	return []ruleset.Chain{
-		rule.RegularChain(chainUnjudged, append(first, fromOrToRules(dropNoConnection, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
-		rule.RegularChain(chainClosed, fromOrToRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
-		rule.RegularChain(chainLostOwn, fromOrToRules(kernel.resetOrDrop, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)),
-		rule.RegularChain(chainLost, fromOrToRules(kernel.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
+		rule.RegularChain(chainHostNoConntrack, append(first, sourceOrDestinationRules(dropNoConnection, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)...)),
+		rule.RegularChain(chainForwardNoConntrack, sourceOrDestinationRules(dropNoConnection, ruleset.SetSubjects4, ruleset.SetSubjects6)),
+		rule.RegularChain(chainHostLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6)),
+		rule.RegularChain(chainForwardLostTCP, sourceOrDestinationRules(kernel.resetOrDrop, ruleset.SetSubjects4, ruleset.SetSubjects6)),
 	}
 }
 
@@ -41,8 +41,8 @@ func (k KernelFeatures) resetOrDrop(es ...ruleset.Expr) ruleset.Rule {
 
 func dropNoConnection(es ...ruleset.Expr) ruleset.Rule { return rule.Drop(NoConnection, es...) }
 
-// fromOrToRules applies action to packets whose source or destination IP is in set4 or set6.
-func fromOrToRules(action func(...ruleset.Expr) ruleset.Rule, set4, set6 string) []ruleset.Rule {
+// sourceOrDestinationRules applies action to packets whose source or destination IP is in set4 or set6.
+func sourceOrDestinationRules(action func(...ruleset.Expr) ruleset.Rule, set4, set6 string) []ruleset.Rule {
 	return []ruleset.Rule{
 		action(rule.InSet(set4, ruleset.IPSource)), action(rule.InSet(set4, ruleset.IPDestination)),
 		action(rule.InSet(set6, ruleset.IP6Source)), action(rule.InSet(set6, ruleset.IP6Destination)),
