@@ -16,7 +16,7 @@ func RegularChain(name string, rules []ruleset.Rule) ruleset.Chain {
 // New returns a rule of the given expressions, without adding a verdict.
 func New(es ...ruleset.Expr) ruleset.Rule { return ruleset.Rule{Exprs: es} }
 
-// Goto returns a rule that continues matching packets in chain, without coming back.
+// Goto returns a rule that sends matching packets to chain with a goto verdict, so they do not return to this chain.
 func Goto(chain string, es ...ruleset.Expr) ruleset.Rule {
 	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Goto, Chain: chain})}
 }
