@@ -1,14 +1,16 @@
 // Package fastpath builds the rules that let established connections skip policy evaluation.
 //
-// A connection that both the egress and the ingress chains accept gets a stamp in its conntrack mark. The stamp
-// contains a generation, and is valid only while the rest of the table stays unchanged. The three chains that use
-// stamps are empty while the fast path is suspended. Two more chains have rules only then: see recheckChains.
+// A connection that both the egress and the ingress chains accept gets a value, called a stamp, in its conntrack mark.
+// The stamp contains a generation number, and is valid only while the rest of the table stays unchanged. Three chains
+// write and match stamps; they are empty while the fast path is suspended. Two more chains have rules only while it is
+// suspended: see recheckChains.
 //
 // Input: the mask of the conntrack mark, and a generation. Output: the rules of these five chains.
 //
-// Invariants: a mark with a bit outside the mask is never changed and never matches. A stamp takes two steps, egress
-// and then ingress, in the same generation, so a packet that another table queues between the two base chains cannot
-// stamp a later generation.
+// Invariants:
+//   - A mark with a bit outside the mask is never changed and never matches.
+//   - A stamp is written in two steps, egress and then ingress, and both must happen in the same generation. A packet
+//     that another table queues between the two steps therefore cannot stamp its connection with a later generation.
 //
 // Out of scope: when to suspend and resume (policy/enforce), and clearing stamps (policy/conntrack/kernel).
 package fastpath
@@ -75,15 +77,16 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 	}
 	stamp := m.Stamp(g)
 	egressAccepted := stamp &^ m.ingressBit()
-	// An ICMP error shares the conntrack mark of its connection, but its state is related, so it does not match.
+	// Requiring the established state excludes ICMP errors, which share their connection's conntrack mark but must
+	// still be validated.
 	chains[0].Rules = []ruleset.Rule{newRule(connMarkEquals(stamp), ruleset.State{States: ruleset.StateEstablished}, ruleset.Verdict{Kind: ruleset.Accept})}
-	// Matching on the output interface excludes traffic that the node forwards for other software. It also leaves a
-	// connection to an external host unmarked until its first reply, because multi-uplink routers classify unmarked
-	// connections in the postrouting hook.
+	// Mark only packets that go to a pod or into the mesh. That excludes traffic that the node forwards for other
+	// software. It also leaves a connection to an external host unmarked until its first reply, which matters on
+	// multi-uplink routers: their postrouting rules choose an uplink only for unmarked connections.
 	toPodOrMesh := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"}
 	chains[1].Rules = []ruleset.Rule{newRule(toPodOrMesh, ruleset.ConnMark{Mask: ^uint32(m)}, ruleset.SetConnMark{Value: egressAccepted})}
-	// The rules that protect Kith's node-to-node ports drop only the original direction, so a reply must not stamp a
-	// connection to such a port.
+	// Never put a connection to one of Kith's node-to-node ports on the fast path. The rules that protect those ports
+	// drop only requests, so an accepted reply would otherwise let later requests bypass them.
 	notMeshPort := notInSet(ruleset.SetMeshPorts, ruleset.ConnProtocol, ruleset.ServerPort)
 	for _, f := range []struct {
 		set            string
@@ -95,9 +98,10 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 	return chains
 }
 
-// recheckChains repeat the egress checks for a packet that is about to enter a local pod. Without them, it could pass
-// the egress checks from before a commit and the ingress checks from after it, although both states deny it. They are
-// needed only around a commit, which is when the fast path is suspended.
+// recheckChains returns the chains that repeat the egress checks for a packet that is about to enter a local pod.
+// Without them, a packet could pass the egress checks from before a commit and the ingress checks from after it,
+// although each ruleset alone denies it. The chains have rules only while the fast path is suspended, which it is
+// around every commit.
 func recheckChains(g Generation) []ruleset.Chain {
 	const afterIngress = 2
 	toPod := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith-*"}
@@ -122,8 +126,8 @@ func (m Mask) Put(r ruleset.Ruleset, g Generation) {
 	}
 }
 
-// Current returns the generation of a ruleset. It returns Suspended if the rules are for another mask, or were
-// modified.
+// Current returns the generation that the fast path chains in r were built for. It returns Suspended if the chains were
+// built for another mask, or were modified.
 func (m Mask) Current(r ruleset.Ruleset) Generation {
 	first := r.Chains[ruleset.ChainFastPath]
 	if first == nil || len(first.Rules) == 0 || len(first.Rules[0].Exprs) == 0 {
@@ -139,8 +143,8 @@ func (m Mask) Current(r ruleset.Ruleset) Generation {
 	return g
 }
 
-// Invalidates reports whether t may change a verdict, and so invalidates all stamps. Only changes to confirmed path
-// MTUs are exempt, because they filter ICMP errors addressed to the node itself.
+// Invalidates reports whether t may change a verdict, so that connections on the fast path must be evaluated again.
+// Only changes to confirmed path MTUs cannot, because those rules filter only ICMP errors addressed to the node itself.
 func Invalidates(t ruleset.Transaction) bool {
 	names := slices.Concat(t.DeleteChains, t.DeleteSets)
 	for _, s := range t.AddSets {
