@@ -20,7 +20,9 @@ func Original(name string) string {
 	return name
 }
 
-// copyPlan holds the transactions of an update through copies, in the order in which they are written.
+// copyPlan holds the transactions of an update that builds temporary copies of the affected chains and sets, and sends
+// packets through the copies while it changes the originals. The transactions are listed in the order in which they are
+// written.
 type copyPlan struct {
 	prepare         ruleset.Transaction // creates the copies, and new objects that need no copy
 	toCopies        ruleset.Transaction // points the base chains at the copies
@@ -32,12 +34,12 @@ type copyPlan struct {
 	copySuffix string
 }
 
-// planThroughCopies plans tx so that the only change a packet can see is that of the base chains' rules. All retired
-// objects must have been released first.
+// planThroughCopies plans tx as a copyPlan, in which the only change that a packet can observe is the switch of the
+// base chains' rules. The caller must first have deleted all retired objects, with Release.
 func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
 	c := copyPlan{copySuffix: p.unusedSuffix()}
-	// Suspending the fast path changes no verdict. Doing it first avoids copying the policy chains, which all refer to
-	// a stamp chain.
+	// Suspend the fast path first, which changes no verdict. Every policy chain refers indirectly to a fast path chain,
+	// so changing those chains later would require copying all policy chains.
 	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspendsFastPath)
 	c.toCopies.DeleteChains, c.updateOriginals.DeleteChains = partition(tx.DeleteChains, p.table.isBaseChain)
 	changed := p.changedObjects(tx)
@@ -55,14 +57,14 @@ func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
 			c.copyChain(p.table.Chains[name])
 		}
 	}
-	// The base chains are pointed back in a separate commit, because the new elements of an interval set become visible
-	// later than new rules.
+	// Point the base chains back at the originals in a separate commit, because the kernel makes new elements of an
+	// interval set visible later than new rules of the same commit.
 	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.updateOriginals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
 	return slices.DeleteFunc(steps, func(s Step) bool { return s.Empty() && !s.Drain })
 }
 
-// abandonedCopies separates from tx the deletion of unused copies that a failed update left behind. They are deleted
-// first, or each retry of an update that keeps failing would leave more.
+// splitAbandonedCopies splits tx into the deletion of unused copies that a failed update left behind, and the rest. The
+// abandoned copies must be deleted first, or each retry of a failing update would add more of them.
 func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
 	used := reachable(p.table.Ruleset)
 	isAbandoned := func(kind objectKind) func(string) bool {
@@ -73,7 +75,7 @@ func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest rules
 	return abandoned, tx
 }
 
-// suspendsFastPath reports whether c empties a chain that writes or accepts fast path stamps.
+// suspendsFastPath reports whether c empties one of the fast path's chains that set or match the conntrack mark.
 func (p *Planner) suspendsFastPath(c ruleset.Chain) bool {
 	return len(c.Rules) == 0 && isFastPathChain(c.Name) && !p.table.isBaseChain(c.Name)
 }
@@ -101,8 +103,8 @@ func (p *Planner) changedObjects(tx ruleset.Transaction) []objectID {
 	return changed
 }
 
-// distribute assigns each change of tx to a step of the plan. New objects that refer to nothing changed are created
-// first, and the copies use them.
+// assignChangesToSteps assigns each change of tx to a step of the plan. New objects that refer to no changed object
+// need no copy: they are created in the first step, and the copies refer to them directly.
 func (c *copyPlan) distribute(tx ruleset.Transaction, table tableMirror) {
 	stepOf := func(o objectID) *ruleset.Transaction {
 		switch {
@@ -166,7 +168,8 @@ func (c *copyPlan) copyChain(chain *ruleset.Chain) {
 	c.deleteCopies.DeleteChains = append(c.deleteCopies.DeleteChains, redirected.Name)
 }
 
-// unusedSuffix returns a suffix that no name in the table has. An interrupted update may have left its copies in use.
+// unusedCopySuffix returns a copy suffix that no name in the table ends with. The first suffix may be taken, because an
+// interrupted update can leave its copies in use.
 func (p *Planner) unusedSuffix() string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(p.table.Chains)), maps.Keys(p.table.Sets))
 	for n := 0; ; n++ {

@@ -7,29 +7,31 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// identityChanges holds the element changes of a transaction in identity maps and identity sets that exist before and
-// after it.
+// identityChanges holds a transaction's element changes in the maps from IP to identity number, and in the sets of
+// identity numbers. Maps and sets that the transaction creates or deletes are not included.
 type identityChanges struct {
 	// elements added to and deleted from the maps from IP to identity number
 	mapAdds, mapDeletes []ruleset.ElementChange
 	setAdds, setDeletes []ruleset.ElementChange // identity numbers added to and deleted from the sets of policy chains
 }
 
-// splitIdentities assigns the changes of identity maps and identity sets to phases, so that a packet can observe
-// changes in the maps or in the sets, but not in both.
+// splitIdentities assigns the changes of identity maps and identity sets to the prepare, activate and retire phases. A
+// packet in flight may then observe a change in the maps or a change in the sets, but never both, which could mix two
+// rulesets.
 func (s *updateSplitter) splitIdentities(c identityChanges) {
 	s.activate.AddElements = append(s.activate.AddElements, c.setAdds...)
 	if s.onlyUnusedNumbersChange(c) {
-		// Only identities were created or deleted. A number keeps its meaning while a packet can hold it, so the map
-		// lookup decides the verdict.
+		// Identities were only created or deleted. No number changes its meaning while a packet may still carry it, so
+		// the identity map lookup alone decides whether a packet gets the old or the new verdict.
 		s.retire.DeleteElements = append(s.retire.DeleteElements, c.setDeletes...)
 		s.splitMapChanges(c, c.changedNumbers())
 	} else {
-		// A policy was edited, and the set lookup decides the verdict.
+		// A policy was edited, so the set lookup decides whether a packet gets the old or the new verdict.
 		s.activate.DeleteElements = append(s.activate.DeleteElements, c.setDeletes...)
 		for _, e := range slices.Concat(c.setAdds, c.setDeletes) {
 			s.visible.recordEdit(objectID{setKind, e.Set})
-			// A ClusterNetworkPolicy chain may look up a set more than once.
+			// A ClusterNetworkPolicy chain may look up a set more than once, and so see both versions. Only the sets of
+			// NetworkPolicy chains can be edited in place.
 			tier, _, ok := ruleset.DeciderOf(e.Set)
 			s.needsCopies = s.needsCopies || !ok || tier != policy.NetworkPolicy
 		}
@@ -57,7 +59,7 @@ func (s *updateSplitter) onlyUnusedNumbersChange(c identityChanges) bool {
 	for _, e := range c.mapDeletes {
 		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
 	}
-	// Unknown is never in an identity map, but any pod IP without an entry gets it.
+	// Treat the number Unknown as always in use: it is never in an identity map, but every unmapped pod IP gets it.
 	inUse := func(e ruleset.ElementChange, delta map[uint32]int) bool {
 		return identityNumberOf(e.Key) == ruleset.Unknown || s.table.ipCounts[identityNumberOf(e.Key)]+delta[identityNumberOf(e.Key)] > 0
 	}
@@ -65,15 +67,17 @@ func (s *updateSplitter) onlyUnusedNumbersChange(c identityChanges) bool {
 		!slices.ContainsFunc(c.setDeletes, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
 }
 
-// splitMapChanges assigns the changes of identity maps to phases. The compiler maps only the IPs that a rule matches,
-// so a new policy adds IPs, and a deleted one removes them. Such an IP is added before the policy and removed after it,
-// which changes no verdict. IPs whose identity number is in touched always change in the activate phase.
+// splitMapChanges assigns the changes of identity maps to phases. The compiler maps only the IPs that some rule
+// matches, so creating a policy adds IPs, and deleting a policy removes IPs. An IP is added before its policy and
+// removed after its policy, which changes no verdict. IPs whose identity number is in touched always change in the
+// activate phase.
 func (s *updateSplitter) splitMapChanges(c identityChanges, touched map[uint32]bool) {
 	changes := map[elementID]int{}
 	for _, e := range slices.Concat(c.mapAdds, c.mapDeletes) {
 		changes[elementIDOf(e)]++
 	}
-	// invisible reports whether no rule can distinguish the IP of e from one without an identity.
+	// invisible reports whether adding or removing the map element e changes no verdict, because no rule matches its
+	// identity number or the number Unknown.
 	invisible := func(e ruleset.ElementChange, number uint32, delta map[uint32]int) bool {
 		matched := func(n uint32) bool { return s.table.matchCounts[n]+delta[n] > 0 }
 		return changes[elementIDOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.Unknown)
@@ -130,8 +134,9 @@ func (s *updateSplitter) matchCountDelta(c identityChanges) map[uint32]int {
 	return delta
 }
 
-// checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to
-// a number that is retired from a set, or by matching the number of an IP that is retired from a map.
+// requireDrainIfRetiredElementsApply sets needsDrain if the transaction would make a retired element (one that awaits
+// deletion) affect verdicts again. That happens if it maps an IP to a number that is retired from a set, or adds a set
+// element for the number of an IP that is retired from a map.
 func (s *updateSplitter) checkRetiredNumbers() {
 	if len(s.retired.elements) == 0 {
 		return

@@ -28,8 +28,8 @@ func newTableMirror(r ruleset.Ruleset) tableMirror {
 	return m
 }
 
-// apply makes the changes of tx. It skips those that the kernel would refuse, because the caller then discards the
-// mirror.
+// apply applies tx to the mirror. It silently skips changes that the kernel would reject: in that case the real write
+// fails, and the caller discards the mirror anyway.
 func (m tableMirror) apply(tx ruleset.Transaction) {
 	for _, spec := range tx.AddSets {
 		if m.Sets[spec.Name] == nil {

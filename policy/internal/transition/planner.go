@@ -9,7 +9,8 @@ import (
 
 // Step is one transaction of a plan. It may be split over several commits if it is too large for one.
 type Step struct {
-	// Drain requires all packets that are in a netfilter hook to leave it before the transaction is written.
+	// Drain makes the caller wait, before it writes the transaction, until all packets that are currently in a
+	// netfilter hook have left it.
 	Drain bool
 	ruleset.Transaction
 }
@@ -25,7 +26,7 @@ type Planner struct {
 	retired       retiredObjects
 
 	epoch     Epoch                    // sequence number of the latest update
-	undrained map[Epoch]visibleChanges // updates that a packet still in flight may have started before
+	undrained map[Epoch]visibleChanges // updates that a packet still in flight may overlap with, by epoch
 }
 
 // New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one
@@ -59,8 +60,8 @@ func (p *Planner) Pending() (Epoch, bool) {
 	return p.epoch, len(p.undrained) > 0 || !p.retired.empty()
 }
 
-// Release records that no packet from before the given update is in flight. It returns the transaction that deletes
-// what that update and earlier ones retired.
+// Release records that all packets from before the update with the given epoch have left the netfilter hooks. It
+// returns the transaction that deletes the objects which that update and earlier updates stopped using.
 func (p *Planner) Release(drained Epoch) ruleset.Transaction {
 	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ visibleChanges) bool { return epoch <= drained })
 	tx := p.retired.takeUpTo(drained)
@@ -74,8 +75,8 @@ func (p *Planner) planInPlace(u phasedUpdate) []Step {
 	}
 	p.retired.revive(u.revived)
 	p.retired.add(u.retire, p.epoch)
-	// A packet that is delayed across both commits can see a chain's new rules, so it must not carry an identity that
-	// it looked up before the first commit.
+	// Drain between the two commits if the first adds identity mappings and the second changes rules. Otherwise a slow
+	// packet could look up its identity before the first commit, and evaluate it against the rules after the second.
 	drain := u.preparesIdentities && u.visible.editsRules()
 	return p.recordSteps(Step{Transaction: u.prepare}, Step{drain, u.activate})
 }
@@ -108,8 +109,8 @@ func (p *Planner) planCreation(tx ruleset.Transaction) []Step {
 	return append(steps, p.planThroughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
 }
 
-// closedSkeleton returns the part of r that is reachable without the elements of maps. Only sets of address ranges keep
-// their elements, so no pod's interface is open.
+// blockingSkeleton returns a minimal version of r that blocks all pod traffic. Only the sets of address ranges keep
+// their elements, so no pod's interface is unblocked, and chains and sets that become unreachable are left out.
 func closedSkeleton(r ruleset.Ruleset) ruleset.Ruleset {
 	part := ruleset.Ruleset{Sets: maps.Clone(r.Sets), Chains: maps.Clone(r.Chains)}
 	for name, set := range r.Sets {

@@ -59,7 +59,8 @@ func eachReference(r ruleset.Ruleset, visit func(from, to objectID)) {
 	}
 }
 
-// redirectRules returns a copy of the rules in which each reference has the name that redirectedName returns.
+// redirectRules returns a copy of the rules in which each reference to a chain or set is replaced by the name that
+// nameOf returns for it.
 func redirectRules(rules []ruleset.Rule, nameOf func(objectID) string) []ruleset.Rule {
 	rules = slices.Clone(rules)
 	for i := range rules {
@@ -73,14 +74,14 @@ func redirectRules(rules []ruleset.Rule, nameOf func(objectID) string) []ruleset
 	return rules
 }
 
-// dependents returns the given objects and all objects of r that refer to one of them, directly or indirectly.
+// withDependents returns the given objects and all objects of r that refer to one of them, directly or indirectly.
 func dependents(r ruleset.Ruleset, of []objectID) map[objectID]bool {
 	users := map[objectID][]objectID{}
 	eachReference(r, func(from, to objectID) { users[to] = append(users[to], from) })
 	return transitiveClosure(of, users)
 }
 
-// reachable returns the objects of r that a packet can reach from a base chain.
+// reachableObjects returns the objects of r that a packet can reach from a base chain.
 func reachable(r ruleset.Ruleset) map[objectID]bool {
 	var bases []objectID
 	for name, chain := range r.Chains {

@@ -16,8 +16,8 @@ type elementID struct {
 
 func elementIDOf(e ruleset.ElementChange) elementID { return elementID{e.Set, e.Key} }
 
-// retiredObjects holds the objects that the ruleset no longer contains but that packets in flight may still use. Each
-// maps to the epoch of the update that removed it.
+// retiredObjects holds the objects that the ruleset no longer contains, but that stay in the kernel because packets in
+// flight may still use them. Each object maps to the sequence number (Epoch) of the update that removed it.
 type retiredObjects struct {
 	chains, sets map[string]Epoch
 	elements     map[elementID]Epoch
@@ -80,7 +80,8 @@ func takeRetiredUpTo[K comparable](objects map[K]Epoch, upTo Epoch) []K {
 	return due
 }
 
-// compareElements groups elements by set, so that each set needs few netlink messages.
+// compareElements orders elements by set and then by key. Keeping a set's elements together lets them share netlink
+// messages.
 func compareElements(a, b ruleset.ElementChange) int {
 	return cmp.Or(cmp.Compare(a.Set, b.Set), a.Key.Compare(b.Key))
 }

@@ -10,9 +10,11 @@ import (
 type setRole uint8
 
 const (
-	// roleOther is for sets that a packet may read together with others. They change only through copies.
+	// roleOther is for sets that a packet may read in combination with other changing sets, so that an in-place edit
+	// could mix two rulesets. They are updated only by switching to temporary copies.
 	roleOther setRole = iota
-	// roleIndependent is for sets whose old and new elements are both safe with any policy state.
+	// roleIndependent is for sets that can always be edited in place, because both their old and their new elements are
+	// safe with any version of the policies.
 	roleIndependent
 	// roleDispatch is for sets that select a local pod's entry chain by the pod's IP.
 	roleDispatch
