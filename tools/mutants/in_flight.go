@@ -29,7 +29,7 @@ func inFlightPacketMutants() []mutant {
 			"s.retire.DeleteElements = append(s.retire.DeleteElements, e)", "s.activate.DeleteElements = append(s.activate.DeleteElements, e)", "FirstAndLastPolicy"),
 		update("entry chains and identities change in one commit", exposure, "return !c.entryChainsChanged || !c.identitiesChanged", "return true", "NamespaceDenied"),
 		update("an identity change overtakes a packet in an old chain", exposure, "if !c.identitiesChanged && len(", "if len(", "LabelsAfterPolicyStillMatched"),
-		update("a retired IP keeps its identity for a new rule", identities, "\ts.checkRetiredNumbers()\n", "", "RelabelWhileUnmatched"),
+		update("a retired IP keeps its identity for a new rule", identities, "s.requireDrainIfRetiredElementsApply()", "", "RelabelWhileUnmatched"),
 		update("an oversized update is split in place", split, "|| !p.fitsOneCommit(s.activate)", "", "RelabelAllowed"),
 		update("the originals change without a drain", copies, "{true, c.updateOriginals}", "{false, c.updateOriginals}", "NamespaceDenied"),
 		update("the copies are deleted without a drain", copies, "{true, c.deleteCopies}", "{false, c.deleteCopies}", "NamespaceAllowed"),

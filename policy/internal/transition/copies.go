@@ -24,11 +24,11 @@ func Original(name string) string {
 // packets through the copies while it changes the originals. The transactions are listed in the order in which they are
 // written.
 type copyPlan struct {
-	prepare         ruleset.Transaction // creates the copies, and new objects that need no copy
-	toCopies        ruleset.Transaction // points the base chains at the copies
-	updateOriginals ruleset.Transaction
-	toOriginals     ruleset.Transaction // points the base chains back at the originals
-	deleteCopies    ruleset.Transaction
+	prepare           ruleset.Transaction // creates the copies, and new objects that need no copy
+	switchToCopies    ruleset.Transaction // points the base chains at the copies
+	updateOriginals   ruleset.Transaction
+	switchToOriginals ruleset.Transaction // points the base chains back at the originals
+	deleteCopies      ruleset.Transaction
 
 	affected   map[objectID]bool // objects that change or refer to a changed object
 	copySuffix string
@@ -37,16 +37,16 @@ type copyPlan struct {
 // planThroughCopies plans tx as a copyPlan, in which the only change that a packet can observe is the switch of the
 // base chains' rules. The caller must first have deleted all retired objects, with Release.
 func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
-	c := copyPlan{copySuffix: p.unusedSuffix()}
+	c := copyPlan{copySuffix: p.unusedCopySuffix()}
 	// Suspend the fast path first, which changes no verdict. Every policy chain refers indirectly to a fast path chain,
 	// so changing those chains later would require copying all policy chains.
 	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspendsFastPath)
-	c.toCopies.DeleteChains, c.updateOriginals.DeleteChains = partition(tx.DeleteChains, p.table.isBaseChain)
+	c.switchToCopies.DeleteChains, c.updateOriginals.DeleteChains = partition(tx.DeleteChains, p.table.isBaseChain)
 	changed := p.changedObjects(tx)
 	p.table.apply(c.prepare)
 	p.table.apply(tx)
-	c.affected = dependents(p.table.Ruleset, changed)
-	c.distribute(tx, p.table)
+	c.affected = withDependents(p.table.Ruleset, changed)
+	c.assignChangesToSteps(tx, p.table)
 	for _, name := range slices.Sorted(maps.Keys(p.table.Sets)) {
 		if c.affected[objectID{setKind, name}] {
 			c.copySet(p.table.Sets[name])
@@ -59,14 +59,14 @@ func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
 	}
 	// Point the base chains back at the originals in a separate commit, because the kernel makes new elements of an
 	// interval set visible later than new rules of the same commit.
-	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.updateOriginals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
+	steps := []Step{{Transaction: c.prepare}, {Transaction: c.switchToCopies}, {true, c.updateOriginals}, {Transaction: c.switchToOriginals}, {true, c.deleteCopies}}
 	return slices.DeleteFunc(steps, func(s Step) bool { return s.Empty() && !s.Drain })
 }
 
 // splitAbandonedCopies splits tx into the deletion of unused copies that a failed update left behind, and the rest. The
 // abandoned copies must be deleted first, or each retry of a failing update would add more of them.
-func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
-	used := reachable(p.table.Ruleset)
+func (p *Planner) splitAbandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
+	used := reachableObjects(p.table.Ruleset)
 	isAbandoned := func(kind objectKind) func(string) bool {
 		return func(name string) bool { return Original(name) != name && !used[objectID{kind, name}] }
 	}
@@ -105,11 +105,11 @@ func (p *Planner) changedObjects(tx ruleset.Transaction) []objectID {
 
 // assignChangesToSteps assigns each change of tx to a step of the plan. New objects that refer to no changed object
 // need no copy: they are created in the first step, and the copies refer to them directly.
-func (c *copyPlan) distribute(tx ruleset.Transaction, table tableMirror) {
+func (c *copyPlan) assignChangesToSteps(tx ruleset.Transaction, table tableMirror) {
 	stepOf := func(o objectID) *ruleset.Transaction {
 		switch {
 		case o.kind == chainKind && table.isBaseChain(o.name):
-			return &c.toCopies
+			return &c.switchToCopies
 		case c.affected[o]:
 			return &c.updateOriginals
 		}
@@ -158,8 +158,8 @@ func (c *copyPlan) copySet(set *ruleset.Set) {
 func (c *copyPlan) copyChain(chain *ruleset.Chain) {
 	redirected := ruleset.Chain{ChainSpec: chain.ChainSpec, Rules: redirectRules(chain.Rules, c.redirectedName)}
 	if chain.Hook != nil {
-		c.toCopies.SetRules = append(c.toCopies.SetRules, redirected)
-		c.toOriginals.SetRules = append(c.toOriginals.SetRules, *chain)
+		c.switchToCopies.SetRules = append(c.switchToCopies.SetRules, redirected)
+		c.switchToOriginals.SetRules = append(c.switchToOriginals.SetRules, *chain)
 		return
 	}
 	redirected.Name += c.copySuffix
@@ -170,7 +170,7 @@ func (c *copyPlan) copyChain(chain *ruleset.Chain) {
 
 // unusedCopySuffix returns a copy suffix that no name in the table ends with. The first suffix may be taken, because an
 // interrupted update can leave its copies in use.
-func (p *Planner) unusedSuffix() string {
+func (p *Planner) unusedCopySuffix() string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(p.table.Chains)), maps.Keys(p.table.Sets))
 	for n := 0; ; n++ {
 		suffix := copyMarker + strconv.Itoa(n)

@@ -37,7 +37,7 @@ func (s *updateSplitter) splitIdentities(c identityChanges) {
 		}
 		s.splitMapChanges(c, nil)
 	}
-	s.checkRetiredNumbers()
+	s.requireDrainIfRetiredElementsApply()
 }
 
 // changedNumbers returns the identity numbers that are added to or removed from sets.
@@ -120,14 +120,14 @@ func (s *updateSplitter) matchCountDelta(c identityChanges) map[uint32]int {
 		unused = append(unused, name)
 	}
 	for _, name := range unused {
-		if set := s.table.Sets[name]; set != nil && matchesIdentities(set.SetSpec) {
+		if set := s.table.Sets[name]; set != nil && isIdentitySet(set.SetSpec) {
 			for key := range set.Elements {
 				delta[identityNumberOf(key)]--
 			}
 		}
 	}
 	for _, e := range s.tx.AddElements {
-		if matchesIdentities(s.newSets[e.Set]) {
+		if isIdentitySet(s.newSets[e.Set]) {
 			delta[identityNumberOf(e.Key)]++
 		}
 	}
@@ -137,7 +137,7 @@ func (s *updateSplitter) matchCountDelta(c identityChanges) map[uint32]int {
 // requireDrainIfRetiredElementsApply sets needsDrain if the transaction would make a retired element (one that awaits
 // deletion) affect verdicts again. That happens if it maps an IP to a number that is retired from a set, or adds a set
 // element for the number of an IP that is retired from a map.
-func (s *updateSplitter) checkRetiredNumbers() {
+func (s *updateSplitter) requireDrainIfRetiredElementsApply() {
 	if len(s.retired.elements) == 0 {
 		return
 	}
@@ -151,16 +151,16 @@ func (s *updateSplitter) checkRetiredNumbers() {
 			spec = set.SetSpec
 		}
 		switch {
-		case mapsIdentities(spec):
+		case isIdentityMap(spec):
 			nowMapped[e.Value.Priority] = true
-		case matchesIdentities(spec):
+		case isIdentitySet(spec):
 			nowMatched[identityNumberOf(e.Key)] = true
 		}
 	}
 	for id := range s.retired.elements {
 		switch set := s.table.Sets[id.set]; {
 		case revived[id]:
-		case mapsIdentities(set.SetSpec):
+		case isIdentityMap(set.SetSpec):
 			s.needsDrain = s.needsDrain || nowMatched[set.Elements[id.key].Priority] || nowMatched[ruleset.Unknown]
 		default:
 			s.needsDrain = s.needsDrain || nowMapped[identityNumberOf(id.key)]

@@ -89,9 +89,9 @@ func (m tableMirror) removeElement(set *ruleset.Set, key ruleset.Key) {
 func (m tableMirror) adjustRefCount(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value, delta int) {
 	counts, number := m.ipCounts, value.Priority
 	switch {
-	case matchesIdentities(set):
+	case isIdentitySet(set):
 		counts, number = m.matchCounts, identityNumberOf(key)
-	case !mapsIdentities(set):
+	case !isIdentityMap(set):
 		return
 	}
 	if counts[number] += delta; counts[number] == 0 {
@@ -104,11 +104,11 @@ func (m tableMirror) isBaseChain(name string) bool {
 	return m.Chains[name] != nil && m.Chains[name].Hook != nil
 }
 
-// mapsIdentities reports whether a set maps IPs to identity numbers.
-func mapsIdentities(set ruleset.SetSpec) bool { return set.Data == ruleset.TypeClassID }
+// isIdentityMap reports whether a set maps IPs to identity numbers.
+func isIdentityMap(set ruleset.SetSpec) bool { return set.Data == ruleset.TypeClassID }
 
-// matchesIdentities reports whether the keys of a set start with an identity number.
-func matchesIdentities(set ruleset.SetSpec) bool {
+// isIdentitySet reports whether the keys of a set start with an identity number.
+func isIdentitySet(set ruleset.SetSpec) bool {
 	return len(set.Key) > 0 && set.Key[0] == ruleset.TypeClassID
 }
 

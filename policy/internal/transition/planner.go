@@ -25,14 +25,14 @@ type Planner struct {
 	table         tableMirror // the kernel's table, including retired objects
 	retired       retiredObjects
 
-	epoch     Epoch                    // sequence number of the latest update
-	undrained map[Epoch]visibleChanges // updates that a packet still in flight may overlap with, by epoch
+	epoch            Epoch                    // sequence number of the latest update
+	undrainedUpdates map[Epoch]visibleChanges // updates that a packet still in flight may overlap with, by epoch
 }
 
 // New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one
 // commit.
 func New(have ruleset.Ruleset, fits func(ruleset.Transaction) bool) *Planner {
-	return &Planner{fitsOneCommit: fits, table: newTableMirror(have), retired: newRetiredObjects(), undrained: map[Epoch]visibleChanges{}}
+	return &Planner{fitsOneCommit: fits, table: newTableMirror(have), retired: newRetiredObjects(), undrainedUpdates: map[Epoch]visibleChanges{}}
 }
 
 // Plan returns the steps that apply tx. The new ruleset is in effect after the last one.
@@ -48,7 +48,7 @@ func (p *Planner) Plan(tx ruleset.Transaction) []Step {
 	}
 	p.epoch++
 	if u.needsCopies {
-		abandoned, rest := p.abandonedCopies(tx)
+		abandoned, rest := p.splitAbandonedCopies(tx)
 		return slices.Concat(steps, p.recordSteps(Step{Drain: !abandoned.Empty(), Transaction: abandoned}), p.planThroughCopies(rest))
 	}
 	return append(steps, p.planInPlace(u)...)
@@ -57,13 +57,13 @@ func (p *Planner) Plan(tx ruleset.Transaction) []Step {
 // Pending reports whether earlier updates left work that must wait for packets in flight. If so, the caller waits for
 // them to drain, and then calls Release with the returned epoch.
 func (p *Planner) Pending() (Epoch, bool) {
-	return p.epoch, len(p.undrained) > 0 || !p.retired.empty()
+	return p.epoch, len(p.undrainedUpdates) > 0 || !p.retired.empty()
 }
 
 // Release records that all packets from before the update with the given epoch have left the netfilter hooks. It
 // returns the transaction that deletes the objects which that update and earlier updates stopped using.
 func (p *Planner) Release(drained Epoch) ruleset.Transaction {
-	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ visibleChanges) bool { return epoch <= drained })
+	maps.DeleteFunc(p.undrainedUpdates, func(epoch Epoch, _ visibleChanges) bool { return epoch <= drained })
 	tx := p.retired.takeUpTo(drained)
 	p.table.apply(tx)
 	return tx
@@ -71,7 +71,7 @@ func (p *Planner) Release(drained Epoch) ruleset.Transaction {
 
 func (p *Planner) planInPlace(u phasedUpdate) []Step {
 	if !u.visible.empty() {
-		p.undrained[p.epoch] = u.visible
+		p.undrainedUpdates[p.epoch] = u.visible
 	}
 	p.retired.revive(u.revived)
 	p.retired.add(u.retire, p.epoch)
@@ -103,7 +103,7 @@ func (p *Planner) planCreation(tx ruleset.Transaction) []Step {
 	}
 	want := newTableMirror(ruleset.Ruleset{})
 	want.apply(tx)
-	closed := ruleset.Diff(ruleset.Ruleset{}, closedSkeleton(want.Ruleset))
+	closed := ruleset.Diff(ruleset.Ruleset{}, blockingSkeleton(want.Ruleset))
 	closed.Replace = tx.Replace
 	steps := p.recordSteps(Step{Transaction: closed})
 	return append(steps, p.planThroughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
@@ -111,14 +111,14 @@ func (p *Planner) planCreation(tx ruleset.Transaction) []Step {
 
 // blockingSkeleton returns a minimal version of r that blocks all pod traffic. Only the sets of address ranges keep
 // their elements, so no pod's interface is unblocked, and chains and sets that become unreachable are left out.
-func closedSkeleton(r ruleset.Ruleset) ruleset.Ruleset {
+func blockingSkeleton(r ruleset.Ruleset) ruleset.Ruleset {
 	part := ruleset.Ruleset{Sets: maps.Clone(r.Sets), Chains: maps.Clone(r.Chains)}
 	for name, set := range r.Sets {
 		if !set.Interval || len(set.Key) > 1 {
 			part.Sets[name] = &ruleset.Set{SetSpec: set.SetSpec}
 		}
 	}
-	used := reachable(part)
+	used := reachableObjects(part)
 	maps.DeleteFunc(part.Sets, func(name string, _ *ruleset.Set) bool { return !used[objectID{setKind, name}] })
 	maps.DeleteFunc(part.Chains, func(name string, _ *ruleset.Chain) bool { return !used[objectID{chainKind, name}] })
 	return part

@@ -75,14 +75,14 @@ func redirectRules(rules []ruleset.Rule, nameOf func(objectID) string) []ruleset
 }
 
 // withDependents returns the given objects and all objects of r that refer to one of them, directly or indirectly.
-func dependents(r ruleset.Ruleset, of []objectID) map[objectID]bool {
+func withDependents(r ruleset.Ruleset, roots []objectID) map[objectID]bool {
 	users := map[objectID][]objectID{}
 	eachReference(r, func(from, to objectID) { users[to] = append(users[to], from) })
-	return transitiveClosure(of, users)
+	return transitiveClosure(roots, users)
 }
 
 // reachableObjects returns the objects of r that a packet can reach from a base chain.
-func reachable(r ruleset.Ruleset) map[objectID]bool {
+func reachableObjects(r ruleset.Ruleset) map[objectID]bool {
 	var bases []objectID
 	for name, chain := range r.Chains {
 		if chain.Hook != nil {

@@ -39,9 +39,9 @@ func roleOf(set ruleset.SetSpec) setRole {
 	switch {
 	case isPathMTUObject(set.Name):
 		return roleIndependent
-	case mapsIdentities(set):
+	case isIdentityMap(set):
 		return roleIdentityMap
-	case matchesIdentities(set):
+	case isIdentitySet(set):
 		return roleIdentitySet
 	}
 	return roleOther

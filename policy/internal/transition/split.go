@@ -32,7 +32,7 @@ func (p *Planner) splitIntoPhases(tx ruleset.Transaction) phasedUpdate {
 	s.splitSets()
 	s.splitIdentities(s.splitElements())
 	var earlier visibleChanges
-	for _, e := range p.undrained {
+	for _, e := range p.undrainedUpdates {
 		earlier = earlier.union(e)
 	}
 	s.needsDrain = s.needsDrain || !s.visible.mayFollow(earlier)
