@@ -22,8 +22,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestChainedPluginSurvivesAgentStart checks that the agent keeps a plugin that another installer appended to the
-// conflist. The test uses the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
+// TestChainedPluginIsKeptWhenAgentRewritesConflist checks that the agent keeps a plugin that another installer appended
+// to the conflist. The test uses the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
 func TestChainedPluginSurvivesAgentStart(t *testing.T) {
 	if !reexecInNamespaces(t) {
 		return

@@ -29,7 +29,8 @@ import (
 const (
 	callLogEnv      = "KITH_TEST_CALLS"
 	failingCallsEnv = "KITH_TEST_FAIL"
-	// hangSocketEnv names a socket to which a fake delegate's ADD connects, and on which it then blocks.
+	// hangSocketEnv is the environment variable with the path of a Unix socket. If it is set, a fake delegate's ADD
+	// connects to the socket and blocks reading from it.
 	hangSocketEnv = "KITH_TEST_HANG"
 )
 
@@ -126,8 +127,8 @@ func startFakeAgent(t *testing.T, socket string) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// newDelegateFixture returns a runtime and the agent's real conflist, with a fake agent and fake delegates. calls
-// returns and clears the call log.
+// newDelegateFixture returns a CNI runtime and the agent's real conflist, backed by a fake agent and fake delegates.
+// The returned function calls reads and clears the log of the fakes' calls.
 func newDelegateFixture(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkConfigList, calls func() string) {
 	t.Helper()
 	file, bin, socket := filepath.Join(t.TempDir(), "calls"), newPluginDir(t), filepath.Join(t.TempDir(), "agent.sock")
@@ -251,7 +252,7 @@ func TestDelegateFailureReleasesAttachment(t *testing.T) {
 }
 
 // TestDelegateIsKilledWithPlugin checks that a delegate dies when the runtime times out and kills kith-cni. The runtime
-// then sends DEL, and nothing would undo what the delegate did afterward.
+// then sends DEL, so rules that a surviving delegate added later would leak.
 func TestDelegateIsKilledWithPlugin(t *testing.T) {
 	runtime, list, _ := newDelegateFixture(t)
 	socket := filepath.Join(t.TempDir(), "hang.sock")

@@ -13,8 +13,8 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 )
 
-// delegateExec runs delegate plugins so that they die with this process. A runtime that times out kills only this
-// process and then sends DEL, after which a delegate must not change anything.
+// delegateExec runs delegate plugins so that they are killed when this process dies. A runtime that times out kills
+// only this process and then sends DEL, so rules that a surviving delegate added later would leak.
 type delegateExec struct {
 	invoke.RawExec
 	version.PluginDecoder

@@ -19,8 +19,8 @@ import (
 )
 
 func main() {
-	// Pdeathsig kills a child when the thread that started it exits, so stay on a thread that lives as long as the
-	// process.
+	// Delegates are started with Pdeathsig, which kills them when the starting thread exits. Lock the main thread,
+	// which lives as long as the process.
 	runtime.LockOSThread()
 	skel.PluginMainFuncs(skel.CNIFuncs{
 		Add:    cmdAdd,
@@ -95,8 +95,8 @@ func cmdGC(args *skel.CmdArgs) error {
 	return agentClient(conf).GC(context.Background(), newCall(cni.CommandGC, args))
 }
 
-// cmdStatus asks the agent only if the node's network has not worked since boot. containerd 2 turns a STATUS failure
-// into a NotReady Node, which evicts pods whose network works without the agent.
+// cmdStatus reports success without asking the agent if the node's network has been set up since boot. containerd 2
+// turns a STATUS failure into a NotReady Node, so an agent outage would otherwise evict pods whose network still works.
 func cmdStatus(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {

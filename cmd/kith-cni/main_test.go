@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/cni/pending"
 )
 
-// TestMain runs the test binary as kith-cni or a fake delegate when a runtime executes it, and as an agent when a
-// kernel test does.
+// TestMain lets the test binary act as other programs. If CNI_COMMAND is set, it runs as kith-cni or as a fake
+// delegate, depending on its file name. If agentDirEnv is set, it runs as a fake agent.
 func TestMain(m *testing.M) {
 	if os.Getenv("CNI_COMMAND") != "" {
 		if name := filepath.Base(os.Args[0]); name == cni.Portmap || name == cni.Bandwidth {
@@ -93,8 +93,8 @@ func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 		{"DEL", func() error { return runtime.DelNetworkList(ctx, list, runtimeConf("abc", "")) }, 0},
 	}
 	for _, step := range steps {
-		// The machine may be loaded, so take the fastest of several runs, and discount the current cost of starting the
-		// plugin.
+		// The machine may be loaded, so take the fastest of several runs, and subtract an allowance for the plugin's
+		// process startup time.
 		quickest := time.Hour
 		for range 4 {
 			idle := pluginStartupTime(t)

@@ -17,15 +17,15 @@ import (
 	"github.com/kithnet/kith/cni/client"
 )
 
-// netnsDir is the only directory of network namespaces that the agent's container shares with the node. The plugin
-// passes any other namespace as a bind mount there. Unlike a file descriptor, a mount survives an agent restart and
-// works with older agents.
+// netnsDir is the only directory of network namespaces that the agent's container shares with the node. If a pod's
+// namespace is elsewhere, the plugin bind-mounts it into this directory. A mount is used instead of passing a file
+// descriptor, because a mount survives an agent restart and works with older agents.
 const netnsDir = "/run/netns"
 
 // addAttachment sends ADD to the agent, with a network namespace path that the agent can open.
 func addAttachment(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Result, error) {
-	// cri-dockerd passes /proc/PID/ns/net. In the agent's PID namespace that may be another process, so it is never
-	// sent.
+	// Never send a path like /proc/PID/ns/net, as cri-dockerd passes: in the agent's PID namespace, that PID may be
+	// another process. Bind-mount the namespace instead.
 	if !strings.HasPrefix(c.Netns, "/proc/") {
 		result, err := agent.Add(ctx, c)
 		if err == nil || cni.ToError(err).Code != types.ErrInvalidNetNS || ns.IsNSorErr(c.Netns) != nil {
@@ -76,8 +76,8 @@ func unmountNetns(c cni.Call) error {
 	if err := unix.Unmount(netnsMountPoint(c), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount %s: %w", netnsMountPoint(c), err)
 	}
-	// A later `ip netns add` mounts over the directory and can leave the file busy. That must not block the pod's
-	// deletion.
+	// Ignore EBUSY, which must not block the pod's deletion. It occurs if `ip netns add` has mounted over the
+	// directory, which hides the bind mount from the unmount above.
 	if err := os.Remove(netnsMountPoint(c)); err != nil && !errors.Is(err, unix.EBUSY) {
 		return err
 	}

@@ -44,7 +44,7 @@ func TestAddBindMountsNamespacesHiddenFromAgent(t *testing.T) {
 		if err := n.runtime.CheckNetworkList(t.Context(), n.confList, pod); err != nil {
 			t.Errorf("CHECK in %s: %v", path, err)
 		}
-		pod.NetNS = "" // cri-dockerd has no path once the sandbox has exited
+		pod.NetNS = "" // cri-dockerd passes no namespace path once the sandbox has exited
 		if err := n.runtime.DelNetworkList(t.Context(), n.confList, pod); err != nil {
 			t.Errorf("DEL in %s: %v", path, err)
 		}

@@ -40,8 +40,8 @@ func (n *testNode) mountSmallDisks(t *testing.T, dirs ...string) (fill, free fun
 	}
 }
 
-// TestDelAndGCSucceedOnAFullDisk checks that deletions are not lost while the IPAM directory is full. The sandboxes
-// outlive the agent's restarts, so only the agent's own records show that the attachments were deleted.
+// TestDelAndGCSucceedOnAFullDisk checks that deletions are not lost while the IPAM directory is full. The test keeps
+// the pods' network namespaces alive, so that the restarted agent can learn of the deletions only from its own records.
 func TestDelAndGCSucceedOnAFullDisk(t *testing.T) {
 	if !reexecInNamespaces(t) {
 		return
@@ -110,7 +110,7 @@ func TestPodKeepsItsNetworkWhenItsMACAddressChanges(t *testing.T) {
 	awaitPodReachesNode(t, conf.NetNS, "the tuning plugin")
 	for _, script := range []string{
 		"ip link set eth0 address 02:00:00:00:00:02",
-		// the kernel flushes the neighbors even if the address is the same
+		// Set the same address again, which also flushes the pod's neighbor entries.
 		"ip link set eth0 address 02:00:00:00:00:02",
 		"ip link set eth0 down; ip link set eth0 address 02:00:00:00:00:03; ip link set eth0 up",
 		"ip neigh flush dev eth0 nud all",

@@ -125,8 +125,9 @@ func (n *testNode) addPod(t *testing.T, id, netns string) *libcni.RuntimeConf {
 	return conf
 }
 
-// leftovers waits for the agent to finish pending DELs, and then describes all remaining attachment state: IPAM
-// records, gate files, pending DELs, links, routes and neighbors. It restarts the agent.
+// leakedState waits for the agent to finish pending DELs, and then describes all remaining attachment state: IPAM
+// records, the fake policy gate's files, pending DELs, links, routes and neighbors. It returns "" if there is none. As
+// a side effect, it restarts the agent.
 func (n *testNode) leftovers(t *testing.T) string {
 	t.Helper()
 	for end := time.Now().Add(40 * time.Second); n.pendingDels() > 0 && time.Now().Before(end); {
@@ -160,7 +161,7 @@ func (n *testNode) leftovers(t *testing.T) string {
 	return strings.Join(left, "")
 }
 
-// pendingDels counts the DELs that are queued for the agent.
+// pendingDelCount counts the DELs that are queued for the agent.
 func (n *testNode) pendingDels() int {
 	entries, _ := os.ReadDir(filepath.Join(n.dir, "run", cni.PendingDir))
 	return len(entries)

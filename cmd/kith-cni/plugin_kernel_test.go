@@ -105,8 +105,8 @@ func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
 		elapsed = append(elapsed, time.Since(start)-4*idle)
 	}
 	slices.Sort(elapsed)
-	// The machine may be loaded, so only some ADDs must be fast, after discounting the current cost of starting the
-	// plugin.
+	// The machine may be loaded, so require only the four fastest ADDs to meet the limit, after subtracting an
+	// allowance for the plugin's process startup time.
 	if quick := elapsed[3]; quick > 100*time.Millisecond {
 		t.Errorf("ADD took %v, want at most 100ms", quick)
 	}

@@ -64,7 +64,8 @@ func TestConflistWorksWithOldAndNewRuntimes(t *testing.T) {
 	}
 }
 
-// checkUpgradedRuntime exercises a current runtime on a node with an attachment, bbb, that an older runtime created.
+// checkUpgradedRuntime runs all CNI operations with the current libcni, on a node where an older runtime attached the
+// container "bbb" in attachedNetns. It adds a new pod in freeNetns.
 func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns string) {
 	t.Helper()
 	before := runtimeConf("bbb", attachedNetns)

@@ -16,9 +16,9 @@ const (
 	policyTable = "kith"
 )
 
-// servedSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both the
-// mesh and the policy table are configured. Unlike a marker file, kernel state cannot outlive a reboot, and agents of
-// older releases leave it too.
+// networkSetUpSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both
+// the mesh and the policy table are configured. It inspects kernel state instead of a marker file, because kernel state
+// is reset by a reboot, and is also present if the agent is of an older release.
 func servedSinceBoot() bool {
 	interfaces, err := net.Interfaces()
 	if err != nil {

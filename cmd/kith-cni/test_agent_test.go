@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/cni/veth"
 )
 
-// fileGate is a fake policy gate: a directory with one file per open attachment. For a pod named "slow", it blocks
-// until the context is canceled.
+// fileGate is a fake cni.Gate, the component that blocks a pod's traffic until its policies are applied. It is a
+// directory with one file per unblocked attachment. For a pod named "slow", it waits until the context is canceled.
 type fileGate string
 
 func (g fileGate) path(a cni.Attachment) string { return filepath.Join(string(g), a.HostInterface) }
@@ -48,7 +48,7 @@ func (g fileGate) Check(_ context.Context, a cni.Attachment) error {
 	return err
 }
 
-// noopConnections is a fake that leaves conntrack entries untouched.
+// noopConntrackCleaner is a fake cni.Connections that leaves conntrack entries untouched.
 type noopConnections struct{}
 
 func (noopConnections) End(context.Context, []netip.Addr) error { return nil }
