@@ -24,7 +24,7 @@ func must(t *testing.T, err error) {
 
 // TestChainedPluginIsKeptWhenAgentRewritesConflist checks that the agent keeps a plugin that another installer appended
 // to the conflist. The test uses the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
-func TestChainedPluginSurvivesAgentStart(t *testing.T) {
+func TestChainedPluginIsKeptWhenAgentRewritesConflist(t *testing.T) {
 	if !reexecInNamespaces(t) {
 		return
 	}
@@ -55,13 +55,13 @@ func TestReservedHostPortIsRefused(t *testing.T) {
 		return
 	}
 	n := newTestNode(t, "1.1.0")
-	pod := runtimeConf("aaa", kithtest.Sandbox(t))
+	pod := newRuntimeConf("aaa", kithtest.Sandbox(t))
 	pod.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 51820, "containerPort": 80, "protocol": "udp"}}}
 	_, err := n.runtime.AddNetworkList(t.Context(), agentConfList(t, filepath.Join(n.dir, "run", "agent.sock")), pod)
 	if err == nil || !strings.Contains(err.Error(), "hostPort 51820/UDP") || !strings.Contains(err.Error(), "wireguard.port") {
 		t.Errorf("ADD: %v", err)
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 // podWithHostPort returns the runtime configuration of a pod that maps host port 8080 to its port 80.
 func podWithHostPort(id, netns string) *libcni.RuntimeConf {
-	conf := runtimeConf(id, netns)
+	conf := newRuntimeConf(id, netns)
 	conf.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}}}
 	return conf
 }
@@ -42,7 +42,7 @@ func TestOnlyHostPortsNeedNftOrIptables(t *testing.T) {
 	}
 	n, _ := newNodeWithDelegates(t)
 	tools, none := os.Getenv("PATH"), t.TempDir()
-	plain, ports, existing := runtimeConf("plain", kithtest.Sandbox(t)), podWithHostPort("ports", kithtest.Sandbox(t)), podWithHostPort("made", kithtest.Sandbox(t))
+	plain, ports, existing := newRuntimeConf("plain", kithtest.Sandbox(t)), podWithHostPort("ports", kithtest.Sandbox(t)), podWithHostPort("made", kithtest.Sandbox(t))
 	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, existing); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestOnlyHostPortsNeedNftOrIptables(t *testing.T) {
 		t.Errorf("DEL of a pod with a host port, without nft or iptables: got %v, want an error about host ports", err)
 	}
 	t.Setenv("PATH", tools)
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 	if err := n.runtime.DelNetworkList(t.Context(), n.confList, existing); err != nil {
@@ -113,7 +113,7 @@ func TestPodsAddedByOldConflistCanBeDeleted(t *testing.T) {
 			t.Errorf("the host port's rules remain after DEL:\n%s", rules)
 		}
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }
@@ -145,7 +145,7 @@ func TestChainedPluginRunsAfterKithCNI(t *testing.T) {
 	if err := n.runtime.DelNetworkList(t.Context(), list, conf); err != nil {
 		t.Errorf("DEL: %v", err)
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }

@@ -163,7 +163,7 @@ func newDelegateFixture(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.N
 
 // podWithPortAndBandwidth returns the runtime configuration of a pod with a host port and a bandwidth limit.
 func podWithPortAndBandwidth(id string) *libcni.RuntimeConf {
-	conf := runtimeConf(id, "/run/netns/unused")
+	conf := newRuntimeConf(id, "/run/netns/unused")
 	conf.CapabilityArgs = map[string]any{
 		"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}},
 		"bandwidth":    map[string]any{"ingressRate": 1000000, "ingressBurst": 1000000},
@@ -176,7 +176,7 @@ func podWithPortAndBandwidth(id string) *libcni.RuntimeConf {
 // chain.
 func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
 	runtime, list, calls := newDelegateFixture(t)
-	none := runtimeConf("none", "/run/netns/unused")
+	none := newRuntimeConf("none", "/run/netns/unused")
 	none.CapabilityArgs = map[string]any{"portMappings": []any{}, "bandwidth": map[string]any{"ingressRate": 0}}
 	ports := podWithPortAndBandwidth("ports")
 	delete(ports.CapabilityArgs, "bandwidth")
@@ -184,7 +184,7 @@ func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
 		conf *libcni.RuntimeConf
 		want string
 	}{
-		{runtimeConf("plain", "/run/netns/unused"), "agent ADD; agent CHECK; agent DEL"},
+		{newRuntimeConf("plain", "/run/netns/unused"), "agent ADD; agent CHECK; agent DEL"},
 		{none, "agent ADD; agent CHECK; agent DEL"},
 		{ports, "agent ADD; kith-portmap ADD after 2 with 1; agent CHECK; kith-portmap CHECK after 3 with 1; " +
 			"kith-portmap DEL after 3 with 1; agent DEL"},

@@ -102,7 +102,7 @@ func cmdStatus(args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
-	if servedSinceBoot() {
+	if networkSetUpSinceBoot() {
 		return nil
 	}
 	return agentClient(conf).Status(context.Background(), newCall(cni.CommandStatus, args))

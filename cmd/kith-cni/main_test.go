@@ -61,7 +61,7 @@ func newConfList(t *testing.T, version, socket string) *libcni.NetworkConfigList
 	return list
 }
 
-func runtimeConf(id, netns string) *libcni.RuntimeConf {
+func newRuntimeConf(id, netns string) *libcni.RuntimeConf {
 	return &libcni.RuntimeConf{ContainerID: id, NetNS: netns, IfName: "eth0", Args: [][2]string{
 		{"IgnoreUnknown", "1"}, {"K8S_POD_NAMESPACE", "ns"}, {"K8S_POD_NAME", id}, {"K8S_POD_UID", "uid-" + id},
 	}}
@@ -82,7 +82,7 @@ func cniErrorCode(t *testing.T, err error) uint {
 func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	runtime := libcni.NewCNIConfigWithCacheDir([]string{newPluginDir(t)}, t.TempDir(), nil)
-	ctx, list, conf := context.Background(), newConfList(t, "1.1.0", socket), runtimeConf("abc", "/run/netns/unused")
+	ctx, list, conf := context.Background(), newConfList(t, "1.1.0", socket), newRuntimeConf("abc", "/run/netns/unused")
 	steps := []struct {
 		name string
 		do   func() error
@@ -90,7 +90,7 @@ func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 	}{
 		{"ADD", func() error { _, err := runtime.AddNetworkList(ctx, list, conf); return err }, types.ErrTryAgainLater},
 		{"STATUS", func() error { return runtime.GetStatusNetworkList(ctx, list) }, types.ErrPluginNotAvailable},
-		{"DEL", func() error { return runtime.DelNetworkList(ctx, list, runtimeConf("abc", "")) }, 0},
+		{"DEL", func() error { return runtime.DelNetworkList(ctx, list, newRuntimeConf("abc", "")) }, 0},
 	}
 	for _, step := range steps {
 		// The machine may be loaded, so take the fastest of several runs, and subtract an allowance for the plugin's

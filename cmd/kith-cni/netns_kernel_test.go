@@ -49,7 +49,7 @@ func TestAddBindMountsNamespacesHiddenFromAgent(t *testing.T) {
 			t.Errorf("DEL in %s: %v", path, err)
 		}
 	}
-	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, runtimeConf("bbb", "/proc/0/ns/net")); cniErrorCode(t, err) != types.ErrInvalidNetNS {
+	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, newRuntimeConf("bbb", "/proc/0/ns/net")); cniErrorCode(t, err) != types.ErrInvalidNetNS {
 		t.Errorf("ADD for a process that does not exist: %v", err)
 	}
 	if left, err := os.ReadDir(netnsDir); err != nil || len(left) > 0 {

@@ -60,7 +60,7 @@ func TestDelAndGCSucceedOnAFullDisk(t *testing.T) {
 	n.stopAgent(t, syscall.SIGKILL)
 	free()
 	n.startAgent(t)
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Errorf("got leftovers, want none:\n%s", left)
 	}
 }
@@ -80,7 +80,7 @@ func TestDelSucceedsWithoutAnAgentOnAFullRunDirectory(t *testing.T) {
 	runCommand(t, "ip", "netns", "delete", "pod")
 	kithtest.Eventually(t, "the veth is deleted with the sandbox", func() bool { return !strings.Contains(runCommand(t, "ip", "link"), "kith-") })
 	n.startAgent(t)
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Errorf("got leftovers, want none:\n%s", left)
 	}
 }
@@ -103,7 +103,7 @@ func TestPodKeepsItsNetworkWhenItsMACAddressChanges(t *testing.T) {
 	list, err := libcni.NetworkConfFromBytes([]byte(`{"cniVersion":"1.0.0","name":"kith","plugins":[` +
 		string(n.confList.Plugins[0].Bytes) + `,{"type":"tuning","mac":"02:00:00:00:00:01","dataDir":"` + t.TempDir() + `"}]}`))
 	must(t, err)
-	conf := runtimeConf("aaa", kithtest.Sandbox(t))
+	conf := newRuntimeConf("aaa", kithtest.Sandbox(t))
 	_, err = n.runtime.AddNetworkList(t.Context(), list, conf)
 	must(t, err)
 	must(t, n.runtime.CheckNetworkList(t.Context(), list, conf))

@@ -118,7 +118,7 @@ func (n *testNode) stopAgent(t *testing.T, signal os.Signal) {
 
 func (n *testNode) addPod(t *testing.T, id, netns string) *libcni.RuntimeConf {
 	t.Helper()
-	conf := runtimeConf(id, netns)
+	conf := newRuntimeConf(id, netns)
 	if _, err := n.runtime.AddNetworkList(context.Background(), n.confList, conf); err != nil {
 		t.Fatalf("ADD %s: %v", id, err)
 	}
@@ -128,9 +128,9 @@ func (n *testNode) addPod(t *testing.T, id, netns string) *libcni.RuntimeConf {
 // leakedState waits for the agent to finish pending DELs, and then describes all remaining attachment state: IPAM
 // records, the fake policy gate's files, pending DELs, links, routes and neighbors. It returns "" if there is none. As
 // a side effect, it restarts the agent.
-func (n *testNode) leftovers(t *testing.T) string {
+func (n *testNode) leakedState(t *testing.T) string {
 	t.Helper()
-	for end := time.Now().Add(40 * time.Second); n.pendingDels() > 0 && time.Now().Before(end); {
+	for end := time.Now().Add(40 * time.Second); n.pendingDelCount() > 0 && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
 	n.stopAgent(t, syscall.SIGTERM)
@@ -162,7 +162,7 @@ func (n *testNode) leftovers(t *testing.T) string {
 }
 
 // pendingDelCount counts the DELs that are queued for the agent.
-func (n *testNode) pendingDels() int {
+func (n *testNode) pendingDelCount() int {
 	entries, _ := os.ReadDir(filepath.Join(n.dir, "run", cni.PendingDir))
 	return len(entries)
 }

@@ -59,7 +59,7 @@ func TestAddCheckDelWorkAcrossAgentRestart(t *testing.T) {
 			}
 		}
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }
@@ -87,7 +87,7 @@ func TestGCRemovesOnlyStaleAttachments(t *testing.T) {
 	if err := n.runtime.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{}); err != nil {
 		t.Fatal(err)
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }
@@ -114,7 +114,7 @@ func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
 	if err := n.runtime.GetStatusNetworkList(t.Context(), n.confList); err != nil {
 		t.Errorf("STATUS of a full node, which keeps its pods: %v", err)
 	}
-	_, err := n.runtime.AddNetworkList(t.Context(), n.confList, runtimeConf("more", kithtest.Sandbox(t)))
+	_, err := n.runtime.AddNetworkList(t.Context(), n.confList, newRuntimeConf("more", kithtest.Sandbox(t)))
 	if cniErrorCode(t, err) != types.ErrTryAgainLater || !strings.Contains(err.Error(), "10.1.0.0/28 (13 of 13 in use)") {
 		t.Errorf("ADD: %v", err)
 	}
@@ -130,14 +130,14 @@ func TestDelIsDeferredWhileAgentIsDown(t *testing.T) {
 	if err := n.runtime.DelNetworkList(t.Context(), n.confList, conf); err != nil {
 		t.Error(err)
 	}
-	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, runtimeConf("bbb", kithtest.Sandbox(t))); cniErrorCode(t, err) != types.ErrTryAgainLater {
+	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, newRuntimeConf("bbb", kithtest.Sandbox(t))); cniErrorCode(t, err) != types.ErrTryAgainLater {
 		t.Errorf("ADD: %v", err)
 	}
 	if got := cniErrorCode(t, n.runtime.GetStatusNetworkList(t.Context(), n.confList)); got != 0 {
 		t.Errorf("STATUS of a node that has served: code %d", got)
 	}
 	n.startAgent(t)
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }
@@ -149,15 +149,15 @@ func TestAddIsRolledBackOnTimeout(t *testing.T) {
 	n := newTestNode(t, "1.1.0")
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if _, err := n.runtime.AddNetworkList(ctx, n.confList, runtimeConf("slow", kithtest.Sandbox(t))); err == nil {
+	if _, err := n.runtime.AddNetworkList(ctx, n.confList, newRuntimeConf("slow", kithtest.Sandbox(t))); err == nil {
 		t.Error("ADD succeeded")
 	}
 	time.Sleep(200 * time.Millisecond)
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 	start := time.Now()
-	_, err := n.runtime.AddNetworkList(t.Context(), n.confList, runtimeConf("slow", kithtest.Sandbox(t)))
+	_, err := n.runtime.AddNetworkList(t.Context(), n.confList, newRuntimeConf("slow", kithtest.Sandbox(t)))
 	if elapsed := time.Since(start); cniErrorCode(t, err) != types.ErrTryAgainLater || elapsed < 4*time.Second {
 		t.Errorf("ADD without policy after %v: %v", elapsed, err)
 	}
@@ -175,7 +175,7 @@ func TestNothingLeaksWhenTheAgentIsKilled(t *testing.T) {
 		netns := kithtest.Sandbox(t)
 		pods.Go(func() {
 			for i := range 25 {
-				conf := runtimeConf(fmt.Sprintf("w%d-%d", worker, i), netns)
+				conf := newRuntimeConf(fmt.Sprintf("w%d-%d", worker, i), netns)
 				_, _ = n.runtime.AddNetworkList(context.Background(), n.confList, conf)
 				for n.runtime.DelNetworkList(context.Background(), n.confList, conf) != nil {
 					time.Sleep(5 * time.Millisecond)
@@ -192,7 +192,7 @@ func TestNothingLeaksWhenTheAgentIsKilled(t *testing.T) {
 		select {
 		case <-done:
 			t.Logf("%d kills", kills)
-			if left := n.leftovers(t); left != "" {
+			if left := n.leakedState(t); left != "" {
 				t.Error(left)
 			}
 			return
@@ -228,7 +228,7 @@ func TestHostPortReachesPod(t *testing.T) {
 	}
 	n, _ := newNodeWithDelegates(t)
 	netns := kithtest.Sandbox(t)
-	conf := runtimeConf("aaa", netns)
+	conf := newRuntimeConf("aaa", netns)
 	conf.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}}}
 	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, conf); err != nil {
 		t.Fatal(err)
@@ -260,7 +260,7 @@ func TestHostPortReachesPod(t *testing.T) {
 	if err := n.runtime.DelNetworkList(t.Context(), n.confList, conf); err != nil {
 		t.Errorf("DEL: %v", err)
 	}
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }

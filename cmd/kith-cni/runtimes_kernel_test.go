@@ -59,7 +59,7 @@ func TestConflistWorksWithOldAndNewRuntimes(t *testing.T) {
 	runOldRuntime("DEL", "aaa", "list 1.0.0\n")
 	runOldRuntime("DEL", "aaa", "list 1.0.0\n")
 	n.checkUpgradedRuntime(t, netns["bbb"], netns["aaa"])
-	if left := n.leftovers(t); left != "" {
+	if left := n.leakedState(t); left != "" {
 		t.Error(left)
 	}
 }
@@ -68,12 +68,12 @@ func TestConflistWorksWithOldAndNewRuntimes(t *testing.T) {
 // container "bbb" in attachedNetns. It adds a new pod in freeNetns.
 func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns string) {
 	t.Helper()
-	before := runtimeConf("bbb", attachedNetns)
-	if err := n.runtime.CheckNetworkList(t.Context(), n.confList, before); err != nil {
+	oldPod := newRuntimeConf("bbb", attachedNetns)
+	if err := n.runtime.CheckNetworkList(t.Context(), n.confList, oldPod); err != nil {
 		t.Errorf("CHECK of an attachment from libcni 1.1.2: %v", err)
 	}
-	now := runtimeConf("ccc", freeNetns)
-	result, err := n.runtime.AddNetworkList(t.Context(), n.confList, now)
+	newPod := newRuntimeConf("ccc", freeNetns)
+	result, err := n.runtime.AddNetworkList(t.Context(), n.confList, newPod)
 	if err != nil || result.Version() != "1.1.0" {
 		t.Fatalf("ADD: %v %v", result, err)
 	}
@@ -84,7 +84,7 @@ func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns s
 	if err := n.runtime.GetStatusNetworkList(t.Context(), n.confList); err != nil {
 		t.Errorf("STATUS: %v", err)
 	}
-	for _, conf := range []*libcni.RuntimeConf{before, now} {
+	for _, conf := range []*libcni.RuntimeConf{oldPod, newPod} {
 		if err := n.runtime.CheckNetworkList(t.Context(), n.confList, conf); err != nil {
 			t.Errorf("CHECK %s: %v", conf.ContainerID, err)
 		}

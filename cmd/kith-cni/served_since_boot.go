@@ -12,14 +12,14 @@ import (
 
 // The names of the first WireGuard device and of the nftables table, which are the same in every release.
 const (
-	meshDevice  = "kith0"
-	policyTable = "kith"
+	meshDeviceName  = "kith0"
+	policyTableName = "kith"
 )
 
 // networkSetUpSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both
 // the mesh and the policy table are configured. It inspects kernel state instead of a marker file, because kernel state
 // is reset by a reboot, and is also present if the agent is of an older release.
-func servedSinceBoot() bool {
+func networkSetUpSinceBoot() bool {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return false
@@ -31,7 +31,7 @@ func servedSinceBoot() bool {
 }
 
 func hasMeshAddress(i net.Interface) bool {
-	if i.Name != meshDevice {
+	if i.Name != meshDeviceName {
 		return false
 	}
 	addresses, err := i.Addrs()
@@ -42,6 +42,6 @@ func hasMeshAddress(i net.Interface) bool {
 }
 
 func hasPolicyTable() bool {
-	_, err := new(nftables.Conn).ListTableOfFamily(policyTable, nftables.TableFamilyINet)
+	_, err := new(nftables.Conn).ListTableOfFamily(policyTableName, nftables.TableFamilyINet)
 	return err == nil
 }

@@ -49,9 +49,9 @@ func (g fileGate) Check(_ context.Context, a cni.Attachment) error {
 }
 
 // noopConntrackCleaner is a fake cni.Connections that leaves conntrack entries untouched.
-type noopConnections struct{}
+type noopConntrackCleaner struct{}
 
-func (noopConnections) End(context.Context, []netip.Addr) error { return nil }
+func (noopConntrackCleaner) End(context.Context, []netip.Addr) error { return nil }
 
 // runTestAgent runs an agent without policy enforcement or a mesh, until SIGTERM.
 func runTestAgent(dir string) {
@@ -86,7 +86,7 @@ func serveTestAgent(dir string) error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	pods := &repair.PodRepairer{Log: log, Links: links, Records: store, SetMAC: func(a cni.Attachment) error { return store.SetPodMAC(a.Key, a.PodMAC) }}
 	deps := cni.Deps{
-		Addresses: store, Records: store, Links: links, Gate: fileGate(gate), Connections: noopConnections{},
+		Addresses: store, Records: store, Links: links, Gate: fileGate(gate), Connections: noopConntrackCleaner{},
 		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
 		Ready:         func(context.Context) error { return nil },
 		MTU:           func() int { return 1420 },
