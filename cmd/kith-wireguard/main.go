@@ -19,8 +19,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard/userspace"
 )
 
-// maxHeapBytes is the soft memory limit of the Go runtime. wireguard-go never releases its buffers, so the limit makes
-// the garbage collector reclaim them.
+// maxHeapBytes is the soft memory limit of the Go runtime. wireguard-go keeps its packet buffers in pools, and the
+// limit makes the garbage collector run often enough to reclaim them.
 const maxHeapBytes = 256 << 20
 
 func main() {

@@ -18,8 +18,8 @@ const (
 	stopTimeout     = 3 * time.Second
 )
 
-// supervise keeps a worker process running until ctx is canceled. The kubelet would also restart an exited container,
-// but it waits 10 seconds the second time, and up to 5 minutes later on.
+// supervise keeps a worker process running until ctx is canceled. Leaving restarts to the kubelet would interrupt the
+// tunnels for longer, because its backoff grows from 10 seconds to 5 minutes.
 func supervise(ctx context.Context, newWorker func(context.Context) *exec.Cmd, log *slog.Logger) {
 	// The worker must not outlive the supervisor. Pdeathsig is tied to the thread that started the worker, so stay on
 	// that thread.
@@ -48,7 +48,8 @@ func supervise(ctx context.Context, newWorker func(context.Context) *exec.Cmd, l
 	}
 }
 
-// selfAsWorker returns a function that builds the command to run this program as the worker (-carry).
+// workerCommandFactory returns a function that builds the command to run this program as the worker, by adding the flag
+// -carry.
 func selfAsWorker() (func(context.Context) *exec.Cmd, error) {
 	self, err := os.Executable()
 	return func(ctx context.Context) *exec.Cmd {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestSuperviseRestartsKilledWorker checks that the worker is restarted each time it is killed, and that it exits with
+// TestSupervisorRestartsKilledWorker checks that the worker is restarted each time it is killed, and that it exits with
 // its supervisor.
 func TestSuperviseRestartsKilledWorker(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pids")
