@@ -71,7 +71,7 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 		<-ctx.Done()
 		return nil
 	}
-	newWorker, err := selfAsWorker()
+	newWorker, err := workerCommandFactory()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}

@@ -50,7 +50,7 @@ func supervise(ctx context.Context, newWorker func(context.Context) *exec.Cmd, l
 
 // workerCommandFactory returns a function that builds the command to run this program as the worker, by adding the flag
 // -carry.
-func selfAsWorker() (func(context.Context) *exec.Cmd, error) {
+func workerCommandFactory() (func(context.Context) *exec.Cmd, error) {
 	self, err := os.Executable()
 	return func(ctx context.Context) *exec.Cmd {
 		return exec.CommandContext(ctx, self, append(os.Args[1:], "-carry")...)

@@ -15,7 +15,7 @@ import (
 
 // TestSupervisorRestartsKilledWorker checks that the worker is restarted each time it is killed, and that it exits with
 // its supervisor.
-func TestSuperviseRestartsKilledWorker(t *testing.T) {
+func TestSupervisorRestartsKilledWorker(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pids")
 	newWorker := func(ctx context.Context) *exec.Cmd {
 		return exec.CommandContext(ctx, "sh", "-c", `echo $$ >> "$0"; exec sleep 300`, file)
