@@ -1,5 +1,5 @@
-// Package atomicfile replaces files atomically and durably. A reader, and the file system after a crash, has either the
-// complete old content or the complete new content.
+// Package atomicfile replaces files atomically and durably. A concurrent reader sees either the complete old content or
+// the complete new content, and the same is true after a crash.
 package atomicfile
 
 import (

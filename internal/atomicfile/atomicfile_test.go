@@ -84,7 +84,7 @@ func TestFailedWriteNamesTargetAndLeavesNoTempFile(t *testing.T) {
 func TestSweepDeletesOnlyTempFiles(t *testing.T) {
 	dir := t.TempDir()
 	err := os.Mkdir(filepath.Join(dir, "dir.tmp-1"), 0o700)
-	// Releases up to c242c0ec did not hide their temporary files.
+	// Include a name without a leading dot, as releases up to c242c0ec gave their temporary files.
 	for _, name := range []string{"keys", ".keys.tmp-2", "keys.tmp-3"} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
