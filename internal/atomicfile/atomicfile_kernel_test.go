@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestWriteOnFullDiskKeepsOldFileAndFreesItsSpace(t *testing.T) {
+func TestWriteOnFullDiskKeepsOldFileAndRemovesTempFile(t *testing.T) {
 	const diskSize = 1 << 20
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {

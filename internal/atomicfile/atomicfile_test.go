@@ -66,7 +66,7 @@ func TestReaderSeesOnlyCompleteFilesDuringConcurrentWrites(t *testing.T) {
 	expectEntries(t, filepath.Dir(path), "file")
 }
 
-func TestFailedWriteNamesTargetAndLeavesNoTempFile(t *testing.T) {
+func TestFailedWriteReportsTargetPathAndLeavesNoTempFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "directory"), 0o700); err != nil {
 		t.Fatal(err)
