@@ -3,7 +3,8 @@
 // Input: multicast groups and a filter. Output: a signal that the caller should read the kernel's state again.
 //
 // Invariants:
-//   - A notification that was lost or cannot be parsed counts as relevant.
+//   - A notification that was lost or cannot be parsed also triggers the signal, because it might have matched the
+//     filter.
 //   - A Watcher belongs to the network namespace it was opened in.
 //
 // Out of scope: reading or changing that state.
@@ -46,8 +47,8 @@ func Open(groups ...uint) (*Watcher, error) {
 	return &Watcher{socket: os.NewFile(uintptr(fd), "rtnetlink"), changed: make(chan struct{}, 1)}, nil
 }
 
-// IncludePeerNamespaces also subscribes to every network namespace that has an ID in this one, which includes those
-// that contain the peer of a veth. It needs CAP_NET_BROADCAST.
+// IncludePeerNamespaces extends the subscription to every network namespace that has an ID (nsid) in the Watcher's
+// namespace, such as the namespaces of veth peers. It needs CAP_NET_BROADCAST.
 func (w *Watcher) IncludePeerNamespaces() error {
 	raw, err := w.socket.SyscallConn()
 	if err != nil {
@@ -80,7 +81,8 @@ func (w *Watcher) Close() error {
 	return nil
 }
 
-// Run reads notifications until ctx ends, which closes the socket. A Message is valid only during the call to relevant.
+// Run reads notifications, and signals Changed for each one that the filter relevant accepts. When ctx ends, it closes
+// the socket and returns. A Message is valid only during the call to relevant.
 func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 	stop := context.AfterFunc(ctx, func() { w.socket.Close() })
 	defer stop()

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AllLinks is the Index of an RTM_NEWNETCONF notification about the sysctls under conf/all.
+// AllLinks is what Message.Index returns for an RTM_NEWNETCONF notification about the sysctls under conf/all.
 const AllLinks = -1
 
 // Constants from linux/netconf.h, which package unix lacks.
