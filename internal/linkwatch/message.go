@@ -13,8 +13,8 @@ const AllLinks = -1
 
 // Constants from linux/netconf.h, which package unix lacks.
 const (
-	sizeofNetconfMsg = 4
-	netconfIfindex   = 1
+	sizeofNetconfMsg   = 4
+	attrNetconfIfindex = 1
 )
 
 // Message is one rtnetlink notification. Its methods return zero values for fields that it does not contain.
@@ -56,7 +56,7 @@ func (m Message) Index() int {
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		value = m.Attribute(unix.RTA_OIF)
 	case unix.RTM_NEWNETCONF:
-		value = m.Attribute(netconfIfindex)
+		value = m.Attribute(attrNetconfIfindex)
 	}
 	if len(value) < 4 {
 		return 0

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestMessageIndexHandlesEachTypeAndTruncation(t *testing.T) {
+func TestLinkIndexIsParsedPerMessageTypeAndZeroIfTruncated(t *testing.T) {
 	seven := binary.NativeEndian.AppendUint32(nil, 7)
 	withAttribute := func(header int, kind uint16, value []byte) []byte {
 		data, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: 99, Data: []byte{1}}, {Type: kind, Data: value}})
@@ -24,7 +24,7 @@ func TestMessageIndexHandlesEachTypeAndTruncation(t *testing.T) {
 	}{
 		unix.RTM_NEWADDR:    {append(make([]byte, 4), seven...), 7},
 		unix.RTM_DELROUTE:   {withAttribute(unix.SizeofRtMsg, unix.RTA_OIF, seven), 7},
-		unix.RTM_NEWNETCONF: {withAttribute(sizeofNetconfMsg, netconfIfindex, []byte{255, 255, 255, 255}), AllLinks},
+		unix.RTM_NEWNETCONF: {withAttribute(sizeofNetconfMsg, attrNetconfIfindex, []byte{255, 255, 255, 255}), AllLinks},
 	} {
 		m := Message{Header: syscall.NlMsghdr{Type: kind}, Data: c.data}
 		if got := m.Index(); got != c.want {
