@@ -80,7 +80,7 @@ func (a Attributes) Uint32(typ uint16) uint32 { return uint32(a.Uint64(typ)) }
 // DataValue returns the nftables constant (NFTA_DATA_VALUE) inside an attribute.
 func (a Attributes) DataValue(typ uint16) []byte { return a.Nested(typ).Bytes(unix.NFTA_DATA_VALUE) }
 
-// bigEndian decodes an integer of up to eight bytes.
+// decodeBigEndian decodes an unsigned integer of up to eight bytes.
 func bigEndian(b []byte) (n uint64) {
 	for _, digit := range b {
 		n = n<<8 | uint64(digit)

@@ -22,7 +22,7 @@ type Tuple struct {
 // Valid reports whether both addresses are known.
 func (t Tuple) Valid() bool { return t.Source.IsValid() && t.Destination.IsValid() }
 
-// Reverse returns the opposite direction, without NAT.
+// Reverse returns the tuple with its source and destination swapped. That is the reply tuple unless NAT applies.
 func (t Tuple) Reverse() Tuple { return Tuple{t.Protocol, t.Destination, t.Source} }
 
 // Entry is a conntrack entry. A field that the kernel did not send is zero.

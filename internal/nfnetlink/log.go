@@ -24,9 +24,10 @@ const (
 )
 
 const (
-	// batchTimeout is how long the kernel waits for a batch to fill, in hundredths of a second.
+	// batchTimeoutCentiseconds is how long the kernel waits for a batch of packets to fill.
 	batchTimeout = 10
-	// maxDatagramBytes fits the largest packet with its attributes.
+	// maxDatagramBytes is the size of the read buffer: 64 KiB for the largest IP packet, plus 4 KiB for its netlink
+	// attributes.
 	maxDatagramBytes = 1<<16 + 4<<10
 )
 
@@ -36,10 +37,10 @@ var ErrDrained = errors.New("nothing is left to read")
 // LogOptions configure a subscription to an NFLOG group.
 type LogOptions struct {
 	Group     uint16
-	Buffer    int    // the socket's receive buffer; net.core.rmem_max caps it in a user namespace
+	Buffer    int    // size of the socket's receive buffer in bytes; in a user namespace, net.core.rmem_max caps it
 	CopyBytes uint32 // how many bytes of each packet to copy
-	Batch     uint32 // how many packets the kernel collects, for at most 100 ms
-	Conntrack bool   // request each packet's entry, if the kernel has CONFIG_NETFILTER_NETLINK_GLUE_CT
+	Batch     uint32 // how many packets the kernel batches into one datagram; a partial batch is sent after 100 ms
+	Conntrack bool   // include each packet's conntrack entry, if the kernel has CONFIG_NETFILTER_NETLINK_GLUE_CT
 }
 
 // Log receives the packets of one NFLOG group. One goroutine may read at a time.
@@ -75,13 +76,15 @@ func OpenLog(o LogOptions) (*Log, error) {
 	return l, nil
 }
 
-// bind sends the whole configuration in one request, so that no packet is logged with only a part of it.
+// bind subscribes to the NFLOG group. It sends all settings in the same request, so that no packet is logged with
+// incomplete settings. If the kernel cannot attach conntrack entries, it subscribes without them.
 func (l *Log) bind(o LogOptions) error {
 	if !o.Conntrack {
 		return l.configure(o, flagSequence)
 	}
 	err := l.configure(o, flagSequence|flagConntrack)
-	if errors.Is(err, unix.EAGAIN) { // the kernel has just loaded the module
+	// EAGAIN means that the kernel has just loaded the conntrack netlink module, so retry
+	if errors.Is(err, unix.EAGAIN) {
 		err = l.configure(o, flagSequence|flagConntrack)
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) {
@@ -111,9 +114,9 @@ func (l *Log) configure(o LogOptions, flags byte) error {
 // Close ends the subscription.
 func (l *Log) Close() error { return l.conn.Close() }
 
-// Read returns the packets of the next datagram. It waits until the deadline, if that is not zero, or until ctx is
-// done. After that it still returns queued packets, and then ErrDrained. The error unix.ENOBUFS means that packets were
-// lost; reading can continue.
+// Read returns the packets of the next datagram. It blocks until a datagram arrives, the deadline passes (zero means no
+// deadline), or ctx is done. Even after the deadline or cancellation, it returns the packets that are already queued,
+// and ErrDrained once there are none. The error unix.ENOBUFS means that packets were lost; reading can continue.
 func (l *Log) Read(ctx context.Context, deadline time.Time) ([]Packet, error) {
 	var n int
 	var failed error

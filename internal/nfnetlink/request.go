@@ -13,8 +13,9 @@ type Message struct {
 	Attributes
 }
 
-// Request sends a message with a fixed header and the attributes that encode adds, and returns the responses, whose
-// fixed header must have the same size. Unless it is a dump, a request without a response returns unix.ENODATA.
+// Request sends a netlink message and returns the responses. The message consists of the subsystem's fixed header, and
+// the attributes that encode adds. The responses' fixed header is assumed to have the same size as header. If there is
+// no response, Request returns unix.ENODATA, except for a dump.
 func Request(conn *netlink.Conn, h netlink.Header, header []byte, encode func(*netlink.AttributeEncoder)) ([]Message, error) {
 	encoder := netlink.NewAttributeEncoder()
 	encode(encoder)

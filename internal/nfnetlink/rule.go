@@ -5,8 +5,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Rule is an nftables rule with all its expressions. The reader of google/nftables v0.3.0 silently omits those that it
-// does not know (exprsFromBytes in expr/expr.go), which changes the rule's meaning.
+// Rule is an nftables rule with all its expressions. It exists because google/nftables v0.3.0 silently omits unknown
+// expressions when it reads a rule (exprsFromBytes in expr/expr.go), which changes the rule's meaning.
 type Rule struct {
 	Chain       string
 	Handle      uint64
