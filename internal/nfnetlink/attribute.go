@@ -72,7 +72,7 @@ func (a Attributes) Nested(typ uint16) Attributes { return a.Bytes(typ) }
 func (a Attributes) Text(typ uint16) string { return unix.ByteSliceToString(a.Bytes(typ)) }
 
 // Uint64 returns an integer attribute of up to eight bytes. Unlike rtnetlink, netfilter uses big-endian byte order.
-func (a Attributes) Uint64(typ uint16) uint64 { return bigEndian(a.Bytes(typ)) }
+func (a Attributes) Uint64(typ uint16) uint64 { return decodeBigEndian(a.Bytes(typ)) }
 
 // Uint32 returns a big-endian integer attribute of up to four bytes.
 func (a Attributes) Uint32(typ uint16) uint32 { return uint32(a.Uint64(typ)) }
@@ -81,7 +81,7 @@ func (a Attributes) Uint32(typ uint16) uint32 { return uint32(a.Uint64(typ)) }
 func (a Attributes) DataValue(typ uint16) []byte { return a.Nested(typ).Bytes(unix.NFTA_DATA_VALUE) }
 
 // decodeBigEndian decodes an unsigned integer of up to eight bytes.
-func bigEndian(b []byte) (n uint64) {
+func decodeBigEndian(b []byte) (n uint64) {
 	for _, digit := range b {
 		n = n<<8 | uint64(digit)
 	}

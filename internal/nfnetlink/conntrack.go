@@ -48,10 +48,10 @@ func ParseEntry(attributes Attributes) Entry {
 		case nl.CTA_TUPLE_REPLY:
 			e.Reply = parseTuple(a.Value)
 		case nl.CTA_STATUS:
-			status := bigEndian(a.Value)
+			status := decodeBigEndian(a.Value)
 			e.SeenReply, e.Offloaded = status&statusSeenReply != 0, status&statusOffload != 0
 		case nl.CTA_TIMEOUT:
-			e.Timeout = time.Duration(bigEndian(a.Value)) * time.Second
+			e.Timeout = time.Duration(decodeBigEndian(a.Value)) * time.Second
 		case nl.CTA_PROTOINFO:
 			e.TCPState = uint8(Attributes(a.Value).Nested(nl.CTA_PROTOINFO_TCP).Uint32(nl.CTA_PROTOINFO_TCP_STATE))
 		case nl.CTA_COUNTERS_ORIG, nl.CTA_COUNTERS_REPLY:

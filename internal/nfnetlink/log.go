@@ -16,16 +16,16 @@ import (
 
 // Constants of linux/netfilter/nfnetlink_log.h.
 const (
-	msgLogPacket, msgLogConfig                                             = unix.NFNL_SUBSYS_ULOG << 8, unix.NFNL_SUBSYS_ULOG<<8 | 1
-	configCommand, configMode, configTimeout, configThreshold, configFlags = 1, 2, 4, 5, 6
-	commandBind, copyPacket                                                = 1, 2
-	flagSequence, flagConntrack                                            = 1, 4
-	attrOutInterface, attrPayload, attrPrefix, attrSequence, attrConntrack = 5, 9, 10, 12, 18
+	msgLogPacket, msgLogConfig                                                                      = unix.NFNL_SUBSYS_ULOG << 8, unix.NFNL_SUBSYS_ULOG<<8 | 1
+	attrConfigCommand, attrConfigMode, attrConfigTimeout, attrConfigQueueThreshold, attrConfigFlags = 1, 2, 4, 5, 6
+	commandBind, copyModePacket                                                                     = 1, 2
+	flagSequence, flagConntrack                                                                     = 1, 4
+	attrOutInterface, attrPayload, attrPrefix, attrSequence, attrConntrack                          = 5, 9, 10, 12, 18
 )
 
 const (
 	// batchTimeoutCentiseconds is how long the kernel waits for a batch of packets to fill.
-	batchTimeout = 10
+	batchTimeoutCentiseconds = 10
 	// maxDatagramBytes is the size of the read buffer: 64 KiB for the largest IP packet, plus 4 KiB for its netlink
 	// attributes.
 	maxDatagramBytes = 1<<16 + 4<<10
@@ -95,11 +95,11 @@ func (l *Log) bind(o LogOptions) error {
 
 func (l *Log) configure(o LogOptions, flags byte) error {
 	data, err := netlink.MarshalAttributes([]netlink.Attribute{
-		{Type: configCommand, Data: []byte{commandBind}},
-		{Type: configMode, Data: append(binary.BigEndian.AppendUint32(nil, o.CopyBytes), copyPacket, 0)},
-		{Type: configTimeout, Data: binary.BigEndian.AppendUint32(nil, batchTimeout)},
-		{Type: configThreshold, Data: binary.BigEndian.AppendUint32(nil, o.Batch)},
-		{Type: configFlags, Data: []byte{0, flags}},
+		{Type: attrConfigCommand, Data: []byte{commandBind}},
+		{Type: attrConfigMode, Data: append(binary.BigEndian.AppendUint32(nil, o.CopyBytes), copyModePacket, 0)},
+		{Type: attrConfigTimeout, Data: binary.BigEndian.AppendUint32(nil, batchTimeoutCentiseconds)},
+		{Type: attrConfigQueueThreshold, Data: binary.BigEndian.AppendUint32(nil, o.Batch)},
+		{Type: attrConfigFlags, Data: []byte{0, flags}},
 	})
 	if err != nil {
 		return err
@@ -176,9 +176,9 @@ func ParsePacket(attributes Attributes) Packet {
 		case attrPrefix:
 			p.Prefix = string(bytes.TrimRight(a.Value, "\x00"))
 		case attrOutInterface:
-			p.OutInterface = int(bigEndian(a.Value))
+			p.OutInterface = int(decodeBigEndian(a.Value))
 		case attrSequence:
-			p.Sequence = uint32(bigEndian(a.Value))
+			p.Sequence = uint32(decodeBigEndian(a.Value))
 		case attrConntrack:
 			p.Entry = ParseEntry(a.Value)
 		}
