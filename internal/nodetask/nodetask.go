@@ -1,9 +1,10 @@
 // Package nodetask defines the requests and results of the one-time tasks that the CLI runs on nodes: `kith-agent node
 // TASK`.
 //
-// A task reads its Request from the environment and prints one line of JSON. A Result is the container's termination
-// message instead, which arrives even if the API server cannot reach the kubelet without Kith. The CLI and the image
-// may be of different versions, so fields are only ever added.
+// A task reads its Request from the environment. Inspect and Probe print one line of JSON. The other tasks write a
+// Result to the container's termination message, which reaches the CLI through the pod's status even if the API server
+// cannot reach the kubelet to read logs. The CLI and the image may be of different versions, so fields are only ever
+// added.
 package nodetask
 
 import "net/netip"
@@ -42,7 +43,8 @@ type Request struct {
 	APIServers  []netip.Addr   `json:"apiServers,omitempty"`
 	// HasAgent means that an agent runs on the node, so Inspect must not bind Kith's ports.
 	HasAgent bool `json:"hasAgent,omitempty"`
-	// KeepState makes Cleanup keep the node's keys, which other agents have pinned.
+	// KeepState makes Cleanup keep the node's keys. Other agents remember the node's signing key, and may reject a new
+	// one after a reinstallation.
 	KeepState bool `json:"keepState,omitempty"`
 }
 
@@ -118,6 +120,6 @@ type Peer struct {
 type Path struct {
 	Node    string `json:"node"`
 	Blocked []Port `json:"blocked,omitempty"`
-	// LostMTU is the Peer's MTU if small packets arrive and packets of that size do not.
+	// LostMTU is set to Peer.MTU if small packets arrive but packets of that size are lost. Otherwise it is zero.
 	LostMTU int `json:"lostMTU,omitempty"`
 }
