@@ -34,9 +34,9 @@ type Resource[L List] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// Each calls visit for the objects of all pages, and returns the list's resource version. o sets the page size. It
-// should not set a resource version, because the API server ignores the limit at version 0. If visit retains an object,
-// the object's whole page stays in memory.
+// Each lists all pages, calls visit for each object, and returns the list's resource version. o.Limit is the page size.
+// o.ResourceVersion should be empty, because the API server ignores the limit for version "0". If visit retains an
+// object, the object's whole page stays in memory.
 func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visit func(runtime.Object) error) (version string, err error) {
 	for {
 		page, err := r.List(ctx, o)
@@ -52,8 +52,9 @@ func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visi
 	}
 }
 
-// ListWatch lists and watches the objects that match a field selector. It applies slim to each page as it arrives, so
-// slim must return a runtime.Object, and must accept its own results. client is the clientset that r belongs to.
+// ListWatch lists and watches the objects that match a field selector. To save memory, it applies transform to the
+// objects of each page as the page arrives. transform must return a runtime.Object, and must accept an already
+// transformed object, because an informer applies it again. client is the clientset that r belongs to.
 func ListWatch[L List](client any, r Resource[L], selector string, slim cache.TransformFunc) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {

@@ -78,8 +78,8 @@ func TestListWatchTransformsEachPageBeforeFetchingNext(t *testing.T) {
 	}
 }
 
-// TestListFailsOnExpiredContinueToken checks that a partial list is never returned. A partial list of policies would
-// allow what the missing ones deny.
+// TestListFailsOnExpiredContinueToken checks that a partial list is never returned. With a partial list of policies,
+// the node would allow traffic that the missing policies deny.
 func TestListFailsOnExpiredContinueToken(t *testing.T) {
 	server := threePageServer{expiredToken: "2"}
 	if list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{}); !apierrors.IsResourceExpired(err) {
