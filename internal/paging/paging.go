@@ -55,12 +55,12 @@ func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visi
 // ListWatch lists and watches the objects that match a field selector. To save memory, it applies transform to the
 // objects of each page as the page arrives. transform must return a runtime.Object, and must accept an already
 // transformed object, because an informer applies it again. client is the clientset that r belongs to.
-func ListWatch[L List](client any, r Resource[L], selector string, slim cache.TransformFunc) cache.ListerWatcher {
+func ListWatch[L List](client any, r Resource[L], selector string, transform cache.TransformFunc) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
 			var all internalversion.List
 			all.ResourceVersion, err = Each(ctx, r, metav1.ListOptions{FieldSelector: selector, Limit: PageSize}, func(full runtime.Object) error {
-				slimmed, err := slim(full)
+				slimmed, err := transform(full)
 				if err == nil {
 					all.Items = append(all.Items, slimmed.(runtime.Object))
 				}

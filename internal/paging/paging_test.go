@@ -18,12 +18,12 @@ import (
 // threePageServer is a fake Resource that serves three pages of one pod each, and records the requests.
 type threePageServer struct {
 	expiredToken string // a continue token to reject as expired
-	steps        []string
+	callLog      []string
 	requests     []metav1.ListOptions
 }
 
 func (p *threePageServer) List(_ context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
-	p.steps, p.requests = append(p.steps, "list"), append(p.requests, o)
+	p.callLog, p.requests = append(p.callLog, "list"), append(p.requests, o)
 	if p.expiredToken != "" && o.Continue == p.expiredToken {
 		return nil, apierrors.NewResourceExpired("compacted")
 	}
@@ -43,7 +43,7 @@ func (p *threePageServer) Watch(_ context.Context, o metav1.ListOptions) (watch.
 
 func (p *threePageServer) listWatch() cache.ListerWatcherWithContext {
 	return cache.ToListerWatcherWithContext(ListWatch(nil, p, "x=y", func(obj any) (any, error) {
-		p.steps = append(p.steps, "slim")
+		p.callLog = append(p.callLog, "slim")
 		return NewCompact(obj.(*corev1.Pod), 0), nil
 	}))
 }
@@ -54,8 +54,8 @@ func TestListWatchTransformsEachPageBeforeFetchingNext(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []string{"list", "slim", "list", "slim", "list", "slim"}; !slices.Equal(server.steps, want) {
-		t.Errorf("steps %v, want %v", server.steps, want)
+	if want := []string{"list", "slim", "list", "slim", "list", "slim"}; !slices.Equal(server.callLog, want) {
+		t.Errorf("steps %v, want %v", server.callLog, want)
 	}
 	var keys []string
 	err = meta.EachListItem(list, func(obj runtime.Object) error {
