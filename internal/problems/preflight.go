@@ -27,8 +27,8 @@ const (
 	PreflightPoliciesWillBeIgnored  agentapi.Code = "PoliciesWillBeIgnored"
 )
 
-// preflightProblems generates the table of docs/install/preflight.md. Each check writes its own remedy, which names the
-// values that it found.
+// preflightProblems is the source of the generated table in docs/install/preflight.md. The entries have no Remedy,
+// because each preflight check writes a remedy that includes the values it found.
 var preflightProblems = []Entry{
 	{
 		Code: PreflightKubernetesVersion, Severity: agentapi.SeverityError,

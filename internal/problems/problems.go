@@ -13,27 +13,29 @@ import (
 type Entry struct {
 	Code     agentapi.Code
 	Severity agentapi.Severity
-	// SeverityVaries marks a code whose reports may override Severity. Meaning then states when they do.
+	// SeverityVaries is set if a report may override Severity. Meaning must then explain which severity applies when.
 	SeverityVaries bool
-	// Meaning describes the condition in the manual, in Markdown.
+	// Meaning is the Markdown description of the condition, for the manual.
 	Meaning string
-	// Effect and Remedy are the plain-text defaults of a report. They are empty if each report writes its own.
+	// Effect and Remedy are the plain-text defaults for the fields of agentapi.Problem. They are empty if the reporting
+	// code always provides its own text.
 	Effect, Remedy string
-	// Advice follows Remedy in the manual, in Markdown. It adds links, or summarizes remedies that vary by report.
+	// Advice is Markdown that appears only in the manual, after Remedy. It adds links, or summarizes remedies that vary
+	// by report.
 	Advice string
-	// AfterInstall is, for a preflight code, the code with which a running installation reports the same condition, if
-	// the two differ.
+	// AfterInstall is set on a preflight entry if a running installation reports the same condition under a different
+	// code. It is that code.
 	AfterInstall agentapi.Code
 }
 
-// section is a group of entries under one heading of the manual.
+// docSection is a group of entries under one heading of the manual.
 type section struct {
 	title   string
 	entries []Entry
 }
 
-// WithDefaults returns p with an empty severity, effect or remedy filled in from the catalog entry of its code. A code
-// without an entry is a warning.
+// WithDefaults fills in p's severity, effect and remedy from the catalog entry of its code, where they are empty. If
+// the code has no entry, the severity defaults to warning.
 func WithDefaults(p agentapi.Problem) agentapi.Problem {
 	e, _ := Lookup(p.Code)
 	p.Severity = cmp.Or(p.Severity, e.Severity, agentapi.SeverityWarning)

@@ -73,7 +73,8 @@ func markdownTable(entries []Entry) string {
 	return b.String()
 }
 
-// crossReference names the code that the same condition has before or after the installation, if it differs.
+// crossReference returns a sentence that links a preflight code to the corresponding runtime code, or the reverse. It
+// returns "" if the entry has no counterpart with a different name.
 func crossReference(e Entry) string {
 	if e.AfterInstall != "" {
 		return fmt.Sprintf("After the installation, this is [`%s`](../operations/troubleshooting.md#problem-codes).", e.AfterInstall)
@@ -86,7 +87,8 @@ func crossReference(e Entry) string {
 	return ""
 }
 
-// checkGenerated compares the text between a page's markers with want, or replaces it under -update.
+// checkGenerated compares the generated part of a Markdown page, between the "begin problems" and "end problems"
+// comments, with want. With -update, it rewrites that part instead.
 func checkGenerated(t *testing.T, page, want string) {
 	t.Helper()
 	const begin, end = "<!-- begin problems -->\n", "<!-- end problems -->\n"
