@@ -16,7 +16,7 @@ const (
 )
 
 // catalog lists the problems of a running installation, in the order of docs/operations/troubleshooting.md.
-var catalog = []section{
+var catalog = []docSection{
 	{"Agents", agentProblems},
 	{"Pods and CNI", podProblems},
 	{"Tunnels and routes", tunnelProblems},

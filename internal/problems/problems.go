@@ -29,7 +29,7 @@ type Entry struct {
 }
 
 // docSection is a group of entries under one heading of the manual.
-type section struct {
+type docSection struct {
 	title   string
 	entries []Entry
 }

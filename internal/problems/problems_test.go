@@ -26,7 +26,7 @@ func TestWithDefaultsKeepsExplicitFields(t *testing.T) {
 	}
 }
 
-func TestEntriesAreCompleteAndUnique(t *testing.T) {
+func TestCatalogEntriesAreCompleteAndUnique(t *testing.T) {
 	var installed []Entry
 	for _, s := range catalog {
 		installed = append(installed, s.entries...)
