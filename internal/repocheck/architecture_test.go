@@ -12,15 +12,17 @@ const modulePrefix = "github.com/kithnet/kith/"
 
 // packageRule specifies a product package's role and the packages that it may import.
 type packageRule struct {
-	// pure packages use no clock, sockets, processes, files or goroutines, directly or through imports.
+	// pure marks a package that uses no clock, sockets, processes, files or goroutines, directly or through imports.
 	pure bool
-	// controller packages have goroutines, a clock and a logger, and use I/O packages (edges) only through interfaces.
+	// controller marks a package that may use goroutines, a clock and a logger, but does I/O only through interfaces.
 	controller bool
-	// shared packages are helpers that several I/O packages (edges) may import.
+	// shared marks a helper package that any I/O package (an "edge") may import.
 	shared bool
-	// edge applies the rules for I/O packages to a package under cmd, where they do not apply by default.
+	// edge marks an I/O package under cmd that must not import other I/O packages. Outside cmd, that rule applies by
+	// default.
 	edge bool
-	// imports lists the product packages that it may import. An entry that ends in /... includes its subpackages.
+	// imports lists the product packages that the package may import. An entry that ends in /... includes its
+	// subpackages.
 	imports []string
 }
 
@@ -146,11 +148,11 @@ var impureImports = []string{
 	"github.com/containernetworking/plugins/",
 }
 
-// controllerImports lists the entries of impureImports that a controller may import.
+// controllerAllowedImports lists the entries of impureImports that a controller may import.
 var controllerImports = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
 
-// pureIdentifiers lists the identifiers that a pure package may use from packages that also provide sockets or the
-// clock. Other packages are not restricted.
+// identifiersAllowedInPure restricts how a pure package may use net and time, which also provide sockets and the clock:
+// it may use only the listed identifiers.
 var pureIdentifiers = map[string][]string{
 	"net":  {"IP", "IPNet", "IPMask", "CIDRMask", "HardwareAddr", "ParseMAC", "IPv4len", "IPv6len"},
 	"time": {"Time", "Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "RFC3339", "RFC3339Nano", "Unix", "UnixMilli", "Date", "UTC", "Month", "Parse"},
@@ -193,7 +195,8 @@ func matchesImportList(pkg string, list []string) bool {
 	})
 }
 
-// TestClaimPackageImportsOnlyStandardLibrary keeps the code that authenticates nodes small enough to audit on its own.
+// TestClaimPackageImportsOnlyStandardLibrary keeps overlay/claim, which authenticates nodes, small enough to audit on
+// its own.
 func TestClaimPackageImportsOnlyStandardLibrary(t *testing.T) {
 	for _, f := range productFiles(t) {
 		if f.dir != "overlay/claim" {
@@ -230,8 +233,8 @@ func TestPurePackagesUseNoGoroutinesClockOrSockets(t *testing.T) {
 	}
 }
 
-// TestControllersImportNoIOPackages checks that a controller imports only pure packages and task. It must declare
-// interfaces for all I/O.
+// TestControllersImportNoIOPackages checks that a controller imports only pure packages and package task. It must
+// declare interfaces for all I/O.
 func TestControllersImportNoIOPackages(t *testing.T) {
 	for _, f := range productFiles(t) {
 		if !packageRules[f.dir].controller {
@@ -249,8 +252,8 @@ func TestControllersImportNoIOPackages(t *testing.T) {
 	}
 }
 
-// TestEdgePackagesDoNotImportEachOther checks that I/O packages (edges) are wired together only in cmd. They may import
-// shared helpers and task, which does no I/O.
+// TestIOPackagesDoNotImportEachOther checks that I/O packages (edges) are wired together only in cmd. They may import
+// shared helpers, and package task, which does no I/O.
 func TestEdgePackagesDoNotImportEachOther(t *testing.T) {
 	for dir, r := range packageRules {
 		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") && !r.edge {

@@ -50,7 +50,7 @@ func markdownPages(t *testing.T) map[string]string {
 	return all
 }
 
-// pageSection returns the text under a level-two heading, up to the next one.
+// pageSection returns the text under a level-two heading of a Markdown file, up to the next level-two heading.
 func pageSection(t *testing.T, page, heading string) string {
 	t.Helper()
 	_, text, found := strings.Cut(readFile(t, page), "\n## "+heading+"\n")
@@ -61,7 +61,8 @@ func pageSection(t *testing.T, page, heading string) string {
 	return text
 }
 
-// TestEveryInvariantNamesAnExistingTest also checks that every test named on any page exists.
+// TestEveryInvariantCitesAnExistingTest checks that each entry of docs/invariants.md mentions a test, and that every
+// test mentioned on any page exists.
 func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
 	exists := map[string]bool{}
 	for _, f := range goFiles(t) {
@@ -90,8 +91,8 @@ func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
 	}
 }
 
-// TestWalkthroughFunctionsExist checks that each function in the code walkthroughs of ARCHITECTURE.md is in the file
-// given there.
+// TestFunctionsInArchitectureWalkthroughsExist checks that each function in the code walkthroughs of ARCHITECTURE.md is
+// in the file given there.
 func TestWalkthroughFunctionsExist(t *testing.T) {
 	functions := map[string]bool{}
 	for _, f := range goFiles(t) {
@@ -138,7 +139,6 @@ func listItemsWithPrefix(text, prefix string) []string {
 	return all
 }
 
-// TestDependenciesAreExplained checks that CONTRIBUTING.md gives a reason for each direct dependency.
 func TestDependenciesAreExplained(t *testing.T) {
 	text := pageSection(t, "CONTRIBUTING.md", "Direct dependencies")
 	inRequire := false
@@ -237,8 +237,8 @@ func TestDocumentedMakeTargetsExist(t *testing.T) {
 	}
 }
 
-// TestDocumentedPortsMatchDefaults checks that the ports in the manual are those of the default configuration. A pod's
-// port is exempt if it is 8080, or written as in a policy's YAML.
+// TestDocumentedPortsMatchDefaults checks that the port numbers in the manual are those of the default configuration.
+// Examples of pod ports must use 8080, or the YAML syntax of a policy, which the check does not match.
 func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	d := config.Default()
 	used := []string{"8080/TCP", "8080"}
@@ -250,11 +250,12 @@ func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	examples := map[string][]string{
 		"docs/install/upgrade.md": {"7946"}, // the former gossip port
 		"CHANGELOG.md":            {"7946"},
-		// the kubelet, and the limits of source port ranges
+		// the kubelet's port, and the boundaries of source port ranges
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
-		"docs/install/talos.md":            {"51830"}, // avoids KubeSpan
-		"docs/reference/configuration.md":  {"7951"},  // metrics.address
+		// an alternative WireGuard port, because Talos's KubeSpan uses 51820
+		"docs/install/talos.md":           {"51830"},
+		"docs/reference/configuration.md": {"7951"}, // the example for metrics.address
 	}
 	var found int
 	for page, text := range markdownPages(t) {

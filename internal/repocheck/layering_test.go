@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestTopLevelDirectoriesHaveNoImportCycle checks that no chain of imports leads from one of the four main directories
-// through other top-level directories back to it. Go forbids cycles only between packages. Test files are ignored.
+// TestTopLevelDirectoriesHaveNoImportCycle checks that cni, identity, overlay and policy, each taken as a whole, are
+// not part of an import cycle. The compiler forbids cycles only between individual packages. Test files are ignored.
 func TestTopLevelDirectoriesHaveNoImportCycle(t *testing.T) {
 	graph := topLevelImports(t)
 	for _, dir := range []string{"cni", "identity", "overlay", "policy"} {
@@ -18,8 +18,8 @@ func TestTopLevelDirectoriesHaveNoImportCycle(t *testing.T) {
 	}
 }
 
-// importGraph maps a top-level directory to the other top-level directories that it imports, each with a description of
-// one such import.
+// importGraph records the imports between top-level directories. graph[from][to] describes one example of an import
+// from directory from to directory to.
 type importGraph map[string]map[string]string
 
 func topLevelImports(t *testing.T) importGraph {

@@ -72,14 +72,15 @@ func TestSignaturesFollowParameterAndMethodLimits(t *testing.T) {
 	}
 }
 
-// boolParameterExemptions lists the methods whose signature a third-party interface dictates.
+// boolParameterExemptions lists the methods that may have a bool parameter, because a third-party interface dictates
+// their signature.
 var boolParameterExemptions = map[string]bool{
-	"overlay/gossip.LocalState":       true, // memberlist.Delegate
-	"overlay/gossip.MergeRemoteState": true, // memberlist.Delegate
+	"overlay/gossip.LocalState":       true, // implements memberlist.Delegate
+	"overlay/gossip.MergeRemoteState": true, // implements memberlist.Delegate
 }
 
-// TestPackageVariablesNeverChange looks for assignments to package variables, for taking their address, and for
-// variables of sync and atomic types.
+// TestPackageVariablesNeverChange forbids mutable global state. It fails if code assigns to a package variable or takes
+// its address, or if the variable has a sync or atomic type.
 func TestPackageVariablesNeverChange(t *testing.T) {
 	vars := map[string]map[string]bool{}
 	for _, f := range goFiles(t) {

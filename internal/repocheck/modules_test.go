@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// TestRootAndE2EModulesUseSameVersions keeps builds fast. The test clusters share many dependencies with Kith, and one
-// that differs in version is compiled twice, along with everything that imports it.
+// TestRootAndE2EModulesUseSameVersions keeps builds fast. The root and e2e modules share many dependencies. If a
+// dependency's version differs, it is compiled twice, along with everything that imports it.
 func TestRootAndE2EModulesUseSameVersions(t *testing.T) {
 	// These modules may differ, because few packages import them.
 	mayDiffer := map[string]bool{
 		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
-		// memberlist needs newer versions of the following modules, through hashicorp/go-metrics, than e2e/go.mod has.
-		// Until that catches up, client-go is compiled twice.
+		// memberlist (through hashicorp/go-metrics) requires newer versions of the following modules than e2e/go.mod
+		// has. Until e2e/go.mod is updated, client-go, which depends on them, is compiled twice.
 		"github.com/prometheus/client_golang": true, "github.com/prometheus/client_model": true, "github.com/prometheus/common": true,
 		"github.com/prometheus/procfs": true, "go.yaml.in/yaml/v2": true, "golang.org/x/crypto": true, "golang.org/x/net": true, "golang.org/x/text": true,
 	}

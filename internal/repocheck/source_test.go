@@ -31,7 +31,7 @@ func (f *goFile) lineCount(from, to token.Pos) int {
 	return f.fileSet.Position(to).Line - f.fileSet.Position(from).Line + 1
 }
 
-// codeLines counts the lines of a node on which a token starts or ends, which excludes comments and blank lines.
+// codeLineCount counts the lines of a node on which a token starts or ends, which excludes comments and blank lines.
 func (f *goFile) codeLines(node ast.Node) int {
 	lines := map[int]bool{}
 	ast.Inspect(node, func(n ast.Node) bool {
