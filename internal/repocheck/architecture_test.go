@@ -149,11 +149,11 @@ var impureImports = []string{
 }
 
 // controllerAllowedImports lists the entries of impureImports that a controller may import.
-var controllerImports = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
+var controllerAllowedImports = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
 
 // identifiersAllowedInPure restricts how a pure package may use net and time, which also provide sockets and the clock:
 // it may use only the listed identifiers.
-var pureIdentifiers = map[string][]string{
+var identifiersAllowedInPure = map[string][]string{
 	"net":  {"IP", "IPNet", "IPMask", "CIDRMask", "HardwareAddr", "ParseMAC", "IPv4len", "IPv6len"},
 	"time": {"Time", "Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "RFC3339", "RFC3339Nano", "Unix", "UnixMilli", "Date", "UTC", "Month", "Parse"},
 }
@@ -224,7 +224,7 @@ func TestPurePackagesUseNoGoroutinesClockOrSockets(t *testing.T) {
 				if !isPackage || pkg.Obj != nil || !slices.Contains(f.imports(), pkg.Name) {
 					return true
 				}
-				if names, limited := pureIdentifiers[pkg.Name]; limited && !slices.Contains(names, n.Sel.Name) {
+				if names, limited := identifiersAllowedInPure[pkg.Name]; limited && !slices.Contains(names, n.Sel.Name) {
 					t.Errorf("%s: %s is pure and may not use %s.%s", f.position(n), f.dir, pkg.Name, n.Sel.Name)
 				}
 			}
@@ -245,7 +245,7 @@ func TestControllersImportNoIOPackages(t *testing.T) {
 			switch {
 			case inModule && relative != "task" && !packageRules[relative].pure:
 				t.Errorf("%s: %s is a controller and may not import %s: declare an interface of what it needs", f.name, f.dir, relative)
-			case imported == "net" || !inModule && matchesImportList(imported, impureImports) && !matchesImportList(imported, controllerImports):
+			case imported == "net" || !inModule && matchesImportList(imported, impureImports) && !matchesImportList(imported, controllerAllowedImports):
 				t.Errorf("%s: %s is a controller and may not import %s", f.name, f.dir, imported)
 			}
 		}
@@ -254,7 +254,7 @@ func TestControllersImportNoIOPackages(t *testing.T) {
 
 // TestIOPackagesDoNotImportEachOther checks that I/O packages (edges) are wired together only in cmd. They may import
 // shared helpers, and package task, which does no I/O.
-func TestEdgePackagesDoNotImportEachOther(t *testing.T) {
+func TestIOPackagesDoNotImportEachOther(t *testing.T) {
 	for dir, r := range packageRules {
 		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") && !r.edge {
 			continue
@@ -267,7 +267,7 @@ func TestEdgePackagesDoNotImportEachOther(t *testing.T) {
 	}
 }
 
-func TestEveryPackageRuleExistsAndIsInArchitectureDoc(t *testing.T) {
+func TestEveryPackageWithRuleExistsAndIsInArchitectureDoc(t *testing.T) {
 	drawing := pageSection(t, "ARCHITECTURE.md", "Packages")
 	seen := map[string]bool{}
 	for _, f := range productFiles(t) {

@@ -63,7 +63,7 @@ func pageSection(t *testing.T, page, heading string) string {
 
 // TestEveryInvariantCitesAnExistingTest checks that each entry of docs/invariants.md mentions a test, and that every
 // test mentioned on any page exists.
-func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
+func TestEveryInvariantCitesAnExistingTest(t *testing.T) {
 	exists := map[string]bool{}
 	for _, f := range goFiles(t) {
 		if f.isTest {
@@ -93,7 +93,7 @@ func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
 
 // TestFunctionsInArchitectureWalkthroughsExist checks that each function in the code walkthroughs of ARCHITECTURE.md is
 // in the file given there.
-func TestWalkthroughFunctionsExist(t *testing.T) {
+func TestFunctionsInArchitectureWalkthroughsExist(t *testing.T) {
 	functions := map[string]bool{}
 	for _, f := range goFiles(t) {
 		for _, decl := range f.syntax.Decls {
@@ -139,7 +139,7 @@ func listItemsWithPrefix(text, prefix string) []string {
 	return all
 }
 
-func TestDependenciesAreExplained(t *testing.T) {
+func TestDirectDependenciesAreExplainedInContributing(t *testing.T) {
 	text := pageSection(t, "CONTRIBUTING.md", "Direct dependencies")
 	inRequire := false
 	for line := range strings.Lines(readFile(t, "go.mod")) {
@@ -293,7 +293,7 @@ func TestImageChartAndDockerfileHaveSameVersion(t *testing.T) {
 	}
 }
 
-func TestClaimAndGossipDropCausesAreDocumented(t *testing.T) {
+func TestClaimRejectionAndGossipDropCausesAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/reference/gossip.md")
 	for _, cause := range slices.Concat(stringConstants(t, "overlay/claim", "Cause"), stringConstants(t, "overlay/gossip", "Cause")) {
 		if !strings.Contains(text, "`"+cause+"`") {

@@ -30,7 +30,7 @@ func TestFilesAndFunctionsAreWithinSizeLimits(t *testing.T) {
 		}
 		for _, decl := range f.syntax.Decls {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
-				if n := f.codeLines(fn); n > function {
+				if n := f.codeLineCount(fn); n > function {
 					t.Errorf("%s: %s has %d lines of code, at most %d", f.position(fn), fn.Name.Name, n, function)
 				}
 			}
@@ -38,7 +38,7 @@ func TestFilesAndFunctionsAreWithinSizeLimits(t *testing.T) {
 	}
 }
 
-func TestSignaturesFollowParameterAndMethodLimits(t *testing.T) {
+func TestFunctionsAndInterfacesStayWithinSignatureLimits(t *testing.T) {
 	for _, f := range goFiles(t) {
 		if f.isTest {
 			continue
@@ -131,11 +131,11 @@ func localNames(decl ast.Decl) map[string]bool {
 			list = n.Names
 		case *ast.AssignStmt:
 			if n.Tok == token.DEFINE {
-				list = identifiers(n.Lhs...)
+				list = filterIdentifiers(n.Lhs...)
 			}
 		case *ast.RangeStmt:
 			if n.Tok == token.DEFINE {
-				list = identifiers(n.Key, n.Value)
+				list = filterIdentifiers(n.Key, n.Value)
 			}
 		}
 		for _, id := range list {
@@ -146,7 +146,7 @@ func localNames(decl ast.Decl) map[string]bool {
 	return names
 }
 
-func identifiers(all ...ast.Expr) []*ast.Ident {
+func filterIdentifiers(all ...ast.Expr) []*ast.Ident {
 	var ids []*ast.Ident
 	for _, e := range all {
 		if id, ok := e.(*ast.Ident); ok {

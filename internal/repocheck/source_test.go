@@ -32,7 +32,7 @@ func (f *goFile) lineCount(from, to token.Pos) int {
 }
 
 // codeLineCount counts the lines of a node on which a token starts or ends, which excludes comments and blank lines.
-func (f *goFile) codeLines(node ast.Node) int {
+func (f *goFile) codeLineCount(node ast.Node) int {
 	lines := map[int]bool{}
 	ast.Inspect(node, func(n ast.Node) bool {
 		if _, isComment := n.(*ast.CommentGroup); n == nil || isComment {
