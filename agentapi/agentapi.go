@@ -1,5 +1,6 @@
-// Package agentapi defines the HTTP API on the agent's Unix socket. GET StatusPath returns a Report, GET PassagePath a
-// Passage, GET InventoryPath an Inventory, and POST RotatePath a Rotation.
+// Package agentapi defines the HTTP API on the agent's Unix socket. GET StatusPath returns the node's status (Report),
+// GET PassagePath a trace of one flow (Passage), and GET InventoryPath a state dump (Inventory). POST RotatePath starts
+// a key rotation (Rotation).
 //
 // The agent fills in the types. Their JSON form is stable: fields may be added, but are never renamed or given another
 // meaning.
@@ -7,8 +8,8 @@
 // Invariants:
 //   - A Report or an Inventory contains no secrets, only public keys.
 //   - Lists are sorted by node name.
-//   - Report.Ready is true only while the node enforces every policy it knows and can start pods. Reasons is then
-//     empty.
+//   - Report.Ready is true only while the node enforces every policy it knows and can start pods. Report.Reasons is
+//     then empty.
 //
 // Out of scope: collecting and displaying the data, and sending requests (agentapi/client).
 package agentapi
@@ -37,14 +38,15 @@ type Report struct {
 	// Reasons explains why Ready is false.
 	Reasons []string `json:"reasons,omitempty"`
 	// Problems need an operator's attention but do not make the node unready, such as a policy that could not be
-	// translated or a claim that failed verification.
+	// translated or another node's key advertisement that failed verification.
 	Problems []string `json:"problems,omitempty"`
 	// Diagnostics is Problems in structured form. Older agents send only Problems.
 	Diagnostics []Problem `json:"diagnostics,omitempty"`
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`
-	// Refused counts the claims that the agent has rejected since it started, by node and cause.
+	// Refused counts the claims (signed key advertisements) that the agent has rejected since it started, by node and
+	// cause.
 	Refused []Refused `json:"refused,omitempty"`
 
 	Device  Device   `json:"device"`
@@ -52,16 +54,16 @@ type Report struct {
 	Peers   []Peer   `json:"peers"`
 	Ways    []Way    `json:"ways"`
 	Keys    Keys     `json:"keys"`
-	// Summary is set only by Summarize. Members, Peers and Ways then omit healthy peers.
+	// Summary is set only by Summarize. Members, Peers and Ways (tunnel paths) then omit healthy peers.
 	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
 
-	// Identities counts the label identities of all pods in the cluster. Subjects counts the local pods that a policy
-	// isolates.
+	// Identities counts the distinct combinations of namespace and labels among all pods in the cluster. The related
+	// field Subjects counts the local pods that a policy isolates.
 	Identities int `json:"identities"`
 	Policies   int `json:"policies"`
-	// Audit describes the policies in audit mode and those with an enforcement window.
+	// Audit describes the policies in audit mode, and the policies that are enforced only during a time window.
 	Audit Audit `json:"audit,omitzero"`
 	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.
 	Sampled  uint64 `json:"sampled,omitempty"`
@@ -124,8 +126,8 @@ func Fingerprint(key []byte) string {
 	return hex.EncodeToString(sum[:6])
 }
 
-// Refused counts the claims of one node that were rejected for one cause. Node is empty for claims whose name matches
-// no Node object.
+// Refused counts the claims (signed key advertisements) of one node that were rejected for one cause. Node is empty for
+// claims whose node name matches no Node object.
 type Refused struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
@@ -154,7 +156,7 @@ const (
 // Keys describes the rotation state of the node's WireGuard keys.
 type Keys struct {
 	Generation uint32 `json:"generation"`
-	// Settled is the latest key generation with which the node sends to all live nodes.
+	// Settled is the latest key generation that the node has started to use with all live nodes.
 	Settled uint32    `json:"settled"`
 	Rotated time.Time `json:"rotated"`
 	// Next is when the next rotation is due. It is zero if keys are rotated only on request.
@@ -168,8 +170,8 @@ type Rotation struct {
 	Generation uint32 `json:"generation"`
 }
 
-// Peer is a remote node's WireGuard peer. RxBytes and TxBytes are totals over both lanes (WireGuard devices). The key,
-// endpoint and handshake are those of the lane on which the reporting node sends.
+// Peer is a remote node's WireGuard peer. Each node has two WireGuard devices (lanes). RxBytes and TxBytes are totals
+// over both devices. The key, endpoint and handshake belong to the device on which the reporting node currently sends.
 type Peer struct {
 	Node string `json:"node"`
 	Lane int    `json:"lane"`
@@ -184,7 +186,7 @@ type Peer struct {
 	LastHandshake time.Time `json:"lastHandshake"`
 	RxBytes       int64     `json:"rxBytes"`
 	TxBytes       int64     `json:"txBytes"`
-	// Lanes has each lane's byte counts since the lane last got new keys.
+	// Lanes has the byte counts of each of the two WireGuard devices, since that device last got new keys.
 	Lanes []Traffic `json:"lanes"`
 
 	// Site is the value of the node's site label.
@@ -229,15 +231,15 @@ type Apply struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Term is a policy's enforcement window. A zero From or Until leaves the window open on that side.
+// Term is the time window during which a policy is enforced. A zero From or Until means no limit on that side.
 type Term struct {
 	Policy string    `json:"policy"`
 	From   time.Time `json:"from,omitzero"`
 	Until  time.Time `json:"until,omitzero"`
 }
 
-// Audit counts the policies in audit mode, and how often enforcing them would have denied allowed traffic (Denied) or
-// allowed denied traffic (Allowed).
+// Audit describes the policies in audit mode. Policies is their number. Denied counts how often enforcing them would
+// have denied traffic that was allowed, and Allowed counts the reverse.
 type Audit struct {
 	// Terms lists the enforcement windows of all policies that have one. Clock is the current time on the node.
 	Terms    []Term    `json:"terms,omitempty"`

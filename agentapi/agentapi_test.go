@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestReportJSONIsStable pins the JSON form of a Report, on which scripts and other versions of the CLI depend.
+// TestReportJSONIsStable compares the JSON form of a Report with a golden file, because scripts and other versions of
+// the CLI depend on it.
 func TestReportJSONIsStable(t *testing.T) {
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	report := Report{

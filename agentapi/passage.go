@@ -72,16 +72,17 @@ type Passage struct {
 	Passes bool `json:"passes"`
 	// DroppedBy names the hook, chain and rule that drop the flow if Passes is false.
 	DroppedBy string `json:"droppedBy,omitempty"`
-	// Source is the source address as this node sees it. For traffic from another node, that is the other node's mesh
-	// IP.
+	// Source is the source address as this node sees it. For traffic that another node originates, it is that node's
+	// address inside the WireGuard mesh.
 	Source netip.Addr `json:"source,omitzero"`
 	// Obstacles lists other causes of dropped connections on this node: other firewalls, and a full conntrack table.
 	Obstacles []string `json:"obstacles,omitempty"`
 	// Listening reports whether a socket listens on the port in the destination pod, or in the host network if the node
 	// is the destination. It is nil if the destination is on another node, or if this cannot be determined.
 	Listening *bool `json:"listening,omitempty"`
-	// Checks are what the agent verified for this flow in addition to Kith's policy rules, in path order. They
-	// supersede Obstacles, which may not affect this flow. Older agents send none.
+	// Checks are the results of the agent's checks of routes, NAT, firewalls and interfaces for this flow, in path
+	// order. If present, they should be used instead of Obstacles, which are not specific to this flow. Older agents
+	// send no Checks.
 	Checks []Check `json:"checks,omitempty"`
 	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's
 	// addresses.
@@ -116,8 +117,8 @@ const (
 // CheckResult is the outcome of a Check.
 type CheckResult string
 
-// The results of a check. CheckDiverted means that the flow leaves the expected path, so findings about that path may
-// not apply.
+// The results of a check. CheckDiverted means that something, such as a proxy, takes the flow off the expected path, so
+// the other checks may not apply to it.
 const (
 	CheckPassed   CheckResult = "passed"
 	CheckFailed   CheckResult = "failed"

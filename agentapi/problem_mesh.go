@@ -16,13 +16,13 @@ const (
 	CodeGossipDropped Code = "GossipDropped"
 	// CodeDuplicateWireGuardKey (error): two nodes use the same WireGuard key.
 	CodeDuplicateWireGuardKey Code = "DuplicateWireGuardKey"
-	// CodeSigningKeyChanged: the signing key on a Node differs from the pinned one.
+	// CodeSigningKeyChanged: the signing key on a Node differs from the key that the agent first saw for that node.
 	CodeSigningKeyChanged Code = "SigningKeyChanged"
-	// CodeClaimMissing: a Node has no valid claim.
+	// CodeClaimMissing: a Node has no valid claim (signed advertisement of its WireGuard keys).
 	CodeClaimMissing Code = "ClaimMissing"
-	// CodeClaimNotPublished: the reporting node's current claim is not on its Node.
+	// CodeClaimNotPublished: the reporting node's current claim (signed key advertisement) is not on its Node object.
 	CodeClaimNotPublished Code = "ClaimNotPublished"
-	// CodeClaimRejected: claims under a node's name failed verification.
+	// CodeClaimRejected: claims (signed key advertisements) under a node's name failed verification.
 	CodeClaimRejected Code = "ClaimRejected"
 	// CodeAdmissionPolicyIneffective: one of Kith's ValidatingAdmissionPolicies is missing or weakened.
 	CodeAdmissionPolicyIneffective Code = "AdmissionPolicyIneffective"

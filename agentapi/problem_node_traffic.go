@@ -11,12 +11,14 @@ const (
 	CodeCleartextFromPeer Code = "CleartextFromPeer"
 	// CodeDuplicateNodeAddress: two Nodes have the same address.
 	CodeDuplicateNodeAddress Code = "DuplicateNodeAddress"
-	// CodeSitesUnsupported: the agent of a node in another site is too old for sites, or is still starting.
+	// CodeSitesUnsupported: the agent of a node in another site (NAT domain) is too old to support multiple sites, or
+	// is still starting.
 	CodeSitesUnsupported Code = "SitesUnsupported"
 	// CodeHubEndpointInvalid: a node's public endpoint cannot be used.
 	CodeHubEndpointInvalid Code = "HubEndpointInvalid"
-	// CodeHubMissing: the cluster has several sites, but no hub.
+	// CodeHubMissing: the cluster has several sites, but no hub (a node with a public endpoint that relays between
+	// sites).
 	CodeHubMissing Code = "HubMissing"
-	// CodeHubUnreachable: a hub does not respond. It is an error if none does.
+	// CodeHubUnreachable: a hub (relay node) does not respond. The severity is error if no hub responds.
 	CodeHubUnreachable Code = "HubUnreachable"
 )

@@ -16,14 +16,14 @@ type Summary struct {
 	Members      int `json:"members"`
 	MembersAlive int `json:"membersAlive"`
 	Tunnels      int `json:"tunnels"`
-	// Handshakes, NodeTrafficEncrypted and Relayed count tunnels: those that have completed a handshake, those that
-	// also carry traffic to node IPs, and those through each hub.
+	// Handshakes counts the tunnels that have completed a handshake. NodeTrafficEncrypted counts the tunnels that also
+	// carry traffic to node IPs. Relayed counts the relayed tunnels, by relay node.
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
 	Relayed              map[string]int `json:"relayed,omitempty"`
 	// Unhealthy counts the other nodes that are not alive in gossip, have no tunnel, or do not respond through it.
 	Unhealthy int `json:"unhealthy"`
-	// Degraded counts the responsive nodes whose path has packet loss, or a reduced MTU without being relayed.
+	// Degraded counts the responsive nodes whose path has packet loss, or is direct and has a reduced MTU.
 	Degraded int `json:"degraded"`
 	// Truncated reports that unhealthy peers or problems exceeded MaxSummaryPeers and were omitted.
 	Truncated bool `json:"truncated,omitempty"`
@@ -61,8 +61,8 @@ func (r Report) Totals() Summary {
 	return s
 }
 
-// Summarize returns the report with Summary set, and with every list that grows with the number of nodes reduced.
-// Members, Peers and Ways then contain only unhealthy peers.
+// Summarize returns the report with Summary set, and with every list that grows with the number of nodes shortened.
+// Members, Peers and Ways (tunnel paths) then contain only unhealthy peers.
 func (r Report) Summarize() Report {
 	if r.Summary != nil {
 		return r
@@ -93,8 +93,8 @@ func (r Report) Summarize() Report {
 	return r
 }
 
-// unhealthyPeers returns the names of the unhealthy peers, the likeliest mesh faults first: nodes that are alive but
-// unreachable, then nodes that are down, then nodes that may not run Kith at all.
+// unhealthyPeers returns the names of the unhealthy peers, ordered by how likely each indicates a fault in the mesh:
+// first nodes that are alive but unreachable, then nodes that are down, then nodes that may not run Kith at all.
 func (r Report) unhealthyPeers() []string {
 	type peerHealth struct{ alive, tunnel, silent bool }
 	all := make(map[string]peerHealth, len(r.Members))
@@ -130,8 +130,8 @@ func (r Report) unhealthyPeers() []string {
 	return names
 }
 
-// filterCopy returns the elements for which keep is true. Like truncate, it copies them, so that a summary does not
-// retain the full report's arrays.
+// filterCopy returns a new slice with the elements for which keep is true. It copies them so that a summary does not
+// keep the full report's arrays in memory.
 func filterCopy[T any](all []T, keep func(T) bool) []T {
 	kept := []T{}
 	for _, v := range all {
