@@ -69,12 +69,12 @@ func (r Report) Summarize() Report {
 	}
 	s := r.Totals()
 	s.Truncated = max(s.Unhealthy, len(r.Keys.WaitsFor)) > MaxSummaryPeers
-	listed := truncate(r.unhealthyPeers())
+	listed := truncateToMaxPeers(r.unhealthyPeers())
 	r.Members = filterCopy(r.Members, func(m Member) bool { return slices.Contains(listed, m.Node) })
 	r.Peers = filterCopy(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
 	r.Ways = filterCopy(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
-	r.Keys.WaitsFor, r.Refused = truncate(r.Keys.WaitsFor), truncate(r.Refused)
-	r.Gossip.Dropped, r.Gossip.Unheard = truncate(r.Gossip.Dropped), truncate(r.Gossip.Unheard)
+	r.Keys.WaitsFor, r.Refused = truncateToMaxPeers(r.Keys.WaitsFor), truncateToMaxPeers(r.Refused)
+	r.Gossip.Dropped, r.Gossip.Unheard = truncateToMaxPeers(r.Gossip.Dropped), truncateToMaxPeers(r.Gossip.Unheard)
 	if len(r.Diagnostics) > 0 {
 		counts := map[Problem]int{}
 		r.Diagnostics = filterCopy(r.Diagnostics, func(p Problem) bool {
@@ -142,4 +142,6 @@ func filterCopy[T any](all []T, keep func(T) bool) []T {
 	return kept
 }
 
-func truncate[T any](all []T) []T { return slices.Clone(all[:min(len(all), MaxSummaryPeers)]) }
+func truncateToMaxPeers[T any](all []T) []T {
+	return slices.Clone(all[:min(len(all), MaxSummaryPeers)])
+}
