@@ -17,8 +17,9 @@ import (
 // Func is a long-lived task. It returns when ctx is canceled, or with an error that stops its group.
 type Func func(ctx context.Context) error
 
-// Run runs the named tasks of both maps until ctx is canceled or one of them fails. The tasks in needed are stopped
-// only after all other tasks have returned, so that the others can still use them while cleaning up.
+// Run runs all tasks in needed and tasks, which are keyed by name, until ctx is canceled or a task fails. The tasks in
+// needed are stopped last, after all other tasks have returned, so that the other tasks can still use them while
+// cleaning up.
 func Run(ctx context.Context, needed, tasks map[string]Func) error {
 	g, ctx := errgroup.WithContext(ctx)
 	neededCtx, stopNeeded := context.WithCancel(context.WithoutCancel(ctx))

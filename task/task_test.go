@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestRunStopsNeededTasksLast checks that a needed task still serves the other tasks while they clean up, both after
-// cancellation and after a task fails.
+// TestRunStopsDependencyTasksLast checks that a task in Run's argument needed still serves the other tasks while they
+// clean up, both after cancellation and after a task fails.
 func TestRunStopsNeededTasksLast(t *testing.T) {
 	broken := errors.New("broken")
 	for name, failure := range map[string]error{"the context is canceled": nil, "a task fails": broken} {
