@@ -8,7 +8,7 @@ import (
 
 // TestTimersWithSamePeriodFireTogether checks that goroutines that call Beat with the same period wake together, once
 // per period, regardless of when they started.
-func TestBeatAlignsWakeups(t *testing.T) {
+func TestTimersWithSamePeriodFireTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		woken := make(chan time.Time)
 		for i := range 5 {

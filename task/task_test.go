@@ -15,7 +15,7 @@ import (
 
 // TestRunStopsDependencyTasksLast checks that a task in Run's argument needed still serves the other tasks while they
 // clean up, both after cancellation and after a task fails.
-func TestRunStopsNeededTasksLast(t *testing.T) {
+func TestRunStopsDependencyTasksLast(t *testing.T) {
 	broken := errors.New("broken")
 	for name, failure := range map[string]error{"the context is canceled": nil, "a task fails": broken} {
 		t.Run(name, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestRunStopsNeededTasksLast(t *testing.T) {
 	}
 }
 
-func TestRunStopsAllTasksWhenNeededTaskFails(t *testing.T) {
+func TestRunStopsAllTasksWhenDependencyTaskFails(t *testing.T) {
 	broken := errors.New("broken")
 	err := Run(t.Context(), map[string]Func{"needed": func(context.Context) error { return broken }},
 		map[string]Func{"server": func(ctx context.Context) error { <-ctx.Done(); return nil }})
