@@ -14,8 +14,8 @@ import (
 )
 
 // RulesSetDF reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since Linux 7.2
-// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). The probe rule therefore drops the
-// packet after the write, and the sender sees EPERM only if the write succeeded.
+// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). To detect that, RulesSetDF installs a
+// rule that sets DF and then drops the packet: sending fails with EPERM only if evaluation got past the write.
 func RulesSetDF(t testing.TB) (can bool) {
 	t.Helper()
 	Inside(t, NewNamespace(t), func() {

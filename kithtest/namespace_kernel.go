@@ -81,7 +81,8 @@ func Sandbox(t testing.TB) string {
 	return path
 }
 
-// deleteVeths frees the names of the peers immediately. The kernel destroys an unused namespace asynchronously.
+// deleteVeths deletes the veth pairs in ns, so that the names of their peers in other namespaces can be reused
+// immediately. The kernel would delete them too, but only asynchronously after the namespace is released.
 func deleteVeths(ns netns.NsHandle) error {
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -99,7 +100,7 @@ func deleteVeths(ns netns.NsHandle) error {
 		if link.Type() != "veth" {
 			continue
 		}
-		// ENODEV means that it was deleted with its peer
+		// Ignore ENODEV, which means that the link was already deleted together with its peer.
 		if err := h.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
 			return err
 		}

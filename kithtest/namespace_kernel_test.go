@@ -33,7 +33,7 @@ func TestSandboxCleanupDeletesVeths(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Close()
-	// The open handle delays the kernel's own teardown until after the check.
+	// Keep a handle to the pod's namespace open, so that the kernel cannot destroy it and delete the veths by itself.
 	pod := netns.None()
 	defer pod.Close()
 	t.Run("pod", func(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 // These ports are below Linux's ephemeral range and Kubernetes' NodePort range.
 const firstPort, portCount = 20000, 10000
 
-// ReservePort returns a loopback address whose port is free for TCP and UDP, and stays free until the test ends,
-// however often the test binds and closes it. A port from binding port 0 has neither property: the kernel picks it for
-// one protocol, and gives it to any other socket after it is closed.
+// ReservePort returns a loopback address whose port is free for both TCP and UDP. No other test gets the port until
+// this test ends, even if this test closes and rebinds it. Binding port 0 cannot provide that: the kernel checks only
+// one protocol, and may reuse the port as soon as it is closed.
 func ReservePort(t testing.TB) netip.AddrPort {
 	t.Helper()
 	var err error

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestReservedPortsAreDistinctAndFreeInBothProtocols picks 500 of 10,000 ports, so a duplicate is almost certain unless
-// the reservation prevents it.
+// TestReservedPortsAreDistinctAndFreeInBothProtocols reserves 500 of the 10,000 ports at random. Without a working
+// reservation, a duplicate would be almost certain.
 func TestReservedPortsAreDistinctAndFreeInBothProtocols(t *testing.T) {
 	seen := map[netip.AddrPort]bool{}
 	for range 500 {
