@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-func TestSandboxContainsNoThread(t *testing.T) {
+func TestNoThreadIsLeftInSandboxNamespace(t *testing.T) {
 	sandbox, err := os.Stat(Sandbox(t))
 	if err != nil {
 		t.Fatal(err)
