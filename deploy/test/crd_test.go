@@ -20,8 +20,8 @@ func (p fakeLookupProvider) GetClientFor(apiVersion, kind string) (dynamic.Names
 	return p.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
 }
 
-// TestCRDUsesUpstreamCIDRValidationWhereSupported checks that the upstream CEL rule is replaced only on Kubernetes
-// versions that cannot compile it.
+// TestCRDUsesUpstreamCIDRValidationWhereSupported checks that the chart keeps the upstream CRD's CEL rule isCIDR, and
+// substitutes "format: cidr" only on Kubernetes versions that cannot compile the rule.
 func TestCRDUsesUpstreamCIDRValidationWhereSupported(t *testing.T) {
 	for version, upstream := range map[string]bool{"v1.30.14-eks-1": false, "v1.31.0-gke.1": true, "v1.36.3+k3s1": true} {
 		chart, all := loadChart(t, defaultNamespace, nil)

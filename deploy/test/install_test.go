@@ -40,7 +40,8 @@ func concatFiles(files map[string]string) string {
 	return b.String()
 }
 
-// TestConfiguredDirectoriesAreMounted also checks that the default paths no longer appear anywhere.
+// TestConfiguredDirectoriesAreMounted checks that the DaemonSet mounts the host directories from the configuration, and
+// that the default paths appear nowhere in the output.
 func TestConfiguredDirectoriesAreMounted(t *testing.T) {
 	text := concatFiles(renderRelease(t, defaultNamespace, k3sValues()))
 	for _, path := range []string{"/opt/cni/bin", "/etc/cni/net.d", "/var/lib/kith", "/run/kith/"} {
@@ -127,7 +128,8 @@ func TestConfigChecksumChangesOnlyWithConfig(t *testing.T) {
 	}
 }
 
-// TestEveryObjectHasRecommendedLabels exempts the CRD, which comes from upstream and may be shared with other software.
+// TestEveryObjectHasRecommendedLabels checks for the app.kubernetes.io labels. It exempts the CRD, which comes from
+// upstream and may be shared with other software.
 func TestEveryObjectHasRecommendedLabels(t *testing.T) {
 	files := renderRelease(t, defaultNamespace, map[string]any{"createNamespace": true, "mirrorPodNamespaces": []any{"kube-system"}})
 	for _, name := range slices.DeleteFunc(slices.Clone(orderedTemplates[:]), func(name string) bool { return name == "definition.yaml" }) {
@@ -183,7 +185,8 @@ func TestChartPassesHelm3AndHelm4Lint(t *testing.T) {
 	}
 }
 
-// TestHelm3AndHelm4RenderTheSameFiles also checks that Helm 4 rejects unknown values.
+// TestHelm3AndHelm4RenderTheSameFiles compares the output of both Helm versions, and also checks that Helm 4 rejects
+// unknown values.
 func TestHelm3AndHelm4RenderTheSameFiles(t *testing.T) {
 	chart, err := loader4.Load("../helm/kith")
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// parseValues parses YAML 1.1, as helm -f does.
+// parseValues parses Helm values as YAML 1.1, as `helm install -f` does.
 func parseValues(t *testing.T, text string) map[string]any {
 	t.Helper()
 	values, err := chartutil.ReadValues([]byte(text))
@@ -77,7 +77,8 @@ func TestImagePullSecretsApplyToEveryDaemonSet(t *testing.T) {
 	}
 }
 
-// TestChartLabelIsValidWithRevisionSuffix covers Flux, which appends the source revision to the chart's version.
+// TestChartLabelIsValidWithRevisionSuffix checks that the label helm.sh/chart stays valid when the chart's version has
+// a long "+revision" suffix, as Flux appends.
 func TestChartLabelIsValidWithRevisionSuffix(t *testing.T) {
 	c, all := loadChart(t, defaultNamespace, nil)
 	c.Metadata.Version += "+" + strings.Repeat("a.", 40) + "1"
@@ -102,8 +103,9 @@ func TestStandbyDaemonSetCanBeDisabled(t *testing.T) {
 	}
 }
 
-// TestStandbyUsesStartupProbeInsteadOfMinReadySeconds guards a workaround: the DaemonSet controller does not reliably
-// resume a surge rollout after minReadySeconds.
+// TestStandbyUsesStartupProbeInsteadOfMinReadySeconds checks that the standby DaemonSet (kith-wireguard) delays its
+// readiness with a startup probe. minReadySeconds must not be used, because the DaemonSet controller does not reliably
+// resume a surge rollout after that delay.
 func TestStandbyUsesStartupProbeInsteadOfMinReadySeconds(t *testing.T) {
 	var standby appsv1.DaemonSet
 	object := parseObjects(t, renderManifest(t, nil))["DaemonSet kith-system/kith-wireguard"].(map[string]any)

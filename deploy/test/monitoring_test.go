@@ -44,7 +44,8 @@ func TestMonitoringIsOffByDefault(t *testing.T) {
 	}
 }
 
-// TestMetricsPortFollowsConfiguredAddress also checks that a PodMonitor without a metrics address is rejected.
+// TestMetricsPortFollowsConfiguredAddress checks that the container port is taken from metrics.address, and that
+// enabling the PodMonitor without an address is an error.
 func TestMetricsPortFollowsConfiguredAddress(t *testing.T) {
 	for address, want := range map[string]string{"0.0.0.0:7951": "{name: metrics, containerPort: 7951}", "[fd00::1]:80": "{name: metrics, containerPort: 80}"} {
 		if text := renderManifest(t, monitoringValues(address)); !strings.Contains(text, want) {

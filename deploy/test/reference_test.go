@@ -44,7 +44,8 @@ func TestSourceOfReferencePagesIsTheChart(t *testing.T) {
 	checkGeneratedFile(t, "../../docs/reference/helm.md", referencePage(t, helmIntro, readFile(t, "../helm/kith/values.yaml")))
 }
 
-// referencePage renders commented YAML as one table per section. In the introduction, ~ stands for a backtick.
+// referencePage renders commented YAML as a Markdown page with one table per top-level section. Each ~ in intro becomes
+// a backtick, which a Go raw string cannot contain.
 func referencePage(t *testing.T, intro, source string) string {
 	t.Helper()
 	const table = "| Key | Default | Description |\n| --- | --- | --- |\n"

@@ -33,7 +33,8 @@ const (
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	// defaultNamespace is the namespace into which the manifest installs Kith.
 	defaultNamespace = "kith-system"
-	// oldestKubernetes is the version that the manifest is rendered for, so that it installs on every supported one.
+	// oldestKubernetes is the oldest supported Kubernetes version. The manifest is rendered for it, so that the
+	// manifest installs on all supported versions.
 	oldestKubernetes = "v1.30.0"
 )
 
@@ -180,7 +181,6 @@ func TestInstallManifestIsTheChartOutput(t *testing.T) {
 	}
 }
 
-// TestExampleOverlaysMatchExampleValues checks that each example yields the same objects with kustomize as with Helm.
 func TestExampleOverlaysMatchExampleValues(t *testing.T) {
 	for _, dir := range []string{"../../examples/install", "../../examples/monitoring"} {
 		t.Run(path.Base(dir), func(t *testing.T) { compareExample(t, dir) })
@@ -326,8 +326,8 @@ func withoutCRDs(text string) string {
 	}), "\n---\n")
 }
 
-// TestManifestRequestsOnlyExpectedPrivileges pins the RBAC write permissions and the container privileges, so that any
-// addition is deliberate.
+// TestManifestRequestsOnlyExpectedPrivileges compares the RBAC write permissions and the container privileges with
+// fixed lists, so that any addition is deliberate.
 func TestManifestRequestsOnlyExpectedPrivileges(t *testing.T) {
 	text := withoutCRDs(readFile(t, manifestPath))
 	for _, word := range []string{"privileged: true", "hostPID", "hostIPC", "'*'", `"*"`, "escalate", "impersonate", "SYS_MODULE"} {
