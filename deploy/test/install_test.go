@@ -161,7 +161,7 @@ func TestPodUsesSuperPrivilegedSELinuxType(t *testing.T) {
 	}
 }
 
-func TestPrivilegedValueAffectsOnlyWireGuardContainer(t *testing.T) {
+func TestPrivilegedOptionAppliesOnlyToWireGuardContainer(t *testing.T) {
 	text := concatFiles(renderRelease(t, defaultNamespace, map[string]any{"userspaceWireGuard": map[string]any{"privileged": true}}))
 	for _, c := range daemonSetPodSpec(t, text)["containers"].([]any) {
 		container := c.(map[string]any)

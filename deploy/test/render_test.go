@@ -181,13 +181,13 @@ func TestInstallManifestIsTheChartOutput(t *testing.T) {
 	}
 }
 
-func TestExampleOverlaysMatchExampleValues(t *testing.T) {
+func TestExamplesRenderSameObjectsWithKustomizeAndHelm(t *testing.T) {
 	for _, dir := range []string{"../../examples/install", "../../examples/monitoring"} {
-		t.Run(path.Base(dir), func(t *testing.T) { compareExample(t, dir) })
+		t.Run(path.Base(dir), func(t *testing.T) { compareHelmAndKustomizeExample(t, dir) })
 	}
 }
 
-func compareExample(t *testing.T, dir string) {
+func compareHelmAndKustomizeExample(t *testing.T, dir string) {
 	t.Helper()
 	values := map[string]any{}
 	if err := yaml.Unmarshal([]byte(readFile(t, dir+"/values.yaml")), &values); err != nil {
@@ -231,7 +231,7 @@ func TestMirrorPodPolicyIsRenderedOnlyIfNamespacesAreSet(t *testing.T) {
 	}
 }
 
-func TestProbesUseConfiguredHealthPort(t *testing.T) {
+func TestKubeletProbesUseConfiguredHealthPort(t *testing.T) {
 	text := renderManifest(t, map[string]any{"config": map[string]any{"health": map[string]any{"port": 7000}}})
 	for _, want := range []string{
 		"httpGet: {host: 127.0.0.1, port: 7000, path: /readyz}", "httpGet: {host: 127.0.0.1, port: 7000, path: /livez}", "health:\n      port: 7000",
