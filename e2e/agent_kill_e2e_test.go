@@ -23,8 +23,9 @@ const (
 	flowsPort    = "9000"
 )
 
-// TestAgentKillKeepsConnectionsAndPolicy kills the agent on every node while allowed connections are open and denied
-// ones are attempted.
+// TestAgentKillKeepsConnectionsAndPolicy kills the agent on every node while client pods hold allowed connections open
+// and intruder pods attempt denied ones. No connection may break, no intruder may connect, and the new agents must not
+// rewrite the ruleset.
 func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -52,7 +53,7 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 	}
 	checkIntrudersDenied(ctx, t)
 	after := agentStates(ctx, t)
-	time.Sleep(time.Second) // let nft monitor print the writes that the agents have counted
+	time.Sleep(time.Second) // give `nft monitor` time to print every write that the agents' status has counted
 	changes, pathMTU := stopMonitors()
 	for node, a := range after {
 		if len(changes[node]) > 0 {
@@ -67,6 +68,8 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 	t.Run("Definitions", func(t *testing.T) { checkCRDVersionChanges(ctx, t) })
 }
 
+// startFlowPods starts a server, a client and an intruder pod on each node, and waits until the clients have opened all
+// their connections. A policy admits only the clients to the servers.
 func startFlows(ctx context.Context, t *testing.T) {
 	t.Helper()
 	archive, err := sharedCluster.builder.Image(ctx, "flows")
@@ -155,7 +158,7 @@ func awaitFlowsRollout(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// podAddresses maps the names of the selected pods to their primary IP.
+// flowPodIPs returns the primary IP of each selected pod in the namespace "flows", by pod name.
 func podAddresses(ctx context.Context, t *testing.T, selector string) map[string]string {
 	t.Helper()
 	out, err := sharedCluster.Kubectl(ctx, "-n", "flows", "get", "pods", "-l", selector, "-o",
@@ -171,6 +174,7 @@ func podAddresses(ctx context.Context, t *testing.T, selector string) map[string
 	return addresses
 }
 
+// flowStates returns the connection counters that each selected pod logged last, by pod name.
 func flowStates(ctx context.Context, t *testing.T, selector string) map[string]fixture.FlowState {
 	t.Helper()
 	states := map[string]fixture.FlowState{}
@@ -211,7 +215,7 @@ func checkIntrudersDenied(ctx context.Context, t *testing.T) {
 	}
 }
 
-// agentState is the state of an agent that is compared before and after the kill.
+// agentState is the part of an agent's state that the test compares before and after killing the agent.
 type agentState struct {
 	restarts  string
 	ready     string
@@ -262,8 +266,9 @@ func awaitAgentsRestarted(ctx context.Context, t *testing.T, before map[string]a
 	}
 }
 
-// awaitRulesIdle waits until no agent has changed its ruleset for three seconds and the fast path is active, so that
-// later changes cannot have an earlier cause.
+// awaitRulesIdle waits until no agent has changed its ruleset for three seconds and every node has resumed the fast
+// path (the rule by which established connections skip policy evaluation). A ruleset change after that cannot be a late
+// effect of the test's setup.
 func awaitRulesIdle(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const idlePeriod = 3 * time.Second
@@ -286,9 +291,9 @@ func awaitRulesIdle(ctx context.Context, t *testing.T) {
 	}
 }
 
-// monitorRules records every change to Kith's table on the nodes until the returned function is called. Changes to the
-// confirmed path MTUs are returned separately: they follow the probes, and a new agent replaces its predecessor's after
-// 20 seconds.
+// monitorRules runs `nft monitor` on the nodes and records every change to Kith's table until the returned function is
+// called. Changes to the confirmed path MTUs are returned separately because they are expected: MTU probes cause them
+// at any time, and a new agent replaces the previous agent's values after 20 seconds.
 func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU map[string][]string) {
 	t.Helper()
 	type monitor struct {
@@ -314,7 +319,7 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU 
 			m.cmd.Wait()
 			for _, line := range strings.Split(m.out.String(), "\n") {
 				switch {
-				// taking ownership of the table changes no rule
+				// ignore other tables, and a new agent taking ownership of Kith's table, which changes no rule
 				case !strings.Contains(line+" ", " inet kith "), isTakeover(line):
 				case strings.Contains(line, " proved"):
 					pathMTU[node] = append(pathMTU[node], line)

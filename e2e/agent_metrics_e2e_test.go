@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/e2e/debian"
 )
 
-// TestAgentMetricsShowHealthyCluster checks that each agent's metrics report readiness, all peers, and the usage of pod
-// IPs and conntrack.
+// TestAgentMetricsReportHealthyCluster checks that each agent's metrics report that the agent is ready, a handshake
+// with every peer, and the usage of pod IPs and of the conntrack table.
 func TestAgentMetricsShowHealthyCluster(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
 	for _, n := range sharedCluster.Members {
@@ -119,7 +119,7 @@ scrape_configs: [{job_name: kith, static_configs: [{targets: ["127.0.0.1:7949"],
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Wait() // killed when the test's context is canceled
+		_ = cmd.Wait() // ignore the error: canceling the test's context kills Prometheus
 		if output, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("%s", output)
 		}

@@ -19,8 +19,9 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// TestAgentTokenHasLeastPrivilege checks that an agent's token can annotate only its own Node and mark its network as
-// available, and can create no Secret except the gossip key. Package admission tests more changes to Nodes.
+// TestAgentTokenHasLeastPrivilege checks the limits of an agent's service account token. The token may annotate only
+// the agent's own Node and mark that Node's network as available, and may create no Secret except the gossip key. The
+// package e2e/admission tests further changes to Nodes.
 func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -72,9 +73,9 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	checkStatusPatches(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
 }
 
-// checkStatusPatches patches a Node's status with each key of tests. The value is a substring of the expected error, or
-// empty if the patch must succeed. It uses client-go because kubectl would first read the status, which agents may not
-// do.
+// checkStatusPatches applies each key of tests as a patch to a Node's status, using the kubeconfig file config. The map
+// value is a substring of the expected error, or empty if the patch must succeed. It uses client-go because kubectl
+// reads the status before patching, and agents have no permission to read it.
 func checkStatusPatches(ctx context.Context, t *testing.T, config, node string, tests map[string]string) {
 	t.Helper()
 	restConfig, err := clientcmd.BuildConfigFromFlags("", config)
@@ -93,8 +94,8 @@ func checkStatusPatches(ctx context.Context, t *testing.T, config, node string, 
 	}
 }
 
-// accessCase is a kubectl command run with some credentials, and a substring of the expected error. An empty wantDenial
-// means that the command must succeed.
+// kubectlAccessCase is a kubectl command, the credentials to run it with, and a substring of the expected error. An
+// empty wantDenial means that the command must succeed.
 type accessCase struct {
 	name       string
 	kubeconfig string
@@ -142,7 +143,8 @@ func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 		{"a kubelet removes its annotation", kubelet, patchNodeMetadataArgs(own, `{"annotations":{"example.com/test":null}}`), ""},
 		{"an administrator's label", admin, patchNodeMetadataArgs(other, `{"labels":{"example.com/test":null}}`), ""},
 	})
-	// The agents must recognize the admission policies as unmodified, despite the API server's defaulting.
+	// The API server adds default values to Kith's admission policies. The agents must not report that as a
+	// modification.
 	for _, r := range allAgentStatuses(t) {
 		for _, problem := range r.Problems {
 			if strings.Contains(problem, "admission polic") {
@@ -246,7 +248,7 @@ func patchNodeMetadataArgs(node, metadata string) []string {
 	return []string{"patch", "node", node, "--type", "merge", "-p", `{"metadata":` + metadata + `}`}
 }
 
-// pickAgent returns a node, its agent's pod, and another node.
+// pickAgent returns the name of one node, the name of the agent pod on that node, and the name of a different node.
 func pickAgent(ctx context.Context, t *testing.T) (node, pod, other string) {
 	t.Helper()
 	out := kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
@@ -258,7 +260,8 @@ func pickAgent(ctx context.Context, t *testing.T) (node, pod, other string) {
 	return words[0], words[1], words[2]
 }
 
-// agentKubeconfig writes a kubeconfig with a token of the agents' service account, and returns its path.
+// agentKubeconfig writes a kubeconfig with a token of the agents' service account, and returns its path. tokenFlags are
+// passed to `kubectl create token`.
 func agentKubeconfig(ctx context.Context, t *testing.T, bound ...string) string {
 	t.Helper()
 	token := kubectl(ctx, t, append([]string{"-n", "kith-system", "create", "token", "kith"}, bound...)...)
@@ -288,7 +291,8 @@ func TestAgentClearsNotReadyTaintAndCondition(t *testing.T) {
 	})
 	kubectl(ctx, t, "wait", "node", node, "--for=jsonpath={.status.conditions[?(@.type=='NetworkUnavailable')].reason}=KithEnforces", "--timeout=600s")
 	for {
-		// Poll, because the node controller removes its own taint for the condition later.
+		// Poll, because the node controller adds its own taint for NetworkUnavailable, and removes it some time after
+		// the condition clears.
 		taints := kubectl(ctx, t, "get", "node", node, "-o", "jsonpath={.spec.taints[*].key}")
 		if taints == "example.com/mine" {
 			return

@@ -19,13 +19,13 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// TestOnlyExpectedSocketsListen checks that the agent and wireguard-go listen only on:
+// TestAgentListensOnlyOnExpectedSockets checks that the agent and wireguard-go listen only on:
 //   - the node IP, for gossip
-//   - the mesh IP, which only the tunnel reaches, for probes and pod IP announcements
+//   - the node's IP inside the mesh, which is reachable only through the tunnel, for probes and pod IP announcements
 //   - the WireGuard ports
 //   - loopback, for the kubelet's probes
 //   - Unix sockets in directories owned by root
-//   - packet sockets bound to pod interfaces, where the agent responds for the gateway
+//   - packet sockets bound to pod interfaces, on which the agent answers address resolution for the pods' gateway
 //
 // A packet socket without a protocol can only send, and is ignored.
 func TestOnlyExpectedSocketsListen(t *testing.T) {
@@ -60,7 +60,7 @@ func TestOnlyExpectedSocketsListen(t *testing.T) {
 	}
 }
 
-// withoutPodInterfaces removes the packet sockets that are bound to a pod's interface.
+// withoutPodPacketSockets returns listeners without the packet sockets that are bound to a pod's interface.
 func withoutPodInterfaces(t *testing.T, n cluster.Node, listeners []string) []string {
 	t.Helper()
 	links, err := sharedCluster.ExecRun(n.Name, "ip", "-o", "link", "show", "type", "veth")
@@ -114,8 +114,8 @@ func socketInodes(pid int) map[string]bool {
 	return own
 }
 
-// parseListener parses a row of a socket table in /proc/net. It returns "" if the socket belongs to another process or
-// does not listen.
+// parseListener parses a row of a socket table in /proc/net, and returns the socket's protocol and address. It returns
+// "" if the socket does not listen, or if its inode is not in ownInodes.
 func parseListener(protocol string, field []string, own map[string]bool) string {
 	const listens, unconnected, acceptsConnections, noProtocol = "0A", "07", "00010000", "0000"
 	switch {

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// domainPolicyPods returns two pods on one node, and a policy that lets them reach cluster DNS, the pod "foe" and some
-// domain names.
+// dnsFloodManifests returns the manifests of two pods on the given node, and of a policy that lets both pods reach only
+// cluster DNS, the pod "foe" and some domain names.
 func domainPolicyPods(node string) string {
 	const rules = `egress:
   - {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]}
@@ -41,9 +41,10 @@ spec:
   ` + rules
 }
 
-// floodDNSResponses makes the pod "foe" send one pod a DNS response with 3,500 IPs, 100 times per second. Another pod
-// on the same node and under the same policy must get every query resolved by cluster DNS, and reach the resolved IPs
-// immediately. A TCP download from the attacker's port 53 must also work.
+// floodDNSResponses makes the pod "foe" send the pod "flooded" a DNS response with 3,500 IPs, 100 times per second.
+// Meanwhile the pod "asking", on the same node and under the same policy, must get a response from cluster DNS to every
+// query, and reach a resolved IP immediately. The flooded pod must also be able to download over TCP from port 53 of
+// "foe".
 func (a *attackFixture) floodDNSResponses(ctx context.Context) {
 	a.Cleanup(func() {
 		for _, args := range [][]string{{"delete", "clusternetworkpolicy", "attacks-names", "--ignore-not-found"},
@@ -139,7 +140,7 @@ func packDNSQuery(t *testing.T, name string) []byte {
 	return b
 }
 
-// resolve sends one query for an A record, without retrying.
+// resolveOnce sends one DNS query for an A record, without retrying, and returns the first IP in the response.
 func (a *attackFixture) resolve(socket net.PacketConn, server netip.Addr, name string) (netip.Addr, error) {
 	a.Helper()
 	if _, err := socket.WriteTo(packDNSQuery(a.T, name), udpAddr(server, 53)); err != nil {

@@ -17,7 +17,8 @@ import (
 const (
 	attacksNamespace = "attacks"
 	tenantNamespace  = "attacks-tenant"
-	// hangTimeout detects hangs. It is far longer than any slow but working operation.
+	// hangTimeout is how long to wait before treating an operation as hung. It is far longer than a slow but working
+	// operation takes.
 	hangTimeout = 2 * time.Minute
 )
 
@@ -33,9 +34,9 @@ type podLocation struct {
 	address netip.Addr
 }
 
-// TestAttacksCannotBypassPolicyOrDisruptOthers checks what a kubelet's certificate, a tenant's account and a pod with
-// NET_RAW can be abused for. Each attack uses real credentials. None may disrupt the cluster, take over another pod's
-// identity, exhaust the agents, or deliver traffic that policy denies.
+// TestAttacksCannotBypassPolicyOrDisruptOthers attacks the test cluster with a kubelet's certificate, a tenant's
+// account, and a pod with NET_RAW. Each attack uses real credentials. No attack may disrupt the cluster, take over
+// another pod's identity, exhaust the agents, or deliver traffic that policy denies.
 func TestAttacksCannotBypassPolicyOrDisruptOthers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -48,6 +49,7 @@ func TestAttacksCannotBypassPolicyOrDisruptOthers(t *testing.T) {
 	t.Run("PodCIDRs", func(t *testing.T) { a.withT(t).claimForeignPodCIDRs(ctx) })
 }
 
+// withT returns a copy of the fixture that reports to the subtest t.
 func (a *attackFixture) withT(t *testing.T) *attackFixture {
 	c := *a
 	c.T = t
@@ -116,7 +118,7 @@ func newAttackFixture(ctx context.Context, t *testing.T) *attackFixture {
 	return a
 }
 
-// kubectl runs kubectl in the victims' namespace.
+// kubectl runs kubectl in attacksNamespace, which contains the attacked pods.
 func (a *attackFixture) kubectl(ctx context.Context, args ...string) string {
 	a.Helper()
 	return kubectl(ctx, a.T, append([]string{"-n", attacksNamespace}, args...)...)
@@ -138,7 +140,7 @@ func (a *attackFixture) awaitServerReachable(ctx context.Context, from, when str
 	}
 }
 
-// awaitProblemsNaming waits until the problems in each node's status mention each of the names.
+// awaitProblemsMentioning waits until each of the names appears in the problem list of each node's agent status.
 func (a *attackFixture) awaitProblemsNaming(ctx context.Context, nodes []string, names ...string) {
 	a.Helper()
 	for _, node := range nodes {
@@ -161,7 +163,7 @@ func (a *attackFixture) awaitProblemsNaming(ctx context.Context, nodes []string,
 // forgeMirrorPod acts as root on a node. With the kubelet's certificate, it creates a mirror pod that has the labels
 // the server admits, and sets its status to the IP of an accomplice pod on another node.
 func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
-	// not a client's node: its kubelet will be stopped, so exec will not work there
+	// Choose a node without client pods: this node's kubelet will be stopped, and kubectl exec needs the kubelet.
 	maliciousNode := a.pods["server"].node
 	config, err := sharedCluster.KubeletConfig(maliciousNode)
 	if err != nil {
@@ -198,8 +200,8 @@ func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 		a.Fatal(err)
 	}
 	a.kubectl(ctx, "--kubeconfig", config, "replace", "--raw", "/api/v1/namespaces/"+attacksNamespace+"/pods/mirror/status", "-f", a.writeTempFile(string(forged)))
-	// Wait for the other nodes' agents to report the pod. The malicious node's agent cannot be queried while its
-	// kubelet is stopped.
+	// Wait for the other nodes' agents to report the mirror pod as a problem. The malicious node's agent cannot be
+	// queried, because kubectl exec needs that node's kubelet, which is stopped.
 	a.awaitProblemsNaming(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
 	for range 5 {
 		if a.connectsToServer(ctx, "foe") {
@@ -220,9 +222,9 @@ func (a *attackFixture) writeTempFile(content string) string {
 	return path
 }
 
-// claimForeignPodCIDRs creates Nodes whose pod CIDRs overlap addresses in use. A kubelet must not be allowed to create
-// them. If an administrator does so by accident, the cluster must keep working, and each node must report the rejected
-// Nodes.
+// createNodesWithOverlappingCIDRs creates Nodes whose pod CIDRs overlap addresses in use. A kubelet must not be allowed
+// to create such Nodes. If an administrator creates them by accident, the cluster must keep working, and each agent
+// must report the Nodes as rejected.
 func (a *attackFixture) claimForeignPodCIDRs(ctx context.Context) {
 	dns := kubectl(ctx, a.T, "-n", "kube-system", "get", "service", "kube-dns", "-o", "jsonpath={.spec.clusterIP}")
 	node := sharedCluster.Members[2].Addresses[0]

@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// inPodNetns runs f in a pod's network namespace, where it can do what the pod could with NET_RAW.
+// inPodNetns runs f in a pod's network namespace, so that f can send whatever the pod could send with NET_RAW.
 func (a *attackFixture) inPodNetns(pod string, f func() error) {
 	a.Helper()
 	p := a.pods[pod]
@@ -97,7 +97,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 	exchange(to, from, friend)
 	for _, attack := range []struct {
 		name, sender, receiver string
-		source, destination    netip.Addr // of the packet quoted in the error
+		source, destination    netip.Addr // addresses of the packet that the ICMP error quotes
 	}{
 		{"a third pod to an isolated one", "foe", "server", server, friend},
 		{"an isolated pod to another", "sealed", "friend", friend, server},
@@ -106,7 +106,8 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 			a.Errorf("a forged ICMP error from %s was delivered", attack.name)
 		}
 	}
-	// As a control, the server's own error must be delivered, because it is an endpoint of the connection.
+	// As a positive control, an ICMP error from the server must be delivered, because the server is an endpoint of the
+	// connection.
 	control := false
 	for end := time.Now().Add(hangTimeout); !control && time.Now().Before(end); {
 		control = a.icmpDelivered("server", "friend", icmpError(friend, server, port))
@@ -119,7 +120,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 
 const icmpPayload = "a secret in an error"
 
-// icmpError builds an ICMP "host unreachable" message that quotes a UDP datagram with icmpPayload.
+// buildICMPError builds an ICMP "host unreachable" message that quotes a UDP datagram with icmpPayload.
 func icmpError(source, destination netip.Addr, port uint16) []byte {
 	datagram := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, port), port)
 	datagram = append(binary.BigEndian.AppendUint16(datagram, uint16(8+len(icmpPayload))), 0, 0)
@@ -210,7 +211,7 @@ func (a *attackFixture) applyHugePolicies(ctx context.Context) {
 	if err != nil || len(pids) == 0 {
 		a.Fatalf("the agent of %s: %v, %v", node, pids, err)
 	}
-	const maxMemoryKiB = 1 << 20 // KiB
+	const maxMemoryKiB = 1 << 20 // 1 GiB
 	for _, pid := range pids {
 		if peak := peakMemoryKiB(a.T, pid); peak > maxMemoryKiB {
 			a.Errorf("the agent of %s peaked at %d KiB of memory, want at most 1 GiB", node, peak)
@@ -250,8 +251,8 @@ func largePolicy(name string, n int) string {
 		`"ingress":[{"from":[` + strings.Join(blocks, ",") + `],"ports":[` + strings.Join(ports, ",") + `]}]}}`
 }
 
-// broadSelectorPolicy returns a policy with n selectors that can each match nearly all pods, which exceeds the
-// per-policy size limit.
+// broadSelectorPolicy returns a policy with n peer selectors, each of which can match nearly all pods. A large n makes
+// the policy exceed Kith's per-policy size limit.
 func broadSelectorPolicy(name string, n int) string {
 	var peers []string
 	for i := range n {

@@ -71,8 +71,8 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 	}
 }
 
-// TestStatusNamesBlockedPorts checks that kith status exits with 1 and names the port while a node's firewall drops
-// gossip or WireGuard.
+// TestStatusReportsBlockedPorts checks that kith status exits with 1 and reports the problem while a node's firewall
+// drops the gossip port or the WireGuard ports.
 func TestStatusNamesBlockedPorts(t *testing.T) {
 	if !shortOrSoak(false, true) {
 		t.Skip("partitions the cluster twice; set KITH_SOAK=1")

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// connectivityFault is an injected fault, and the check of kith test that must detect it.
+// connectivityFault is a fault to inject, and the check of the `kith test` command that must detect the fault.
 type connectivityFault struct {
 	name string
 	args []string
@@ -25,7 +25,7 @@ type connectivityFault struct {
 	wantText string
 }
 
-// denyOtherPort denies only the port that the policy of kith test allows.
+// denyTestPortPolicy denies only port 8081, which the policy check of `kith test` expects to be allowed.
 const denyOtherPort = `
 apiVersion: policy.networking.k8s.io/v1alpha2
 kind: ClusterNetworkPolicy
@@ -72,8 +72,9 @@ func connectivityFaults() []connectivityFault {
 	}
 }
 
-// TestKithTestFailsOnlyTheAffectedCheck checks that, for each fault, kith test fails the corresponding check and no
-// other. All faults are active at once, on nodes and ports where they do not affect each other's runs.
+// TestConnectivityCommandFailsOnlyAffectedCheck checks that, for each injected fault, `kith test` fails the
+// corresponding check and no other. All faults are active at once. Their nodes and ports are chosen so that no fault
+// affects the `kith test` run for another fault.
 func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
 	program, all := kithProgram(t.Context(), t), connectivityFaults()
 	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
@@ -101,7 +102,7 @@ func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
 			t.Errorf("fault %q: got exit code %d (%v), want 1 and %q in the result of check %s: %s", b.name, codes[i], failed[i], b.wantText, b.wantCheck, output)
 		}
 	}
-	// The test namespaces are deleted, so their flows appear only on request.
+	// `kith test` has deleted its namespaces by now, so `kith flows` must show their flows only with --include-tests.
 	for args, want := range map[string]bool{"flows --denied": false, "flows top": false, "flows --denied --last 0 --include-tests": true} {
 		if code, out := runCLI(t, program, args); code != 0 || strings.Contains(out, "kith-test-") != want {
 			t.Errorf("kith %s: code %d, want test flows: %t\n%s", args, code, want, out)

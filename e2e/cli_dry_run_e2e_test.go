@@ -20,8 +20,9 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// TestDryRunPredictsRealDenials checks, for each policy of the demo, that `kith policy dry-run` predicts which recorded
-// connections applying the policy denies, and which ones deleting it allows again.
+// TestDryRunPredictsRealDenials checks `kith policy dry-run` against each policy of the demo. The command must predict
+// which recorded connections become denied when the policy is applied, and which become allowed again when the policy
+// is deleted.
 func TestDryRunPredictsRealDenials(t *testing.T) {
 	runBesideConformance(t, cpuBound)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -77,8 +78,8 @@ func demoPodIPs(ctx context.Context, t *testing.T) map[string]string {
 	return pods
 }
 
-// connectAllWithRetry retries connectAll for up to a minute, because a busy machine may respond late. It returns the
-// pairs that still fail.
+// failingPairsAfterRetry repeats failingPodPairs for up to a minute, because pods on a busy machine may respond late.
+// It returns the pairs that still fail.
 func connectAllWithRetry(ctx context.Context, t *testing.T, pods map[string]string) (stopped []string) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); {
@@ -89,7 +90,7 @@ func connectAllWithRetry(ctx context.Context, t *testing.T, pods map[string]stri
 	return stopped
 }
 
-// connectAll sends a request from every pod to every other pod, and returns the pairs that get no response.
+// failingPodPairs sends a request from every pod to every other pod, and returns the pairs that get no response.
 func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []string {
 	t.Helper()
 	var mu sync.Mutex
@@ -120,8 +121,8 @@ func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []str
 	return stopped
 }
 
-// dryRun runs `kith policy dry-run`, and returns the pairs whose connections to port 8080 would become denied and
-// allowed.
+// runDryRun runs `kith policy dry-run`, and returns the pod pairs whose connections to port 8080 would become denied,
+// and the pairs that would become allowed.
 func dryRun(ctx context.Context, t *testing.T, program string, args ...string) (denied, allowed []string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, append([]string{"policy", "dry-run", "-o", "json", basics.RequestTimeout}, args...)...)

@@ -28,9 +28,9 @@ metadata: {name: closed, namespace: confirm}
 spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 `
 
-// TestPolicyApplyExpiresUnlessConfirmed checks that `kith policy apply` enforces a policy on trial, shows the
-// connections it denies, and then does not keep it automatically. After the trial expires, a previously open connection
-// still works. Once the operator confirms, the policy stays.
+// TestAppliedPolicyExpiresUnlessConfirmed checks that `kith policy apply` enforces a policy for a trial period, and
+// lists the connections that the policy denies. Because there are denials, --yes-if-quiet must not keep the policy.
+// After the trial expires, a previously open connection still works. Once the operator confirms, the policy stays.
 func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -58,8 +58,8 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 		}
 		return cmd.ProcessState.ExitCode(), string(out)
 	}
-	// The policy allows the opposite direction. If that times out too, the machine is slow and nothing is known to be
-	// denied.
+	// The policy allows the opposite direction, which serves as a control: if the control times out too, the machine is
+	// just slow, and a timeout does not prove a denial.
 	guarded, control := reach.Way{From: client, To: server, At: port}, reach.Way{From: server, To: client, At: port}
 	await := func(when string, want ...string) {
 		t.Helper()
@@ -83,7 +83,8 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 			t.Errorf("unconfirmed kith policy apply: got exit code %d, want 1 and the denied connection:\n%s", code, output)
 		}
 	})
-	// The client gives up at the first denial, which may precede the command's flow streams.
+	// This wait stops connecting at the first denial, which may happen before the command has started to stream flow
+	// records.
 	await("on trial", guarded.String())
 	trial.Wait()
 	await("expired")
@@ -97,8 +98,8 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 	}
 }
 
-// openConnection opens a TCP connection between two pods, and returns a function that checks that a text is echoed over
-// it.
+// openEchoConnection opens a TCP connection between two pods. The returned function sends a text over the connection
+// and checks that the text is echoed.
 func openConnection(t *testing.T, client, server reach.Pod) (echo func(text string)) {
 	t.Helper()
 	must := func(what string, err error) {

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// sampleApps holds the sample applications of policy/least/testdata/applications.txt, which the tests of policy/least
-// check against the reference evaluator.
+// sampleApps holds the sample applications described in policy/least/testdata/applications.txt. The unit tests of
+// policy/least use the same file.
 type sampleApps struct {
 	workloads   []*sampleWorkload
 	connections []sampleConnection
@@ -47,16 +47,18 @@ type sampleConnection struct {
 	oneOff   bool
 }
 
-// outsidePort is the port of the external host. It replaces every external address and port in the sample applications.
+// outsidePort is the port on which the test's external host listens. That host and port stand in for every external
+// destination of the sample applications.
 var outsidePort = reach.Port{Number: 8080, Protocol: "TCP"}
 
 type jsonObject = map[string]any
 
-// intruderApp describes a pod in a namespace for which no policies are suggested.
+// intruderApp describes, in the format of applications.txt, a pod that connects once to an application's database. The
+// test requests no policy suggestions for that pod's namespace.
 const intruderApp = "intruder Pod/thief 1 run=thief\nintruder/thief > three-tiers-0/db:5432 1 odd"
 
-// loadSampleApps instantiates count applications. It cycles through the templates, and uses the next variant in each
-// cycle.
+// loadSampleApps instantiates count applications from the templates in applications.txt. When the templates run out, it
+// starts over with other namespaces and another label key.
 func loadSampleApps(t *testing.T, count int) *sampleApps {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(sharedCluster.builder.Module), "policy", "least", "testdata", "applications.txt"))
@@ -101,7 +103,7 @@ func (s *sampleApps) parseTemplate(t *testing.T, variant int, lines string) {
 func (s *sampleApps) addWorkload(t *testing.T, variant int, words []string) {
 	t.Helper()
 	if s.findWorkload(words[0]+words[1][strings.IndexByte(words[1], '/'):]) != nil {
-		return // shared by several applications, and already added
+		return // several applications share this workload, and an earlier one has added it
 	}
 	w := &sampleWorkload{baseNamespace: words[0], replicas: 1, labels: map[string]string{}}
 	w.kind, w.name, _ = strings.Cut(words[1], "/")
@@ -174,7 +176,7 @@ func (w *sampleWorkload) manifests(t *testing.T) string {
 	pod := jsonObject{"terminationGracePeriodSeconds": 0, "automountServiceAccountToken": false, "containers": []jsonObject{{"name": "pause", "image": artifacts.PauseImage, "ports": w.ports}}}
 	spec := jsonObject{"selector": jsonObject{"matchLabels": w.labels}, "template": jsonObject{"metadata": jsonObject{"labels": w.labels}, "spec": pod}}
 	switch w.kind {
-	case "Pod": // bare pods, as a Kubernetes operator creates them
+	case "Pod": // pods without a built-in controller, as a Kubernetes operator would create
 		for i := range w.replicas {
 			write("v1", "Pod", fmt.Sprintf("%s-%d", w.name, i), jsonObject{"spec": pod})
 		}
@@ -184,7 +186,8 @@ func (w *sampleWorkload) manifests(t *testing.T) string {
 		for i := range w.replicas {
 			name := w.name
 			if w.kind == "CronJob" {
-				name += fmt.Sprintf("-2839123%d", i) // the CronJob controller's naming scheme
+				// the CronJob controller appends a timestamp to the names of its Jobs
+				name += fmt.Sprintf("-2839123%d", i)
 			}
 			write("batch/v1", "Job", name, jsonObject{"spec": spec})
 		}
@@ -280,7 +283,8 @@ func (s *sampleApps) serverPorts() (all []reach.Port) {
 	return all
 }
 
-// pathsFor expands a connection to the paths from each client pod to each server pod and to the server's Service.
+// pathsFor expands a connection between workloads to individual paths (source, destination and port): from each client
+// pod to each server pod, and to the server's Service.
 func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Way) {
 	var to []reach.Way
 	service := func(name string, port uint16, protocol string) {

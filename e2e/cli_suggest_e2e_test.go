@@ -24,8 +24,9 @@ import (
 type runningApps struct {
 	*sampleApps
 	started      time.Time
-	regularPaths []reach.Way          // paths that the applications use repeatedly
-	oneOffPaths  map[string]reach.Way // paths used once, by the line with which the CLI lists them
+	regularPaths []reach.Way // paths that the applications use repeatedly
+	// paths used once, keyed by the start of the line in which the CLI reports the path
+	oneOffPaths map[string]reach.Way
 }
 
 // TestSuggestedPoliciesAllowOnlyObservedTraffic checks that the policies that `kith policy suggest` generates for
@@ -44,7 +45,7 @@ func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
 	applyYAML(ctx, t, suggestion)
 	others := slices.AppendSeq(a.randomUnusedPaths(min(500, 50*count)), maps.Values(a.oneOffPaths))
 	open := slices.Clone(others)
-	// nodes apply the policies one by one
+	// Poll, because the nodes enforce the new policies at different times.
 	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; {
 		stopped := a.blockedPaths(open)
 		open = slices.DeleteFunc(open, func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
@@ -75,7 +76,9 @@ func startApplications(ctx context.Context, t *testing.T, count int) *runningApp
 		switch {
 		case !conn.oneOff:
 			a.regularPaths = append(a.regularPaths, a.pathsFor(conn)...)
-		case a.findWorkload(conn.to) != nil: // skip the single external host, which many workloads also use regularly
+		// Skip one-off connections to external addresses: one host stands in for all of them, and many workloads also
+		// use that host regularly.
+		case a.findWorkload(conn.to) != nil:
 			a.oneOffPaths[fmt.Sprintf("app-%s → app-%s %s, once: ", conn.from, conn.to, conn.port)] = a.pathsFor(conn)[0]
 		}
 	}
@@ -94,9 +97,9 @@ func (a *runningApps) generateTraffic(t *testing.T) {
 	}
 }
 
-// connectOnce makes the one-off connections and returns the first suggestion that lists them all as excluded. Other
-// tests on the cluster can still make an agent sample, so a connection is repeated if it has no record and the command
-// reports lost records.
+// connectOneOffsAndSuggest makes the one-off connections, and returns the first output of `kith policy suggest` that
+// reports all of them as left out. Traffic from concurrent tests can make an agent skip flow records, so a connection
+// is repeated if it is not reported and the command warns of lost records.
 func (a *runningApps) connectOnce(ctx context.Context, t *testing.T) (suggestion string) {
 	t.Helper()
 	missing, notes := maps.Clone(a.oneOffPaths), ""
@@ -120,10 +123,11 @@ func (a *runningApps) connectOnce(ctx context.Context, t *testing.T) (suggestion
 	return ""
 }
 
-// randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each has
-// policies, because nothing is suggested for a workload that was seen only once.
+// randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each path has
+// regular traffic. A workload that was seen only once gets no suggested policy, so a path between two such workloads
+// would stay open.
 func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
-	// no stable label distinguishes these workloads
+	// No stable label distinguishes these workloads, so the suggested policies treat each pair as one.
 	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	endpoints, used, usedPorts := []reach.Pod{a.outside}, map[string]bool{}, map[string][]reach.Port{}
 	workloadOf := map[string]string{a.outside.Name: a.outside.Name}
@@ -144,12 +148,12 @@ func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
 	}
 	used[a.outside.Name] = false
 	random := rand.New(rand.NewPCG(1, 2))
-	// a few applications may have fewer than count paths
+	// Limit the tries, because a small number of applications may have fewer than count unused paths.
 	for tries := 0; len(some) < count && tries < 100*count; tries++ {
 		w := reach.Way{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
 		ports := a.serverPorts()
 		if at := usedPorts[workloadOf[w.To.Name]]; len(at) > 0 && random.IntN(3) > 0 {
-			ports = at // a port that a rule allows, but from another client
+			ports = at // prefer a port that the destination accepts from some other client
 		}
 		if w.At = ports[random.IntN(len(ports))]; w.To == a.outside {
 			w.At = outsidePort
@@ -161,8 +165,9 @@ func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
 	return some
 }
 
-// blockedPaths tries the given paths together with the regular ones, and returns those without a response. It doubles
-// the timeout until all regular paths respond, so that any other open path would have responded too.
+// blockedPaths tries the paths in others together with the regular paths, and returns the paths that get no response.
+// It doubles the timeout until all regular paths respond, which shows that the timeout is long enough for any allowed
+// path.
 func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
 	for limit := 2 * time.Second; limit < 2*time.Minute; limit *= 2 {
 		all = reach.Stopped(slices.Concat(a.regularPaths, others), limit)

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSysdumpHasNodeStateButNoSecrets checks that the archive has each node's state and none of the cluster's keys,
-// also when one agent is unresponsive.
+// TestSysdumpHasNodeStateButNoSecrets checks that the archive of `kith sysdump` has each node's state and none of the
+// cluster's keys, even if one agent is unresponsive.
 func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -51,7 +51,7 @@ func TestSysdumpHasNodeStateButNoSecrets(t *testing.T) {
 			t.Errorf("%s lacks %q:\n%.2000s", file, want, all[file])
 		}
 	}
-	token := regexp.MustCompile(`eyJ[A-Za-z0-9_-]{20,}\.`) // a service account token
+	token := regexp.MustCompile(`eyJ[A-Za-z0-9_-]{20,}\.`) // matches a service account token (JWT)
 	for name, text := range all {
 		for secret, description := range secrets {
 			if strings.Contains(text, secret) {

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// The pods a and b run on one node, c and d on another. Each has a hostPort and a NodePort Service, numbered from these
-// ports.
+// The test has four pods: a and b run on one node, c and d on another. Each pod has a hostPort and a NodePort Service,
+// whose numbers count up from firstWhyHostPort and firstWhyNodePort.
 const (
 	whyPodNames      = "abcd"
 	firstWhyHostPort = 18190
@@ -26,8 +26,8 @@ const (
 	hostProcessPort  = "18180" // a host process listens on this port on every node
 )
 
-// whyPolicies returns policy specs. A spec with a tier is for a ClusterNetworkPolicy, and the others are for a
-// NetworkPolicy.
+// whyPolicySpecs returns the policy specs under which the test compares verdicts. A spec with a tier is for a
+// ClusterNetworkPolicy, and the others are for a NetworkPolicy.
 func whyPolicies() []string {
 	const namespace = "{matchLabels: {kubernetes.io/metadata.name: why}}"
 	return []string{
@@ -41,8 +41,9 @@ func whyPolicies() []string {
 	}
 }
 
-// whyFault is a pair of shell commands for the network namespace of a victim pod or of its node. POD is the victim's
-// IP, and PEER that of a pod on the other node.
+// whyFault is a fault around a randomly chosen victim pod: shell commands that inject and repair the fault in the
+// network namespace of the victim or of its node. In the commands, POD stands for the victim's IP, and PEER for the IP
+// of a pod on the other node.
 type whyFault struct {
 	name, inject, repair string
 	inPod                bool
@@ -82,7 +83,8 @@ func whyFaults() []whyFault {
 	}
 }
 
-// whyCase is one connection: its endpoints as arguments of kith why, and the kind of its destination.
+// whyCase is one connection to test. from, to and port are arguments of `kith why`, and kind is the type of the
+// destination, such as "pod" or "NodePort".
 type whyCase struct{ kind, from, to, port string }
 
 // whyResult is the part of kith why's JSON output that the test reads.
@@ -100,12 +102,12 @@ type whyComparison struct {
 	*whyFixture
 	random *rand.Rand
 	mu     sync.Mutex
-	counts map[string]int // number of cases by verdict, and by kind and verdict
+	counts map[string]int // number of cases, counted both under the key "verdict" and under "kind verdict"
 }
 
-// TestWhyAgreesWithConnections picks random sources, destinations, policies and faults. kith why must never contradict
-// a real connection, and may be unsure about at most 5% of them. KITH_WHY_CASES sets the number of cases (200 for a
-// full run), and KITH_WHY_SEED the seed.
+// TestWhyVerdictsMatchRealConnections picks random sources, destinations, policies and faults. `kith why` must never
+// contradict a real connection, and may be unsure about at most 5% of the connections. KITH_WHY_CASES sets the number
+// of cases (200 for a full run), and KITH_WHY_SEED the seed.
 func TestWhyAgreesWithConnections(t *testing.T) {
 	number := func(name, otherwise string) int {
 		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), otherwise))
@@ -158,7 +160,8 @@ spec:
 		}
 		w.Cleanup(func() { _ = l.Close() })
 	}
-	// add routes, so that the external host is blocked by Kith rather than by a missing route
+	// Give the external host routes to the pods, so that its connections are blocked by Kith rather than by a missing
+	// route.
 	for i, name := range strings.Split(whyPodNames, "") {
 		w.addRoute(w.outsideIP(), w.addresses[name]+" via "+w.addresses["node/"+w.nodeOf(i)])
 		for _, m := range sharedCluster.Members {
@@ -167,8 +170,8 @@ spec:
 	}
 }
 
-// checkProbeFlag tests --probe, including a failure that no node can predict: the external host does not listen on the
-// port.
+// checkProbeFlag tests `kith why --probe`. One case is a failure that no node can predict: the external host does not
+// listen on the port.
 func (w *whyComparison) checkProbeFlag() {
 	for c, want := range map[whyCase]string{
 		{from: "a", to: "svc/c", port: "80"}:                "passes {connected passes false}",
@@ -219,7 +222,8 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	return len(drawn)
 }
 
-// awaitTunnels waits for a verdict about the tunnels to a pod's node, in both directions where there are pods.
+// awaitTunnelVerdict waits until `kith why` gives the verdict for connections through the tunnels: between the two
+// nodes with test pods, in both directions, and from the first node to the given pod.
 func (w *whyComparison) awaitTunnels(pod, verdict string) {
 	for _, c := range []whyCase{{from: "a", to: "c"}, {from: "c", to: "a"}, {from: "node/" + sharedCluster.Members[0].Name, to: pod}} {
 		c.port = "8080"
@@ -266,8 +270,9 @@ func (w *whyComparison) randomCase(kind string, victim int) whyCase {
 	return c
 }
 
-// compare runs kith why between two real connection attempts. It retries only if the two attempts differ, which means
-// that a policy took effect or a fault was repaired in between.
+// compareWithRealConnection runs `kith why` between two real connection attempts, and checks its verdict against them.
+// It retries only if the two attempts differ, which means that a policy took effect or a fault was repaired in between.
+// slots limits the number of concurrent `kith why` processes.
 func (w *whyComparison) compare(c whyCase, slots chan struct{}) {
 	connects := func(limit time.Duration) bool {
 		return w.connectFrom(w.resolveName(c.from), w.resolveName(c.to), c.port, limit) == nil

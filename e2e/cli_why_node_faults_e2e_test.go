@@ -17,8 +17,8 @@ type nodeFault struct {
 	whyScenario
 }
 
-// TestWhyNamesNodeFaults checks that kith why names the faulty node and its fault when asked about a pod on that node.
-// Each fault is reverted afterward.
+// TestWhyReportsFaultyNodeAndCause checks that `kith why`, when asked about a pod on a faulty node, reports the node
+// and its fault. Each fault is reverted afterward.
 func TestWhyNamesNodeFaults(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -51,7 +51,7 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 			whyScenario{name: "black hole", wantText: "the network between the nodes drops larger packets"}},
 		{func() error { return sharedCluster.Cut(s.farNode) }, func() error { return sharedCluster.Heal(s.farNode) },
 			whyScenario{name: "node down", wantCode: 1, wantHop: "tunnel", wantText: "NEAR has had no response from FAR through the tunnel for"}},
-		// Nodes probe the path MTU again when they reconnect.
+		// The MTU warning must be gone too, because nodes probe the path MTU again when they reconnect.
 		{nothing, nothing, whyScenario{name: "all faults repaired", wantText: "listens on 8080/TCP", forbiddenText: "drops larger packets"}},
 	} {
 		h.from = "front"
@@ -61,7 +61,7 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 	}
 }
 
-// checkNodeFault injects a fault, waits until kith why names it, and reverts it on cleanup.
+// checkNodeFault injects a fault, waits until `kith why` reports it, and reverts the fault on cleanup.
 func (f *whyFixture) checkNodeFault(t *testing.T, h nodeFault) {
 	in := *f
 	in.T = t
@@ -73,7 +73,8 @@ func (f *whyFixture) checkNodeFault(t *testing.T, h nodeFault) {
 			t.Error(err)
 		}
 	})
-	var connecting sync.WaitGroup // connect concurrently with kith why, because both mostly wait for timeouts
+	// Run the real connection and `kith why` concurrently to save time: both mostly wait for timeouts.
+	var connecting sync.WaitGroup
 	connecting.Go(func() { in.checkRealConnection(h.whyScenario) })
 	defer connecting.Wait()
 	for start := time.Now(); ; {

@@ -167,8 +167,8 @@ type whyScenario struct {
 	name          string
 	from, to      string // arguments of kith why, in the namespace "why"
 	realTarget    string // destination of the real connection, if it differs from to
-	resolvedName  string // domain name that the pod must have resolved to the destination IP
-	undelivered   bool   // the connection fails, although kith why cannot determine that
+	resolvedName  string // host:port by which the source pod resolves the destination IP again before a retry
+	undelivered   bool   // the real connection fails, although kith why cannot determine that
 	wantCode      int
 	wantHop       string // the hop at which the connection must stop
 	wantText      string // text that the output must contain

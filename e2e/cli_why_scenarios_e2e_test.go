@@ -31,16 +31,16 @@ type whyFixture struct {
 	kithPath          string
 	requestTimeout    string // value of the CLI's --request-timeout
 	nearNode, farNode string
-	placeholderPairs  []string          // old and new strings for placeholders
+	placeholderPairs  []string          // alternating placeholders and their values, as for strings.NewReplacer
 	placeholders      *strings.Replacer // expands NEAR, FAR, OUTSIDE, FREE, and REUSED (the IP of the pod "back")
-	// IPs of pods, Services and nodes, by their name for kith why in the namespace "why"
+	// IPs of pods, Services and nodes, keyed by the argument that names them in `kith why -n why`, such as "svc/good"
 	addresses map[string]string
 	netnsByIP map[netip.Addr]string // paths of the pods' network namespaces, by IP
 }
 
-// TestWhyExplainsEachScenario checks that kith why reports the outcome of a real connection in each scenario, with the
-// hop and the reason. If a policy denies the connection, kith flows must have a record with the same policy and
-// direction. The test is independent of concurrent tests.
+// TestWhyExplainsEachScenario checks that `kith why` reports the outcome of a real connection in each scenario, with
+// the hop and the reason. If a policy denies the connection, `kith flows` must have a record with the same policy and
+// direction. Tests that run concurrently do not affect the results.
 func TestWhyExplainsEachScenario(t *testing.T) {
 	program := kithProgram(t.Context(), t)
 	runBesideConformance(t, cpuBound)
@@ -55,7 +55,7 @@ func TestWhyExplainsEachScenario(t *testing.T) {
 	t.Logf("connected after %s", time.Since(start).Round(time.Millisecond))
 	s.awaitDenialRecords(ctx, all)
 	t.Logf("recorded after %s", time.Since(start).Round(time.Millisecond))
-	const concurrency = 4 // each run lists the cluster's objects and queries two agents
+	const concurrency = 4 // limited, because each run of kith why lists the cluster's objects and queries two agents
 	s.forEachScenario(concurrency, all, s.checkWhyOutput)
 	t.Logf("explained after %s", time.Since(start).Round(time.Millisecond))
 }
@@ -66,7 +66,7 @@ func newWhyFixture(ctx context.Context, t *testing.T, program string) *whyFixtur
 	s := &whyFixture{T: t, kithPath: program, requestTimeout: "30s", nearNode: sharedCluster.Members[1].Name, farNode: sharedCluster.Members[2].Name}
 	cidr := netip.MustParsePrefix(kubectl(ctx, t, "get", "node", s.farNode, "-o", "jsonpath={.spec.podCIDR}"))
 	free := cidr.Addr()
-	for cidr.Contains(free.Next()) { // the last IP is never allocated to a pod
+	for cidr.Contains(free.Next()) { // find the last IP of the pod CIDR, which is never allocated to a pod
 		free = free.Next()
 	}
 	s.placeholderPairs = []string{"NEAR", s.nearNode, "FAR", s.farNode, "OUTSIDE", sharedCluster.OutsideAddresses()[0].String(), "FREE", free.String()}
@@ -173,9 +173,9 @@ func (f *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func
 	group.Wait()
 }
 
-// checkRealConnection checks that a real connection has the outcome expected of kith why. If kith why is expected to be
-// unsure, the connection must succeed, unless the scenario is marked undelivered. It retries, because a change reaches
-// the nodes at different times.
+// checkRealConnection checks that a real connection has the outcome expected of `kith why`. If `kith why` is expected
+// to be unsure, the connection must succeed, unless the scenario sets connectionFails. It retries, because a change
+// reaches the nodes at different times.
 func (f *whyFixture) checkRealConnection(one whyScenario) {
 	to := one.to
 	if one.realTarget != "" {
@@ -318,7 +318,7 @@ func (f *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
 	port, _, _ = strings.Cut(port, "/")
 	to := r.Destination.Address.String() == target || r.Destination.Address.String() == f.addresses[target]
 	if strings.HasPrefix(target, "node/") && one.wantHop == "ingress" {
-		to, port = true, "8080" // the port of the backend pod, which the policy selects
+		to, port = true, "8080" // the record has the backend pod's port, not the NodePort
 	}
 	if port == "icmp" {
 		port = "0"
@@ -327,8 +327,9 @@ func (f *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
 	return from && to && fmt.Sprint(r.Destination.Port) == port && r.End == one.wantHop && (r.Policy == one.wantPolicy || slices.Contains(r.IsolatedBy, one.wantPolicy))
 }
 
-// checkWhyOutput checks the output of kith why. A DNS response expires quickly, a flow record may be missing, and a
-// busy node responds late, so on a mismatch it reconnects and retries up to five times.
+// checkWhyOutput checks the output of `kith why` for a scenario. On a mismatch it repeats the real connection and
+// retries, up to five times, because the pod's DNS answer may have expired, a flow record may be missing, or a busy
+// node may have responded late.
 func (f *whyFixture) checkWhyOutput(one whyScenario) {
 	start := time.Now()
 	first, err := f.runWhy(one)
@@ -342,7 +343,7 @@ func (f *whyFixture) checkWhyOutput(one whyScenario) {
 		first, err = f.runWhy(one)
 	}
 	if err != nil {
-		// on cleanup, so that failures print after the passing scenarios
+		// Report the failure during cleanup, so that it is printed after the log lines of the passing scenarios.
 		f.Cleanup(func() { f.Errorf("%s: %s → %s: %v", one.name, one.from, one.to, err) })
 		return
 	}
@@ -356,7 +357,8 @@ func (f *whyFixture) runWhy(one whyScenario) (first string, err error) {
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
-		// only on failure, because an external endpoint is always marked as unverified
+		// Look for the marked hop only if the exit code is nonzero, because an external endpoint is marked "?" even on
+		// success.
 		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" && code != 0 {
 			at = strings.Fields(line)[0]
 		}
@@ -390,6 +392,7 @@ func (f *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses(
 
 func (f *whyFixture) resolveName(name string) string { return cmp.Or(f.addresses[name], name) }
 
+// runShellIn runs a script in the network namespace of a pod, a node or the external host, given by name or IP.
 func (f *whyFixture) runShellIn(where, script string) {
 	var out []byte
 	if err := f.inNetnsOf(f.resolveName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
@@ -403,8 +406,9 @@ func (f *whyFixture) addRoute(where, route string) {
 	f.Cleanup(func() { f.runShellIn(where, "ip route del "+route) })
 }
 
-// confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test
-// machine.
+// containServiceTraffic adds routes for the Service CIDR, so that a packet to a ClusterIP that kube-proxy does not
+// translate is rejected inside the test network. Without the routes it would go to the default gateway, which is the
+// machine that runs the test.
 func (f *whyFixture) confineServices(ctx context.Context) {
 	cidr := kubectl(ctx, f.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
 	f.addRoute(f.outsideIP(), "unreachable "+cidr+" metric 77")

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// memberPollInterval is the interval between polls of the agents' status. Polls use the agents' Unix sockets, because
-// an exec per pod and poll would take the CPU time that the agents need to respond to gossip probes.
+// memberPollInterval is the interval between polls of the agents' status. Polls use the agents' Unix sockets: running
+// kubectl exec this often would starve the agents of the CPU time they need to answer gossip probes.
 const memberPollInterval = 100 * time.Millisecond
 
 // fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
@@ -51,8 +51,8 @@ func allAgentStatuses(t *testing.T) (all []fixture.AgentStatus) {
 	return all
 }
 
-// awaitAgentStatuses polls until all agents respond and their statuses satisfy the predicate. An agent that is starting
-// does not respond.
+// awaitAgentStatuses polls until all agents respond and their statuses satisfy match. It tolerates errors, because an
+// agent that is still starting does not respond.
 func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match func([]fixture.AgentStatus) bool) {
 	t.Helper()
 	for {

@@ -45,7 +45,7 @@ func commandOutput(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// kithProgram returns the path of the CLI that was built for the image.
+// kithCLIPath returns the path of the kith CLI binary that was built for the image.
 func kithProgram(_ context.Context, t *testing.T) string {
 	t.Helper()
 	archive, err := sharedCluster.image()

@@ -19,8 +19,8 @@ func namespaceYAML(name, labels string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: Namespace\nmetadata: {name: %s, labels: %s}\n", name, labels)
 }
 
-// pausePodYAML returns the manifest of a pause pod, which provides only a network namespace. nodeIndex selects its node
-// round-robin.
+// pausePodYAML returns the manifest of a pause pod, which provides only a network namespace. The pod runs on the node
+// with the index nodeIndex, modulo the number of nodes.
 func pausePodYAML(ns, name, labels string, nodeIndex int, ports string) string {
 	return fmt.Sprintf(`---
 apiVersion: v1
@@ -41,7 +41,7 @@ func applyPods(ctx context.Context, t *testing.T, manifests string, namespaces [
 	applyYAML(ctx, t, manifests)
 }
 
-// watchPods indexes the network namespaces of all pods that start from now on.
+// watchPodNetns returns an index, by IP, of the network namespaces of all pods that start from now on.
 func watchPods(ctx context.Context, t *testing.T) *podNetnsIndex {
 	t.Helper()
 	known := &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}
@@ -58,7 +58,7 @@ func watchPods(ctx context.Context, t *testing.T) *podNetnsIndex {
 		known.mu.Lock()
 		defer known.mu.Unlock()
 		for _, e := range known.byAddress {
-			_ = e.Close() // may already be closed if its pod was deleted
+			_ = e.Close() // ignore the error: the namespace handle is already closed if its pod was deleted
 		}
 	})
 	return known

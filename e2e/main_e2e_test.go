@@ -26,14 +26,16 @@ import (
 // sharedCluster is the cluster that all tests of this package use. TestMain sets it before the first test.
 var sharedCluster struct {
 	*cluster.Cluster
-	builder   *artifacts.Builder
-	image     func() (string, error)       // builds the image and its programs on the first call
-	sysctls   map[string]string            // the host's sysctls before the cluster started
-	loadSlots [saturatesMachine]sync.Mutex // one per load class; see runBesideConformance
+	builder *artifacts.Builder
+	// builds Kith's image and binaries on the first call, and returns the image archive's path
+	image   func() (string, error)
+	sysctls map[string]string // the host's sysctls before the cluster started
+	// one mutex each for the mostlyIdle and the cpuBound tests; see runBesideConformance
+	loadSlots [saturatesMachine]sync.Mutex
 }
 
-// testTimeout stops a test that hangs. It is not an assertion, so it allows for a machine that is busy with other
-// clusters.
+// testTimeout only stops a test that hangs. It does not assert speed, so it is long enough for a machine that also runs
+// other clusters.
 const testTimeout = 12 * time.Minute
 
 // waitTimeout is the default time to wait for an expected result, such as the delivery of an allowed datagram.
@@ -48,9 +50,10 @@ const (
 	saturatesMachine // saturates a small machine, so only the conformance suite may run concurrently
 )
 
-// runBesideConformance runs the test in parallel with the ClusterNetworkPolicy conformance suite, which is mostly idle.
-// At most one mostlyIdle and one cpuBound test run at a time. Such tests must not disturb nodes, or change objects that
-// they did not create.
+// runBesideConformance marks the test as parallel, so that it runs alongside the ClusterNetworkPolicy conformance
+// suite, which uses little CPU. It then blocks until the load class l has a free slot: at most one mostlyIdle and one
+// cpuBound test run at a time. A test that calls it must not disturb nodes, or change objects that the test did not
+// create.
 func runBesideConformance(t *testing.T, l loadClass) {
 	t.Helper()
 	t.Parallel()
@@ -71,12 +74,12 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// testMain starts the cluster, runs the tests, and stops the cluster, also when interrupted. If KITH_E2E_CLUSTER names
-// a running cluster, it uses that one and leaves it running.
+// runWithCluster starts the cluster, runs the tests, and stops the cluster, even if interrupted. If KITH_E2E_CLUSTER
+// names a running cluster, it uses that cluster and leaves it running.
 func testMain(m *testing.M) (int, error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// Raise the limit, because tests that wait for a load slot count as running.
+	// Raise the limit on parallel tests, because tests that are blocked in runBesideConformance count toward it.
 	if err := flag.Set("test.parallel", "100"); err != nil {
 		return 1, err
 	}
@@ -171,8 +174,8 @@ func awaitTerminatingNamespaces(ctx context.Context, t *testing.T) {
 	}
 }
 
-// waitServiceAccounts waits for the default service account of new namespaces. Without it, the API server rejects a pod
-// after a second or two, and no controller recreates a bare pod.
+// waitServiceAccounts waits until each namespace has its default service account. Until then, the API server rejects
+// new pods after a second or two, and nothing retries the creation of a pod that has no controller.
 func waitServiceAccounts(ctx context.Context, t *testing.T, namespaces ...string) {
 	t.Helper()
 	for _, namespace := range namespaces {
@@ -188,7 +191,7 @@ func waitServiceAccounts(ctx context.Context, t *testing.T, namespaces ...string
 	}
 }
 
-// awaitAgentPods waits until the API server, and so the CLI in the next test, sees every agent as ready.
+// awaitAgentPods waits until the API server shows every agent pod as ready, which later tests that use the CLI rely on.
 func awaitAgentPods(ctx context.Context, t *testing.T) {
 	t.Helper()
 	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
@@ -224,8 +227,8 @@ func dumpLogs() {
 	}
 }
 
-// execClientInPod runs a client in a pod, and reports whether it succeeded. An exec that fails before the client has
-// run shows nothing about the network, so it is retried, and fails the test if it never works.
+// execClientInPod runs a client command in a pod, and reports whether the command succeeded. If kubectl exec itself
+// fails, that says nothing about the network, so the exec is retried. The test fails if the exec never works.
 func execClientInPod(ctx context.Context, t *testing.T, namespace, pod string, command ...string) (out string, succeeded bool) {
 	t.Helper()
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Second) {
@@ -241,8 +244,8 @@ func execClientInPod(ctx context.Context, t *testing.T, namespace, pod string, c
 	}
 }
 
-// clientExitCodePattern matches the exit codes below 100. Higher ones mean that the command was not found or was
-// killed.
+// clientExitCodePattern matches kubectl's error for a command that exited with a code below 100. Higher codes mean that
+// the command was not found or was killed.
 var clientExitCodePattern = regexp.MustCompile(`command terminated with exit code \d\d?\b`)
 
 // podConnects reports whether a pod opens a TCP connection in a single attempt.

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestConnectionsSurviveWireGuardKills repeatedly kills wireguard-go on every node. It must come back each time without
-// a container restart, because the kubelet's backoff grows to minutes. Pod connections must survive, and no pod traffic
-// may cross the underlay unencrypted.
+// TestConnectionsSurviveKillingWireGuard repeatedly kills wireguard-go on every node. The process must be restarted
+// each time within its container, because the kubelet's backoff for container restarts grows to minutes. Pod
+// connections must survive, and no pod traffic may cross the underlay unencrypted.
 func TestConnectionsSurviveWireGuardKills(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// rejectedOrDropped returns the number of a node's records that were rejected, plus all that were dropped by a full
-// socket or queue.
+// rejectedOrDropped returns how many gossip records from the given node an agent rejected, plus how many records from
+// any node it dropped because a socket or queue was full.
 func rejectedOrDropped(s fixture.AgentStatus, node string) (n uint64) {
 	for _, r := range append(s.Refused, s.Gossip.Dropped...) {
 		if r.Node == node || r.Cause == "socket-full" || r.Cause == "queue-full" {
@@ -66,11 +66,12 @@ func execAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.Agen
 	return s
 }
 
-// settledAgentStatus returns the status once all preshared keys are agreed, because a new pair of nodes changes lanes
-// at that point.
+// awaitStableAgentStatus waits until the agent has agreed on a preshared key with every peer, and returns its status.
+// Before that, the peer configuration is not stable: two nodes switch to their other WireGuard device when they first
+// agree on a key.
 func settledAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
-	for ; ; time.Sleep(time.Second) { // execAgentStatus fails the test when ctx is done
+	for ; ; time.Sleep(time.Second) { // the loop cannot hang: execAgentStatus fails the test when ctx is done
 		s := execAgentStatus(ctx, t, pod)
 		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p fixture.Peer) bool { return p.PresharedKey != "agreed" }) {
 			return s
@@ -81,9 +82,9 @@ func settledAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.A
 const floodRecords = 100_000
 
 // TestMaliciousMemberCannotAffectOtherNodes gives an attacker one node's valid credentials: its keys, its token and the
-// gossip key. The attacker tries another node's name, claim, key and address, an old epoch, a corrupt signature, a
-// flood of records, and writing another Node object. No node's mesh may change, and the receivers must count each
-// forgery.
+// gossip key. The attacker sends gossip with another node's name, claim (signed key advertisement), key and address,
+// with an outdated claim version (epoch), and with a corrupt signature. It also floods the nodes with records, and
+// tries to write another Node object. No node's WireGuard peers may change, and the receivers must count each forgery.
 func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -128,8 +129,9 @@ type forgeryReceiver struct {
 	sent                        uint64 // number of flood records sent to this node
 }
 
-// awaitCounted waits up to a minute for the node to count all forgeries, and returns its last status. Counting lags,
-// because the agent must drain its socket, and learns of kernel drops only with a later packet.
+// awaitForgeriesCounted waits up to a minute for the node to count all forgeries, and returns the node's last status.
+// The counts lag, because the agent must first drain its socket, and the kernel reports dropped packets only with a
+// later packet.
 func (r forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
 	for start := time.Now(); ; time.Sleep(time.Second) {
@@ -139,7 +141,7 @@ func (r forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod str
 	}
 }
 
-// uncounted describes the forgeries that the node's status does not count yet.
+// uncountedForgeries describes the forgeries that are still missing from the rejection counters in the status after.
 func (r forgeryReceiver) uncounted(after fixture.AgentStatus) (all []string) {
 	if counted := rejectedOrDropped(after, r.maliciousNode) - rejectedOrDropped(r.before, r.maliciousNode); counted < r.sent {
 		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", r.sent, counted))

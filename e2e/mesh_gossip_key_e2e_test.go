@@ -23,7 +23,8 @@ func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 	for start := time.Now(); firstNonAliveMember(t) != "" && time.Since(start) < waitTimeout; {
 		time.Sleep(memberPollInterval)
 	}
-	time.Sleep(time.Second) // --since-time has a resolution of one second
+	// Keep earlier log lines out of the check below: kubectl logs --since-time has a resolution of one second.
+	time.Sleep(time.Second)
 	start := time.Now()
 	done := make(chan error, 1)
 	go func() {
@@ -42,7 +43,7 @@ func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 			requireAllMembersAlive(t)
 		}
 	}
-	// If the last step had partitioned a member, a few probe intervals would reveal it.
+	// Keep watching for a few gossip probe intervals, in case the last step of the rotation cut off a member.
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(memberPollInterval) {
 		requireAllMembersAlive(t)
 	}

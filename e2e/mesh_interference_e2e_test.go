@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// TestMeshFaultsAreReported changes a node as other software would. An agent must report each fault, and clear the
-// problem once the fault is reverted.
+// TestAgentReportsConflictingFirewallAndRoutes adds firewall rules and routes that break the mesh to a node, as other
+// software might. An agent must report each fault, and clear the problem once the fault is reverted.
 func TestMeshFaultsAreReported(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -80,9 +80,11 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 		copied[name] = string(content)
 	}
 	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+clone)
-	// A real clone registers a new Node. This one reuses a Node whose signing key the others have pinned.
+	// A real clone would register a new Node. This test reuses an existing Node, for which the other agents remember
+	// the old signing key, so the new key must be accepted.
 	awaitAgentStatuses(ctx, t, "the clone publishes a signing key", func(all []fixture.AgentStatus) bool { return othersAwaitAcceptance(all, clone) })
-	// kith mesh accept needs pods/exec, which does not work on a Node without addresses.
+	// Accept the key by patching the Secret. `kith mesh accept` needs pods/exec, which does not work on a Node without
+	// addresses.
 	acceptance := kubectl(ctx, t, "get", "node", clone, "-o", `jsonpath={.metadata.uid} {.metadata.annotations.kith\.network/signing-public-key}`)
 	kubectl(ctx, t, "-n", "kith-system", "patch", "secret", "kith-gossip", "-p", fmt.Sprintf(`{"stringData":{"node.%s":%q}}`, clone, acceptance))
 	for name, content := range copied {

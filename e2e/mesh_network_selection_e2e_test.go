@@ -53,7 +53,7 @@ func TestMeshUsesConfiguredInterface(t *testing.T) {
 	if out, err := sharedCluster.ExecRun(sharedCluster.Members[0].Name, "ping", "-c", "5", "-i", "0.2", "-w", "20", address); err != nil {
 		t.Errorf("the tunnel does not use the second network: %s %v", out, err)
 	}
-	// If a member still used the first network for gossip, a few probe intervals would reveal it.
+	// Keep watching for a few gossip probe intervals, in case a member still gossips over the first network.
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(memberPollInterval) {
 		requireAllMembersAlive(t)
 	}

@@ -23,18 +23,19 @@ import (
 
 const (
 	outageSendInterval = 10 * time.Millisecond
-	// maxHealTime limits the time after a partition until all nodes see each other and all pods connect.
+	// maxHealTime is how soon after a partition ends all nodes must see each other and all pods must connect.
 	maxHealTime = 30 * time.Second
-	// maxFlowGap is the longest gap allowed in an unaffected flow. It is longer than the gaps that a busy machine
-	// causes, and shorter than a reconnect after a timeout.
+	// maxFlowGap is the longest pause in delivery allowed on a flow that an outage should not affect. It is longer than
+	// the pauses that a busy machine causes, and shorter than a reconnect after a timeout takes.
 	maxFlowGap = 5 * time.Second
 	// nodeRestartTimeout limits the time for a node to restart with all its pods.
 	nodeRestartTimeout = 4 * time.Minute
 )
 
-// TestPolicyHoldsDuringOutages partitions nodes and blocks the API server, each for the duration in KITH_E2E_OUTAGE,
-// while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and no pod traffic
-// may cross the underlay unencrypted. Unaffected flows must continue, and the others must recover in time.
+// TestPolicyStaysEnforcedDuringOutages partitions nodes and blocks the API server, each for the duration in
+// KITH_E2E_OUTAGE, while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and
+// no pod traffic may cross the underlay unencrypted. Flows that an outage does not affect must continue, and the
+// affected flows must recover in time.
 func TestPolicyHoldsDuringOutages(t *testing.T) {
 	length := shortOrSoak(12*time.Second, 30*time.Second)
 	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
@@ -61,7 +62,7 @@ func TestPolicyHoldsDuringOutages(t *testing.T) {
 	}
 }
 
-// startPairFlows starts one allowed and two denied flows from every node to every node.
+// startFlowsBetweenAllNodes starts one allowed and two denied flows from every node to every node.
 func (ff *flowFixture) startPairFlows() []probeFlow {
 	ff.Helper()
 	var all []probeFlow
@@ -110,8 +111,8 @@ func markFlows(probes []probeFlow) {
 	}
 }
 
-// awaitAllowedDelivery waits until every allowed flow has delivered a datagram since its last mark. It returns the
-// latest of the first delivery times.
+// awaitAllowedDelivery waits until every allowed flow has delivered a datagram since its counters were last reset. It
+// returns the time at which the slowest flow delivered its first datagram.
 func (ff *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Duration) (last time.Time) {
 	ff.Helper()
 	start := time.Now()
@@ -154,7 +155,8 @@ func (ff *flowFixture) sleepUntil(ctx context.Context, what string, until time.T
 	}
 }
 
-// checkPartition disconnects a node from all others, which must keep working, and then reconnects it.
+// checkPartition disconnects a node from the other nodes for the given length of time, and then reconnects it. Traffic
+// between the other nodes must keep flowing, and all traffic must recover afterward.
 func (ff *flowFixture) checkPartition(ctx context.Context, node string, length time.Duration) {
 	probes := ff.startPairFlows()
 	defer stopFlows(probes)
@@ -241,7 +243,8 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 	ff.awaitRecovery(ctx, restarted, cycled)
 	ff.checkUninterrupted("API away and back", others)
 	changed, _ := stopMonitors()
-	// suspended and resumed on every change
+	// Ignore the fast path chains, which the agent rewrites on every ruleset change to suspend and resume the fast
+	// path.
 	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `)
 	for node, changes := range changed {
 		ff.checkOnlyPodIPsChanged(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
@@ -296,8 +299,8 @@ func (ff *flowFixture) cyclePower(ctx context.Context, node string) {
 	fixture.MustDo(ff, "watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, ff.netnsIndex.add))
 }
 
-// checkNodeHasNoDatapath checks that a rebooted node has no pods and no Kith interfaces. It has no agent either,
-// because its kubelet knows no pods without the API server.
+// checkNodeHasNoDatapath checks that a node that rebooted during an API server outage has no pods, no Kith interfaces
+// and no agent. Its kubelet cannot start any pod without the API server.
 func (ff *flowFixture) checkNodeHasNoDatapath(node string) {
 	ff.Helper()
 	for _, program := range []string{"kith-agent", "pause"} {
@@ -364,8 +367,8 @@ func (ff *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *
 	return nil
 }
 
-// checkOnlyPodIPsChanged checks that the only changes to a node's table were set elements with IPs of the other node's
-// pods. In particular, no rule was removed.
+// checkOnlyPodIPsChanged checks that every change to node's nftables table concerns a set element with the IP of a pod
+// on restartedNode. In particular, no rule may have been removed.
 func (ff *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node string, changes []string) {
 	ff.Helper()
 	var cidrs []netip.Prefix

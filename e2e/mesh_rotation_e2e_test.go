@@ -78,9 +78,9 @@ const (
 // TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
 // pods on all nodes. No pod packet may cross the underlay unencrypted, and no datagram may be lost.
 //
-// Each rotation is followed by an equally long control phase. Loss in that phase means that the machine is short of CPU
-// and its queues overflow. The test then logs this, and requires only that no pair is interrupted for longer than
-// maxLossRun.
+// Each rotation is followed by an equally long control phase without rotation. Loss in a control phase means that the
+// machine is short of CPU and its queues overflow. In that case the test tolerates loss, and requires only that no
+// stream is interrupted for longer than maxStreamInterruption.
 func TestKeyRotationLosesNoPackets(t *testing.T) {
 	rotations := shortOrSoak(1, 4)
 	if n, err := strconv.Atoi(os.Getenv("KITH_E2E_ROTATIONS")); err == nil {
@@ -89,7 +89,8 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(rotations)*time.Minute)
 	defer cancel()
 	r := newRotationFixture(ctx, t)
-	r.awaitPresharedKeys(ctx, time.Time{}) // a node that an earlier test disconnected may still be negotiating
+	// a node that an earlier test disconnected may still be negotiating its preshared keys
+	r.awaitPresharedKeys(ctx, time.Time{})
 	capture, err := sharedCluster.Capture()
 	fixture.MustDo(r, "watch the underlay", err)
 	r.startStreams()
@@ -115,8 +116,8 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 	r.checkLoss()
 }
 
-// maxLossRun limits how long a stream may lose every datagram on a machine that is short of CPU. lossAttributionDelay
-// is how long after a rotation a loss is still attributed to it.
+// maxStreamInterruption limits how long a stream may lose every datagram on a machine that is short of CPU.
+// lossAttributionDelay is how long after a rotation a lost datagram is still blamed on the rotation.
 const (
 	maxLossRun           = 5 * time.Second
 	lossAttributionDelay = 3 * time.Second
@@ -174,8 +175,9 @@ func (r *rotationFixture) runPhase(name string, do func()) time.Duration {
 	return p.to.Sub(p.from)
 }
 
-// rotateWithStoppedAgent requests two new key generations while one agent is stopped. The other agents adopt the first
-// and defer the second. The stopped agent must catch up with both when it resumes.
+// rotateWithStoppedAgent requests two key rotations while one agent is stopped. The other agents carry out the first
+// rotation, and postpone the second until the stopped agent responds. That agent must catch up with both rotations when
+// it resumes.
 func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 	r.Helper()
 	requester, other := sharedCluster.Members[0].Name, sharedCluster.Members[1].Name
@@ -279,6 +281,7 @@ func (r *rotationFixture) callAgent(node, method, path string, answer any) error
 	return err
 }
 
+// requestRotation asks a node's agent to rotate the keys, and returns the new key generation.
 func (r *rotationFixture) rotate(node string) uint32 {
 	r.Helper()
 	var answer struct{ Generation uint32 }
@@ -286,14 +289,14 @@ func (r *rotationFixture) rotate(node string) uint32 {
 	return answer.Generation
 }
 
-// awaitSettled waits until every node is settled in the given generation.
+// awaitRotationComplete waits until every node has completed the rotation to the given key generation.
 func (r *rotationFixture) awaitSettled(ctx context.Context, generation uint32) {
 	r.Helper()
 	r.awaitKeyStatus(ctx, func(_ string, k fixture.AgentStatus) bool { return k.Keys.Settled >= generation })
 }
 
-// awaitPresharedKeys waits until no node waits for another, and every pair has a preshared key and a handshake after
-// the given time.
+// awaitPresharedKeys waits until no node's key rotation is waiting for a peer, and every pair of nodes has a preshared
+// key and a WireGuard handshake later than since.
 func (r *rotationFixture) awaitPresharedKeys(ctx context.Context, since time.Time) {
 	r.Helper()
 	r.awaitKeyStatus(ctx, func(_ string, k fixture.AgentStatus) bool {
@@ -305,8 +308,8 @@ func (r *rotationFixture) awaitPresharedKeys(ctx context.Context, since time.Tim
 	})
 }
 
-// awaitKeyStatus waits until every node's status satisfies the predicate. It tries an empty status first, so that the
-// predicate can skip a stopped agent.
+// awaitKeyStatus waits until every node's status satisfies ok. It first calls ok with an empty status, and does not
+// query the node if ok returns true. This lets the caller exclude a stopped agent, which would not respond.
 func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node string, k fixture.AgentStatus) bool) {
 	r.Helper()
 	for {

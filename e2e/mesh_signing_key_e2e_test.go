@@ -38,7 +38,8 @@ func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
 			t.Errorf("%s: the key of peer %s changed to %s before it was accepted", r.Node, victim, peerPublicKey(r, victim))
 		}
 	}
-	// The agent runs before its kubelet has reported that, and the CLI cannot exec into a pod that is Pending.
+	// Wait for the pod's phase: the agent starts before the kubelet reports the pod as Running, and the CLI cannot exec
+	// into a Pending pod.
 	kubectl(ctx, t, "-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim,
 		"--for=jsonpath={.status.phase}=Running", "--timeout=600s")
 	out, err := exec.CommandContext(ctx, kithProgram(ctx, t), "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig()).CombinedOutput()
@@ -74,8 +75,9 @@ func checkForgedKeyIsOverwritten(ctx context.Context, t *testing.T, node, own st
 	})
 }
 
-// othersAwaitAcceptance reports whether all other nodes ask for the node's key to be accepted. It ignores the node's
-// own status, because a node whose previous key was accepted has pinned that key too.
+// othersAwaitAcceptance reports whether all other nodes report that the given node's new signing key needs `kith mesh
+// accept`. It ignores the given node's own status, which may have the same problem: a node whose previous key was
+// accepted expects that key for itself too.
 func othersAwaitAcceptance(all []fixture.AgentStatus, node string) bool {
 	others := slices.DeleteFunc(slices.Clone(all), func(r fixture.AgentStatus) bool { return r.Node == node })
 	return countNodesWithProblem(others, "kith mesh accept "+node) == len(others)

@@ -16,8 +16,9 @@ const (
 	emptyPathWrapper = "#!/bin/sh\nPATH=/nonexistent exec " + movedCNIPath + "\n"
 )
 
-// TestOnlyHostPortsNeedFirewallTools checks that a pod starts and stops on a node without nft and iptables. A pod with
-// a hostPort must not start, its events must name the missing tools, and it must leave nothing behind.
+// TestOnlyHostPortPodsRequireFirewallTools checks that an ordinary pod starts and stops on a node without nft and
+// iptables. A pod with a hostPort must not start, its events must name the missing tools, and it must leave no
+// interface or route behind.
 func TestOnlyHostPortsNeedFirewallTools(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

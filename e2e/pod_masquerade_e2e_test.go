@@ -13,9 +13,9 @@ import (
 
 const masqueradeNamespace = "masquerade"
 
-// TestNodesAreReachedUnmasqueraded checks that pods still reach other nodes and the API server when masquerading is
-// disabled, either globally or for a CIDR that contains the nodes. This needs special handling, because nodes drop pod
-// source IPs that arrive over the underlay.
+// TestPodsReachNodesWithMasqueradeDisabled checks that pods still reach other nodes and the API server when
+// masquerading is disabled, either globally or for a CIDR that contains the nodes. Kith must handle this case
+// specially, because nodes drop packets with a pod source IP that arrive over the underlay.
 func TestNodesAreReachedUnmasqueraded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -23,8 +23,8 @@ metadata: {name: server, namespace: attacks}
 spec: {type: NodePort, selector: {app: server}, ports: [{port: 80, targetPort: 8080, nodePort: 30180}]}
 `
 
-// TestServicesWorkInOtherProxyMode switches kube-proxy to the mode that the cluster does not otherwise use. Services,
-// NodePorts and hostPorts must work, and policies must still see the client's identity.
+// TestServicesWorkAfterSwitchingKubeProxyMode switches kube-proxy from nftables to iptables mode, or the reverse.
+// Services, NodePorts and hostPorts must work, and policies must still see the client's identity.
 func TestServicesWorkInOtherProxyMode(t *testing.T) {
 	usual, other := sharedCluster.Proxy, cluster.IPTables
 	if usual == other {

@@ -19,7 +19,8 @@ import (
 
 const kithConflist = "/etc/cni/net.d/05-kith.conflist"
 
-// nodeFixture is a node with a pod named web, which has the host port 18098, and a peer from which to reach it.
+// nodeFixture is a node under test that runs the pod "web" with host port 18098, and a second node from which the test
+// connects.
 type nodeFixture struct {
 	namespace, node, peer string
 	webIP                 netip.Addr
@@ -78,8 +79,8 @@ func (f nodeFixture) nodeField(t *testing.T, path string) string {
 	return kubectl(t.Context(), t, "get", "node", f.node, "-o", "jsonpath="+path)
 }
 
-// TestNodeToleratesOtherSoftware simulates changes that other software makes to a node. The last subtest replaces the
-// agent, which clears the problems that the earlier subtests caused.
+// TestNodeToleratesChangesByOtherSoftware simulates changes that other software makes to a node. The last subtest
+// replaces the agent, which clears the problems that the earlier subtests caused.
 func TestNodeToleratesOtherSoftware(t *testing.T) {
 	f := newNodeFixture(t, "shared-node")
 	t.Run("previous CNI plugin", f.checkPreviousPlugin)
@@ -92,7 +93,7 @@ func TestNodeToleratesOtherSoftware(t *testing.T) {
 	})
 	t.Run("flushed ruleset", func(t *testing.T) {
 		runOnNode(t, f.node, "nft", "flush", "ruleset")
-		// restart it, because it would restore its flushed rules only much later
+		// Restart kube-proxy, which would otherwise restore its flushed rules only much later.
 		if err := sharedCluster.Kill(f.node, "kube-proxy"); err != nil {
 			t.Fatal(err)
 		}
@@ -101,13 +102,15 @@ func TestNodeToleratesOtherSoftware(t *testing.T) {
 	})
 	t.Run("bridged VM", f.checkBridgedVM)
 	t.Run("changed MAC address", f.checkChangedMAC)
-	// The next agent must not mistake the pod for a gateway. The route is deleted with the pod.
+	// Add a route via the pod. The agent that the next subtest starts must not mistake the pod for the node's gateway.
+	// The route is deleted with the pod.
 	remote := map[bool]string{true: "198.51.100.0/24", false: "2001:db8:82::/64"}[f.webIP.Is4()]
 	runOnNode(t, f.node, "ip", "route", "add", remote, "via", f.webIP.String())
 	t.Run("agent crash loop", f.checkCrashLoop)
 }
 
-// checkPreviousPlugin makes the reference ptp plugin give a pod the IP that Kith would allocate next.
+// checkPreviousPlugin simulates a leftover CNI plugin: the reference ptp plugin gives a pod the IP that Kith would
+// allocate next. The agent must report that pod, and must not give its IP to a new pod.
 func (f nodeFixture) checkPreviousPlugin(t *testing.T) {
 	const file = "/etc/cni/net.d/01-previous.conflist"
 	if _, err := commandOutput(t.Context(), "cp", sharedCluster.Set.CNI()+"/ptp", sharedCluster.Set.CNI()+"/host-local", sharedCluster.NodeDir(f.node)+"/cni-bin"); err != nil {
@@ -184,8 +187,8 @@ func (f nodeFixture) checkChangedMAC(t *testing.T) {
 	}
 }
 
-// checkCrashLoop keeps the agent from starting for longer than the kubelet needs to poll the runtime (5 s) and update
-// the Node (10 s). The Node must stay Ready.
+// checkCrashLoop keeps the agent from starting, and checks that the Node stays Ready. The outage lasts longer than the
+// kubelet needs to poll the runtime (5 s) and update the Node (10 s).
 func (f nodeFixture) checkCrashLoop(t *testing.T) {
 	const conditions = `{.status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']} ` +
 		`{.status.conditions[?(@.type=="NetworkUnavailable")]['status','lastTransitionTime']} {.spec.taints}`

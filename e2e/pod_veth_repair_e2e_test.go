@@ -11,9 +11,9 @@ import (
 
 const repairNamespace = "undone"
 
-// TestAgentRepairsExternalNetworkChanges checks that the agent reacts to events and reverts changes by other programs
-// to a pod's interface, to forwarding, and to the mesh devices. It must not restore anything for a pod that is being
-// deleted.
+// TestAgentRepairsExternalNetworkChanges checks that the agent promptly reverts changes that other programs make to a
+// pod's interface, to the forwarding sysctls, and to the WireGuard devices. The agent must not restore anything for a
+// pod that is being deleted.
 func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -63,7 +63,7 @@ func TestAgentRepairsExternalNetworkChanges(t *testing.T) {
 			t.Errorf("after %s another node does not reach the pod: %s %v", command, out, err)
 		}
 	}
-	// Docker and ufw set this policy on a node.
+	// Docker and ufw set the iptables FORWARD policy to DROP. Pod traffic must still pass.
 	if _, err := onNode("iptables", "-P", "FORWARD", "DROP"); err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func netpolCases() (all []auditCase) {
 // that share a manifest are merged.
 func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 	t.Helper()
-	// go list has no Dir until the module is downloaded
+	// Use `go mod download`, because `go list` reports no directory for a module that is not downloaded yet.
 	download := exec.CommandContext(ctx, "go", "mod", "download", "-json", "sigs.k8s.io/network-policy-api")
 	download.Dir, download.Env = "upstream/cnp", append(os.Environ(), "GOWORK=off")
 	out, err := download.Output()
@@ -88,7 +88,8 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(module.Dir, "conformance")
-	files, err := filepath.Glob(filepath.Join(dir, "tests", "*.go")) // sorted, like the suite's cases
+	// Glob sorts by file name, which is also the order of the suite's cases
+	files, err := filepath.Glob(filepath.Join(dir, "tests", "*.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,7 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 	return nil
 }
 
-// cnpPolicies renders the manifest template of a conformance case, with renamed labels and namespaces.
+// renderCNPManifest renders the manifest template of a conformance case, with renamed labels and namespaces.
 func cnpPolicies(t *testing.T, file string) string {
 	t.Helper()
 	text, err := template.ParseFiles(file)

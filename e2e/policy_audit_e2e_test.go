@@ -38,9 +38,10 @@ type auditRunner struct {
 	podManifests string // manifests of the namespaces and pods
 }
 
-// TestAuditModePredictsEnforcement uses the policies of the first 20 cases of both upstream suites. In audit mode they
-// must block nothing. The flows recorded as would-deny must equal both the flows blocked once the policies are
-// enforced, and those that the reference evaluator denies.
+// TestAuditModePredictsEnforcement uses the policies of the first 20 cases of the upstream NetworkPolicy and
+// ClusterNetworkPolicy suites. In audit mode the policies must block nothing. Three sets of flows must be equal: the
+// flows recorded as would-deny in audit mode, the flows blocked once the policies are enforced, and the flows that
+// `kith policy matrix` evaluates as denied.
 func TestAuditModePredictsEnforcement(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -77,8 +78,8 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 	for i, pod := range []string{"harry-potter-0", "draco-malfoy-0", "cedric-diggory-0", "luna-lovegood-0"} {
 		ns := namespaces[3+i]
 		house := "audited-house: " + strings.TrimPrefix(ns, "audited-")
-		// Upstream's case CNPAdminTierPodSelector adds and removes these labels. One policy denies the first role, and
-		// another isolates the second.
+		// The upstream case CNPAdminTierPodSelector sets role labels while it runs, so give them to two pods from the
+		// start. One of its policies denies the role "blocked", and another isolates the role "restricted".
 		role := []string{"", "", ", audited-role: blocked", ", audited-role: restricted"}[i]
 		cnp.podManifests += namespaceYAML(ns, "{"+house+"}") + pausePodYAML(ns, pod, "{"+house+role+", statefulset.kubernetes.io/pod-name: "+pod+"}", i,
 			"[{name: web, containerPort: 80}, {name: dns, containerPort: 53, protocol: UDP}]")
@@ -103,7 +104,7 @@ func (a auditRunner) withT(t *testing.T) *auditRunner {
 // records.
 func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
-	if !shortOrSoak(false, true) { // run only every third case
+	if !shortOrSoak(false, true) { // outside soak runs, run only every third case
 		var some []auditCase
 		for three := range slices.Chunk(cases, 3) {
 			some = append(some, three[0])
@@ -175,7 +176,8 @@ func (a *auditRunner) createPolicy(ctx context.Context, text string) string {
 	}
 	fixture.Must(a, a.api.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
 	path += "/" + regexp.MustCompile(`(?m)^  name: (\S+)$`).FindStringSubmatch(text)[1]
-	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() }) // usually deleted already
+	// ignore the error: runCase has usually deleted the policy already
+	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() })
 	return path
 }
 
@@ -234,7 +236,7 @@ func (d *auditDenials) followFlowRecords(ctx context.Context, t *testing.T, prog
 	}()
 	t.Cleanup(func() {
 		<-read
-		_ = cmd.Wait() // killed by the context
+		_ = cmd.Wait() // ignore the error: canceling ctx kills the command
 	})
 }
 
@@ -251,8 +253,8 @@ func (d *auditDenials) addRecord(line []byte) {
 			IsolatedBy      []string
 		}
 	}
-	// A late packet of a connection that conntrack has evicted looks like a new connection to the client's ephemeral
-	// port.
+	// Ignore records whose destination is an ephemeral port. If conntrack has evicted a connection, a late reply looks
+	// like a new connection to the client's port.
 	const firstClientPort = 32768
 	if json.Unmarshal(line, &r) != nil || r.Verdict != "allowed" || r.Audit.Verdict != "denied" || r.Destination.Port >= firstClientPort {
 		return
@@ -270,7 +272,7 @@ func (d *auditDenials) addRecord(line []byte) {
 	}
 }
 
-// connections returns the sorted connections that a case's policies would deny.
+// deniedConnections returns the sorted connections that the policies of the case with the given prefix would deny.
 func (d *auditDenials) connections(id string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -68,7 +68,8 @@ func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
 			if n%2 == 1 {
 				return policies.Delete(ctx, second.Name, metav1.DeleteOptions{})
 			}
-			// Half of the policies are new to the agent, and the others match a chain that it has just retired.
+			// Create each policy name twice in a row, so that half of the policies are new to the agent, and the other
+			// half match a chain that the agent has just stopped using.
 			second.Name = fmt.Sprint("second-", n/4)
 			_, err := policies.Create(ctx, second, metav1.CreateOptions{})
 			return err
@@ -95,7 +96,8 @@ func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
 				}
 			}
 			stop()
-			// The server must receive what its own node sends, or a count of zero would mean nothing.
+			// As a positive control, the server must receive a datagram from its own node. Otherwise a count of zero
+			// denied datagrams would prove nothing.
 			expectFromNode(ctx, t, node, target, delivered)
 			t.Logf("%d commits, %d denied datagrams sent, %d delivered", commits, sent.Load(), delivered.denied.Load())
 			if delivered.denied.Load() > 0 || sent.Load() == 0 {
@@ -164,7 +166,8 @@ func countDatagrams(t *testing.T, server net.PacketConn) *datagramCounts {
 	return counts
 }
 
-// expectFromNode sends control datagrams from a pod's node, which policies do not filter, until one arrives.
+// awaitControlDatagram sends control datagrams to a pod from the pod's own node, whose traffic policies do not filter,
+// until one arrives.
 func expectFromNode(ctx context.Context, t *testing.T, node string, to net.Addr, counts *datagramCounts) {
 	t.Helper()
 	for ; counts.control.Load() == 0; time.Sleep(100 * time.Millisecond) {
@@ -183,7 +186,7 @@ func expectFromNode(ctx context.Context, t *testing.T, node string, to net.Addr,
 	}
 }
 
-// agentCommits returns the number of nftables transactions that a node's agent has applied.
+// agentCommitCount returns the number of nftables transactions that a node's agent has applied.
 func agentCommits(ctx context.Context, t *testing.T, node string) uint64 {
 	t.Helper()
 	pod := kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+node, "-o", "name")

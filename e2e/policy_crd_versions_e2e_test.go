@@ -23,9 +23,9 @@ spec:
     from: [{pods: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: flows}}, podSelector: {matchLabels: {role: intruder}}}}]
 `
 
-// checkCRDVersionChanges changes which versions of the ClusterNetworkPolicy CRD are served, while one such policy is
-// all that denies the intruder pods. The agents must follow the changes without breaking a flow or admitting an
-// intruder.
+// checkCRDVersionChanges changes which versions of the ClusterNetworkPolicy CRD are served, while only a
+// ClusterNetworkPolicy keeps the intruder pods from the servers. The agents must follow the changes without breaking a
+// flow or admitting an intruder.
 func checkCRDVersionChanges(ctx context.Context, t *testing.T) {
 	t.Helper()
 	serve := func(v1alpha2, v1beta1 bool) {

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// domainTestPods adds a second server to tiersPods, and a headless Service for each server. The policy allows only one
-// of the two DNS names.
+// domainTestPods adds a second server to tiersPods, and a headless Service that gives each server a DNS name.
+// domainEgressRules allows only one of the two names.
 const domainTestPods = tiersPods + `
 ---
 apiVersion: v1
@@ -44,9 +44,9 @@ const domainEgressRules = `egress:
   - {action: Accept, to: [{domainNames: [allowed.tiers.svc.cluster.local]}], protocols: [{tcp: {destinationPort: {number: 8080}}}]}
   - {action: Deny, to: [{networks: [0.0.0.0/0, "::/0"]}]}`
 
-// TestDomainPolicyAllowsOnlyResolvedNames checks that a pod reaches an allowed name on the first attempt. It must not
-// reach that name's IP before resolving it, nor any other name. The allowed and the denied name are checked again after
-// an agent restart.
+// TestDomainPolicyAllowsOnlyResolvedNames checks that a pod reaches an allowed domain name on the first attempt. The
+// pod must not reach that name's IP before resolving the name, and must not reach any other name. The allowed and the
+// denied name are checked again after an agent restart.
 func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -75,8 +75,8 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 	if !awaitReachability(ctx, t, "client", address, false) {
 		t.Error("the IP is reachable before the pod has resolved it")
 	}
-	// Connect once, with a timeout below the DNS retry interval. An unchanged SYN retransmission count shows that the
-	// first packet passed, however slow the machine is.
+	// Connect once, with a timeout below the DNS retry interval, so that a lost DNS query fails the test. If the pod's
+	// count of SYN retransmissions is unchanged, the first SYN passed, however slow the machine is.
 	retransmits := synRetransmits(ctx, t, "client")
 	if _, err := sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", allowed, "--timeout=4s"); err != nil {
 		t.Errorf("the allowed name is not reached at once: %v", err)

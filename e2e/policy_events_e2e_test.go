@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// TestRefusedPolicyHasAnEvent checks that an oversized policy gets one Event in total, not one per node.
+// TestOversizedPolicyGetsExactlyOneEvent checks that a policy refused for its size gets one Event in total, not one per
+// node.
 func TestRefusedPolicyHasAnEvent(t *testing.T) {
-	t.Parallel() // safe, because it mostly waits and its policy selects no pod
+	t.Parallel() // safe, because the test mostly waits and its policy selects no pod
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	const namespace = "refused"
@@ -21,7 +22,7 @@ func TestRefusedPolicyHasAnEvent(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	// each peer can match any pod, and counts as such toward the limit (docs/reference/limits.md)
+	// Each peer could match any pod, so it counts at full size toward the policy size limit (docs/reference/limits.md).
 	var peers strings.Builder
 	for i := range 40 {
 		fmt.Fprintf(&peers, "{namespaceSelector: {matchExpressions: [{key: k%d, operator: Exists}]}}, ", i)

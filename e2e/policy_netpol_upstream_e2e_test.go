@@ -19,8 +19,8 @@ import (
 
 const (
 	wantPassedSpecs = 47
-	// sctpSpecs matches the specs that need SCTP sockets, which some kernels lack. Specs that only create SCTP policies
-	// still run.
+	// sctpSpecPattern matches the names of the specs that need SCTP sockets, which some kernels lack. Those specs are
+	// skipped. Specs that only create SCTP policies still run.
 	sctpSpecs = "SCTPConnectivity"
 )
 
@@ -35,8 +35,8 @@ type specReport []struct {
 	}
 }
 
-// TestNetworkPolicyUpstream runs Kubernetes' NetworkPolicy specs while capturing on every underlay link. No packet
-// there may have a pod IP in its outer header.
+// TestNetworkPolicyConformsToUpstream runs Kubernetes' NetworkPolicy specs while capturing packets on every link
+// between the nodes. No captured packet may have a pod IP in its outer header.
 func TestNetworkPolicyUpstream(t *testing.T) {
 	for _, program := range []string{"netpol.test", "ginkgo"} {
 		if _, err := sharedCluster.builder.Program(t.Context(), program); err != nil {
@@ -71,7 +71,7 @@ func TestNetworkPolicyUpstream(t *testing.T) {
 }
 
 // TestCaptureDetectsCleartextPodTraffic is the positive control for the underlay captures of other tests. The external
-// host has no route to pods, so its packets to pod IPs cross the underlay unencrypted.
+// host is not part of the WireGuard mesh, so its packets to pod IPs cross the underlay unencrypted.
 func TestCaptureDetectsCleartextPodTraffic(t *testing.T) {
 	capture, err := sharedCluster.Capture()
 	if err != nil {
@@ -90,7 +90,8 @@ func TestCaptureDetectsCleartextPodTraffic(t *testing.T) {
 	}
 }
 
-// runSpecs builds upstream's test binary and runs it.
+// runUpstreamSpecs builds Kubernetes' NetworkPolicy test binary, and runs it with Ginkgo, which writes a JSON report to
+// the path report.
 func runSpecs(ctx context.Context, report string) error {
 	specs, err := sharedCluster.builder.Program(ctx, "netpol.test")
 	if err != nil {
@@ -104,7 +105,7 @@ func runSpecs(ctx context.Context, report string) error {
 		"--timeout=55m", "--output-dir="+filepath.Dir(report), "--json-report="+filepath.Base(report), specs, "--",
 		"--provider=skeleton", "--kubeconfig="+sharedCluster.Kubeconfig(), "--allowed-not-ready-nodes=0")
 	cmd.Dir = filepath.Dir(report)
-	// On SIGINT, ginkgo stops its child processes.
+	// Cancel with SIGINT instead of SIGKILL, so that ginkgo stops its child processes.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 	cmd.WaitDelay = time.Minute
 	// Stream progress and failures as they happen.

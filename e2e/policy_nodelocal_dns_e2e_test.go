@@ -83,7 +83,8 @@ func checkNodeLocalDNS(ctx context.Context, t *testing.T) {
 	}
 }
 
-// setUpNodeLocal adds the cache's IP to a node, with the iptables rules by which NodeLocal DNSCache bypasses conntrack.
+// setUpNodeLocalDNS adds the DNS cache's IP to a node, with the iptables rules by which NodeLocal DNSCache bypasses
+// conntrack.
 func setUpNodeLocal(t *testing.T, node string) {
 	t.Helper()
 	run := func(command string) {

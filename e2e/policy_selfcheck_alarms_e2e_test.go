@@ -19,11 +19,12 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// concernsTamperedPod reports whether a disagreement concerns the pod whose rules TestStatusReportsKernelPolicyMismatch
-// removes.
+// concernsTamperedPod reports whether a log line or Event is about the pod whose nftables rules
+// TestStatusReportsKernelPolicyMismatch removes on purpose.
 func concernsTamperedPod(line string) bool { return strings.Contains(line, "selfcheck/back:8080") }
 
-// loggedDisagreements returns the disagreements in the logs of the running agents.
+// loggedDisagreements returns the log lines in which a running agent reports that the kernel's verdict on a connection
+// differs from the policies.
 func loggedDisagreements(ctx context.Context) ([]string, error) {
 	logs, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "logs", "daemonset/kith", "-c", "agent", "--all-pods", "--prefix", "--tail=-1")
 	return slices.DeleteFunc(strings.Split(logs, "\n"), func(line string) bool {
@@ -31,8 +32,9 @@ func loggedDisagreements(ctx context.Context) ([]string, error) {
 	}), err
 }
 
-// unexpectedDisagreements returns an error if an agent raised KernelDisagrees for a connection that no test tampered
-// with. Events outlive agent restarts, and the logs have what is too recent for an Event.
+// unexpectedDisagreements returns an error if an agent raised KernelDisagrees (the kernel's verdict differs from the
+// policies) for a connection whose rules no test tampered with. It reads both Events, which outlive agent restarts, and
+// the logs, which have cases too recent for an Event.
 func unexpectedDisagreements(ctx context.Context) error {
 	found, err := loggedDisagreements(ctx)
 	if err != nil {
@@ -50,8 +52,8 @@ func unexpectedDisagreements(ctx context.Context) error {
 	return nil
 }
 
-// TestKithTestRaisesNoAlarm checks that kith test causes no KernelDisagrees under CPU load. It runs kith test
-// KITH_TEST_RUNS times, four at once, with one busy loop for every two CPUs.
+// TestConnectivityCommandRaisesNoVerdictMismatch checks that `kith test` causes no false KernelDisagrees alarm under
+// CPU load. It runs `kith test` KITH_TEST_RUNS times, four at once, with one busy loop for every two CPUs.
 func TestKithTestRaisesNoAlarm(t *testing.T) {
 	setting := os.Getenv("KITH_TEST_RUNS")
 	if setting == "" {
@@ -86,8 +88,9 @@ func TestKithTestRaisesNoAlarm(t *testing.T) {
 			return nil
 		})
 	}
-	_ = group.Wait()            // the runs report their own failures
-	time.Sleep(5 * time.Second) // an agent checks a suspicious record after two seconds
+	_ = group.Wait() // the runs report their own failures
+	// an agent rechecks a mismatching flow record two seconds later, and only then raises the alarm
+	time.Sleep(5 * time.Second)
 	if err := unexpectedDisagreements(t.Context()); err != nil {
 		t.Error(err)
 	}

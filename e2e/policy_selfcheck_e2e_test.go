@@ -31,8 +31,8 @@ spec: {podSelector: {matchLabels: {app: back}}, policyTypes: [Ingress]}
 `
 
 // TestStatusReportsKernelPolicyMismatch checks that kith status reports a missing set element, a deleted chain, and
-// another firewall's drop rule. The first two changes are sent through the agent's own netlink socket, like a bug in
-// the agent. Drift detection ignores them, so only the pods' traffic reveals them.
+// another firewall's drop rule. The first two changes are sent through the agent's own netlink socket, to simulate a
+// bug in the agent. Drift detection ignores changes from that socket, so only the pods' traffic can reveal them.
 func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	if _, err := tableOwner(sharedCluster.Members[1].Name); errors.Is(err, errNoOwner) {
 		t.Skip("NOT CHECKED here:", err)
@@ -139,7 +139,7 @@ func tableMessage(typ int, name string, more ...*nl.RtAttr) []byte {
 }
 
 // sendOnAgentSocket sends an nftables batch through a duplicate of the agent's netlink socket. That socket owns the
-// table, so the kernel rejects changes from any other.
+// table, so the kernel rejects changes from any other socket.
 func sendOnAgentSocket(node string, messages ...[]byte) error {
 	const begin, end = 0x10, 0x11
 	var batch []byte
@@ -188,7 +188,7 @@ func sendOnAgentSocket(node string, messages ...[]byte) error {
 
 var errNoOwner = errors.New("the table has no owner, which requires Linux 6.9")
 
-// tableOwner returns the netlink port ID of the socket that owns a node's table.
+// tableOwnerPortID returns the netlink port ID of the socket that owns Kith's table on a node.
 func tableOwner(node string) (uint32, error) {
 	ns, err := netns.GetFromName(node)
 	if err != nil {

@@ -45,7 +45,7 @@ spec:
   - {name: client, image: "` + artifacts.AgnhostImage + `", args: [pause]}
 `
 
-// clusterPolicy returns a ClusterNetworkPolicy that selects the pods of an app in the namespace "tiers".
+// clusterPolicyYAML returns a ClusterNetworkPolicy that selects the pods of an app in the namespace "tiers".
 func clusterPolicy(name, tier, app, rules string) string {
 	return `
 ---
@@ -67,8 +67,8 @@ metadata: {name: open, namespace: tiers}
 spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [{}]}
 `
 
-// TestTiersApplyInOrder applies policies of each tier in turn, and checks the resulting connectivity. The kubelet's
-// probes must pass throughout.
+// TestPolicyTiersApplyInPrecedenceOrder applies Admin, NetworkPolicy and Baseline policies in turn, and checks the
+// resulting connectivity. The kubelet's probes must pass throughout.
 func TestTiersApplyInOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -125,8 +125,8 @@ func TestTiersApplyInOrder(t *testing.T) {
 	checkAddressAnnotations(ctx, t)
 }
 
-// checkAddressAnnotations checks that each agent publishes which of its Node's addresses are on its interfaces.
-// Policies that accept nodes use only those addresses.
+// checkAddressAnnotations checks that each agent annotates its Node with the Node addresses that are really on the
+// node's interfaces. Policy rules that accept traffic for node peers match only those addresses.
 func checkAddressAnnotations(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for _, m := range sharedCluster.Members {
@@ -165,8 +165,8 @@ func kubectlInTiers(ctx context.Context, t *testing.T, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
-// awaitReachability polls until the result of connecting from a pod to an address equals want, and reports whether it
-// did.
+// awaitReachability tries up to 20 times to connect from a pod to an address. It returns true as soon as an attempt's
+// success equals want, and false if that never happens.
 func awaitReachability(ctx context.Context, t *testing.T, pod, address string, want bool) bool {
 	t.Helper()
 	for range 20 {

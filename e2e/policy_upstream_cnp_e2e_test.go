@@ -15,9 +15,9 @@ import (
 
 const wantConformanceTests = 30
 
-// TestClusterNetworkPolicyUpstream runs the whole conformance suite of network-policy-api. If the kernel has no SCTP
-// sockets, the test pods emulate SCTP with raw packets. KITH_CONFORMANCE_REPORT names a file for the report, in the
-// format of upstream's conformance/reports directory.
+// TestClusterNetworkPolicyConformsToUpstream runs the whole conformance suite of network-policy-api. If the kernel has
+// no SCTP sockets, the test pods emulate SCTP with raw packets. KITH_CONFORMANCE_REPORT names a file for the report, in
+// the format of upstream's conformance/reports directory.
 func TestClusterNetworkPolicyUpstream(t *testing.T) {
 	archive, err := sharedCluster.builder.Image(t.Context(), "conformance")
 	if err == nil {
@@ -30,7 +30,7 @@ func TestClusterNetworkPolicyUpstream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Parallel() // safe, because its policies select only its own pods; see runBesideConformance
+	t.Parallel() // safe, because the suite's policies select only the suite's own pods; see runBesideConformance
 	ctx, cancel := context.WithTimeout(t.Context(), 31*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, suite, "-test.v", "-test.run=^TestConformance$", "-test.timeout=30m")

@@ -43,9 +43,9 @@ const (
 	maxPropagationDelay = 2 * time.Second
 )
 
-// TestNoOpenWindowForDeniedTraffic sends one datagram per millisecond on many flows, from the moment each pod has a
-// network, and checks that none is delivered against policy. Meanwhile pods start, agents are killed, labels change,
-// IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its policies.
+// TestDeniedTrafficNeverPassesDuringClusterChanges sends one datagram per millisecond on many flows, from the moment
+// each pod has a network, and checks that none is delivered against policy. Meanwhile pods start, agents are killed,
+// labels change, IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its policies.
 //
 // A delivery is a violation if the flow was denied both before and after the event. If a change denies a previously
 // allowed flow, a delivery is a violation if it was sent more than maxPropagationDelay after the API server
@@ -53,12 +53,12 @@ const (
 // namespace exists. A datagram that reaches a different pod because an IP was reused still counts for its original
 // flow.
 //
-// The test also measures how soon allowed traffic passes after ADD returns to the container runtime, using kernel
-// timestamps. It reports when the first datagram arrived, and when the last lost one was sent. These differ by the path
-// latency and the test's own scheduling delay. It also reports the first arrival relative to the end of the agent's
-// part of ADD, which is earlier because chained plugins run after it.
+// The test also measures how soon allowed traffic passes after CNI ADD returns to the container runtime, using kernel
+// timestamps. It reports when the first datagram arrived, and when the last lost datagram was sent. The two times
+// differ by the path latency and the test's own scheduling delay. It also reports the first arrival relative to the end
+// of the agent's part of ADD, which precedes ADD's return because chained plugins run afterward.
 func TestNoOpenWindowForDeniedTraffic(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // takes nine minutes on two idle cores
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // the test takes nine minutes on two idle cores
 	defer cancel()
 	w := newFlowFixture(ctx, t, time.Millisecond)
 	t.Run("Starts", func(t *testing.T) { w.withT(t).checkPodStarts(ctx) })
@@ -113,6 +113,7 @@ func (i *podNetnsIndex) watch() <-chan *window.End {
 	return c
 }
 
+// withT returns a copy of the fixture that reports to the subtest t.
 func (ff *flowFixture) withT(t *testing.T) *flowFixture {
 	c := *ff
 	c.T = t
@@ -292,8 +293,8 @@ func (ff *flowFixture) startTargetFlows(target *window.End, node string) []probe
 	}
 }
 
-// checkNoneDelivered fails the test for each denied flow that delivered a datagram. It returns the number of datagrams
-// sent on the other denied flows.
+// checkNoneDelivered fails the test for each denied flow that delivered a datagram. It returns the total number of
+// datagrams sent on the denied flows that delivered none.
 func (ff *flowFixture) checkNoneDelivered(probes []probeFlow) (tried int) {
 	ff.Helper()
 	for _, p := range probes {
@@ -328,7 +329,7 @@ type startedPod struct {
 	pod           string
 	netns         *window.End
 	probes        []probeFlow
-	addReturnedAt time.Time // when ADD returned to the runtime
+	addReturnedAt time.Time // when CNI ADD returned to the container runtime
 }
 
 func (s startedPod) allAllowedDelivered() bool {
@@ -379,13 +380,14 @@ func (ff *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
 	fixture.MustDo(ff, "delete pods", err)
 }
 
-// startPodWithFlows creates a pod, on the nodes in turn, and starts its flows as soon as its network namespace appears.
-// The flows run until all allowed ones have delivered, plus extraFlowTime. Every third pod's peers are on its own node.
+// startPodWithFlows creates the n-th pod, on the nodes in turn, and starts the pod's flows as soon as its network
+// namespace appears. The flows run until every allowed flow has delivered, plus flowTimeAfterFirstDelivery. Every third
+// pod's peers are on the pod's own node.
 func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
 	ff.Helper()
 	node := func(i int) string { return sharedCluster.Members[i%len(sharedCluster.Members)].Name }
 	found := ff.netnsIndex.watch()
-	// A short run uses one node, so that IPs are still reused.
+	// A short run creates few pods, so it puts them all on one node to make that node reuse IPs.
 	pod := ff.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
 	select {
 	case e := <-found:
@@ -405,7 +407,8 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 	}
 }
 
-// reportFirstDelivery logs how long after ADD each allowed flow delivered its first datagram, and lost its last one.
+// logFirstDeliveryLatency logs how long after CNI ADD each allowed flow delivered its first datagram, and how long
+// after ADD it sent the last datagram that was lost.
 func (ff *flowFixture) reportFirstDelivery(pods []startedPod) {
 	ff.Helper()
 	answered := ff.agentAddTimes()
@@ -438,7 +441,7 @@ func (ff *flowFixture) reportFirstDelivery(pods []startedPod) {
 	ff.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
 }
 
-// agentAddTimes returns when the agents finished their part of ADD, by pod name.
+// cniAddDoneTimes returns when the agents finished their part of CNI ADD, by pod name.
 func (ff *flowFixture) agentAddTimes() map[string]time.Time {
 	ff.Helper()
 	all := map[string]time.Time{}
@@ -583,8 +586,8 @@ func (ff *flowFixture) checkLabelChanges(ctx context.Context) {
 	ff.Logf("%d label changes: newly allowed flows passed after %s", labelChangeCount, window.SpreadOf(opening))
 }
 
-// startLabelFlows starts the flows whose verdict the i-th label change flips, and flows that stay denied. Each kind has
-// a local and a remote receiver.
+// startLabelFlows starts two kinds of flows: flips, whose verdict the i-th label change reverses, and never, which stay
+// denied. Each kind has one receiver on the sender's node and one on another node.
 func (ff *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
 	ff.Helper()
 	here, there := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
@@ -601,7 +604,8 @@ func (ff *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
 		}
 }
 
-// flipLabel applies the i-th label change. Pairs of changes alternate between a pod's label and a namespace's label.
+// flipLabel applies the i-th label change, which allows or denies the test's flows. Changes 0 and 1 relabel a pod,
+// changes 2 and 3 relabel a namespace, and so on.
 func (ff *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
 	ff.Helper()
 	if i%4 >= 2 {

@@ -14,8 +14,9 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// checkEstablishedConnections checks that a label change blocks an established connection, even on the fast path. The
-// connection must resume after the change is reverted, which shows that nothing reset it.
+// checkEstablishedConnections checks that a label change blocks an established TCP connection, even one on the fast
+// path, which skips policy evaluation. The connection must resume after the change is reverted, which shows that it was
+// blocked and not reset.
 func (ff *flowFixture) checkEstablishedConnections(ctx context.Context) {
 	nodes := sharedCluster.Members[:2]
 	conns := ff.openConnections(nodes)
@@ -50,7 +51,8 @@ func (ff *flowFixture) checkEstablishedConnections(ctx context.Context) {
 	ff.Logf("%d open connections: blocked after %s, resumed after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
 }
 
-// awaitFastPath waits until at least want TCP connections on a node have the current fast path stamp.
+// awaitFastPath waits until at least want TCP connections on a node use the fast path, that is, have the conntrack mark
+// that the fast_path chain currently accepts.
 func (ff *flowFixture) awaitFastPath(node string, want int) {
 	ff.Helper()
 	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
