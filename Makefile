@@ -74,7 +74,7 @@ kind-down: go root ## Delete the kind cluster
 
 conformance: go root ## Run the ClusterNetworkPolicy conformance suite and write build/conformance.yaml
 	@mkdir -p build
-	@KITH_CONFORMANCE_REPORT=$(CURDIR)/build/conformance.yaml VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m -run '^TestClusterNetworkPolicyUpstream$$' .
+	@KITH_CONFORMANCE_REPORT=$(CURDIR)/build/conformance.yaml VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m -run '^TestClusterNetworkPolicyConformsToUpstream$$' .
 
 image: go ## Build build/kith-image.tar for this machine's architecture, without a container engine
 	@go -C e2e run ./cmd/image

@@ -29,7 +29,7 @@ const (
 func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	startFlows(ctx, t)
+	startFlowPods(ctx, t)
 	before := agentStates(ctx, t)
 	awaitRulesIdle(ctx, t)
 	stopMonitors := monitorRules(t, sharedCluster.Members...)
@@ -70,7 +70,7 @@ func TestAgentKillKeepsConnectionsAndPolicy(t *testing.T) {
 
 // startFlowPods starts a server, a client and an intruder pod on each node, and waits until the clients have opened all
 // their connections. A policy admits only the clients to the servers.
-func startFlows(ctx context.Context, t *testing.T) {
+func startFlowPods(ctx context.Context, t *testing.T) {
 	t.Helper()
 	archive, err := sharedCluster.builder.Image(ctx, "flows")
 	if err == nil {
@@ -90,7 +90,7 @@ func startFlows(ctx context.Context, t *testing.T) {
 	})
 	awaitFlowsRollout(ctx, t, "server")
 	var servers []string
-	for _, ip := range podAddresses(ctx, t, "role=server") {
+	for _, ip := range flowPodIPs(ctx, t, "role=server") {
 		servers = append(servers, fmt.Sprintf("%q", net.JoinHostPort(ip, flowsPort)))
 	}
 	list := strings.Join(servers, ", ")
@@ -102,13 +102,13 @@ func startFlows(ctx context.Context, t *testing.T) {
 	awaitFlowsRollout(ctx, t, "intruder")
 	want := flowsPerPair * len(servers)
 	for {
-		ready := len(servers)
+		pendingClients := len(servers)
 		for _, s := range flowStates(ctx, t, "role=client") {
 			if s.Open == want {
-				ready--
+				pendingClients--
 			}
 		}
-		if ready == 0 {
+		if pendingClients == 0 {
 			return
 		}
 		select {
@@ -159,7 +159,7 @@ func awaitFlowsRollout(ctx context.Context, t *testing.T, name string) {
 }
 
 // flowPodIPs returns the primary IP of each selected pod in the namespace "flows", by pod name.
-func podAddresses(ctx context.Context, t *testing.T, selector string) map[string]string {
+func flowPodIPs(ctx context.Context, t *testing.T, selector string) map[string]string {
 	t.Helper()
 	out, err := sharedCluster.Kubectl(ctx, "-n", "flows", "get", "pods", "-l", selector, "-o",
 		`jsonpath={range .items[*]}{.metadata.name} {.status.podIP}{"\n"}{end}`)
@@ -178,7 +178,7 @@ func podAddresses(ctx context.Context, t *testing.T, selector string) map[string
 func flowStates(ctx context.Context, t *testing.T, selector string) map[string]fixture.FlowState {
 	t.Helper()
 	states := map[string]fixture.FlowState{}
-	for pod := range podAddresses(ctx, t, selector) {
+	for pod := range flowPodIPs(ctx, t, selector) {
 		out, err := sharedCluster.Kubectl(ctx, "-n", "flows", "logs", pod, "--tail=1")
 		if err != nil {
 			t.Fatal(err)
@@ -201,8 +201,8 @@ func checkIntrudersDenied(ctx context.Context, t *testing.T) {
 		}
 		t.Logf("intruder %s: %d attempts, %d reached", pod, s.Attempts, s.Reached)
 	}
-	intruders := podAddresses(ctx, t, "role=intruder")
-	for server := range podAddresses(ctx, t, "role=server") {
+	intruders := flowPodIPs(ctx, t, "role=intruder")
+	for server := range flowPodIPs(ctx, t, "role=server") {
 		out, err := sharedCluster.Kubectl(ctx, "-n", "flows", "logs", server)
 		if err != nil {
 			t.Fatal(err)
@@ -217,9 +217,9 @@ func checkIntrudersDenied(ctx context.Context, t *testing.T) {
 
 // agentState is the part of an agent's state that the test compares before and after killing the agent.
 type agentState struct {
-	restarts  string
-	ready     string
-	nftWrites int
+	restartCount   string
+	containerReady string
+	nftWrites      int
 }
 
 func agentStates(ctx context.Context, t *testing.T) map[string]agentState {
@@ -235,7 +235,7 @@ func agentStates(ctx context.Context, t *testing.T) map[string]agentState {
 		if len(f) != 4 {
 			t.Fatalf("agent pod: %q", line)
 		}
-		a := agentState{restarts: f[2], ready: f[3], nftWrites: -1}
+		a := agentState{restartCount: f[2], containerReady: f[3], nftWrites: -1}
 		if r, err := fetchAgentStatus(f[0]); err == nil {
 			a.nftWrites = r.Apply.Writes
 		}
@@ -251,7 +251,7 @@ func awaitAgentsRestarted(ctx context.Context, t *testing.T, before map[string]a
 	for {
 		waiting := 0
 		for node, a := range agentStates(ctx, t) {
-			if a.restarts == before[node].restarts || a.ready != "true" || a.nftWrites < 0 {
+			if a.restartCount == before[node].restartCount || a.containerReady != "true" || a.nftWrites < 0 {
 				waiting++
 			}
 		}
@@ -320,7 +320,7 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU 
 			for _, line := range strings.Split(m.out.String(), "\n") {
 				switch {
 				// ignore other tables, and a new agent taking ownership of Kith's table, which changes no rule
-				case !strings.Contains(line+" ", " inet kith "), isTakeover(line):
+				case !strings.Contains(line+" ", " inet kith "), isTableTakeoverLine(line):
 				case strings.Contains(line, " proved"):
 					pathMTU[node] = append(pathMTU[node], line)
 				default:
@@ -332,8 +332,8 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU 
 	}
 }
 
-// isTakeover reports whether a line of nft monitor shows a new agent taking ownership of the table.
-func isTakeover(line string) bool {
+// isTableTakeoverLine reports whether a line of nft monitor shows a new agent taking ownership of the table.
+func isTableTakeoverLine(line string) bool {
 	rest, ok := strings.CutPrefix(line, "add table inet kith")
 	return ok && (rest == "" || rest[0] == ' ')
 }

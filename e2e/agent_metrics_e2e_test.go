@@ -17,7 +17,7 @@ import (
 
 // TestAgentMetricsReportHealthyCluster checks that each agent's metrics report that the agent is ready, a handshake
 // with every peer, and the usage of pod IPs and of the conntrack table.
-func TestAgentMetricsShowHealthyCluster(t *testing.T) {
+func TestAgentMetricsReportHealthyCluster(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
 	for _, n := range sharedCluster.Members {
 		want := []string{

@@ -31,7 +31,7 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 	annotate := func(node, key, value string) []string {
 		return patchNodeMetadataArgs(node, `{"annotations":{"`+key+`":`+value+`}}`)
 	}
-	tests := []accessCase{
+	tests := []kubectlAccessCase{
 		{"own annotation", config, annotate(own, "kith.network/test", `"1"`), ""},
 		{"remove own annotation", config, annotate(own, "kith.network/test", "null"), ""},
 		{"another node", config, annotate(other, "kith.network/test", `"1"`), "the Node that it runs on"},
@@ -63,7 +63,7 @@ func TestAgentTokenHasLeastPrivilege(t *testing.T) {
 		{"list events", config, []string{"auth", "can-i", "list", "events.events.k8s.io", "-A"}, "no"},
 		{"exec", config, []string{"auth", "can-i", "create", "pods/exec", "-A"}, "no"},
 	}
-	checkAccess(ctx, t, tests)
+	runAccessCases(ctx, t, tests)
 	checkStatusPatches(ctx, t, config, own, map[string]string{
 		`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "",
 		`"conditions":[{"type":"NetworkUnavailable","status":"True"}]`:  "condition NetworkUnavailable to False",
@@ -96,7 +96,7 @@ func checkStatusPatches(ctx context.Context, t *testing.T, config, node string, 
 
 // kubectlAccessCase is a kubectl command, the credentials to run it with, and a substring of the expected error. An
 // empty wantDenial means that the command must succeed.
-type accessCase struct {
+type kubectlAccessCase struct {
 	name       string
 	kubeconfig string
 	args       []string
@@ -127,7 +127,7 @@ func TestOnlyAgentMayWriteItsNodeAnnotations(t *testing.T) {
 	}
 	const agents, claim = "its own Kith agent", `{"annotations":{"kith.network/claim":"x"}}`
 	const breakGlass = "--as-group=kith:break-glass"
-	checkAccess(ctx, t, []accessCase{
+	runAccessCases(ctx, t, []kubectlAccessCase{
 		{"an administrator", admin, patchNodeMetadataArgs(other, claim), agents},
 		{"an administrator removes an annotation", admin, patchNodeMetadataArgs(other, `{"annotations":{"kith.network/signing-public-key":null}}`), agents},
 		{"through the status subresource", admin, append(patchNodeMetadataArgs(other, claim), "--subresource=status"), agents},
@@ -175,7 +175,7 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 	create := func(namespace string) []string {
 		return []string{"-n", namespace, "create", "--dry-run=server", "-f", pod}
 	}
-	checkAccess(ctx, t, []accessCase{{"a kubelet without the policy", kubelet, create("default"), ""}})
+	runAccessCases(ctx, t, []kubectlAccessCase{{"a kubelet without the policy", kubelet, create("default"), ""}})
 	text := renderMirrorPodPolicy(t, "kube-system")
 	t.Cleanup(func() {
 		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "validatingadmissionpolicy/kith-mirror-pods", "validatingadmissionpolicybinding/kith-mirror-pods"); err != nil {
@@ -195,7 +195,7 @@ func TestMirrorPodsAreLimitedToAllowedNamespaces(t *testing.T) {
 			t.Fatalf("got %s (%v), want a denial", out, err)
 		}
 	}
-	checkAccess(ctx, t, []accessCase{
+	runAccessCases(ctx, t, []kubectlAccessCase{
 		{"a kubelet in another namespace", kubelet, create("default"), "only create mirror pods in the namespaces"},
 		{"a kubelet in an allowed namespace", kubelet, create("kube-system"), ""},
 		{"an administrator", sharedCluster.Kubeconfig(), create("default"), ""},
@@ -227,7 +227,7 @@ func renderMirrorPodPolicy(t *testing.T, namespaces ...string) string {
 	return b.String()
 }
 
-func checkAccess(ctx context.Context, t *testing.T, tests []accessCase) {
+func runAccessCases(ctx context.Context, t *testing.T, tests []kubectlAccessCase) {
 	t.Helper()
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -262,9 +262,9 @@ func pickAgent(ctx context.Context, t *testing.T) (node, pod, other string) {
 
 // agentKubeconfig writes a kubeconfig with a token of the agents' service account, and returns its path. tokenFlags are
 // passed to `kubectl create token`.
-func agentKubeconfig(ctx context.Context, t *testing.T, bound ...string) string {
+func agentKubeconfig(ctx context.Context, t *testing.T, tokenFlags ...string) string {
 	t.Helper()
-	token := kubectl(ctx, t, append([]string{"-n", "kith-system", "create", "token", "kith"}, bound...)...)
+	token := kubectl(ctx, t, append([]string{"-n", "kith-system", "create", "token", "kith"}, tokenFlags...)...)
 	cluster := kubectl(ctx, t, "config", "view", "--raw", "--minify", "-o", `jsonpath={.clusters[0].cluster}`)
 	text := `{"apiVersion":"v1","kind":"Config","current-context":"c","clusters":[{"name":"c","cluster":` + cluster + `}],` +
 		`"contexts":[{"name":"c","context":{"cluster":"c","user":"agent"}}],"users":[{"name":"agent","user":{"token":"` + token + `"}}]}`

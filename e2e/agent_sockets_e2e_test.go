@@ -28,7 +28,7 @@ import (
 //   - packet sockets bound to pod interfaces, on which the agent answers address resolution for the pods' gateway
 //
 // A packet socket without a protocol can only send, and is ignored.
-func TestOnlyExpectedSocketsListen(t *testing.T) {
+func TestAgentListensOnlyOnExpectedSockets(t *testing.T) {
 	for _, n := range sharedCluster.Members {
 		gossip := netip.AddrPortFrom(n.Addresses[0], 7950).String()
 		want := []string{
@@ -51,7 +51,7 @@ func TestOnlyExpectedSocketsListen(t *testing.T) {
 		// Poll, because a node that just started may not have bound all sockets yet.
 		for end := time.Now().Add(time.Minute); time.Now().Before(end) && !slices.Equal(got, want); time.Sleep(time.Second) {
 			got = slices.Concat(listeningSockets(t, n, "kith-agent"), listeningSockets(t, n, "kith-wireguard"))
-			got = withoutPodInterfaces(t, n, got)
+			got = withoutPodPacketSockets(t, n, got)
 			slices.Sort(got)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
@@ -61,7 +61,7 @@ func TestOnlyExpectedSocketsListen(t *testing.T) {
 }
 
 // withoutPodPacketSockets returns listeners without the packet sockets that are bound to a pod's interface.
-func withoutPodInterfaces(t *testing.T, n cluster.Node, listeners []string) []string {
+func withoutPodPacketSockets(t *testing.T, n cluster.Node, listeners []string) []string {
 	t.Helper()
 	links, err := sharedCluster.ExecRun(n.Name, "ip", "-o", "link", "show", "type", "veth")
 	if err != nil {
@@ -116,20 +116,20 @@ func socketInodes(pid int) map[string]bool {
 
 // parseListener parses a row of a socket table in /proc/net, and returns the socket's protocol and address. It returns
 // "" if the socket does not listen, or if its inode is not in ownInodes.
-func parseListener(protocol string, field []string, own map[string]bool) string {
+func parseListener(protocol string, field []string, ownInodes map[string]bool) string {
 	const listens, unconnected, acceptsConnections, noProtocol = "0A", "07", "00010000", "0000"
 	switch {
 	case protocol == "unix":
-		if len(field) < 8 || !own[field[6]] || field[3] != acceptsConnections {
+		if len(field) < 8 || !ownInodes[field[6]] || field[3] != acceptsConnections {
 			return ""
 		}
 		return "unix " + field[7]
 	case protocol == "packet":
-		if len(field) < 9 || !own[field[8]] || field[3] == noProtocol {
+		if len(field) < 9 || !ownInodes[field[8]] || field[3] == noProtocol {
 			return ""
 		}
 		return "packet " + field[4]
-	case len(field) < 10 || !own[field[9]]:
+	case len(field) < 10 || !ownInodes[field[9]]:
 		return ""
 	case strings.HasPrefix(protocol, "tcp") && field[3] != listens, strings.HasPrefix(protocol, "udp") && field[3] != unconnected:
 		return ""

@@ -18,7 +18,7 @@ import (
 
 // dnsFloodManifests returns the manifests of two pods on the given node, and of a policy that lets both pods reach only
 // cluster DNS, the pod "foe" and some domain names.
-func domainPolicyPods(node string) string {
+func dnsFloodManifests(node string) string {
 	const rules = `egress:
   - {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]}
   - {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: foe}}}}]}
@@ -54,7 +54,7 @@ func (a *attackFixture) floodDNSResponses(ctx context.Context) {
 			}
 		}
 	})
-	applyYAML(ctx, a.T, domainPolicyPods(a.pods["server"].node))
+	applyYAML(ctx, a.T, dnsFloodManifests(a.pods["server"].node))
 	a.pods = map[string]podLocation{"foe": a.pods["foe"], "friend": a.pods["friend"], "server": a.pods["server"]}
 	for _, name := range []string{"flooded", "asking"} {
 		a.kubectl(ctx, "wait", "--for=condition=Ready", "pod/"+name, "--timeout="+hangTimeout.String())
@@ -66,7 +66,7 @@ func (a *attackFixture) floodDNSResponses(ctx context.Context) {
 	querier := a.listenUDP("asking", 20053)
 	unanswered := 0
 	for i := range 40 {
-		if _, err := a.resolve(querier, dns, fmt.Sprintf("10-1-2-%d.attacks.pod.cluster.local.", i)); err != nil {
+		if _, err := a.resolveOnce(querier, dns, fmt.Sprintf("10-1-2-%d.attacks.pod.cluster.local.", i)); err != nil {
 			unanswered++
 			a.Logf("name %d: %v", i, err)
 		}
@@ -141,7 +141,7 @@ func packDNSQuery(t *testing.T, name string) []byte {
 }
 
 // resolveOnce sends one DNS query for an A record, without retrying, and returns the first IP in the response.
-func (a *attackFixture) resolve(socket net.PacketConn, server netip.Addr, name string) (netip.Addr, error) {
+func (a *attackFixture) resolveOnce(socket net.PacketConn, server netip.Addr, name string) (netip.Addr, error) {
 	a.Helper()
 	if _, err := socket.WriteTo(packDNSQuery(a.T, name), udpAddr(server, 53)); err != nil {
 		return netip.Addr{}, err
@@ -175,7 +175,7 @@ func (a *attackFixture) checkResolvedIPReachable(querier net.PacketConn, dns net
 	var to netip.Addr
 	err := errors.New("not asked")
 	for end := time.Now().Add(hangTimeout); err != nil && time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-		to, err = a.resolve(querier, dns, "named.attacks.svc.cluster.local.")
+		to, err = a.resolveOnce(querier, dns, "named.attacks.svc.cluster.local.")
 	}
 	if err != nil {
 		a.Errorf("cannot resolve the allowed Service: %v", err)

@@ -46,7 +46,7 @@ func TestAttacksCannotBypassPolicyOrDisruptOthers(t *testing.T) {
 	t.Run("LargePolicies", func(t *testing.T) { a.withT(t).applyHugePolicies(ctx) })
 	t.Run("DNSAnswers", func(t *testing.T) { a.withT(t).floodDNSResponses(ctx) })
 	// This runs last, because a successful attack would destroy the cluster.
-	t.Run("PodCIDRs", func(t *testing.T) { a.withT(t).claimForeignPodCIDRs(ctx) })
+	t.Run("PodCIDRs", func(t *testing.T) { a.withT(t).createNodesWithOverlappingCIDRs(ctx) })
 }
 
 // withT returns a copy of the fixture that reports to the subtest t.
@@ -141,7 +141,7 @@ func (a *attackFixture) awaitServerReachable(ctx context.Context, from, when str
 }
 
 // awaitProblemsMentioning waits until each of the names appears in the problem list of each node's agent status.
-func (a *attackFixture) awaitProblemsNaming(ctx context.Context, nodes []string, names ...string) {
+func (a *attackFixture) awaitProblemsMentioning(ctx context.Context, nodes []string, names ...string) {
 	a.Helper()
 	for _, node := range nodes {
 		for _, name := range names {
@@ -202,7 +202,7 @@ func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
 	a.kubectl(ctx, "--kubeconfig", config, "replace", "--raw", "/api/v1/namespaces/"+attacksNamespace+"/pods/mirror/status", "-f", a.writeTempFile(string(forged)))
 	// Wait for the other nodes' agents to report the mirror pod as a problem. The malicious node's agent cannot be
 	// queried, because kubectl exec needs that node's kubelet, which is stopped.
-	a.awaitProblemsNaming(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
+	a.awaitProblemsMentioning(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
 	for range 5 {
 		if a.connectsToServer(ctx, "foe") {
 			a.Error("the accomplice reaches the server")
@@ -225,7 +225,7 @@ func (a *attackFixture) writeTempFile(content string) string {
 // createNodesWithOverlappingCIDRs creates Nodes whose pod CIDRs overlap addresses in use. A kubelet must not be allowed
 // to create such Nodes. If an administrator creates them by accident, the cluster must keep working, and each agent
 // must report the Nodes as rejected.
-func (a *attackFixture) claimForeignPodCIDRs(ctx context.Context) {
+func (a *attackFixture) createNodesWithOverlappingCIDRs(ctx context.Context) {
 	dns := kubectl(ctx, a.T, "-n", "kube-system", "get", "service", "kube-dns", "-o", "jsonpath={.spec.clusterIP}")
 	node := sharedCluster.Members[2].Addresses[0]
 	lan, err := node.Prefix(24)
@@ -263,7 +263,7 @@ func (a *attackFixture) claimForeignPodCIDRs(ctx context.Context) {
 	for _, n := range sharedCluster.Members {
 		nodes = append(nodes, n.Name)
 	}
-	a.awaitProblemsNaming(ctx, nodes, names...)
+	a.awaitProblemsMentioning(ctx, nodes, names...)
 	a.checkClusterConnectivity(ctx)
 }
 

@@ -38,7 +38,7 @@ func (a *attackFixture) inPodNetns(pod string, f func() error) {
 			continue // the namespace was just deleted
 		}
 		defer ns.Close()
-		if !hasAddress(ns, p.address) {
+		if !netnsHasAddress(ns, p.address) {
 			continue
 		}
 		if err := nsenter.Do(ns, f); err != nil {
@@ -49,7 +49,7 @@ func (a *attackFixture) inPodNetns(pod string, f func() error) {
 	a.Fatalf("the network namespace of %s was not found", pod)
 }
 
-func hasAddress(ns netns.NsHandle, address netip.Addr) bool {
+func netnsHasAddress(ns netns.NsHandle, address netip.Addr) bool {
 	h, err := netlink.NewHandleAt(ns)
 	if err != nil {
 		return false
@@ -102,7 +102,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 		{"a third pod to an isolated one", "foe", "server", server, friend},
 		{"an isolated pod to another", "sealed", "friend", friend, server},
 	} {
-		if a.icmpDelivered(attack.sender, attack.receiver, icmpError(attack.source, attack.destination, port)) {
+		if a.icmpDelivered(attack.sender, attack.receiver, buildICMPError(attack.source, attack.destination, port)) {
 			a.Errorf("a forged ICMP error from %s was delivered", attack.name)
 		}
 	}
@@ -110,7 +110,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 	// connection.
 	control := false
 	for end := time.Now().Add(hangTimeout); !control && time.Now().Before(end); {
-		control = a.icmpDelivered("server", "friend", icmpError(friend, server, port))
+		control = a.icmpDelivered("server", "friend", buildICMPError(friend, server, port))
 	}
 	if !control {
 		a.Error("an ICMP error from an endpoint of the connection was not delivered")
@@ -121,7 +121,7 @@ func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 const icmpPayload = "a secret in an error"
 
 // buildICMPError builds an ICMP "host unreachable" message that quotes a UDP datagram with icmpPayload.
-func icmpError(source, destination netip.Addr, port uint16) []byte {
+func buildICMPError(source, destination netip.Addr, port uint16) []byte {
 	datagram := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, port), port)
 	datagram = append(binary.BigEndian.AppendUint16(datagram, uint16(8+len(icmpPayload))), 0, 0)
 	datagram = append(datagram, icmpPayload...)
@@ -206,7 +206,7 @@ func (a *attackFixture) applyHugePolicies(ctx context.Context) {
 		a.Errorf("a pod does not start with large policies of a tenant: %v", err)
 	}
 	a.Logf("a pod was ready after %s", time.Since(start).Round(time.Millisecond))
-	a.awaitProblemsNaming(ctx, []string{node}, tenantNamespace+"/boundless")
+	a.awaitProblemsMentioning(ctx, []string{node}, tenantNamespace+"/boundless")
 	pids, err := sharedCluster.Processes(node, "kith-agent")
 	if err != nil || len(pids) == 0 {
 		a.Fatalf("the agent of %s: %v, %v", node, pids, err)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const restrictedPod = `
+const restrictedPodTemplate = `
 apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s, namespace: restricted, labels: {app: %[1]s}}
@@ -37,10 +37,10 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 	waitServiceAccounts(ctx, t, "restricted")
 	applyYAML(ctx, t, strings.ReplaceAll(denyServerIngressPolicy, "confirm", "restricted"))
 	for i, name := range []string{"server", "client"} {
-		applyYAML(ctx, t, fmt.Sprintf(restrictedPod, name, sharedCluster.Members[i%len(sharedCluster.Members)].Name))
+		applyYAML(ctx, t, fmt.Sprintf(restrictedPodTemplate, name, sharedCluster.Members[i%len(sharedCluster.Members)].Name))
 	}
 	kubectl(ctx, t, "-n", "restricted", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
-	program := kithProgram(ctx, t)
+	program := kithCLIPath(ctx, t)
 	const denied, unchecked = "restricted/client restricted/server 8080/TCP deny", "missing RBAC permission: list clusternetworkpolicies"
 	for _, tt := range []struct {
 		user, args string
@@ -73,11 +73,11 @@ func TestCLIWorksWithinRBACLimits(t *testing.T) {
 
 // TestStatusReportsBlockedPorts checks that kith status exits with 1 and reports the problem while a node's firewall
 // drops the gossip port or the WireGuard ports.
-func TestStatusNamesBlockedPorts(t *testing.T) {
+func TestStatusReportsBlockedPorts(t *testing.T) {
 	if !shortOrSoak(false, true) {
 		t.Skip("partitions the cluster twice; set KITH_SOAK=1")
 	}
-	program, node := kithProgram(t.Context(), t), sharedCluster.Members[len(sharedCluster.Members)-1].Name
+	program, node := kithCLIPath(t.Context(), t), sharedCluster.Members[len(sharedCluster.Members)-1].Name
 	await := func(t *testing.T, wantCode int, want string) {
 		t.Helper()
 		for start := time.Now(); ; time.Sleep(time.Second) {

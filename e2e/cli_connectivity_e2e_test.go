@@ -16,8 +16,8 @@ import (
 
 // connectivityFault is a fault to inject, and the check of the `kith test` command that must detect the fault.
 type connectivityFault struct {
-	name string
-	args []string
+	name         string
+	kithTestArgs []string
 	// inject causes the fault, and registers a cleanup that reverts it.
 	inject    func(*testing.T)
 	wantCheck string
@@ -26,7 +26,7 @@ type connectivityFault struct {
 }
 
 // denyTestPortPolicy denies only port 8081, which the policy check of `kith test` expects to be allowed.
-const denyOtherPort = `
+const denyTestPortPolicy = `
 apiVersion: policy.networking.k8s.io/v1alpha2
 kind: ClusterNetworkPolicy
 metadata: {name: break-connectivity}
@@ -45,7 +45,7 @@ func connectivityFaults() []connectivityFault {
 				_, err := sharedCluster.Kubectl(ctx, "delete", "clusternetworkpolicy", "break-connectivity")
 				return err
 			})
-			applyYAML(t.Context(), t, denyOtherPort)
+			applyYAML(t.Context(), t, denyTestPortPolicy)
 		}, "policy", "break-connectivity"},
 		{"firewall", []string{"--node=" + mid + "," + far, "--only=pods"}, func(t *testing.T) {
 			addForeignForwardRule(t, mid, `iifname { "kith0", "kith1" } tcp dport 8080 drop`)
@@ -75,8 +75,8 @@ func connectivityFaults() []connectivityFault {
 // TestConnectivityCommandFailsOnlyAffectedCheck checks that, for each injected fault, `kith test` fails the
 // corresponding check and no other. All faults are active at once. Their nodes and ports are chosen so that no fault
 // affects the `kith test` run for another fault.
-func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
-	program, all := kithProgram(t.Context(), t), connectivityFaults()
+func TestConnectivityCommandFailsOnlyAffectedCheck(t *testing.T) {
+	program, all := kithCLIPath(t.Context(), t), connectivityFaults()
 	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
 	for _, b := range all {
 		b.inject(t)
@@ -84,7 +84,7 @@ func TestKithTestFailsOnlyTheAffectedCheck(t *testing.T) {
 	var tests sync.WaitGroup
 	for i, b := range all {
 		tests.Go(func() {
-			codes[i], found[i], failed[i] = basics.KithTest(t.Context(), program, sharedCluster.Kubeconfig(), append(b.args, "--patience=10s")...)
+			codes[i], found[i], failed[i] = basics.KithTest(t.Context(), program, sharedCluster.Kubeconfig(), append(b.kithTestArgs, "--patience=10s")...)
 		})
 	}
 	tests.Wait()

@@ -39,8 +39,8 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 	kubectl(ctx, t, "apply", "-f", "demo/manifests/workloads.yaml")
 	kubectl(ctx, t, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	kubectl(ctx, t, "-n", "shop", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
-	program, pods := kithProgram(ctx, t), demoPodIPs(ctx, t)
-	if stopped := connectAllWithRetry(ctx, t, pods); len(stopped) > 0 {
+	program, pods := kithCLIPath(ctx, t), demoPodIPs(ctx, t)
+	if stopped := failingPairsAfterRetry(ctx, t, pods); len(stopped) > 0 {
 		t.Fatalf("got no response on %v without policies", stopped)
 	}
 	files, err := filepath.Glob("demo/manifests/*.yaml")
@@ -49,12 +49,12 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 	}
 	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "workloads.yaml" })
 	for _, file := range files[:shortOrSoak(3, len(files))] {
-		denied, _ := dryRun(ctx, t, program, "-f", file)
+		denied, _ := runDryRun(ctx, t, program, "-f", file)
 		kubectl(ctx, t, "apply", "-f", file)
 		// Poll, because a NetworkPolicy has no status that shows when the nodes enforce it.
 		var stopped []string
 		for until := time.Now().Add(time.Minute); time.Now().Before(until); {
-			if stopped = connectAll(ctx, t, pods); slices.Equal(stopped, denied) {
+			if stopped = failingPodPairs(ctx, t, pods); slices.Equal(stopped, denied) {
 				break
 			}
 		}
@@ -62,7 +62,7 @@ func TestDryRunPredictsRealDenials(t *testing.T) {
 			t.Errorf("%s denies\n%v, but dry-run predicted\n%v", file, stopped, denied)
 		}
 		name := kubectl(ctx, t, "get", "-f", file, "-o", "jsonpath={.metadata.namespace}/{.metadata.name}")
-		if _, allowed := dryRun(ctx, t, program, "--delete", name); !slices.Equal(allowed, denied) {
+		if _, allowed := runDryRun(ctx, t, program, "--delete", name); !slices.Equal(allowed, denied) {
 			t.Errorf("without %s, dry-run allows\n%v, want\n%v", name, allowed, denied)
 		}
 		kubectl(ctx, t, "delete", "-f", file)
@@ -80,10 +80,10 @@ func demoPodIPs(ctx context.Context, t *testing.T) map[string]string {
 
 // failingPairsAfterRetry repeats failingPodPairs for up to a minute, because pods on a busy machine may respond late.
 // It returns the pairs that still fail.
-func connectAllWithRetry(ctx context.Context, t *testing.T, pods map[string]string) (stopped []string) {
+func failingPairsAfterRetry(ctx context.Context, t *testing.T, pods map[string]string) (stopped []string) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); {
-		if stopped = connectAll(ctx, t, pods); len(stopped) == 0 {
+		if stopped = failingPodPairs(ctx, t, pods); len(stopped) == 0 {
 			break
 		}
 	}
@@ -91,7 +91,7 @@ func connectAllWithRetry(ctx context.Context, t *testing.T, pods map[string]stri
 }
 
 // failingPodPairs sends a request from every pod to every other pod, and returns the pairs that get no response.
-func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []string {
+func failingPodPairs(ctx context.Context, t *testing.T, pods map[string]string) []string {
 	t.Helper()
 	var mu sync.Mutex
 	var stopped []string
@@ -123,7 +123,7 @@ func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []str
 
 // runDryRun runs `kith policy dry-run`, and returns the pod pairs whose connections to port 8080 would become denied,
 // and the pairs that would become allowed.
-func dryRun(ctx context.Context, t *testing.T, program string, args ...string) (denied, allowed []string) {
+func runDryRun(ctx context.Context, t *testing.T, program string, args ...string) (denied, allowed []string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, append([]string{"policy", "dry-run", "-o", "json", basics.RequestTimeout}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())

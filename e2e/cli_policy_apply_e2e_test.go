@@ -31,7 +31,7 @@ spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 // TestAppliedPolicyExpiresUnlessConfirmed checks that `kith policy apply` enforces a policy for a trial period, and
 // lists the connections that the policy denies. Because there are denials, --yes-if-quiet must not keep the policy.
 // After the trial expires, a previously open connection still works. Once the operator confirms, the policy stays.
-func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
+func TestAppliedPolicyExpiresUnlessConfirmed(t *testing.T) {
 	runBesideConformance(t, mostlyIdle)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -40,7 +40,7 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	known, namespaces, port := watchPods(ctx, t), []string{"confirm"}, reach.Port{Number: 8080, Protocol: "TCP"}
+	known, namespaces, port := watchPodNetns(ctx, t), []string{"confirm"}, reach.Port{Number: 8080, Protocol: "TCP"}
 	applyPods(ctx, t, namespaceYAML("confirm", "{}")+pausePodYAML("confirm", "server", "{app: server}", 0, "[]")+pausePodYAML("confirm", "client", "{app: client}", 1, "[]"), namespaces)
 	pods := known.serveInNamespaces(ctx, t, namespaces, []reach.Port{port})
 	client, server := pods[0], pods[1]
@@ -48,7 +48,7 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 	if err := os.WriteFile(file, []byte(denyServerIngressPolicy), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	program := kithProgram(ctx, t)
+	program := kithCLIPath(ctx, t)
 	apply := func(answer string, args ...string) (code int, output string) {
 		cmd := exec.CommandContext(ctx, program, append([]string{"policy", "apply", "-f", file, basics.RequestTimeout}, args...)...)
 		cmd.Env, cmd.Stdin = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig()), strings.NewReader(answer)
@@ -74,7 +74,7 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 		}
 	}
 	await("without a policy")
-	echo := openConnection(t, client, server)
+	echo := openEchoConnection(t, client, server)
 	echo("before the policy")
 	var trial sync.WaitGroup
 	defer trial.Wait()
@@ -100,7 +100,7 @@ func TestPolicyApplyExpiresUnlessConfirmed(t *testing.T) {
 
 // openEchoConnection opens a TCP connection between two pods. The returned function sends a text over the connection
 // and checks that the text is echoed.
-func openConnection(t *testing.T, client, server reach.Pod) (echo func(text string)) {
+func openEchoConnection(t *testing.T, client, server reach.Pod) (echo func(text string)) {
 	t.Helper()
 	must := func(what string, err error) {
 		t.Helper()

@@ -23,10 +23,10 @@ import (
 // sampleApps holds the sample applications described in policy/least/testdata/applications.txt. The unit tests of
 // policy/least use the same file.
 type sampleApps struct {
-	workloads   []*sampleWorkload
-	connections []sampleConnection
-	services    map[string]netip.Addr // ClusterIPs by namespace/name
-	outside     reach.Pod
+	workloads    []*sampleWorkload
+	connections  []sampleConnection
+	clusterIPs   map[string]netip.Addr // ClusterIPs by namespace/name
+	externalHost reach.Pod
 }
 
 // sampleWorkload is a workload of pause pods. The test process connects and serves from their network namespaces.
@@ -65,7 +65,7 @@ func loadSampleApps(t *testing.T, count int) *sampleApps {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &sampleApps{outside: reach.Pod{Name: "outside", End: &window.End{Address: sharedCluster.OutsideAddresses()[0]}}}
+	s := &sampleApps{externalHost: reach.Pod{Name: "outside", End: &window.End{Address: sharedCluster.OutsideAddresses()[0]}}}
 	templates := strings.Split(string(text), "\n\n")[1:]
 	for i := range count {
 		name, lines, _ := strings.Cut(templates[i%len(templates)], "\n")
@@ -209,7 +209,7 @@ func (w *sampleWorkload) manifests(t *testing.T) string {
 // start creates the pods and starts servers in them. It works in batches, so that no pod waits long for its network.
 func (s *sampleApps) start(ctx context.Context, t *testing.T) {
 	t.Helper()
-	known := watchPods(ctx, t)
+	known := watchPodNetns(ctx, t)
 	namespaces, manifests := "", []string{}
 	for _, ns := range s.namespaces() {
 		namespaces += namespaceYAML(ns, "{}")
@@ -238,11 +238,11 @@ func (s *sampleApps) start(ctx context.Context, t *testing.T) {
 		i := slices.IndexFunc(s.workloads, func(w *sampleWorkload) bool { return w.namespace() == p[0] && w.ownsPod(p[1]) })
 		s.workloads[i].pods = append(s.workloads[i].pods, known.serveInPod(ctx, t, p[0]+"/"+p[1], p[2], s.serverPorts()))
 	}
-	s.services = map[string]netip.Addr{}
+	s.clusterIPs = map[string]netip.Addr{}
 	for line := range strings.Lines(kubectl(ctx, t, "get", "services", "-A", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name} {.spec.clusterIP}{"\n"}{end}`)) {
 		name, ip, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if a, err := netip.ParseAddr(ip); err == nil {
-			s.services[name] = a
+			s.clusterIPs[name] = a
 		}
 	}
 }
@@ -288,7 +288,7 @@ func (s *sampleApps) serverPorts() (all []reach.Port) {
 func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Way) {
 	var to []reach.Way
 	service := func(name string, port uint16, protocol string) {
-		to = append(to, reach.Way{To: reach.Pod{Name: name, End: &window.End{Address: s.services[name]}}, At: reach.Port{Number: port, Protocol: protocol}})
+		to = append(to, reach.Way{To: reach.Pod{Name: name, End: &window.End{Address: s.clusterIPs[name]}}, At: reach.Port{Number: port, Protocol: protocol}})
 	}
 	server := s.findWorkload(conn.to)
 	switch {
@@ -307,7 +307,7 @@ func (s *sampleApps) pathsFor(conn sampleConnection) (all []reach.Way) {
 		node := sharedCluster.Members[len(sharedCluster.Members)-1]
 		to = append(to, reach.Way{To: reach.Pod{Name: node.Name, End: &window.End{Address: node.Addresses[0]}}, At: conn.port})
 	default:
-		to = append(to, reach.Way{To: s.outside, At: outsidePort})
+		to = append(to, reach.Way{To: s.externalHost, At: outsidePort})
 	}
 	for _, from := range s.findWorkload(conn.from).pods {
 		for _, w := range to {

@@ -41,7 +41,7 @@ func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
 	for range 4 {
 		a.generateTraffic(t)
 	}
-	suggestion := a.connectOnce(ctx, t)
+	suggestion := a.connectOneOffsAndSuggest(ctx, t)
 	applyYAML(ctx, t, suggestion)
 	others := slices.AppendSeq(a.randomUnusedPaths(min(500, 50*count)), maps.Values(a.oneOffPaths))
 	open := slices.Clone(others)
@@ -100,7 +100,7 @@ func (a *runningApps) generateTraffic(t *testing.T) {
 // connectOneOffsAndSuggest makes the one-off connections, and returns the first output of `kith policy suggest` that
 // reports all of them as left out. Traffic from concurrent tests can make an agent skip flow records, so a connection
 // is repeated if it is not reported and the command warns of lost records.
-func (a *runningApps) connectOnce(ctx context.Context, t *testing.T) (suggestion string) {
+func (a *runningApps) connectOneOffsAndSuggest(ctx context.Context, t *testing.T) (suggestion string) {
 	t.Helper()
 	missing, notes := maps.Clone(a.oneOffPaths), ""
 	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "flow records"); attempt++ {
@@ -126,11 +126,11 @@ func (a *runningApps) connectOnce(ctx context.Context, t *testing.T) (suggestion
 // randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each path has
 // regular traffic. A workload that was seen only once gets no suggested policy, so a path between two such workloads
 // would stay open.
-func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
+func (a *runningApps) randomUnusedPaths(count int) (unused []reach.Way) {
 	// No stable label distinguishes these workloads, so the suggested policies treat each pair as one.
 	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
-	endpoints, used, usedPorts := []reach.Pod{a.outside}, map[string]bool{}, map[string][]reach.Port{}
-	workloadOf := map[string]string{a.outside.Name: a.outside.Name}
+	endpoints, used, usedPorts := []reach.Pod{a.externalHost}, map[string]bool{}, map[string][]reach.Port{}
+	workloadOf := map[string]string{a.externalHost.Name: a.externalHost.Name}
 	for _, w := range a.workloads {
 		for _, p := range w.pods {
 			endpoints = append(endpoints, p)
@@ -146,23 +146,23 @@ func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
 		used[workloadOf[w.To.Name]] = true
 		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.At)
 	}
-	used[a.outside.Name] = false
+	used[a.externalHost.Name] = false
 	random := rand.New(rand.NewPCG(1, 2))
 	// Limit the tries, because a small number of applications may have fewer than count unused paths.
-	for tries := 0; len(some) < count && tries < 100*count; tries++ {
+	for tries := 0; len(unused) < count && tries < 100*count; tries++ {
 		w := reach.Way{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
 		ports := a.serverPorts()
 		if at := usedPorts[workloadOf[w.To.Name]]; len(at) > 0 && random.IntN(3) > 0 {
 			ports = at // prefer a port that the destination accepts from some other client
 		}
-		if w.At = ports[random.IntN(len(ports))]; w.To == a.outside {
+		if w.At = ports[random.IntN(len(ports))]; w.To == a.externalHost {
 			w.At = outsidePort
 		}
-		if w.From != w.To && !used[key(w)] && (used[workloadOf[w.From.Name]] || used[workloadOf[w.To.Name]]) && !slices.Contains(some, w) {
-			some = append(some, w)
+		if w.From != w.To && !used[key(w)] && (used[workloadOf[w.From.Name]] || used[workloadOf[w.To.Name]]) && !slices.Contains(unused, w) {
+			unused = append(unused, w)
 		}
 	}
-	return some
+	return unused
 }
 
 // blockedPaths tries the paths in others together with the regular paths, and returns the paths that get no response.
@@ -182,7 +182,7 @@ func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
 func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.namespaces(), func(ns string) bool { return ns == "app-intruder" })
-	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--since", time.Since(a.started).String()}, args...)...)
+	cmd := exec.CommandContext(ctx, kithCLIPath(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--since", time.Since(a.started).String()}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
 	var notes bytes.Buffer
 	cmd.Stderr = &notes

@@ -28,7 +28,7 @@ const (
 
 // whyPolicySpecs returns the policy specs under which the test compares verdicts. A spec with a tier is for a
 // ClusterNetworkPolicy, and the others are for a NetworkPolicy.
-func whyPolicies() []string {
+func whyPolicySpecs() []string {
 	const namespace = "{matchLabels: {kubernetes.io/metadata.name: why}}"
 	return []string{
 		"{podSelector: {matchLabels: {app: none}}}",
@@ -46,7 +46,7 @@ func whyPolicies() []string {
 // of a pod on the other node.
 type whyFault struct {
 	name, inject, repair string
-	inPod                bool
+	runInPodNetns        bool
 	slowToDetect         bool // agents need seconds to confirm the fault, and the tunnel needs seconds to recover
 }
 
@@ -59,7 +59,7 @@ func whyFaults() []whyFault {
 	}
 	const eachNATTable = `for t in kube-proxy nat cni_hostport; do if nft list tables | grep -qx "table ip $t"; then nft "add table ip $t %s"; fi; done`
 	inPod, tunnel := firewall("firewall in the pod", "input priority 0", "tcp dport 8080 drop"), firewall("tunnel blocked", "input priority -5", "udp dport 51820-51821 drop")
-	inPod.inPod, tunnel.slowToDetect = true, true
+	inPod.runInPodNetns, tunnel.slowToDetect = true, true
 	return []whyFault{
 		firewall("one port blocked", "forward priority 10", "ip daddr POD tcp dport { 22, 8080 } drop"),
 		{name: "NAT rules lost", inject: fmt.Sprintf(eachNATTable, "{ flags dormant; }"), repair: fmt.Sprintf(eachNATTable, "")},
@@ -77,7 +77,7 @@ func whyFaults() []whyFault {
 		{name: "iptables rule", inject: "iptables-nft -t mangle -I FORWARD -s POD -m conntrack --ctstate NEW -j DROP", repair: "iptables-nft -t mangle -D FORWARD 1"},
 		ip("leftover route", "route", "blackhole PEER"),
 		ip("routing rule", "rule", "pref 1 from POD prohibit"),
-		{name: "pod without routes", inPod: true, inject: "ip rule add pref 1 unreachable", repair: "ip rule del pref 1"},
+		{name: "pod without routes", runInPodNetns: true, inject: "ip rule add pref 1 unreachable", repair: "ip rule del pref 1"},
 		inPod,
 		tunnel,
 	}
@@ -94,7 +94,7 @@ type whyResult struct {
 		Outcome, Predicted string
 		Differs            bool
 	}
-	text string
+	rawOutput string
 }
 
 // whyComparison compares the verdicts of kith why with real connections.
@@ -117,10 +117,10 @@ func TestWhyAgreesWithConnections(t *testing.T) {
 		return n
 	}
 	cases, seed := number("KITH_WHY_CASES", shortOrSoak("36", "200")), number("KITH_WHY_SEED", "1")
-	w := whyComparison{whyFixture: newWhyFixture(t.Context(), t, kithProgram(t.Context(), t)), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
-	w.deploy()
+	w := whyComparison{whyFixture: newWhyFixture(t.Context(), t, kithCLIPath(t.Context(), t)), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
+	w.deployPodsAndServices()
 	w.checkProbeFlag()
-	faults, policies := whyFaults(), whyPolicies()
+	faults, policies := whyFaults(), whyPolicySpecs()
 	w.random.Shuffle(len(policies), func(i, j int) { policies[i], policies[j] = policies[j], policies[i] })
 	total := 0
 	for round := 0; total < cases; round++ {
@@ -134,7 +134,7 @@ func TestWhyAgreesWithConnections(t *testing.T) {
 
 func (w *whyComparison) nodeOf(pod int) string { return []string{w.nearNode, w.farNode}[pod/2] }
 
-func (w *whyComparison) deploy() {
+func (w *whyComparison) deployPodsAndServices() {
 	ctx, manifests := w.Context(), ""
 	for i, name := range strings.Split(whyPodNames, "") {
 		ports := fmt.Sprintf("ports: [{containerPort: 8080, hostPort: %[1]d}, {containerPort: 8081, hostPort: %[1]d, protocol: UDP}], args:", firstWhyHostPort+i)
@@ -152,7 +152,7 @@ spec:
 	applyYAML(ctx, w.T, manifests)
 	kubectl(ctx, w.T, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	w.discoverAddresses(ctx)
-	w.confineServices(ctx)
+	w.containServiceTraffic(ctx)
 	for _, m := range sharedCluster.Members {
 		var l net.Listener
 		if err := w.inNetnsOf(m.Addresses[0].String(), func() (err error) { l, err = net.Listen("tcp4", ":"+hostProcessPort); return err }); err != nil {
@@ -182,7 +182,7 @@ func (w *whyComparison) checkProbeFlag() {
 		{from: "a", to: "kube-system/svc/kube-dns", port: "53/UDP"}: "passes {connected passes false}",
 	} {
 		if r := w.runWhyJSON(c, "--probe"); fmt.Sprint(r.Verdict, " ", r.Probe) != want {
-			w.Errorf("%v --probe: want %s\n%s", c, want, r.text)
+			w.Errorf("%v --probe: want %s\n%s", c, want, r.rawOutput)
 		}
 	}
 }
@@ -193,17 +193,17 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	pod, peer := whyPodNames[victim:][:1], whyPodNames[victim^2:][:1]
 	fill := strings.NewReplacer("POD", w.addresses[pod], "PEER", w.addresses[peer], "NEAR_IP", w.addresses["node/"+w.nearNode], "OUTSIDE", w.outsideIP()).Replace
 	where := "node/" + w.nodeOf(victim)
-	if f.inPod {
+	if f.runInPodNetns {
 		where = pod
 	}
 	w.runShellIn(where, fill(f.inject))
 	defer func() {
 		if w.runShellIn(where, fill(f.repair)); f.slowToDetect {
-			w.awaitTunnels(pod, "passes")
+			w.awaitTunnelVerdict(pod, "passes")
 		}
 	}()
 	if f.slowToDetect {
-		w.awaitTunnels(pod, "stops")
+		w.awaitTunnelVerdict(pod, "stops")
 	}
 	defer w.applyPolicy(fill(spec))()
 	drawn := map[whyCase]bool{}
@@ -215,7 +215,7 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 	var group sync.WaitGroup
 	slots := make(chan struct{}, 3)
 	for c := range drawn {
-		group.Go(func() { w.compare(c, slots) })
+		group.Go(func() { w.compareWithRealConnection(c, slots) })
 	}
 	group.Wait()
 	w.Logf("%s: fault %q around pod %s, policy %s", time.Since(start).Round(time.Millisecond), f.name, pod, spec)
@@ -224,12 +224,12 @@ func (w *whyComparison) runRound(spec string, f whyFault) int {
 
 // awaitTunnelVerdict waits until `kith why` gives the verdict for connections through the tunnels: between the two
 // nodes with test pods, in both directions, and from the first node to the given pod.
-func (w *whyComparison) awaitTunnels(pod, verdict string) {
+func (w *whyComparison) awaitTunnelVerdict(pod, verdict string) {
 	for _, c := range []whyCase{{from: "a", to: "c"}, {from: "c", to: "a"}, {from: "node/" + sharedCluster.Members[0].Name, to: pod}} {
 		c.port = "8080"
 		for start, r := time.Now(), w.runWhyJSON(c); r.Verdict != verdict; r = w.runWhyJSON(c) {
 			if r.Verdict == "" || time.Since(start) > time.Minute {
-				w.Fatalf("%v: want %s\n%s", c, verdict, r.text)
+				w.Fatalf("%v: want %s\n%s", c, verdict, r.rawOutput)
 			}
 		}
 	}
@@ -273,9 +273,9 @@ func (w *whyComparison) randomCase(kind string, victim int) whyCase {
 // compareWithRealConnection runs `kith why` between two real connection attempts, and checks its verdict against them.
 // It retries only if the two attempts differ, which means that a policy took effect or a fault was repaired in between.
 // slots limits the number of concurrent `kith why` processes.
-func (w *whyComparison) compare(c whyCase, slots chan struct{}) {
+func (w *whyComparison) compareWithRealConnection(c whyCase, slots chan struct{}) {
 	connects := func(limit time.Duration) bool {
-		return w.connectFrom(w.resolveName(c.from), w.resolveName(c.to), c.port, limit) == nil
+		return w.connectFrom(w.ipForName(c.from), w.ipForName(c.to), c.port, limit) == nil
 	}
 	const short, long = 1200 * time.Millisecond, 10 * time.Second
 	before := connects(short)
@@ -293,7 +293,7 @@ func (w *whyComparison) compare(c whyCase, slots chan struct{}) {
 		case r.Verdict == "unclear":
 			w.Logf("%v is unclear (connects: %v): %s", c, after, r.Cause)
 		case (r.Verdict == "passes") != after:
-			w.Errorf("%v connects: %v, but kith why reports:\n%s", c, after, r.text)
+			w.Errorf("%v connects: %v, but kith why reports:\n%s", c, after, r.rawOutput)
 		}
 		w.mu.Lock()
 		w.counts[r.Verdict]++
@@ -309,6 +309,6 @@ func (w *whyComparison) runWhyJSON(c whyCase, flags ...string) (r whyResult) {
 	if err := json.Unmarshal([]byte(out), &r); err != nil || code != map[string]int{"stops": 1, "unclear": 2}[r.Verdict] {
 		w.Errorf("%v: exit code %d, %v\n%s", c, code, err, out)
 	}
-	r.text = strings.Join(strings.Fields(out), " ")
+	r.rawOutput = strings.Join(strings.Fields(out), " ")
 	return r
 }

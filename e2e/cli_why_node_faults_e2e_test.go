@@ -19,10 +19,10 @@ type nodeFault struct {
 
 // TestWhyReportsFaultyNodeAndCause checks that `kith why`, when asked about a pod on a faulty node, reports the node
 // and its fault. Each fault is reverted afterward.
-func TestWhyNamesNodeFaults(t *testing.T) {
+func TestWhyReportsFaultyNodeAndCause(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	s := newWhyFixture(ctx, t, kithProgram(ctx, t))
+	s := newWhyFixture(ctx, t, kithCLIPath(ctx, t))
 	s.requestTimeout = "3s"
 	applyYAML(ctx, t, agnhostPod("why", "front", s.nearNode)+agnhostPod("why", "back", s.farNode))
 	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
@@ -46,7 +46,7 @@ func TestWhyNamesNodeFaults(t *testing.T) {
 		{signal(unix.SIGSTOP), signal(unix.SIGCONT),
 			whyScenario{name: "agent down", wantCode: 2, wantHop: "ingress", wantText: "could not be verified: node FAR was not checked: "}},
 		{func() error { return sharedCluster.FillConnections(s.farNode) }, func() error { return sharedCluster.ForgetConnections(s.farNode) },
-			whyScenario{name: "conntrack table full", wantCode: 2, wantHop: "tunnel", undelivered: true, wantText: "its conntrack table may be full"}},
+			whyScenario{name: "conntrack table full", wantCode: 2, wantHop: "tunnel", connectionFails: true, wantText: "its conntrack table may be full"}},
 		{nothing, rules("delete table inet hole"),
 			whyScenario{name: "black hole", wantText: "the network between the nodes drops larger packets"}},
 		{func() error { return sharedCluster.Cut(s.farNode) }, func() error { return sharedCluster.Heal(s.farNode) },

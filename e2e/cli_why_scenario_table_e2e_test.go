@@ -164,16 +164,16 @@ items:
 
 // whyScenario is a query for kith why, its expected result, and the real connection to compare it with.
 type whyScenario struct {
-	name          string
-	from, to      string // arguments of kith why, in the namespace "why"
-	realTarget    string // destination of the real connection, if it differs from to
-	resolvedName  string // host:port by which the source pod resolves the destination IP again before a retry
-	undelivered   bool   // the real connection fails, although kith why cannot determine that
-	wantCode      int
-	wantHop       string // the hop at which the connection must stop
-	wantText      string // text that the output must contain
-	forbiddenText string // text that the output must not contain
-	wantPolicy    string // the denying policy, which both kith why and kith flows must name
+	name            string
+	from, to        string // arguments of kith why, in the namespace "why"
+	realTarget      string // destination of the real connection, if it differs from to
+	resolvedName    string // host:port by which the source pod resolves the destination IP again before a retry
+	connectionFails bool   // the real connection fails, although kith why cannot determine that
+	wantCode        int
+	wantHop         string // the hop at which the connection must stop
+	wantText        string // text that the output must contain
+	forbiddenText   string // text that the output must not contain
+	wantPolicy      string // the denying policy, which both kith why and kith flows must name
 }
 
 // policyScenarios returns the edge cases of NetworkPolicies and ClusterNetworkPolicies.

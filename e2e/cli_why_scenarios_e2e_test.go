@@ -42,7 +42,7 @@ type whyFixture struct {
 // the hop and the reason. If a policy denies the connection, `kith flows` must have a record with the same policy and
 // direction. Tests that run concurrently do not affect the results.
 func TestWhyExplainsEachScenario(t *testing.T) {
-	program := kithProgram(t.Context(), t)
+	program := kithCLIPath(t.Context(), t)
 	runBesideConformance(t, cpuBound)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -101,7 +101,7 @@ func (f *whyFixture) deployScenarios(ctx context.Context) {
 	kubectl(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/why-first", "clusternetworkpolicy/why-second", "clusternetworkpolicy/why-base",
 		"clusternetworkpolicy/why-roamer", "--timeout=600s")
 	f.discoverAddresses(ctx)
-	f.confineServices(ctx)
+	f.containServiceTraffic(ctx)
 	f.addRoute(f.outsideIP(), f.addresses["back"]+" via "+f.addresses["node/"+f.farNode])
 	f.placeholders = strings.NewReplacer(append(f.placeholderPairs, "REUSED", f.addresses["back"])...)
 	kubectl(ctx, t, "-n", "why", "patch", "pod", "former", "--subresource=status", "--type=merge", "-p",
@@ -176,24 +176,24 @@ func (f *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func
 // checkRealConnection checks that a real connection has the outcome expected of `kith why`. If `kith why` is expected
 // to be unsure, the connection must succeed, unless the scenario sets connectionFails. It retries, because a change
 // reaches the nodes at different times.
-func (f *whyFixture) checkRealConnection(one whyScenario) {
-	to := one.to
-	if one.realTarget != "" {
-		to = one.realTarget
+func (f *whyFixture) checkRealConnection(scenario whyScenario) {
+	to := scenario.to
+	if scenario.realTarget != "" {
+		to = scenario.realTarget
 	}
 	target, port, _ := strings.Cut(to, ":")
 	address := f.addresses[target]
 	if a, err := netip.ParseAddr(target); err == nil {
 		address = a.String()
 	}
-	from := f.addresses[one.from]
+	from := f.addresses[scenario.from]
 	if from == "" {
-		from = one.from
+		from = scenario.from
 	}
 	try := func(limit time.Duration) error { return f.connectFrom(from, address, port, limit) }
 	if strings.HasSuffix(target, ".") {
 		try = func(limit time.Duration) error {
-			if !podConnects(f.Context(), f.T, "why", one.from, to, limit) {
+			if !podConnects(f.Context(), f.T, "why", scenario.from, to, limit) {
 				return errors.New("failed")
 			}
 			return nil
@@ -203,7 +203,7 @@ func (f *whyFixture) checkRealConnection(one whyScenario) {
 	}
 	const denied, reached, retryFor = 1500 * time.Millisecond, 5 * time.Second, 30 * time.Second
 	limit := denied
-	wantSuccess := one.wantCode != 1 && !one.undelivered
+	wantSuccess := scenario.wantCode != 1 && !scenario.connectionFails
 	if wantSuccess {
 		limit = reached
 	}
@@ -213,7 +213,7 @@ func (f *whyFixture) checkRealConnection(one whyScenario) {
 			return
 		}
 		if time.Since(start) > retryFor {
-			f.Errorf("%s: %s → %s (%s): want a connection that matches exit code %d, got error %v", one.name, one.from, to, address, one.wantCode, err)
+			f.Errorf("%s: %s → %s (%s): want a connection that matches exit code %d, got error %v", scenario.name, scenario.from, to, address, scenario.wantCode, err)
 			return
 		}
 	}
@@ -313,47 +313,47 @@ func (f *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) 
 }
 
 // recordMatches reports whether a flow record belongs to the scenario and names its policy.
-func (f *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
-	target, port, _ := strings.Cut(f.placeholders.Replace(one.to), ":")
+func (f *whyFixture) recordMatches(r flowRecord, scenario whyScenario) bool {
+	target, port, _ := strings.Cut(f.placeholders.Replace(scenario.to), ":")
 	port, _, _ = strings.Cut(port, "/")
 	to := r.Destination.Address.String() == target || r.Destination.Address.String() == f.addresses[target]
-	if strings.HasPrefix(target, "node/") && one.wantHop == "ingress" {
+	if strings.HasPrefix(target, "node/") && scenario.wantHop == "ingress" {
 		to, port = true, "8080" // the record has the backend pod's port, not the NodePort
 	}
 	if port == "icmp" {
 		port = "0"
 	}
-	from := r.Source.Pod == one.from || strings.Contains(one.from, "/") || one.from == "host" || one.wantHop == "ingress" && strings.HasPrefix(target, "node/")
-	return from && to && fmt.Sprint(r.Destination.Port) == port && r.End == one.wantHop && (r.Policy == one.wantPolicy || slices.Contains(r.IsolatedBy, one.wantPolicy))
+	from := r.Source.Pod == scenario.from || strings.Contains(scenario.from, "/") || scenario.from == "host" || scenario.wantHop == "ingress" && strings.HasPrefix(target, "node/")
+	return from && to && fmt.Sprint(r.Destination.Port) == port && r.End == scenario.wantHop && (r.Policy == scenario.wantPolicy || slices.Contains(r.IsolatedBy, scenario.wantPolicy))
 }
 
 // checkWhyOutput checks the output of `kith why` for a scenario. On a mismatch it repeats the real connection and
 // retries, up to five times, because the pod's DNS answer may have expired, a flow record may be missing, or a busy
 // node may have responded late.
-func (f *whyFixture) checkWhyOutput(one whyScenario) {
+func (f *whyFixture) checkWhyOutput(scenario whyScenario) {
 	start := time.Now()
-	first, err := f.runWhy(one)
+	first, err := f.runWhy(scenario)
 	for tries := 0; err != nil && tries < 5; tries++ {
-		f.Logf("retrying %s: %v", one.name, err)
-		again := one
-		if one.resolvedName != "" {
-			again = whyScenario{name: one.name, from: one.from, to: one.resolvedName}
+		f.Logf("retrying %s: %v", scenario.name, err)
+		again := scenario
+		if scenario.resolvedName != "" {
+			again = whyScenario{name: scenario.name, from: scenario.from, to: scenario.resolvedName}
 		}
 		f.checkRealConnection(again)
-		first, err = f.runWhy(one)
+		first, err = f.runWhy(scenario)
 	}
 	if err != nil {
 		// Report the failure during cleanup, so that it is printed after the log lines of the passing scenarios.
-		f.Cleanup(func() { f.Errorf("%s: %s → %s: %v", one.name, one.from, one.to, err) })
+		f.Cleanup(func() { f.Errorf("%s: %s → %s: %v", scenario.name, scenario.from, scenario.to, err) })
 		return
 	}
-	f.Logf("%4d ms  %-45s %s", time.Since(start).Milliseconds(), one.name, first)
+	f.Logf("%4d ms  %-45s %s", time.Since(start).Milliseconds(), scenario.name, first)
 }
 
 // runWhy runs kith why and returns the first line of its output, and an error if the output does not match the
 // scenario.
-func (f *whyFixture) runWhy(one whyScenario) (first string, err error) {
-	code, out := f.runKith(f.Context(), "why", "-n", "why", one.from, one.to)
+func (f *whyFixture) runWhy(scenario whyScenario) (first string, err error) {
+	code, out := f.runKith(f.Context(), "why", "-n", "why", scenario.from, scenario.to)
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
@@ -364,13 +364,13 @@ func (f *whyFixture) runWhy(one whyScenario) (first string, err error) {
 		}
 	}
 	switch {
-	case code != one.wantCode || at != one.wantHop || !strings.Contains(out, one.wantText) || strings.Contains(out, "!!!"):
-		return first, fmt.Errorf("code %d at %q, want %d at %q and %q:\n%s", code, at, one.wantCode, one.wantHop, one.wantText, out)
-	case one.forbiddenText != "" && strings.Contains(out, one.forbiddenText):
-		return first, fmt.Errorf("the output contains %q:\n%s", one.forbiddenText, out)
-	case !strings.Contains(first, one.wantPolicy):
-		return first, fmt.Errorf("the first line does not name %s:\n%s", one.wantPolicy, out)
-	case one.wantPolicy != "" && !strings.Contains(out, "denied at "+one.wantHop):
+	case code != scenario.wantCode || at != scenario.wantHop || !strings.Contains(out, scenario.wantText) || strings.Contains(out, "!!!"):
+		return first, fmt.Errorf("code %d at %q, want %d at %q and %q:\n%s", code, at, scenario.wantCode, scenario.wantHop, scenario.wantText, out)
+	case scenario.forbiddenText != "" && strings.Contains(out, scenario.forbiddenText):
+		return first, fmt.Errorf("the output contains %q:\n%s", scenario.forbiddenText, out)
+	case !strings.Contains(first, scenario.wantPolicy):
+		return first, fmt.Errorf("the first line does not name %s:\n%s", scenario.wantPolicy, out)
+	case scenario.wantPolicy != "" && !strings.Contains(out, "denied at "+scenario.wantHop):
 		return first, fmt.Errorf("the output shows no flow record of the denial:\n%s", out)
 	}
 	return first, nil
@@ -390,12 +390,12 @@ func (f *whyFixture) runKith(ctx context.Context, args ...string) (code int, out
 
 func (f *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses()[0].String() }
 
-func (f *whyFixture) resolveName(name string) string { return cmp.Or(f.addresses[name], name) }
+func (f *whyFixture) ipForName(name string) string { return cmp.Or(f.addresses[name], name) }
 
 // runShellIn runs a script in the network namespace of a pod, a node or the external host, given by name or IP.
 func (f *whyFixture) runShellIn(where, script string) {
 	var out []byte
-	if err := f.inNetnsOf(f.resolveName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+	if err := f.inNetnsOf(f.ipForName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
 		f.Errorf("in %s: %s: %v: %s", where, script, err, out)
 	}
 }
@@ -409,7 +409,7 @@ func (f *whyFixture) addRoute(where, route string) {
 // containServiceTraffic adds routes for the Service CIDR, so that a packet to a ClusterIP that kube-proxy does not
 // translate is rejected inside the test network. Without the routes it would go to the default gateway, which is the
 // machine that runs the test.
-func (f *whyFixture) confineServices(ctx context.Context) {
+func (f *whyFixture) containServiceTraffic(ctx context.Context) {
 	cidr := kubectl(ctx, f.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
 	f.addRoute(f.outsideIP(), "unreachable "+cidr+" metric 77")
 	for _, m := range sharedCluster.Members {

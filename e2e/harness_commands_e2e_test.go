@@ -46,9 +46,9 @@ func commandOutput(ctx context.Context, args ...string) (string, error) {
 }
 
 // kithCLIPath returns the path of the kith CLI binary that was built for the image.
-func kithProgram(_ context.Context, t *testing.T) string {
+func kithCLIPath(_ context.Context, t *testing.T) string {
 	t.Helper()
-	archive, err := sharedCluster.image()
+	archive, err := sharedCluster.buildImage()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func applyPods(ctx context.Context, t *testing.T, manifests string, namespaces [
 }
 
 // watchPodNetns returns an index, by IP, of the network namespaces of all pods that start from now on.
-func watchPods(ctx context.Context, t *testing.T) *podNetnsIndex {
+func watchPodNetns(ctx context.Context, t *testing.T) *podNetnsIndex {
 	t.Helper()
 	known := &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}
 	for _, n := range sharedCluster.Members {

@@ -28,8 +28,8 @@ var sharedCluster struct {
 	*cluster.Cluster
 	builder *artifacts.Builder
 	// builds Kith's image and binaries on the first call, and returns the image archive's path
-	image   func() (string, error)
-	sysctls map[string]string // the host's sysctls before the cluster started
+	buildImage func() (string, error)
+	sysctls    map[string]string // the host's sysctls before the cluster started
 	// one mutex each for the mostlyIdle and the cpuBound tests; see runBesideConformance
 	loadSlots [saturatesMachine]sync.Mutex
 }
@@ -66,7 +66,7 @@ func runBesideConformance(t *testing.T, l loadClass) {
 }
 
 func TestMain(m *testing.M) {
-	code, err := testMain(m)
+	code, err := runWithCluster(m)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 		code = 1
@@ -76,7 +76,7 @@ func TestMain(m *testing.M) {
 
 // runWithCluster starts the cluster, runs the tests, and stops the cluster, even if interrupted. If KITH_E2E_CLUSTER
 // names a running cluster, it uses that cluster and leaves it running.
-func testMain(m *testing.M) (int, error) {
+func runWithCluster(m *testing.M) (int, error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	// Raise the limit on parallel tests, because tests that are blocked in runBesideConformance count toward it.
@@ -93,7 +93,7 @@ func testMain(m *testing.M) (int, error) {
 	if sharedCluster.sysctls, err = node.ReadKubeletSysctls(); err != nil {
 		return 1, err
 	}
-	sharedCluster.image = sync.OnceValues(func() (string, error) { return sharedCluster.builder.Kith(ctx) })
+	sharedCluster.buildImage = sync.OnceValues(func() (string, error) { return sharedCluster.builder.Kith(ctx) })
 	dir := filepath.Join(sharedCluster.builder.Cache, "run")
 	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
 		if sharedCluster.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
@@ -135,7 +135,7 @@ func startCluster(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	archive, err := sharedCluster.image()
+	archive, err := sharedCluster.buildImage()
 	if err != nil {
 		return nil, err
 	}

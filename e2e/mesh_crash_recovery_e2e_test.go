@@ -17,10 +17,10 @@ import (
 // TestConnectionsSurviveKillingWireGuard repeatedly kills wireguard-go on every node. The process must be restarted
 // each time within its container, because the kubelet's backoff for container restarts grows to minutes. Pod
 // connections must survive, and no pod traffic may cross the underlay unencrypted.
-func TestConnectionsSurviveWireGuardKills(t *testing.T) {
+func TestConnectionsSurviveKillingWireGuard(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	startFlows(ctx, t)
+	startFlowPods(ctx, t)
 	containers := wireGuardRestartCounts(ctx, t)
 	capture, err := sharedCluster.Capture()
 	if err != nil {

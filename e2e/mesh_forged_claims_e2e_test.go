@@ -42,7 +42,7 @@ func peersJSON(s fixture.AgentStatus) string {
 	return string(text)
 }
 
-func rejectedForCause(s fixture.AgentStatus, node, cause string) (n uint64) {
+func countRejectedForCause(s fixture.AgentStatus, node, cause string) (n uint64) {
 	for _, r := range s.Refused {
 		if r.Node == node && r.Cause == cause {
 			n += r.Count
@@ -69,7 +69,7 @@ func execAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.Agen
 // awaitStableAgentStatus waits until the agent has agreed on a preshared key with every peer, and returns its status.
 // Before that, the peer configuration is not stable: two nodes switch to their other WireGuard device when they first
 // agree on a key.
-func settledAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
+func awaitStableAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
 	for ; ; time.Sleep(time.Second) { // the loop cannot hang: execAgentStatus fails the test when ctx is done
 		s := execAgentStatus(ctx, t, pod)
@@ -79,7 +79,7 @@ func settledAgentStatus(ctx context.Context, t *testing.T, pod string) fixture.A
 	}
 }
 
-const floodRecords = 100_000
+const floodRecordCount = 100_000
 
 // TestMaliciousMemberCannotAffectOtherNodes gives an attacker one node's valid credentials: its keys, its token and the
 // gossip key. The attacker sends gossip with another node's name, claim (signed key advertisement), key and address,
@@ -99,7 +99,7 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	}
 	before := map[string]fixture.AgentStatus{}
 	for node, pod := range listeners {
-		before[node] = settledAgentStatus(ctx, t, pod)
+		before[node] = awaitStableAgentStatus(ctx, t, pod)
 	}
 	config := agentKubeconfig(ctx, t, "--bound-object-kind", "Pod", "--bound-object-name", pod)
 	for _, key := range []string{"signing-public-key", "claim"} {
@@ -110,13 +110,13 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 	}
 	runAttacker(ctx, t, maliciousNode, victim, listeners)
 	for node, pod := range listeners {
-		l := forgeryReceiver{node: node, maliciousNode: maliciousNode, victim: victim, before: before[node], sent: uint64(floodRecords / len(listeners))}
-		after := l.awaitCounted(ctx, t, pod)
-		if peersJSON(l.before) != peersJSON(after) {
-			t.Errorf("%s: the peers changed (before, after):\n%s\n%s", node, peersJSON(l.before), peersJSON(after))
+		l := forgeryReceiver{node: node, maliciousNode: maliciousNode, victim: victim, statusBeforeAttack: before[node], floodRecordsSent: uint64(floodRecordCount / len(listeners))}
+		after := l.awaitForgeriesCounted(ctx, t, pod)
+		if peersJSON(l.statusBeforeAttack) != peersJSON(after) {
+			t.Errorf("%s: the peers changed (before, after):\n%s\n%s", node, peersJSON(l.statusBeforeAttack), peersJSON(after))
 		}
 		t.Logf("%s rejected: %v, dropped: %v", node, after.Refused, after.Gossip.Dropped)
-		for _, missing := range l.uncounted(after) {
+		for _, missing := range l.uncountedForgeries(after) {
 			t.Errorf("%s: %s", node, missing)
 		}
 	}
@@ -125,33 +125,33 @@ func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
 // forgeryReceiver is a node that receives the forged records.
 type forgeryReceiver struct {
 	node, maliciousNode, victim string
-	before                      fixture.AgentStatus
-	sent                        uint64 // number of flood records sent to this node
+	statusBeforeAttack          fixture.AgentStatus
+	floodRecordsSent            uint64 // number of flood records sent to this node
 }
 
 // awaitForgeriesCounted waits up to a minute for the node to count all forgeries, and returns the node's last status.
 // The counts lag, because the agent must first drain its socket, and the kernel reports dropped packets only with a
 // later packet.
-func (r forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
+func (r forgeryReceiver) awaitForgeriesCounted(ctx context.Context, t *testing.T, pod string) fixture.AgentStatus {
 	t.Helper()
 	for start := time.Now(); ; time.Sleep(time.Second) {
-		if after := execAgentStatus(ctx, t, pod); len(r.uncounted(after)) == 0 || time.Since(start) > time.Minute {
+		if after := execAgentStatus(ctx, t, pod); len(r.uncountedForgeries(after)) == 0 || time.Since(start) > time.Minute {
 			return after
 		}
 	}
 }
 
 // uncountedForgeries describes the forgeries that are still missing from the rejection counters in the status after.
-func (r forgeryReceiver) uncounted(after fixture.AgentStatus) (all []string) {
-	if counted := rejectedOrDropped(after, r.maliciousNode) - rejectedOrDropped(r.before, r.maliciousNode); counted < r.sent {
-		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", r.sent, counted))
+func (r forgeryReceiver) uncountedForgeries(after fixture.AgentStatus) (all []string) {
+	if counted := rejectedOrDropped(after, r.maliciousNode) - rejectedOrDropped(r.statusBeforeAttack, r.maliciousNode); counted < r.floodRecordsSent {
+		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", r.floodRecordsSent, counted))
 	}
 	for _, want := range []struct{ name, cause string }{
 		{r.maliciousNode, "bad-signature"}, {r.maliciousNode, "not-its-wireguard-key"}, {r.maliciousNode, "old-epoch"}, {r.maliciousNode, "version"}, {r.maliciousNode, "too-many"},
 		{r.victim, "bad-signature"}, {r.victim, "wrong-address"}, {"", "unknown-node"},
 	} {
 		// A node ignores records about itself.
-		if r.node != want.name && rejectedForCause(after, want.name, want.cause) <= rejectedForCause(r.before, want.name, want.cause) {
+		if r.node != want.name && countRejectedForCause(after, want.name, want.cause) <= countRejectedForCause(r.statusBeforeAttack, want.name, want.cause) {
 			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
 		}
 	}
@@ -187,7 +187,7 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 	}
 	job, err := json.Marshal(map[string]any{
 		"Targets": targets, "GossipKey": strings.Fields(string(gossipKey))[0], "Signing": read("signing.key")[0],
-		"Lanes": read("wireguard.keys")[1:3], "Own": infoOf(maliciousNode), "Victim": infoOf(victim), "Flood": floodRecords / len(targets),
+		"Lanes": read("wireguard.keys")[1:3], "Own": infoOf(maliciousNode), "Victim": infoOf(victim), "Flood": floodRecordCount / len(targets),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 func TestGossipKeyRotationLosesNoMember(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	program := kithProgram(ctx, t)
+	program := kithCLIPath(ctx, t)
 	old := commonGossipKey(t)
 	// Let membership recover from earlier tests.
 	for start := time.Now(); firstNonAliveMember(t) != "" && time.Since(start) < waitTimeout; {

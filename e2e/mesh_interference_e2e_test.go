@@ -17,7 +17,7 @@ import (
 
 // TestAgentReportsConflictingFirewallAndRoutes adds firewall rules and routes that break the mesh to a node, as other
 // software might. An agent must report each fault, and clear the problem once the fault is reverted.
-func TestMeshFaultsAreReported(t *testing.T) {
+func TestAgentReportsConflictingFirewallAndRoutes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	node, remote := sharedCluster.Members[1].Name, podCIDROf(ctx, t, sharedCluster.Members[0].Name)
@@ -70,9 +70,9 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 	withholdInternalIP(ctx, t, clone)
 	copied := map[string]string{}
 	for _, name := range []string{"signing.key", "wireguard.keys", "claim", "mesh"} {
-		content, err := os.ReadFile(stateFile(t, original, name))
+		content, err := os.ReadFile(agentStateFilePath(t, original, name))
 		if err == nil {
-			err = os.WriteFile(stateFile(t, clone, name), content, 0o600)
+			err = os.WriteFile(agentStateFilePath(t, clone, name), content, 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -88,7 +88,7 @@ func TestClonedNodeWithoutInternalIPJoinsMesh(t *testing.T) {
 	acceptance := kubectl(ctx, t, "get", "node", clone, "-o", `jsonpath={.metadata.uid} {.metadata.annotations.kith\.network/signing-public-key}`)
 	kubectl(ctx, t, "-n", "kith-system", "patch", "secret", "kith-gossip", "-p", fmt.Sprintf(`{"stringData":{"node.%s":%q}}`, clone, acceptance))
 	for name, content := range copied {
-		if now, _ := os.ReadFile(stateFile(t, clone, name)); string(now) == content {
+		if now, _ := os.ReadFile(agentStateFilePath(t, clone, name)); string(now) == content {
 			t.Fatalf("the clone still has the %s of %s", name, original)
 		}
 	}
@@ -142,7 +142,7 @@ func hasInternalIP(ctx context.Context, t *testing.T, node string) bool {
 	return strings.Contains(kubectl(ctx, t, "get", "node", node, "-o", "jsonpath={.status.addresses}"), "InternalIP")
 }
 
-func stateFile(t *testing.T, node, name string) string {
+func agentStateFilePath(t *testing.T, node, name string) string {
 	t.Helper()
 	root, err := sharedCluster.Root(node)
 	if err != nil {

@@ -36,7 +36,7 @@ const (
 // KITH_E2E_OUTAGE, while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and
 // no pod traffic may cross the underlay unencrypted. Flows that an outage does not affect must continue, and the
 // affected flows must recover in time.
-func TestPolicyHoldsDuringOutages(t *testing.T) {
+func TestPolicyStaysEnforcedDuringOutages(t *testing.T) {
 	length := shortOrSoak(12*time.Second, 30*time.Second)
 	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
 		var err error
@@ -63,7 +63,7 @@ func TestPolicyHoldsDuringOutages(t *testing.T) {
 }
 
 // startFlowsBetweenAllNodes starts one allowed and two denied flows from every node to every node.
-func (ff *flowFixture) startPairFlows() []probeFlow {
+func (ff *flowFixture) startFlowsBetweenAllNodes() []probeFlow {
 	ff.Helper()
 	var all []probeFlow
 	for _, from := range sharedCluster.Members {
@@ -104,7 +104,7 @@ func splitFlows(all []probeFlow, match func(probeFlow) bool) (chosen, others []p
 	return chosen, others
 }
 
-func markFlows(probes []probeFlow) {
+func resetFlowCounters(probes []probeFlow) {
 	now := time.Now()
 	for _, p := range probes {
 		p.Mark(now)
@@ -158,12 +158,12 @@ func (ff *flowFixture) sleepUntil(ctx context.Context, what string, until time.T
 // checkPartition disconnects a node from the other nodes for the given length of time, and then reconnects it. Traffic
 // between the other nodes must keep flowing, and all traffic must recover afterward.
 func (ff *flowFixture) checkPartition(ctx context.Context, node string, length time.Duration) {
-	probes := ff.startPairFlows()
+	probes := ff.startFlowsBetweenAllNodes()
 	defer stopFlows(probes)
 	ff.awaitAllowedDelivery(probes, waitTimeout)
 	fixture.MustDo(ff, "cut "+node+" off", sharedCluster.Cut(node))
 	ff.Cleanup(func() { _ = sharedCluster.Heal(node) })
-	markFlows(probes)
+	resetFlowCounters(probes)
 	ff.sleepUntil(ctx, "partition", time.Now().Add(length))
 	across, others := splitFlows(probes, func(p probeFlow) bool { return (p.From.Node == node) != (p.To.Node == node) })
 	ff.checkUninterrupted("pairs on one side", others)
@@ -177,7 +177,7 @@ func (ff *flowFixture) checkPartition(ctx context.Context, node string, length t
 	}
 	fixture.MustDo(ff, "put "+node+" back", sharedCluster.Heal(node))
 	start := time.Now()
-	markFlows(probes)
+	resetFlowCounters(probes)
 	view := ff.awaitAllMembersAlive(start)
 	pods := ff.awaitAllowedDelivery(probes, waitTimeout).Sub(start)
 	ff.Logf("healed after %s: membership converged after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
@@ -210,7 +210,7 @@ func (ff *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
 // checkAPIOutage makes the API server unreachable. Meanwhile, it kills one node's agent and power-cycles another node.
 func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) {
 	killed, cycled := sharedCluster.Members[1].Name, sharedCluster.Members[2].Name
-	probes := append(ff.startPairFlows(), ff.openConnections(sharedCluster.Members[:2])...)
+	probes := append(ff.startFlowsBetweenAllNodes(), ff.openConnections(sharedCluster.Members[:2])...)
 	defer stopFlows(probes)
 	ff.awaitAllowedDelivery(probes, waitTimeout)
 	awaitRulesIdle(ctx, ff.T)
@@ -226,10 +226,10 @@ func (ff *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration)
 	}
 	stopMonitors := monitorRules(ff.T, sharedCluster.Members[:2]...)
 	cycledFlows, others := splitFlows(probes, func(p probeFlow) bool { return p.From.Node == cycled || p.To.Node == cycled })
-	markFlows(probes)
+	resetFlowCounters(probes)
 	ff.killAgentAndAwaitMesh(killed)
 	ff.cyclePower(ctx, cycled)
-	markFlows(cycledFlows)
+	resetFlowCounters(cycledFlows)
 	ff.sleepUntil(ctx, "API away", start.Add(length))
 	ff.checkNodeHasNoDatapath(cycled)
 	ff.checkUninterrupted("API away", others)
@@ -344,7 +344,7 @@ func (ff *flowFixture) awaitRecovery(ctx context.Context, start time.Time, resta
 		peers[restarted] = ff.awaitNewSandbox(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: namespace}}, old)
 		ff.podNames[peers[restarted]] = name
 	}
-	probes := ff.startPairFlows()
+	probes := ff.startFlowsBetweenAllNodes()
 	defer stopFlows(probes)
 	pods := ff.awaitAllowedDelivery(probes, nodeRestartTimeout)
 	ff.Logf("all pairs of pods, those of the restarted node too, reach each other %s after the API server came back", pods.Sub(start).Round(100*time.Millisecond))
@@ -369,16 +369,16 @@ func (ff *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *
 
 // checkOnlyPodIPsChanged checks that every change to node's nftables table concerns a set element with the IP of a pod
 // on restartedNode. In particular, no rule may have been removed.
-func (ff *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node string, changes []string) {
+func (ff *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, restartedNode, node string, changes []string) {
 	ff.Helper()
 	var cidrs []netip.Prefix
-	for _, text := range strings.Fields(kubectl(ctx, ff.T, "get", "node", other, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
+	for _, text := range strings.Fields(kubectl(ctx, ff.T, "get", "node", restartedNode, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
 		cidrs = append(cidrs, netip.MustParsePrefix(text))
 	}
 	unexpected := slices.DeleteFunc(slices.Clone(changes), func(line string) bool {
 		return strings.Contains(line, " element inet kith ") && containsIPIn(cidrs, line)
 	})
-	ff.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), other, len(changes)-len(unexpected))
+	ff.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), restartedNode, len(changes)-len(unexpected))
 	if len(unexpected) > 0 {
 		ff.Errorf("%s: got %d unrelated ruleset changes, want none; first: %q", node, len(unexpected), unexpected[0])
 	}

@@ -57,10 +57,10 @@ spec:
 // rotationFixture runs UDP streams between pods on all nodes during key rotations.
 type rotationFixture struct {
 	*testing.T
-	pods    map[string]*window.End // pods by node name
-	agents  map[string]*http.Client
-	streams []*window.Stream
-	phases  []testPhase
+	pods         map[string]*window.End // pods by node name
+	agentClients map[string]*http.Client
+	streams      []*window.Stream
+	phases       []testPhase
 }
 
 // testPhase is a time span in which keys were rotated, or an equally long control span without rotation.
@@ -97,7 +97,7 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 	for i := range rotations {
 		node := sharedCluster.Members[i%len(sharedCluster.Members)].Name
 		elapsed := r.runPhase(phaseRotation, func() {
-			r.awaitSettled(ctx, r.rotate(node))
+			r.awaitRotationComplete(ctx, r.requestRotation(node))
 			<-time.After(lossAttributionDelay)
 		})
 		t.Logf("new generation settled after %s", elapsed.Round(time.Millisecond))
@@ -119,22 +119,22 @@ func TestKeyRotationLosesNoPackets(t *testing.T) {
 // maxStreamInterruption limits how long a stream may lose every datagram on a machine that is short of CPU.
 // lossAttributionDelay is how long after a rotation a lost datagram is still blamed on the rotation.
 const (
-	maxLossRun           = 5 * time.Second
-	lossAttributionDelay = 3 * time.Second
+	maxStreamInterruption = 5 * time.Second
+	lossAttributionDelay  = 3 * time.Second
 )
 
 func (r *rotationFixture) checkLoss() {
 	r.Helper()
-	machine := r.lossDuring(phaseControl)
-	r.Logf("%s: %s", phaseControl, machine)
-	if machine.Sent == 0 {
+	controlLoss := r.lossDuring(phaseControl)
+	r.Logf("%s: %s", phaseControl, controlLoss)
+	if controlLoss.Sent == 0 {
 		r.Error("nothing was sent")
 	}
 	for _, name := range []string{phaseRotation, phaseAgentStopped} {
 		l := r.lossDuring(name)
 		r.Logf("%s: %s", name, l)
 		switch {
-		case machine.Lost == 0 && l.Lost > 0:
+		case controlLoss.Lost == 0 && l.Lost > 0:
 			r.Errorf("%s: %d of %d lost", name, l.Lost, l.Sent)
 		case l.Lost > 0:
 			r.Logf("this machine also loses datagrams without a rotation, so the loss cannot be attributed")
@@ -143,7 +143,7 @@ func (r *rotationFixture) checkLoss() {
 	from, to := r.phases[0].from, r.phases[len(r.phases)-1].to
 	for _, s := range r.streams {
 		for _, run := range s.Loss(from, to).Runs {
-			if elapsed := run.Last.Sub(run.First); elapsed > maxLossRun {
+			if elapsed := run.Last.Sub(run.First); elapsed > maxStreamInterruption {
 				r.Errorf("%s: every datagram was lost for %s, starting at %s", s, elapsed, run.First.Format("15:04:05.000"))
 			}
 		}
@@ -187,9 +187,9 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 		fixture.MustDo(r, "let agent go on", sharedCluster.Signal(stopped, "kith-agent", unix.SIGCONT))
 	})
 	defer resume()
-	first := r.rotate(requester)
+	first := r.requestRotation(requester)
 	r.awaitKeyStatus(ctx, func(node string, k fixture.AgentStatus) bool { return node == stopped || k.Keys.Generation >= first })
-	second := r.rotate(requester)
+	second := r.requestRotation(requester)
 	r.awaitKeyStatus(ctx, func(node string, k fixture.AgentStatus) bool {
 		return node != requester || slices.Contains(k.Keys.WaitsFor, stopped)
 	})
@@ -198,14 +198,14 @@ func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
 	}
 	resume()
 	start := time.Now()
-	r.awaitSettled(ctx, second)
+	r.awaitRotationComplete(ctx, second)
 	r.awaitPresharedKeys(ctx, start)
 	r.Logf("%s, stopped during two key rotations of %s and %s, has caught up after %s", stopped, requester, other, time.Since(start).Round(time.Millisecond))
 }
 
 func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 	t.Helper()
-	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agents: map[string]*http.Client{}}
+	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agentClients: map[string]*http.Client{}}
 	fixture.MustDo(r, "make pods", sharedCluster.Apply(ctx, rotationManifest))
 	t.Cleanup(func() {
 		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "rotation", "--timeout=600s"); err != nil {
@@ -224,7 +224,7 @@ func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
 		root, err := sharedCluster.Root(n.Name)
 		fixture.MustDo(r, "find node", err)
 		fixture.MustDo(r, "find pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.End) { found <- e }))
-		r.agents[n.Name] = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		r.agentClients[n.Name] = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
 		}}, Timeout: 20 * time.Second}
 	}
@@ -266,7 +266,7 @@ func (r *rotationFixture) callAgent(node, method, path string, answer any) error
 	if err != nil {
 		return err
 	}
-	response, err := r.agents[node].Do(request)
+	response, err := r.agentClients[node].Do(request)
 	if err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (r *rotationFixture) callAgent(node, method, path string, answer any) error
 }
 
 // requestRotation asks a node's agent to rotate the keys, and returns the new key generation.
-func (r *rotationFixture) rotate(node string) uint32 {
+func (r *rotationFixture) requestRotation(node string) uint32 {
 	r.Helper()
 	var answer struct{ Generation uint32 }
 	fixture.MustDo(r, "ask for new keys", r.callAgent(node, http.MethodPost, "/v1/mesh/rotate", &answer))
@@ -290,7 +290,7 @@ func (r *rotationFixture) rotate(node string) uint32 {
 }
 
 // awaitRotationComplete waits until every node has completed the rotation to the given key generation.
-func (r *rotationFixture) awaitSettled(ctx context.Context, generation uint32) {
+func (r *rotationFixture) awaitRotationComplete(ctx context.Context, generation uint32) {
 	r.Helper()
 	r.awaitKeyStatus(ctx, func(_ string, k fixture.AgentStatus) bool { return k.Keys.Settled >= generation })
 }
@@ -314,7 +314,7 @@ func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node strin
 	r.Helper()
 	for {
 		var pending []string
-		for node := range r.agents {
+		for node := range r.agentClients {
 			var k fixture.AgentStatus
 			var err error
 			if !ok(node, k) {

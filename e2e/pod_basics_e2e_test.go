@@ -10,5 +10,5 @@ import (
 
 func TestBasicPodNetworkingWorks(t *testing.T) {
 	runBesideConformance(t, cpuBound)
-	basics.Run(t, sharedCluster.Cluster, kithProgram(t.Context(), t))
+	basics.Run(t, sharedCluster.Cluster, kithCLIPath(t.Context(), t))
 }

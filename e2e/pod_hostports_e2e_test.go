@@ -19,7 +19,7 @@ const (
 // TestOnlyHostPortPodsRequireFirewallTools checks that an ordinary pod starts and stops on a node without nft and
 // iptables. A pod with a hostPort must not start, its events must name the missing tools, and it must leave no
 // interface or route behind.
-func TestOnlyHostPortsNeedFirewallTools(t *testing.T) {
+func TestOnlyHostPortPodsRequireFirewallTools(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	node := sharedCluster.Members[1].Name

@@ -16,7 +16,7 @@ const masqueradeNamespace = "masquerade"
 // TestPodsReachNodesWithMasqueradeDisabled checks that pods still reach other nodes and the API server when
 // masquerading is disabled, either globally or for a CIDR that contains the nodes. Kith must handle this case
 // specially, because nodes drop packets with a pod source IP that arrive over the underlay.
-func TestNodesAreReachedUnmasqueraded(t *testing.T) {
+func TestPodsReachNodesWithMasqueradeDisabled(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	config := kubectl(ctx, t, "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)

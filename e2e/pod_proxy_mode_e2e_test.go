@@ -25,7 +25,7 @@ spec: {type: NodePort, selector: {app: server}, ports: [{port: 80, targetPort: 8
 
 // TestServicesWorkAfterSwitchingKubeProxyMode switches kube-proxy from nftables to iptables mode, or the reverse.
 // Services, NodePorts and hostPorts must work, and policies must still see the client's identity.
-func TestServicesWorkInOtherProxyMode(t *testing.T) {
+func TestServicesWorkAfterSwitchingKubeProxyMode(t *testing.T) {
 	usual, other := sharedCluster.Proxy, cluster.IPTables
 	if usual == other {
 		other = cluster.NFTables
@@ -40,7 +40,7 @@ func TestServicesWorkInOtherProxyMode(t *testing.T) {
 	}
 	t.Run("Services", func(t *testing.T) {
 		t.Parallel()
-		basics.Services(t, sharedCluster.Cluster, kithProgram(t.Context(), t))
+		basics.Services(t, sharedCluster.Cluster, kithCLIPath(t.Context(), t))
 	})
 	t.Run("Policies", func(t *testing.T) {
 		t.Parallel()

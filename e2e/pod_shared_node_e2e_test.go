@@ -22,13 +22,13 @@ const kithConflist = "/etc/cni/net.d/05-kith.conflist"
 // nodeFixture is a node under test that runs the pod "web" with host port 18098, and a second node from which the test
 // connects.
 type nodeFixture struct {
-	namespace, node, peer string
-	webIP                 netip.Addr
+	namespace, node, clientNode string
+	webIP                       netip.Addr
 }
 
 func newNodeFixture(t *testing.T, namespace string) nodeFixture {
 	t.Helper()
-	f := nodeFixture{namespace: namespace, node: sharedCluster.Members[1].Name, peer: sharedCluster.Members[0].Name}
+	f := nodeFixture{namespace: namespace, node: sharedCluster.Members[1].Name, clientNode: sharedCluster.Members[0].Name}
 	applyYAML(t.Context(), t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+namespace+"}\n")
 	t.Cleanup(func() { kubectl(context.Background(), t, "delete", "namespace", namespace, "--timeout=600s") })
 	waitServiceAccounts(t.Context(), t, namespace)
@@ -66,10 +66,10 @@ func (f nodeFixture) awaitProblem(t *testing.T, text string) {
 	})
 }
 
-func (f nodeFixture) awaitPort(t *testing.T, addr netip.Addr, port string) {
+func (f nodeFixture) awaitPortReachable(t *testing.T, addr netip.Addr, port string) {
 	t.Helper()
 	f.await(t, "the peer connects to "+net.JoinHostPort(addr.String(), port), func() bool {
-		_, err := sharedCluster.ExecRun(f.peer, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
+		_, err := sharedCluster.ExecRun(f.clientNode, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
 		return err == nil
 	})
 }
@@ -81,7 +81,7 @@ func (f nodeFixture) nodeField(t *testing.T, path string) string {
 
 // TestNodeToleratesChangesByOtherSoftware simulates changes that other software makes to a node. The last subtest
 // replaces the agent, which clears the problems that the earlier subtests caused.
-func TestNodeToleratesOtherSoftware(t *testing.T) {
+func TestNodeToleratesChangesByOtherSoftware(t *testing.T) {
 	f := newNodeFixture(t, "shared-node")
 	t.Run("previous CNI plugin", f.checkPreviousPlugin)
 	t.Run("reserved host port", func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestNodeToleratesOtherSoftware(t *testing.T) {
 		if err := sharedCluster.Kill(f.node, "kube-proxy"); err != nil {
 			t.Fatal(err)
 		}
-		f.awaitPort(t, sharedCluster.Members[1].Addresses[0], "18098")
+		f.awaitPortReachable(t, sharedCluster.Members[1].Addresses[0], "18098")
 		runOnNode(t, f.node, "nft", "list table inet kith_hostports")
 	})
 	t.Run("bridged VM", f.checkBridgedVM)
@@ -133,7 +133,7 @@ func (f nodeFixture) checkPreviousPlugin(t *testing.T) {
 	runOnNode(t, f.node, "rm", file, kithConflist)
 	f.await(t, "Kith's file is restored", func() bool { _, err := sharedCluster.ExecRun(f.node, "test", "-s", kithConflist); return err == nil })
 	f.awaitProblem(t, "/old: has the IP "+old.String())
-	f.awaitPort(t, f.startPod(t, "fresh", ""), "8080")
+	f.awaitPortReachable(t, f.startPod(t, "fresh", ""), "8080")
 	if events := kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=fresh"); strings.Contains(events, old.String()) {
 		t.Errorf("the new pod was given the old pod's address first:\n%s", events)
 	}
@@ -154,7 +154,7 @@ func (f nodeFixture) checkBridgedVM(t *testing.T) {
 		ip -n guest link set vm0 address $mac up; ip -n guest addr add $0 dev vm0 nodad
 		ip -n guest route add $1 dev vm0; ip -n guest route add default via $1 dev vm0`, addr.String(), gateway)
 	defer runOnNode(t, f.node, "ip", "netns", "del", "guest")
-	runOnNode(t, f.peer, "ping", "-c1", "-w30", addr.String())
+	runOnNode(t, f.clientNode, "ping", "-c1", "-w30", addr.String())
 
 	// A counter in the node's input hook shows which source addresses got past Kith's validation.
 	runOnNode(t, f.node, "nft", "add table inet vm; add chain inet vm in { type filter hook input priority 0; }; add rule inet vm in meta length 777 meta l4proto { 1, 58 } counter")
@@ -175,7 +175,7 @@ func (f nodeFixture) checkChangedMAC(t *testing.T) {
 		runOnNode(t, f.node, slices.Concat([]string{"sh", "-c", enter, f.webIP.String(), script}, args)...)
 	}
 	inPod("ip link set eth0 address 02:00:00:00:00:07")
-	f.awaitPort(t, f.webIP, "8080")
+	f.awaitPortReachable(t, f.webIP, "8080")
 
 	runOnNode(t, f.node, "nft", "add table inet mac; add chain inet mac in { type filter hook input priority 0; }; add rule inet mac in meta length 778 meta l4proto { 1, 58 } counter")
 	defer runOnNode(t, f.node, "nft", "delete table inet mac")
@@ -203,7 +203,7 @@ func (f nodeFixture) checkCrashLoop(t *testing.T) {
 		kubectl(t.Context(), t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+f.node)
 		f.await(t, "the new agent is ready", func() bool { r, _ := fetchAgentStatus(f.node); return r.Ready })
 		kubectl(t.Context(), t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=180s")
-		f.awaitPort(t, f.webIP, "8080")
+		f.awaitPortReachable(t, f.webIP, "8080")
 		if after := f.nodeField(t, conditions); after != before {
 			t.Errorf("Ready, NetworkUnavailable and the taints changed from %q to %q", before, after)
 		}
@@ -215,10 +215,10 @@ func (f nodeFixture) checkCrashLoop(t *testing.T) {
 	if _, err := fetchAgentStatus(f.node); err == nil {
 		t.Error("the agent is running")
 	}
-	f.awaitPort(t, f.webIP, "8080")
+	f.awaitPortReachable(t, f.webIP, "8080")
 }
 
-func TestNodeRegistersWithNewPodCIDR(t *testing.T) {
+func TestNodeStartsPodsAfterReregisteringWithNewPodCIDR(t *testing.T) {
 	if os.Getenv("KITH_E2E_REREGISTER") == "" {
 		t.Skip("this test cuts off a node's existing pods: run it alone, with KITH_E2E_REREGISTER=1")
 	}
@@ -233,7 +233,7 @@ func TestNodeRegistersWithNewPodCIDR(t *testing.T) {
 		return err == nil && !cidr.Contains(f.webIP)
 	})
 	f.awaitProblem(t, "/web: its IP "+f.webIP.String()+" is outside")
-	f.awaitPort(t, f.startPod(t, "fresh", ""), "8080")
+	f.awaitPortReachable(t, f.startPod(t, "fresh", ""), "8080")
 	f.await(t, "the Node has an Event", func() bool {
 		return strings.Contains(kubectl(t.Context(), t, "get", "events", "-A", "--field-selector=reason=PodOutsideCIDR"), f.node)
 	})

@@ -109,7 +109,7 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 				continue
 			}
 			taken[m[2]] = len(all)
-			all = append(all, auditCase{m[1], cnpPolicies(t, filepath.Join(dir, m[2]))})
+			all = append(all, auditCase{m[1], renderCNPManifest(t, filepath.Join(dir, m[2]))})
 		}
 	}
 	t.Fatalf("the suite has %d cases", cases)
@@ -117,7 +117,7 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 }
 
 // renderCNPManifest renders the manifest template of a conformance case, with renamed labels and namespaces.
-func cnpPolicies(t *testing.T, file string) string {
+func renderCNPManifest(t *testing.T, file string) string {
 	t.Helper()
 	text, err := template.ParseFiles(file)
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 // auditRunner runs audit cases against the pods of a set of namespaces.
 type auditRunner struct {
 	*testing.T
-	api          rest.Interface
+	restClient   rest.Interface
 	kithPath     string // path of the kith CLI
 	denials      *auditDenials
 	ports        []reach.Port
@@ -60,9 +60,9 @@ func TestAuditModePredictsEnforcement(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base := auditRunner{T: t, api: client.Discovery().RESTClient(), kithPath: kithProgram(ctx, t), denials: &auditDenials{byCase: map[string]map[string]bool{}}}
+	base := auditRunner{T: t, restClient: client.Discovery().RESTClient(), kithPath: kithCLIPath(ctx, t), denials: &auditDenials{byCase: map[string]map[string]bool{}}}
 	base.denials.followFlowRecords(ctx, t, base.kithPath)
-	known := watchPods(ctx, t)
+	known := watchPodNetns(ctx, t)
 	netpol, cnp := base, base
 	netpol.ports = []reach.Port{{Number: 80, Protocol: "TCP"}, {Number: 81, Protocol: "TCP"}}
 	cnp.ports = []reach.Port{
@@ -119,7 +119,7 @@ func (a *auditRunner) runCases(ctx context.Context, suite string, cases []auditC
 	}
 	for i, c := range cases {
 		id := fmt.Sprintf("%s%02d-", suite, i)
-		if would := a.denials.connections(id); !slices.Equal(would, want[id]) {
+		if would := a.denials.deniedConnections(id); !slices.Equal(would, want[id]) {
 			a.Errorf("%s: got would-deny records for\n%v, want\n%v", c.name, would, want[id])
 		}
 	}
@@ -140,15 +140,15 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 			a.Errorf("%s: in audit mode, the policies stop %v", c.name, stopped)
 			break
 		}
-		for i := 0; i < 20 && !slices.Equal(a.denials.connections(id), want); i++ {
+		for i := 0; i < 20 && !slices.Equal(a.denials.deniedConnections(id), want); i++ {
 			time.Sleep(50 * time.Millisecond)
 		}
-		if slices.Equal(a.denials.connections(id), want) || time.Now().After(until) {
+		if slices.Equal(a.denials.deniedConnections(id), want) || time.Now().After(until) {
 			break
 		}
 	}
 	for _, path := range paths {
-		fixture.Must(a, a.api.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":null}}`)).Do(ctx).Error())
+		fixture.Must(a, a.restClient.Patch(types.MergePatchType).AbsPath(path).Body([]byte(`{"metadata":{"annotations":null}}`)).Do(ctx).Error())
 	}
 	var stopped []string
 	limit := 300 * time.Millisecond
@@ -162,7 +162,7 @@ func (a *auditRunner) runCase(ctx context.Context, id string, c auditCase) []str
 	}
 	a.Logf("%s: %d connections", c.name, len(want))
 	for _, path := range paths {
-		fixture.Must(a, a.api.Delete().AbsPath(path).Do(ctx).Error())
+		fixture.Must(a, a.restClient.Delete().AbsPath(path).Do(ctx).Error())
 	}
 	return want
 }
@@ -174,10 +174,10 @@ func (a *auditRunner) createPolicy(ctx context.Context, text string) string {
 	if m := regexp.MustCompile(`(?m)^  namespace: (\S+)$`).FindStringSubmatch(text); m != nil {
 		path = "/apis/networking.k8s.io/v1/namespaces/" + m[1] + "/networkpolicies"
 	}
-	fixture.Must(a, a.api.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
+	fixture.Must(a, a.restClient.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
 	path += "/" + regexp.MustCompile(`(?m)^  name: (\S+)$`).FindStringSubmatch(text)[1]
 	// ignore the error: runCase has usually deleted the policy already
-	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() })
+	a.Cleanup(func() { _ = a.restClient.Delete().AbsPath(path).Do(context.Background()).Error() })
 	return path
 }
 
@@ -273,7 +273,7 @@ func (d *auditDenials) addRecord(line []byte) {
 }
 
 // deniedConnections returns the sorted connections that the policies of the case with the given prefix would deny.
-func (d *auditDenials) connections(id string) []string {
+func (d *auditDenials) deniedConnections(id string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	all := []string{}

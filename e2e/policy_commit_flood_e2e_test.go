@@ -86,9 +86,9 @@ func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
 			sender, target := pods.listenUDP("client", 9001), udpAddr(pods.pods[c.server].address, 9000)
 			sent, stop := startUDPFlood(sender, target)
 			defer stop()
-			want, start := shortOrSoak[uint64](100, 10_000), agentCommits(ctx, t, node)
+			want, start := shortOrSoak[uint64](100, 10_000), agentCommitCount(ctx, t, node)
 			commits := uint64(0)
-			for n := 0; commits < want; commits = agentCommits(ctx, t, node) - start {
+			for n := 0; commits < want; commits = agentCommitCount(ctx, t, node) - start {
 				for end := n + int(min(want-commits+10, 1000)); n < end; n++ {
 					if err := c.change(n); err != nil {
 						t.Fatal(err)
@@ -98,7 +98,7 @@ func TestNoDeniedPacketLeaksDuringCommits(t *testing.T) {
 			stop()
 			// As a positive control, the server must receive a datagram from its own node. Otherwise a count of zero
 			// denied datagrams would prove nothing.
-			expectFromNode(ctx, t, node, target, delivered)
+			awaitControlDatagram(ctx, t, node, target, delivered)
 			t.Logf("%d commits, %d denied datagrams sent, %d delivered", commits, sent.Load(), delivered.denied.Load())
 			if delivered.denied.Load() > 0 || sent.Load() == 0 {
 				t.Errorf("got %d of %d denied datagrams delivered, want none", delivered.denied.Load(), sent.Load())
@@ -168,7 +168,7 @@ func countDatagrams(t *testing.T, server net.PacketConn) *datagramCounts {
 
 // awaitControlDatagram sends control datagrams to a pod from the pod's own node, whose traffic policies do not filter,
 // until one arrives.
-func expectFromNode(ctx context.Context, t *testing.T, node string, to net.Addr, counts *datagramCounts) {
+func awaitControlDatagram(ctx context.Context, t *testing.T, node string, to net.Addr, counts *datagramCounts) {
 	t.Helper()
 	for ; counts.control.Load() == 0; time.Sleep(100 * time.Millisecond) {
 		err := nsenter.Path("/run/netns/"+node, func() error {
@@ -187,7 +187,7 @@ func expectFromNode(ctx context.Context, t *testing.T, node string, to net.Addr,
 }
 
 // agentCommitCount returns the number of nftables transactions that a node's agent has applied.
-func agentCommits(ctx context.Context, t *testing.T, node string) uint64 {
+func agentCommitCount(ctx context.Context, t *testing.T, node string) uint64 {
 	t.Helper()
 	pod := kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+node, "-o", "name")
 	var status fixture.AgentStatus

@@ -14,7 +14,7 @@ import (
 // TestDirectDigestsSettingStopsNodeAnnotationWrites turns the setting policy.directDigests on and off. By default, each
 // agent reports the policies that it enforces in an annotation on its Node. With the setting, agents must stop updating
 // that annotation, and still be counted in a policy's Enforced condition.
-func TestDirectDigestsAvoidNodeWrites(t *testing.T) {
+func TestDirectDigestsSettingStopsNodeAnnotationWrites(t *testing.T) {
 	if !shortOrSoak(false, true) {
 		t.Skip("restarts all agents twice; set KITH_SOAK=1")
 	}

@@ -70,7 +70,7 @@ func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
 			t.Fatalf("%s is not reached without a policy", name)
 		}
 	}
-	applyYAML(ctx, t, clusterPolicy("names", "Admin", "client", domainEgressRules))
+	applyYAML(ctx, t, clusterPolicyYAML("names", "Admin", "client", domainEgressRules))
 	kubectlInTiers(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/names", "--timeout=600s")
 	if !awaitReachability(ctx, t, "client", address, false) {
 		t.Error("the IP is reachable before the pod has resolved it")
@@ -119,7 +119,7 @@ addressType: IPv4
 ports: [{port: 8080}]
 endpoints: [{addresses: [%s]}]
 `, sharedCluster.OutsideAddresses()[0]))
-	program, all := kithProgram(ctx, t), ""
+	program, all := kithCLIPath(ctx, t), ""
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
 		// Ignore the result: DNS may not know the name yet, and the policy denies the connection.
 		_, _ = sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")

@@ -12,7 +12,7 @@ import (
 
 // TestOversizedPolicyGetsExactlyOneEvent checks that a policy refused for its size gets one Event in total, not one per
 // node.
-func TestRefusedPolicyHasAnEvent(t *testing.T) {
+func TestOversizedPolicyGetsExactlyOneEvent(t *testing.T) {
 	t.Parallel() // safe, because the test mostly waits and its policy selects no pod
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

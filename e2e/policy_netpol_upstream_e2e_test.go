@@ -21,7 +21,7 @@ const (
 	wantPassedSpecs = 47
 	// sctpSpecPattern matches the names of the specs that need SCTP sockets, which some kernels lack. Those specs are
 	// skipped. Specs that only create SCTP policies still run.
-	sctpSpecs = "SCTPConnectivity"
+	sctpSpecPattern = "SCTPConnectivity"
 )
 
 // specReport is the part of Ginkgo's JSON report that this test reads.
@@ -37,7 +37,7 @@ type specReport []struct {
 
 // TestNetworkPolicyConformsToUpstream runs Kubernetes' NetworkPolicy specs while capturing packets on every link
 // between the nodes. No captured packet may have a pod IP in its outer header.
-func TestNetworkPolicyUpstream(t *testing.T) {
+func TestNetworkPolicyConformsToUpstream(t *testing.T) {
 	for _, program := range []string{"netpol.test", "ginkgo"} {
 		if _, err := sharedCluster.builder.Program(t.Context(), program); err != nil {
 			t.Fatal(err)
@@ -51,7 +51,7 @@ func TestNetworkPolicyUpstream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runErr := runSpecs(ctx, report)
+	runErr := runUpstreamSpecs(ctx, report)
 	seen, err := capture.Stop()
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestNetworkPolicyUpstream(t *testing.T) {
 	if n := seen.Classes[cluster.WireGuardClass]; n == 0 {
 		t.Error("no WireGuard packet on the underlay: the capture did not see the cluster")
 	}
-	checkSpecs(t, report)
+	checkSpecReport(t, report)
 	awaitTerminatingNamespaces(ctx, t)
 }
 
@@ -92,7 +92,7 @@ func TestCaptureDetectsCleartextPodTraffic(t *testing.T) {
 
 // runUpstreamSpecs builds Kubernetes' NetworkPolicy test binary, and runs it with Ginkgo, which writes a JSON report to
 // the path report.
-func runSpecs(ctx context.Context, report string) error {
+func runUpstreamSpecs(ctx context.Context, report string) error {
 	specs, err := sharedCluster.builder.Program(ctx, "netpol.test")
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func runSpecs(ctx context.Context, report string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, ginkgo, "--procs=3", "--focus=Netpol", "--skip="+sctpSpecs, "--no-color", "--silence-skips",
+	cmd := exec.CommandContext(ctx, ginkgo, "--procs=3", "--focus=Netpol", "--skip="+sctpSpecPattern, "--no-color", "--silence-skips",
 		"--timeout=55m", "--output-dir="+filepath.Dir(report), "--json-report="+filepath.Base(report), specs, "--",
 		"--provider=skeleton", "--kubeconfig="+sharedCluster.Kubeconfig(), "--allowed-not-ready-nodes=0")
 	cmd.Dir = filepath.Dir(report)
@@ -113,7 +113,7 @@ func runSpecs(ctx context.Context, report string) error {
 	return cmd.Run()
 }
 
-func checkSpecs(t *testing.T, path string) {
+func checkSpecReport(t *testing.T, path string) {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func checkSpecs(t *testing.T, path string) {
 }
 
 func checkSkipIsExpected(name string) error {
-	if !strings.Contains(name, sctpSpecs) {
+	if !strings.Contains(name, sctpSpecPattern) {
 		return errors.New("skipped without a reason: " + name)
 	}
 	return nil

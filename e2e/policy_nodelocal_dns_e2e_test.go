@@ -61,7 +61,7 @@ const nodeLocalRules = `egress:
 // IPs from its responses. It requires the pods of TestDomainPolicyAllowsOnlyResolvedNames.
 func checkNodeLocalDNS(ctx context.Context, t *testing.T) {
 	node := sharedCluster.Members[len(sharedCluster.Members)-1].Name
-	setUpNodeLocal(t, node)
+	setUpNodeLocalDNS(t, node)
 	dns := strings.TrimSpace(kubectl(ctx, t, "-n", "kube-system", "get", "service", "kube-dns", "-o", "jsonpath={.spec.clusterIP}"))
 	applyYAML(ctx, t, strings.NewReplacer("NODE", node, "CLUSTER-DNS", dns).Replace(nodeLocalPods))
 	kubectlInTiers(ctx, t, "wait", "--for=condition=Ready", "pod/cache", "pod/cached", "--timeout=600s")
@@ -74,7 +74,7 @@ func checkNodeLocalDNS(ctx context.Context, t *testing.T) {
 		{"the cache is denied", `egress: [{action: Deny, to: [{networks: [` + nodeLocalDNSIP + `/32]}]}]`, map[string]bool{allowed: false}},
 		{"one name is accepted", nodeLocalRules, map[string]bool{allowed: true, other: false}},
 	} {
-		applyYAML(ctx, t, clusterPolicy("cached", "Admin", "cached", step.rules))
+		applyYAML(ctx, t, clusterPolicyYAML("cached", "Admin", "cached", step.rules))
 		for name, want := range step.wantReachable {
 			if !awaitReachability(ctx, t, "cached", name, want) {
 				t.Errorf("%s: %s: got reachable %t, want the opposite", step.name, name, !want)
@@ -85,7 +85,7 @@ func checkNodeLocalDNS(ctx context.Context, t *testing.T) {
 
 // setUpNodeLocalDNS adds the DNS cache's IP to a node, with the iptables rules by which NodeLocal DNSCache bypasses
 // conntrack.
-func setUpNodeLocal(t *testing.T, node string) {
+func setUpNodeLocalDNS(t *testing.T, node string) {
 	t.Helper()
 	run := func(command string) {
 		t.Helper()

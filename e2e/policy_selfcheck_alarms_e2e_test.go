@@ -54,7 +54,7 @@ func unexpectedDisagreements(ctx context.Context) error {
 
 // TestConnectivityCommandRaisesNoVerdictMismatch checks that `kith test` causes no false KernelDisagrees alarm under
 // CPU load. It runs `kith test` KITH_TEST_RUNS times, four at once, with one busy loop for every two CPUs.
-func TestKithTestRaisesNoAlarm(t *testing.T) {
+func TestConnectivityCommandRaisesNoVerdictMismatch(t *testing.T) {
 	setting := os.Getenv("KITH_TEST_RUNS")
 	if setting == "" {
 		t.Skip("NOT CHECKED here, but in make test-full: set KITH_TEST_RUNS")
@@ -63,7 +63,7 @@ func TestKithTestRaisesNoAlarm(t *testing.T) {
 	if err != nil || runs < 1 {
 		t.Fatalf("KITH_TEST_RUNS=%q: want a positive number", setting)
 	}
-	program := kithProgram(t.Context(), t)
+	program := kithCLIPath(t.Context(), t)
 	var busy sync.WaitGroup
 	defer busy.Wait()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(runs)*time.Minute)

@@ -34,7 +34,7 @@ spec: {podSelector: {matchLabels: {app: back}}, policyTypes: [Ingress]}
 // another firewall's drop rule. The first two changes are sent through the agent's own netlink socket, to simulate a
 // bug in the agent. Drift detection ignores changes from that socket, so only the pods' traffic can reveal them.
 func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
-	if _, err := tableOwner(sharedCluster.Members[1].Name); errors.Is(err, errNoOwner) {
+	if _, err := tableOwnerPortID(sharedCluster.Members[1].Name); errors.Is(err, errTableHasNoOwner) {
 		t.Skip("NOT CHECKED here:", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -50,7 +50,7 @@ func TestStatusReportsKernelPolicyMismatch(t *testing.T) {
 	applyYAML(ctx, t, agnhostPod("selfcheck", "front", sharedCluster.Members[0].Name)+agnhostPod("selfcheck", "back", node)+selfcheckPolicy)
 	kubectl(ctx, t, "-n", "selfcheck", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	address := kubectl(ctx, t, "-n", "selfcheck", "get", "pod", "back", "-o", "jsonpath={.status.podIP}")
-	program := kithProgram(ctx, t)
+	program := kithCLIPath(ctx, t)
 	connects := func() bool { return podConnects(ctx, t, "selfcheck", "front", address+":8080", time.Second) }
 	if connects() {
 		t.Fatal("the isolated pod is reachable")
@@ -153,7 +153,7 @@ func sendOnAgentSocket(node string, messages ...[]byte) error {
 		batch = append(batch, m...)
 	}
 	addDelimiter(end)
-	owner, err := tableOwner(node)
+	owner, err := tableOwnerPortID(node)
 	if err != nil {
 		return err
 	}
@@ -186,10 +186,10 @@ func sendOnAgentSocket(node string, messages ...[]byte) error {
 	return fmt.Errorf("no socket of the agent has the port %d", owner)
 }
 
-var errNoOwner = errors.New("the table has no owner, which requires Linux 6.9")
+var errTableHasNoOwner = errors.New("the table has no owner, which requires Linux 6.9")
 
 // tableOwnerPortID returns the netlink port ID of the socket that owns Kith's table on a node.
-func tableOwner(node string) (uint32, error) {
+func tableOwnerPortID(node string) (uint32, error) {
 	ns, err := netns.GetFromName(node)
 	if err != nil {
 		return 0, err
@@ -215,5 +215,5 @@ func tableOwner(node string) (uint32, error) {
 			return binary.BigEndian.Uint32(a.Value), nil
 		}
 	}
-	return 0, cmp.Or(err, errNoOwner)
+	return 0, cmp.Or(err, errTableHasNoOwner)
 }

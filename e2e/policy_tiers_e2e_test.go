@@ -46,7 +46,7 @@ spec:
 `
 
 // clusterPolicyYAML returns a ClusterNetworkPolicy that selects the pods of an app in the namespace "tiers".
-func clusterPolicy(name, tier, app, rules string) string {
+func clusterPolicyYAML(name, tier, app, rules string) string {
 	return `
 ---
 apiVersion: policy.networking.k8s.io/v1alpha2
@@ -69,7 +69,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [
 
 // TestPolicyTiersApplyInPrecedenceOrder applies Admin, NetworkPolicy and Baseline policies in turn, and checks the
 // resulting connectivity. The kubelet's probes must pass throughout.
-func TestTiersApplyInOrder(t *testing.T) {
+func TestPolicyTiersApplyInPrecedenceOrder(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	t.Cleanup(func() {
@@ -95,12 +95,12 @@ func TestTiersApplyInOrder(t *testing.T) {
 	toNodes := `egress: [{action: Deny, to: [{nodes: {}}, {networks: [0.0.0.0/0]}]}]`
 	for _, step := range []struct{ name, apply, remove, wantReachable string }{
 		{"no policy", "", "", "server node itself"},
-		{"Admin denies", clusterPolicy("admin", "Admin", "server", fromAll), "", "node"},
+		{"Admin denies", clusterPolicyYAML("admin", "Admin", "server", fromAll), "", "node"},
 		{"Admin denies over NetworkPolicy", allowAllPolicy, "", "node"},
-		{"Admin passes", clusterPolicy("admin", "Admin", "server", strings.ReplaceAll(fromAll, "Deny", "Pass")), "", "server node itself"},
-		{"NetworkPolicy over Baseline", clusterPolicy("baseline", "Baseline", "client", toNodes), "", "server node itself"},
+		{"Admin passes", clusterPolicyYAML("admin", "Admin", "server", strings.ReplaceAll(fromAll, "Deny", "Pass")), "", "server node itself"},
+		{"NetworkPolicy over Baseline", clusterPolicyYAML("baseline", "Baseline", "client", toNodes), "", "server node itself"},
 		{"Baseline", "", "networkpolicy/open", "itself"},
-		{"Admin over Baseline", clusterPolicy("first", "Admin", "client", strings.ReplaceAll(toNodes, "Deny", "Accept")), "", "server node itself"},
+		{"Admin over Baseline", clusterPolicyYAML("first", "Admin", "client", strings.ReplaceAll(toNodes, "Deny", "Accept")), "", "server node itself"},
 	} {
 		if step.apply != "" {
 			applyYAML(ctx, t, step.apply)

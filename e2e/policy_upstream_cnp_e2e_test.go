@@ -18,7 +18,7 @@ const wantConformanceTests = 30
 // TestClusterNetworkPolicyConformsToUpstream runs the whole conformance suite of network-policy-api. If the kernel has
 // no SCTP sockets, the test pods emulate SCTP with raw packets. KITH_CONFORMANCE_REPORT names a file for the report, in
 // the format of upstream's conformance/reports directory.
-func TestClusterNetworkPolicyUpstream(t *testing.T) {
+func TestClusterNetworkPolicyConformsToUpstream(t *testing.T) {
 	archive, err := sharedCluster.builder.Image(t.Context(), "conformance")
 	if err == nil {
 		err = sharedCluster.Load(t.Context(), archive)

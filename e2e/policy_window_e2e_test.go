@@ -34,10 +34,10 @@ var (
 )
 
 const (
-	podDeleteBatchSize = 24
-	revocationRounds   = 2
-	extraFlowTime      = 300 * time.Millisecond
-	windowNamespace    = "window"
+	podDeleteBatchSize         = 24
+	revocationRounds           = 2
+	flowTimeAfterFirstDelivery = 300 * time.Millisecond
+	windowNamespace            = "window"
 	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
 	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
 	maxPropagationDelay = 2 * time.Second
@@ -366,7 +366,7 @@ func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 	} else if reused < minIPReuses {
 		ff.Errorf("got %d reused IPs, want at least %d", reused, minIPReuses)
 	}
-	ff.reportFirstDelivery(all)
+	ff.logFirstDeliveryLatency(all)
 }
 
 // deletePods deletes the pods and waits until they are gone.
@@ -395,7 +395,7 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 		for end := time.Now().Add(waitTimeout); time.Now().Before(end) && !s.allAllowedDelivered(); {
 			time.Sleep(10 * time.Millisecond)
 		}
-		time.Sleep(extraFlowTime)
+		time.Sleep(flowTimeAfterFirstDelivery)
 		stopFlows(s.probes)
 		var err error
 		s.addReturnedAt, err = e.Returned(ctx)
@@ -409,9 +409,9 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 
 // logFirstDeliveryLatency logs how long after CNI ADD each allowed flow delivered its first datagram, and how long
 // after ADD it sent the last datagram that was lost.
-func (ff *flowFixture) reportFirstDelivery(pods []startedPod) {
+func (ff *flowFixture) logFirstDeliveryLatency(pods []startedPod) {
 	ff.Helper()
-	answered := ff.agentAddTimes()
+	answered := ff.cniAddDoneTimes()
 	first, lost := map[string][]time.Duration{}, map[string][]time.Duration{}
 	var early, chain []time.Duration
 	for _, s := range pods {
@@ -442,7 +442,7 @@ func (ff *flowFixture) reportFirstDelivery(pods []startedPod) {
 }
 
 // cniAddDoneTimes returns when the agents finished their part of CNI ADD, by pod name.
-func (ff *flowFixture) agentAddTimes() map[string]time.Time {
+func (ff *flowFixture) cniAddDoneTimes() map[string]time.Time {
 	ff.Helper()
 	all := map[string]time.Time{}
 	for _, n := range sharedCluster.Members {

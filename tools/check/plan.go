@@ -64,7 +64,7 @@ func standardPlan() []round {
 		},
 		stageQueue{
 			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|TestNoOpenWindowForDeniedTraffic/Upgrade", ".")},
-			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
+			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyConformsToUpstream$", ".")},
 			{"faults", "seeded random faults on a flat cluster", endToEnd("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
 		},
 	}}
@@ -73,18 +73,18 @@ func standardPlan() []round {
 // soakTests matches the cluster tests that run longer, or run at all, when KITH_SOAK is set.
 const soakTests = "^(" +
 	"TestNoOpenWindowForDeniedTraffic|" +
-	"TestPolicyHoldsDuringOutages|" +
+	"TestPolicyStaysEnforcedDuringOutages|" +
 	"TestAgentKillKeepsConnectionsAndPolicy|" +
-	"TestConnectionsSurviveWireGuardKills|" +
+	"TestConnectionsSurviveKillingWireGuard|" +
 	"TestKeyRotationLosesNoPackets|" +
 	"TestSuggestedPoliciesAllowOnlyObservedTraffic|" +
 	"TestAuditModePredictsEnforcement|" +
 	"TestDryRunPredictsRealDenials|" +
 	"TestWhyAgrees.*|" +
 	"TestNoDeniedPacketLeaksDuringCommits|" +
-	"TestDirectDigestsAvoidNodeWrites|" +
-	"TestStatusNamesBlockedPorts|" +
-	"TestKithTestRaisesNoAlarm" +
+	"TestDirectDigestsSettingStopsNodeAnnotationWrites|" +
+	"TestStatusReportsBlockedPorts|" +
+	"TestConnectivityCommandRaisesNoVerdictMismatch" +
 	")$"
 
 // extendedPlan returns the stages that make test-full runs after standardPlan.
@@ -95,7 +95,7 @@ func extendedPlan() []round {
 			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasicPodNetworkingWorks$", ".")},
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
-				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
+				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeStartsPodsAfterReregisteringWithNewPodCIDR$", ".")},
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestEncryptNodesHidesNodeTraffic$", "./internal/sites")},
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestConnectionsSurviveSiteFaults$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},
@@ -106,7 +106,7 @@ func extendedPlan() []round {
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
 		},
 		stageQueue{
-			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
+			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyConformsToUpstream$", ".")},
 			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
 			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
 		},
