@@ -79,11 +79,12 @@ func writeTempFile(t *testing.T, text string) string {
 	return name
 }
 
-// testCluster is a cluster without a CNI plugin, and a CLI that runs outside the checkout.
+// testCluster is a cluster that starts without a CNI plugin, and the kith CLI to use on it. The CLI runs in a temporary
+// directory, so that it cannot rely on files of the checkout.
 type testCluster struct {
 	*fixture.Cluster
 	cliPath string
-	// image is the name of the checkout's image, once it is loaded.
+	// image is the name of the Kith image built from this checkout. withCheckoutBuild sets it.
 	image string
 }
 
@@ -94,14 +95,15 @@ func newTestCluster(t *testing.T, nodes int, stack cluster.Stack) *testCluster {
 	}
 	builder := newBuilder(t)
 	t.Setenv(artifacts.DownloadsEnv, "off")
-	set, err := builder.Cluster(t.Context(), artifacts.Demo) // the set with the fewest images
+	set, err := builder.Cluster(t.Context(), artifacts.Demo) // the Demo set has the fewest images to load
 	fixture.Must(t, err)
 	c := fixture.StartCluster(t, builder, set, cluster.Spec{Name: "adopt", Nodes: nodes, Stack: stack})
-	c.LogDir = repoPath(t, "build", "logs", t.Name()) // all tests use the same cluster name
+	// name the logs after the test, because all tests use the same cluster name
+	c.LogDir = repoPath(t, "build", "logs", t.Name())
 	return &testCluster{Cluster: c}
 }
 
-// withCheckout loads the checkout's image, and uses its CLI.
+// withCheckoutBuild builds Kith from this checkout, loads the image into the nodes, and makes c use that build's CLI.
 func (c *testCluster) withCheckout() *testCluster {
 	c.T.Helper()
 	archive, err := newBuilder(c.T).Kith(c.T.Context())
@@ -112,7 +114,7 @@ func (c *testCluster) withCheckout() *testCluster {
 	return c
 }
 
-// addPlugins installs reference CNI plugins on all nodes.
+// installCNIPlugins installs the named reference CNI plugins on all nodes.
 func (c *testCluster) addPlugins(names ...string) {
 	c.T.Helper()
 	for _, name := range names {
@@ -144,7 +146,8 @@ func (c *testCluster) runKith(code int, args ...string) string {
 	return string(out)
 }
 
-// apply retries until the API server serves a new CRD and new namespaces have their service accounts.
+// apply applies a manifest. It retries, because the API server takes a moment to serve a new CRD and to create the
+// service account of a new namespace.
 func (c *testCluster) apply(manifest string) {
 	c.T.Helper()
 	eventually(c.T, func() error { return c.Apply(c.T.Context(), manifest) })
@@ -157,8 +160,8 @@ func (c *testCluster) runOnNode(node int, script string) string {
 	return c.MustExec(c.nodeName(node), "sh", "-ec", script)
 }
 
-// nodeStateScript prints everything that Kith or flannel could leave on a node. It omits the rules of the kubelet and
-// kube-proxy, which change at any time.
+// nodeStateScript prints everything that Kith or flannel could leave on a node. It omits the firewall rules of the
+// kubelet and kube-proxy, which can change at any time.
 const nodeStateScript = `
 ip -o link | cut -d: -f2 | cut -d@ -f1 | sed 's/^/link/'
 ip -o address | awk '{print "address", $2, $4}' | grep -v fe80::
@@ -172,7 +175,8 @@ nft list tables | grep -v 'kube-proxy\| ip6\? \(nat\|filter\|mangle\)$' || true
 find /etc/cni/net.d /opt/cni/bin /var/lib/kith /run/kith /run/flannel /run/netns/kith-* /var/lib/cni/results/kith-* 2>/dev/null || true
 `
 
-// snapshot returns sorted lines that describe the nodes, their Node objects and Kith's other objects.
+// snapshot returns sorted lines that describe the nodes' network state and files, the Node objects, and Kith's other
+// API objects.
 func (c *testCluster) snapshot() (lines []string) {
 	c.T.Helper()
 	for i := range c.Members {
@@ -199,7 +203,8 @@ func (c *testCluster) checkSnapshot(step string, want []string) {
 	}
 }
 
-// checkAbsent fails if a line of the cluster's snapshot matches the pattern.
+// checkNoLeftovers fails if a line of the cluster's snapshot matches the pattern. step names the preceding operation in
+// the failure message.
 func (c *testCluster) checkAbsent(step, pattern string) {
 	c.T.Helper()
 	for _, line := range c.snapshot() {

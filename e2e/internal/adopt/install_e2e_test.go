@@ -49,13 +49,13 @@ spec:
 `, node, artifacts.PauseImage)
 }
 
-// TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that uninstall --cleanup restores the
-// nodes while a pod still runs.
+// TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that `kith uninstall --cleanup`
+// restores the nodes to their original state, even though a pod still runs.
 func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	l := newTestCluster(t, 2, cluster.IPv4).withCheckout()
 	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	l.waitForNodes()
-	l.runOnNode(1, "iptables -P FORWARD DROP") // makes the agent add rules
+	l.runOnNode(1, "iptables -P FORWARD DROP") // this makes the agent add iptables rules, which the cleanup must remove
 	before := l.snapshot()
 	l.checkRendering()
 
@@ -82,8 +82,8 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	}
 }
 
-// waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds
-// old.
+// waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs. A real cluster reaches that state long
+// before anyone installs Kith.
 func (c *testCluster) waitForNodes() {
 	c.T.Helper()
 	c.kubectlWithTimeout("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
@@ -95,8 +95,8 @@ func (c *testCluster) waitForNodes() {
 	}
 }
 
-// everyRenderedKey sets each configuration key that the chart's templates read. The implementation "kernel" also
-// removes a DaemonSet.
+// allTemplateKeysConfig is an agent configuration that sets every key that the chart's templates read. The WireGuard
+// implementation is a parameter, because the value "kernel" removes a DaemonSet from the output.
 const everyRenderedKey = `
 cni: {binDir: /usr/lib/cni, confDir: /etc/other/net.d}
 stateDir: /data/kith
@@ -106,7 +106,7 @@ metrics: {address: "0.0.0.0:7961"}
 wireguard: {implementation: %s, rotation: off}
 `
 
-// checkRendering compares kith install --dry-run with the chart.
+// checkDryRunMatchesChart checks that `kith install --dry-run` prints the same objects as the Helm chart.
 func (c *testCluster) checkRendering() {
 	c.T.Helper()
 	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
@@ -162,8 +162,9 @@ func TestWorkflowsPassActionlint(t *testing.T) {
 	runCommand(t, repoPath(t), nil, append([]string{toolPath(t, "actionlint")}, files...)...)
 }
 
-// TestInstallUpgradesManifestButRefusesHelm runs kith install over the manifest of the last release that needs the
-// pre-upgrade step, and then changes the configuration. The CLI must refuse to touch a Helm release.
+// TestInstallUpgradesManifestButRefusesHelmRelease runs `kith install` over an installation made from an old release's
+// manifest, and then changes the configuration. That release is the last one whose upgrade needs the pre-upgrade
+// DaemonSet. The CLI must refuse to change an installation that Helm manages.
 func TestInstallUpgradesManifestButRefusesHelm(t *testing.T) {
 	l := newTestCluster(t, 2, cluster.Dual).withCheckout()
 	l.waitForNodes()

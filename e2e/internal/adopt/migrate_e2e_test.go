@@ -71,7 +71,7 @@ func (c *testCluster) migrateAll() {
 	c.checkEnforcement()
 }
 
-// interruptKith kills the CLI shortly after it has printed the text after.
+// interruptKith runs the CLI, and kills it shortly after its output contains the given text.
 func (c *testCluster) interruptKith(after string, args ...string) {
 	c.T.Helper()
 	cmd := c.kithCommand(args...)
@@ -84,7 +84,7 @@ func (c *testCluster) interruptKith(after string, args ...string) {
 		seen.WriteString(lines.Text() + "\n")
 	}
 	time.Sleep(700 * time.Millisecond)
-	_ = cmd.Process.Kill() // the exit status is checked below
+	_ = cmd.Process.Kill() // ignore the error: the exit status is checked below
 	if err := cmd.Wait(); cmd.ProcessState.Exited() {
 		c.T.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
 	}
@@ -112,8 +112,9 @@ const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
 	{"type": "bridge", "mtu": %s, "hairpinMode": true, "isDefaultGateway": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]]}},
 	{"type": "portmap", "capabilities": {"portMappings": true}}]}`
 
-// newFlannelCluster runs flanneld from its upstream manifest. Flannel's CNI plugin is not available as a Go module, so
-// the nodes get the bridge and host-local configuration that it would delegate to.
+// newFlannelCluster starts a cluster that runs flanneld from its upstream manifest. Flannel's own CNI plugin is not
+// available as a Go module, so the nodes are configured directly with the bridge and host-local plugins, to which
+// flannel's plugin would delegate.
 func newFlannelCluster(t *testing.T) *testCluster {
 	l, builder := newTestCluster(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
@@ -228,8 +229,8 @@ func (c *testCluster) startWorkloads() {
 	}
 }
 
-// checkWorkloads waits until every node's hostPort and NodePort lead to pods with the given MTU, which identifies their
-// CNI plugin.
+// checkServerPodMTU waits until every node's hostPort and NodePort are served by pods with the given MTU. The servers
+// respond with their MTU, which shows whether flannel or Kith set up the pod.
 func (c *testCluster) checkWorkloads(mtu string) {
 	c.T.Helper()
 	for _, n := range c.Members {
@@ -252,7 +253,8 @@ type loggedRequest struct {
 
 func (r loggedRequest) failed() bool { return r.response == "-" }
 
-// readRequestLogs returns, by log file, the chronological requests of each client whose name has the prefix.
+// readRequestLogs returns the logged requests of each client whose name has the prefix, by log file name and in
+// chronological order.
 func (c *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest {
 	c.T.Helper()
 	files, err := filepath.Glob(filepath.Join(c.NodeDir("*"), "log", prefix+"-*.requests"))
@@ -276,8 +278,8 @@ func (c *testCluster) readRequestLogs(prefix string) map[string][]loggedRequest 
 	return all
 }
 
-// longestOutage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss
-// of a single replica also counts.
+// longestOutage returns the longest outage that any client with the name prefix saw after since. Failures less than 500
+// ms apart count as one outage, even with successes in between, so that the loss of a single replica also counts.
 func (c *testCluster) longestOutage(prefix string, since time.Time) (longest time.Duration, summary string) {
 	sent, failed, worst := 0, 0, "none"
 	for name, list := range c.readRequestLogs(prefix) {
@@ -304,14 +306,14 @@ func (c *testCluster) longestOutage(prefix string, since time.Time) (longest tim
 	return longest, fmt.Sprintf("%d of %d requests failed, longest outage %.2f s (%s)", failed, sent, longest.Seconds(), worst)
 }
 
-// checkAvailabilityDuring checks that the Service stays available to pods while a step runs. NodePorts are only logged,
-// because they are unavailable on a node that switches plugins.
+// checkAvailabilityDuring checks that the Service stays available to pods while step runs. NodePort failures are only
+// logged, because a node's NodePorts are unavailable while the node switches plugins.
 func (c *testCluster) checkAvailabilityDuring(name string, step func()) {
 	c.T.Helper()
 	start := time.Now()
 	step()
 	c.kubectlWithTimeout("rollout", "status", "daemonset")
-	time.Sleep(3 * time.Second) // includes the requests of the clients that have just started
+	time.Sleep(3 * time.Second) // let the clients that have just started log some requests
 	longest, summary := c.longestOutage("client", start)
 	_, nodePorts := c.longestOutage("nodeport", start)
 	c.T.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
@@ -320,7 +322,8 @@ func (c *testCluster) checkAvailabilityDuring(name string, step func()) {
 	}
 }
 
-// checkEnforcement checks that flannel's pods served the denied clients, and that Kith's pods never did.
+// checkEnforcement checks from the request logs that the denied clients got responses from pods on flannel, which
+// enforces no policies, and never from pods on Kith.
 func (c *testCluster) checkEnforcement() {
 	c.T.Helper()
 	responses := func(prefix string) map[string]int {

@@ -53,7 +53,8 @@ spec:
     spec: {nodeSelector: {none: none}, containers: [{name: c, image: none}]}
 `
 
-// expectedProblem is a problem's code, one of its nodes (any if empty), and a substring of its detail.
+// expectedProblem is a problem that the preflight must report: its code, a node that it must list (any node if empty),
+// and a substring of its detail text.
 type expectedProblem struct{ code, node, detail string }
 
 func (c *testCluster) checkPreflight(code int, wanted []expectedProblem, args ...string) {

@@ -21,8 +21,9 @@ import (
 
 const releaseVersion = "v0.0.1-rc.1"
 
-// TestPublishedReleaseInstalls builds a release, pushes it to a registry on loopback, and installs it twice: with the
-// CLI from an archive, and with one from go install. The latter is built from the last commit.
+// TestPublishedReleaseCanBeInstalled builds a release, pushes it to a registry on loopback, and installs it twice: with
+// the CLI from a release archive, and with the CLI from `go install`. The latter is built from the last commit, without
+// uncommitted changes.
 func TestPublishedReleaseInstalls(t *testing.T) {
 	r := newImageRegistry(t)
 	r.serve(t)
@@ -49,7 +50,9 @@ func TestPublishedReleaseInstalls(t *testing.T) {
 			l := newTestCluster(t, 2, cluster.IPv4)
 			l.cliPath = by.cli
 			for _, n := range l.Members {
-				r.serve(t, "nsenter", "--net=/run/netns/"+n.Name) // the nodes pull from their own loopback
+				// each node pulls from its own loopback address, so run a registry server in each node's network
+				// namespace
+				r.serve(t, "nsenter", "--net=/run/netns/"+n.Name)
 			}
 			l.waitForNodes()
 			checkContains(t, l.runKith(0, strings.Fields("install "+by.flags)...), image)
@@ -94,7 +97,7 @@ func checkArtifacts(t *testing.T, dir string) {
 	}
 }
 
-// goInstall installs the last commit, with the module's Git URL redirected to a local clone.
+// goInstallCLI runs `go install` for the CLI at the last commit, with the module's Git URL redirected to a local clone.
 func goInstall(t *testing.T) (cli, commit string) {
 	t.Helper()
 	const module = "github.com/kithnet/kith"
@@ -121,8 +124,8 @@ func newImageRegistry(t *testing.T) imageRegistry {
 	return imageRegistry{filepath.Join(dir, "usr/bin/docker-registry"), writeTempFile(t, config), address}
 }
 
-// serve runs a registry server on the shared storage until the test ends. prefix wraps the command, for example with
-// nsenter.
+// serve runs a registry server until the test ends. All servers of r share one storage directory. prefix is an optional
+// wrapper command, such as nsenter.
 func (r imageRegistry) serve(t *testing.T, prefix ...string) {
 	t.Helper()
 	args := append(prefix, r.program, "serve", r.config)
