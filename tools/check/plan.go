@@ -100,7 +100,7 @@ func extendedPlan() []round {
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestConnectionsSurviveSiteFaults$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},
 			{"mesh-simulation", "10,000 seeds of the mesh simulation", runMeshSimulation},
-			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelm)$", "./internal/adopt")},
+			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelmRelease)$", "./internal/adopt")},
 			{"macos", "make build for macOS", buildForMacOS},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
@@ -115,7 +115,7 @@ func extendedPlan() []round {
 		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
 			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationFromFlannelKeepsServiceUp$", "./internal/adopt")},
-			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseInstalls$", "./internal/adopt")},
+			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseCanBeInstalled$", "./internal/adopt")},
 		},
 	}}
 }

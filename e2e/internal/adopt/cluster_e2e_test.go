@@ -104,7 +104,7 @@ func newTestCluster(t *testing.T, nodes int, stack cluster.Stack) *testCluster {
 }
 
 // withCheckoutBuild builds Kith from this checkout, loads the image into the nodes, and makes c use that build's CLI.
-func (c *testCluster) withCheckout() *testCluster {
+func (c *testCluster) withCheckoutBuild() *testCluster {
 	c.T.Helper()
 	archive, err := newBuilder(c.T).Kith(c.T.Context())
 	c.Must(err)
@@ -115,7 +115,7 @@ func (c *testCluster) withCheckout() *testCluster {
 }
 
 // installCNIPlugins installs the named reference CNI plugins on all nodes.
-func (c *testCluster) addPlugins(names ...string) {
+func (c *testCluster) installCNIPlugins(names ...string) {
 	c.T.Helper()
 	for _, name := range names {
 		program, err := newBuilder(c.T).Program(c.T.Context(), name)
@@ -196,7 +196,7 @@ func (c *testCluster) snapshot() (lines []string) {
 	return lines
 }
 
-func (c *testCluster) checkSnapshot(step string, want []string) {
+func (c *testCluster) checkSnapshotUnchanged(step string, want []string) {
 	c.T.Helper()
 	if diff := cmp.Diff(want, c.snapshot()); diff != "" {
 		c.T.Errorf("%s changed the cluster (-before +after):\n%s", step, diff)
@@ -205,7 +205,7 @@ func (c *testCluster) checkSnapshot(step string, want []string) {
 
 // checkNoLeftovers fails if a line of the cluster's snapshot matches the pattern. step names the preceding operation in
 // the failure message.
-func (c *testCluster) checkAbsent(step, pattern string) {
+func (c *testCluster) checkNoLeftovers(step, pattern string) {
 	c.T.Helper()
 	for _, line := range c.snapshot() {
 		if regexp.MustCompile(pattern).MatchString(line) {

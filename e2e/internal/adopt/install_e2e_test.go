@@ -52,12 +52,12 @@ spec:
 // TestUninstallCleanupRestoresNodes installs Kith on a clean cluster, and checks that `kith uninstall --cleanup`
 // restores the nodes to their original state, even though a pod still runs.
 func TestUninstallCleanupRestoresNodes(t *testing.T) {
-	l := newTestCluster(t, 2, cluster.IPv4).withCheckout()
+	l := newTestCluster(t, 2, cluster.IPv4).withCheckoutBuild()
 	l.MustKubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
 	l.waitForNodes()
 	l.runOnNode(1, "iptables -P FORWARD DROP") // this makes the agent add iptables rules, which the cleanup must remove
 	before := l.snapshot()
-	l.checkRendering()
+	l.checkDryRunMatchesChart()
 
 	checkContains(t, l.runKith(0, "install", "--image", l.image), "2 nodes: 0 errors, 0 warnings", "2 of 2 pods")
 	l.apply(userPolicies + hostPortPod(l.nodeName(1)))
@@ -76,7 +76,7 @@ func TestUninstallCleanupRestoresNodes(t *testing.T) {
 	checkContains(t, l.runKith(1, "uninstall", "--cleanup"), "ENFORCEMENT ENDS", "not confirmed")
 	l.MustKubectl("-n", "kith-system", "get", "daemonset/kith")
 	l.runKith(0, "uninstall", "--cleanup", "--yes")
-	l.checkSnapshot("install and uninstall --cleanup", before)
+	l.checkSnapshotUnchanged("install and uninstall --cleanup", before)
 	if got := l.MustKubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
 		t.Errorf("the policies still have the conditions %s", got)
 	}
@@ -97,7 +97,7 @@ func (c *testCluster) waitForNodes() {
 
 // allTemplateKeysConfig is an agent configuration that sets every key that the chart's templates read. The WireGuard
 // implementation is a parameter, because the value "kernel" removes a DaemonSet from the output.
-const everyRenderedKey = `
+const allTemplateKeysConfig = `
 cni: {binDir: /usr/lib/cni, confDir: /etc/other/net.d}
 stateDir: /data/kith
 runDir: /var/run/kith
@@ -107,9 +107,9 @@ wireguard: {implementation: %s, rotation: off}
 `
 
 // checkDryRunMatchesChart checks that `kith install --dry-run` prints the same objects as the Helm chart.
-func (c *testCluster) checkRendering() {
+func (c *testCluster) checkDryRunMatchesChart() {
 	c.T.Helper()
-	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
+	for _, config := range []string{"{}", fmt.Sprintf(allTemplateKeysConfig, "auto"), fmt.Sprintf(allTemplateKeysConfig, "kernel")} {
 		values := "createNamespace: true\nimage: {repository: example.com/kith, tag: v9}\nimagePullSecrets: [{name: login}]\nconfig:\n  " + strings.ReplaceAll(config, "\n", "\n  ")
 		chart := runCommand(c.T, "", nil, toolPath(c.T, "helm"), "template", "kith", repoPath(c.T, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeTempFile(c.T, values))
 		cli := c.runKith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeTempFile(c.T, config))
@@ -165,10 +165,10 @@ func TestWorkflowsPassActionlint(t *testing.T) {
 // TestInstallUpgradesManifestButRefusesHelmRelease runs `kith install` over an installation made from an old release's
 // manifest, and then changes the configuration. That release is the last one whose upgrade needs the pre-upgrade
 // DaemonSet. The CLI must refuse to change an installation that Helm manages.
-func TestInstallUpgradesManifestButRefusesHelm(t *testing.T) {
-	l := newTestCluster(t, 2, cluster.Dual).withCheckout()
+func TestInstallUpgradesManifestButRefusesHelmRelease(t *testing.T) {
+	l := newTestCluster(t, 2, cluster.Dual).withCheckoutBuild()
 	l.waitForNodes()
-	l.addPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
+	l.installCNIPlugins("loopback") // a plugin installed by the distribution must survive the cleanup
 	before := l.snapshot()
 	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[1]
 	old, err := builder.ReleaseImage(t.Context(), release)
@@ -198,5 +198,5 @@ func TestInstallUpgradesManifestButRefusesHelm(t *testing.T) {
 	}
 	runCommand(t, "", nil, append(helm, "uninstall", "network")...)
 	l.runKith(0, "uninstall", "--cleanup", "--yes", "--image", l.image)
-	l.checkSnapshot("uninstall --cleanup after Helm", before)
+	l.checkSnapshotUnchanged("uninstall --cleanup after Helm", before)
 }

@@ -27,7 +27,7 @@ func TestMigrationFromFlannelKeepsServiceUp(t *testing.T) {
 	l.kubectlWithTimeout("wait", "pod/app", "--for=condition=Ready")
 	checkContains(t, l.runKith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
 	checkContains(t, l.runKith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
-	l.checkAbsent("a dry run", `kith0|^\S+/kith|kith.network/migr`)
+	l.checkNoLeftovers("a dry run", `kith0|^\S+/kith|kith.network/migr`)
 
 	l.checkAvailabilityDuring("one node", func() { l.runKith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.nodeName(1)) })
 	checkContains(t, l.runKith(0, "status"), "MigrationUnencrypted", l.nodeName(0), l.nodeName(2))
@@ -46,8 +46,8 @@ func TestMigrationFromFlannelKeepsServiceUp(t *testing.T) {
 		l.interruptKith("removing Kith from the node", "migrate", "rollback", "--yes")
 		l.runKith(0, "migrate", "rollback", "--yes")
 	})
-	l.checkAbsent("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
-	l.checkWorkloads(flannelMTU)
+	l.checkNoLeftovers("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
+	l.checkServerPodMTU(flannelMTU)
 	l.migrateAll()
 }
 
@@ -62,8 +62,8 @@ func (c *testCluster) migrateAll() {
 		checkContains(c.T, c.runKith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
 		c.runKith(0, "migrate", "finish", "--yes")
 	})
-	c.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
-	c.checkWorkloads(kithMTU)
+	c.checkNoLeftovers("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
+	c.checkServerPodMTU(kithMTU)
 	if out := c.runKith(0, "status"); strings.Contains(out, "Migration") {
 		c.T.Error("kith status still reports the migration")
 	}
@@ -72,7 +72,7 @@ func (c *testCluster) migrateAll() {
 }
 
 // interruptKith runs the CLI, and kills it shortly after its output contains the given text.
-func (c *testCluster) interruptKith(after string, args ...string) {
+func (c *testCluster) interruptKith(text string, args ...string) {
 	c.T.Helper()
 	cmd := c.kithCommand(args...)
 	out, err := cmd.StdoutPipe()
@@ -80,7 +80,7 @@ func (c *testCluster) interruptKith(after string, args ...string) {
 	cmd.Stderr = cmd.Stdout
 	c.Must(cmd.Start())
 	var seen strings.Builder
-	for lines := bufio.NewScanner(out); !strings.Contains(seen.String(), after) && lines.Scan(); {
+	for lines := bufio.NewScanner(out); !strings.Contains(seen.String(), text) && lines.Scan(); {
 		seen.WriteString(lines.Text() + "\n")
 	}
 	time.Sleep(700 * time.Millisecond)
@@ -116,12 +116,12 @@ const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
 // available as a Go module, so the nodes are configured directly with the bridge and host-local plugins, to which
 // flannel's plugin would delegate.
 func newFlannelCluster(t *testing.T) *testCluster {
-	l, builder := newTestCluster(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
+	l, builder := newTestCluster(t, 3, cluster.IPv4).withCheckoutBuild(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
 	fixture.Must(t, err)
 	fixture.Must(t, l.Load(t.Context(), archive))
 	l.waitForNodes()
-	l.addPlugins("bridge", "host-local", "portmap", "loopback")
+	l.installCNIPlugins("bridge", "host-local", "portmap", "loopback")
 	for i := range l.Members {
 		cidr := l.MustKubectl("get", "node", l.nodeName(i), "-o", "jsonpath={.spec.podCIDR}")
 		fixture.Must(t, os.WriteFile(filepath.Join(l.NodeDir(l.nodeName(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
@@ -231,7 +231,7 @@ func (c *testCluster) startWorkloads() {
 
 // checkServerPodMTU waits until every node's hostPort and NodePort are served by pods with the given MTU. The servers
 // respond with their MTU, which shows whether flannel or Kith set up the pod.
-func (c *testCluster) checkWorkloads(mtu string) {
+func (c *testCluster) checkServerPodMTU(mtu string) {
 	c.T.Helper()
 	for _, n := range c.Members {
 		for _, port := range []int{8089, 30081} {

@@ -81,14 +81,14 @@ func (c *testCluster) checkPreflight(code int, wanted []expectedProblem, args ..
 // TestPreflightFindsEachInjectedProblem checks that preflight finds no problem in a clean cluster and leaves nothing
 // behind, and then that it finds each injected problem.
 func TestPreflightFindsEachInjectedProblem(t *testing.T) {
-	l := newTestCluster(t, 3, cluster.IPv4).withCheckout()
+	l := newTestCluster(t, 3, cluster.IPv4).withCheckoutBuild()
 	l.waitForNodes()
 	before := l.snapshot()
 	l.checkPreflight(0, nil)
-	l.checkSnapshot("the preflight", before)
+	l.checkSnapshotUnchanged("the preflight", before)
 	l.interruptKith("Checking the cluster", "preflight", "--image", l.image)
 	l.checkPreflight(0, nil)
-	l.checkSnapshot("a killed and a repeated preflight", before)
+	l.checkSnapshotUnchanged("a killed and a repeated preflight", before)
 
 	cidr := l.MustKubectl("get", "node", l.nodeName(2), "-o", "jsonpath={.spec.podCIDR}")
 	l.runOnNode(0, `echo '{"type":"bridge"}' | tee /etc/cni/net.d/00-other.conf > /etc/cni/net.d/99-other.conf

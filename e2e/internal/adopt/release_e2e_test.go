@@ -24,7 +24,7 @@ const releaseVersion = "v0.0.1-rc.1"
 // TestPublishedReleaseCanBeInstalled builds a release, pushes it to a registry on loopback, and installs it twice: with
 // the CLI from a release archive, and with the CLI from `go install`. The latter is built from the last commit, without
 // uncommitted changes.
-func TestPublishedReleaseInstalls(t *testing.T) {
+func TestPublishedReleaseCanBeInstalled(t *testing.T) {
 	r := newImageRegistry(t)
 	r.serve(t)
 	runCommand(t, repoPath(t), nil, "make", "release", "VERSION="+releaseVersion, "REGISTRY="+r.address+"/team")
@@ -36,11 +36,11 @@ func TestPublishedReleaseInstalls(t *testing.T) {
 	checkContains(t, runCommand(t, "", nil, toolPath(t, "crane"), "manifest", image), `"amd64"`, `"arm64"`)
 	checkContains(t, runCommand(t, "", nil, toolPath(t, "helm"), "template", "oci://"+r.address+"/team/charts/kith", "--plain-http", "--version="+releaseVersion[1:]), "image: "+name+"@"+digest)
 	checkContains(t, runCommand(t, dir, nil, "cat", "kith.yaml"), "image: "+image)
-	checkArtifacts(t, dir)
+	checkReleaseArtifacts(t, dir)
 
 	unpacked := t.TempDir()
 	runCommand(t, unpacked, nil, "tar", "-xf", filepath.Join(dir, "kith-"+releaseVersion+"-linux-"+runtime.GOARCH+".tar.gz"))
-	installed, commit := goInstall(t)
+	installed, commit := goInstallCLI(t)
 	for _, by := range []struct{ name, cli, version, flags string }{
 		{"archive", filepath.Join(unpacked, "kith"), releaseVersion, ""},
 		{"go-install", installed, commit, "--image=" + image},
@@ -63,7 +63,7 @@ func TestPublishedReleaseInstalls(t *testing.T) {
 	}
 }
 
-func checkArtifacts(t *testing.T, dir string) {
+func checkReleaseArtifacts(t *testing.T, dir string) {
 	t.Helper()
 	verified := runCommand(t, dir, nil, "sha256sum", "--check", "checksums.txt")
 	entries, err := os.ReadDir(dir)
@@ -98,7 +98,7 @@ func checkArtifacts(t *testing.T, dir string) {
 }
 
 // goInstallCLI runs `go install` for the CLI at the last commit, with the module's Git URL redirected to a local clone.
-func goInstall(t *testing.T) (cli, commit string) {
+func goInstallCLI(t *testing.T) (cli, commit string) {
 	t.Helper()
 	const module = "github.com/kithnet/kith"
 	dir := t.TempDir()
