@@ -28,8 +28,8 @@ import (
 const (
 	hostNode, guestNode = "dist-n1", "dist-n2"
 
-	// emulatedCPUPatch keeps the kubelet from starving or killing the agent in the guest. Kith's configuration stays
-	// the default.
+	// emulatedCPUPatch adapts the agent's DaemonSet to the slow emulated CPU: it removes the liveness probe, so that
+	// the kubelet does not kill the agent, and raises the CPU request. Kith's own configuration stays the default.
 	emulatedCPUPatch = `{"spec": {"template": {"spec": {"containers": [{"name": "agent", "livenessProbe": null, "resources": {"requests": {"cpu": "500m"}}}]}}}}`
 
 	serverPolicy = `
@@ -42,7 +42,7 @@ spec:
 `
 )
 
-// TestDistributionKernelEncryptsAndEnforces runs the server pod in the guest, so that the guest's kernel decrypts the
+// TestEncryptionAndPolicyWorkOnDebianKernel runs the server pod in the QEMU guest, so that Debian's kernel decrypts the
 // traffic and enforces the policy.
 func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 	l := startTestCluster(t)
@@ -67,8 +67,8 @@ func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 
 	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "none")))
 	l.await("the policy cuts the open connections", l.checkClientStalled)
-	// The guest responds to a status request in between, which shows that the policy stopped the echoes, not a slow
-	// guest.
+	// Read the echo count before and after a status request to the guest. A response shows that the guest is running,
+	// so that an unchanged count is due to the policy and not to a slow guest.
 	cut, err := l.readFlowState("client")
 	l.Must(err)
 	before := l.awaitGuestStatus("the agent reports", func(r fixture.AgentStatus) bool { return r.Ready })
@@ -130,10 +130,12 @@ func startTestCluster(t *testing.T) testCluster {
 	return l
 }
 
-// raiseEmulatorPriority gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large
-// part of a core, so a guest with a smaller share makes little progress, and uses more CPU time in total.
+// raiseEmulatorPriority gives the QEMU process about three times the CPU weight of an ordinary node. Even when idle,
+// the guest's kubelet and container runtime need a large part of a core. With a smaller share the guest makes little
+// progress, and ends up using more CPU time in total.
 func (c testCluster) raiseEmulatorPriority(pid int) {
-	// With autogroups, the nice value of a process counts only within its session.
+	// With scheduler autogroups, a nice value counts only within the process's session, so raise the priority of the
+	// session's autogroup too.
 	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0o644)
 	if errors.Is(err, os.ErrNotExist) {
 		err = nil
@@ -177,12 +179,12 @@ func (c testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) b
 
 func (c testCluster) awaitEchoes(connections int) {
 	c.T.Helper()
-	before, _ := c.readFlowState("client") // zero until the pod prints its first line
+	before, _ := c.readFlowState("client") // ignore the error: the state is zero until the pod prints its first line
 	c.awaitFlows("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
-// checkClientStalled returns nil if the client's counters, printed once per second, did not change over its last five
-// lines.
+// checkClientStalled returns nil if the client's counters did not change over its last five log lines. The client
+// prints one line per second.
 func (c testCluster) checkClientStalled() error {
 	lines := strings.Fields(c.MustKubectl("logs", "--tail=5", "client"))
 	if len(lines) != 5 || lines[0] != lines[4] {
