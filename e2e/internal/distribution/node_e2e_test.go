@@ -44,7 +44,7 @@ spec:
 
 // TestEncryptionAndPolicyWorkOnDebianKernel runs the server pod in the QEMU guest, so that Debian's kernel decrypts the
 // traffic and enforces the policy.
-func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
+func TestEncryptionAndPolicyWorkOnDebianKernel(t *testing.T) {
 	l := startTestCluster(t)
 	l.Must(l.Apply(t.Context(), fmt.Sprintf(serverPolicy, "client")))
 	var targets []string
@@ -59,7 +59,7 @@ func TestDistributionKernelEncryptsAndEnforces(t *testing.T) {
 	clientIPs := l.runFlowsPod("client", hostNode, append([]string{"hold", "1"}, targets...)...)
 	l.runFlowsPod("denied", hostNode, append([]string{"probe"}, targets...)...)
 	l.awaitEchoes(len(targets))
-	l.awaitFlows("denied", "the denied pod has tried", func(s fixture.FlowState) bool { return s.Attempts >= 20 })
+	l.awaitFlowState("denied", "the denied pod has tried", func(s fixture.FlowState) bool { return s.Attempts >= 20 })
 	if s, err := l.readFlowState("denied"); err != nil || s.Reached > 0 {
 		t.Errorf("the denied pod connected: %+v (%v)", s, err)
 	}
@@ -167,7 +167,7 @@ func (c testCluster) readFlowState(pod string) (s fixture.FlowState, err error) 
 	return s, err
 }
 
-func (c testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) bool) {
+func (c testCluster) awaitFlowState(pod, what string, done func(fixture.FlowState) bool) {
 	c.T.Helper()
 	c.await(what, func() error {
 		if s, err := c.readFlowState(pod); err != nil || !done(s) {
@@ -180,7 +180,7 @@ func (c testCluster) awaitFlows(pod, what string, done func(fixture.FlowState) b
 func (c testCluster) awaitEchoes(connections int) {
 	c.T.Helper()
 	before, _ := c.readFlowState("client") // ignore the error: the state is zero until the pod prints its first line
-	c.awaitFlows("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
+	c.awaitFlowState("client", "traffic flows", func(s fixture.FlowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
 // checkClientStalled returns nil if the client's counters did not change over its last five log lines. The client
