@@ -14,20 +14,23 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// action is one kind of change or fault.
+// action is one kind of fault or routine change that the test can apply to a node.
 type action struct {
 	name  string
 	class actionClass
 	// runsOnKinds restricts the action to these kinds of nodes. Zero means all.
 	runsOnKinds nodeKind
-	// usesResources lists the resources that no other action of the round may use on the same node.
+	// usesResources lists the parts of the node that the action needs exclusively. Two actions in one round may run on
+	// the same node only if they share no resource.
 	usesResources nodeResource
-	// disruptsFlow selects the allowed flows that may fail until the repair. Nil means none.
+	// disruptsFlow reports whether the action, applied to the given node, may interrupt an allowed flow until the
+	// repair. Nil means that the action may interrupt no flow.
 	disruptsFlow func(*node, *flow) bool
-	// stallsAgent is set if the node's agent cannot react to other faults and repairs while this action is in effect.
+	// stallsAgent, if nonzero, is the reason why the node's agent cannot react to other faults and repairs while this
+	// action is in effect.
 	stallsAgent stallCause
-	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to
-	// undo.
+	// inject applies the action, confirms that it took effect, and returns a function that undoes it. That function is
+	// nil if there is nothing to undo.
 	inject func(*runningFault) (repair func() error, err error)
 }
 
@@ -36,9 +39,10 @@ func (a *action) runsOn(kind nodeKind) bool { return a.runsOnKinds == 0 || a.run
 type actionClass int
 
 const (
-	routineOperation actionClass = iota // an ordinary operation, which gives kith status no reason to fail
-	instantFault                        // repaired at once
-	lastingFault                        // repaired after a few seconds, or after more than statusLimit
+	routineOperation actionClass = iota // a normal change, such as a new policy, which must not make kith status fail
+	instantFault                        // a fault whose repair starts immediately, such as a killed process
+	// a fault that is repaired after a few seconds or, once in a long round, after more than statusLimit
+	lastingFault
 )
 
 type nodeResource int
@@ -56,7 +60,9 @@ type stallCause int
 
 const (
 	agentDown stallCause = iota + 1
-	apiLost              // on the control plane node, this affects all nodes and the CLI
+	// the agent cannot reach the API server; if the target is the control plane node, neither can other nodes and the
+	// CLI
+	apiLost
 )
 
 const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
@@ -85,8 +91,8 @@ func allActions() []*action {
 		{name: "route-via-pod", class: lastingFault, usesResources: resourceAgent | resourcePods | resourceRoutes, inject: routeViaPod},
 		{name: "route-over-pod", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
 			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
-		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever
-		// enters it.
+		// These are the routing rules that wg-quick adds for a full-tunnel VPN. The simulated VPN routes to the
+		// underlay, so the capture sees any pod packet that the rules divert.
 		{name: "wg-quick-rules", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
 			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
 			"ip route get 198.51.100.1 | grep 'table 51820'",
@@ -95,7 +101,8 @@ func allActions() []*action {
 			"type filter hook forward priority 0; policy drop;")},
 		{name: "firewall-wireguard", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: meshTraffic, inject: nftChainAction(
 			"type filter hook input priority 0; udp dport 51820-51821 drop;")},
-		// Docker sets this policy, and the agent adds its own exceptions.
+		// Docker sets the FORWARD policy to DROP. The agent must add iptables rules that exempt pod traffic, so no flow
+		// may fail.
 		{name: "iptables-forward", class: lastingFault, usesResources: resourceFirewall | resourceAgent, inject: shellAction(
 			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
 		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: podTraffic, inject: changeMAC},
@@ -107,7 +114,7 @@ func podTraffic(n *node, f *flow) bool {
 	return f.from.node == n && f.from.role != roleHost || f.to.node == n && f.to.role != roleHost
 }
 
-// meshTraffic selects flows between the node and others, and flows that the node may relay.
+// crossesTunnelOf reports whether f runs between n and another node, or may be relayed by n.
 func meshTraffic(n *node, f *flow) bool {
 	return f.from.node != f.to.node && (f.hasEndpointOn(n) || f.mayBeRelayedBy(n))
 }
@@ -116,8 +123,8 @@ func forwardedTraffic(n *node, f *flow) bool { return podTraffic(n, f) || f.mayB
 
 func allTraffic(n *node, f *flow) bool { return f.hasEndpointOn(n) || f.mayBeRelayedBy(n) }
 
-// shellAction builds an action from three scripts that run on the node. They can use $GATEWAY, and $POD and
-// $REMOTE_POD, which are the IPs of the trusted pods on this node and the next.
+// shellAction builds an action from three scripts that run on the target node. The scripts can use $GATEWAY (the node's
+// default gateway), $POD (the IP of the node's trusted pod) and $REMOTE_POD (the IP of the next node's trusted pod).
 func shellAction(inject, confirm, repair string) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trustedPod), f.traffic.address(f.target.next.trustedPod))
@@ -135,7 +142,7 @@ func nftChainAction(body string) func(*runningFault) (func() error, error) {
 	}
 }
 
-// inOrder calls functions until one fails.
+// runUntilError calls the steps in order, and returns the first error.
 func inOrder(steps ...func() error) error {
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -145,7 +152,7 @@ func inOrder(steps ...func() error) error {
 	return nil
 }
 
-// awaitInterruption confirms that the node's trusted pod no longer reaches the next node's.
+// awaitInterruption waits until the target node's trusted pod gets no more replies from the next node's trusted pod.
 func (f *runningFault) awaitInterruption() error {
 	probe := f.traffic.findUDPFlow(f.target.trustedPod, f.target.next.trustedPod, trustedPort)
 	return f.await("the traffic stops", func() error {
@@ -156,7 +163,9 @@ func (f *runningFault) awaitInterruption() error {
 	})
 }
 
-// openPort allows a denied port from the node's untrusted pod to the next node's trusted pod, and then denies it again.
+// temporarilyAllowPort calls allow, and waits until a normally denied port is reachable from the target node's
+// untrusted pod to the next node's trusted pod. It returns deny as the repair, and registers a check that the port is
+// denied again afterward.
 func (f *runningFault) openPort(port uint16, allow, deny func() error) (func() error, error) {
 	probe := f.traffic.findUDPFlow(f.target.untrustedPod, f.target.next.trustedPod, port)
 	f.traffic.suspendDenial(probe)
@@ -172,10 +181,10 @@ func (f *runningFault) openPort(port uint16, allow, deny func() error) (func() e
 	})
 }
 
-// awaitDenial waits until a flow stops while an allowed one between the same pods continues. Any later arrival is a
-// violation.
+// awaitDenial waits until probe's packets stop arriving while an allowed control flow between the same pods continues.
+// From then on, any packet of probe that arrives counts as a violation.
 func (f *runningFault) awaitDenial(probe *flow) error {
-	const evidence = 4 // packets of the allowed flow
+	const evidence = 4 // number of control packets that must arrive without a probe packet in between
 	control := f.traffic.findUDPFlow(probe.from, probe.to, publicPort)
 	arrived, controlArrived := -1, 0
 	return f.await("the port closes", func() error {
@@ -200,8 +209,8 @@ func addClusterPolicy(f *runningFault) (func() error, error) {
 		f.kubectl("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
 }
 
-// labelPod opens a port by labeling the untrusted pod. This also changes the identity of a pod that the Admin tier
-// denies.
+// labelPod allows a port by labeling the untrusted pod. The label also changes the pod's identity (Kith's ID for a set
+// of labels), which must not let the pod past the Admin-tier rule that denies it.
 func labelPod(f *runningFault) (func() error, error) {
 	pod := f.target.untrustedPod.pod.name
 	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
@@ -212,7 +221,8 @@ func labelNamespace(f *runningFault) (func() error, error) {
 	return f.openPort(namespaceLabelPort, f.kubectl("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectl("label", "namespace", "default", key+"-"))
 }
 
-// replacePod builds an action that moves the traffic to a new pod as soon as it has a network, and deletes the old pod.
+// replacePod builds an action that creates a new pod, moves the test traffic to it as soon as it has a network, and
+// deletes the old pod.
 func replacePod(r endpointRole) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		e := f.target.endpoint(r)
@@ -260,11 +270,12 @@ func rotateGossipKey(f *runningFault) (func() error, error) {
 			return true
 		})
 	})
-	// The command resumes an interrupted rotation.
+	// Retrying is safe, because the command resumes an interrupted rotation.
 	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.runKith("gossip", "rotate"); return err })
 }
 
-// killAction builds an action that kills a program. It counts as repaired once the kubelet has restarted the program.
+// killAction builds an action that kills a program. The fault counts as repaired once the kubelet has restarted the
+// program.
 func killAction(program string) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		killed, err := f.signal(f.target, program, unix.SIGKILL)
@@ -281,8 +292,8 @@ func freezeAgent(f *runningFault) (func() error, error) {
 	return repair, f.await("the agent stops", func() error { return requireStopped(stopped[0]) })
 }
 
-// reboot power-cycles the node. It counts as repaired once the agent runs, because until then the node depends only on
-// its kubelet and the API server.
+// reboot power-cycles the node. The fault counts as repaired once the agent's process runs, because the time until then
+// depends on the kubelet and the API server, not on Kith.
 func reboot(f *runningFault) (func() error, error) {
 	n := f.target
 	f.updateRecord(func(r *faultRecord) { r.rebooted = true })
@@ -291,16 +302,17 @@ func reboot(f *runningFault) (func() error, error) {
 		f.updateRecord(func(r *faultRecord) { r.agentReadyAt = time.Now() })
 		return errors.Join(err, f.attachPod(n.trustedPod), f.attachPod(n.untrustedPod))
 	})
-	// An API server that is still starting would not survive an outage in the next round.
+	// Wait for the API server to be ready, because one that is still starting would not survive an outage in the next
+	// round.
 	f.afterRepair(f.kubectl("get", "--raw", "/readyz"))
 	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
 }
 
-// flushNAT deletes the NAT mappings of the node's site. Only conntrack's exit code confirms the effect, because traffic
-// recreates the entries immediately.
+// flushNAT deletes the NAT mappings of the node's site. It cannot confirm the effect beyond conntrack's exit code,
+// because traffic recreates the entries immediately.
 func flushNAT(f *runningFault) (func() error, error) { return nil, f.cluster.FlushNAT(f.target.name) }
 
-// disconnectUplink disconnects a node, or the router of its site, while all links keep their carrier.
+// disconnectUplink drops all traffic of a node, or of its site's router, without taking any link down.
 func disconnectUplink(f *runningFault) (func() error, error) {
 	return func() error { return f.cluster.Heal(f.target.name) }, inOrder(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
 }
@@ -316,8 +328,8 @@ func blockAPIServer(f *runningFault) (func() error, error) {
 	return repair, nil
 }
 
-// routeViaPod routes a network to a pod, as for a VPN gateway, and restarts the agent, which inspects the routes at
-// startup.
+// routeViaPod adds a route with a pod as the next hop, as for a VPN gateway pod. It then restarts the agent, because
+// the agent inspects the node's routes at startup.
 func routeViaPod(f *runningFault) (func() error, error) {
 	repair, err := shellAction("ip route add 203.0.113.0/24 via $POD", "ip route get 203.0.113.1 | grep $POD", "ip route del 203.0.113.0/24")(f)
 	if err != nil {
@@ -350,7 +362,7 @@ func fillDisk(f *runningFault) (func() error, error) {
 	if err := fill(); err != nil {
 		return nil, err
 	}
-	// Like a runaway log, the filler takes any space that becomes free.
+	// Keep refilling the disk, as a runaway log would, so that freed space does not end the fault.
 	stopFilling := f.repeatInBackground(fill)
 	repair := func() error { return errors.Join(stopFilling(), f.cluster.FreeStateDisk(f.target.name)) }
 	f.afterRepair(func() error {
@@ -360,7 +372,8 @@ func fillDisk(f *runningFault) (func() error, error) {
 		}
 		return errors.Join(err, f.deletePod(p)())
 	})
-	// The agent appends to a file, so pods still start until its last block is full. Only a long fault waits for that.
+	// The agent appends to a file, so pods still start until that file's last block is full. A long fault therefore
+	// starts pods until one fails. A short fault starts only one.
 	const maxPods = 12
 	for range maxPods {
 		p, err := f.createPod(f.target, roleIdle)

@@ -28,14 +28,17 @@ import (
 )
 
 const (
-	// waitTimeout limits waits that no invariant covers, such as those for the kubelet. It allows for a busy machine.
+	// waitTimeout limits waits whose duration no invariant bounds, such as waits for the kubelet. It is long enough for
+	// a busy machine.
 	waitTimeout  = 4 * time.Minute
 	pollInterval = 250 * time.Millisecond
-	// cliInterval is the delay between runs of the CLI, which starts a process on every node.
+	// cliInterval is the delay between runs of the CLI. Each run is expensive, because it starts a process on every
+	// node.
 	cliInterval = 2 * time.Second
 )
 
-// nodeKind is a node's position in the topology. In a topology with NAT, the nodes that are not behind NAT are hubs.
+// nodeKind is a node's role in the topology. In a topology with NAT, the nodes that are not behind NAT are hubs, which
+// relay traffic for the others.
 type nodeKind int
 
 const (
@@ -86,11 +89,11 @@ type testCluster struct {
 	nodes     []*node
 	traffic   *trafficGenerator
 	sandboxes *sandboxLog
-	// gossipKey is the fingerprint of the current key.
+	// gossipKey is the fingerprint of the current gossip encryption key.
 	gossipKey string
 
 	podCount atomic.Int32
-	// rebootMu is held for writing while Cluster.Restart replaces a node's process.
+	// rebootMu is write-locked while Cluster.Restart replaces a node's process, and read-locked by whileNoReboot.
 	rebootMu sync.RWMutex
 }
 
@@ -113,7 +116,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
 		Stack: cluster.IPv4, SmallStateDisks: true}
 	l.cluster = fixture.StartCluster(t, b.builder, b.set, spec).Cluster
-	t.Cleanup(func() { // runs before the cluster is stopped
+	t.Cleanup(func() { // registered after the cluster's cleanup, so it runs before the cluster is stopped
 		for _, n := range l.nodes {
 			l.detachAll(n)
 		}
@@ -152,7 +155,7 @@ func (c *testCluster) startEndpoints() (err error) {
 		if err := errors.Join(c.prepareHost(n), c.attachPod(n.trustedPod), c.attachPod(n.untrustedPod)); err != nil {
 			return err
 		}
-		// This also proves that the runtime's log has the expected format.
+		// This also verifies that sandboxResultPattern matches this containerd's log format.
 		if err := c.await("containerd logs the start", func() error { return c.sandboxes.requireAttempt(n.trustedPod.pod.name) }); err != nil {
 			return err
 		}
@@ -160,8 +163,8 @@ func (c *testCluster) startEndpoints() (err error) {
 	return nil
 }
 
-// startTraffic starts the flows and applies the policies. Every denied flow must first arrive without policies, which
-// proves that its probes can fail the test.
+// startTraffic starts the flows and applies the policies. Before the policies are applied, every flow that they will
+// deny must arrive, which shows that the test would notice a leak on that flow.
 func (c *testCluster) startTraffic() error {
 	go c.traffic.run(c.ctx)
 	err := inOrder(func() error {
@@ -189,7 +192,8 @@ func (c *testCluster) startTraffic() error {
 	})
 }
 
-// awaitPolicies waits until no denied flow has arrived for a while, and from then on records each arrival.
+// awaitDeniedFlowsStop waits until no packet of a denied flow has arrived for minOutage. From then on, each such packet
+// is recorded as a violation.
 func (c *testCluster) awaitPolicies() error {
 	previous := -1
 	return c.awaitEvery(minOutage, "the denied flows stop", func() error {
@@ -224,7 +228,7 @@ func (c *testCluster) awaitEvery(interval time.Duration, what string, check func
 	return nil
 }
 
-// repeatInBackground calls a function until it fails or stop is called. stop returns its error.
+// repeatInBackground calls do repeatedly until do fails or stop is called. stop returns do's last error.
 func (c *testCluster) repeatInBackground(do func() error) (stop func() error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	result := make(chan error, 1)
@@ -238,7 +242,8 @@ func (c *testCluster) repeatInBackground(do func() error) (stop func() error) {
 	return func() error { cancel(); return <-result }
 }
 
-// untilAccepted repeats an idempotent API request, because another action may have made the API server unreachable.
+// retryAPIRequest repeats an idempotent API request until it succeeds, because another action may have made the API
+// server unreachable.
 func (c *testCluster) untilAccepted(request func(context.Context) error) error {
 	return c.awaitEvery(time.Second, "the API server accepts a request", func() error {
 		ctx, cancel := context.WithTimeout(c.ctx, 15*time.Second)
@@ -285,8 +290,8 @@ func (c *testCluster) awaitDeletions() error {
 	})
 }
 
-// awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the
-// pod.
+// awaitSandbox waits until a pod's sandbox runs, and returns the path of its network namespace. It looks for the pause
+// process, which starts after CNI ADD and has the pod's UID in its cgroup path.
 func (c *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error) {
 	err = c.await("pod "+p.name+" starts", func() error {
 		pids, err := c.processes(n, "pause")
@@ -301,6 +306,8 @@ func (c *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error)
 	return namespace, err
 }
 
+// attachPodSockets waits for an endpoint's pod to start, and opens the endpoint's test sockets in the pod's network
+// namespace.
 func (c *testCluster) attachPod(e *endpoint) error {
 	namespace, err := c.awaitSandbox(e.node, e.pod)
 	if err != nil {
@@ -318,7 +325,8 @@ func (c *testCluster) attachPod(e *endpoint) error {
 	return fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", e.pod.name, addresses)
 }
 
-// prepareHost sets up a node after it has booted. Every second node uses strict reverse path filtering.
+// prepareHost opens the host network test sockets on a node that has just booted, and enables strict reverse path
+// filtering on every second node.
 func (c *testCluster) prepareHost(n *node) error {
 	return errors.Join(c.traffic.attach(n.hostNetwork, n.netnsPath(), n.ip), nsenter.Path(n.netnsPath(), func() error {
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
@@ -349,7 +357,7 @@ func (c *testCluster) powerCycle(n *node) error {
 	return c.prepareHost(n)
 }
 
-// betweenReboots runs a function while no node is rebooting. Use it for anything that looks up a node's process.
+// whileNoReboot runs do while no node is rebooting. Use it for anything that looks up a node's process.
 func (c *testCluster) betweenReboots(do func() error) error {
 	c.rebootMu.RLock()
 	defer c.rebootMu.RUnlock()
@@ -365,7 +373,7 @@ func (c *testCluster) runOnNode(n *node, script string) error {
 	})
 }
 
-// runInPod runs a script with this machine's programs in a pod's network namespace.
+// runInPod runs a script in a pod's network namespace, using the test machine's file system and programs.
 func (c *testCluster) runInPod(e *endpoint, script string) (string, error) {
 	s := c.traffic.socketsOf(e)
 	if s == nil {
@@ -402,7 +410,7 @@ func (c *testCluster) signal(n *node, program string, signal unix.Signal) (pids 
 	return pids, err
 }
 
-// awaitProcess waits until a program runs on the node, and none of its old processes does.
+// awaitProcess waits until a program runs on the node with none of the PIDs in old.
 func (c *testCluster) awaitProcess(n *node, program string, old []int) error {
 	return c.await(program+" runs", func() error {
 		pids, err := c.processes(n, program)

@@ -22,8 +22,9 @@ type topology struct {
 	nodes []nodeKind
 }
 
-// topologies returns the cluster layouts, which both use encryptNodes. The second has two hubs, a site behind
-// port-preserving NAT and one behind symmetric NAT.
+// topologies returns the two cluster layouts to test, both with encryptNodes on. The first is a flat network. The
+// second has two public nodes that act as relay hubs, a node behind port-preserving NAT, and a node behind symmetric
+// NAT.
 func topologies() []topology {
 	return []topology{
 		{cluster.Flat, []nodeKind{controlPlane, publicNode, publicNode}},
@@ -41,7 +42,7 @@ type runOptions struct {
 	seeds       []int
 	actionCount int
 	onlyActions string // comma-separated action names; empty for all
-	rounds      []int  // empty for all
+	rounds      []int  // numbers of the rounds to run; empty for all
 	soak        bool
 }
 
@@ -136,8 +137,8 @@ func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 	}
 }
 
-// runSeed runs the rounds of one seed. It continues after a violation as long as the cluster recovers, and reports
-// whether it did.
+// runSeed runs the rounds of one seed, and reports whether the cluster is still usable. It continues after a violation
+// as long as the cluster recovers.
 func (c *testCluster) runSeed(t *testing.T, o runOptions, topology topology, seed int, p faultPlan) (usable bool) {
 	t.Logf("plan of seed %d:\n%s", seed, p)
 	for i, steps := range p {
@@ -145,7 +146,8 @@ func (c *testCluster) runSeed(t *testing.T, o runOptions, topology topology, see
 		if len(o.rounds) > 0 && !slices.Contains(o.rounds, number) {
 			continue
 		}
-		// An error that appears only after a while fails a later round. The last round has no successor, so it waits.
+		// A delayed error is normally caught by a later round. The last round of a soak run has no successor, so it
+		// keeps watching for a while instead.
 		var minQuiet time.Duration
 		if o.soak && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
 			minQuiet = healthyLimit

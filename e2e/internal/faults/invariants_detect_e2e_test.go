@@ -26,7 +26,7 @@ func TestInvariantsDetectViolations(t *testing.T) {
 	const none, delivered, readable, late, unreported, stale = -1, 0, 1, 2, 3, 4
 	for name, c := range map[string]struct {
 		roundHistory
-		want int // index in allInvariants
+		want int // index in allInvariants of the one invariant that must be violated, or none
 	}{
 		"denied packet":                 {roundHistory{deniedDeliveries: []probe{{flow: podFlow}}}, delivered},
 		"node traffic in the window":    {roundHistory{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(11)}}}, none},

@@ -9,18 +9,18 @@ import (
 )
 
 const (
-	// recoveryLimit is how long allowed traffic may fail after a repair.
+	// recoveryLimit is how long allowed traffic may keep failing after a fault is repaired.
 	recoveryLimit = 30 * time.Second
-	// statusLimit is how long traffic or pod starts may fail before kith status must report it.
+	// statusLimit is how long traffic or pod starts may fail before kith status must report a problem.
 	statusLimit = 30 * time.Second
-	// healthyLimit is how long kith status may fail after a repair.
+	// healthyLimit is how long kith status may keep reporting a problem after the last fault is repaired.
 	healthyLimit = time.Minute
 )
 
 type invariant struct {
 	name string
-	// check returns the violations. It is also called during a round, and must then report only what is already
-	// certain.
+	// check returns the violations in a history. It is also called while a round is still running, so it must report
+	// only violations that later events cannot undo.
 	check func(*roundHistory) []string
 }
 
@@ -34,7 +34,8 @@ func allInvariants() []invariant {
 	}
 }
 
-// roundHistory is what happened in one round. Events that are still ongoing end at the history's end time.
+// roundHistory is what happened in one round. An event that is still ongoing is recorded as ending at the history's end
+// time.
 type roundHistory struct {
 	interval
 	faults           []faultRecord // ordered by start time
@@ -69,11 +70,12 @@ type faultRecord struct {
 	agentReadyAt time.Time
 }
 
-// outage is the time between two replies of an allowed flow.
+// outage is a gap of at least minOutage between two replies on an allowed flow.
 type outage struct {
 	flow *flow
 	interval
-	// probedSince is later than the last reply if an endpoint did not exist for a while.
+	// probedSince is when the test began sending unanswered probes. That is the time of the last reply, or later if an
+	// endpoint did not exist for a while.
 	probedSince time.Time
 }
 
@@ -97,8 +99,8 @@ func readableMarkers(h *roundHistory) []string {
 	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
 }
 
-// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent was not ready yet, or the
-// reply to it.
+// inRebootWindow reports whether a packet is host traffic that a rebooted node sent before its agent was ready, or a
+// reply to such traffic. Those packets are allowed to be unencrypted.
 func (h *roundHistory) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
 		fromNode := p.flow.from == f.target.hostNetwork || p.reply && p.flow.to == f.target.hostNetwork
@@ -132,12 +134,14 @@ func lateRecoveries(h *roundHistory) (violations []string) {
 	return violations
 }
 
-// recoveryTime returns how long an outage continued after the repair of the faults that explain it.
+// recoveryTime returns how long an outage continued after the repair of the last fault that could have caused or
+// prolonged it.
 func (h *roundHistory) recoveryTime(o outage) time.Duration {
 	disrupts := func(f faultRecord) bool { return f.disruptsFlow != nil && f.disruptsFlow(f.target, o.flow) }
 	disrupted, repaired := slices.ContainsFunc(h.faults, disrupts), o.from
 	for _, f := range h.faults {
-		// A stalled agent must not break a flow, but it cannot restore one that another fault broke.
+		// A stalled agent is no excuse for a broken flow by itself. But it cannot restore a flow that another fault
+		// broke, so it may prolong that outage.
 		involved := allTraffic(f.target, o.flow) || f.cutsOffAPIServer()
 		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved
 		if explains && f.from.Before(o.to) && f.from.Sub(repaired) <= recoveryLimit {
@@ -154,7 +158,8 @@ func (f faultRecord) cutsOffAPIServer() bool {
 // failures returns the intervals during which allowed traffic was sent and failed, or a pod failed to start.
 func (h *roundHistory) failures() (all []failureSpan) {
 	for _, o := range h.outages {
-		// The last probes before the first reply may have been sent after the path was restored.
+		// End the failure tcpTimeout early: the last probes before the first reply may have been sent after the path
+		// was restored.
 		all = append(all, failureSpan{o.flow.String(), interval{o.probedSince, o.to.Add(-tcpTimeout)}})
 	}
 	for _, s := range h.failedStarts {
@@ -168,7 +173,8 @@ type failureSpan struct {
 	interval
 }
 
-// overdueFailure returns a failure that was statusLimit old when kith status started, and continued until it exited.
+// overdueFailure returns a failure that the given run of kith status had to report: one that began at least statusLimit
+// before the run started, and lasted until the run ended.
 func (h *roundHistory) overdueFailure(run statusRun) (failureSpan, bool) {
 	for _, f := range h.failures() {
 		if run.from.Sub(f.from) >= statusLimit && f.to.After(run.to) {
@@ -180,7 +186,8 @@ func (h *roundHistory) overdueFailure(run statusRun) (failureSpan, bool) {
 
 func unreportedFailures(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
-		// Exit code 2 means that the CLI could not list the agents.
+		// Exit code 2 means that the CLI could not list the agents, which is acceptable while the API server is
+		// unreachable.
 		withoutAPI := slices.ContainsFunc(h.faults, func(f faultRecord) bool { return f.cutsOffAPIServer() && f.overlaps(run.interval) })
 		if f, found := h.overdueFailure(run); found && run.exitCode != 1 && (run.exitCode != 2 || !withoutAPI) {
 			violations = append(violations, fmt.Sprintf("got exit code %d at %s, want 1: %s failed from %s", run.exitCode, formatLogTime(run.from), f.subject, f.interval))
@@ -189,8 +196,8 @@ func unreportedFailures(h *roundHistory) (violations []string) {
 	return violations
 }
 
-// lastRepair returns when the last fault was repaired. It ignores routine operations, which are no reason for kith
-// status to fail.
+// lastRepair returns when the last fault was repaired. It ignores routine operations, because they must not make kith
+// status fail.
 func (h *roundHistory) lastRepair() time.Time {
 	last := h.from
 	for _, f := range h.faults {

@@ -7,14 +7,16 @@ import (
 	"strings"
 )
 
-// Every pod and node listens on all of these ports. The comments describe access to trusted pods.
+// Every pod and node listens on all of these ports. Unless stated otherwise, a comment says who may connect to a
+// trusted pod on that port.
 const (
 	trustedPort     = 9000 + iota // allowed from trusted pods
 	publicPort                    // allowed from all pods
-	adminDeniedPort               // allowed from all pods, but the Admin tier denies untrusted ones
-	nodePort                      // the only port on which trusted pods may reach other destinations
+	adminDeniedPort               // the NetworkPolicy allows all pods, but an Admin-tier policy denies untrusted pods
+	// egress: the only port on which a trusted pod may reach anything but another trusted pod
+	nodePort
 
-	// Each of these is denied, except while one action allows it.
+	// Each of the next four ports is denied, except while the action of the same name allows it.
 	networkPolicyPort
 	clusterPolicyPort
 	podLabelPort
@@ -109,9 +111,12 @@ func addFlows(t *trafficGenerator, nodes []*node) {
 	for _, a := range nodes {
 		for _, b := range nodes {
 			t.addFlow(allowed, udp, a.untrustedPod, b.trustedPod, publicPort)
-			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, trustedPort)     // by ingress isolation
-			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, adminDeniedPort) // by identity
-			t.addFlow(denied, udp, a.trustedPod, b.untrustedPod, trustedPort)     // by egress isolation
+			// denied by the trusted pod's ingress rules
+			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, trustedPort)
+			// denied by the Admin-tier policy, which matches the client's labels
+			t.addFlow(denied, udp, a.untrustedPod, b.trustedPod, adminDeniedPort)
+			// denied by the trusted pod's egress rules
+			t.addFlow(denied, udp, a.trustedPod, b.untrustedPod, trustedPort)
 			if a != b {
 				t.addFlow(allowed, udp, a.trustedPod, b.trustedPod, trustedPort)
 				t.addFlow(allowed, udp, a.hostNetwork, b.hostNetwork, nodePort)

@@ -11,23 +11,24 @@ import (
 	"time"
 )
 
-// Long and short rounds alternate. A long round has one fault that outlasts statusLimit. Its other actions are over by
-// then, so that they cannot be the reason why kith status fails.
+// Long and short rounds alternate. A long round has one fault that outlasts statusLimit. The round's other actions end
+// earlier, so that a failure of kith status at that point can only be due to the long fault.
 const (
 	longRoundActions, shortRoundActions = 10, 5
 	longRoundSpread, shortRoundSpread   = 12 * time.Second, 5 * time.Second
 
 	minShortHold, maxShortHold = 1 * time.Second, 8 * time.Second
-	// The kubelet retries a sandbox every 10 to 15 s, so a long fault must last 45 s for failures to span statusLimit.
+	// The kubelet retries a failed sandbox every 10 to 15 s, so a fault must last 45 s for the first and the last
+	// failure to be statusLimit (30 s) apart.
 	minLongHold, maxLongHold = 46 * time.Second, 50 * time.Second
 )
 
 // planStep is an action scheduled at a time and on a node.
 type planStep struct {
 	*action
-	node       int           // index in the cluster
-	startAfter time.Duration // since the start of the round
-	holdFor    time.Duration // between the confirmed effect and the repair
+	node       int           // index of the target node in the cluster
+	startAfter time.Duration // delay from the start of the round
+	holdFor    time.Duration // delay from the action's confirmed effect to its repair
 }
 
 func (s planStep) String() string {
@@ -50,14 +51,16 @@ func (p faultPlan) String() string {
 	return b.String()
 }
 
-// planner deals actions from a shuffled deck, so that a seed uses all of them about equally often.
+// planner draws actions from a shuffled list without replacement, so that one seed uses all actions about equally
+// often.
 type planner struct {
 	random                   *rand.Rand
 	actions, shuffledActions []*action
 	nodes                    []nodeKind
 }
 
-// newPlan returns a plan of count steps. Consecutive seeds cycle through the actions that can be long faults.
+// newPlan returns a plan of count steps, drawn from the actions in table. The long faults are not drawn at random but
+// taken in turn, so that consecutive seeds cover all of them.
 func newPlan(seed, count int, table []*action, nodes []nodeKind) (rounds faultPlan) {
 	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), actions: table, nodes: nodes}
 	lasting := slices.DeleteFunc(slices.Clone(table), func(a *action) bool { return a.class != lastingFault })
@@ -77,7 +80,8 @@ func newPlan(seed, count int, table []*action, nodes []nodeKind) (rounds faultPl
 	return rounds
 }
 
-// fillRound adds steps until the round has the given size, or no action is compatible with it.
+// fillRound adds steps to r until it has the given size, or until every remaining action conflicts with a step of r.
+// Each new step starts at a random time within spread.
 func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRound {
 	for i, refilled := 0, false; len(r) < size; {
 		if i == len(p.shuffledActions) {
@@ -104,7 +108,8 @@ func (p *planner) fillRound(r planRound, size int, spread time.Duration) planRou
 	return r
 }
 
-// pickNode picks a node on which no step of the round uses the action's resources.
+// pickNode picks a random node for action a on which no step of r runs the same action or uses one of its resources. It
+// returns false if there is none.
 func (p *planner) pickNode(a *action, r planRound) (planStep, bool) {
 	for _, node := range p.random.Perm(len(p.nodes)) {
 		conflicts := func(s planStep) bool {

@@ -25,13 +25,15 @@ type runningFault struct {
 	target           *node
 	postRepairChecks []func() error
 
-	// record, done and err are guarded by roundRun.mu. The record's times are zero until the events have occurred.
+	// record, done and err are guarded by roundRun.mu. The start and end times in record are zero until the fault is
+	// injected and repaired.
 	record faultRecord
 	done   bool
 	err    error
 }
 
-// afterRepair adds a check that runs after the repair, and so does not extend the time that the invariants allow.
+// afterRepair registers a check to run after the fault's repair. The check's duration does not count as part of the
+// fault, so it does not extend the time that the invariants allow for recovery.
 func (f *runningFault) afterRepair(check func() error) {
 	f.postRepairChecks = append(f.postRepairChecks, check)
 }
@@ -70,17 +72,17 @@ type roundRun struct {
 	statusRuns []statusRun
 }
 
-// roundResult is the result of a round.
+// roundResult is the recorded history of a round, and the invariant violations found in it.
 type roundResult struct {
 	history    *roundHistory
 	violations []string
-	// err means that an action had no effect, the test could not observe the cluster, or the cluster did not recover.
-	// No round can follow.
+	// err is set if an action had no effect, the test could not observe the cluster, or the cluster did not recover.
+	// The cluster's state is then unknown, so no further round may run.
 	err error
 }
 
-// runRound runs the steps. It returns as soon as all are repaired, traffic flows and kith status succeeds, but not
-// before minQuiet has passed since the last repair.
+// runRound runs the steps concurrently. It returns once all faults are repaired, traffic flows and kith status
+// succeeds, but not before minQuiet has passed since the last repair.
 func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir string) (o roundResult) {
 	r := &roundRun{testCluster: c, logDir: logDir, start: time.Now()}
 	search, err := c.cluster.SearchUnderlay(payloadMarker)
@@ -117,8 +119,8 @@ func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 	return o
 }
 
-// watchUntilRecovered runs kith status whenever an invariant expects a certain result from it, until the cluster has
-// recovered.
+// watchUntilRecovered polls until the cluster has recovered. Meanwhile it runs kith status whenever an invariant
+// requires a particular exit code: during a long failure, and after the last repair.
 func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 	var last statusRun
 	for dumped := false; ; time.Sleep(pollInterval) {
@@ -147,7 +149,7 @@ func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 	}
 }
 
-// mayBeOverdue reports whether a failure is statusLimit old and may still continue.
+// hasLongFailure reports whether an outage or a pod start failure has lasted statusLimit and may still be ongoing.
 func (h *roundHistory) mayBeOverdue() bool {
 	const sandboxRetry = 20 * time.Second
 	return slices.ContainsFunc(h.outages, func(o outage) bool { return o.to.Equal(h.to) && h.to.Sub(o.probedSince) >= statusLimit }) ||
@@ -200,7 +202,8 @@ func (c *testCluster) deniedSent() map[*flow]int {
 
 func controlLine(n *node) string { return "control from " + n.name }
 
-// sendControlMarkers sends the marker from each node to the outside host, which Kith does not encrypt.
+// sendControlMarkers sends payloadMarker from each node to the external host. Kith does not encrypt that traffic, so
+// the underlay capture must see it, which shows that the capture works.
 func (c *testCluster) sendControlMarkers() (err error) {
 	const discardPort = 9
 	for _, n := range c.nodes {
@@ -217,7 +220,8 @@ func (c *testCluster) sendControlMarkers() (err error) {
 }
 
 func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error {
-	controlErr := c.sendControlMarkers() // an outage may have delayed the first ones
+	// send the markers again, in case an outage held up the ones sent at the start of the round
+	controlErr := c.sendControlMarkers()
 	found, err := search.Stop()
 	for _, n := range c.nodes {
 		if found[controlLine(n)] == 0 {
@@ -235,7 +239,8 @@ func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error
 	return errors.Join(controlErr, err)
 }
 
-// dumpNodes saves the network state of all nodes. Errors go into the files, because a node may be down.
+// dumpNodes saves the network state of all nodes to log files. Errors are written to the files instead of returned,
+// because a node may be down.
 func (r *roundRun) dumpNodes(name string) {
 	const script = `date -u; for c in "ip address" "ip rule" "ip route show table all" "ip neighbor" "nft list ruleset" "conntrack -L"; do echo "# $c"; $c 2>&1; done`
 	for _, n := range r.nodes {
@@ -282,7 +287,8 @@ func (h *roundHistory) timeline() string {
 	return strings.Join(lines, "\n")
 }
 
-// summary describes how close a round came to the limits, and whether it exercised kith status.
+// summary returns a line with a round's duration, its slowest recovery, and the number of kith status runs that had to
+// report a failure.
 func (h *roundHistory) summary() string {
 	slowest, overdue := "no outage outlasted its repair", 0
 	var longest time.Duration

@@ -17,13 +17,14 @@ import (
 // sandboxResultPattern matches containerd's log line for the outcome of a sandbox creation, which includes CNI ADD.
 var sandboxResultPattern = regexp.MustCompile(`time="([^"]+)".* msg="RunPodSandbox for .*?[nN]ame:(?:\\")?([a-z0-9-]+).* (failed, error|returns sandbox id)`)
 
-// sandboxLog follows the logs of the nodes' runtimes. Unlike Events, they are complete during an API outage. Unlike the
-// pod's phase, they distinguish a failure from a kubelet that has not tried yet.
+// sandboxLog follows containerd's log on each node to learn which pod sandboxes failed to start. Events would be
+// incomplete during an API outage, and a pod's phase does not distinguish a failure from a kubelet that has not tried
+// yet.
 type sandboxLog struct {
 	mu           sync.Mutex
-	offsets      map[string]int64 // by path
+	offsets      map[string]int64 // bytes read so far, by log file path
 	attempted    map[string]bool
-	failing      map[string]interval // by pod
+	failing      map[string]interval // ongoing sandbox failures, by pod name
 	pastFailures []failedStart
 }
 
@@ -85,7 +86,7 @@ func (s *sandboxLog) isFailing(pod string) bool {
 	return failing
 }
 
-// addToHistory adds the failures since the start of h to h.
+// addToHistory sets h.failedStarts to the sandbox failures that lasted into h's time span.
 func (s *sandboxLog) addToHistory(h *roundHistory) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

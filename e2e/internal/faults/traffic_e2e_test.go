@@ -19,12 +19,13 @@ import (
 
 const (
 	payloadMarker = "kith-fault-marker "
-	// clientPort is fixed, so that UDP flows keep their conntrack entries through all faults. TCP flows cover new
-	// connections.
+	// clientPort is the source port of all UDP flows. It is fixed, so that each UDP flow keeps one conntrack entry
+	// through all faults. The TCP flows test new connections.
 	clientPort = 20000
 
 	probeInterval = 500 * time.Millisecond
-	// Denied flows within a node cost no encryption, so they are sent often enough to hit short gaps in enforcement.
+	// localDeniedInterval is the probe interval of denied flows within one node. Those probes need no encryption and
+	// are cheap, so they are sent often enough to catch short gaps in enforcement.
 	localDeniedInterval = 50 * time.Millisecond
 	tcpTimeout          = 2 * time.Second
 	// minOutage is the shortest time without a reply that is recorded as an outage.
@@ -43,13 +44,14 @@ const (
 	udp, tcp                                       protocol     = "udp", "tcp"
 )
 
-// endpoint is a node, or whichever pod currently has a role on it.
+// endpoint is the source or destination of flows: a node's host network, or the pod that currently has a given role on
+// that node.
 type endpoint struct {
 	node *node
 	role endpointRole
-	pod  pod // changed only by actions that use the node's pods
+	pod  pod // needs no lock: only an action that holds resourcePods for the node changes it
 
-	sockets *endpointSockets // guarded by traffic.mu; nil while the node or pod is down
+	sockets *endpointSockets // guarded by trafficGenerator.mu; nil while the node or pod is down
 	lastIP  netip.Addr
 }
 
@@ -70,7 +72,8 @@ func (s *endpointSockets) close() {
 	}
 }
 
-// flow is a stream of probes. The server echoes those of allowed flows.
+// flow is a stream of probe packets from one endpoint to a port of another. The server echoes the probes of allowed
+// flows.
 type flow struct {
 	id       int
 	verdict  verdict
@@ -78,13 +81,13 @@ type flow struct {
 	from, to *endpoint
 	port     uint16
 
-	flowState // guarded by traffic.mu
+	flowState // guarded by trafficGenerator.mu
 }
 
 type flowState struct {
 	sent, arrived int
 	lastReply     time.Time
-	deniedSince   time.Time // zero while a denied flow may arrive
+	deniedSince   time.Time // when the flow's denial took effect; zero while the flow is allowed to arrive
 }
 
 func (f *flow) String() string {
@@ -97,7 +100,7 @@ func (f *flow) mayBeRelayedBy(n *node) bool {
 	return f.from.node != f.to.node && f.from.node.kind == behindNAT && f.to.node.kind == behindNAT && n.kind != behindNAT
 }
 
-// probe is the line that follows the marker in a packet.
+// probe is the payload of a test packet. It is encoded as one line of text after payloadMarker.
 type probe struct {
 	flow  *flow
 	sent  time.Time // when the request was sent
@@ -160,19 +163,21 @@ func (t *trafficGenerator) socketsOf(e *endpoint) *endpointSockets {
 	return e.sockets
 }
 
+// suspendDenial stops counting the packets that arrive on a denied flow as violations.
 func (t *trafficGenerator) suspendDenial(f *flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f.deniedSince = time.Time{}
 }
 
+// resumeDenial counts each packet of a denied flow that is sent from now on, and arrives, as a violation.
 func (t *trafficGenerator) resumeDenial(f *flow) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f.deniedSince = time.Now()
 }
 
-// attach moves an endpoint to a network namespace.
+// attach opens an endpoint's sockets in the given network namespace, and closes its previous sockets.
 func (t *trafficGenerator) attach(e *endpoint, namespace string, ip netip.Addr) error {
 	s := &endpointSockets{netnsPath: namespace, ip: ip, openedAt: time.Now()}
 	if err := nsenter.Path(namespace, func() error { return t.listen(e, s) }); err != nil {
@@ -227,7 +232,8 @@ func (t *trafficGenerator) serveUDP(e *endpoint, conn *net.UDPConn) {
 		if err != nil {
 			return
 		}
-		// A packet that was in flight during a reboot can reach another pod that has taken over the IP.
+		// Check that the probe is meant for this endpoint: a packet that was in flight during a reboot can reach
+		// another pod that has taken over the IP.
 		switch p, ok := t.decodeProbe(string(buffer[:n])); {
 		case ok && p.reply && p.flow.from == e:
 			t.recordReply(p.flow)
@@ -235,7 +241,8 @@ func (t *trafficGenerator) serveUDP(e *endpoint, conn *net.UDPConn) {
 			t.recordArrival(p)
 			if p.flow.verdict == allowed {
 				p.reply = true
-				_, _ = conn.WriteToUDPAddrPort(p.encode(), from) // the client records the loss
+				// ignore the error: the client records a missing reply as an outage
+				_, _ = conn.WriteToUDPAddrPort(p.encode(), from)
 			}
 		}
 	}
@@ -253,13 +260,14 @@ func serveTCP(listener net.Listener) {
 			request, err := lines.ReadString('\n')
 			if _, errPadding := lines.ReadString('\n'); errors.Join(err, errPadding) == nil {
 				_, _ = conn.Write(append([]byte(strings.Replace(request, "false", "true", 1)), tcpPadding()...))
-				_, _ = lines.ReadByte() // until the client closes
+				_, _ = lines.ReadByte() // block until the client closes the connection
 			}
 		}()
 	}
 }
 
-// closeWithReset closes a connection with a RST, so that no socket lingers, retransmits, and keeps its namespace alive.
+// closeWithReset closes a connection with a TCP RST. After a normal close, the socket could linger and retransmit,
+// which would keep its network namespace alive.
 func closeWithReset(conn net.Conn) {
 	_ = conn.(*net.TCPConn).SetLinger(0)
 	_ = conn.Close()
@@ -284,8 +292,8 @@ func (t *trafficGenerator) recordReply(f *flow) {
 	f.lastReply = now
 }
 
-// outageUntil returns the time since an allowed flow's last reply, if that counts as an outage. The caller holds
-// traffic.mu.
+// outageUntil returns the interval from the flow's last reply to now, and whether it counts as an outage. The caller
+// holds trafficGenerator.mu.
 func (f *flow) outageUntil(now time.Time) (outage, bool) {
 	o := outage{flow: f, interval: interval{f.lastReply, now}, probedSince: now}
 	if f.from.sockets != nil && f.to.sockets != nil {
@@ -302,7 +310,8 @@ func (t *trafficGenerator) run(ctx context.Context) {
 	for tick := 0; ctx.Err() == nil; tick++ {
 		<-ticker.C
 		for _, f := range t.flows {
-			// A node sends all its probes in one slot, which lets wireguard-go batch them.
+			// Stagger the nodes, but let each node send all its probes on the same tick, so that wireguard-go can batch
+			// them.
 			turn := tick + 3*f.from.node.index
 			switch {
 			case f.protocol == tcp && turn%(2*slots) == 0:
@@ -319,7 +328,7 @@ func (t *trafficGenerator) sendUDP(f *flow) {
 	if from == nil || to == nil {
 		return
 	}
-	// A send buffer that is full of packets for an unresolved neighbor must not block the other flows.
+	// Set a deadline, so that a send buffer full of packets for an unresolved neighbor does not block the other flows.
 	_ = from.client.SetWriteDeadline(time.Now().Add(localDeniedInterval))
 	if _, err := from.client.WriteToUDPAddrPort(probe{flow: f, sent: time.Now()}.encode(), netip.AddrPortFrom(to.ip, f.port)); err == nil {
 		t.mu.Lock()
@@ -343,7 +352,8 @@ func (t *trafficGenerator) exchangeTCP(f *flow) {
 	}
 	defer closeWithReset(conn)
 	_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
-	_, _ = conn.Write(append(request.encode(), tcpPadding()...)) // a write error makes the read fail
+	// ignore the error: a failed write makes the read below fail
+	_, _ = conn.Write(append(request.encode(), tcpPadding()...))
 	request.reply = true
 	want := append(request.encode(), tcpPadding()...)
 	got := make([]byte, len(want))
@@ -352,7 +362,8 @@ func (t *trafficGenerator) exchangeTCP(f *flow) {
 	}
 }
 
-// requireReplies fails unless every allowed flow works, and has had a reply after the given time.
+// requireReplies returns an error unless every allowed flow has had a reply after the given time, and within the last
+// minOutage.
 func (t *trafficGenerator) requireReplies(after time.Time) error {
 	after = latestTime(after, time.Now().Add(-minOutage))
 	for _, f := range t.flows {
@@ -375,7 +386,8 @@ func (t *trafficGenerator) addToHistory(h *roundHistory) {
 	}
 }
 
-// discardConsumed drops the events that h already has, and keeps later ones for the next round.
+// discardConsumed drops the recorded events that were copied to h, and keeps later denied deliveries for the next
+// round.
 func (t *trafficGenerator) discardConsumed(h *roundHistory) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
