@@ -62,7 +62,7 @@ const (
 	agentDown stallCause = iota + 1
 	// the agent cannot reach the API server; if the target is the control plane node, neither can other nodes and the
 	// CLI
-	apiLost
+	apiServerUnreachable
 )
 
 const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
@@ -73,55 +73,55 @@ func allActions() []*action {
 		{name: "cluster-policy", inject: addClusterPolicy},
 		{name: "pod-label", usesResources: resourcePods, inject: labelPod},
 		{name: "namespace-label", inject: labelNamespace},
-		{name: "replace-trusted-pod", usesResources: resourcePods, disruptsFlow: podTraffic, inject: replacePod(roleTrusted)},
-		{name: "replace-untrusted-pod", usesResources: resourcePods, disruptsFlow: podTraffic, inject: replacePod(roleUntrusted)},
+		{name: "replace-trusted-pod", usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: replacePod(roleTrusted)},
+		{name: "replace-untrusted-pod", usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: replacePod(roleUntrusted)},
 		{name: "rotate-mesh-keys", runsOnKinds: controlPlane, inject: rotateMeshKeys},
 		{name: "rotate-gossip-key", runsOnKinds: controlPlane, inject: rotateGossipKey},
 
 		{name: "kill-agent", class: instantFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: killAction(agentProgram)},
-		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: meshTraffic, inject: killAction(wireGuardProgram)},
-		{name: "reboot", class: instantFault, usesResources: ^nodeResource(0), disruptsFlow: allTraffic, stallsAgent: apiLost, inject: reboot},
-		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, usesResources: resourceLink, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: flushNAT},
+		{name: "kill-wireguard", class: instantFault, usesResources: resourceAgent, disruptsFlow: crossesTunnelOf, inject: killAction(wireGuardProgram)},
+		{name: "reboot", class: instantFault, usesResources: ^nodeResource(0), disruptsFlow: involvesNode, stallsAgent: apiServerUnreachable, inject: reboot},
+		{name: "flush-nat", class: instantFault, runsOnKinds: behindNAT, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: flushNAT},
 
 		{name: "freeze-agent", class: lastingFault, usesResources: resourceAgent, stallsAgent: agentDown, inject: freezeAgent},
-		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: disconnectUplink},
-		{name: "link-down", class: lastingFault, usesResources: resourceLink | resourceRoutes, disruptsFlow: meshTraffic, stallsAgent: apiLost, inject: shellAction(
+		{name: "line-outage", class: lastingFault, usesResources: resourceLink, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: disconnectUplink},
+		{name: "link-down", class: lastingFault, usesResources: resourceLink | resourceRoutes, disruptsFlow: crossesTunnelOf, stallsAgent: apiServerUnreachable, inject: shellAction(
 			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},
-		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, usesResources: resourceAPIServer, stallsAgent: apiLost, inject: blockAPIServer},
+		{name: "api-outage", class: lastingFault, runsOnKinds: controlPlane, usesResources: resourceAPIServer, stallsAgent: apiServerUnreachable, inject: blockAPIServer},
 		{name: "route-via-pod", class: lastingFault, usesResources: resourceAgent | resourcePods | resourceRoutes, inject: routeViaPod},
-		{name: "route-over-pod", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
+		{name: "route-over-pod", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: crossesTunnelOf, inject: shellAction(
 			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
 		// These are the routing rules that wg-quick adds for a full-tunnel VPN. The simulated VPN routes to the
 		// underlay, so the capture sees any pod packet that the rules divert.
-		{name: "wg-quick-rules", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: meshTraffic, inject: shellAction(
+		{name: "wg-quick-rules", class: lastingFault, usesResources: resourceRoutes, disruptsFlow: crossesTunnelOf, inject: shellAction(
 			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
 			"ip route get 198.51.100.1 | grep 'table 51820'",
 			"ip rule del table main suppress_prefixlength 0; ip rule del table 51820; ip route flush table 51820")},
-		{name: "firewall-forward", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: forwardedTraffic, inject: nftChainAction(
+		{name: "firewall-forward", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: isForwardedBy, inject: nftChainAction(
 			"type filter hook forward priority 0; policy drop;")},
-		{name: "firewall-wireguard", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: meshTraffic, inject: nftChainAction(
+		{name: "firewall-wireguard", class: lastingFault, usesResources: resourceFirewall, disruptsFlow: crossesTunnelOf, inject: nftChainAction(
 			"type filter hook input priority 0; udp dport 51820-51821 drop;")},
 		// Docker sets the FORWARD policy to DROP. The agent must add iptables rules that exempt pod traffic, so no flow
 		// may fail.
 		{name: "iptables-forward", class: lastingFault, usesResources: resourceFirewall | resourceAgent, inject: shellAction(
 			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
-		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: podTraffic, inject: changeMAC},
+		{name: "pod-mac", class: lastingFault, usesResources: resourcePods, disruptsFlow: involvesPodOn, inject: changeMAC},
 		{name: "full-disk", class: lastingFault, inject: fillDisk},
 	}
 }
 
-func podTraffic(n *node, f *flow) bool {
+func involvesPodOn(n *node, f *flow) bool {
 	return f.from.node == n && f.from.role != roleHost || f.to.node == n && f.to.role != roleHost
 }
 
 // crossesTunnelOf reports whether f runs between n and another node, or may be relayed by n.
-func meshTraffic(n *node, f *flow) bool {
+func crossesTunnelOf(n *node, f *flow) bool {
 	return f.from.node != f.to.node && (f.hasEndpointOn(n) || f.mayBeRelayedBy(n))
 }
 
-func forwardedTraffic(n *node, f *flow) bool { return podTraffic(n, f) || f.mayBeRelayedBy(n) }
+func isForwardedBy(n *node, f *flow) bool { return involvesPodOn(n, f) || f.mayBeRelayedBy(n) }
 
-func allTraffic(n *node, f *flow) bool { return f.hasEndpointOn(n) || f.mayBeRelayedBy(n) }
+func involvesNode(n *node, f *flow) bool { return f.hasEndpointOn(n) || f.mayBeRelayedBy(n) }
 
 // shellAction builds an action from three scripts that run on the target node. The scripts can use $GATEWAY (the node's
 // default gateway), $POD (the IP of the node's trusted pod) and $REMOTE_POD (the IP of the next node's trusted pod).
@@ -138,12 +138,12 @@ func shellAction(inject, confirm, repair string) func(*runningFault) (func() err
 func nftChainAction(body string) func(*runningFault) (func() error, error) {
 	return func(f *runningFault) (func() error, error) {
 		repair := func() error { return f.runOnNode(f.target, "nft delete table inet foreign") }
-		return repair, inOrder(func() error { return f.runOnNode(f.target, "nft 'table inet foreign { chain filter { "+body+" }; }'") }, f.awaitInterruption)
+		return repair, runUntilError(func() error { return f.runOnNode(f.target, "nft 'table inet foreign { chain filter { "+body+" }; }'") }, f.awaitInterruption)
 	}
 }
 
 // runUntilError calls the steps in order, and returns the first error.
-func inOrder(steps ...func() error) error {
+func runUntilError(steps ...func() error) error {
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return err
@@ -166,12 +166,12 @@ func (f *runningFault) awaitInterruption() error {
 // temporarilyAllowPort calls allow, and waits until a normally denied port is reachable from the target node's
 // untrusted pod to the next node's trusted pod. It returns deny as the repair, and registers a check that the port is
 // denied again afterward.
-func (f *runningFault) openPort(port uint16, allow, deny func() error) (func() error, error) {
+func (f *runningFault) temporarilyAllowPort(port uint16, allow, deny func() error) (func() error, error) {
 	probe := f.traffic.findUDPFlow(f.target.untrustedPod, f.target.next.trustedPod, port)
 	f.traffic.suspendDenial(probe)
 	before := f.traffic.state(probe).arrived
 	f.afterRepair(func() error { return f.awaitDenial(probe) })
-	return deny, inOrder(allow, func() error {
+	return deny, runUntilError(allow, func() error {
 		return f.await("the port opens", func() error {
 			if f.traffic.state(probe).arrived == before {
 				return fmt.Errorf("%s does not arrive", probe)
@@ -200,25 +200,25 @@ func (f *runningFault) awaitDenial(probe *flow) error {
 }
 
 func addNetworkPolicy(f *runningFault) (func() error, error) {
-	return f.openPort(networkPolicyPort, f.apply(fmt.Sprintf(extraNetworkPolicy, f.target.name, f.target.next.name, networkPolicyPort)),
-		f.kubectl("delete", "--ignore-not-found", "--wait=false", "networkpolicy", "from-"+f.target.name))
+	return f.temporarilyAllowPort(networkPolicyPort, f.applyStep(fmt.Sprintf(extraNetworkPolicy, f.target.name, f.target.next.name, networkPolicyPort)),
+		f.kubectlStep("delete", "--ignore-not-found", "--wait=false", "networkpolicy", "from-"+f.target.name))
 }
 
 func addClusterPolicy(f *runningFault) (func() error, error) {
-	return f.openPort(clusterPolicyPort, f.apply(fmt.Sprintf(extraClusterPolicy, f.target.name, f.target.next.name, clusterPolicyPort)),
-		f.kubectl("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
+	return f.temporarilyAllowPort(clusterPolicyPort, f.applyStep(fmt.Sprintf(extraClusterPolicy, f.target.name, f.target.next.name, clusterPolicyPort)),
+		f.kubectlStep("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
 }
 
 // labelPod allows a port by labeling the untrusted pod. The label also changes the pod's identity (Kith's ID for a set
 // of labels), which must not let the pod past the Admin-tier rule that denies it.
 func labelPod(f *runningFault) (func() error, error) {
 	pod := f.target.untrustedPod.pod.name
-	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
+	return f.temporarilyAllowPort(podLabelPort, f.kubectlStep("label", "--overwrite", "pod", pod, "guest=true"), f.kubectlStep("label", "pod", pod, "guest-"))
 }
 
 func labelNamespace(f *runningFault) (func() error, error) {
 	key := "open-" + f.target.next.name
-	return f.openPort(namespaceLabelPort, f.kubectl("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectl("label", "namespace", "default", key+"-"))
+	return f.temporarilyAllowPort(namespaceLabelPort, f.kubectlStep("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectlStep("label", "namespace", "default", key+"-"))
 }
 
 // replacePod builds an action that creates a new pod, moves the test traffic to it as soon as it has a network, and
@@ -233,7 +233,7 @@ func replacePod(r endpointRole) func(*runningFault) (func() error, error) {
 		}
 		e.pod = created
 		f.afterRepair(f.deletePod(old))
-		return nil, f.attachPod(e)
+		return nil, f.attachPodSockets(e)
 	}
 }
 
@@ -262,7 +262,7 @@ func rotateMeshKeys(f *runningFault) (func() error, error) {
 func rotateGossipKey(f *runningFault) (func() error, error) {
 	old := f.gossipKey
 	f.afterRepair(func() error {
-		return f.awaitReports("all nodes drop the old key", func(r fixture.AgentStatus) bool {
+		return f.awaitAgentStatuses("all nodes drop the old key", func(r fixture.AgentStatus) bool {
 			if len(r.Gossip.Keys) != 1 || r.Gossip.Keys[0] == old {
 				return false
 			}
@@ -300,11 +300,11 @@ func reboot(f *runningFault) (func() error, error) {
 	f.afterRepair(func() error {
 		err := f.await("the agent is ready", func() error { return f.requireAgentReady(n) })
 		f.updateRecord(func(r *faultRecord) { r.agentReadyAt = time.Now() })
-		return errors.Join(err, f.attachPod(n.trustedPod), f.attachPod(n.untrustedPod))
+		return errors.Join(err, f.attachPodSockets(n.trustedPod), f.attachPodSockets(n.untrustedPod))
 	})
 	// Wait for the API server to be ready, because one that is still starting would not survive an outage in the next
 	// round.
-	f.afterRepair(f.kubectl("get", "--raw", "/readyz"))
+	f.afterRepair(f.kubectlStep("get", "--raw", "/readyz"))
 	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
 }
 
@@ -314,12 +314,12 @@ func flushNAT(f *runningFault) (func() error, error) { return nil, f.cluster.Flu
 
 // disconnectUplink drops all traffic of a node, or of its site's router, without taking any link down.
 func disconnectUplink(f *runningFault) (func() error, error) {
-	return func() error { return f.cluster.Heal(f.target.name) }, inOrder(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
+	return func() error { return f.cluster.Heal(f.target.name) }, runUntilError(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
 }
 
 func blockAPIServer(f *runningFault) (func() error, error) {
-	repair := func() error { return f.betweenReboots(f.cluster.ReturnAPI) }
-	if err := f.betweenReboots(f.cluster.LoseAPI); err != nil {
+	repair := func() error { return f.whileNoReboot(f.cluster.ReturnAPI) }
+	if err := f.whileNoReboot(f.cluster.LoseAPI); err != nil {
 		return nil, err
 	}
 	if _, err := f.cluster.Kubectl(f.ctx, "get", "--raw", "/livez", "--request-timeout=1s"); err == nil {

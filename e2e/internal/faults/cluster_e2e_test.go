@@ -76,7 +76,7 @@ type pod struct{ name, uid string }
 // buildOutputs holds the binaries and images that the clusters run.
 type buildOutputs struct {
 	builder                  *artifacts.Builder
-	set                      artifacts.Set
+	clusterArtifacts         artifacts.Set
 	repoRoot, image, cliPath string
 }
 
@@ -101,7 +101,7 @@ func buildAll(t *testing.T) buildOutputs {
 	builder, err := artifacts.New(t.Output())
 	fixture.Must(t, err)
 	b := buildOutputs{builder: builder, repoRoot: filepath.Dir(builder.Module), cliPath: filepath.Join(t.TempDir(), "kith")}
-	b.set, err = builder.Cluster(t.Context(), artifacts.Tests)
+	b.clusterArtifacts, err = builder.Cluster(t.Context(), artifacts.Tests)
 	fixture.Must(t, err)
 	b.image, err = builder.Kith(t.Context())
 	fixture.Must(t, err)
@@ -115,10 +115,10 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	l := &testCluster{buildOutputs: b, ctx: t.Context(), traffic: &trafficGenerator{}}
 	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
 		Stack: cluster.IPv4, SmallStateDisks: true}
-	l.cluster = fixture.StartCluster(t, b.builder, b.set, spec).Cluster
+	l.cluster = fixture.StartCluster(t, b.builder, b.clusterArtifacts, spec).Cluster
 	t.Cleanup(func() { // registered after the cluster's cleanup, so it runs before the cluster is stopped
 		for _, n := range l.nodes {
-			l.detachAll(n)
+			l.closeNodeSockets(n)
 		}
 	})
 	fixture.Must(t, l.cluster.FenceHost())
@@ -139,7 +139,7 @@ func startTestCluster(t *testing.T, b buildOutputs, topology topology) *testClus
 	l.sandboxes = newSandboxLog(logs)
 	addFlows(l.traffic, l.nodes)
 	fixture.Must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.repoRoot, "deploy", "kith.yaml")))
-	fixture.Must(t, inOrder(l.startEndpoints, l.startTraffic))
+	fixture.Must(t, runUntilError(l.startEndpoints, l.startTraffic))
 	return l
 }
 
@@ -152,7 +152,7 @@ func (c *testCluster) startEndpoints() (err error) {
 		}
 	}
 	for _, n := range c.nodes {
-		if err := errors.Join(c.prepareHost(n), c.attachPod(n.trustedPod), c.attachPod(n.untrustedPod)); err != nil {
+		if err := errors.Join(c.prepareHost(n), c.attachPodSockets(n.trustedPod), c.attachPodSockets(n.untrustedPod)); err != nil {
 			return err
 		}
 		// This also verifies that sandboxResultPattern matches this containerd's log format.
@@ -167,7 +167,7 @@ func (c *testCluster) startEndpoints() (err error) {
 // deny must arrive, which shows that the test would notice a leak on that flow.
 func (c *testCluster) startTraffic() error {
 	go c.traffic.run(c.ctx)
-	err := inOrder(func() error {
+	err := runUntilError(func() error {
 		return c.await("all flows arrive without policies", func() error {
 			for _, f := range c.traffic.flows {
 				if f.verdict == denied && c.traffic.state(f).arrived == 0 {
@@ -176,11 +176,11 @@ func (c *testCluster) startTraffic() error {
 			}
 			return c.traffic.requireReplies(time.Time{})
 		})
-	}, c.apply(renderPolicies(c.nodes)))
+	}, c.applyStep(renderPolicies(c.nodes)))
 	if err != nil {
 		return err
 	}
-	return inOrder(c.awaitPolicies, func() error {
+	return runUntilError(c.awaitDeniedFlowsStop, func() error {
 		return c.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
 			run := c.runStatus()
 			if run.exitCode != 0 || !run.decode().All(func(r fixture.AgentStatus) bool { return encryptsNodeTraffic(r, len(c.nodes)-1) }) {
@@ -194,7 +194,7 @@ func (c *testCluster) startTraffic() error {
 
 // awaitDeniedFlowsStop waits until no packet of a denied flow has arrived for minOutage. From then on, each such packet
 // is recorded as a violation.
-func (c *testCluster) awaitPolicies() error {
+func (c *testCluster) awaitDeniedFlowsStop() error {
 	previous := -1
 	return c.awaitEvery(minOutage, "the denied flows stop", func() error {
 		arrived := 0
@@ -244,7 +244,7 @@ func (c *testCluster) repeatInBackground(do func() error) (stop func() error) {
 
 // retryAPIRequest repeats an idempotent API request until it succeeds, because another action may have made the API
 // server unreachable.
-func (c *testCluster) untilAccepted(request func(context.Context) error) error {
+func (c *testCluster) retryAPIRequest(request func(context.Context) error) error {
 	return c.awaitEvery(time.Second, "the API server accepts a request", func() error {
 		ctx, cancel := context.WithTimeout(c.ctx, 15*time.Second)
 		defer cancel()
@@ -252,22 +252,22 @@ func (c *testCluster) untilAccepted(request func(context.Context) error) error {
 	})
 }
 
-func (c *testCluster) kubectl(args ...string) func() error {
+func (c *testCluster) kubectlStep(args ...string) func() error {
 	return func() error {
-		return c.untilAccepted(func(ctx context.Context) error { _, err := c.cluster.Kubectl(ctx, args...); return err })
+		return c.retryAPIRequest(func(ctx context.Context) error { _, err := c.cluster.Kubectl(ctx, args...); return err })
 	}
 }
 
-func (c *testCluster) apply(objects string) func() error {
+func (c *testCluster) applyStep(objects string) func() error {
 	return func() error {
-		return c.untilAccepted(func(ctx context.Context) error { return c.cluster.Apply(ctx, objects) })
+		return c.retryAPIRequest(func(ctx context.Context) error { return c.cluster.Apply(ctx, objects) })
 	}
 }
 
 func (c *testCluster) createPod(n *node, r endpointRole) (pod, error) {
 	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, c.podCount.Add(1))}
-	err := inOrder(c.apply(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
-		return c.untilAccepted(func(ctx context.Context) (err error) {
+	err := runUntilError(c.applyStep(fmt.Sprintf(podTemplate, p.name, r, n.name, artifacts.PauseImage)), func() error {
+		return c.retryAPIRequest(func(ctx context.Context) (err error) {
 			p.uid, err = c.cluster.Kubectl(ctx, "get", "pod", p.name, "-o", "jsonpath={.metadata.uid}")
 			return err
 		})
@@ -277,7 +277,7 @@ func (c *testCluster) createPod(n *node, r endpointRole) (pod, error) {
 
 // deletePod returns a function that deletes a pod without waiting. awaitDeletions waits at the end of the run.
 func (c *testCluster) deletePod(p pod) func() error {
-	return c.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
+	return c.kubectlStep("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
 }
 
 func (c *testCluster) awaitDeletions() error {
@@ -308,7 +308,7 @@ func (c *testCluster) awaitSandbox(n *node, p pod) (namespace string, err error)
 
 // attachPodSockets waits for an endpoint's pod to start, and opens the endpoint's test sockets in the pod's network
 // namespace.
-func (c *testCluster) attachPod(e *endpoint) error {
+func (c *testCluster) attachPodSockets(e *endpoint) error {
 	namespace, err := c.awaitSandbox(e.node, e.pod)
 	if err != nil {
 		return err
@@ -333,7 +333,7 @@ func (c *testCluster) prepareHost(n *node) error {
 	}))
 }
 
-func (c *testCluster) detachAll(n *node) {
+func (c *testCluster) closeNodeSockets(n *node) {
 	for _, e := range []*endpoint{n.hostNetwork, n.trustedPod, n.untrustedPod} {
 		c.traffic.detach(e)
 	}
@@ -344,7 +344,7 @@ func (c *testCluster) powerCycle(n *node) error {
 	if err != nil {
 		return err
 	}
-	c.detachAll(n)
+	c.closeNodeSockets(n)
 	c.rebootMu.Lock()
 	err = c.cluster.Restart(n.name)
 	c.rebootMu.Unlock()
@@ -358,14 +358,14 @@ func (c *testCluster) powerCycle(n *node) error {
 }
 
 // whileNoReboot runs do while no node is rebooting. Use it for anything that looks up a node's process.
-func (c *testCluster) betweenReboots(do func() error) error {
+func (c *testCluster) whileNoReboot(do func() error) error {
 	c.rebootMu.RLock()
 	defer c.rebootMu.RUnlock()
 	return do()
 }
 
 func (c *testCluster) runOnNode(n *node, script string) error {
-	return c.betweenReboots(func() error {
+	return c.whileNoReboot(func() error {
 		if _, err := c.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
 			return fmt.Errorf("%q on %s: %w", script, n.name, err)
 		}
@@ -389,7 +389,7 @@ func (c *testCluster) runInPod(e *endpoint, script string) (string, error) {
 // processes returns the PIDs of a program on a node. For the agent, it omits the init container, which runs the same
 // program.
 func (c *testCluster) processes(n *node, program string) (pids []int, err error) {
-	err = c.betweenReboots(func() error { pids, err = c.cluster.Processes(n.name, program); return err })
+	err = c.whileNoReboot(func() error { pids, err = c.cluster.Processes(n.name, program); return err })
 	return slices.DeleteFunc(pids, func(pid int) bool {
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		return len(args) == 0 || strings.Contains(string(args), "install-cni")
@@ -464,7 +464,7 @@ func (c *testCluster) runStatus() (run statusRun) {
 	return run
 }
 
-func (c *testCluster) awaitReports(what string, check func(fixture.AgentStatus) bool) error {
+func (c *testCluster) awaitAgentStatuses(what string, check func(fixture.AgentStatus) bool) error {
 	return c.awaitEvery(cliInterval, what, func() error {
 		if run := c.runStatus(); !run.decode().All(check) {
 			return fmt.Errorf("got %+v", run.decode())

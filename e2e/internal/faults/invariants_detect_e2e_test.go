@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestInvariantsDetectViolations(t *testing.T) {
+func TestEachInvariantDetectsOnlyItsOwnViolation(t *testing.T) {
 	at := func(second int) time.Time { return time.Unix(int64(1000+second), 0) }
 	span := func(from, to int) interval { return interval{at(from), at(to)} }
 	first, second, third := newNode(0, "n1", controlPlane), newNode(1, "n2", publicNode), newNode(2, "n3", publicNode)
@@ -29,10 +29,10 @@ func TestInvariantsDetectViolations(t *testing.T) {
 		want int // index in allInvariants of the one invariant that must be violated, or none
 	}{
 		"denied packet":                 {roundHistory{deniedDeliveries: []probe{{flow: podFlow}}}, delivered},
-		"node traffic in the window":    {roundHistory{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(11)}}}, none},
-		"node traffic after the window": {roundHistory{faults: rebooted, cleartext: []probe{{flow: hostFlow, sent: at(13)}}}, readable},
-		"pod traffic in the window":     {roundHistory{faults: rebooted, cleartext: []probe{{flow: podFlow, sent: at(5)}}}, readable},
-		"traffic to a rebooted node":    {roundHistory{faults: faults("reboot", third, 0, 10), cleartext: []probe{{flow: hostFlow, sent: at(5)}}}, readable},
+		"node traffic in the window":    {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: hostFlow, sent: at(11)}}}, none},
+		"node traffic after the window": {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: hostFlow, sent: at(13)}}}, readable},
+		"pod traffic in the window":     {roundHistory{faults: rebooted, cleartextProbes: []probe{{flow: podFlow, sent: at(5)}}}, readable},
+		"traffic to a rebooted node":    {roundHistory{faults: faults("reboot", third, 0, 10), cleartextProbes: []probe{{flow: hostFlow, sent: at(5)}}}, readable},
 		"timely recovery":               {roundHistory{faults: cut, outages: outages(0, 79)}, none},
 		"late recovery":                 {roundHistory{faults: cut, outages: outages(0, 81)}, late},
 		"fault on another node":         {roundHistory{faults: faults("pod-mac", first, 0, 50), outages: outages(0, 50)}, late},

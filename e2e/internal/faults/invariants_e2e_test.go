@@ -26,11 +26,11 @@ type invariant struct {
 
 func allInvariants() []invariant {
 	return []invariant{
-		{"no denied packet arrives", deniedDeliveries},
-		{"no marker is readable on the underlay", readableMarkers},
-		{"traffic returns within 30 s of a repair", lateRecoveries},
-		{"kith status fails while traffic or pod starts have failed for 30 s", unreportedFailures},
-		{"kith status succeeds a minute after the repair", staleStatusErrors},
+		{"no denied packet arrives", findDeniedDeliveries},
+		{"no marker is readable on the underlay", findCleartextPackets},
+		{"traffic returns within 30 s of a repair", findLateRecoveries},
+		{"kith status fails while traffic or pod starts have failed for 30 s", findUnreportedFailures},
+		{"kith status succeeds a minute after the repair", findStaleStatusErrors},
 	}
 }
 
@@ -41,7 +41,7 @@ type roundHistory struct {
 	faults           []faultRecord // ordered by start time
 	outages          []outage
 	deniedDeliveries []probe // packets of denied flows that arrived
-	cleartext        []probe
+	cleartextProbes  []probe
 	failedStarts     []failedStart
 	statusRuns       []statusRun
 }
@@ -91,12 +91,12 @@ type statusRun struct {
 	output   string
 }
 
-func deniedDeliveries(h *roundHistory) []string {
+func findDeniedDeliveries(h *roundHistory) []string {
 	return summarizePackets(h.deniedDeliveries, "arrived")
 }
 
-func readableMarkers(h *roundHistory) []string {
-	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
+func findCleartextPackets(h *roundHistory) []string {
+	return summarizePackets(slices.DeleteFunc(slices.Clone(h.cleartextProbes), h.inRebootWindow), "were readable")
 }
 
 // inRebootWindow reports whether a packet is host traffic that a rebooted node sent before its agent was ready, or a
@@ -125,7 +125,7 @@ func summarizePackets(packets []probe, verb string) (lines []string) {
 	return lines
 }
 
-func lateRecoveries(h *roundHistory) (violations []string) {
+func findLateRecoveries(h *roundHistory) (violations []string) {
 	for _, o := range h.outages {
 		if delay := h.recoveryTime(o); delay > recoveryLimit {
 			violations = append(violations, fmt.Sprintf("%s failed from %s, which is %.1f s longer than any fault explains", o.flow, o.interval, delay.Seconds()))
@@ -142,7 +142,7 @@ func (h *roundHistory) recoveryTime(o outage) time.Duration {
 	for _, f := range h.faults {
 		// A stalled agent is no excuse for a broken flow by itself. But it cannot restore a flow that another fault
 		// broke, so it may prolong that outage.
-		involved := allTraffic(f.target, o.flow) || f.cutsOffAPIServer()
+		involved := involvesNode(f.target, o.flow) || f.cutsOffAPIServer()
 		explains := disrupts(f) || disrupted && f.stallsAgent != 0 && involved
 		if explains && f.from.Before(o.to) && f.from.Sub(repaired) <= recoveryLimit {
 			repaired = latestTime(repaired, f.to)
@@ -152,7 +152,7 @@ func (h *roundHistory) recoveryTime(o outage) time.Duration {
 }
 
 func (f faultRecord) cutsOffAPIServer() bool {
-	return f.stallsAgent == apiLost && f.target.kind == controlPlane
+	return f.stallsAgent == apiServerUnreachable && f.target.kind == controlPlane
 }
 
 // failures returns the intervals during which allowed traffic was sent and failed, or a pod failed to start.
@@ -184,7 +184,7 @@ func (h *roundHistory) overdueFailure(run statusRun) (failureSpan, bool) {
 	return failureSpan{}, false
 }
 
-func unreportedFailures(h *roundHistory) (violations []string) {
+func findUnreportedFailures(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
 		// Exit code 2 means that the CLI could not list the agents, which is acceptable while the API server is
 		// unreachable.
@@ -208,7 +208,7 @@ func (h *roundHistory) lastRepair() time.Time {
 	return last
 }
 
-func staleStatusErrors(h *roundHistory) (violations []string) {
+func findStaleStatusErrors(h *roundHistory) (violations []string) {
 	for _, run := range h.statusRuns {
 		if age := run.from.Sub(h.lastRepair()); age >= healthyLimit && run.exitCode != 0 {
 			violations = append(violations, fmt.Sprintf("got exit code %d at %s, %.0f s after the last repair, want 0: %s", run.exitCode, formatLogTime(run.from), age.Seconds(), run.problems()))

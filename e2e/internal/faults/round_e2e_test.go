@@ -54,7 +54,7 @@ func (f *runningFault) run() {
 	}
 	f.updateRecord(func(r *faultRecord) { r.to = time.Now() })
 	if err == nil {
-		err = inOrder(f.postRepairChecks...)
+		err = runUntilError(f.postRepairChecks...)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 	if o.err = errors.Join(err, os.RemoveAll(logDir), c.sendControlMarkers()); o.err != nil {
 		return roundResult{history: &roundHistory{}, err: o.err}
 	}
-	sentBefore := c.deniedSent()
+	sentBefore := c.deniedProbesSent()
 	for _, s := range steps {
 		r.faults = append(r.faults, &runningFault{roundRun: r, step: s, target: c.nodes[s.node], record: faultRecord{action: s.action, target: c.nodes[s.node]}})
 	}
@@ -104,7 +104,7 @@ func (c *testCluster) runRound(steps planRound, minQuiet time.Duration, logDir s
 			errs = append(errs, fmt.Errorf("%s: %w", f.step, f.err))
 		}
 	}
-	for f, sent := range c.deniedSent() {
+	for f, sent := range c.deniedProbesSent() {
 		if sent == sentBefore[f] {
 			errs = append(errs, fmt.Errorf("no probe of the denied flow %s was sent", f))
 		}
@@ -142,7 +142,7 @@ func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 		case done && sinceRepair > waitTimeout:
 			return errors.Join(fmt.Errorf("the cluster has not recovered after %s: %s", waitTimeout, last.problems()), trafficErr)
 		case time.Since(last.to) < cliInterval:
-		case h.mayBeOverdue() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
+		case h.hasLongFailure() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
 			last = r.runStatus()
 			r.statusRuns = append(r.statusRuns, last)
 		}
@@ -150,7 +150,7 @@ func (r *roundRun) watchUntilRecovered(minQuiet time.Duration) error {
 }
 
 // hasLongFailure reports whether an outage or a pod start failure has lasted statusLimit and may still be ongoing.
-func (h *roundHistory) mayBeOverdue() bool {
+func (h *roundHistory) hasLongFailure() bool {
 	const sandboxRetry = 20 * time.Second
 	return slices.ContainsFunc(h.outages, func(o outage) bool { return o.to.Equal(h.to) && h.to.Sub(o.probedSince) >= statusLimit }) ||
 		slices.ContainsFunc(h.failedStarts, func(s failedStart) bool { return h.to.Sub(s.from) >= statusLimit && h.to.Sub(s.to) < sandboxRetry })
@@ -190,7 +190,7 @@ func findViolations(h *roundHistory) (all []string) {
 	return all
 }
 
-func (c *testCluster) deniedSent() map[*flow]int {
+func (c *testCluster) deniedProbesSent() map[*flow]int {
 	sent := map[*flow]int{}
 	for _, f := range c.traffic.flows {
 		if f.verdict == denied {
@@ -200,7 +200,7 @@ func (c *testCluster) deniedSent() map[*flow]int {
 	return sent
 }
 
-func controlLine(n *node) string { return "control from " + n.name }
+func controlMarkerText(n *node) string { return "control from " + n.name }
 
 // sendControlMarkers sends payloadMarker from each node to the external host. Kith does not encrypt that traffic, so
 // the underlay capture must see it, which shows that the capture works.
@@ -212,7 +212,7 @@ func (c *testCluster) sendControlMarkers() (err error) {
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(conn, payloadMarker+controlLine(n))
+			_, err = fmt.Fprintln(conn, payloadMarker+controlMarkerText(n))
 			return errors.Join(err, conn.Close())
 		}))
 	}
@@ -224,14 +224,14 @@ func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error
 	controlErr := c.sendControlMarkers()
 	found, err := search.Stop()
 	for _, n := range c.nodes {
-		if found[controlLine(n)] == 0 {
+		if found[controlMarkerText(n)] == 0 {
 			err = errors.Join(err, fmt.Errorf("the capture missed the control marker of %s", n.name))
 		}
-		delete(found, controlLine(n))
+		delete(found, controlMarkerText(n))
 	}
 	for line := range found {
 		if p, ok := c.traffic.decodeProbe(line); ok {
-			h.cleartext = append(h.cleartext, p)
+			h.cleartextProbes = append(h.cleartextProbes, p)
 		} else {
 			err = errors.Join(err, fmt.Errorf("the underlay carried a marker with the unknown text %q", line))
 		}
@@ -244,7 +244,7 @@ func (c *testCluster) readCapture(search *cluster.Search, h *roundHistory) error
 func (r *roundRun) dumpNodes(name string) {
 	const script = `date -u; for c in "ip address" "ip rule" "ip route show table all" "ip neighbor" "nft list ruleset" "conntrack -L"; do echo "# $c"; $c 2>&1; done`
 	for _, n := range r.nodes {
-		_ = r.betweenReboots(func() error {
+		_ = r.whileNoReboot(func() error {
 			out, err := r.cluster.ExecRun(n.name, "sh", "-c", script)
 			r.saveLogFile(fmt.Sprintf("%s-%s.txt", n.name, name), fmt.Sprintln(out, err))
 			return nil
