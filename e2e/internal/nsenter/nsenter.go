@@ -1,8 +1,9 @@
 // Package nsenter runs functions in other network namespaces.
 //
-// The calling thread always returns to its own namespace. Leaving it locked so that it exits is not equivalent: Go
-// never ends the main thread, which would keep the namespace and its interfaces alive, and the exit of any other thread
-// kills the child processes that it started with a parent-death signal.
+// The calling thread is always switched back to its original namespace. The usual alternative, leaving the thread
+// locked so that Go terminates it, fails in two ways. Go never terminates the main thread, which would then keep the
+// namespace and its interfaces alive. And when any other thread exits, the kernel kills the child processes that the
+// thread started with a parent-death signal.
 package nsenter
 
 import (
@@ -12,7 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Do runs f in a network namespace. Goroutines that f starts run outside it.
+// Do runs f in the network namespace ns. Goroutines that f starts do not run in that namespace.
 func Do(ns netns.NsHandle, f func() error) error {
 	return withNetnsRestored(func() error {
 		if err := netns.Set(ns); err != nil {
@@ -22,7 +23,7 @@ func Do(ns netns.NsHandle, f func() error) error {
 	})
 }
 
-// Path is Do for the namespace that a file refers to.
+// Path is like Do, but takes the path of a network namespace file.
 func Path(path string, f func() error) error {
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
