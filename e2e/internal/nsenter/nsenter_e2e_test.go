@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestNoThreadStaysInNamespace(t *testing.T) {
+func TestNoThreadRemainsInNamespaceAfterCall(t *testing.T) {
 	ns, err := New()
 	if err != nil {
 		t.Fatal(err)
