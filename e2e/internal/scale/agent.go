@@ -67,8 +67,8 @@ func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// wireguard-go queues the first packets for each simulated peer. At its heap limit, garbage collection would take
-	// CPU time from the processes being measured.
+	// Disable wireguard-go's heap limit. It queues the first packets for each simulated peer, so it would reach the
+	// limit, and its garbage collection would then take CPU time from the processes being measured.
 	wireguard := a.command(filepath.Join(b.Bin, "kith-wireguard"))
 	wireguard.Env = append(wireguard.Env, "GOMEMLIMIT=off")
 	_, err = b.startProcess(nodeName(index)+"-wireguard", wireguard)
@@ -86,7 +86,7 @@ func (a *agent) writeFiles(ctx context.Context) error {
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
 	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
-	if a.bench.Agent == "" { // a build given with -agent may not support this key
+	if a.bench.Agent == "" { // only for the checkout's agent: a build given with -agent may not support this key
 		config += "policy: {directDigests: true}\n"
 	}
 	ca, err := os.ReadFile(a.bench.config.CAFile)
@@ -96,8 +96,8 @@ func (a *agent) writeFiles(ctx context.Context) error {
 		os.WriteFile(filepath.Join(a.dir, "kith.yaml"), []byte(config), 0o600))
 }
 
-// command returns a command that runs in the node's network namespace, with the node's own /run. Each wrapper execs the
-// next, so the program keeps the command's PID.
+// command returns a command that runs in the node's network namespace, with the node's own /run. The wrappers (nsenter,
+// unshare, sh) exec each other, so the command's PID is the program's PID.
 func (a *agent) command(args ...string) *exec.Cmd {
 	wrappers := []string{
 		"--net=" + netnsPath(a.netns), "unshare", "--mount", "--propagation=slave",
@@ -119,7 +119,7 @@ func (a *agent) run(ctx context.Context, env ...string) (err error) {
 	return poll(ctx, 100*time.Millisecond, func() error { _, err := a.get(ctx, "/readyz"); return err })
 }
 
-// get requests a path from the agent's health port.
+// getHealthPath sends a GET request for path to the agent's health port, and returns the body.
 func (a *agent) get(ctx context.Context, path string) ([]byte, error) {
 	return httpGet(ctx, a.httpClient, healthURL+path)
 }
@@ -189,7 +189,8 @@ func (a *agent) readUsage() (u resourceUsage, err error) {
 	return u, err
 }
 
-// mountSandboxes creates the directory of the pods' network namespaces. Mounts in it propagate to the agents.
+// mountNetnsDir creates the directory for the pods' network namespace files, as a shared mount, so that later bind
+// mounts in it are visible to the agents.
 func (b *bench) mountSandboxes() error {
 	dir := filepath.Join(b.Dir, "netns")
 	return errors.Join(os.Mkdir(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, ""), unix.Mount("", dir, "", unix.MS_SHARED, ""))

@@ -22,10 +22,10 @@ type bench struct {
 	client    kubernetes.Interface
 	agents    []*agent
 	results   results
-	eventSeq  int // incremented for each event, so that every update differs from the previous ones
+	eventSeq  int // incremented for each generated update, and used in its content so that no update is a no-op
 }
 
-// phase is a measurement that runs once per round.
+// phase is a named setup step or measurement. A measurement runs once per round.
 type phase struct {
 	name    string
 	measure func(*bench, context.Context) error
@@ -118,7 +118,7 @@ func (b *bench) measureWithProfile(ctx context.Context, p phase) error {
 	}
 	saved := make(chan error)
 	go func() {
-		// Restarting the agent interrupts the request. The retry then profiles the new process.
+		// Some phases restart the agent, which interrupts the profile request. Retry, to profile the new process.
 		saved <- poll(ctx, 50*time.Millisecond, func() error { return save(".cpu", "profile?seconds=10") })
 	}()
 	return errors.Join(p.measure(b, ctx), <-saved, save(".heap", "heap?gc=1"))

@@ -20,12 +20,12 @@ const (
   spec: {tier: Baseline, priority: %d, subject: {namespaces: {matchLabels: {unused: unused}}}}}`
 )
 
-// measureClusterPolicyEdit counts how many agents update their Node after one ClusterNetworkPolicy edit. The API server
-// sends each such update to every agent.
+// measureClusterPolicyEdit counts how many agents update their Node after one ClusterNetworkPolicy edit. These updates
+// matter at scale, because the API server sends each of them to every agent.
 func (b *bench) measureClusterPolicyEdit(ctx context.Context) error {
 	var versions [2][]string
 	var elapsed time.Duration
-	for i := range versions { // the first edit creates the policy
+	for i := range versions { // the first pass only creates the policy; the second is the measured edit
 		start := time.Now()
 		if err := b.editClusterPolicy(ctx, i, fmt.Sprintf("enforced on %d of %[1]d nodes", b.Agents)); err != nil {
 			return err

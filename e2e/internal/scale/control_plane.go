@@ -22,8 +22,8 @@ const (
 	etcdURL = "http://127.0.0.1:2379"
 )
 
-// startControlPlane starts etcd and the API server, and applies Kith's manifest. Without controllers, its DaemonSets
-// create no pods.
+// startControlPlane starts etcd and the API server, and applies Kith's manifest. No controllers run, so the manifest's
+// DaemonSets create no pods.
 func (b *bench) startControlPlane(ctx context.Context) error {
 	token, keyFile, tokenFile := rand.Text(), filepath.Join(b.Dir, "sa.key"), filepath.Join(b.Dir, "tokens.csv")
 	key, err := keyutil.MakeEllipticPrivateKeyPEM()

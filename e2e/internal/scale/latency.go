@@ -18,7 +18,8 @@ import (
 
 const (
 	editsPerRound = 150
-	// An edit may take several transactions. It counts as complete after quietTime without another commit.
+	// quietTime is how long without a further nftables commit an edit counts as complete. One edit may take several
+	// commits.
 	quietTime     = 20 * time.Millisecond
 	commitTimeout = 30 * time.Second
 )
@@ -102,8 +103,8 @@ func (b *bench) measurePolicyEdits(ctx context.Context) error {
 	return nil
 }
 
-// awaitPortCommit waits for the commit that adds port to a set, and returns the time of the last commit in the same
-// burst.
+// awaitPortCommit waits for the commit that adds port to a set, and then until no commit has followed for quietTime. It
+// returns the time of the last commit.
 func awaitPortCommit(commits <-chan nftCommit, port uint16) (last time.Time, err error) {
 	timeout := time.After(commitTimeout)
 	for {

@@ -13,21 +13,23 @@ import (
 )
 
 const (
-	idleTime   = 10 * time.Second // a multiple of the intervals of the agent's periodic tasks
-	settleTime = time.Second      // lets the agent finish deferred work
+	// a multiple of the intervals of the agent's periodic tasks, so that every measurement includes as many runs
+	idleTime   = 10 * time.Second
+	settleTime = time.Second // wait after a load, so that the agent's deferred work is measured too
 
 	remotePodsPerRound  = 30
 	localPodsPerRound   = 20
 	nodeUpdatesPerRound = 100
 	// nodeUpdateInterval spaces out Node updates, so that the agent does not batch them.
 	nodeUpdateInterval = 10 * time.Millisecond
-	// confirmTimePerNode is the agent's delay between two policy lists, per node in the cluster.
+	// policyListDelayPerNode, times the number of nodes, is the agent's delay between two requests that list the
+	// policies.
 	confirmTimePerNode = 2 * time.Millisecond
 
 	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
 )
 
-// agentCost is what one agent consumed under a load, including its periodic work.
+// agentCost is the resources that one agent consumed under a load, including the agent's periodic background work.
 type agentCost struct {
 	elapsedSeconds float64 // wall-clock time
 	cpuSeconds     float64 // CPU time in seconds
@@ -90,7 +92,7 @@ func (b *bench) measureIdle(ctx context.Context) error {
 	return err
 }
 
-// simulatedNode returns the index of a node without an agent. Successive events get different nodes.
+// simulatedNode returns the index of a node that has no real agent. The index changes with each eventSeq.
 func (b *bench) simulatedNode() int { return b.Agents + b.eventSeq%(b.Nodes-b.Agents) }
 
 func (b *bench) startAndStopRemotePod(ctx context.Context) error {
@@ -161,8 +163,8 @@ func (b *bench) measureNodeLabels(ctx context.Context) error {
 	return err
 }
 
-// measureNamespaceLabel relabels a namespace that has pods. Every agent then lists the policies to confirm that its
-// watch is up to date.
+// measureNamespaceLabel measures the cost of relabeling a namespace that has pods. Such a change makes every agent list
+// the policies, to confirm that its policy watch is up to date.
 func (b *bench) measureNamespaceLabel(ctx context.Context) error {
 	b.eventSeq++
 	patch := fmt.Appendf(nil, revisionPatch, b.eventSeq)

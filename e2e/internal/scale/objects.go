@@ -15,7 +15,7 @@ import (
 
 const (
 	nodesPerNamespace = 10
-	replicas          = 10 // pods with the same labels
+	replicas          = 10 // number of pods per workload
 	imagesPerNode     = 30
 )
 
@@ -33,7 +33,8 @@ func (b *bench) workload(n int) workload {
 	return workload{namespaceName(n % b.namespaceCount()), fmt.Sprintf("app-%d", n)}
 }
 
-// workloadAt returns the workload of a node's pod. A node's pods are spread over workloads and namespaces.
+// workloadAt returns the workload of the pod in the given slot on a node. The pods of one node belong to different
+// workloads and namespaces.
 func (b *bench) workloadAt(node, slot int) workload { return b.workload(node*int(b.Pods) + slot) }
 
 func namespaceName(n int) string   { return fmt.Sprintf("team-%d", n) }
@@ -58,7 +59,7 @@ func resourceList(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
-// newNode returns a Node as a cloud provider's kubelet reports it.
+// newNode returns a Node object with the labels and status that it would have at a cloud provider.
 func (b *bench) newNode(n int) *corev1.Node {
 	name, zone, now := nodeName(n), fmt.Sprintf("region-1%c", 'a'+n%3), metav1.Now()
 	node := &corev1.Node{

@@ -16,7 +16,8 @@ type runningPod struct {
 	address string
 }
 
-// startPod creates and binds a pod, and writes its status three times. On a node with an agent, it also runs CNI ADD.
+// startPod creates and binds a pod, and writes its status three times, as a kubelet would. On a node with a real agent,
+// it also runs CNI ADD.
 func (b *bench) startPod(ctx context.Context, w workload, node int) (*runningPod, error) {
 	pods := b.client.CoreV1().Pods(w.namespace)
 	pod, err := pods.Create(ctx, newPod(w, rand.String(8)), metav1.CreateOptions{FieldManager: "kube-controller-manager"})
@@ -42,7 +43,7 @@ func (b *bench) startPod(ctx context.Context, w workload, node int) (*runningPod
 	return p, b.updatePodStatus(ctx, p, stageReady)
 }
 
-// stopPod deletes a pod gracefully, with two more status updates.
+// stopPod deletes a pod gracefully, and writes the two status updates that a kubelet would.
 func (b *bench) stopPod(ctx context.Context, p *runningPod) error {
 	pods := b.client.CoreV1().Pods(p.pod.Namespace)
 	if err := pods.Delete(ctx, p.pod.Name, metav1.DeleteOptions{}); err != nil {

@@ -50,7 +50,7 @@ func (b *bench) populate(ctx context.Context) error {
 			return err
 		}
 	}
-	// A consistent list succeeds once the API server's cache has caught up.
+	// Wait until the API server's watch cache has the objects written to etcd: a consistent list succeeds only then.
 	return poll(ctx, time.Second, func() error {
 		_, errPods := b.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1})
 		_, errPolicies := b.client.NetworkingV1().NetworkPolicies("").List(ctx, metav1.ListOptions{Limit: 1})

@@ -37,8 +37,8 @@ func (p process) stop() error {
 	return p.cmd.Wait()
 }
 
-// cpuTime returns the CPU time of all of the process's threads, from the clock that clock_getcpuclockid(3) would
-// return.
+// cpuTime returns the CPU time of all of the process's threads. The clock ID is the kernel's encoding of a process's
+// CPU clock, as clock_getcpuclockid(3) computes it.
 func (p process) cpuTime() (time.Duration, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^p.cmd.Process.Pid<<3|2), &t); err != nil {

@@ -2,8 +2,8 @@
 //
 // Input: Options. Output: a Markdown table with one column per cluster size.
 //
-// Invariants: each size runs in a child process with new PID, mount and network namespaces. No link leads out of them,
-// and the kernel removes every process, mount and interface when the child exits.
+// Invariants: each cluster size runs in a child process with new PID, mount and network namespaces. The network
+// namespace has no link to the host, and the kernel removes every process, mount and interface when the child exits.
 //
 // Out of scope: kubelets, controllers and pod traffic. Simulated nodes are WireGuard peers that never respond, and do
 // not gossip.
@@ -27,13 +27,14 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// InsideCommand is the first argument of the child process, which must pass its second argument to Inside.
+// InsideCommand is the subcommand with which Run re-executes the program as a child process. When main sees it as the
+// first argument, main must call Inside with the second argument.
 const InsideCommand = "inside"
 
 // Options configures a benchmark run.
 type Options struct {
-	Sizes          []int   // numbers of nodes
-	Pods, Policies float64 // per node
+	Sizes          []int   // cluster sizes to measure, in nodes
+	Pods, Policies float64 // number of pods and of policies per node
 	Agents, Rounds int
 	RepeatFor      time.Duration // a phase starts no new round after running this long
 	RepeatUntil    time.Time     // after this time, no phase is repeated
@@ -125,7 +126,7 @@ func (j job) runChild(ctx context.Context) (r results, err error) {
 	child.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Setpgid: true,
 	}
-	// The child exits when this pipe closes, even if this process is killed.
+	// Give the child a stdin pipe. The child exits when the pipe closes, which happens even if this process is killed.
 	if _, err := child.StdinPipe(); err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// row is the title of a row of the results table.
+// rowTitle is the title of a row of the results table.
 type row string
 
 const (
@@ -124,7 +124,7 @@ func writeTable(w io.Writer, o Options, columns []results) error {
 }
 
 func cpuModel() string {
-	info, _ := os.ReadFile("/proc/cpuinfo") // not every architecture reports a model
+	info, _ := os.ReadFile("/proc/cpuinfo") // ignore the error: the result falls back to "an unknown CPU"
 	for line := range strings.Lines(string(info)) {
 		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == "model name" {
 			return strings.TrimSpace(value)

@@ -20,8 +20,9 @@ const (
 	agentPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 )
 
-// measureWatchCost measures the API server's CPU time for sending one pod's events to one more agent. It compares the
-// same pod churn with and without extra watches, each on its own connection.
+// measureWatchCost measures the API server's CPU time for sending one pod's events to one additional agent. It starts
+// and stops the same number of pods with and without extraWatchers watches, each on its own connection, and compares
+// the CPU time.
 func (b *bench) measureWatchCost(ctx context.Context) error {
 	without, err := b.serverCPUForPodChurn(ctx)
 	if err != nil {
@@ -45,7 +46,7 @@ func (b *bench) measureWatchCost(ctx context.Context) error {
 	return err
 }
 
-// serverCPUForPodChurn returns the API server's CPU time for starting and stopping podsWatched pods.
+// serverCPUForPodChurn returns the API server's CPU time for starting and stopping churnedPodCount pods.
 func (b *bench) serverCPUForPodChurn(ctx context.Context) (time.Duration, error) {
 	before, errBefore := b.apiServer.cpuTime()
 	err := errors.Join(b.repeatEvent(podsWatched, func() error { return b.startAndStopRemotePod(ctx) }), sleep(ctx, settleTime/4))

@@ -64,8 +64,8 @@ func (b *bench) measureWhy(ctx context.Context) error {
 	return nil
 }
 
-// runCLI returns a command's output and peak RSS. It samples VmHWM, because ru_maxrss includes the parent's memory
-// before exec.
+// runCLI runs a command, and returns its output and peak RSS in MiB. It polls VmHWM in /proc, because the ru_maxrss of
+// a child also counts the parent's memory from before the exec.
 func runCLI(cmd *exec.Cmd) (output string, peak float64, err error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -77,6 +77,6 @@ func runCLI(cmd *exec.Cmd) (output string, peak float64, err error) {
 		now, err = process{cmd}.memoryMiB("VmHWM") // fails once the process has exited
 		peak = max(peak, now)
 	}
-	_ = cmd.Wait() // the exit code is the verdict; the caller checks the output
+	_ = cmd.Wait() // ignore the error: kith why reports its verdict in the exit code, and the caller checks the output
 	return out.String(), peak, nil
 }
