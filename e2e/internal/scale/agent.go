@@ -116,11 +116,11 @@ func (a *agent) run(ctx context.Context, env ...string) (err error) {
 	if a.process, err = a.bench.startProcess(nodeName(a.nodeIndex), cmd); err != nil {
 		return err
 	}
-	return poll(ctx, 100*time.Millisecond, func() error { _, err := a.get(ctx, "/readyz"); return err })
+	return poll(ctx, 100*time.Millisecond, func() error { _, err := a.getHealthPath(ctx, "/readyz"); return err })
 }
 
 // getHealthPath sends a GET request for path to the agent's health port, and returns the body.
-func (a *agent) get(ctx context.Context, path string) ([]byte, error) {
+func (a *agent) getHealthPath(ctx context.Context, path string) ([]byte, error) {
 	return httpGet(ctx, a.httpClient, healthURL+path)
 }
 
@@ -191,12 +191,12 @@ func (a *agent) readUsage() (u resourceUsage, err error) {
 
 // mountNetnsDir creates the directory for the pods' network namespace files, as a shared mount, so that later bind
 // mounts in it are visible to the agents.
-func (b *bench) mountSandboxes() error {
+func (b *bench) mountNetnsDir() error {
 	dir := filepath.Join(b.Dir, "netns")
 	return errors.Join(os.Mkdir(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, ""), unix.Mount("", dir, "", unix.MS_SHARED, ""))
 }
 
-func (b *bench) sandboxPath(pod *corev1.Pod) string {
+func (b *bench) podNetnsPath(pod *corev1.Pod) string {
 	return filepath.Join(b.Dir, "netns", string(pod.UID))
 }
 
@@ -206,7 +206,7 @@ func (a *agent) attachPod(ctx context.Context, pod *corev1.Pod) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	path := a.bench.sandboxPath(pod)
+	path := a.bench.podNetnsPath(pod)
 	if err := errors.Join(os.WriteFile(path, nil, 0o600), unix.Mount(netnsPath(ns), path, "", unix.MS_BIND, ""), ns.Close()); err != nil {
 		return "", fmt.Errorf("mount the network namespace of pod %s: %w", pod.Name, err)
 	}
@@ -224,14 +224,14 @@ func (a *agent) attachPod(ctx context.Context, pod *corev1.Pod) (string, error) 
 
 func (a *agent) detachPod(ctx context.Context, pod *corev1.Pod) error {
 	_, err := a.runCNI(ctx, "DEL", pod)
-	return errors.Join(err, unix.Unmount(a.bench.sandboxPath(pod), unix.MNT_DETACH))
+	return errors.Join(err, unix.Unmount(a.bench.podNetnsPath(pod), unix.MNT_DETACH))
 }
 
 func (a *agent) runCNI(ctx context.Context, command string, pod *corev1.Pod) (out []byte, err error) {
 	cmd := exec.CommandContext(ctx, filepath.Join(a.bench.Bin, "kith-cni"))
 	cmd.Stdin = strings.NewReader(fmt.Sprintf(cniConfig, a.socketPath()))
 	cmd.Env = []string{
-		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.sandboxPath(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
+		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.podNetnsPath(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
 		fmt.Sprintf("CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE=%s;K8S_POD_NAME=%s;K8S_POD_UID=%s", pod.Namespace, pod.Name, pod.UID),
 	}
 	if err := nsenter.Do(a.netns, func() error { out, err = cmd.Output(); return err }); err != nil {

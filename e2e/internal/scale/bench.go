@@ -78,7 +78,7 @@ func (b *bench) logStep(step string) {
 }
 
 func (b *bench) startAgents(ctx context.Context) error {
-	if err := b.mountSandboxes(); err != nil {
+	if err := b.mountNetnsDir(); err != nil {
 		return err
 	}
 	for node := range b.Agents {
@@ -113,7 +113,7 @@ func (b *bench) measureWithProfile(ctx context.Context, p phase) error {
 		return p.measure(b, ctx)
 	}
 	save := func(suffix, path string) error {
-		data, err := b.agents[0].get(ctx, "/debug/pprof/"+path)
+		data, err := b.agents[0].getHealthPath(ctx, "/debug/pprof/"+path)
 		return errors.Join(err, os.WriteFile(filepath.Join(b.Logs, p.name+suffix), data, 0o644))
 	}
 	saved := make(chan error)

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	rowNodeWrites    row = "ClusterNetworkPolicy edit: Node writes"
-	rowConditionTime row = "ClusterNetworkPolicy edit: s until the condition counts all real agents"
+	rowNodeWrites    rowTitle = "ClusterNetworkPolicy edit: Node writes"
+	rowConditionTime rowTitle = "ClusterNetworkPolicy edit: s until the condition counts all real agents"
 
 	clusterPolicyPath = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
 	clusterPolicyYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},

@@ -24,7 +24,7 @@ const (
 	nodeUpdateInterval = 10 * time.Millisecond
 	// policyListDelayPerNode, times the number of nodes, is the agent's delay between two requests that list the
 	// policies.
-	confirmTimePerNode = 2 * time.Millisecond
+	policyListDelayPerNode = 2 * time.Millisecond
 
 	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
 )
@@ -65,7 +65,7 @@ func (b *bench) measureCosts(ctx context.Context, load func() error) ([]agentCos
 }
 
 // measurePerEvent calls event count times, and records each agent's CPU milliseconds and API kilobytes per event.
-func (b *bench) measurePerEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
+func (b *bench) measurePerEvent(ctx context.Context, cpu, bytes rowTitle, count int, event func() error) error {
 	all, err := b.measureCosts(ctx, func() error { return b.repeatEvent(count, event) })
 	for _, c := range all {
 		b.results.add(cpu, 1000*c.cpuSeconds/float64(count))
@@ -171,7 +171,7 @@ func (b *bench) measureNamespaceLabel(ctx context.Context) error {
 	before, errBefore := b.apiServer.cpuTime()
 	all, err := b.measureCosts(ctx, func() error {
 		_, err := b.client.CoreV1().Namespaces().Patch(ctx, namespaceName(0), types.MergePatchType, patch, metav1.PatchOptions{})
-		return errors.Join(err, sleep(ctx, time.Duration(b.Nodes)*confirmTimePerNode))
+		return errors.Join(err, sleep(ctx, time.Duration(b.Nodes)*policyListDelayPerNode))
 	})
 	after, errAfter := b.apiServer.cpuTime()
 	if err := errors.Join(errBefore, err, errAfter); err != nil {

@@ -15,7 +15,7 @@ import (
 
 const (
 	nodesPerNamespace = 10
-	replicas          = 10 // number of pods per workload
+	podsPerWorkload   = 10 // number of pods per workload
 	imagesPerNode     = 30
 )
 
@@ -25,7 +25,7 @@ type workload struct{ namespace, app string }
 func (b *bench) podCount() int       { return int(b.Pods * float64(b.Nodes)) }
 func (b *bench) policyCount() int    { return int(b.Policies * float64(b.Nodes)) }
 func (b *bench) namespaceCount() int { return max(1, b.Nodes/nodesPerNamespace) }
-func (b *bench) workloadCount() int  { return max(1, b.podCount()/replicas) }
+func (b *bench) workloadCount() int  { return max(1, b.podCount()/podsPerWorkload) }
 
 // workload returns the nth workload, modulo the number of workloads.
 func (b *bench) workload(n int) workload {

@@ -16,39 +16,41 @@ import (
 )
 
 // rowTitle is the title of a row of the results table.
-type row string
+type rowTitle string
 
 const (
-	rowLatency            row = "Policy edit, request sent → nftables commit: %s ms"
-	rowAgentLatency       row = "Policy edit, API response → nftables commit: %s ms"
-	rowEditCPU            row = "Policy edit: CPU ms"
-	rowEditBytes          row = "Policy edit: API kB"
-	rowRSS                row = "Running: RSS MiB"
-	rowIdleCPU            row = "Idle: % of a core"
-	rowStartRSS           row = "Start, %s: peak RSS MiB"
-	rowStartTime          row = "Start, %s: s until ready"
-	rowStartCPU           row = "Start, %s: CPU s"
-	rowStartBytes         row = "Start, %s: API MB"
-	rowStartServerCPU     row = "Start, %s: API server CPU s"
-	rowLocalCPU           row = "Starting and stopping 20 local pods: CPU s"
-	rowPodCPU             row = "Remote pod lifetime: CPU ms"
-	rowPodBytes           row = "Remote pod lifetime: API kB"
-	rowServerCPU          row = "Remote pod lifetime: API server CPU ms per agent"
-	rowHeartbeatCPU       row = "Node status update: CPU ms"
-	rowHeartbeatBytes     row = "Node status update: API kB"
-	rowLabelCPU           row = "Unused Node label change: CPU ms"
-	rowLabelBytes         row = "Unused Node label change: API kB"
-	rowLabelWrites        row = "Unused Node label change: cache writes in 100 changes"
-	rowNamespaceBytes     row = "Namespace label change: API kB"
-	rowNamespaceServerCPU row = "Namespace label change: API server CPU ms per agent"
-	rowPodSize            row = "Size of a Pod: kB"
-	rowNodeSize           row = "Size of a Node: kB"
+	rowLatency            rowTitle = "Policy edit, request sent → nftables commit: %s ms"
+	rowAgentLatency       rowTitle = "Policy edit, API response → nftables commit: %s ms"
+	rowEditCPU            rowTitle = "Policy edit: CPU ms"
+	rowEditBytes          rowTitle = "Policy edit: API kB"
+	rowRSS                rowTitle = "Running: RSS MiB"
+	rowIdleCPU            rowTitle = "Idle: % of a core"
+	rowStartRSS           rowTitle = "Start, %s: peak RSS MiB"
+	rowStartTime          rowTitle = "Start, %s: s until ready"
+	rowStartCPU           rowTitle = "Start, %s: CPU s"
+	rowStartBytes         rowTitle = "Start, %s: API MB"
+	rowStartServerCPU     rowTitle = "Start, %s: API server CPU s"
+	rowLocalCPU           rowTitle = "Starting and stopping 20 local pods: CPU s"
+	rowPodCPU             rowTitle = "Remote pod lifetime: CPU ms"
+	rowPodBytes           rowTitle = "Remote pod lifetime: API kB"
+	rowServerCPU          rowTitle = "Remote pod lifetime: API server CPU ms per agent"
+	rowHeartbeatCPU       rowTitle = "Node status update: CPU ms"
+	rowHeartbeatBytes     rowTitle = "Node status update: API kB"
+	rowLabelCPU           rowTitle = "Unused Node label change: CPU ms"
+	rowLabelBytes         rowTitle = "Unused Node label change: API kB"
+	rowLabelWrites        rowTitle = "Unused Node label change: cache writes in 100 changes"
+	rowNamespaceBytes     rowTitle = "Namespace label change: API kB"
+	rowNamespaceServerCPU rowTitle = "Namespace label change: API server CPU ms per agent"
+	rowPodSize            rowTitle = "Size of a Pod: kB"
+	rowNodeSize           rowTitle = "Size of a Node: kB"
 )
 
-func (r row) withVariant(variant string) row { return row(fmt.Sprintf(string(r), variant)) }
+func (r rowTitle) withVariant(variant string) rowTitle {
+	return rowTitle(fmt.Sprintf(string(r), variant))
+}
 
-func allRows() []row {
-	all := []row{
+func allRows() []rowTitle {
+	all := []rowTitle{
 		rowLatency.withVariant("p50"), rowLatency.withVariant("p99"), rowAgentLatency.withVariant("p50"), rowAgentLatency.withVariant("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
 	}
 	for _, mode := range []string{"WatchList", "no WatchList"} {
@@ -60,9 +62,9 @@ func allRows() []row {
 }
 
 // results holds the samples of each row for one cluster size.
-type results map[row][]float64
+type results map[rowTitle][]float64
 
-func (r results) add(to row, sample float64) { r[to] = append(r[to], sample) }
+func (r results) add(to rowTitle, sample float64) { r[to] = append(r[to], sample) }
 
 // quantile uses the nearest-rank method, and returns 0 without samples.
 func quantile(samples []float64, q float64) float64 {

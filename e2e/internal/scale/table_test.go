@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestWriteTableShowsMedianAndRange(t *testing.T) {
+func TestResultsTableShowsMedianAndRange(t *testing.T) {
 	var out strings.Builder
 	columns := []results{{rowRSS: {90, 70.25, 120}, rowIdleCPU: {0.5}}, {rowRSS: {200}}}
 	if err := writeTable(&out, Options{Sizes: []int{100, 1000}}, columns); err != nil {
@@ -32,7 +32,7 @@ func TestQuantileUsesNearestRank(t *testing.T) {
 	}
 }
 
-func TestAwaitPortCommitReturnsLastCommitOfEdit(t *testing.T) {
+func TestEditLatencyEndsAtLastCommitOfBurst(t *testing.T) {
 	commits := make(chan nftCommit, 3)
 	commits <- nftCommit{at: time.Unix(1, 0), newElements: []byte{0, 80}}
 	commits <- nftCommit{at: time.Unix(2, 0), newElements: []byte{1, 187}}

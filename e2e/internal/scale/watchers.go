@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	extraWatchers = 200
-	podsWatched   = 10
+	extraWatchers   = 200
+	churnedPodCount = 10
 	// agentPodSelector is the field selector of the agent's cluster-wide pod watch.
 	agentPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 )
@@ -35,13 +35,13 @@ func (b *bench) measureWatchCost(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for range extraWatchers {
-		if err := b.discardPodEvents(ctx, list.ResourceVersion); err != nil {
+		if err := b.startDummyPodWatch(ctx, list.ResourceVersion); err != nil {
 			return err
 		}
 	}
 	with, err := b.serverCPUForPodChurn(ctx)
 	if err == nil {
-		b.results.add(rowServerCPU, 1000*(with-without).Seconds()/extraWatchers/podsWatched)
+		b.results.add(rowServerCPU, 1000*(with-without).Seconds()/extraWatchers/churnedPodCount)
 	}
 	return err
 }
@@ -49,12 +49,12 @@ func (b *bench) measureWatchCost(ctx context.Context) error {
 // serverCPUForPodChurn returns the API server's CPU time for starting and stopping churnedPodCount pods.
 func (b *bench) serverCPUForPodChurn(ctx context.Context) (time.Duration, error) {
 	before, errBefore := b.apiServer.cpuTime()
-	err := errors.Join(b.repeatEvent(podsWatched, func() error { return b.startAndStopRemotePod(ctx) }), sleep(ctx, settleTime/4))
+	err := errors.Join(b.repeatEvent(churnedPodCount, func() error { return b.startAndStopRemotePod(ctx) }), sleep(ctx, settleTime/4))
 	after, errAfter := b.apiServer.cpuTime()
 	return after - before, errors.Join(errBefore, err, errAfter)
 }
 
-func (b *bench) discardPodEvents(ctx context.Context, version string) error {
+func (b *bench) startDummyPodWatch(ctx context.Context, version string) error {
 	config := rest.CopyConfig(b.config)
 	config.Dial = (&net.Dialer{}).DialContext // a custom dialer keeps client-go from sharing the connection
 	client, err := kubernetes.NewForConfig(config)

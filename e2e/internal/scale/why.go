@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	rowWhyCPU row = "kith why, %s: CPU s"
-	rowWhyRSS row = "kith why, %s: peak RSS MiB"
+	rowWhyCPU rowTitle = "kith why, %s: CPU s"
+	rowWhyRSS rowTitle = "kith why, %s: peak RSS MiB"
 )
 
-func whyRows() (all []row) {
+func whyRows() (all []rowTitle) {
 	for _, name := range []string{"pods", "IPs", "workloads", "unknown pod"} {
 		all = append(all, rowWhyCPU.withVariant(name), rowWhyRSS.withVariant(name))
 	}
