@@ -63,7 +63,8 @@ func (c *testCluster) runKith(args ...string) (string, error) {
 	return string(out), err
 }
 
-// awaitOutput runs the CLI until it prints all texts. It ignores the exit code, because tests also wait for errors.
+// awaitOutput runs the CLI repeatedly until its output contains all texts. It ignores the exit code, because some
+// callers wait for the CLI to report a problem.
 func (c *testCluster) awaitOutput(args string, texts ...string) {
 	c.T.Helper()
 	c.await("kith "+args+" prints "+strings.Join(texts, ", "), func() error {
@@ -121,7 +122,7 @@ func (c *testCluster) reconfigureAgents(config string) {
 	c.MustKubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
 }
 
-// rotateKeys rotates the keys of one lane, and waits until all nodes use the new keys.
+// rotateKeys runs one WireGuard key rotation, and waits until all nodes use the new keys.
 func (c *testCluster) rotateKeys() {
 	c.T.Helper()
 	before := c.awaitPeers("the mesh is ready for a rotation", isFullyEncrypted).Nodes[0].Report.Keys.Generation

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// fromNodeOnlyPolicy admits only one node's IPs. The pods of that node have those source IPs when they reach a
-// hostPort.
+// fromNodeOnlyPolicy admits only the two IPs of one node. That also admits the node's pods to a hostPort, because their
+// traffic to other nodes is masqueraded to the node's IPs.
 const fromNodeOnlyPolicy = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -23,8 +23,8 @@ spec:
   ingress: [{from: [{ipBlock: {cidr: %s/32}}, {ipBlock: {cidr: "%s/128"}}]}]
 `
 
-// TestEncryptNodesHidesNodeTraffic turns encryptNodes on and off on a dual-stack cluster, whose first node runs the
-// control plane.
+// TestNodeTrafficIsEncryptedOnlyWithEncryptNodes turns the setting encryptNodes on and off on a dual-stack cluster,
+// whose first node runs the control plane.
 func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	l.Must(l.Install(t.Context(), l.image, l.manifestPath()))
@@ -51,7 +51,8 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	l.checkPrivilegedPort(worker, first, 840)
 	l.checkUnreportedAddresses(first, worker)
 	l.checkForeignRules(worker)
-	// One of those rules makes the guard drop node traffic on purpose. Keep that pause out of the next measurements.
+	// One of the foreign rules makes Kith drop node traffic on purpose, rather than send it unencrypted. This call
+	// resets the recorded gaps, so that the pause does not count in the next measurement.
 	l.checkStreamsSurvive("foreign routing rules", streams)
 	l.awaitOutput(toHost, "gets through", "Encrypted: yes")
 	l.awaitOutput(fmt.Sprintf("why default/pod-2 node/%s:6443", first.Name), "gets through", "Encrypted: no")
@@ -86,7 +87,8 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 	}
 }
 
-// checkOnlyNodeTrafficIsCleartext requires that the capture shows the marker for exactly the paths to node IPs.
+// checkOnlyNodeTrafficIsCleartext checks that the payload of a connection is readable on the underlay if and only if
+// the connection goes to a node IP.
 func (c *testCluster) checkOnlyNodeTrafficIsCleartext() {
 	c.T.Helper()
 	search, err := c.SearchUnderlay(cleartextMarker)
@@ -101,7 +103,8 @@ func (c *testCluster) checkOnlyNodeTrafficIsCleartext() {
 	}
 }
 
-// checkSources requires that a server on a node sees the IP of the client's node.
+// checkSourceIPIsNodeIP checks that a server on the node to sees the IP of the node from as the source, for clients in
+// that node's host network and in its pod.
 func (c *testCluster) checkSources(from, to *testNode) {
 	c.T.Helper()
 	for family, want := range from.Addresses {
@@ -117,7 +120,8 @@ func (c *testCluster) checkSources(from, to *testNode) {
 	}
 }
 
-// checkIPBlockVerdicts requires that an ipBlock admits the clients of one node to a hostPort, and not those of another.
+// checkIPBlockVerdicts checks that a policy with an ipBlock for one node admits that node's clients to a hostPort, and
+// denies the clients on another node.
 func (c *testCluster) checkIPBlockVerdicts() {
 	c.T.Helper()
 	toHostPort := func(from *testNode) (all []connPath) {

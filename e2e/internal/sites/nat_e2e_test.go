@@ -15,8 +15,9 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// TestHubsRelayBetweenNATSites uses two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with
-// encryptNodes on. Neither the underlay nor the hub may see relayed traffic unencrypted.
+// TestHubsRelayBetweenNATSites uses two hubs (public nodes that relay for others), a site behind port-preserving NAT
+// and a site behind symmetric NAT, with encryptNodes on. Neither the underlay nor the hub may see relayed traffic
+// unencrypted.
 func TestHubsRelayBetweenNATSites(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.Must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifestPath()))
@@ -53,8 +54,8 @@ func (c *testCluster) memberByName(name string) *testNode {
 	return nil
 }
 
-// awaitRelay waits for a healthy mesh, and returns the hub that relays between two nodes. It also shows that pods/exec
-// works on every node, because kith status uses it.
+// awaitRelay waits for a healthy mesh, and returns the name of the hub that relays between nodes a and b. As a side
+// effect it verifies that pods/exec works on every node, because kith status uses it.
 func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
 	c.T.Helper()
 	c.awaitPeers("all pairs are connected", func(from string, to fixture.Peer) bool {
@@ -67,8 +68,8 @@ func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
 	return hub
 }
 
-// TestConnectionsSurviveSiteFaults adds a second site behind port-preserving NAT, and disrupts the network while
-// connections are open.
+// TestConnectionsSurviveNATAndHubFaults uses two hubs, two sites behind port-preserving NAT and one behind symmetric
+// NAT, and disrupts the network while connections are open.
 func TestConnectionsSurviveSiteFaults(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.MustKubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
@@ -122,7 +123,8 @@ func TestConnectionsSurviveSiteFaults(t *testing.T) {
 	l.checkStreamsSurvive("the hub returned", streams)
 }
 
-// checkDuplicateAddress registers a second Node with a member's IP, and removes it once kith status reports it.
+// checkDuplicateAddress registers a second Node with m's IP, checks that kith status reports the duplicate and that m
+// stays reachable, and removes that Node.
 func (c *testCluster) checkDuplicateAddress(m *testNode) {
 	c.Must(c.Apply(c.T.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
 		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
@@ -136,7 +138,8 @@ func (c *testCluster) checkDuplicateAddress(m *testNode) {
 func (c *testCluster) runGuideCommands() {
 	guide, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "install", "sites.md"))
 	c.Must(err)
-	// The first and the fourth node share the public network, so they represent one cloud and provide both hubs.
+	// Map the guide's example names to this cluster. The first and the fourth node are on the public network, so they
+	// stand for the guide's cloud nodes and for both of its hubs.
 	name := func(i int) string { return c.Members[i].Name }
 	local := strings.NewReplacer(
 		"cloud-1", name(0), "203.0.113.10", c.Members[0].Addresses[0].String(), "home-1 home-2", name(1),

@@ -27,8 +27,9 @@ func (c *testCluster) runPerIPFamily(m *testNode, script string) {
 	c.MustExec(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
 }
 
-// checkForeignRules adds wg-quick's routing rules, which Kith's rules must precede, and then a rule that Kith cannot
-// precede.
+// checkForeignRoutingRules checks that no node traffic leaks when other software adds policy routing rules. It first
+// adds wg-quick's rules, ahead of which Kith must move its own. It then adds a rule whose priority Kith cannot beat,
+// which Kith must report.
 func (c *testCluster) checkForeignRules(m *testNode) {
 	c.T.Helper()
 	c.checkNoCleartext("with the routing rules of wg-quick", func() {
@@ -57,7 +58,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// checkUnreportedAddresses connects to a floating address of a node, which its Node does not list.
+// checkFloatingIPReachable checks that a node is reachable at a floating IP, which its Node object does not list.
 func (c *testCluster) checkUnreportedAddresses(from, to *testNode) {
 	c.T.Helper()
 	var all []connPath
@@ -65,7 +66,7 @@ func (c *testCluster) checkUnreportedAddresses(from, to *testNode) {
 		octets := nodeIP.AsSlice()
 		octets[len(octets)-1] = 99
 		floating, _ := netip.AddrFromSlice(octets)
-		// A deprecated address is never chosen as a source.
+		// Add the address as deprecated (preferred_lft 0), so that the kernel never chooses it as a source address.
 		c.MustExec(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
 		defer c.MustExec(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
 		for _, namespace := range []string{from.podNetns, nodeNetns(from.Name)} {
@@ -82,7 +83,7 @@ func (c *testCluster) checkUnreportedAddresses(from, to *testNode) {
 func (c *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
 	c.T.Helper()
 	for _, nodeIP := range to.Addresses {
-		port++ // the previous port is in TIME-WAIT
+		port++ // use a new source port, because the previous one is in TIME-WAIT
 		var conn net.Conn
 		c.Must(nsenter.Path(from.podNetns, func() (err error) {
 			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: waitTimeout}
@@ -102,8 +103,9 @@ func (c *testCluster) checkPrivilegedPort(from, to *testNode, port int) {
 	}
 }
 
-// rebootBehindProxy reboots a node whose kubelet reaches the API server only through a proxy on another node, on a port
-// that is not exempt from encryption. The proxy starts late, which keeps the node in the state before its agent runs.
+// rebootBehindProxy reboots node m, whose kubelet then reaches the API server only through a TCP proxy on another node.
+// Kith does not exempt the proxy's port from encryption. The proxy starts late, so that the test can check m's traffic
+// while m has no agent yet.
 func (c *testCluster) rebootBehindProxy(m, proxy *testNode) {
 	c.T.Helper()
 	server := netip.AddrPortFrom(c.members[0].Addresses[0], 6443).String()
@@ -117,7 +119,7 @@ func (c *testCluster) rebootBehindProxy(m, proxy *testNode) {
 	}
 	c.Must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
 	c.Must(c.Restart(m.Name))
-	c.Must(os.WriteFile(path, config, 0o600)) // restore the file; the node has its own copy
+	c.Must(os.WriteFile(path, config, 0o600)) // restore the file now: the restarted node has made its own copy
 	c.enableStrictRPFilter(m.Name)
 
 	var early []connPath
@@ -152,7 +154,7 @@ func (c *testCluster) startTCPProxy(m *testNode, from, to string) {
 				defer client.Close()
 				server, err := connPath{clientNetns: nodeNetns(m.Name), network: "tcp", to: netip.MustParseAddrPort(to)}.dial()
 				if err != nil {
-					return // the client retries
+					return // ignore the error: the client retries
 				}
 				go func() { _, _ = io.Copy(server, client); _ = server.Close() }()
 				_, _ = io.Copy(client, server)

@@ -41,7 +41,8 @@ func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 	}
 }
 
-// settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is in progress.
+// stablePresharedKeyChecksums waits until no node's preshared key file has changed for five seconds, and returns the
+// files' checksums.
 func (c *testCluster) settledPresharedKeys() (checksums string) {
 	c.await("the preshared keys are stable", func() error {
 		before := checksums
@@ -58,8 +59,8 @@ func (c *testCluster) settledPresharedKeys() (checksums string) {
 	return checksums
 }
 
-// measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms,
-// so the result does not include a retransmission timeout.
+// measureRecovery returns the time until the pods of every pair of nodes have exchanged a datagram. It uses UDP, with a
+// datagram every 200 ms, so that the result does not include TCP's retransmission backoff.
 func (c *testCluster) measureRecovery() time.Duration {
 	started := time.Now()
 	var pairs sync.WaitGroup
@@ -72,7 +73,8 @@ func (c *testCluster) measureRecovery() time.Duration {
 			for time.Since(started) < waitTimeout {
 				next := time.Now().Add(200 * time.Millisecond)
 				_ = conn.SetReadDeadline(next)
-				_, _ = fmt.Fprintln(conn, cleartextMarker) // an ICMP error for an earlier datagram fails this call
+				// ignore the error: an ICMP error for an earlier datagram can fail this write
+				_, _ = fmt.Fprintln(conn, cleartextMarker)
 				if _, err := conn.Read(reply); err == nil {
 					return
 				}

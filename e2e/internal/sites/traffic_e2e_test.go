@@ -24,7 +24,8 @@ const (
 	cleartextMarker = "kith-cleartext-marker "
 
 	podPort, nodePort, hostPort = 9000, 9100, 9200
-	// Member i uses each base plus i as a NodePort: the first for its pod, and the second for its hostNetwork pod.
+	// The i-th node has two NodePort Services: podNodePortBase+i for its pod, and hostNodePortBase+i for its
+	// hostNetwork pod.
 	podNodePortBase, hostNodePortBase = 30100, 30200
 )
 
@@ -81,7 +82,7 @@ func (c *testCluster) startServers() {
 	}
 }
 
-// serveEchoOn finds a node's pod, and starts echo servers in it and on the node.
+// serveEchoOn finds the test pod on a node, and starts echo servers in the pod's and in the node's network namespace.
 func (c *testCluster) serveEchoOn(m *testNode) {
 	m.hostClusterIPs = c.queryIPs(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
 	c.await("the pod on "+m.Name+" runs", func() error {
@@ -198,8 +199,8 @@ func (p connPath) dial() (conn net.Conn, err error) {
 	return conn, err
 }
 
-// exchange sends the marker, and returns the source IP that the server saw. Over TCP, the message spans several
-// packets.
+// exchange sends cleartextMarker and the path's name, waits for the echo, and returns the source IP that the server
+// saw. Over TCP, the message is padded to span several packets.
 func (p connPath) exchange() (netip.Addr, error) {
 	conn, err := p.dial()
 	if err != nil {
@@ -226,7 +227,7 @@ func (p connPath) exchange() (netip.Addr, error) {
 	return seen.Addr().Unmap(), err
 }
 
-// exchangeAll tries all paths concurrently, and returns those that failed.
+// exchangeAll tries all paths concurrently, and returns the paths that failed and their errors.
 func exchangeAll(all []connPath) (failed []connPath, err error) {
 	errs := make([]error, len(all))
 	var running sync.WaitGroup
@@ -242,7 +243,7 @@ func exchangeAll(all []connPath) (failed []connPath, err error) {
 	return failed, errors.Join(errs...)
 }
 
-// awaitPaths waits until each path has carried the marker.
+// awaitPaths waits until an exchange has succeeded on each path.
 func (c *testCluster) awaitPaths(all []connPath) {
 	c.T.Helper()
 	c.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
@@ -251,8 +252,8 @@ func (c *testCluster) awaitPaths(all []connPath) {
 	})
 }
 
-// checkNoCleartext sends the marker over all paths while do runs and once more after it, and fails if it is readable on
-// the underlay.
+// checkNoCleartext sends cleartextMarker over all paths while do runs and once more afterward, and fails if the marker
+// is readable on the underlay.
 func (c *testCluster) checkNoCleartext(during string, do func()) {
 	c.T.Helper()
 	search, err := c.SearchUnderlay(cleartextMarker)
@@ -262,7 +263,8 @@ func (c *testCluster) checkNoCleartext(during string, do func()) {
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
-			_, _ = exchangeAll(all) // a lost message cannot leak; awaitPaths requires that each path works
+			// ignore errors: do may disrupt paths, and awaitPaths below requires that each path works
+			_, _ = exchangeAll(all)
 		}
 	})
 	do()
@@ -319,8 +321,8 @@ func (c *testCluster) openStream(r connPath) *echoStream {
 	return s
 }
 
-// checkStreamsSurvive waits until every stream has made progress after an event, fails if one broke, and logs the
-// longest gap.
+// checkStreamsSurvive waits until every stream has made progress after an event, and fails if a stream broke. It logs
+// and resets the streams' longest gap.
 func (c *testCluster) checkStreamsSurvive(event string, all []*echoStream) {
 	c.T.Helper()
 	since, longest := time.Now().Add(time.Second), time.Duration(0)
