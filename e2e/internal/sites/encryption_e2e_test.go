@@ -25,14 +25,14 @@ spec:
 
 // TestNodeTrafficIsEncryptedOnlyWithEncryptNodes turns the setting encryptNodes on and off on a dual-stack cluster,
 // whose first node runs the control plane.
-func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
+func TestNodeTrafficIsEncryptedOnlyWithEncryptNodes(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	l.Must(l.Install(t.Context(), l.image, l.manifestPath()))
 	l.startServers()
 	first, worker := l.members[0], l.members[2]
 	toHost := fmt.Sprintf("why default/pod-0 node/%s:%d", worker.Name, nodePort)
 	l.checkOnlyNodeTrafficIsCleartext()
-	l.checkSources(first, worker)
+	l.checkSourceIPIsNodeIP(first, worker)
 	l.checkIPBlockVerdicts()
 	l.checkPrivilegedPort(worker, first, 830)
 	l.awaitOutput(toHost, "gets through", "Encrypted: no")
@@ -46,11 +46,11 @@ func TestEncryptNodesHidesNodeTraffic(t *testing.T) {
 			l.MustExec(m.Name, "ip", "neighbor", "flush", "all", "nud", "all", "dev", "eth0")
 		}
 	})
-	l.checkSources(first, worker)
+	l.checkSourceIPIsNodeIP(first, worker)
 	l.checkIPBlockVerdicts()
 	l.checkPrivilegedPort(worker, first, 840)
-	l.checkUnreportedAddresses(first, worker)
-	l.checkForeignRules(worker)
+	l.checkFloatingIPReachable(first, worker)
+	l.checkForeignRoutingRules(worker)
 	// One of the foreign rules makes Kith drop node traffic on purpose, rather than send it unencrypted. This call
 	// resets the recorded gaps, so that the pause does not count in the next measurement.
 	l.checkStreamsSurvive("foreign routing rules", streams)
@@ -105,7 +105,7 @@ func (c *testCluster) checkOnlyNodeTrafficIsCleartext() {
 
 // checkSourceIPIsNodeIP checks that a server on the node to sees the IP of the node from as the source, for clients in
 // that node's host network and in its pod.
-func (c *testCluster) checkSources(from, to *testNode) {
+func (c *testCluster) checkSourceIPIsNodeIP(from, to *testNode) {
 	c.T.Helper()
 	for family, want := range from.Addresses {
 		for _, namespace := range []string{nodeNetns(from.Name), from.podNetns} {

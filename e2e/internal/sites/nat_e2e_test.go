@@ -70,7 +70,7 @@ func (c *testCluster) awaitRelay(a, b *testNode) (hub string) {
 
 // TestConnectionsSurviveNATAndHubFaults uses two hubs, two sites behind port-preserving NAT and one behind symmetric
 // NAT, and disrupts the network while connections are open.
-func TestConnectionsSurviveSiteFaults(t *testing.T) {
+func TestConnectionsSurviveNATAndHubFaults(t *testing.T) {
 	l := startTestCluster(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
 	l.MustKubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
 	l.MustKubectl("label", "nodes", "--all", "kith.network/site-")

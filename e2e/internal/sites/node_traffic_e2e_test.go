@@ -30,7 +30,7 @@ func (c *testCluster) runPerIPFamily(m *testNode, script string) {
 // checkForeignRoutingRules checks that no node traffic leaks when other software adds policy routing rules. It first
 // adds wg-quick's rules, ahead of which Kith must move its own. It then adds a rule whose priority Kith cannot beat,
 // which Kith must report.
-func (c *testCluster) checkForeignRules(m *testNode) {
+func (c *testCluster) checkForeignRoutingRules(m *testNode) {
 	c.T.Helper()
 	c.checkNoCleartext("with the routing rules of wg-quick", func() {
 		c.runPerIPFamily(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
@@ -59,7 +59,7 @@ func exitCode(err error) int {
 }
 
 // checkFloatingIPReachable checks that a node is reachable at a floating IP, which its Node object does not list.
-func (c *testCluster) checkUnreportedAddresses(from, to *testNode) {
+func (c *testCluster) checkFloatingIPReachable(from, to *testNode) {
 	c.T.Helper()
 	var all []connPath
 	for _, nodeIP := range to.Addresses {

@@ -23,7 +23,7 @@ func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 	l.startServers()
 	home, symmetric := l.members[1], l.members[2]
 	l.awaitRelay(home, symmetric)
-	keys := l.settledPresharedKeys()
+	keys := l.stablePresharedKeyChecksums()
 	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
 		l.Must(l.Cut(home.Name))
 		time.Sleep(length)
@@ -34,7 +34,7 @@ func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 			t.Errorf("after an outage of %s: got traffic after %s, want it within %s", length, recovery, recoveryLimit)
 		}
 		l.awaitRelay(home, symmetric)
-		if now := l.settledPresharedKeys(); now != keys {
+		if now := l.stablePresharedKeyChecksums(); now != keys {
 			t.Errorf("after an outage of %s: got the preshared key files\n%swant them unchanged:\n%s", length, now, keys)
 			keys = now
 		}
@@ -43,7 +43,7 @@ func TestSiteRecoversFromUplinkOutages(t *testing.T) {
 
 // stablePresharedKeyChecksums waits until no node's preshared key file has changed for five seconds, and returns the
 // files' checksums.
-func (c *testCluster) settledPresharedKeys() (checksums string) {
+func (c *testCluster) stablePresharedKeyChecksums() (checksums string) {
 	c.await("the preshared keys are stable", func() error {
 		before := checksums
 		time.Sleep(5 * time.Second)

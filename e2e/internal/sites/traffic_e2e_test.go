@@ -29,7 +29,7 @@ const (
 	podNodePortBase, hostNodePortBase = 30100, 30200
 )
 
-const memberObjects = `
+const perNodeManifests = `
 apiVersion: v1
 kind: Pod
 metadata: {name: pod-%[1]d, namespace: default, labels: {app: pod-%[1]d}}
@@ -72,7 +72,7 @@ func nodeNetns(node string) string { return "/run/netns/" + node }
 func (c *testCluster) startServers() {
 	var objects strings.Builder
 	for i, n := range c.Members {
-		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePortBase+i, hostNodePortBase+i)
+		fmt.Fprintf(&objects, perNodeManifests, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePortBase+i, hostNodePortBase+i)
 		c.members = append(c.members, &testNode{Node: n, index: i})
 	}
 	c.await("the pods are created", func() error { return c.Apply(c.T.Context(), objects.String()) })
@@ -90,7 +90,7 @@ func (c *testCluster) serveEchoOn(m *testNode) {
 		pids, err := c.Processes(m.Name, "pause")
 		for _, pid := range pids {
 			m.podNetns = fmt.Sprintf("/proc/%d/ns/net", pid)
-			if len(m.podIPs) > 0 && nsenter.Path(m.podNetns, func() error { return hasAddress(m.podIPs[0]) }) == nil {
+			if len(m.podIPs) > 0 && nsenter.Path(m.podNetns, func() error { return checkAddressIsLocal(m.podIPs[0]) }) == nil {
 				return nil
 			}
 		}
@@ -107,7 +107,7 @@ func (c *testCluster) queryIPs(object, path string) (out []netip.Addr) {
 	return out
 }
 
-func hasAddress(a netip.Addr) error {
+func checkAddressIsLocal(a netip.Addr) error {
 	listener, err := net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
 		return err
