@@ -15,8 +15,9 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce
-// the policies on them, complete a key rotation that either of them starts, and report no error.
+// runMixedVersions upgrades only the second node, and tests the old and the new agent together. Each agent must attach
+// pods that reach the other node, enforce the policies on those pods, complete a key rotation that either agent starts,
+// and report no error.
 func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Release) {
 	t.Helper()
 	old, upgraded := s.Members[0], s.Members[1]
@@ -36,7 +37,8 @@ func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Relea
 	s.traffic.checkDenied(t, "mixed versions")
 }
 
-// upgradeOneNode applies the checkout's manifest with the update strategy OnDelete, and deletes one agent.
+// upgradeOneNode applies the checkout's manifest with the update strategy OnDelete, and deletes the given node's agent
+// pod, so that only that node is upgraded.
 func (s *upgradeScenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 	t.Helper()
 	root, err := artifacts.RepoRoot()
@@ -69,7 +71,7 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	}
 }
 
-// healthyStatus waits until a node's agent is ready and reports no error.
+// awaitHealthyStatus waits until a node's agent is ready and reports no error, and returns its status.
 func (s *upgradeScenario) healthyStatus(t *testing.T, node cluster.Node) (status fixture.AgentStatus) {
 	t.Helper()
 	eventually(t, func() error {

@@ -26,8 +26,8 @@ metadata: {name: networks}
 spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [192.0.2.0/24, "2001:db8::/32"]}]}]}
 `
 
-// TestInstallsOnOldestKubernetes installs, upgrades and uninstalls on the oldest supported API server, without any
-// nodes.
+// TestKithInstallsOnOldestSupportedKubernetes installs, upgrades and uninstalls Kith on the oldest supported API
+// server, without any nodes.
 func TestInstallsOnOldestKubernetes(t *testing.T) {
 	kubectl := startAPIServer(t)
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
@@ -38,10 +38,11 @@ func TestInstallsOnOldestKubernetes(t *testing.T) {
 	t.Run("PolicyReader", func(t *testing.T) { testPolicyReader(t, kubectl) })
 	t.Run("NewerCRD", func(t *testing.T) { testNewerCRD(t, kubectl) })
 
-	// Earlier releases documented this command for uninstalling.
+	// Earlier releases documented this command for uninstalling. It must not delete the CRD, which would delete the
+	// user's policies.
 	fixture.Must(t, kubectl.expectRejection(t, "the CRD was kept", "", "delete", "-f", "deploy/kith.yaml", "--wait=false"))
 	checkPolicy()
-	// No namespace controller runs here.
+	// Finalize the deleted namespace by hand, because no namespace controller runs here.
 	_, err := kubectl.tryRun(t, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"kith-system"}}`,
 		"replace", "--raw", "/api/v1/namespaces/kith-system/finalize", "-f", "-")
 	fixture.Must(t, err)
@@ -64,7 +65,8 @@ func TestInstallsOnOldestKubernetes(t *testing.T) {
 	t.Run("FirstHelmRelease", func(t *testing.T) { testFirstHelmRelease(t, kubectl) })
 }
 
-// testAdmission checks that the admission policies compile on this version, and reject only what they should.
+// testAdmission checks that Kith's admission policies compile on this Kubernetes version, and reject only what they
+// should.
 func testAdmission(t *testing.T, kubectl clusterTool) {
 	const agent = "--as=system:serviceaccount:kith-system:kith"
 	kubectl.apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}\n")
@@ -90,8 +92,8 @@ func testPolicyReader(t *testing.T, kubectl clusterTool) {
 	}
 }
 
-// testNewerCRD checks that a newer CRD is not downgraded by a chart that was rendered without access to the cluster, as
-// Argo CD does.
+// testNewerCRD checks that applying Kith's manifest does not downgrade a newer CRD. This matters for tools such as Argo
+// CD, which render the chart without access to the cluster.
 func testNewerCRD(t *testing.T, kubectl clusterTool) {
 	const key = "policy.networking.k8s.io/bundle-version"
 	for _, version := range []string{"v0.9.1", "v0.10.0", "v1.0.0-rc.1"} {
@@ -101,8 +103,8 @@ func testNewerCRD(t *testing.T, kubectl clusterTool) {
 	kubectl.run(t, "annotate", "crd", clusterPolicyCRD, key+"-")
 }
 
-// testFirstHelmRelease upgrades from the first chart, whose release in the namespace default owned objects in
-// kith-system.
+// testFirstHelmRelease upgrades from the chart of Kith's first release. That chart was installed in the namespace
+// "default", but owned objects in kith-system.
 func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
 	helm := clusterTool{condaProgram(t, helm3Package, "helm"), kubectl.kubeconfig}
 	namespace := helmInstall(t, helm, artifacts.Releases()[0], "--skip-crds")

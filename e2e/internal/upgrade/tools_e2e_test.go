@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/fixture"
 )
 
-// conda-forge package specs.
+// These are the conda-forge packages that the tests install, with their versions.
 const (
 	helm3Package     = "kubernetes-helm=3.19.0"
 	helm4Package     = "kubernetes-helm=4.2.0"
@@ -97,7 +97,8 @@ func (c clusterTool) expectRejection(t *testing.T, message, stdin string, args .
 	return nil
 }
 
-// apply retries until the API server serves a new CRD and new namespaces have their service accounts.
+// apply applies a manifest. It retries, because the API server takes a moment to serve a new CRD and to create the
+// service account of a new namespace.
 func (c clusterTool) apply(t *testing.T, manifest string) {
 	t.Helper()
 	eventually(t, func() error {
@@ -106,8 +107,8 @@ func (c clusterTool) apply(t *testing.T, manifest string) {
 	})
 }
 
-// preservationCheck returns a function that checks that the objects of a manifest have not been deleted, recreated or
-// given another spec.
+// snapshotObjects records the state of a manifest's objects, and returns a function that checks that none has since
+// been deleted, recreated or given another spec.
 func (c clusterTool) preservationCheck(t *testing.T, manifest string) func() {
 	t.Helper()
 	state := func() string {
@@ -143,8 +144,8 @@ func exportRelease(t *testing.T, r artifacts.Release) string {
 	return dir
 }
 
-// helmInstall installs a release as its README describes, and returns the flag that selects the Helm release's
-// namespace.
+// helmInstall installs a Kith release with Helm, as that release's README describes. It returns the --namespace flag
+// for later Helm commands.
 func helmInstall(t *testing.T, helm clusterTool, r artifacts.Release, flags ...string) string {
 	t.Helper()
 	namespace, port := "--namespace=kith-system", "--set=config.wireguard.port=51830"

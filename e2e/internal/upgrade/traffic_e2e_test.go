@@ -18,8 +18,9 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// userObjects must survive every step. Only the NetworkPolicy denies unlisted pods, and only the ClusterNetworkPolicy
-// denies banned pods, so losing either policy delivers packets.
+// userObjects are objects of a user that must survive every upgrade step. Only the NetworkPolicy denies pods with the
+// role "unlisted", and only the ClusterNetworkPolicy denies the role "banned", so the loss of either policy shows as
+// delivered packets.
 const userObjects = `
 apiVersion: v1
 kind: ConfigMap
@@ -60,7 +61,7 @@ spec: {nodeName: %s, automountServiceAccountToken: false, containers: [{name: pa
 type trafficGenerator struct {
 	kubectl          clusterTool
 	sender           *window.Lab
-	podsByIP         sync.Map // pod IP to *window.End
+	podsByIP         sync.Map // maps a pod IP to the pod's network namespace (*window.End)
 	udp, tcp, denied []*window.Flow
 }
 
@@ -119,8 +120,8 @@ func (tr *trafficGenerator) startDeniedFlow(t *testing.T, from, to *window.End) 
 	tr.denied = append(tr.denied, f)
 }
 
-// waitDelivered waits until each flow delivers a packet that was sent after the call. A connection that was reset never
-// does.
+// waitDelivered waits until each flow delivers a packet that was sent after the call. It fails the test for a TCP
+// connection that was reset.
 func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	t.Helper()
 	now := time.Now()
@@ -134,8 +135,8 @@ func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 	})
 }
 
-// checkDuring runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP
-// packets. Gaps within a node show how much of that is due to the load on the test machine.
+// checkDuringRollout runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP
+// packets. It logs flows within a node separately, as a baseline for the gaps that the test machine's load causes.
 func (tr *trafficGenerator) checkDuring(t *testing.T, name string, rollout func()) {
 	t.Helper()
 	start := time.Now()

@@ -19,9 +19,9 @@ import (
 )
 
 // TestUpgradeKeepsConnectionsAndPolicies installs a release on two nodes, upgrades to the checkout and uninstalls,
-// under allowed and denied traffic. The upgrade from the latest release's manifest pauses while the nodes run different
-// versions. With KITH_UPGRADES=all it covers every release and installer, and also rolls back to each release but the
-// first.
+// under allowed and denied traffic. The upgrade from the latest release's manifest pauses halfway, to test nodes that
+// run different versions. With KITH_UPGRADES=all the test covers every release and installer, and also rolls back to
+// each release but the first.
 func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 	mode := os.Getenv("KITH_UPGRADES")
 	if mode != "" && mode != "all" {
@@ -58,8 +58,8 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 					s.checkRestart(t)
 				}
 				if mode == "all" && i > 0 {
-					// The CNI plugin of v0.1.0 fails STATUS until its agent is ready, so a Node can be NotReady
-					// briefly.
+					// Do not require the Nodes to stay Ready during a rollback: the CNI plugin of v0.1.0 fails the
+					// STATUS call until its agent is ready.
 					s.rollout(t, "rollback", steps.rollback)
 					s.startPod(t, "after-rollback")
 				}
@@ -81,7 +81,7 @@ type upgradeScenario struct {
 func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
 	t.Helper()
 	builder := newBuilder(t)
-	// The demo's set has the fewest images to import.
+	// Use the Demo artifact set, which has the fewest images to import.
 	t.Setenv(artifacts.DownloadsEnv, "off")
 	set, err := builder.Cluster(t.Context(), artifacts.Demo)
 	fixture.Must(t, err)
@@ -168,7 +168,7 @@ func (s *upgradeScenario) startWorkloads(t *testing.T) {
 	s.traffic = newTrafficGenerator(t, s.Cluster, s.kubectl)
 	s.appPod, s.bannedPod = s.traffic.awaitPod(t, "app1"), s.traffic.awaitPod(t, "banned")
 	remote, unlisted := s.traffic.awaitPod(t, "app2"), s.traffic.awaitPod(t, "unlisted")
-	// The flow from banned to unlisted shows that a pod whose packets must not arrive can send at all.
+	// The allowed flow from "banned" to "unlisted" is a control: it shows that the pod "banned" can send at all.
 	for _, pair := range [][2]*window.End{{s.appPod, remote}, {remote, s.appPod}, {s.appPod, s.bannedPod}, {s.bannedPod, unlisted}} {
 		s.traffic.startAllowedFlows(t, pair[0], pair[1])
 	}
@@ -188,7 +188,7 @@ func (s *upgradeScenario) startPod(t *testing.T, name string) {
 	s.traffic.startAllowedFlows(t, pod, s.appPod)
 }
 
-// rollout runs a command that must replace every agent.
+// rollout runs a command that must replace every agent pod, and checks that traffic and the user's objects survive.
 func (s *upgradeScenario) rollout(t *testing.T, name string, command func()) {
 	t.Helper()
 	agents := func() string {
@@ -210,7 +210,7 @@ func (s *upgradeScenario) rollout(t *testing.T, name string, command func()) {
 	s.checkPreserved()
 }
 
-// withReadyNodes runs a rollout during which the Nodes' Ready conditions must not change.
+// rolloutKeepingNodesReady is like rollout, but also requires that no Node's Ready condition changes.
 func (s *upgradeScenario) withReadyNodes(t *testing.T, name string, command func()) {
 	t.Helper()
 	transitions := func() string {
@@ -223,8 +223,8 @@ func (s *upgradeScenario) withReadyNodes(t *testing.T, name string, command func
 	}
 }
 
-// checkPreUpgrade checks that the pre-upgrade step ran on every node. Without it, a Node stays Ready only if the
-// kubelet happens not to check the runtime while the agent is replaced.
+// checkPreUpgradeRan checks that the pre-upgrade pod ran on every node. The Nodes' Ready conditions cannot show that:
+// even without the pod, a Node stays Ready if its kubelet happens not to check the runtime while the agent is replaced.
 func (s *upgradeScenario) checkPreUpgrade(t *testing.T) {
 	t.Helper()
 	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
@@ -236,7 +236,8 @@ func (s *upgradeScenario) checkPreUpgrade(t *testing.T) {
 	}
 }
 
-// checkRestart restarts the checkout's agents, while another user owns the CNI directories, as with Kubespray.
+// checkRestart restarts the upgraded agents while a non-root user owns the CNI directories, as on Kubespray clusters.
+// The agents must still be able to install their plugins.
 func (s *upgradeScenario) checkRestart(t *testing.T) {
 	t.Helper()
 	onNodes := func(command string) {
@@ -250,8 +251,8 @@ func (s *upgradeScenario) checkRestart(t *testing.T) {
 	onNodes("test -x /opt/cni/bin/kith-bandwidth && chown 0:0 /opt/cni/bin /etc/cni/net.d")
 }
 
-// checkUninstall uninstalls Kith, and checks that the kernel keeps enforcing the policies. Traffic between nodes stops
-// with wireguard-go.
+// checkUninstall uninstalls Kith, and checks that the kernel keeps enforcing the policies. It tests allowed traffic
+// only within a node, because traffic between nodes stops when wireguard-go exits.
 func (s *upgradeScenario) checkUninstall(t *testing.T, command func()) {
 	t.Helper()
 	command()
