@@ -22,7 +22,7 @@ func (s *upgradeScenario) runMixedVersions(t *testing.T, release artifacts.Relea
 	t.Helper()
 	old, upgraded := s.Members[0], s.Members[1]
 	s.upgradeOneNode(t, upgraded)
-	if first, second := s.healthyStatus(t, old).Version, s.healthyStatus(t, upgraded).Version; first != release.Version || second == first {
+	if first, second := s.awaitHealthyStatus(t, old).Version, s.awaitHealthyStatus(t, upgraded).Version; first != release.Version || second == first {
 		t.Fatalf("got versions %s and %s, want %s and the checkout's", first, second, release.Version)
 	}
 	s.startPod(t, "mixed-new")
@@ -58,12 +58,12 @@ func (s *upgradeScenario) upgradeOneNode(t *testing.T, node cluster.Node) {
 
 func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	t.Helper()
-	want := s.healthyStatus(t, initiator).Keys.Generation + 1
+	want := s.awaitHealthyStatus(t, initiator).Keys.Generation + 1
 	_, err := s.runCLI(t, initiator, "mesh", "rotate", "--local")
 	fixture.Must(t, err)
 	for _, node := range s.Members {
 		eventually(t, func() error {
-			if got := s.healthyStatus(t, node).Keys; got.Settled < want {
+			if got := s.awaitHealthyStatus(t, node).Keys; got.Settled < want {
 				return fmt.Errorf("rotation from %s: got keys %+v on %s, want generation %d settled", initiator.Name, got, node.Name, want)
 			}
 			return nil
@@ -72,7 +72,7 @@ func (s *upgradeScenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 }
 
 // awaitHealthyStatus waits until a node's agent is ready and reports no error, and returns its status.
-func (s *upgradeScenario) healthyStatus(t *testing.T, node cluster.Node) (status fixture.AgentStatus) {
+func (s *upgradeScenario) awaitHealthyStatus(t *testing.T, node cluster.Node) (status fixture.AgentStatus) {
 	t.Helper()
 	eventually(t, func() error {
 		out, err := s.runCLI(t, node, "status", "--local", "-o", "json")

@@ -28,11 +28,11 @@ spec: {tier: Admin, priority: 1, subject: {namespaces: {}}, egress: [{action: De
 
 // TestKithInstallsOnOldestSupportedKubernetes installs, upgrades and uninstalls Kith on the oldest supported API
 // server, without any nodes.
-func TestInstallsOnOldestKubernetes(t *testing.T) {
+func TestKithInstallsOnOldestSupportedKubernetes(t *testing.T) {
 	kubectl := startAPIServer(t)
 	kubectl.run(t, "apply", "-f", "deploy/kith.yaml")
 	kubectl.apply(t, networksPolicy)
-	checkPolicy := kubectl.preservationCheck(t, networksPolicy)
+	checkPolicy := kubectl.snapshotObjects(t, networksPolicy)
 	fixture.Must(t, kubectl.expectRejection(t, "cidr", strings.Replace(networksPolicy, "/24", "/33", 1), "apply", "-f", "-"))
 	t.Run("Admission", func(t *testing.T) { testAdmission(t, kubectl) })
 	t.Run("PolicyReader", func(t *testing.T) { testPolicyReader(t, kubectl) })
@@ -109,7 +109,7 @@ func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
 	helm := clusterTool{condaProgram(t, helm3Package, "helm"), kubectl.kubeconfig}
 	namespace := helmInstall(t, helm, artifacts.Releases()[0], "--skip-crds")
 	kubectl.apply(t, userObjects)
-	check := kubectl.preservationCheck(t, userObjects+agentNamespace)
+	check := kubectl.snapshotObjects(t, userObjects+agentNamespaceYAML)
 	for _, values := range []string{"--reuse-values", "--reset-values"} {
 		helm.run(t, "upgrade", "kith", chartDir, namespace, values)
 		kubectl.run(t, "get", "-f", "deploy/kith.yaml")
@@ -122,10 +122,10 @@ func testFirstHelmRelease(t *testing.T, kubectl clusterTool) {
 // startAPIServer runs etcd and the API server on the loopback address until the test ends.
 func startAPIServer(t *testing.T) clusterTool {
 	t.Helper()
-	store, server := condaProgram(t, etcdPackage, "etcd"), condaProgram(t, oldestKubernetes, "kube-apiserver")
+	store, server := condaProgram(t, etcdPackage, "etcd"), condaProgram(t, oldestKubernetesPackage, "kube-apiserver")
 	dir, token := t.TempDir(), rand.Text()
 	port := testport.Reserve(t).Port()
-	kubectl := clusterTool{condaProgram(t, oldestKubectl, "kubectl"), filepath.Join(dir, "kubeconfig")}
+	kubectl := clusterTool{condaProgram(t, oldestKubectlPackage, "kubectl"), filepath.Join(dir, "kubeconfig")}
 	fixture.Must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
 clusters: [{name: test, cluster: {server: "https://127.0.0.1:%d", certificate-authority: apiserver.crt}}]
 users: [{name: test, user: {token: %q}}]

@@ -17,11 +17,11 @@ import (
 
 // These are the conda-forge packages that the tests install, with their versions.
 const (
-	helm3Package     = "kubernetes-helm=3.19.0"
-	helm4Package     = "kubernetes-helm=4.2.0"
-	oldestKubernetes = "kubernetes-server=1.30.3"
-	oldestKubectl    = "kubernetes-client=1.30.3"
-	etcdPackage      = "etcd=3.4.16"
+	helm3Package            = "kubernetes-helm=3.19.0"
+	helm4Package            = "kubernetes-helm=4.2.0"
+	oldestKubernetesPackage = "kubernetes-server=1.30.3"
+	oldestKubectlPackage    = "kubernetes-client=1.30.3"
+	etcdPackage             = "etcd=3.4.16"
 )
 
 const (
@@ -109,7 +109,7 @@ func (c clusterTool) apply(t *testing.T, manifest string) {
 
 // snapshotObjects records the state of a manifest's objects, and returns a function that checks that none has since
 // been deleted, recreated or given another spec.
-func (c clusterTool) preservationCheck(t *testing.T, manifest string) func() {
+func (c clusterTool) snapshotObjects(t *testing.T, manifest string) func() {
 	t.Helper()
 	state := func() string {
 		t.Helper()

@@ -44,8 +44,8 @@ spec:
 `
 
 const (
-	agentNamespace = "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: kith-system}\n"
-	gossipSecret   = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: kith-gossip, namespace: kith-system}\n"
+	agentNamespaceYAML = "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: kith-system}\n"
+	gossipSecretYAML   = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: kith-gossip, namespace: kith-system}\n"
 )
 
 func podManifest(name, role string, node cluster.Node) string {
@@ -137,7 +137,7 @@ func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
 
 // checkDuringRollout runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP
 // packets. It logs flows within a node separately, as a baseline for the gaps that the test machine's load causes.
-func (tr *trafficGenerator) checkDuring(t *testing.T, name string, rollout func()) {
+func (tr *trafficGenerator) checkDuringRollout(t *testing.T, name string, rollout func()) {
 	t.Helper()
 	start := time.Now()
 	for _, f := range tr.udp {

@@ -44,14 +44,14 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 				s := newScenario(t, release, image)
 				steps := s.install(t, release, by.helm)
 				s.startWorkloads(t)
-				s.withReadyNodes(t, "upgrade", func() {
+				s.rolloutKeepingNodesReady(t, "upgrade", func() {
 					if primary {
 						s.runMixedVersions(t, release)
 					}
 					steps.upgrade()
 				})
 				if release.NeedsPreUpgrade() {
-					s.checkPreUpgrade(t)
+					s.checkPreUpgradeRan(t)
 				}
 				s.startPod(t, "after-upgrade")
 				if primary {
@@ -72,10 +72,10 @@ func TestUpgradeKeepsConnectionsAndPolicies(t *testing.T) {
 // upgradeScenario is one cluster with its workloads and their traffic.
 type upgradeScenario struct {
 	*cluster.Cluster
-	kubectl           clusterTool
-	traffic           *trafficGenerator
-	appPod, bannedPod *window.End // both on the first node
-	checkPreserved    func()
+	kubectl                   clusterTool
+	traffic                   *trafficGenerator
+	appPod, bannedPod         *window.End // both on the first node
+	checkUserObjectsUnchanged func()
 }
 
 func newScenario(t *testing.T, release artifacts.Release, image string) *upgradeScenario {
@@ -176,7 +176,7 @@ func (s *upgradeScenario) startWorkloads(t *testing.T) {
 		s.traffic.startDeniedFlow(t, s.bannedPod, app)
 		s.traffic.startDeniedFlow(t, unlisted, app)
 	}
-	s.checkPreserved = s.kubectl.preservationCheck(t, userObjects+pods+agentNamespace+gossipSecret)
+	s.checkUserObjectsUnchanged = s.kubectl.snapshotObjects(t, userObjects+pods+agentNamespaceYAML+gossipSecretYAML)
 }
 
 // startPod checks that the running agents attach a new pod and apply the policies to it.
@@ -196,7 +196,7 @@ func (s *upgradeScenario) rollout(t *testing.T, name string, command func()) {
 			"-o", "custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[0].image")
 	}
 	before := agents()
-	s.traffic.checkDuring(t, name, func() {
+	s.traffic.checkDuringRollout(t, name, func() {
 		command()
 		s.waitRollout(t)
 	})
@@ -207,11 +207,11 @@ func (s *upgradeScenario) rollout(t *testing.T, name string, command func()) {
 			t.Errorf("%s did not replace %s", name, agent)
 		}
 	}
-	s.checkPreserved()
+	s.checkUserObjectsUnchanged()
 }
 
 // rolloutKeepingNodesReady is like rollout, but also requires that no Node's Ready condition changes.
-func (s *upgradeScenario) withReadyNodes(t *testing.T, name string, command func()) {
+func (s *upgradeScenario) rolloutKeepingNodesReady(t *testing.T, name string, command func()) {
 	t.Helper()
 	transitions := func() string {
 		return s.kubectl.run(t, "get", "nodes", "-o", `jsonpath={.items[*].status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']}`)
@@ -225,7 +225,7 @@ func (s *upgradeScenario) withReadyNodes(t *testing.T, name string, command func
 
 // checkPreUpgradeRan checks that the pre-upgrade pod ran on every node. The Nodes' Ready conditions cannot show that:
 // even without the pod, a Node stays Ready if its kubelet happens not to check the runtime while the agent is replaced.
-func (s *upgradeScenario) checkPreUpgrade(t *testing.T) {
+func (s *upgradeScenario) checkPreUpgradeRan(t *testing.T) {
 	t.Helper()
 	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
 		"-o", "custom-columns=POD:.involvedObject.name,NODE:.source.host")
@@ -247,7 +247,7 @@ func (s *upgradeScenario) checkRestart(t *testing.T) {
 		}
 	}
 	onNodes("chown 1000:1000 /opt/cni/bin /etc/cni/net.d && rm /opt/cni/bin/kith-bandwidth")
-	s.withReadyNodes(t, "restart", func() { s.kubectl.run(t, "-n", "kith-system", "rollout", "restart", "daemonset") })
+	s.rolloutKeepingNodesReady(t, "restart", func() { s.kubectl.run(t, "-n", "kith-system", "rollout", "restart", "daemonset") })
 	onNodes("test -x /opt/cni/bin/kith-bandwidth && chown 0:0 /opt/cni/bin /etc/cni/net.d")
 }
 
@@ -264,6 +264,6 @@ func (s *upgradeScenario) checkUninstall(t *testing.T, command func()) {
 	})
 	s.traffic.startAllowedFlows(t, s.appPod, s.bannedPod)
 	s.kubectl.checkUninstalled(t)
-	s.checkPreserved()
+	s.checkUserObjectsUnchanged()
 	t.Logf("%d denied packets sent", s.traffic.checkDenied(t, "uninstall"))
 }
