@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Address returns this node's underlay IP: the one that the configuration selects, or else its InternalIP, or else the
-// source IP of the route to the API server. Obstacle reports the error, if there is one.
+// Address returns this node's underlay IP: the IP that the configuration selects, or else the Node's InternalIP, or
+// else the source IP of the route to the API server. It also records any error for [Self.Obstacle] to report.
 func (s *Self) Address() (netip.Addr, error) {
 	address, err := s.selectAddress()
 	s.SetObstacle(err)
@@ -28,10 +28,12 @@ func (s *Self) selectAddress() (netip.Addr, error) {
 	return s.internalAddress(self)
 }
 
-// fallbackAddress returns the underlay IP of a Node without an InternalIP. An external cloud provider sets one only
-// after its controller has run, which may need the pod network. The IP in the current claim is preferred, so that it
-// does not change when the status is cleared or the API server is unavailable. Peers take the IP from the signed claim,
-// as with underlay.reaches, and overlay.Grant rejects it if it belongs to another node.
+// fallbackAddress returns the underlay IP of a Node without an InternalIP. An external cloud provider sets the
+// InternalIP only after its controller has run, and that controller may need the pod network.
+//
+// The IP that this node already advertises is preferred, so that the IP does not change when the status is cleared or
+// the API server is unavailable. Otherwise the result is the source IP of the route to the API server. Peers learn the
+// IP from this node's signed advertisement, and overlay.Grant rejects it if it belongs to another node.
 func (s *Self) fallbackAddress() (netip.Addr, error) {
 	local, err := s.Interfaces.Addresses()
 	if err != nil {
@@ -51,7 +53,7 @@ func (s *Self) fallbackAddress() (netip.Addr, error) {
 }
 
 // configuredAddress returns the local IP that matches the underlay configuration. If several match, it prefers the
-// InternalIP, then the IP in this node's current claim.
+// InternalIP, then the IP that this node already advertises.
 func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
 	choice, claimed := s.Choice, s.claimedAddresses()
 	if choice.Reaches != "" {
@@ -73,7 +75,7 @@ func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
 	return choice.Pick(local, slices.Concat(self.InternalIPs, claimed))
 }
 
-// claimedAddresses returns the endpoint IPs in this node's current claim.
+// advertisedAddresses returns the WireGuard endpoint IPs in this node's current claim (its signed advertisement).
 func (s *Self) claimedAddresses() []netip.Addr {
 	current, _ := s.Claim.Current()
 	var out []netip.Addr
@@ -104,8 +106,8 @@ func sourceAddresses(to []netip.Addr, source func(netip.Addr) (netip.Addr, error
 	return out
 }
 
-// internalAddress returns the node's InternalIP. If no interface has it, as when the IP has changed but the Node's
-// status has not, it returns the source IP of the route to the other nodes.
+// internalAddress returns the node's InternalIP. If no interface has that IP, as when the node's IP has changed but the
+// Node's status has not, it returns the source IP of the route to the other nodes.
 func (s *Self) internalAddress(self overlay.Node) (netip.Addr, error) {
 	family := s.Choice.Family
 	wanted := slices.DeleteFunc(slices.Clone(self.InternalIPs), func(ip netip.Addr) bool {
@@ -129,8 +131,9 @@ func (s *Self) internalAddress(self overlay.Node) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("no interface has %s, the InternalIP of node %s", wanted[0], s.Name)
 }
 
-// sourceTowardPeers returns the source IP of the route to another node's underlay IP. It skips loopback and mesh IPs,
-// which peers cannot reach, and which a malicious node could cause to be chosen by advertising a false address.
+// sourceTowardPeers returns the source IP of the route to another node's underlay IP. It skips loopback and mesh source
+// IPs, because peers cannot reach them. A malicious node could otherwise make this node choose such an IP by listing a
+// loopback or pod IP as its own.
 func sourceTowardPeers(nodes []overlay.Node, self overlay.Node, family overlay.Family, source func(netip.Addr) (netip.Addr, error)) (netip.Addr, bool) {
 	for _, n := range nodes {
 		for _, ip := range n.Underlay() {

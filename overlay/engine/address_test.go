@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestSourceTowardPeersIgnoresBogusNodeIPs checks that a node whose IP has changed finds its new underlay IP even if a
-// peer advertises loopback, pod or unroutable addresses.
+// TestUnderlayIPDetectionIgnoresBogusPeerIPs checks that a node whose IP has changed finds its new underlay IP even if
+// a peer advertises loopback, pod or unroutable addresses.
 func TestSourceTowardPeersIgnoresBogusNodeIPs(t *testing.T) {
 	self := testNodes[0]
 	source := func(to netip.Addr) (netip.Addr, error) {

@@ -18,8 +18,9 @@ type CacheStore interface {
 	SaveCache(overlay.Cache) error
 }
 
-// LoadCache returns the saved mesh cache, and adds its claims to claims so that older claims of the same nodes are
-// rejected. If the file is unusable, it logs the reason and returns an empty cache.
+// LoadCache returns the saved mesh cache. It also loads the cached claims (signed key advertisements) into claims, so
+// that older claims of the same nodes are rejected later. If the file is unusable, it logs the reason and returns an
+// empty cache.
 func LoadCache(log *slog.Logger, store CacheStore, claims *Claims) overlay.Cache {
 	cache, err := store.LoadCache()
 	if err != nil {
@@ -30,8 +31,9 @@ func LoadCache(log *slog.Logger, store CacheStore, claims *Claims) overlay.Cache
 	return cache
 }
 
-// Cache saves the state that this node needs to join the mesh without the API server. That includes the newest claims
-// from gossip, because the Node objects may be stale. Set the exported fields before calling Run.
+// Cache saves the state that this node needs to join the mesh without the API server. That includes each node's newest
+// claim (signed key advertisement) from gossip, because the claims on the Node objects may be stale. Set the exported
+// fields before calling Run.
 type Cache struct {
 	Log        *slog.Logger
 	Store      CacheStore

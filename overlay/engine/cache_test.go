@@ -64,7 +64,7 @@ func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 	}
 }
 
-// signedClaim returns the node's claim, signed with the given epoch.
+// signedClaim returns the node's claim (key advertisement), signed with the given epoch (sequence number).
 func (n *laneNode) signedClaim(t *testing.T, epoch uint64) []byte {
 	t.Helper()
 	c := n.claim
@@ -94,7 +94,7 @@ type fixedKeys [][]byte
 func (k fixedKeys) Keys() ([][]byte, error)  { return k, nil }
 func (k fixedKeys) Changed() <-chan struct{} { return nil }
 
-// startCache returns the Cache of n's agent as loaded from disk after a restart without an API server.
+// newCacheFromDisk returns the Cache that n's agent would load from disk when it restarts without an API server.
 func startCache(t *testing.T, n *laneNode) *Cache {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
@@ -108,8 +108,9 @@ func startCache(t *testing.T, n *laneNode) *Cache {
 	return &Cache{Log: log, Store: n.stateDir, Claims: claims, Nodes: nodes, GossipKeys: fixedKeys{{1}}}
 }
 
-// TestCachedClaimsOverrideStaleNodes checks that claims received during an API server outage are cached, and take
-// precedence over stale Node objects after a restart: the kernel state and the preshared keys do not change.
+// TestCachedClaimsOverrideStaleNodes checks that claims (signed key advertisements) received during an API server
+// outage are cached, and take precedence over stale Node objects after a restart. The restart must not change the
+// kernel state or the preshared keys.
 func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	now := time.Now()
@@ -149,9 +150,9 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	}
 }
 
-// TestPinnedSigningKeySurvivesRestart checks that changing a Node's annotation does not replace its pinned signing key,
-// before or after an agent restart. The reported problem must name the node and the command that accepts the new key,
-// but must not quote an invalid annotation.
+// TestPinnedSigningKeySurvivesRestart checks that once a node's signing key has been used in gossip, changing the
+// Node's annotation does not replace that key, before or after an agent restart. The reported problem must name the
+// node and the command that accepts the new key, but must not quote an invalid annotation.
 func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	victim, thief := all[1], newLaneNodes(t, true, true)[1]
@@ -196,9 +197,9 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 	}
 }
 
-// TestClaimAddressOverridesNodeStatus checks that an ipBlock matches a node's mesh IP by the address in its claim, not
-// by its status, which other clients can write. The status applies until a claim is known, and afterwards supplies only
-// additional addresses.
+// TestAdvertisedIPOverridesNodeStatusForIPBlocks checks which underlay IP an ipBlock rule compares when a packet comes
+// from a node's mesh IP. It must be the IP in the node's signed claim, because other clients can write the Node's
+// status. The status is used until a claim is known, and afterwards supplies only additional addresses.
 func TestClaimAddressOverridesNodeStatus(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	a := startCache(t, all[0])
@@ -234,8 +235,9 @@ func TestClaimAddressOverridesNodeStatus(t *testing.T) {
 	}
 }
 
-// TestFirstGrantHonorsClaimedAddresses checks that an agent without a cache rejects a pod CIDR that covers an address
-// in an older node's claim. The first grant must get this right, because a granted CIDR is not revoked.
+// TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart checks that an agent without a cache rejects a pod CIDR that
+// covers an IP in an older node's signed claim. The very first validation must reject the CIDR, because an accepted
+// CIDR is not revoked later.
 func TestFirstGrantHonorsClaimedAddresses(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	all[1].claim.Endpoints = []netip.AddrPort{netip.MustParseAddrPort("10.50.0.2:51820")}

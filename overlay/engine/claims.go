@@ -12,16 +12,18 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// Claims wraps a claim.Store for concurrent use by gossip and the Engine. It logs rejected claims at most once a minute
-// per node and cause, so that peers cannot flood the log.
+// Claims stores each node's verified claim (its signed advertisement of WireGuard keys and endpoints). It wraps a
+// claim.Store for concurrent use by gossip and the Engine. It logs rejected claims at most once a minute per node and
+// cause, so that peers cannot flood the log.
 type Claims struct {
 	log     *slog.Logger
 	changed task.Signal
 	now     func() time.Time
 
-	mu         sync.Mutex
-	store      *claim.Store
-	lastLogged map[claim.Rejection]time.Time // time of the last log line; the key's Detail is empty
+	mu    sync.Mutex
+	store *claim.Store
+	// time of the last log line per node and cause; Detail is empty in the map keys
+	lastLogged map[claim.Rejection]time.Time
 }
 
 const (
@@ -74,19 +76,19 @@ func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 		c.logRejection(r)
 	}
 	if c.store.Revision() != before {
-		c.changed.Notify() // pod CIDR and address grants depend on claims
+		c.changed.Notify() // the validation of pod CIDRs and node IPs depends on the claims, and must run again
 	}
 	return c.store.Claims()
 }
 
-// FollowKeys disables signing key pinning, so that each node's key follows its Node annotation.
+// FollowKeys disables signing key pinning, so that the key in each Node's annotation is always used.
 func (c *Claims) FollowKeys() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.store.FollowKeys()
 }
 
-// Reached returns nodes with Reached set to the endpoint IPs in each node's claim.
+// Reached returns a copy of nodes in which each Reached field lists the endpoint IPs in that node's claim.
 func (c *Claims) Reached(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -42,8 +42,8 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	return problems.WithDefaults(d)
 }
 
-// Diagnostics returns a problem for each unaccepted signing key change, and for rejected claims that are not merely
-// stale.
+// Diagnostics returns a problem for each signing key change that no administrator has accepted, and for each node whose
+// claims (signed key advertisements) were rejected for a reason other than being outdated.
 func (c *Claims) Diagnostics() []agentapi.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,12 +101,14 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 	return out
 }
 
-// gossipBlockedAfter is how long connections to a gossip port must fail before it is reported as blocked. It exceeds
-// the probe interval plus the probe timeout, so that a stopped agent misses a probe first and is not reported.
+// gossipBlockedAfter is how long connections to a gossip port must fail before the port is reported as blocked. It
+// exceeds the tunnel probe interval plus the probe timeout. An agent that has merely stopped therefore misses a probe
+// first, and is not mistaken for a blocked port.
 const gossipBlockedAfter = 7 * time.Second
 
-// BlockedGossip reports the nodes whose agent kept responding to probes through the tunnel while connections to its
-// gossip port kept failing. An agent responds to probes only after it has opened that port.
+// BlockedGossip returns a problem for each node whose agent kept responding to probes through the tunnel while
+// connections to its gossip port kept failing. An agent responds to probes only after it has opened its gossip port, so
+// a firewall must be blocking that port.
 func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.Addr]overlay.DialFailure, port uint16) []agentapi.Problem {
 	responsive := make(map[string]time.Time, len(paths))
 	for _, p := range paths {

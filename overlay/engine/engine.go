@@ -34,19 +34,21 @@ type (
 		SetSeeds(map[string][]netip.AddrPort)
 		Forget(name string)
 	}
-	// ClaimStore returns the newest verified claim of each node.
+	// ClaimStore returns each node's newest verified claim (signed advertisement of its WireGuard keys and endpoints).
 	ClaimStore interface {
 		SetNodes([]overlay.Node) []claim.Claim
 		Changed() <-chan struct{}
 	}
-	// PathProber reports the path MTU to each node, and the nodes whose WireGuard peer should be recreated (Remake).
+	// PathProber reports the results of probing other nodes through the tunnel. MTUs returns the path MTU to each node,
+	// and Remake returns the unresponsive nodes whose WireGuard peer should be recreated.
 	PathProber interface {
 		MTUs() map[string]int
 		Remake() []string
 		Changed() <-chan struct{}
 	}
-	// LaneSelector returns this node's public keys and how to send to each node. The results of Step are valid even if
-	// it also returns an error, and match the state on disk.
+	// LaneSelector decides which of the two WireGuard devices (lanes) and which keys to use for each node. Step returns
+	// this node's public keys and the Path to each node. Those results are valid, and match the state on disk, even if
+	// Step also returns an error.
 	LaneSelector interface {
 		Step(context.Context, Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error)
 		Changed() <-chan struct{}
@@ -65,34 +67,36 @@ type Engine struct {
 	Device     Device
 	Paths      PathProber
 	Lanes      LaneSelector
-	// Guard blocks until the nftables guard rules contain all current nodes, so that pod traffic to a new node cannot
-	// leave unencrypted if configuring the device fails.
+	// Guard blocks until the nftables rules that drop unencrypted pod traffic cover all current nodes. Pod traffic to a
+	// new node then cannot leave unencrypted even if configuring the device fails.
 	Guard func(context.Context)
 	// Changed is called after each reconciliation, successful or not.
 	Changed func()
 	// Routing returns the configuration for traffic to node IPs and for migration. It may be nil.
 	Routing func() overlay.Routing
-	// NATEndpoints returns the peers' public endpoints that this node observes as a hub. Advertise is called when
-	// State.Advertisement has changed. Both may be nil.
+	// NATEndpoints returns the peers' public endpoints that this node observes if it is a hub (a relay between sites).
+	// Advertise is called when State.Advertisement has changed. Both may be nil.
 	NATEndpoints func() overlay.NATEndpoints
 	Advertise    func()
 
-	peersToRecreate  []string  // nodes whose WireGuard peers still have to be recreated
-	keyMismatchSince time.Time // when the local Node's claim began to have outdated keys; zero if it is current
+	peersToRecreate []string // nodes whose WireGuard peers still have to be recreated
+	// since when the local Node's annotation has advertised outdated keys; zero if the keys are current
+	keyMismatchSince time.Time
 
 	mu    sync.Mutex
 	state State
 }
 
-// claimPublishGrace is how long this node's new claim may take to be written to its Node and come back through the
-// watch.
+// claimPublishGrace is how long it may take for this node's new claim (key advertisement) to be written to its Node and
+// to arrive back through the watch.
 const claimPublishGrace = 30 * time.Second
 
 // State is the result of a reconciliation.
 type State struct {
-	Mesh     overlay.Mesh // the desired mesh
-	Up       bool         // the desired mesh has been applied
-	Error    string       // why the mesh is not up, or another failure, such as saving preshared keys
+	Mesh overlay.Mesh // the desired mesh
+	Up   bool         // the desired mesh has been applied
+	// why the mesh is not up, or an error that leaves it up, such as a failure to save preshared keys
+	Error    string
 	Problems []overlay.Problem
 
 	Sites         overlay.Sites
@@ -172,8 +176,8 @@ func (e *Engine) advertisement(nodes []overlay.Node) (a Advertisement) {
 	return a
 }
 
-// observe reads the devices into o and returns how to send to each node. A lane selection failure, such as a full disk,
-// is returned separately as lanesErr, because it must not stop the mesh from being updated.
+// observe reads the WireGuard devices into o, and returns the Path to each node. An error from the LaneSelector, such
+// as a full disk, is returned separately as lanesErr, because it must not stop the mesh from being updated.
 func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]overlay.Path, lanesErr, err error) {
 	if o.deviceState, err = e.Device.Read(ctx); err != nil {
 		return nil, nil, fmt.Errorf("read mesh device: %w", err)
@@ -217,8 +221,8 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	return nil
 }
 
-// dropTransientProblems removes the OwnKeyDiffers problem until it has lasted for claimPublishGrace. Every key rotation
-// causes it briefly, until the new claim reaches the Node object.
+// dropTransientProblems hides the OwnKeyDiffers problem until it has lasted for claimPublishGrace. Every key rotation
+// causes that problem briefly, until the new keys reach the Node object.
 func (e *Engine) dropTransientProblems(problems []overlay.Problem, now time.Time) []overlay.Problem {
 	differs := func(p overlay.Problem) bool { return p.Kind == overlay.OwnKeyDiffers }
 	switch {

@@ -70,7 +70,7 @@ func (f fakeMembers) Forget(name string) {
 }
 func (f fakeClaims) Changed() <-chan struct{} { return f.claimsChanged }
 
-// SetNodes returns a claim for every node, with keys derived from the digit in its name.
+// SetNodes returns a claim (key advertisement) for every node, with keys derived from the digit in the node's name.
 func (f fakeClaims) SetNodes(nodes []overlay.Node) (out []claim.Claim) {
 	for _, n := range nodes {
 		out = append(out, claim.Claim{Node: n.Name, Keys: [claim.Lanes]claim.Key{{n.Name[1] - '0'}, {n.Name[1] - '0' + 10}}})
@@ -154,8 +154,8 @@ func TestMeshIsUntouchedWithoutLocalNode(t *testing.T) {
 	}
 }
 
-// TestNodesSeedGossipAndPruneDeadMembers checks that gossip is seeded with the other Nodes' addresses, and that dead
-// members without a Node are removed.
+// TestReconcileSeedsGossipAndRemovesDeadMembersWithoutNode checks that gossip is seeded with the other Nodes'
+// addresses, and that dead members without a Node are removed.
 func TestNodesSeedGossipAndPruneDeadMembers(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
@@ -174,7 +174,8 @@ func TestNodesSeedGossipAndPruneDeadMembers(t *testing.T) {
 	}
 }
 
-// TestGossipSeedsPreferClaimedAddress checks that the address in a node's claim is tried before the one in its status.
+// TestGossipSeedsPreferAdvertisedAddress checks that gossip tries the address that a node's agent advertises before the
+// address in the Node's status.
 func TestGossipSeedsPreferClaimedAddress(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
@@ -187,7 +188,7 @@ func TestGossipSeedsPreferClaimedAddress(t *testing.T) {
 	}
 }
 
-// TestDeadMemberKeepsItsPeer checks that a member's liveness in gossip does not affect the plan.
+// TestDeadGossipMemberKeepsItsWireGuardPeer checks that a member's liveness in gossip does not affect the plan.
 func TestDeadMemberKeepsItsPeer(t *testing.T) {
 	var plans [][]string
 	for _, alive := range []bool{true, false} {
@@ -204,8 +205,8 @@ func TestDeadMemberKeepsItsPeer(t *testing.T) {
 	}
 }
 
-// TestKeyMismatchIsReportedOnlyIfPersistent checks that an outdated claim on the local Node is a problem only after
-// claimPublishGrace.
+// TestKeyMismatchIsReportedOnlyIfPersistent checks that outdated WireGuard keys in the local Node's annotation are
+// reported as a problem only after claimPublishGrace.
 func TestKeyMismatchIsReportedOnlyIfPersistent(t *testing.T) {
 	m, start := newTestEngine(newFakeInputs()), time.Unix(1000, 0)
 	other := overlay.Problem{Kind: overlay.NoPodCIDR, Node: "n"}
@@ -238,8 +239,8 @@ func toStrings[T interface{ String() string }](all []T) (out []string) {
 	return out
 }
 
-// TestGuardRunsBeforePlanIsApplied checks that the Engine waits for the guard rules before it changes the devices, and
-// does not wait if the plan is empty.
+// TestCleartextBlockingRulesPrecedeDeviceChanges checks that the Engine waits for the nftables rules that drop
+// unencrypted pod traffic (Engine.Guard) before it changes the devices, and does not wait if the plan is empty.
 func TestGuardRunsBeforePlanIsApplied(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = testNodes

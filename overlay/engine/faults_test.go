@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// canReach reports whether n's packets would arrive at o: on the lane that n's route uses, both have the same preshared
-// key and have completed a handshake.
+// canReach reports whether n's packets would arrive at o. That requires both nodes to have the same preshared key, and
+// a completed handshake, on the WireGuard device that n's route uses.
 func (n *laneNode) canReach(o *laneNode) bool {
 	for _, r := range n.deviceState.Routes {
 		if r.CIDR == o.node.PodCIDRs[0] {
@@ -87,8 +87,8 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
-// TestLanesErrorDoesNotBlockReconcile checks that the plan is applied even if Lanes.Step returns an error, that the
-// mesh stays up, and that the error is logged once.
+// TestKeyManagementErrorDoesNotBlockReconcile checks that the plan is applied even if Lanes.Step returns an error, that
+// the mesh stays up, and that the error is logged once.
 func TestLanesErrorDoesNotBlockReconcile(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes, f.lanesErr = testNodes, errors.New("no space left")
@@ -135,7 +135,8 @@ func TestPeerRecreationIsRetried(t *testing.T) {
 }
 
 // TestRecreatedNodeReconnects checks that traffic resumes in both directions within seconds after a Node is deleted and
-// registered again. Its agent keeps running, so it still has preshared keys and sessions that its peer has discarded.
+// registered again. That node's agent keeps running, so it still has preshared keys and sessions that the other node
+// has discarded.
 func TestRecreatedNodeReconnects(t *testing.T) {
 	for recreated := range 2 {
 		all := newLaneNodes(t, true, true)

@@ -7,34 +7,38 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// Between sites, preshared keys are negotiated through the tunnel. If one node loses its keys, no handshake completes
-// and neither node can request new ones, so the other node must discard its keys too. An unresponsive peer is not
-// enough reason, because an outage or an attacker could be the cause. The node therefore runs a trial: it briefly
-// removes the key from one lane, and discards it only if a handshake then completes.
+// Between sites, preshared keys are negotiated through the tunnel. If one node loses its preshared keys, no handshake
+// completes and neither node can request new keys, so the other node must discard its keys too. It must not do that
+// merely because the peer is unresponsive, since an outage or an attacker could be the cause. It runs a "trial"
+// instead: it briefly removes the preshared key from one lane (one of the two WireGuard devices), and discards the key
+// only if a handshake then completes.
 //
-// The node with the lower name tries only lane 0 and the other only lane 1, so two nodes that both still have their
-// keys can never complete a handshake without them.
+// The node with the lower name runs trials only on lane 0, and the other node only on lane 1. If both nodes still have
+// their keys, their trials therefore never meet and complete a handshake without a key.
 
 const (
-	// confirmationWait is how long a received handshake initiation may take to become a session, in addition to two
-	// round trips.
+	// handshakeCompletionWait is how long to wait, in addition to two round trips, for a received handshake initiation
+	// to result in a session.
 	confirmationWait = time.Second
-	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the peer to recreate its end
-	// of the lane, in case the first initiation is lost or crosses the peer's.
+	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the remote node to recreate
+	// its own WireGuard peer and initiate again, in case the first initiation is lost or both nodes initiate at once.
 	keyTrialDuration = 3 * time.Second
-	// A peer's initiations normally start a trial, but WireGuard sends none for five seconds after each of its
-	// responses. Current agents avoid that by recreating the peer. For older agents, trials also start unprompted after
-	// a long outage, and then repeat.
+	// A trial normally starts when the peer's handshake initiations arrive. But WireGuard sends no initiation for five
+	// seconds after each handshake response, so a peer that keeps responding may never initiate. Current agents force
+	// an initiation by recreating their WireGuard peer. For older agents, a trial also starts without any initiation
+	// once there has been no handshake for unpromptedTrialsAfter, and repeats every unpromptedTrialInterval.
 	unpromptedTrialsAfter   = rotation.RejectAfterTime + keyFailureTimeout
 	unpromptedTrialInterval = 10 * time.Second
 )
 
-// keyTrial is the state of the latest attempt to complete a handshake with a peer without the preshared key.
+// keylessHandshakeTrial is the state of the latest attempt to complete a handshake with a peer without the preshared
+// key.
 type keyTrial struct {
 	started time.Time
 	running bool
 }
 
+// trialLane returns the lane on which this node runs trials with the given peer.
 func (l *Lanes) trialLane(o peerView) int {
 	if l.self < o.Name {
 		return 0
@@ -42,16 +46,17 @@ func (l *Lanes) trialLane(o peerView) int {
 	return 1
 }
 
-// recoverKeys discards the preshared keys that a node in another site has lost, and restarts handshakes that do not
-// complete.
+// recoverFromPeerKeyLoss discards the preshared keys shared with a node in another site if that node has lost its
+// copies. It also restarts handshakes that do not complete.
 func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 	trial, lane := &o.history.trial, l.trialLane(o)
 	switch {
 	case trial.running && o.keylessSession[lane]:
 		trial.running = false
-		// Discard the other lane's key too, with two exceptions. If this lane's key never completed a handshake, it may
-		// simply not have reached the peer. And if the other lane has just completed a handshake, the peer still has
-		// that key.
+		// The handshake succeeded without a key, so the peer has lost its keys. Discard the other lane's key too,
+		// except in two cases. If the trial lane's key never completed a handshake, that key may simply not have
+		// reached the peer. If the other lane has completed a handshake during the trial, the peer still has that
+		// lane's key.
 		if l.preshared.confirmed[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
 			o.history.lanes[1-lane].requestReset(seen.now)
@@ -72,8 +77,9 @@ func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 	}
 }
 
-// restartHandshakes recreates the WireGuard peer on lanes where its initiations lead to no session, and starts a trial
-// if the peer is unresponsive. Recreating sends an initiation immediately, which prompts the peer to run its own trial.
+// restartHandshakes recreates the WireGuard peer on each lane where the remote node's handshake initiations lead to no
+// session, and starts a trial if the remote node is unresponsive. Recreating the peer sends an initiation immediately,
+// which prompts the remote node to run its own trial.
 func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	lanes, trialLane := &o.history.lanes, l.trialLane(o)
 	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
@@ -99,9 +105,9 @@ func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	}
 }
 
-// peerAbandonedLane reports whether the peer has lost the preshared key of the only lane that has one. The evidence is
-// that its probes arrive although that lane has no session: it must be sending on the other lane, which it would not do
-// if it had the key.
+// peerLostOnlyPresharedKey reports whether the peer has lost its preshared key for lane, which is the only lane that
+// has a preshared key. The evidence is that the peer's probes arrive although this lane has no session. The peer must
+// then be sending on the unprotected lane, which it would not do if it still had the key.
 func (l *Lanes) peerAbandonedLane(o peerView, lane int) bool {
 	needed := o.routeLane == lane || lane == o.preferredLane()
 	return needed && l.preshared.isOnlyProtectedLane(o, lane) && !o.hasSession[lane] && o.hasSession[1-lane] &&

@@ -20,12 +20,12 @@ import (
 )
 
 type (
-	// Keyring stores this node's WireGuard key pairs, one per lane, on disk.
+	// Keyring stores this node's key pairs on disk, one for each of the two WireGuard devices (lanes).
 	Keyring interface {
 		// Public returns each lane's public key and the current key generation.
 		Public() ([claim.Lanes]claim.Key, uint32)
 		Label(generation uint32) error
-		// Renew replaces the idle lane's key pair, which starts the next generation.
+		// Renew replaces the key pair of the lane that carries no traffic, and increments the key generation.
 		Renew() error
 		Rotated() (time.Time, error)
 	}
@@ -60,7 +60,7 @@ type Lanes struct {
 	log              *slog.Logger
 	self             string
 	keys             Keyring
-	updateClaim      func(func(*claim.Claim)) error // modifies and signs this node's claim
+	updateClaim      func(func(*claim.Claim)) error // modifies and signs this node's claim (key advertisement)
 	peers            PeerLister
 	inbox            *inbox
 	preshared        *presharedKeys
@@ -106,10 +106,11 @@ type Observation struct {
 }
 
 const (
-	// rekeyHoldTime is how long all nodes must have been settled in a key generation before one starts the next.
+	// rekeyHoldTime is how long all nodes must have been sending with the current key generation before a node starts
+	// the next rotation.
 	rekeyHoldTime = 3 * time.Second
-	// The time between calls to Step: short while a rotation, negotiation or handshake is in progress, and long
-	// otherwise.
+	// The time between calls to Step: activeStepInterval while a key rotation, preshared key negotiation or handshake
+	// is in progress, and idleStepInterval otherwise.
 	activeStepInterval = 500 * time.Millisecond
 	idleStepInterval   = 30 * time.Second
 	// messageBatchDelay is how long received messages are collected before they trigger a Step.
@@ -160,9 +161,9 @@ func (l *Lanes) Run(ctx context.Context) error {
 	}
 }
 
-// Step processes received messages, advances key rotation and preshared key negotiation, and returns this node's public
-// keys and how to send to each node. The results are valid even with an error: they contain only keys that were saved
-// to disk.
+// Step processes received messages, and advances key rotation and preshared key negotiation. It returns this node's
+// public keys and the Path to each node. The results are valid even if Step returns an error, because they contain only
+// keys that were saved to disk.
 func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error) {
 	paths, moving, err := l.step(ctx, seen)
 	// After an error the caller retries with backoff, so the short timer is not needed.
@@ -226,8 +227,9 @@ func (l *Lanes) buildPath(o peerView, sending int, interSite pairPath, now time.
 	return p
 }
 
-// keepCurrentLanes overrides decided with the lane that each existing route uses. A node that failed to update its
-// claim must not move its routes, or peers could rekey the lane that it has moved to.
+// keepCurrentLanes returns a copy of decided in which each peer that already has a route keeps that route's lane. It is
+// used when this node has failed to update its claim (key advertisement). Peers would not learn that the routes have
+// moved, and could rekey the lane that this node now sends on.
 func keepCurrentLanes(decided map[string]int, peerViews []peerView) map[string]int {
 	lanes := maps.Clone(decided)
 	for _, o := range peerViews {
@@ -264,7 +266,7 @@ func (l *Lanes) rotationDue(now time.Time, generation uint32) bool {
 }
 
 // nextRotationTime returns when the next scheduled rotation is due, or zero if there is none. Each node shortens the
-// interval by up to 10%, so that one node starts first.
+// interval by a different amount of up to 10%, so that the nodes do not all start the rotation at once.
 func (l *Lanes) nextRotationTime(generation uint32) time.Time {
 	rotated, err := l.keys.Rotated()
 	if err != nil || l.rotationInterval == 0 {
@@ -276,7 +278,8 @@ func (l *Lanes) nextRotationTime(generation uint32) time.Time {
 	return rotated.Add(l.rotationInterval - l.rotationInterval/10*time.Duration(h.Sum32()%1000)/1000)
 }
 
-// applyKeyAction updates the keys on disk and then the claim. The Engine updates the device in the same reconciliation.
+// applyKeyAction carries out the rotation's decision: it updates the keys on disk, and then advertises them in this
+// node's claim. The Engine installs the keys in the device later in the same reconciliation.
 func (l *Lanes) applyKeyAction(in rotation.Input, d rotation.Decision) error {
 	switch d.Action {
 	case rotation.Relabel:

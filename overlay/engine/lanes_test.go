@@ -19,8 +19,9 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// laneNode is a test node that runs a real Lanes against an in-memory device. A handshake completes on a lane if both
-// nodes have matching WireGuard and preshared keys and at least one has keepalives enabled.
+// laneTestNode is a test node that runs a real Lanes against two in-memory WireGuard devices (lanes). A handshake
+// completes on a lane if both nodes have matching WireGuard and preshared keys and at least one node has keepalives
+// enabled.
 type laneNode struct {
 	*Lanes
 	node            overlay.Node
@@ -36,10 +37,10 @@ type laneNode struct {
 	agentStopped    bool // the agent is stopped, but the device keeps working
 	deadInGossip    bool // gossip reports the node as dead
 	diskFull        bool // errors from Step are expected
-	badMessages     int  // calls to BadMessage
+	badMessages     int  // number of calls to BadMessage
 	droppedMessages int
-	// If set, intercept receives the node's messages instead of their recipients, and delayHandshake postpones a
-	// handshake by returning true.
+	// If intercept is set, it receives the node's outgoing messages instead of their recipients. If delayHandshake is
+	// set, it postpones a handshake by returning true.
 	intercept      func(message []byte)
 	delayHandshake func() bool
 }
@@ -105,8 +106,8 @@ func newLaneNodes(t *testing.T, presharedEnabled ...bool) []*laneNode {
 	return all
 }
 
-// TestPresharedKeysUsePinnedSigningKey checks that negotiation messages are verified with the key that verified the
-// peer's claim, even if its Node annotation has a different one.
+// TestPresharedKeysUsePinnedSigningKey checks that preshared key negotiation messages are verified with the signing key
+// that this node already trusts for the peer, even if the peer's Node annotation has a different key.
 func TestPresharedKeysUsePinnedSigningKey(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	all[1].node.SigningKey = newLaneNodes(t, true)[0].node.SigningKey
@@ -114,7 +115,8 @@ func TestPresharedKeysUsePinnedSigningKey(t *testing.T) {
 	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
-// runRound delivers pending messages, runs one Step on every node and applies the result, then simulates handshakes.
+// stepAllNodes runs one round: it delivers pending messages, runs Step on every node and applies the result, and then
+// simulates handshakes.
 func runRound(t *testing.T, all []*laneNode, now time.Time) {
 	t.Helper()
 	v := Observation{now: now}
@@ -161,7 +163,8 @@ func (n *laneNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, paths
 	return want
 }
 
-// checkRouteMoves fails the test if plan moves a route to a lane on which the same plan recreates the peer.
+// checkRouteMoves fails the test if plan moves a route to a lane on which the same plan recreates the peer. That peer
+// would have no session yet, so packets would be lost.
 func (n *laneNode) checkRouteMoves(t *testing.T, all []*laneNode, plan overlay.Plan) {
 	t.Helper()
 	made := map[overlay.On]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
@@ -200,8 +203,8 @@ func (n *laneNode) findPeer(o *laneNode, lane int) (overlay.Peer, bool) {
 	return overlay.Peer{}, false
 }
 
-// awaitSettled runs rounds until all nodes have settled in generation and each sending lane's preshared key is in state
-// want.
+// awaitRotationComplete runs rounds until all nodes send with the given key generation, and the preshared key of each
+// sending lane is in state want.
 func awaitSettled(t *testing.T, all []*laneNode, now *time.Time, generation uint32, want PresharedState) {
 	t.Helper()
 	for range 400 {
@@ -268,8 +271,8 @@ func TestLanesRotateWithoutPresharedKeys(t *testing.T) {
 	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedOff)
 }
 
-// TestLanesReportDeclinedPresharedKey checks that the mesh settles if a peer has preshared keys disabled, and that the
-// other node reports them as declined.
+// TestPresharedKeyIsReportedAsDeclinedIfPeerDisablesIt checks that the mesh converges if one node has preshared keys
+// disabled, and that the other node reports the key as declined.
 func TestLanesReportDeclinedPresharedKey(t *testing.T) {
 	now := time.Now()
 	all := newLaneNodes(t, true, false)
@@ -282,8 +285,9 @@ func TestLanesReportDeclinedPresharedKey(t *testing.T) {
 	}
 }
 
-// TestRotationWaitsForStoppedAgent checks that nodes complete one rotation without a stopped agent, but postpone the
-// second, which would rekey the lane that its device still sends on. The agent catches up when it resumes.
+// TestRotationWaitsForStoppedAgent checks that nodes complete one key rotation while one agent is stopped, but postpone
+// the second rotation. The second would rekey the lane that the stopped node still sends on. The agent catches up when
+// it resumes.
 func TestRotationWaitsForStoppedAgent(t *testing.T) {
 	all := newLaneNodes(t, true, true, true)
 	now := time.Now()
@@ -312,8 +316,8 @@ func TestRotationWaitsForStoppedAgent(t *testing.T) {
 	awaitSettled(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
 }
 
-// TestLanesRenegotiateAfterStateLoss checks that a node reconnects after losing its preshared keys and its device
-// state.
+// TestPresharedKeysAreRenegotiatedAfterStateLoss checks that a node reconnects after losing its preshared keys and its
+// device state.
 func TestLanesRenegotiateAfterStateLoss(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	now := time.Now()

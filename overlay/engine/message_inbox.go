@@ -21,9 +21,9 @@ type Messenger interface {
 // maxMessagesPerStep is the maximum number of messages that one Lanes.Step processes.
 const maxMessagesPerStep = 64
 
-// inbox queues negotiation messages until Lanes.Step reads them. It accepts only messages that a known node has signed
-// for this one. Each sender has its own rate limit and one slot per message kind and lane, so a flood cannot displace
-// other senders.
+// inbox queues preshared key negotiation messages until Lanes.Step reads them. It accepts only messages that a known
+// node has signed and addressed to this node. Each sender has its own rate limit, and one queue slot per message kind
+// and WireGuard device, so that one sender's flood cannot displace other senders' messages.
 type inbox struct {
 	self     string
 	counters Messenger
@@ -32,7 +32,7 @@ type inbox struct {
 	uid          string
 	senders      map[string]*inboxSender
 	messages     map[preshared.Heading]queuedMessage
-	arrivalOrder []preshared.Heading // keys of messages, in order of arrival
+	arrivalOrder []preshared.Heading // the keys of the messages map, in order of arrival
 }
 
 type inboxSender struct {
@@ -49,7 +49,7 @@ func newInbox(self, uid string, count Messenger) *inbox {
 	return &inbox{self: self, uid: uid, counters: count, senders: map[string]*inboxSender{}, messages: map[preshared.Heading]queuedMessage{}}
 }
 
-// setSenders sets the nodes whose messages are accepted, and this node's UID unless uid is empty.
+// setSenders sets the nodes whose messages are accepted. It also sets this node's UID, unless uid is empty.
 func (i *inbox) setSenders(uid string, peerViews []peerView) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -68,8 +68,8 @@ func (i *inbox) setSenders(uid string, peerViews []peerView) {
 	}
 }
 
-// enqueue verifies and queues a message, replacing an older one in the same slot. It reports whether the message was
-// accepted.
+// enqueue verifies and queues a message, replacing any older queued message with the same sender, kind and WireGuard
+// device. It reports whether the message was accepted.
 func (i *inbox) enqueue(text []byte, now time.Time) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -88,8 +88,8 @@ func TestInboxKeepsNewestAndLimitsEachSender(t *testing.T) {
 	}
 }
 
-// TestMalformedMessagesDoNotTriggerStep checks that Run drains malformed messages without delay and without triggering
-// Changed.
+// TestMalformedMessagesDoNotTriggerReconcile checks that Run drains malformed messages without delay and without
+// triggering Changed.
 func TestMalformedMessagesDoNotTriggerStep(t *testing.T) {
 	all := newLaneNodes(t, true, true)
 	runRound(t, all, time.Now())

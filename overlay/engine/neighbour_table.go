@@ -16,11 +16,13 @@ type NeighbourTable interface {
 	Keep(reached []netip.Addr) error
 }
 
-// neighborPinInterval is how often the set of pinned neighbor entries is updated. The entries stay pinned in between.
+// neighborPinInterval is how often the set of neighbor entries that are protected from eviction is updated. The entries
+// stay protected between updates.
 const neighborPinInterval = 30 * time.Second
 
-// KeepNeighbours pins the neighbor entries through which this node reaches its gateways, other nodes, DNS servers and
-// the API server, until ctx is canceled. Otherwise pods could evict them by sending to many IPs on the node's subnet.
+// KeepNeighbours protects from eviction the neighbor (ARP and NDP) entries through which this node reaches its
+// gateways, other nodes, DNS servers and the API server, until ctx is canceled. Otherwise pods could evict those
+// entries by sending to many IPs on the node's subnet.
 func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable, bounds *Bounds, nodes *Nodes) error {
 	logged := ""
 	for {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// diagnoseNodeTraffic sets the code of d for problems with node encryption, sites and migration, and any text that
-// differs from the catalog's.
+// diagnoseNodeTraffic returns d with the problem code for p, if p concerns node encryption, sites or a migration. It
+// also sets the effect and remedy where they differ from the defaults for that code.
 func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem {
 	switch p.Kind {
 	case overlay.NotMigrated:
@@ -70,7 +70,7 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 }
 
 // cleartextReportWindow is how long a received unencrypted packet is reported as a problem. It spans two polls of the
-// Kubernetes Event writer.
+// component that turns problems into Kubernetes Events, so that the problem is not missed.
 const cleartextReportWindow = 30 * time.Second
 
 // CleartextSenders returns a problem for each node from which unencrypted packets have recently arrived. ages maps a
@@ -89,12 +89,12 @@ func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (
 	return out
 }
 
-// hubUnreachableAfter is how long a hub may be unresponsive, for example while its agent restarts, before it is
-// reported.
+// hubUnreachableAfter is how long a hub (a relay between sites) may be unresponsive, for example while its agent
+// restarts, before it is reported.
 const hubUnreachableAfter = 10 * time.Second
 
-// UnreachableHubs returns a problem for each hub in another site that does not respond to probes. Gossip cannot detect
-// this, because it crosses sites only inside the tunnel.
+// UnreachableHubs returns a problem for each hub (relay) in another site that does not respond to tunnel probes. Gossip
+// cannot detect a broken tunnel to a hub, because gossip between sites itself travels through the tunnel.
 func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
@@ -117,8 +117,9 @@ func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []ag
 	return out
 }
 
-// DescribePaths fills in each peer's site, its relay, and whether traffic to its node IPs uses the tunnel. The tunnels
-// function confirms the last with a kernel route lookup, because rules of other software may precede Kith's.
+// DescribePaths fills in each peer's site, its relay, and whether traffic to its node IPs is encrypted. tunnels reports
+// whether the kernel really routes an IP into the tunnel. That check is needed because routing rules of other software
+// may precede Kith's.
 func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
 	routed := state.Mesh.RoutedNodeAddresses()
 	byName := make(map[string]overlay.Node, len(nodes))

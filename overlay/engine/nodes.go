@@ -16,7 +16,8 @@ type NodeWatch interface {
 	HasSynced() bool
 	WaitSynced(context.Context) error
 	Changed() <-chan struct{}
-	// Touch triggers Changed although no Node changed, for callers whose interpretation of the Nodes has changed.
+	// Touch triggers Changed although no Node changed. Callers use it when the Nodes must be validated again, for
+	// example against new address ranges.
 	Touch()
 }
 
@@ -27,13 +28,15 @@ type Nodes struct {
 	cached []overlay.Node
 	bounds func() overlay.Bounds
 	claims *Claims
-	// nodesChanged and claimsChanged invalidate granted. They are subscribed first, so a later subscriber that wakes up
-	// for the same change always gets fresh grants.
+	// nodesChanged and claimsChanged signal that granted is out of date. NewNodes subscribes to them before anything
+	// else can, so they are notified first. Any other subscriber that wakes up for the same change and calls List
+	// therefore gets a fresh result.
 	nodesChanged, claimsChanged <-chan struct{}
 
-	mu               sync.Mutex
-	granted          overlay.Grants           // the last result of overlay.Grant
-	lastInputs       *grantInputs             // the inputs of granted; nil until it is first computed
+	mu      sync.Mutex
+	granted overlay.Grants // the last result of overlay.Grant
+	// the inputs from which granted was computed; nil until the first computation
+	lastInputs       *grantInputs
 	reportedProblems map[overlay.Problem]bool // the problems as of the last call to News
 }
 
@@ -44,7 +47,8 @@ type grantInputs struct {
 	bounds overlay.Bounds
 }
 
-// NewNodes returns a Nodes that starts with the cached nodes and their previous grants.
+// NewNodes returns a Nodes that starts with the cached nodes, including the pod CIDRs that were accepted for them
+// before the restart.
 func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Bounds, claims *Claims) *Nodes {
 	return &Nodes{
 		watch: watch, cached: cached, bounds: bounds, claims: claims, granted: overlay.Grants{Nodes: cached},
@@ -65,9 +69,9 @@ func (n *Nodes) Get(name string) (overlay.Node, bool) {
 	return nodes[i], true
 }
 
-// Grants returns all nodes with their validated pod CIDRs and addresses, and a problem for each rejected one. Claims
-// are verified first, because a granted CIDR is not revoked, and so must never cover an address in another node's
-// claim.
+// Grants returns all nodes with their validated pod CIDRs and addresses, and a problem for each rejected CIDR or
+// address. It first verifies the nodes' claims (signed endpoint advertisements). An accepted CIDR is not revoked later,
+// so the advertised IPs that it must not cover have to be known beforehand.
 func (n *Nodes) Grants() overlay.Grants {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -57,7 +57,7 @@ func TestGrantsAreRecomputedOnlyWhenInputsChange(t *testing.T) {
 		if len(granted) != step.granted {
 			t.Errorf("%s: %d nodes have a pod CIDR, want %d", step.name, len(granted), step.granted)
 		}
-		known.List() // new Nodes also change the claims, which causes one more recomputation
+		known.List() // absorb one more recomputation, which is due because new Nodes also change the claim store
 		before := watch.listCalls
 		if known.List(); watch.listCalls != before {
 			t.Errorf("%s: the grants are computed again without a change", step.name)

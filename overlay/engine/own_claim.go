@@ -12,7 +12,8 @@ import (
 )
 
 type (
-	// OwnStore persists this node's last claim across restarts. LoadOwn returns the zero value if there is none.
+	// OwnStore persists this node's last claim (signed key advertisement) across restarts. LoadOwn returns the zero
+	// value if there is none.
 	OwnStore interface {
 		LoadOwn() (claim.Own, error)
 		SaveOwn(claim.Own) error
@@ -69,8 +70,9 @@ func (o *OwnClaim) loadStored() error {
 	return nil
 }
 
-// Update applies change to this node's claim, then signs and saves it unless nothing changed. It sets the epoch itself:
-// higher than the previous one, and at least the current Unix time, so that it increases even after a disk loss.
+// Update applies change to this node's claim, then signs and saves the claim unless nothing changed. Update sets the
+// epoch (sequence number) itself, to a value above the previous epoch and at least the current Unix time. The epoch
+// therefore increases even after a disk loss.
 func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

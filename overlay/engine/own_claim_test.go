@@ -54,8 +54,9 @@ func newTestKey(t *testing.T) wireguard.PrivateKey {
 	return key
 }
 
-// TestEpochIncreasesOnlyWhenClaimChanges checks that a restart alone keeps the epoch, and that a change increases it
-// even after a disk loss or a backward clock step.
+// TestEpochIncreasesOnlyWhenClaimChanges checks the epoch (sequence number) of this node's claim (signed key
+// advertisement). A restart alone keeps the epoch. A change increases it, even after a disk loss or a backward clock
+// step.
 func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
 	first := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
@@ -85,8 +86,8 @@ func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
 	}
 }
 
-// TestUnsavedClaimIsNotAdvertised checks that a claim that cannot be saved to disk neither becomes current nor notifies
-// subscribers.
+// TestUnsavedClaimIsNotAdvertised checks that if a new claim cannot be saved to disk, the old claim stays current and
+// subscribers are not notified.
 func TestUnsavedClaimIsNotAdvertised(t *testing.T) {
 	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
 	s := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
@@ -141,7 +142,8 @@ func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
 	<-changed
 	tampered := bytes.Clone(sealed)
 	epoch := tampered[1:9]
-	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1) // higher than the signed epoch
+	// raise the epoch, so that the claim looks new and its signature is checked
+	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1)
 	for i := range 1000 {
 		for _, name := range []string{"n1", fmt.Sprint("stranger", i)} {
 			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: tampered}) == nil {

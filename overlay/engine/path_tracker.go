@@ -21,9 +21,10 @@ type (
 		Follow(own []netip.Addr, to []path.Destination) error
 		Paths() []path.Path
 	}
-	// Rules manages the nftables rules that drop ICMP errors reporting an MTU below a confirmed path MTU (a Proof).
+	// Rules manages the nftables rules that drop ICMP errors that report an MTU below a path MTU that probes have
+	// confirmed. Each confirmed path MTU is a Proof.
 	Rules interface {
-		// Proved returns the confirmed path MTUs that the previous agent left in the rules.
+		// Proved returns the confirmed path MTUs that the previous agent process left in the nftables rules.
 		Proved(context.Context) []Proof
 		SetProved([]Proof)
 		// Contradictions returns, for each Proof, the number of dropped ICMP errors that reported a lower MTU. Several
@@ -35,8 +36,8 @@ type (
 	Carrier func(endpoint netip.AddrPort) (limit, cachedMTU int, err error)
 )
 
-// PathTracker gives the Prober its targets, and passes the confirmed path MTUs to the Rules. Set the exported fields
-// before calling Run.
+// PathTracker tells the Prober which nodes to probe, and passes the path MTUs that the probes confirm to the nftables
+// Rules. Set the exported fields before calling Run.
 type PathTracker struct {
 	Log     *slog.Logger
 	Mesh    func() overlay.Mesh
@@ -51,10 +52,11 @@ type PathTracker struct {
 	evidence *pmtuEvidence
 }
 
-// trackInterval is how often the peers are polled, because WireGuard sends no events for its byte counters.
+// peerPollInterval is how often the WireGuard peers are polled. Polling is needed because WireGuard sends no events for
+// its byte counters.
 const trackInterval = 5 * time.Second
 
-// minTrackInterval is the minimum time between two polls, however often the mesh changes.
+// minPeerPollInterval is the minimum time between two polls, however often the mesh changes.
 const minTrackInterval = time.Second
 
 // Run calls Track periodically and after each mesh change, until ctx is canceled.
@@ -108,9 +110,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	return err
 }
 
-// probeTargets returns a target for each peer that shares an IP family with this node, addressed to its first mesh IP
-// in such a family. It combines the status of the peer's two WireGuard devices; the route decides which one the probes
-// use.
+// probeTargets returns a target for each peer that shares an IP family with this node. The target's address is the
+// peer's first mesh IP in a shared family. Each target combines the peer's status on both WireGuard devices, because
+// probes simply follow the route, to whichever device it uses.
 func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, underlayMTU Carrier) []path.Destination {
 	names := nodeNamesByKey(mesh)
 	received := map[string]int64{}
@@ -151,8 +153,9 @@ func firstUsableRoute(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Rou
 	return overlay.Route{}, false
 }
 
-// probeSizes returns the largest packet that this node can send into the tunnel, and the largest that fits the kernel's
-// cached path MTU. The hint is only a reason to probe, not a limit, and is zero if unknown.
+// probeSizes returns two packet sizes for probing endpoint. limit is the largest packet that this node can send into
+// the tunnel. hint is the largest packet that fits the kernel's cached path MTU, or zero if that is unknown. The hint
+// is only a reason to probe, and does not limit the probes.
 func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, hint int) {
 	if !endpoint.IsValid() {
 		return mtu, 0
@@ -164,7 +167,7 @@ func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, h
 	return min(mtu, overlay.Fits(routeMTU, endpoint)), overlay.Fits(cachedMTU, endpoint)
 }
 
-// markDoubted sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
+// markForReprobe sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
 // again.
 func markDoubted(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
 	doubted := map[string]bool{}

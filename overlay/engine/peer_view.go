@@ -20,27 +20,29 @@ type peerView struct {
 	localGeneration uint32 // this node's key generation
 	alive           bool
 	remoteSite      bool // the peer is in another site
-	routeLane       int  // the lane that the routes to the peer use, or -1 if there are none
+	routeLane       int  // the lane (WireGuard device) that the routes to the peer use, or -1 if there are no routes
 	installedPSK    [claim.Lanes]overlay.Preshared
 	lastHandshake   [claim.Lanes]time.Time // last handshake with the lane's current WireGuard and preshared keys
 	hasSession      [claim.Lanes]bool
-	// keylessSession is true for a lane that has completed a handshake without a preshared key.
+	// keylessSession is true for a lane (WireGuard device) that has completed a handshake without a preshared key.
 	keylessSession [claim.Lanes]bool
 	probe          path.Path
 	history        *pairHistory
 }
 
+// keyPair returns the two nodes' WireGuard public keys on a lane, which together identify a preshared key.
 func (v peerView) keyPair(lane int) preshared.Pair {
 	return preshared.Pair{Own: v.presharedPeer.Own[lane], Other: v.presharedPeer.Keys[lane]}
 }
 
-// preferredLane returns the lane of the newest key generation that both nodes have.
+// preferredLane returns the lane (WireGuard device) that holds the newest key generation that both nodes have reached.
+// Generations alternate between the two lanes.
 func (v peerView) preferredLane() int {
 	return int(min(v.localGeneration, v.claim.Generation) % claim.Lanes)
 }
 
-// stablyReachable reports whether gossip can reach the node. Between sites the tunnel must also have worked for a
-// while, because after an outage one lane recovers before the other.
+// stablyReachable reports whether gossip can reach the node. For a node in another site, the tunnel must also have
+// worked for sessionEvidenceTTL, because after an outage one WireGuard device recovers before the other.
 func (v peerView) stablyReachable(now time.Time) bool {
 	return v.alive && (!v.remoteSite || !v.probe.Responsive.IsZero() && now.Sub(v.probe.Responsive) >= sessionEvidenceTTL)
 }
@@ -58,8 +60,8 @@ func (l *Lanes) probesByNode() map[string]path.Path {
 	return byNode
 }
 
-// buildPeerViews returns a view of each remote node that has a claim, oldest first. A node with a recent handshake
-// counts as alive, even if gossip reports it dead.
+// buildPeerViews returns a view of each remote node that has advertised its keys, oldest node first. A node with a
+// recent handshake counts as alive, even if gossip reports it dead.
 func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 	own, generation := l.keys.Public()
 	alive := make(map[string]bool, len(seen.members))
@@ -96,7 +98,9 @@ func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 			}
 			o.presharedPeer.InUse[lane] = o.routeLane == lane && o.hasSession[lane] && !l.preshared.isStranded(o, lane)
 		}
-		// Until both agents advertise support for sites, a request can arrive whose response cannot be delivered.
+		// Protect the lanes as soon as the labels put the peer in another site, even before both agents advertise
+		// support for sites. In that period a preshared key request can arrive although the response cannot be
+		// delivered.
 		if seen.sites.InOtherSite(n.Name) {
 			o.presharedPeer.InUse = l.preshared.lanesNeededForGossip(o)
 		}
@@ -117,6 +121,7 @@ func (o Observation) peersByKey() (out [claim.Lanes]map[claim.Key]overlay.Peer) 
 	return out
 }
 
+// laneForPodCIDRs returns the lane (WireGuard device) that n's pod CIDRs are routed to, or -1 if they have no route.
 func routeLaneOf(n overlay.Node, routes map[netip.Prefix]int) int {
 	for _, cidr := range n.PodCIDRs {
 		if lane, ok := routes[cidr]; ok {

@@ -25,12 +25,14 @@ type pmtuEvidence struct {
 	dropCounts map[Proof]uint64     // ICMP drop counters at the last poll
 	firstSeen  map[string]time.Time // by node name
 	scanStart  int                  // index in confirmed at which the next search for contradicted paths starts
-	inherited  []Proof              // confirmations left in the rules by the previous agent
+	// the confirmed path MTUs that the previous agent process left in the nftables rules
+	inherited  []Proof
 	agentStart time.Time
 }
 
-// mergeInherited adds the previous agent's confirmations to current until this agent's probes have had time to
-// complete, so that a restart does not change the rules. If both have an IP, the smaller size wins.
+// mergeInherited returns current plus the path MTUs that the previous agent process confirmed, so that a restart does
+// not change the nftables rules. If both lists have an IP, the smaller size wins. Once this agent's own probes have had
+// time to complete, it returns only current.
 func (e *pmtuEvidence) mergeInherited(current []Proof, at time.Time) []Proof {
 	if at.Sub(e.agentStart) >= initialProbeGrace {
 		return current
@@ -53,12 +55,13 @@ func compareProofs(a, b Proof) int {
 	return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Size, b.Size))
 }
 
-// maxReprobesPerPoll limits the paths that one poll marks for probing. Paths share drop counters, so a single forged
-// ICMP error could otherwise trigger probes to every node.
+// maxReprobesPerPoll limits how many paths one poll marks for another probe. Paths share ICMP drop counters, so a
+// single forged ICMP error could otherwise trigger probes to every node.
 const maxReprobesPerPoll = 64
 
-// contradictedAddresses returns the IPs whose ICMP drop counter has increased since the previous call. It returns at
-// most maxReprobesPerPoll of them, and rotates through the rest in later calls.
+// contradictedAddresses returns the IPs whose confirmed path MTU is in doubt, because more ICMP errors reporting a
+// lower MTU have been dropped since the previous call. It returns at most maxReprobesPerPoll IPs, and each call resumes
+// the search where the previous call stopped.
 func (e *pmtuEvidence) contradictedAddresses(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
 	before := e.dropCounts
 	now, err := count(e.confirmed)
@@ -118,9 +121,9 @@ func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
 	e.firstSeen = since
 }
 
-// currentProofs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two devices have
-// endpoints at different IPs, or whose endpoint is not its node's address: that peer could be spoofing another host's
-// IP.
+// confirmedUnderlayMTUs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two WireGuard
+// devices have endpoints at different IPs, or whose endpoint is not its node's address, because that peer could be
+// spoofing another host's IP.
 func (e *pmtuEvidence) currentProofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
 	e.updateFirstSeen(paths, now)
 	at := map[claim.Key]netip.AddrPort{}

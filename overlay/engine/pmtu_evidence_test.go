@@ -63,8 +63,8 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 	}
 }
 
-// TestProofsUseUnderlayAddressAndSize checks that a confirmation has the peer's underlay IP and the size of the
-// encapsulated probe, and that stale results and unexpected endpoints yield none.
+// TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize checks that a confirmed path MTU has the peer's underlay IP and
+// the size of the encapsulated probe, and that stale results and unexpected endpoints confirm nothing.
 func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
 	nodes := testNodes[:2:2]
 	local := newTestEngine(newFakeInputs()).Local
@@ -115,10 +115,10 @@ func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
 	}
 }
 
-// TestDroppedICMPErrorTriggersReprobe checks that an increased drop counter marks every path that shares it. The first
-// reading, a counter reset and a failed read mark none.
+// TestDroppedICMPErrorTriggersReprobe checks that when an ICMP drop counter increases, every path that shares the
+// counter is marked for another probe. The first reading, a counter reset and a failed read mark no path.
 func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
-	type counterKey struct { // confirmations with the same family and size share a counter
+	type counterKey struct { // confirmed path MTUs with the same IP family and size share a drop counter
 		is4  bool
 		size uint16
 	}
@@ -168,8 +168,8 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 	}
 }
 
-// TestMarkDoubtedMatchesEndpointOnEitherLane checks that a target is marked if its peer on either device has the given
-// IP.
+// TestReprobeMatchesPeerEndpointOnEitherDevice checks that a node is marked for another probe if its endpoint on either
+// WireGuard device has the given IP.
 func TestMarkDoubtedMatchesEndpointOnEitherLane(t *testing.T) {
 	nodes := testNodes[:2:2]
 	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
@@ -183,8 +183,9 @@ func TestMarkDoubtedMatchesEndpointOnEitherLane(t *testing.T) {
 	}
 }
 
-// TestConfirmedMTUExpiresUnlessRenewed checks that the full MTU is assumed until the first probes complete, and that a
-// confirmation lasts longer while the peer is unresponsive than while it responds without renewing it.
+// TestConfirmedMTUExpiresUnlessRenewed checks that the full MTU is assumed until the first probes complete. It also
+// checks that a confirmed MTU expires quickly if the peer responds but no probe confirms the MTU again, and slowly if
+// the peer is unresponsive.
 func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 	start := time.Unix(1e9, 0)
 	after := func(d time.Duration) time.Time { return start.Add(d) }
@@ -210,8 +211,8 @@ func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 	}
 }
 
-// TestFirstSeenResetsOnlyAfterRemoval checks that a node's initial grace period restarts only if it disappears and
-// returns.
+// TestProbeGracePeriodRestartsOnlyAfterNodeIsRemoved checks that a node's initial grace period restarts only if the
+// node disappears and returns.
 func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
 	var e pmtuEvidence
 	start := time.Unix(1e9, 0)
@@ -227,8 +228,8 @@ func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
 	}
 }
 
-// TestReprobesAreLimitedAndRotate checks that one poll marks at most maxReprobesPerPoll paths, and that later polls
-// reach the rest.
+// TestReprobesAreLimitedPerPollButReachAllPaths checks that one poll marks at most maxReprobesPerPoll paths for another
+// probe, and that later polls mark the rest.
 func TestReprobesAreLimitedAndRotate(t *testing.T) {
 	e, n := pmtuEvidence{}, uint64(0)
 	for i := range 200 {
@@ -255,8 +256,8 @@ func TestReprobesAreLimitedAndRotate(t *testing.T) {
 	}
 }
 
-// TestInheritedProofsLastUntilProbesComplete checks that the previous agent's confirmations are kept for
-// initialProbeGrace after a restart.
+// TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete checks that the path MTUs that the previous agent confirmed
+// are kept for initialProbeGrace after a restart.
 func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
 	proof := func(addr string, size uint16) Proof {
 		return Proof{Address: netip.MustParseAddr(addr), Size: size}

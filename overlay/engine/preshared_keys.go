@@ -17,7 +17,8 @@ type SecretStore interface {
 	SaveSecrets([]preshared.Secret) error
 }
 
-// presharedKeys negotiates a WireGuard preshared key with each peer for each lane, while that lane is idle.
+// presharedKeys negotiates a WireGuard preshared key with each peer for each lane (one of the two WireGuard devices). A
+// lane's key is negotiated while that lane carries no traffic.
 type presharedKeys struct {
 	log        *slog.Logger
 	self       string
@@ -27,13 +28,14 @@ type presharedKeys struct {
 	agreements *preshared.Agreements
 
 	saved []preshared.Secret
-	// the keys in saved, which are the only ones that may be installed
+	// savedByPair indexes saved by the two nodes' WireGuard public keys. Only saved keys may be installed.
 	savedByPair  map[preshared.Pair]overlay.Preshared
 	saveFailed   bool                         // the latest keys could not be saved to disk
 	missingSince map[preshared.Pair]time.Time // when each lane began to need a new key
 	failingSince map[preshared.Pair]time.Time
-	// confirmed marks the lanes that have completed a handshake with a preshared key since this agent started, and
-	// loadedAtStart those that had a key on disk at startup. Any other key has never protected traffic.
+	// handshakeConfirmed marks the lanes that have completed a handshake with a preshared key since this agent started.
+	// loadedAtStart marks the lanes that had a key on disk at startup. A key that is in neither map has never protected
+	// traffic.
 	confirmed, loadedAtStart map[preshared.Pair]bool
 }
 
@@ -50,7 +52,7 @@ const (
 // maxRequestsPerStep is the maximum number of key requests that one step sends.
 const maxRequestsPerStep = 16
 
-// If two nodes lack a key, the one with the lower name requests it immediately, and the other after
+// If two nodes lack a preshared key, the node with the lower name requests it immediately, and the other node after
 // secondRequesterDelay. A key that completes no handshake for keyFailureTimeout is replaced.
 const (
 	secondRequesterDelay = 5 * time.Second
@@ -75,8 +77,8 @@ func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, 
 	return k
 }
 
-// setSaved records the keys that are on disk. Only those may be installed, so that a restart cannot lose a key that the
-// peer uses.
+// setSaved records the keys that are on disk. Only saved keys may be installed in a device, so that a restart cannot
+// lose a key that the peer uses.
 func (k *presharedKeys) setSaved(saved []preshared.Secret) {
 	k.saved, k.savedByPair = saved, make(map[preshared.Pair]overlay.Preshared, len(saved))
 	for _, s := range saved {
@@ -128,16 +130,17 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 	return k.saveIfChanged()
 }
 
-// yieldsToPeerRequest reports whether this node must not request a key for lane, because the peer has requested one for
-// the lane in use and the routes must move here first. A pending request would block that move, and two nodes that send
-// on different lanes would deadlock.
+// yieldsToPeerRequest reports whether this node must postpone its own key request for lane, the idle lane. That is the
+// case if the peer has requested a key for the lane that carries traffic, because the routes must then move to the idle
+// lane first. A pending request for the idle lane would block that move, and two nodes that send on different lanes
+// would wait for each other forever.
 func (k *presharedKeys) yieldsToPeerRequest(o peerView, lane int, now time.Time) bool {
 	return o.routeLane == 1-lane && o.hasSession[lane] && o.hasSession[o.routeLane] && k.peerRequestedKey(o, o.routeLane, now)
 }
 
-// mayDiscard reports whether a key that completes no handshake may be discarded without proof that the peer lacks it.
-// For a key that may have protected traffic, this is a last resort after a long outage, in case the two nodes have
-// different keys and cannot negotiate.
+// mayDiscard reports whether a key that completes no handshake may be discarded without evidence that the peer has lost
+// it. A key that may have protected traffic is discarded only as a last resort after a long outage, in case the two
+// nodes have different keys and cannot negotiate.
 func (k *presharedKeys) mayDiscard(o peerView, lane int, now time.Time) bool {
 	if !k.enabled || !k.isProtected(o, lane) {
 		return true
@@ -158,19 +161,19 @@ func (k *presharedKeys) discard(o peerView, lane int, reason string) {
 	}
 }
 
-// isProtected reports whether a lane has a preshared key that may have protected traffic.
+// isLaneProtected reports whether a lane has a preshared key that may have protected traffic.
 func (k *presharedKeys) isProtected(o peerView, lane int) bool {
 	return !k.savedKey(o, lane).IsZero() && (k.confirmed[o.keyPair(lane)] || k.loadedAtStart[o.keyPair(lane)])
 }
 
-// isOnlyProtectedLane reports whether lane is protected by a preshared key while the other lane's key is still to be
-// negotiated.
+// isOnlyProtectedLane reports whether lane is protected by a preshared key while the other lane's key has not been
+// negotiated yet.
 func (k *presharedKeys) isOnlyProtectedLane(o peerView, lane int) bool {
 	return k.isProtected(o, lane) && !k.isSettled(o, 1-lane)
 }
 
-// trackDuration returns how long a condition has been true for pair. It copies the start time from before to next, or
-// uses now if there is none.
+// trackDuration returns how long a condition has been true for pair. It looks up the start time in before, or uses now
+// if there is none, and stores that start time in next.
 func trackDuration(before, next map[preshared.Pair]time.Time, pair preshared.Pair, now time.Time) time.Duration {
 	start, ok := before[pair]
 	if !ok {
@@ -195,18 +198,20 @@ func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]pre
 	}
 }
 
-// isStranded reports whether the routes are stuck on a broken lane: the peer has requested a new key for it since the
-// last handshake, and the other lane has no key to move to.
+// isStuckOnBrokenLane reports whether the routes cannot leave a broken lane. The lane is broken because the peer has
+// requested a new key for it since the last handshake, and the routes cannot move because the other lane has no key
+// yet.
 func (k *presharedKeys) isStranded(o peerView, lane int) bool {
 	return k.agreements.Wanted(o.presharedPeer, lane).After(o.lastHandshake[lane]) && k.isOnlyProtectedLane(o, lane)
 }
 
-// needsKey reports whether a lane to a live peer needs a preshared key. While the nodes' generations differ, it skips
-// the lane whose WireGuard key one of them is about to replace.
+// needsKey reports whether a lane to a live peer needs a preshared key. While the two nodes are at different key
+// generations, it returns false for the lane whose WireGuard key one of them is about to replace.
 func (k *presharedKeys) needsKey(o peerView, lane int) bool {
 	aboutToRekey := o.localGeneration != o.claim.Generation && lane != o.preferredLane()
-	// Generations more than one apart may never converge. Between sites, the other lane then needs a key too, because
-	// the negotiation for the lane in use travels through it.
+	// Nodes that are more than one generation apart may never catch up with each other, so the rekey may never come.
+	// Between sites this lane then needs a key after all, because the negotiation for the other lane has to travel
+	// through it.
 	if gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation); gap > 1 && o.remoteSite && !k.isSettled(o, 1-lane) {
 		aboutToRekey = false
 	}
@@ -214,8 +219,8 @@ func (k *presharedKeys) needsKey(o peerView, lane int) bool {
 }
 
 // isKeyFailing reports whether an installed key completes no handshake although the peer is reachable, which suggests
-// that the peer has a different key. Between sites gossip needs the tunnel, so reachability is shown by a probe
-// response or a handshake initiation.
+// that the peer has a different key. Between sites, gossip travels through the tunnel and cannot show reachability, so
+// a probe response or a received handshake initiation is used instead.
 func (k *presharedKeys) isKeyFailing(o peerView, lane int) bool {
 	reachable := o.alive
 	if h := &o.history.lanes[lane]; o.remoteSite {
@@ -227,8 +232,9 @@ func (k *presharedKeys) isKeyFailing(o peerView, lane int) bool {
 }
 
 // lanesNeededForGossip returns the lanes to a node in another site whose preshared key must not change now. The
-// negotiation travels through the tunnel, and a lane is down from when one node installs a key until the other receives
-// it. A lane is therefore free only while the routes use the other one and have no reason to leave it.
+// negotiation travels through the tunnel, and a lane is down from when one node installs a new key until the other node
+// receives that key. A lane's key may therefore change only while the routes use the other lane and have no reason to
+// leave it.
 func (k *presharedKeys) lanesNeededForGossip(o peerView) (needed [claim.Lanes]bool) {
 	preferred := o.preferredLane()
 	for lane := range needed {
@@ -279,21 +285,23 @@ func (k *presharedKeys) lastValidHandshake(o peerView, lane int, now time.Time) 
 	if o.installedPSK[lane] != k.savedKey(o, lane) || k.agreements.Asked(o.presharedPeer, lane, now) {
 		return time.Time{}
 	}
-	// So does a key request from the peer: it has lost its key, because its Node was recreated or its disk was lost.
+	// A key request from the peer also invalidates the handshake. It means that the peer has lost its key, because its
+	// Node was recreated or its disk was lost.
 	if k.peerRequestedKey(o, lane, now) {
 		return time.Time{}
 	}
 	return o.lastHandshake[lane]
 }
 
-// peerRequestedKey reports whether the peer has requested a key for a lane in use since its last handshake. A lane
-// without a key still works, so there the request counts only while the peer repeats it.
+// peerRequestedKey reports whether the peer has requested a new key for a lane in use since that lane's last handshake.
+// A lane that has no preshared key still works, so a request for such a lane counts only while the peer keeps repeating
+// it.
 func (k *presharedKeys) peerRequestedKey(o peerView, lane int, now time.Time) bool {
 	wanted := k.agreements.Wanted(o.presharedPeer, lane)
 	return !o.lastHandshake[lane].After(wanted) && (!k.savedKey(o, lane).IsZero() || now.Sub(wanted) < requestLifetime)
 }
 
-// isSettled reports whether the negotiation for a lane has finished and its result has been saved.
+// isNegotiatedAndSaved reports whether the negotiation for a lane has finished and its result has been saved to disk.
 func (k *presharedKeys) isSettled(o peerView, lane int) bool {
 	return k.agreements.Settled(o.presharedPeer, lane) && k.agreements.Key(o.presharedPeer, lane) == k.savedKey(o, lane)
 }

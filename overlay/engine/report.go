@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// Members returns the gossip state of every Node, and of every member that has no Node, sorted by name.
+// Members returns the gossip state of every Node, and of every gossip member that has no Node, sorted by name.
 func Members(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
 	all := map[string]agentapi.Member{}
 	for _, n := range nodes {
@@ -41,7 +41,8 @@ func Members(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
 	return out
 }
 
-// Peers returns the WireGuard status of each peer on its sending lane, with byte counts for both lanes.
+// Peers returns each peer's status on the WireGuard device (lane) that this node sends on, with the byte counts of both
+// devices.
 func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]PeerLanes) []agentapi.Peer {
 	byKey := make(map[claim.Key]overlay.PeerStatus, len(statuses))
 	for _, s := range statuses {
@@ -69,7 +70,7 @@ func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]Pe
 const unresponsiveReportDelay = time.Minute
 
 // Silent returns a message that lists the nodes that are alive in gossip but do not respond through the tunnel, or ""
-// if there are none. The member states alone do not reveal this.
+// if there are none. The message is needed because the gossip member list shows those nodes as healthy.
 func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 	var names []string
 	for _, p := range paths {

@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// TestMembersMergesNodesAndGossip checks that each Node and member appears once, with its gossip address or else its
-// Node address.
+// TestMemberListMergesNodesAndGossipMembers checks that each Node and gossip member appears once, with its gossip
+// address or else its Node address.
 func TestMembersMergesNodesAndGossip(t *testing.T) {
 	at := kithtest.Addrs("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9")
 	got := Members([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
@@ -33,8 +33,8 @@ func TestMembersMergesNodesAndGossip(t *testing.T) {
 	}
 }
 
-// TestPeersReportsSendingLaneAndTotalBytes checks that a peer is shown with its sending lane's key and the byte counts
-// of both lanes.
+// TestPeerStatusHasSendingDeviceAndTotalBytes checks that a peer is shown with its key on the WireGuard device (lane)
+// that this node sends on, and with the byte counts of both devices.
 func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
 	keys := [claim.Lanes]claim.Key{{1}, {2}}
 	var mesh overlay.Mesh
@@ -49,8 +49,8 @@ func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
 	}
 }
 
-// TestSilentListsLongUnresponsiveLiveNodes checks that only live nodes that have been unresponsive for a minute are
-// listed, and that a long list is truncated.
+// TestLiveNodesAreReportedAfterBeingUnresponsiveForAMinute checks that Silent lists only the nodes that are alive in
+// gossip and have been unresponsive for a minute, and that it truncates a long list.
 func TestSilentListsLongUnresponsiveLiveNodes(t *testing.T) {
 	now := time.Unix(1000, 0)
 	members := []overlay.Member{{Name: "dead"}}

@@ -121,8 +121,9 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	}
 }
 
-// dropUnusedPodRange removes kubeadm's pod range from c if this node's pod CIDR, or most nodes' CIDRs, lie outside it.
-// CIDRs are then evidently not allocated from that range, so it must not cause any to be rejected.
+// dropUnusedPodRange returns c without kubeadm's pod range if this node's pod CIDR, or most nodes' CIDRs, lie outside
+// that range. The cluster then evidently allocates pod CIDRs from elsewhere, so the range must not be used to reject
+// them.
 func dropUnusedPodRange(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
 	inside, outside := 0, 0
 	for _, n := range nodes {

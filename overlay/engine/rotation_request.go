@@ -2,16 +2,16 @@ package engine
 
 import "fmt"
 
-// RotationRequestStore persists an operator's request for a key generation. A rotation can wait for other nodes for a
-// long time, and the request must outlive an agent restart in that period. LoadRotationRequest returns 0 if none is
-// stored.
+// RotationRequestStore persists an operator's request for a key rotation, as the requested key generation (rotation
+// counter). A rotation can wait a long time for other nodes, and the request must survive an agent restart during that
+// wait. LoadRotationRequest returns 0 if no request is stored.
 type RotationRequestStore interface {
 	LoadRotationRequest() (generation uint32, err error)
 	SaveRotationRequest(generation uint32) error
 }
 
-// RequestRotation stores a request for the next key generation, which all nodes follow, and returns that generation. If
-// it returns an error, no rotation starts.
+// RequestRotation stores a request to rotate this node's keys to the next generation, and returns that generation. All
+// other nodes then rotate too. If RequestRotation returns an error, no rotation starts.
 func (l *Lanes) RequestRotation() (uint32, error) {
 	_, current := l.keys.Public()
 	if l.requests != nil {
@@ -36,8 +36,9 @@ func (l *Lanes) requestGeneration(generation uint32) uint32 {
 	return l.requestedGeneration
 }
 
-// resumeRotationRequest restores a request that the previous agent accepted but did not carry out. A request for any
-// generation other than the next was either fulfilled, or made for keys that the node has since discarded.
+// resumeRotationRequest restores a rotation request that the agent accepted before it restarted, but did not carry out.
+// It ignores a request for any generation other than the next, because such a request was either fulfilled or made for
+// keys that the node has since discarded.
 func (l *Lanes) resumeRotationRequest() {
 	if l.requests == nil {
 		return

@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// assertGenerationStays runs the nodes for longer than a rotation takes, and fails if one leaves the generation.
+// assertGenerationStays runs the nodes for longer than a key rotation takes, and fails the test if any node's key
+// generation is then not want.
 func assertGenerationStays(t *testing.T, all []*laneNode, now *time.Time, want uint32) {
 	t.Helper()
 	for end := now.Add(5 * rekeyHoldTime); now.Before(end); *now = now.Add(activeStepInterval) {

@@ -37,8 +37,9 @@ type RouteMonitor struct {
 const (
 	// routeCheckDelay batches changes, and gives the Engine time to restore its own routes.
 	routeCheckDelay = time.Second
-	// conflictRecheckInterval is the polling interval while there is a problem. The kernel sends no notification for
-	// IPv4 routes that are removed along with their device.
+	// conflictRecheckInterval is the polling interval while a conflict exists. Polling is needed to notice that a
+	// conflict is gone, because the kernel sends no notification for IPv4 routes that are removed along with their
+	// device.
 	conflictRecheckInterval = 3 * time.Second
 )
 

@@ -24,7 +24,8 @@ type (
 	Publisher interface {
 		Publish(context.Context, overlay.Publication) error
 	}
-	// Gossiper distributes this node's signed claim (SetRecord), and encrypts gossip with the given keys (SetKeys).
+	// Gossiper is the gossip layer. SetRecord distributes this node's claim (signed key advertisement), and SetKeys
+	// sets the keys that encrypt gossip.
 	Gossiper interface {
 		SetRecord(ctx context.Context, record []byte) error
 		SetKeys([][]byte) error
@@ -36,8 +37,8 @@ type (
 	}
 )
 
-// Self determines this node's underlay IP, and publishes its claim on its Node and through gossip. Set the exported
-// fields before calling any method.
+// Self determines this node's underlay IP, and publishes the node's claim (signed advertisement of its WireGuard keys
+// and endpoint) on its Node and through gossip. Set the exported fields before calling any method.
 type Self struct {
 	Log        *slog.Logger
 	Name       string
@@ -52,8 +53,9 @@ type Self struct {
 	APIServers func() []netip.Addr
 	// OwnInterfaces is the name prefix of Kith's interfaces, whose addresses are never used for the underlay.
 	OwnInterfaces string
-	// Advertisement returns the node traffic annotations to publish. While it returns false, they keep their current
-	// values, so that a restart does not turn encryption off. It may be nil.
+	// Advertisement returns the node traffic annotations to publish, and whether they are known yet. Until they are
+	// known, the annotations keep their current values, so that a restart does not turn encryption off. Advertisement
+	// may be nil.
 	Advertisement func() (Advertisement, bool)
 
 	lastError atomic.Pointer[string]
@@ -128,7 +130,7 @@ func (s *Self) Publish(ctx context.Context, to Publisher) error {
 
 // buildPublication returns the annotations for the local Node. ok is false until both the Node and a claim exist.
 func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
-	if !s.Nodes.HasSynced() { // the cached Node may have been deleted and recreated since
+	if !s.Nodes.HasSynced() { // the Node from the disk cache may have been deleted and recreated in the meantime
 		return p, false, nil
 	}
 	current, signed := s.Claim.Current()
@@ -165,9 +167,9 @@ func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 	return p, true, nil
 }
 
-// Follow passes this node's claim and the gossip keys to members whenever they change, until ctx is canceled. If the
-// node's IP is no longer address, it returns an error so that the agent restarts with new sockets and a new claim. The
-// kernel keeps the mesh during the restart.
+// Follow passes this node's claim and the gossip keys to the gossip layer whenever they change, until ctx is canceled.
+// address is the underlay IP that the agent started with. If the node's IP changes, Follow returns an error, so that
+// the agent restarts with new sockets and a new claim. The mesh stays configured in the kernel during the restart.
 func (s *Self) Follow(ctx context.Context, address netip.Addr, members Gossiper, keys GossipKeys) error {
 	claimed, rekeyed := s.Claim.Changed(), keys.Changed()
 	logged := ""

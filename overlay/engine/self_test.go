@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// fakeInterfaces is an Interfaces for a node with two /24 networks and a mesh device. Each network is reached from its
-// own IP.
+// fakeInterfaces is an Interfaces for a node with two /24 networks and a mesh device. The route to each network uses
+// the node's IP in that network as its source.
 type fakeInterfaces map[string]string // maps an IP to its interface name
 
 func (f fakeInterfaces) Addresses() (out []overlay.Placed, err error) {
@@ -42,7 +42,7 @@ func twoNetworks() fakeInterfaces {
 	return fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1", "10.50.0.1": "eth1", "10.244.1.1": "kith0"}
 }
 
-// newTestSelf returns a Self whose InternalIP is 192.0.2.1 and whose current claim has 10.50.0.1.
+// newTestSelf returns a Self whose InternalIP is 192.0.2.1 and which currently advertises the endpoint IP 10.50.0.1.
 func newTestSelf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 	t.Helper()
 	n := newLaneNodes(t, true)[0]
@@ -61,8 +61,9 @@ func newTestSelf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Se
 	}
 }
 
-// TestAddressFollowsUnderlayConfig checks on a node with two networks that each underlay setting selects the matching
-// IP, that the default is the InternalIP, and that a removed IP is not replaced by one from the other network.
+// TestUnderlayIPMatchesConfiguration checks, on a node with two networks, that each underlay setting selects the
+// matching IP, that the default is the InternalIP, and that a removed IP is not replaced by an IP from the other
+// network.
 func TestAddressFollowsUnderlayConfig(t *testing.T) {
 	for want, choices := range map[string][]overlay.Choice{
 		"192.0.2.1": {{}, {Interface: "eth0"}, {Interface: "eth.*"}, {CIDRs: kithtest.Prefixes("192.0.2.0/24")}, {Reaches: "192.0.2.7"}},
@@ -104,8 +105,8 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 	}
 }
 
-// TestAddressUsesClaimWithoutAPIServer checks that a node configured with underlay.reaches: api-server keeps its
-// claimed IP while the API server's address is unknown.
+// TestAdvertisedUnderlayIPIsKeptWithoutAPIServer checks that a node configured with `underlay.reaches: api-server`
+// keeps the IP that it already advertises while the API server's address is unknown.
 func TestAddressUsesClaimWithoutAPIServer(t *testing.T) {
 	s := newTestSelf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
 	if got, err := s.Address(); err != nil || got.String() != "10.50.0.1" {
@@ -177,7 +178,8 @@ func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 	})
 }
 
-// TestAddressFallsBackWithoutInternalIP covers a Node that an external cloud provider has not initialized yet.
+// TestUnderlayIPIsFoundWithoutInternalIP checks how the underlay IP is selected for a Node that has no InternalIP,
+// because an external cloud provider has not initialized it yet.
 func TestAddressFallsBackWithoutInternalIP(t *testing.T) {
 	unclaimed := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
 	for name, c := range map[string]struct {

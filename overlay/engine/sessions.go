@@ -11,24 +11,28 @@ import (
 
 // WireGuard reports only the time of a peer's last handshake and a byte counter. A recent handshake does not prove that
 // the peer still has the session, and recreating a peer erases both values. This file keeps the history needed to tell
-// whether a session works. To "reset" a lane is to recreate its WireGuard peer, which forces a handshake.
+// whether a session works. A "lane" is one of the two WireGuard devices. To "reset" a lane is to recreate the peer on
+// that device, which forces a handshake.
 
 const (
-	// A handshake initiation can be recognized in the byte counter, because transport messages are padded to 16 bytes
-	// and initiations are not (WireGuard paper, sections 5.4.2 and 5.4.6). The MTU limits the padding of large packets,
-	// which may therefore be mistaken for an initiation. That can cause a needless handshake, but never a preshared key
-	// trial.
+	// A received handshake initiation can be recognized from the growth of the byte counter, because transport messages
+	// are padded to a multiple of 16 bytes and initiations are not (WireGuard paper, sections 5.4.2 and 5.4.6).
+	//
+	// A packet of minMTULimitedPacket bytes or more may have its padding cut short by the MTU, and can then be mistaken
+	// for an initiation. That mistake can cause a needless handshake, but never a trial handshake without the preshared
+	// key (see key_recovery.go).
 	initiationSize      = 148
 	transportPadding    = 16
 	minMTULimitedPacket = 576
 
-	// secondInitiatorDelay is how long the node that does not normally initiate on an idle lane waits for its peer to
-	// do so. The delay keeps the two initiations from crossing.
+	// secondInitiatorDelay is how long a node waits for its peer to initiate a handshake on an idle lane before it
+	// initiates one itself. It applies to the node that is not normally the initiator, and keeps the two nodes from
+	// initiating at once.
 	secondInitiatorDelay = 2 * time.Second
 	// sessionEvidenceTTL is how long a handshake or a received packet counts as evidence that the peer has the session.
 	sessionEvidenceTTL = 10 * time.Second
-	// sessionEvidenceWait is how long a pending route move waits for evidence of a working session before the agent
-	// forces a handshake.
+	// sessionEvidenceWait is how long routes that are due to move to a lane wait for evidence that the lane's session
+	// works. After that the agent forces a handshake.
 	sessionEvidenceWait = time.Second
 	// minResetInterval limits how often a lane is reset, so that two nodes on a slow path cannot interrupt each other's
 	// handshakes forever.
@@ -38,15 +42,17 @@ const (
 // laneHistory records the session activity on one lane to one node since either node last changed that lane's key.
 type laneHistory struct {
 	keyPair    preshared.Pair
-	observedAt time.Time // when received and handshake were last read from the device
+	observedAt time.Time // when receivedBytes and deviceHandshake were last read from the device
 	received   int64
 	handshake  time.Time
 
-	lastHandshake    time.Time // survives recreating the peer; initially the time when this history was created
-	noSessionSince   time.Time // when the lane lost its session; zero while it has one
-	lastActive       time.Time // when the session was last known to work
-	lastInitiation   time.Time // when the peer last definitely sent a handshake initiation
-	unansweredSince  time.Time // arrival of an initiation that has not led to a working session; zero if none
+	// last handshake, kept even if the peer is recreated; initially the creation time of this history
+	lastHandshake  time.Time
+	noSessionSince time.Time // when the lane lost its session; zero while it has one
+	lastActive     time.Time // when the session was last known to work
+	lastInitiation time.Time // when the peer last definitely sent a handshake initiation
+	// when a handshake initiation arrived that has not led to a working session; zero if there is none
+	unansweredSince  time.Time
 	movePendingSince time.Time // since when the routes have been waiting to move to this lane; zero if they are not
 	resetAt          time.Time
 }
@@ -57,7 +63,8 @@ type pairHistory struct {
 	trial keyTrial
 }
 
-// observeSessions attaches its updated history to each node, and returns all histories by node name.
+// observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
+// returns all histories by node name.
 func observeSessions(before map[string]*pairHistory, seen Observation, peerViews []peerView) map[string]*pairHistory {
 	received := make(map[claim.Key]int64, len(seen.peerStatuses))
 	for _, s := range seen.peerStatuses {
@@ -93,7 +100,8 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 	switch arrived := received - h.received; {
 	case handshake.After(h.handshake):
 		h.lastActive, h.unansweredSince = handshake, time.Time{}
-		// count from now, so that a CPU-starved agent does not keep resetting the lane
+		// If the lane was reset in the previous step, count the session as active now rather than at the handshake.
+		// Otherwise a CPU-starved agent would find every handshake already too old, and keep resetting the lane.
 		if h.resetAt.Equal(h.observedAt) {
 			h.lastActive = now
 		}
@@ -102,7 +110,7 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 		h.lastInitiation, h.unansweredSince = now, cmp.Or(h.unansweredSince, now)
 	case arrived%transportPadding == 0:
 		h.lastActive, h.unansweredSince = h.observedAt, time.Time{}
-	default: // transport messages, and possibly an initiation
+	default: // transport messages arrived, and possibly a handshake initiation too
 		h.lastActive, h.unansweredSince = h.observedAt, now
 		if arrived < minMTULimitedPacket {
 			h.lastInitiation = now
@@ -123,8 +131,8 @@ func (h *laneHistory) requestReset(now time.Time) {
 	}
 }
 
-// shouldInitiate reports whether this node must initiate handshakes even if the lane is idle. A node that has lost a
-// session must do so, because its peer cannot notice the loss on a lane that carries only keepalives.
+// shouldInitiate reports whether this node must initiate handshakes on a lane even if the lane is idle. A node that has
+// lost a session must initiate, because its peer cannot notice the loss on a lane that carries only keepalives.
 func (v peerView) shouldInitiate(lane int, now time.Time) bool {
 	h := &v.history.lanes[lane]
 	return h.resetAt.Equal(now) || v.lacksSession(lane) && (now.Sub(h.noSessionSince) >= secondInitiatorDelay || now.Sub(h.resetAt) < minResetInterval)
@@ -148,8 +156,9 @@ func sessionTimersPending(peerViews []peerView, now time.Time) bool {
 	return false
 }
 
-// restrictMoves clears the handshake times of the lanes that routes must not move to, so that the rotation treats them
-// as down. in.Peers and peerViews must be in the same order.
+// restrictRouteMoves keeps routes from moving to a lane that lacks a preshared key while the other lane has one, or
+// whose session is not known to work. It clears those lanes' handshake times, so that the rotation treats the lanes as
+// down. It resets a lane if routes have waited too long for it. in.Peers and peerViews must be in the same order.
 func (l *Lanes) restrictMoves(in rotation.Input, peerViews []peerView) rotation.Input {
 	for i, o := range peerViews {
 		p := &in.Peers[i]

@@ -26,12 +26,12 @@ type simNode struct {
 
 	disk    simDisk
 	powered bool
-	kernel  overlay.Mesh // routes and links; keys and peers are in lanes
+	kernel  overlay.Mesh // routes and links; the WireGuard keys and peers are in the lanes field
 	lanes   [claim.Lanes]*wgDevice
 	agent   *simAgent
 
-	// The numbers of active faults that keep the machine off, its agent stopped, its Node watch stalled, and its
-	// annotations unpublished.
+	// Each counter is the number of active faults that, respectively, keep the machine powered off, keep its agent
+	// stopped, stall its Node watch, or block publishing its annotations.
 	powerFaults, agentFaults, watchFaults, publishFaults int
 }
 
@@ -42,7 +42,8 @@ type simDisk struct {
 	keys       [claim.Lanes]claim.Key
 	generation uint32
 	secrets    []preshared.Secret
-	// nodes and claims are the mesh cache. claims is indexed by node, and an entry with an empty Node name is absent.
+	// nodes and claims are the mesh cache. claims holds each node's key advertisement by node index. An entry with an
+	// empty Node name means that the node's claim is unknown.
 	nodes  []overlay.Node
 	claims []claim.Claim
 }
@@ -77,8 +78,8 @@ func (d *simDisk) Renew() error {
 	return nil
 }
 
-// simAgent runs the real Engine, Lanes, PathTracker and path.Table. Timers of the simulation replace their Run loops,
-// and a model replaces memberlist, the API client and the verification of claims.
+// simAgent is a simulated agent that runs the real Engine, Lanes, PathTracker and path.Table. Simulated timers replace
+// their Run loops. Simple models replace memberlist, the API client and signature verification.
 type simAgent struct {
 	*simNode
 	engine       *Engine
@@ -89,9 +90,10 @@ type simAgent struct {
 	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
 
 	lastTracked time.Duration
-	version     int             // version of the API objects in the cache
-	lastAck     []time.Duration // by node index: when any member last received a packet from that node
-	alive       []bool
+	version     int // version of the API objects in the cache
+	// by node index: when this agent, or any member it gossips with, last heard from that node
+	lastAck []time.Duration
+	alive   []bool
 }
 
 const (
@@ -294,7 +296,8 @@ func (a *simAgent) sendGossip(to *simNode, receive func(*simNode, simPacket)) {
 	a.output(simPacket{src: netip.AddrPortFrom(a.address, simGossipPort+1), dst: netip.AddrPortFrom(to.address, simGossipPort), receive: receive})
 }
 
-// gossip probes the live members, and less often the dead ones. In each exchange, both nodes share liveness and claims.
+// gossip contacts the live members, and less often the dead ones. In each exchange, the two nodes share their liveness
+// information and key advertisements.
 func (a *simAgent) gossip() {
 	a.gossipTimer.set(simGossipInterval)
 	// memberlist suspects a member for longer if no other member confirms the suspicion, as on an isolated node.

@@ -16,11 +16,12 @@ import (
 const (
 	// recoveryLimit is how long after the last fault packets may still be lost.
 	recoveryLimit = 15 * time.Second
-	// keyRecoveryDelay extends recoveryLimit between sites if a node has lost its preshared keys but not its WireGuard
-	// keys. A relayed pair can recover its keys only after the node and the hub have recovered theirs.
+	// keyRecoveryDelay is added to recoveryLimit in a multi-site cluster if a node has lost its preshared keys but not
+	// its WireGuard keys. The extra time is needed because two nodes that talk through a hub can recover their keys
+	// only after each has recovered its keys with the hub.
 	keyRecoveryDelay = 10 * time.Second
-	// agreementLimit is the time after the last fault by which all lanes must have preshared keys and any rotation must
-	// be over.
+	// keyAgreementLimit is the time after the last fault by which both WireGuard devices of every pair must have
+	// preshared keys, and any key rotation must be over.
 	agreementLimit = 90 * time.Second
 
 	simPacketInterval = time.Second
@@ -43,7 +44,7 @@ type simulation struct {
 		version int
 	}
 	advertiseFrom            time.Duration // agents are not ready to publish their annotations before this time
-	keyCounter, epochCounter uint64        // counters that generate unique keys and epochs
+	keyCounter, epochCounter uint64        // counters that generate unique keys and claim sequence numbers
 
 	lastFaultEnd time.Duration // when the last fault ends
 	keysLost     bool          // a node in a multi-site cluster lost its preshared keys; see keyRecoveryDelay
@@ -56,8 +57,8 @@ type simFlow struct {
 	from, to *simNode
 	arrived  bool          // whether the last packet was delivered
 	lastLoss time.Duration // when the last lost packet was sent
-	// protected is the last session with a preshared key that carried the flow, and protectedSince is when its first
-	// packet was sent.
+	// lastPresharedSession is the last WireGuard session with a preshared key that carried the flow.
+	// lastPresharedSessionSince is when the flow's first packet in that session was sent.
 	protected      *wgSession
 	protectedSince time.Duration
 }
@@ -149,8 +150,8 @@ func (s *simulation) sendPodPacket(f *simFlow) {
 	}})
 }
 
-// checkProtection fails if a flow loses its preshared key although both nodes still have the WireGuard keys that it
-// belongs to.
+// checkProtection fails the simulation if a flow that had a preshared key is sent without one, although neither node
+// has changed the WireGuard keys that the preshared key was negotiated for.
 func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
 	if !session.preshared.IsZero() {
 		if f.protected != session && f.from.hasStoredKey(session.preshared) && f.to.hasStoredKey(session.preshared) {
@@ -165,8 +166,8 @@ func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.D
 	}
 }
 
-// describeUnsettled describes the first pair of nodes that lacks a preshared key or has an unfinished rotation, or
-// returns "".
+// describeUnconvergedPair describes the first pair of nodes that lacks a preshared key or has an unfinished key
+// rotation, or returns "".
 func (s *simulation) describeUnsettled() string {
 	oldest, newest := s.nodes[0].disk.generation, s.nodes[0].disk.generation
 	for _, n := range s.nodes {
@@ -174,8 +175,8 @@ func (s *simulation) describeUnsettled() string {
 	}
 	for _, f := range s.flows {
 		own, remote := f.from.disk.claims[f.from.index], f.to.disk.claims[f.to.index]
-		// Peers do not follow a node that rotated twice on its own. They then share a preshared key with it only on the
-		// lane in use.
+		// If a node has rotated twice on its own, its peers do not catch up with it. They then share a preshared key
+		// with that node only on the WireGuard device in use.
 		common := min(own.Generation, remote.Generation)
 		if newest == oldest+1 || own.Settled < oldest {
 			return fmt.Sprintf("%s has generation %d and is settled in %d, %s has %d", f.from.name, own.Generation, own.Settled, f.to.name, remote.Generation)
@@ -193,8 +194,8 @@ func (s *simulation) describeUnsettled() string {
 	return ""
 }
 
-// verifyRecovery runs until the mesh has settled after the last fault. It fails if a packet is lost later than limit
-// after that fault.
+// verifyRecovery runs until the mesh has converged after the last fault. It fails the simulation if the mesh does not
+// converge, or if a packet is lost more than limit after that fault.
 func (s *simulation) verifyRecovery(limit time.Duration) {
 	s.runFor(max(0, s.lastFaultEnd+limit+10*time.Second-s.now))
 	for s.describeUnsettled() != "" && s.now < s.lastFaultEnd+agreementLimit {
@@ -237,7 +238,7 @@ func (s *simulation) dropPackets(name string, f linkFault) simFault {
 
 func (n *simNode) isEndpoint(from, to *simNode) bool { return from == n || to == n }
 
-// lineOutage disconnects the node's site, or the node itself if there is only one site.
+// uplinkOutage returns a fault that disconnects the node's site, or the node itself if there is only one site.
 func (n *simNode) lineOutage() simFault {
 	if n.site.name == "" {
 		return n.packetLoss(1)
@@ -292,7 +293,8 @@ func (n *simNode) reboot() simFault {
 	}}
 }
 
-// diskLoss gives the node new keys. The simulated peers accept its new signing key, as with holdSigningKeys: false.
+// diskLoss returns a fault that reboots the node with an empty disk, so that it gets new keys. The simulated peers
+// accept its new signing key, as they would with the setting `holdSigningKeys: false`.
 func (n *simNode) diskLoss() simFault {
 	return simFault{n.name + " reboots with an empty disk", func() func() {
 		repair := n.reboot().start()
@@ -348,7 +350,8 @@ func (n *simNode) lateAnnotations() simFault {
 	}}
 }
 
-// slowReadiness delays the annotations for node traffic and hubs after an installation, but not the claims.
+// slowReadiness returns a fault that delays the agents' node traffic and hub annotations after an installation. Their
+// key advertisements are not delayed.
 func (s *simulation) slowReadiness() simFault {
 	return simFault{"the agents are not ready to advertise sites", func() func() {
 		s.advertiseFrom = time.Hour

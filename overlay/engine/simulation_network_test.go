@@ -11,9 +11,9 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// simClock is a discrete event loop for one goroutine. Events at the same time run in the order in which they were
-// scheduled, so a run depends only on its seed. It must run in a synctest bubble, whose clock the code under test
-// reads.
+// simClock is a discrete event loop for one goroutine. Events with the same time run in the order in which they were
+// scheduled, so a run depends only on its seed. The loop must run in a synctest bubble, because the code under test
+// reads the bubble's clock.
 type simClock struct {
 	start        time.Time
 	now          time.Duration
@@ -79,7 +79,7 @@ func (c *simClock) logf(format string, args ...any) {
 type simTimer struct {
 	clock               *simClock
 	onExpire            func()
-	deadline, queuedFor time.Duration // zero if unset
+	deadline, queuedFor time.Duration // when the timer expires, and when its queued event runs; zero if unset
 }
 
 func (t *simTimer) pending() bool { return t.deadline != 0 }
@@ -125,8 +125,8 @@ const (
 // simPacket is an IP packet, on the underlay or inside a tunnel.
 type simPacket struct {
 	src, dst netip.AddrPort
-	// wireGuard is the payload of a packet to a WireGuard port. Other packets set receive instead, which runs on the
-	// destination node.
+	// wireGuard is the payload of a packet to a WireGuard port. Any other packet has no payload, and sets receive
+	// instead, which is called on the destination node.
 	wireGuard *wgMessage
 	receive   func(*simNode, simPacket)
 	// session is the WireGuard session that last decrypted the packet.
@@ -190,7 +190,8 @@ type linkFault struct {
 	messageFilter func(*wgMessage) bool
 }
 
-// output routes a packet as the node's kernel does: into a lane if a mesh route matches, otherwise onto the underlay.
+// output routes a packet as the node's kernel does: into a WireGuard device if a mesh route matches, otherwise onto the
+// underlay.
 func (n *simNode) output(p simPacket) {
 	dst := p.dst.Addr()
 	for _, r := range n.kernel.Routes {

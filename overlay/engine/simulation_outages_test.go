@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// runToSteadyState runs a new cluster until it has settled, and then to a random point in WireGuard's rekey period.
+// runToSteadyState runs a new cluster until it has converged, and then to a random point in WireGuard's rekey period.
 func (s *simulation) runToSteadyState() {
 	s.verifyRecovery(recoveryLimit)
 	s.runFor(s.randomDuration(0, wgRekeyAfter))
@@ -48,8 +48,8 @@ func TestHubRebootKeepsPresharedKeys(t *testing.T) {
 	})
 }
 
-// TestRestartedHubInitiatesHandshakes reboots a hub so quickly that its peers would otherwise keep their stale sessions
-// for another 15 seconds.
+// TestRestartedHubInitiatesHandshakes checks that a rebooted hub (relay node) starts new handshakes itself. It reboots
+// so quickly that its peers would otherwise keep their stale sessions for another 15 seconds.
 func TestRestartedHubInitiatesHandshakes(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p s"}, func(s *simulation) {
 		s.runToSteadyState()
@@ -75,8 +75,8 @@ func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 	}
 }
 
-// TestBlockedTunnelRarelyRenegotiates checks that key renegotiation is rate-limited if WireGuard is blocked but gossip
-// is not, so that no replacement key completes a handshake either.
+// TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked checks that preshared keys are replaced only rarely if a
+// firewall blocks WireGuard but not gossip. In that case every replacement key also fails to complete a handshake.
 func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 	forSeeds(t, 1, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -93,8 +93,8 @@ func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 	})
 }
 
-// TestOutageDuringRotationKeepsProtection interrupts gossip when the new lane has WireGuard keys, but no preshared key
-// yet.
+// TestOutageDuringRotationKeepsPresharedKeyProtection interrupts gossip in the middle of a key rotation, when the idle
+// device has new WireGuard keys but no preshared key yet. Traffic must not move to that device.
 func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
 		s.runToSteadyState()
@@ -110,9 +110,9 @@ func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	})
 }
 
-// TestDroppedResponsesCauseNoDowngrade checks that an attacker cannot make nodes discard their preshared keys by
-// imitating a peer that lost them: initiations and sessions without a preshared key pass, and all other messages are
-// dropped.
+// TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys checks that an attacker cannot make nodes discard their
+// preshared keys by imitating a peer that has lost its keys. The attacker lets through only handshake initiations and
+// sessions without a preshared key, and drops all other messages.
 func TestDroppedResponsesCauseNoDowngrade(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p", "s H"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -145,9 +145,9 @@ func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
 	})
 }
 
-// TestRestartedAgentAvoidsStaleLane checks that a restarted agent does not move its routes to a lane that has a recent
-// handshake but no working session. The peer has lost that session, and does not initiate a new one because its agent
-// is stopped.
+// TestRestartedAgentAvoidsDeviceWithStaleSession checks that a restarted agent does not move its routes to a WireGuard
+// device that has a recent handshake but no working session. The peer has lost that session, and does not initiate a
+// new one because its agent is stopped.
 func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -156,14 +156,16 @@ func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
 		s.inject(0, time.Second, b.wireGuardCrash())
 		s.inject(2*time.Second, 13*time.Second, b.agentRestart())
 		s.runFor(time.Millisecond)
-		for _, n := range s.nodes { // put the routes on the other lane, as after an interrupted rotation
+		// put the routes on the other WireGuard device, as after an interrupted key rotation
+		for _, n := range s.nodes {
 			n.kernel.Routes[0].Lane = 1 - n.kernel.Routes[0].Lane
 		}
 		s.verifyRecovery(0)
 	})
 }
 
-// TestRebootedNodeRestoresBothLanes reboots the node that does not normally initiate handshakes on the idle lane.
+// TestRebootedNodeRestoresSessionsOnBothDevices checks that both WireGuard devices get a session after a reboot, even
+// on the node that does not normally initiate handshakes on the idle device.
 func TestRebootedNodeRestoresBothLanes(t *testing.T) {
 	forSeeds(t, 2, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)

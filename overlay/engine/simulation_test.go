@@ -23,8 +23,8 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 	return failure
 }
 
-// forSeeds runs a scenario with the seeds from 0 to count-1. KITH_MESH_SEEDS replaces the count, and KITH_MESH_SEED
-// runs one seed with a trace.
+// forSeeds runs a scenario once for each random seed from 0 to count-1. The environment variable KITH_MESH_SEEDS
+// overrides count, and KITH_MESH_SEED runs only the given seed, with a trace.
 func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*simulation)) {
 	first, name, trace := uint64(0), t.Name(), io.Writer(nil)
 	if n, ok := numberFromEnv(t, "KITH_MESH_SEEDS"); ok {
@@ -64,7 +64,8 @@ func numberFromEnv(t *testing.T, name string) (uint64, bool) {
 
 func flatTopologies() []topology { return []topology{"nn", "nnn"} }
 
-// siteTopologies has hubs with the lowest and the highest name, because names decide which node of a pair initiates.
+// multiSiteTopologies returns the multi-site cluster layouts. In some the hub has the lowest node name and in others
+// the highest, because the names decide which node of a pair initiates handshakes.
 func siteTopologies() []topology {
 	return []topology{"H p", "H p s", "H p p", "s H", "H pp", "s p H", "HH p s", "Hn s"}
 }
@@ -85,7 +86,8 @@ func (s *simulation) randomFault() (f simFault, length time.Duration) {
 	return lasting[s.random.IntN(len(lasting))], s.randomDuration(longest/4, longest)
 }
 
-// randomFaults injects up to six faults, which may overlap each other and the installation.
+// runRandomFaultScenario injects up to six faults, which may overlap each other and the installation, and verifies that
+// the mesh recovers.
 func randomFaults(s *simulation) {
 	if s.random.IntN(3) == 0 {
 		s.inject(0, s.randomDuration(0, 20*time.Second), s.slowReadiness())
@@ -121,8 +123,9 @@ func TestSimulationIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestMeshRecoversFromRareFaultSequences replays seeds that only long runs reach. Changing the simulation changes what
-// a seed does, and the mutation tests for these cases then fail. To find a new seed, do a long run with each mutant.
+// TestMeshRecoversFromRareFaultSequences replays seeds whose fault sequences are so rare that only long runs find them.
+// Changing the simulation changes what each seed does. The mutation tests that rely on these seeds then fail, and a new
+// seed must be found with a long run against each mutant.
 func TestMeshRecoversFromRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
 	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {

@@ -63,12 +63,14 @@ type wgPeer struct {
 	configuredEndpoint netip.AddrPort
 
 	previous, current, next *wgSession
-	initiation              *wgMessage // awaiting a response
+	initiation              *wgMessage // the handshake initiation that awaits a response
 	stagedPackets           []*simPacket
 	attempts                int
 	received                int64
 
-	lastSent, lastConsumed, lastHandshake                       time.Duration // zero if it never happened
+	// when a handshake message was last sent, an initiation was last accepted, and a handshake last completed; zero if
+	// never
+	lastSent, lastConsumed, lastHandshake                       time.Duration
 	retransmit, newHandshake, passiveKeepalive, activeKeepalive simTimer
 }
 
@@ -127,8 +129,8 @@ func (d *wgDevice) setPeer(s overlay.SetPeer) {
 	if s.Endpoint.IsValid() {
 		p.Endpoint, p.configuredEndpoint = s.Endpoint, s.Endpoint
 	}
-	// Enabling the persistent keepalive sends one immediately. wireguard.Device uses that to contact an existing peer
-	// at a new endpoint.
+	// WireGuard sends a keepalive immediately when the persistent keepalive is enabled. wireguard.Device relies on that
+	// to contact an existing peer at a new endpoint.
 	greets := s.Keepalive != nil && (*s.Keepalive > 0 && p.Keepalive == 0 || s.Endpoint.IsValid() && !s.New)
 	if s.Keepalive != nil {
 		p.Keepalive = *s.Keepalive
@@ -252,8 +254,8 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 	}
 	switch m.kind {
 	case wgInitiation:
-		// An initiation does not depend on the preshared key. Consuming one discards this device's own pending
-		// initiation.
+		// An initiation is valid regardless of the preshared key. Accepting an initiation discards this device's own
+		// pending initiation.
 		if p.lastConsumed != 0 && p.now()-p.lastConsumed <= wgInitiationRate {
 			return
 		}
@@ -293,7 +295,7 @@ func (p *wgPeer) receiveTransport(from netip.AddrPort, m *wgMessage) {
 	if m.payload == nil {
 		return
 	}
-	p.received += 48 // payloads are padded to multiples of 16 bytes
+	p.received += 48 // model the payload as 48 bytes, because WireGuard pads payloads to a multiple of 16
 	if !p.passiveKeepalive.pending() {
 		p.passiveKeepalive.set(wgKeepaliveTimeout)
 	}

@@ -10,37 +10,40 @@ import (
 )
 
 const (
-	// pathDeadAfter is how long nothing must arrive before a path counts as dead. It exceeds the longest gap between
-	// packets on a working tunnel whose remote agent is down: a probe interval plus WireGuard's passive keepalive.
+	// pathDeadAfter is how long no packet may arrive from a peer before the path counts as dead. It exceeds the longest
+	// gap between packets on a working tunnel whose remote agent is down, which is one probe interval plus WireGuard's
+	// passive keepalive delay.
 	pathDeadAfter = 16 * time.Second
-	// laneHandshakeTimeout is how long one lane may lack a handshake while the other has one before its endpoint is
-	// replaced. It allows for three attempts.
+	// laneHandshakeTimeout is how long one lane (WireGuard device) may lack a handshake, while the other lane has one,
+	// before the failing lane's endpoint is replaced. It allows for three handshake attempts.
 	laneHandshakeTimeout = 15 * time.Second
-	// hubAttemptDuration is how long each hub is tried in turn for a peer that does not respond through any.
+	// hubAttemptDuration is how long each hub (relay node) is tried in turn when a peer does not respond through any
+	// hub.
 	hubAttemptDuration = 8 * time.Second
 
 	// Both nodes try NAT hole punching during the first punchWindow of every punchPeriod, each by its own clock. The
 	// gap between windows exceeds the 30 seconds for which a Linux router keeps the conntrack entry of an unanswered
-	// packet.
+	// packet, so that every window starts with fresh NAT state.
 	punchPeriod = 45 * time.Second
 	punchWindow = 12 * time.Second
-	// After eagerPunchAttempts failures with the same candidate endpoints, only one in punchBackoffPeriods periods is
-	// used.
+	// After hole punching has failed eagerPunchAttempts times with the same candidate endpoints, it is tried only once
+	// every punchBackoffPeriods periods.
 	eagerPunchAttempts  = 3
 	punchBackoffPeriods = 10
 )
 
-// pairInput is the input of selectPath: the current state of the paths to one node in another site.
+// sitePathInput is the input of selectPath: the current state of the paths to one node in another site.
 type pairInput struct {
 	now time.Time
-	// hubEndpoint is the peer's public endpoint for lane 0, if the peer is a hub.
+	// hubEndpoint is the public endpoint of the peer's first WireGuard device, if the peer is a hub (relay node).
 	hubEndpoint netip.AddrPort
 	// relays are the peer's relay endpoints, one per hub. There are none if either node is a hub.
 	relays []relay
-	// candidates are the peer's public NAT endpoints, as observed by a hub.
+	// natCandidates are the peer's public NAT endpoints, as observed by a hub.
 	candidates [claim.Lanes]netip.AddrPort
-	// lastKnown are the peer's previous endpoints, if this node is a hub whose device has lost them. Without them, the
-	// hub would have to wait until the peer's session times out.
+	// lastKnown are the peer's previous endpoints. They are set if this node is a hub and its WireGuard device has lost
+	// the endpoints. Without them, the hub could not contact the peer, and would have to wait until the peer's session
+	// times out.
 	lastKnown     [claim.Lanes]netip.AddrPort
 	lanes         [claim.Lanes]laneInput
 	sendingLane   int  // the lane that the routes use, or -1 if there are none
@@ -50,7 +53,7 @@ type pairInput struct {
 }
 
 type relay struct {
-	endpoint   netip.AddrPort // for lane 0
+	endpoint   netip.AddrPort // the relayed endpoint of the peer's first WireGuard device
 	responsive bool           // the hub itself responds to this node's probes
 }
 
@@ -60,30 +63,31 @@ type laneInput struct {
 	hasSession    bool // there is a recent handshake with the current keys
 }
 
-// pairState is what selectPath carries from one call to the next.
+// sitePathState is the state that selectPath carries from one call to the next.
 type pairState struct {
 	previousLanes   [claim.Lanes]laneInput
 	lastReceived    time.Time              // when bytes last arrived from the peer
 	lastSessionAt   [claim.Lanes]time.Time // when each lane was last seen with a session
-	unconfirmed     [claim.Lanes]bool      // the lane has a direct endpoint that is not confirmed yet
+	unconfirmed     [claim.Lanes]bool      // the lane has a direct endpoint from which no packet has arrived yet
 	punchedInWindow [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
 	failedPunches   int
 	candidates      [claim.Lanes]netip.AddrPort
 }
 
-// pairPath is the result of selectPath.
+// sitePathDecision is the result of selectPath.
 type pairPath struct {
 	endpoints     [claim.Lanes]netip.AddrPort
 	sendKeepalive [claim.Lanes]bool
-	// avoidLane moves the routes off a lane so that its endpoint can change. On a busy lane, roaming would undo the
-	// change.
+	// avoidLane moves the routes off a lane so that the lane's endpoint can change. On a lane that carries traffic,
+	// WireGuard's roaming would immediately undo the change.
 	avoidLane [claim.Lanes]bool
 }
 
 // selectPath chooses the WireGuard endpoints for a node in another site. It is a pure function.
 //
-// A working endpoint is never replaced on a lane that carries traffic, even if it was set by roaming. The two nodes
-// need not agree: when a packet from either arrives on a new path, WireGuard's roaming moves the other there too.
+// A working endpoint is never replaced on a lane (WireGuard device) that carries traffic, even if roaming set it. The
+// two nodes need not agree on a path: when a packet from one node arrives on a new path, WireGuard's roaming switches
+// the receiving node to that path too.
 func selectPath(s pairState, in pairInput) (pairState, pairPath) {
 	s = s.observe(in)
 	var out pairPath
@@ -167,8 +171,8 @@ func endpointForLane(first netip.AddrPort, lane int) netip.AddrPort {
 
 func inPunchWindow(now time.Time) bool { return now.Sub(now.Truncate(punchPeriod)) < punchWindow }
 
-// holePunch tries the peer's candidate endpoint on the idle lane. Once that lane is direct, the routes move there and
-// the other lane is tried.
+// holePunch attempts NAT hole punching by trying the peer's candidate endpoint on the idle lane. Once that lane has a
+// direct path, the routes move to it, and the other lane is tried.
 func (s pairState) holePunch(in pairInput, out pairPath) (pairState, pairPath) {
 	eager := s.failedPunches < eagerPunchAttempts || in.now.Truncate(punchBackoffPeriods*punchPeriod).Equal(in.now.Truncate(punchPeriod))
 	open := inPunchWindow(in.now) && eager && !in.rotating && !in.unresponsive && in.sendingLane >= 0 &&
@@ -192,8 +196,8 @@ func (s pairState) holePunch(in pairInput, out pairPath) (pairState, pairPath) {
 			s.unconfirmed[lane] = false
 			out.endpoints[lane], out.sendKeepalive[lane] = endpointForLane(in.usableRelays()[0].endpoint, lane), true
 		}
-		// Keep sending keepalives during the window. They hold this node's NAT mapping open, and let the peer confirm
-		// the path.
+		// Keep sending keepalives for the rest of the hole punching window. They hold this node's NAT mapping open, and
+		// let the peer confirm the direct path.
 		out.sendKeepalive[lane] = out.sendKeepalive[lane] || s.punchedInWindow[lane]
 	}
 	for lane := range claim.Lanes {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// natPair simulates two nodes behind NAT, including WireGuard's roaming. At every tick, both send a packet on their
-// route's lane.
+// natPair simulates two nodes behind NAT, including WireGuard's roaming. At every tick, each node sends a packet on the
+// lane (WireGuard device) that its route uses.
 type natPair struct {
 	now         time.Time
 	nodes       [2]natNode

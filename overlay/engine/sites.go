@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// Paths between sites are polled, because WireGuard sends no event for a roamed endpoint or a received packet. The
-// shorter interval applies while a peer is unresponsive.
+// Paths between sites are polled, because WireGuard sends no event when an endpoint roams or a packet arrives.
+// unresponsiveSitePollInterval applies while a peer is unresponsive.
 const (
 	sitePollInterval             = 5 * time.Second
 	unresponsiveSitePollInterval = time.Second
@@ -20,10 +20,10 @@ const (
 
 // sitePaths runs selectPath for each node in another site.
 type sitePaths struct {
-	port   uint16 // WireGuard port of lane 0
+	port   uint16 // listen port of the first WireGuard device
 	probes func() []path.Path
 	pairs  map[string]pairState
-	// natEndpoints are the peers' public endpoints, which this node advertises if it is a hub.
+	// natEndpoints are the peers' public endpoints, which this node advertises if it is a hub (a relay between sites).
 	natEndpoints overlay.NATEndpoints
 	// nextStepIn is the time until the next step is due, or zero if there is only one site.
 	nextStepIn time.Duration
@@ -35,10 +35,12 @@ type siteView struct {
 	selfIsHub      bool
 	unresponsive   map[string]bool
 	responsiveHubs map[string]bool // hubs that respond, by node name
-	// by the peer's pod CIDR, which is stable across key rotations
+	// lanes has each peer's state on both WireGuard devices. It is keyed by the peer's pod CIDR, because the public
+	// keys change in a rotation.
 	lanes      map[netip.Prefix][claim.Lanes]laneInput
 	candidates overlay.NATEndpoints
-	// lastKnown are the endpoints that this hub last observed or, after a restart, last advertised.
+	// lastKnown are the peers' endpoints that this node, as a hub, last observed. After a restart they are the
+	// endpoints that it last advertised.
 	lastKnown overlay.NATEndpoints
 }
 
@@ -73,8 +75,9 @@ func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, ke
 	return paths
 }
 
-// hideAvoidedLanes clears the handshake times of the lanes that the routes should leave. The rotation then moves the
-// routes, and does not advertise the node as settled in the meantime.
+// markAvoidedLanesDown clears the handshake times of the lanes (WireGuard devices) that the routes should leave, so
+// that the rotation treats those lanes as down. The rotation then moves the routes to the other lane, and meanwhile
+// does not advertise that this node has finished rotating.
 func hideAvoidedLanes(in rotation.Input, paths map[string]pairPath) rotation.Input {
 	for i, p := range in.Peers {
 		for lane, avoid := range paths[p.Name].avoidLane {
@@ -86,7 +89,7 @@ func hideAvoidedLanes(in rotation.Input, paths map[string]pairPath) rotation.Inp
 	return in
 }
 
-// nextStepDelay returns how long the peer's path can wait for the next step.
+// nextStepDelay returns how soon the path to this peer must be evaluated again.
 func (s pairState) nextStepDelay(in pairInput) time.Duration {
 	switch {
 	case s.punchedInWindow != [claim.Lanes]bool{}:

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// routeLaneKeysMatch reports whether n and o have matching keys on the lane that n's route uses.
+// routeLaneKeysMatch reports whether n and o have matching keys on the lane (WireGuard device) that n's route uses.
 func (n *laneNode) routeLaneKeysMatch(o *laneNode) bool {
 	lane := n.deviceState.Routes[0].Lane
 	mine, ok := n.findPeer(o, lane)
@@ -29,12 +29,13 @@ func newTwoSiteNodes(t *testing.T) []*laneNode {
 	return all
 }
 
-// TestLostPresharedKeysRecoverAcrossSites checks that the tunnel recovers, but only after three minutes, when one node
-// has lost both preshared keys, so that no lane can carry a request for new ones.
+// TestLostPresharedKeysRecoverAcrossSites checks that the tunnel recovers when one node has lost both preshared keys,
+// so that neither WireGuard device can carry a request for new keys. The other node must wait at least three minutes
+// before it discards its keys.
 func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 	all, now := newTwoSiteNodes(t), time.Now()
 	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-	for range 20 { // let the second lane negotiate its key too
+	for range 20 { // let the second WireGuard device negotiate its key too
 		now = now.Add(activeStepInterval)
 		runRound(t, all, now)
 	}
