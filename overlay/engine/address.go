@@ -40,7 +40,7 @@ func (s *Self) fallbackAddress() (netip.Addr, error) {
 		return netip.Addr{}, err
 	}
 	servers := s.APIServers()
-	for _, addr := range slices.Concat(s.claimedAddresses(), sourceAddresses(servers, s.Interfaces.SourceTo)) {
+	for _, addr := range slices.Concat(s.advertisedAddresses(), sourceAddresses(servers, s.Interfaces.SourceTo)) {
 		assigned := slices.ContainsFunc(local, func(p overlay.Placed) bool {
 			return p.Addr == addr && !strings.HasPrefix(p.Interface, s.OwnInterfaces)
 		})
@@ -55,7 +55,7 @@ func (s *Self) fallbackAddress() (netip.Addr, error) {
 // configuredAddress returns the local IP that matches the underlay configuration. If several match, it prefers the
 // InternalIP, then the IP that this node already advertises.
 func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
-	choice, claimed := s.Choice, s.claimedAddresses()
+	choice, claimed := s.Choice, s.advertisedAddresses()
 	if choice.Reaches != "" {
 		to, err := s.Targets()
 		switch {
@@ -76,7 +76,7 @@ func (s *Self) configuredAddress(self overlay.Node) (netip.Addr, error) {
 }
 
 // advertisedAddresses returns the WireGuard endpoint IPs in this node's current claim (its signed advertisement).
-func (s *Self) claimedAddresses() []netip.Addr {
+func (s *Self) advertisedAddresses() []netip.Addr {
 	current, _ := s.Claim.Current()
 	var out []netip.Addr
 	for _, endpoint := range current.Endpoints {

@@ -11,7 +11,7 @@ import (
 
 // TestUnderlayIPDetectionIgnoresBogusPeerIPs checks that a node whose IP has changed finds its new underlay IP even if
 // a peer advertises loopback, pod or unroutable addresses.
-func TestSourceTowardPeersIgnoresBogusNodeIPs(t *testing.T) {
+func TestUnderlayIPDetectionIgnoresBogusPeerIPs(t *testing.T) {
 	self := testNodes[0]
 	source := func(to netip.Addr) (netip.Addr, error) {
 		switch {

@@ -65,7 +65,7 @@ func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 }
 
 // signedClaim returns the node's claim (key advertisement), signed with the given epoch (sequence number).
-func (n *laneNode) signedClaim(t *testing.T, epoch uint64) []byte {
+func (n *laneTestNode) signedClaim(t *testing.T, epoch uint64) []byte {
 	t.Helper()
 	c := n.claim
 	c.Epoch = epoch
@@ -78,7 +78,7 @@ func (n *laneNode) signedClaim(t *testing.T, epoch uint64) []byte {
 }
 
 // annotatedNodes returns the nodes' Node objects, each annotated with a claim of the given epoch.
-func annotatedNodes(t *testing.T, all []*laneNode, epoch uint64) (nodes []overlay.Node) {
+func annotatedNodes(t *testing.T, all []*laneTestNode, epoch uint64) (nodes []overlay.Node) {
 	t.Helper()
 	for _, n := range all {
 		node := n.node
@@ -95,7 +95,7 @@ func (k fixedKeys) Keys() ([][]byte, error)  { return k, nil }
 func (k fixedKeys) Changed() <-chan struct{} { return nil }
 
 // newCacheFromDisk returns the Cache that n's agent would load from disk when it restarts without an API server.
-func startCache(t *testing.T, n *laneNode) *Cache {
+func newCacheFromDisk(t *testing.T, n *laneTestNode) *Cache {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	live, err := overlaykube.New(fake.NewClientset(), n.node.Name, log)
@@ -112,17 +112,17 @@ func startCache(t *testing.T, n *laneNode) *Cache {
 // outage are cached, and take precedence over stale Node objects after a restart. The restart must not change the
 // kernel state or the preshared keys.
 func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
-	all := newLaneNodes(t, true, true)
+	all := newLaneTestNodes(t, true, true)
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	old := annotatedNodes(t, all, 1)
 	if err := all[0].stateDir.SaveCache(overlay.Cache{Nodes: old, GossipKeys: [][]byte{{1}}}); err != nil {
 		t.Fatal(err)
 	}
-	a := startCache(t, all[0])
+	a := newCacheFromDisk(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
 	all[1].Rotate()
-	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 	for _, n := range all {
 		from := netip.AddrPortFrom(n.node.InternalIPs[0], 7946)
 		if err := a.Claims.Verify(claim.Heard{Name: n.node.Name, Address: from, Record: n.signedClaim(t, 2)}); err != nil {
@@ -132,7 +132,7 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 	waitUntilCached(t, a, all[1].signedClaim(t, 2))
 
 	all[0].restart()
-	again := startCache(t, all[0])
+	again := newCacheFromDisk(t, all[0])
 	o := Observation{now: now, nodes: old, claims: again.Claims.SetNodes(old), members: []overlay.Member{{Name: "n2", Alive: true}}, deviceState: all[0].deviceState}
 	keys, paths, err := all[0].Step(t.Context(), o)
 	if err != nil {
@@ -154,21 +154,21 @@ func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
 // Node's annotation does not replace that key, before or after an agent restart. The reported problem must name the
 // node and the command that accepts the new key, but must not quote an invalid annotation.
 func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
-	all := newLaneNodes(t, true, true)
-	victim, thief := all[1], newLaneNodes(t, true, true)[1]
+	all := newLaneTestNodes(t, true, true)
+	victim, thief := all[1], newLaneTestNodes(t, true, true)[1]
 	nodes := annotatedNodes(t, all, 1)
 	if err := all[0].stateDir.SaveCache(overlay.Cache{Nodes: nodes, GossipKeys: [][]byte{{1}}}); err != nil {
 		t.Fatal(err)
 	}
-	a := startCache(t, all[0])
+	a := newCacheFromDisk(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
 	from := netip.AddrPortFrom(victim.node.InternalIPs[0], 7946)
 	if err := a.Claims.Verify(claim.Heard{Name: "n2", Address: from, Record: victim.signedClaim(t, 2)}); err != nil {
 		t.Fatal(err)
 	}
 	waitUntilCached(t, a, victim.signedClaim(t, 2))
-	forged := annotatedNodes(t, []*laneNode{all[0], thief}, 9)
-	for when, a := range map[string]*Cache{"live": a, "after a restart": startCache(t, all[0])} {
+	forged := annotatedNodes(t, []*laneTestNode{all[0], thief}, 9)
+	for when, a := range map[string]*Cache{"live": a, "after a restart": newCacheFromDisk(t, all[0])} {
 		claims := a.Claims.SetNodes(forged)
 		if len(claims) != 2 || claims[1].Epoch != 2 || claims[1].Keys != victim.claim.Keys {
 			t.Errorf("%s: got claims %+v, want the victim's own", when, claims)
@@ -200,9 +200,9 @@ func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
 // TestAdvertisedIPOverridesNodeStatusForIPBlocks checks which underlay IP an ipBlock rule compares when a packet comes
 // from a node's mesh IP. It must be the IP in the node's signed claim, because other clients can write the Node's
 // status. The status is used until a claim is known, and afterwards supplies only additional addresses.
-func TestClaimAddressOverridesNodeStatus(t *testing.T) {
-	all := newLaneNodes(t, true, true)
-	a := startCache(t, all[0])
+func TestAdvertisedIPOverridesNodeStatusForIPBlocks(t *testing.T) {
+	all := newLaneTestNodes(t, true, true)
+	a := newCacheFromDisk(t, all[0])
 	nodes := annotatedNodes(t, all, 1)
 	for i := range nodes {
 		nodes[i].Requested = nodes[i].PodCIDRs
@@ -238,8 +238,8 @@ func TestClaimAddressOverridesNodeStatus(t *testing.T) {
 // TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart checks that an agent without a cache rejects a pod CIDR that
 // covers an IP in an older node's signed claim. The very first validation must reject the CIDR, because an accepted
 // CIDR is not revoked later.
-func TestFirstGrantHonorsClaimedAddresses(t *testing.T) {
-	all := newLaneNodes(t, true, true)
+func TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart(t *testing.T) {
+	all := newLaneTestNodes(t, true, true)
 	all[1].claim.Endpoints = []netip.AddrPort{netip.MustParseAddrPort("10.50.0.2:51820")}
 	older := annotatedNodes(t, all, 1)[1]
 	thief := corev1.Node{

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-func TestBlockedGossipIgnoresRestartingAgents(t *testing.T) {
+func TestRestartingAgentIsNotReportedAsBlockedGossipPort(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(1000+second, 0) }
 	nodes := []overlay.Node{{Name: "n2", Reached: kithtest.Addrs("192.0.2.2")}}
 	for name, c := range map[string]struct {

@@ -156,7 +156,7 @@ func TestMeshIsUntouchedWithoutLocalNode(t *testing.T) {
 
 // TestReconcileSeedsGossipAndRemovesDeadMembersWithoutNode checks that gossip is seeded with the other Nodes'
 // addresses, and that dead members without a Node are removed.
-func TestNodesSeedGossipAndPruneDeadMembers(t *testing.T) {
+func TestReconcileSeedsGossipAndRemovesDeadMembersWithoutNode(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
 	for range 1000 { // only the first eight addresses become seeds
@@ -176,7 +176,7 @@ func TestNodesSeedGossipAndPruneDeadMembers(t *testing.T) {
 
 // TestGossipSeedsPreferAdvertisedAddress checks that gossip tries the address that a node's agent advertises before the
 // address in the Node's status.
-func TestGossipSeedsPreferClaimedAddress(t *testing.T) {
+func TestGossipSeedsPreferAdvertisedAddress(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
 	f.nodes[1].Reached = kithtest.Addrs("10.50.0.2")
@@ -189,7 +189,7 @@ func TestGossipSeedsPreferClaimedAddress(t *testing.T) {
 }
 
 // TestDeadGossipMemberKeepsItsWireGuardPeer checks that a member's liveness in gossip does not affect the plan.
-func TestDeadMemberKeepsItsPeer(t *testing.T) {
+func TestDeadGossipMemberKeepsItsWireGuardPeer(t *testing.T) {
 	var plans [][]string
 	for _, alive := range []bool{true, false} {
 		f := newFakeInputs()
@@ -241,7 +241,7 @@ func toStrings[T interface{ String() string }](all []T) (out []string) {
 
 // TestCleartextBlockingRulesPrecedeDeviceChanges checks that the Engine waits for the nftables rules that drop
 // unencrypted pod traffic (Engine.Guard) before it changes the devices, and does not wait if the plan is empty.
-func TestGuardRunsBeforePlanIsApplied(t *testing.T) {
+func TestCleartextBlockingRulesPrecedeDeviceChanges(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes = testNodes
 	e := newTestEngine(f)

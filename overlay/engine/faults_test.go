@@ -16,7 +16,7 @@ import (
 
 // canReach reports whether n's packets would arrive at o. That requires both nodes to have the same preshared key, and
 // a completed handshake, on the WireGuard device that n's route uses.
-func (n *laneNode) canReach(o *laneNode) bool {
+func (n *laneTestNode) canReach(o *laneTestNode) bool {
 	for _, r := range n.deviceState.Routes {
 		if r.CIDR == o.node.PodCIDRs[0] {
 			mine, ok := n.findPeer(o, r.Lane)
@@ -28,11 +28,11 @@ func (n *laneNode) canReach(o *laneNode) bool {
 }
 
 // awaitFullMesh runs rounds until every node can reach every other, and fails the test after limit.
-func awaitFullMesh(t *testing.T, all []*laneNode, now *time.Time, limit time.Duration) {
+func awaitFullMesh(t *testing.T, all []*laneTestNode, now *time.Time, limit time.Duration) {
 	t.Helper()
 	for end := now.Add(limit); now.Before(end); {
 		*now = now.Add(activeStepInterval)
-		runRound(t, all, *now)
+		stepAllNodes(t, all, *now)
 		done := true
 		for _, n := range all {
 			for _, o := range all {
@@ -52,9 +52,9 @@ func awaitFullMesh(t *testing.T, all []*laneNode, now *time.Time, limit time.Dur
 // TestMeshSurvivesFullDisk checks that an agent that cannot save preshared keys still restores a lost device and adds a
 // new node, and resumes negotiating keys once the disk has space.
 func TestMeshSurvivesFullDisk(t *testing.T) {
-	all := newLaneNodes(t, true, true, true)
+	all := newLaneTestNodes(t, true, true, true)
 	now := time.Now()
-	awaitSettled(t, all[:2], &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all[:2], &now, claim.FirstGeneration, PresharedAgreed)
 	keyFile := filepath.Join(string(all[0].stateDir), "preshared")
 	if err := errors.Join(os.Remove(keyFile), os.MkdirAll(filepath.Join(keyFile, "full"), 0o700)); err != nil {
 		t.Fatal(err)
@@ -62,13 +62,13 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 	all[0].diskFull = true
 	for range 20 {
 		now = now.Add(activeStepInterval)
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 	}
 	if !all[0].preshared.saveFailed || len(all[0].preshared.saved) != claim.Lanes {
 		t.Fatal("the disk is not full")
 	}
 	all[0].deviceState, all[0].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}
-	runRound(t, all, now)
+	stepAllNodes(t, all, now)
 	if !all[0].canReach(all[1]) || !all[1].canReach(all[0]) {
 		t.Error("the peer was not restored in one round")
 	}
@@ -84,12 +84,12 @@ func TestMeshSurvivesFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	all[0].diskFull = false
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
 // TestKeyManagementErrorDoesNotBlockReconcile checks that the plan is applied even if Lanes.Step returns an error, that
 // the mesh stays up, and that the error is logged once.
-func TestLanesErrorDoesNotBlockReconcile(t *testing.T) {
+func TestKeyManagementErrorDoesNotBlockReconcile(t *testing.T) {
 	f := newFakeInputs()
 	f.nodes, f.lanesErr = testNodes, errors.New("no space left")
 	m := newTestEngine(f)
@@ -139,18 +139,18 @@ func TestPeerRecreationIsRetried(t *testing.T) {
 // has discarded.
 func TestRecreatedNodeReconnects(t *testing.T) {
 	for recreated := range 2 {
-		all := newLaneNodes(t, true, true)
+		all := newLaneTestNodes(t, true, true)
 		now := time.Now()
-		awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-		rest := []*laneNode{all[1-recreated]}
-		runRound(t, rest, now)
+		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+		rest := []*laneTestNode{all[1-recreated]}
+		stepAllNodes(t, rest, now)
 		if len(rest[0].deviceState.Lanes[0].Peers) > 0 {
 			t.Fatal("the peer was not removed with its Node")
 		}
 		all[recreated].node.UID, all[recreated].claim.UID = "anew", "anew"
 		awaitFullMesh(t, all, &now, 15*time.Second)
 		end := now.Add(30 * time.Second)
-		awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 		if now.After(end) {
 			t.Errorf("%s: renegotiation exceeded its time limit by %s", all[recreated].node.Name, now.Sub(end))
 		}
@@ -161,15 +161,15 @@ func TestRecreatedNodeReconnects(t *testing.T) {
 // unreadable preshared key file.
 func TestNodeWithCorruptPresharedKeysReconnects(t *testing.T) {
 	for loser := range 2 {
-		all := newLaneNodes(t, true, true)
+		all := newLaneTestNodes(t, true, true)
 		now := time.Now()
-		awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 		if err := all[loser].stateDir.File("preshared").Write([]byte("torn")); err != nil {
 			t.Fatal(err)
 		}
 		all[loser].restart()
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 		awaitFullMesh(t, all, &now, 15*time.Second)
-		awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+		awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	}
 }

@@ -19,7 +19,7 @@ import (
 const (
 	// handshakeCompletionWait is how long to wait, in addition to two round trips, for a received handshake initiation
 	// to result in a session.
-	confirmationWait = time.Second
+	handshakeCompletionWait = time.Second
 	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the remote node to recreate
 	// its own WireGuard peer and initiate again, in case the first initiation is lost or both nodes initiate at once.
 	keyTrialDuration = 3 * time.Second
@@ -33,7 +33,7 @@ const (
 
 // keylessHandshakeTrial is the state of the latest attempt to complete a handshake with a peer without the preshared
 // key.
-type keyTrial struct {
+type keylessHandshakeTrial struct {
 	started time.Time
 	running bool
 }
@@ -48,7 +48,7 @@ func (l *Lanes) trialLane(o peerView) int {
 
 // recoverFromPeerKeyLoss discards the preshared keys shared with a node in another site if that node has lost its
 // copies. It also restarts handshakes that do not complete.
-func (l *Lanes) recoverKeys(o peerView, seen Observation) {
+func (l *Lanes) recoverFromPeerKeyLoss(o peerView, seen Observation) {
 	trial, lane := &o.history.trial, l.trialLane(o)
 	switch {
 	case trial.running && o.keylessSession[lane]:
@@ -57,7 +57,7 @@ func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 		// except in two cases. If the trial lane's key never completed a handshake, that key may simply not have
 		// reached the peer. If the other lane has completed a handshake during the trial, the peer still has that
 		// lane's key.
-		if l.preshared.confirmed[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
+		if l.preshared.handshakeConfirmed[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
 			o.history.lanes[1-lane].requestReset(seen.now)
 		}
@@ -71,7 +71,7 @@ func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 		l.restartHandshakes(o, seen.now)
 	}
 	for lane := range claim.Lanes {
-		if o.remoteSite && !trial.running && l.peerAbandonedLane(o, lane) {
+		if o.remoteSite && !trial.running && l.peerLostOnlyPresharedKey(o, lane) {
 			l.preshared.discard(o, lane, "the node sends on the lane that has no preshared key")
 		}
 	}
@@ -83,11 +83,11 @@ func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 	lanes, trialLane := &o.history.lanes, l.trialLane(o)
 	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
-	wait := time.Duration(1+trialLane)*confirmationWait + 2*o.probe.RoundTrip
+	wait := time.Duration(1+trialLane)*handshakeCompletionWait + 2*o.probe.RoundTrip
 	unresponsive := o.probe.Responsive.IsZero()
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
-		failing[lane] = !h.unansweredSince.IsZero() && now.Sub(h.unansweredSince) >= wait && (unresponsive || !o.hasSession[lane])
+		failing[lane] = !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) >= wait && (unresponsive || !o.hasSession[lane])
 	}
 	overdue := false
 	if unresponsive && now.Sub(lanes[0].lastActive) >= pathDeadAfter && now.Sub(lanes[1].lastActive) >= pathDeadAfter {
@@ -95,20 +95,20 @@ func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
 		failing[trialLane] = failing[trialLane] || failing[1-trialLane] || overdue
 	}
 	for lane := range lanes {
-		if failing[lane] && now.Sub(lanes[lane].resetAt) >= minResetInterval+time.Duration(trialLane)*confirmationWait {
+		if failing[lane] && now.Sub(lanes[lane].resetAt) >= minResetInterval+time.Duration(trialLane)*handshakeCompletionWait {
 			lanes[lane].requestReset(now)
 		}
 	}
 	peerInitiated := now.Sub(lanes[0].lastInitiation) < pathDeadAfter || now.Sub(lanes[1].lastInitiation) < pathDeadAfter
 	if unresponsive && (peerInitiated || overdue) && lanes[trialLane].resetAt.Equal(now) && !l.preshared.savedKey(o, trialLane).IsZero() {
-		o.history.trial = keyTrial{started: now, running: true}
+		o.history.trial = keylessHandshakeTrial{started: now, running: true}
 	}
 }
 
 // peerLostOnlyPresharedKey reports whether the peer has lost its preshared key for lane, which is the only lane that
 // has a preshared key. The evidence is that the peer's probes arrive although this lane has no session. The peer must
 // then be sending on the unprotected lane, which it would not do if it still had the key.
-func (l *Lanes) peerAbandonedLane(o peerView, lane int) bool {
+func (l *Lanes) peerLostOnlyPresharedKey(o peerView, lane int) bool {
 	needed := o.routeLane == lane || lane == o.preferredLane()
 	return needed && l.preshared.isOnlyProtectedLane(o, lane) && !o.hasSession[lane] && o.hasSession[1-lane] &&
 		o.probe.Probed.Sub(o.history.lanes[lane].noSessionSince) > activeStepInterval

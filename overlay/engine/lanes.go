@@ -165,9 +165,9 @@ func (l *Lanes) Run(ctx context.Context) error {
 // public keys and the Path to each node. The results are valid even if Step returns an error, because they contain only
 // keys that were saved to disk.
 func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error) {
-	paths, moving, err := l.step(ctx, seen)
+	paths, inProgress, err := l.step(ctx, seen)
 	// After an error the caller retries with backoff, so the short timer is not needed.
-	if moving && err == nil {
+	if inProgress && err == nil {
 		l.stepTimer.Reset(activeStepInterval)
 	} else {
 		l.stepTimer.Reset(cmp.Or(l.sites.nextStepIn, idleStepInterval))
@@ -195,13 +195,13 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	peerViews := l.buildPeerViews(seen)
 	l.histories = observeSessions(l.histories, seen, peerViews)
 	for _, o := range peerViews {
-		l.recoverKeys(o, seen)
+		l.recoverFromPeerKeyLoss(o, seen)
 	}
 	l.inbox.setSenders(uid, peerViews)
 	presharedErr := l.preshared.step(seen.now, peerViews, l.inbox.dequeue(maxMessagesPerStep))
 	in := l.rotationInput(seen, peerViews)
 	interSite := l.sites.step(l.self, seen, peerViews, in)
-	d := l.rotation.Decide(l.restrictMoves(hideAvoidedLanes(in, interSite), peerViews))
+	d := l.rotation.Decide(l.restrictRouteMoves(markAvoidedLanesDown(in, interSite), peerViews))
 	keysErr := l.applyKeyAction(in, d)
 	if keysErr != nil {
 		d.Lanes = keepCurrentLanes(d.Lanes, peerViews)
@@ -211,12 +211,12 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	for _, o := range peerViews {
 		paths[o.Name] = l.buildPath(o, d.Lanes[o.Name], interSite[o.Name], seen.now)
 	}
-	moving := d.Moving || l.preshared.hasPendingWork(peerViews) || !l.inbox.isEmpty() || sessionTimersPending(peerViews, seen.now)
-	return paths, moving, errors.Join(presharedErr, keysErr)
+	inProgress := d.Moving || l.preshared.hasPendingWork(peerViews) || !l.inbox.isEmpty() || sessionTimersPending(peerViews, seen.now)
+	return paths, inProgress, errors.Join(presharedErr, keysErr)
 }
 
 // buildPath combines the lane, preshared keys, endpoints and handshake decisions for one peer.
-func (l *Lanes) buildPath(o peerView, sending int, interSite pairPath, now time.Time) overlay.Path {
+func (l *Lanes) buildPath(o peerView, sending int, interSite sitePathDecision, now time.Time) overlay.Path {
 	p := overlay.Path{Lane: sending, Preshared: l.preshared.savedKeys(o), Endpoints: interSite.endpoints, Greet: interSite.sendKeepalive}
 	for lane, h := range o.history.lanes {
 		p.Reset[lane], p.Initiate[lane] = h.resetAt.Equal(now), o.shouldInitiate(lane, now)
@@ -246,7 +246,7 @@ func (l *Lanes) rotationInput(seen Observation, peerViews []peerView) rotation.I
 	for _, o := range peerViews {
 		p := rotation.Peer{Name: o.Name, Alive: o.alive, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: o.routeLane}
 		for lane := range claim.Lanes {
-			p.Agreed[lane] = l.preshared.isSettled(o, lane)
+			p.Agreed[lane] = l.preshared.isNegotiatedAndSaved(o, lane)
 			p.Handshake[lane] = l.preshared.lastValidHandshake(o, lane, seen.now)
 		}
 		in.Peers = append(in.Peers, p)

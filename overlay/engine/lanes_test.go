@@ -22,7 +22,7 @@ import (
 // laneTestNode is a test node that runs a real Lanes against two in-memory WireGuard devices (lanes). A handshake
 // completes on a lane if both nodes have matching WireGuard and preshared keys and at least one node has keepalives
 // enabled.
-type laneNode struct {
+type laneTestNode struct {
 	*Lanes
 	node            overlay.Node
 	claim           claim.Claim
@@ -30,7 +30,7 @@ type laneNode struct {
 	lastHandshakes  map[claim.Key]time.Time
 	received        chan []byte
 	pendingMessages [][]byte // messages delivered after this round's handshakes
-	network         map[string]*laneNode
+	network         map[string]*laneTestNode
 	restart         func()
 	sign            claim.Signer
 	stateDir        disk.Folder
@@ -45,18 +45,18 @@ type laneNode struct {
 	delayHandshake func() bool
 }
 
-func (n *laneNode) BadMessage() { n.badMessages++ }
-func (n *laneNode) InboxFull()  { n.droppedMessages++ }
+func (n *laneTestNode) BadMessage() { n.badMessages++ }
+func (n *laneTestNode) InboxFull()  { n.droppedMessages++ }
 
-func (n *laneNode) Send(to string, message []byte) {
+func (n *laneTestNode) Send(to string, message []byte) {
 	if n.intercept != nil {
 		n.intercept(message)
 		return
 	}
 	n.network[to].pendingMessages = append(n.network[to].pendingMessages, message)
 }
-func (n *laneNode) Received() <-chan []byte { return n.received }
-func (n *laneNode) Peers(context.Context) ([]overlay.PeerStatus, error) {
+func (n *laneTestNode) Received() <-chan []byte { return n.received }
+func (n *laneTestNode) Peers(context.Context) ([]overlay.PeerStatus, error) {
 	var out []overlay.PeerStatus
 	for key, at := range n.lastHandshakes {
 		out = append(out, overlay.PeerStatus{Key: key, LastHandshake: at})
@@ -64,12 +64,12 @@ func (n *laneNode) Peers(context.Context) ([]overlay.PeerStatus, error) {
 	return out, nil
 }
 
-func newLaneNodes(t *testing.T, presharedEnabled ...bool) []*laneNode {
+func newLaneTestNodes(t *testing.T, presharedEnabled ...bool) []*laneTestNode {
 	t.Helper()
-	network := map[string]*laneNode{}
-	var all []*laneNode
+	network := map[string]*laneTestNode{}
+	var all []*laneTestNode
 	for i, w := range presharedEnabled {
-		n := &laneNode{received: make(chan []byte, 100), network: network, lastHandshakes: map[claim.Key]time.Time{}}
+		n := &laneTestNode{received: make(chan []byte, 100), network: network, lastHandshakes: map[claim.Key]time.Time{}}
 		public, private, err := ed25519.GenerateKey(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -109,15 +109,15 @@ func newLaneNodes(t *testing.T, presharedEnabled ...bool) []*laneNode {
 // TestPresharedKeysUsePinnedSigningKey checks that preshared key negotiation messages are verified with the signing key
 // that this node already trusts for the peer, even if the peer's Node annotation has a different key.
 func TestPresharedKeysUsePinnedSigningKey(t *testing.T) {
-	all := newLaneNodes(t, true, true)
-	all[1].node.SigningKey = newLaneNodes(t, true)[0].node.SigningKey
+	all := newLaneTestNodes(t, true, true)
+	all[1].node.SigningKey = newLaneTestNodes(t, true)[0].node.SigningKey
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
 // stepAllNodes runs one round: it delivers pending messages, runs Step on every node and applies the result, and then
 // simulates handshakes.
-func runRound(t *testing.T, all []*laneNode, now time.Time) {
+func stepAllNodes(t *testing.T, all []*laneTestNode, now time.Time) {
 	t.Helper()
 	v := Observation{now: now}
 	for _, n := range all {
@@ -157,7 +157,7 @@ func runRound(t *testing.T, all []*laneNode, now time.Time) {
 	}
 }
 
-func (n *laneNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, paths map[string]overlay.Path) overlay.Mesh {
+func (n *laneTestNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, paths map[string]overlay.Path) overlay.Mesh {
 	local := overlay.Local{Name: n.node.Name, Keys: keys, ListenPort: 51820, UnderlayMTU: 1500, Keepalive: 10 * time.Second}
 	want, _ := overlay.Compute(local, v.nodes, v.claims, paths)
 	return want
@@ -165,7 +165,7 @@ func (n *laneNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, paths
 
 // checkRouteMoves fails the test if plan moves a route to a lane on which the same plan recreates the peer. That peer
 // would have no session yet, so packets would be lost.
-func (n *laneNode) checkRouteMoves(t *testing.T, all []*laneNode, plan overlay.Plan) {
+func (n *laneTestNode) checkRouteMoves(t *testing.T, all []*laneTestNode, plan overlay.Plan) {
 	t.Helper()
 	made := map[overlay.On]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
 	for _, step := range plan.Steps {
@@ -184,7 +184,7 @@ func (n *laneNode) checkRouteMoves(t *testing.T, all []*laneNode, plan overlay.P
 	}
 }
 
-func (n *laneNode) tryHandshakes(o *laneNode, now time.Time) {
+func (n *laneTestNode) tryHandshakes(o *laneTestNode, now time.Time) {
 	for lane := range claim.Lanes {
 		mine, ok := n.findPeer(o, lane)
 		theirs, known := o.findPeer(n, lane)
@@ -194,7 +194,7 @@ func (n *laneNode) tryHandshakes(o *laneNode, now time.Time) {
 	}
 }
 
-func (n *laneNode) findPeer(o *laneNode, lane int) (overlay.Peer, bool) {
+func (n *laneTestNode) findPeer(o *laneTestNode, lane int) (overlay.Peer, bool) {
 	for _, p := range n.deviceState.Lanes[lane].Peers {
 		if p.Key == o.deviceState.Lanes[lane].Key {
 			return p, true
@@ -205,11 +205,11 @@ func (n *laneNode) findPeer(o *laneNode, lane int) (overlay.Peer, bool) {
 
 // awaitRotationComplete runs rounds until all nodes send with the given key generation, and the preshared key of each
 // sending lane is in state want.
-func awaitSettled(t *testing.T, all []*laneNode, now *time.Time, generation uint32, want PresharedState) {
+func awaitRotationComplete(t *testing.T, all []*laneTestNode, now *time.Time, generation uint32, want PresharedState) {
 	t.Helper()
 	for range 400 {
 		*now = now.Add(activeStepInterval)
-		runRound(t, all, *now)
+		stepAllNodes(t, all, *now)
 		done := true
 		for _, n := range all {
 			state := n.Status()
@@ -229,28 +229,28 @@ func awaitSettled(t *testing.T, all []*laneNode, now *time.Time, generation uint
 }
 
 func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
-	all := newLaneNodes(t, true, true, true)
+	all := newLaneTestNodes(t, true, true, true)
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for g := uint32(claim.FirstGeneration + 1); g < claim.FirstGeneration+6; g++ {
 		if got := all[int(g)%len(all)].Rotate(); got != g {
 			t.Fatalf("Rotate returned generation %d, want %d", got, g)
 		}
-		awaitSettled(t, all, &now, g, PresharedAgreed)
+		awaitRotationComplete(t, all, &now, g, PresharedAgreed)
 		// A restarted agent loads the preshared keys from disk, so nothing changes.
 		before := all[0].deviceState
 		all[0].restart()
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 		if plan := overlay.Diff(before, all[0].deviceState); !plan.Empty() {
 			t.Fatalf("got a plan after a restart, want none:\n%s", plan)
 		}
 	}
 }
 
-func TestLanesRotateOnSchedule(t *testing.T) {
-	all := newLaneNodes(t, true, true)
+func TestWireGuardKeysRotateOnSchedule(t *testing.T) {
+	all := newLaneTestNodes(t, true, true)
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for _, n := range all {
 		n.rotationInterval = 10 * time.Minute
 	}
@@ -260,25 +260,25 @@ func TestLanesRotateOnSchedule(t *testing.T) {
 			n.lastHandshakes[key] = now
 		}
 	}
-	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 }
 
-func TestLanesRotateWithoutPresharedKeys(t *testing.T) {
+func TestWireGuardKeysRotateWithPresharedKeysDisabled(t *testing.T) {
 	now := time.Now()
-	all := newLaneNodes(t, false, false)
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedOff)
+	all := newLaneTestNodes(t, false, false)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedOff)
 	all[0].Rotate()
-	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedOff)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration+1, PresharedOff)
 }
 
 // TestPresharedKeyIsReportedAsDeclinedIfPeerDisablesIt checks that the mesh converges if one node has preshared keys
 // disabled, and that the other node reports the key as declined.
-func TestLanesReportDeclinedPresharedKey(t *testing.T) {
+func TestPresharedKeyIsReportedAsDeclinedIfPeerDisablesIt(t *testing.T) {
 	now := time.Now()
-	all := newLaneNodes(t, true, false)
+	all := newLaneTestNodes(t, true, false)
 	for range 40 {
 		now = now.Add(activeStepInterval)
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 	}
 	if p := all[0].Status().Peers["n2"]; p.Preshared[p.Lane] != PresharedDeclined || all[0].Status().Settled != claim.FirstGeneration {
 		t.Errorf("got status %+v, want settled with declined preshared keys", all[0].Status())
@@ -289,16 +289,16 @@ func TestLanesReportDeclinedPresharedKey(t *testing.T) {
 // the second rotation. The second would rekey the lane that the stopped node still sends on. The agent catches up when
 // it resumes.
 func TestRotationWaitsForStoppedAgent(t *testing.T) {
-	all := newLaneNodes(t, true, true, true)
+	all := newLaneTestNodes(t, true, true, true)
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	all[2].agentStopped = true
 	sent := all[2].deviceState.Lanes[claim.FirstGeneration%claim.Lanes].Key
 	for range 2 {
 		all[0].Rotate()
 		for range 60 {
 			now = now.Add(activeStepInterval)
-			runRound(t, all, now)
+			stepAllNodes(t, all, now)
 		}
 	}
 	for _, n := range all[:2] {
@@ -313,20 +313,20 @@ func TestRotationWaitsForStoppedAgent(t *testing.T) {
 		t.Errorf("got HeldBy %v, want it to include n3", held)
 	}
 	all[2].agentStopped = false
-	awaitSettled(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
 }
 
 // TestPresharedKeysAreRenegotiatedAfterStateLoss checks that a node reconnects after losing its preshared keys and its
 // device state.
-func TestLanesRenegotiateAfterStateLoss(t *testing.T) {
-	all := newLaneNodes(t, true, true)
+func TestPresharedKeysAreRenegotiatedAfterStateLoss(t *testing.T) {
+	all := newLaneTestNodes(t, true, true)
 	now := time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	all[1].restart()
 	all[1].preshared = newPresharedKeys(all[1].log, preshared.Self{
 		Name: "n2", UID: all[1].node.UID, Sign: all[1].sign, Willing: true,
 	}, disk.Folder(t.TempDir()), all[1])
 	all[1].deviceState, all[1].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}
 	now = now.Add(4 * time.Minute)
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // signedRequest returns a correctly signed preshared key request from n to o, for WireGuard keys that n does not have.
-func (n *laneNode) signedRequest(t *testing.T, o *laneNode, at time.Time) []byte {
+func (n *laneTestNode) signedRequest(t *testing.T, o *laneTestNode, at time.Time) []byte {
 	t.Helper()
 	self := preshared.Self{Name: n.node.Name, UID: n.node.UID, Sign: n.sign, Willing: true}
 	text, err := preshared.New(self, nil).Ask(preshared.Other{Name: o.node.Name, UID: o.node.UID, Own: [claim.Lanes]claim.Key{{1}, {2}}}, 0, at)
@@ -24,7 +24,7 @@ func (n *laneNode) signedRequest(t *testing.T, o *laneNode, at time.Time) []byte
 // TestNegotiationSurvivesMessageFlood checks that two nodes agree on preshared keys while a third floods both with
 // valid, forged and malformed messages.
 func TestNegotiationSurvivesMessageFlood(t *testing.T) {
-	all := newLaneNodes(t, true, true, true)
+	all := newLaneTestNodes(t, true, true, true)
 	a, b, c := all[0], all[1], all[2]
 	now := time.Now()
 	agreed := func() bool {
@@ -36,7 +36,7 @@ func TestNegotiationSurvivesMessageFlood(t *testing.T) {
 		if now = now.Add(activeStepInterval); now.Sub(start) > limit {
 			t.Fatalf("no agreement after %s: %+v", limit, a.Status().Peers)
 		}
-		for _, n := range []*laneNode{a, b} {
+		for _, n := range []*laneTestNode{a, b} {
 			for i := range 50 {
 				text := c.signedRequest(t, n, now.Add(time.Duration(i)))
 				if i%2 == 0 {
@@ -49,7 +49,7 @@ func TestNegotiationSurvivesMessageFlood(t *testing.T) {
 				t.Errorf("got %d queued messages of one kind, want at most 1", waiting)
 			}
 		}
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 	}
 	if a.badMessages < 75 || a.droppedMessages == 0 {
 		t.Errorf("got %d invalid and %d dropped messages, want at least 75 and 1", a.badMessages, a.droppedMessages)
@@ -59,9 +59,9 @@ func TestNegotiationSurvivesMessageFlood(t *testing.T) {
 // TestInboxKeepsNewestAndLimitsEachSender checks that the inbox keeps the newest message of each kind, rate-limits each
 // sender separately, and returns messages in order of arrival.
 func TestInboxKeepsNewestAndLimitsEachSender(t *testing.T) {
-	all := newLaneNodes(t, true, true, true)
+	all := newLaneTestNodes(t, true, true, true)
 	now := time.Now()
-	runRound(t, all, now)
+	stepAllNodes(t, all, now)
 	a, b, c := all[0], all[1], all[2]
 	if a.inbox.dequeue(maxMessagesPerStep); !a.inbox.isEmpty() {
 		t.Fatal("the inbox is not empty at the start")
@@ -90,9 +90,9 @@ func TestInboxKeepsNewestAndLimitsEachSender(t *testing.T) {
 
 // TestMalformedMessagesDoNotTriggerReconcile checks that Run drains malformed messages without delay and without
 // triggering Changed.
-func TestMalformedMessagesDoNotTriggerStep(t *testing.T) {
-	all := newLaneNodes(t, true, true)
-	runRound(t, all, time.Now())
+func TestMalformedMessagesDoNotTriggerReconcile(t *testing.T) {
+	all := newLaneTestNodes(t, true, true)
+	stepAllNodes(t, all, time.Now())
 	a := all[0]
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})

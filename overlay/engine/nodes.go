@@ -105,14 +105,14 @@ func (n *Nodes) News() []overlay.Problem {
 	problems := n.Grants().Problems
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	now := make(map[overlay.Problem]bool, len(problems))
+	currentProblems := make(map[overlay.Problem]bool, len(problems))
 	var news []overlay.Problem
 	for _, p := range problems {
-		if now[p] = true; !n.reportedProblems[p] {
+		if currentProblems[p] = true; !n.reportedProblems[p] {
 			news = append(news, p)
 		}
 	}
-	n.reportedProblems = now
+	n.reportedProblems = currentProblems
 	return news
 }
 

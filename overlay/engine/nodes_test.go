@@ -37,7 +37,7 @@ func nodesWithPodCIDRs(count int) (nodes []overlay.Node) {
 	return nodes
 }
 
-func TestGrantsAreRecomputedOnlyWhenInputsChange(t *testing.T) {
+func TestNodesAreRevalidatedOnlyWhenInputsChange(t *testing.T) {
 	watch, claims := &countingWatch{nodes: nodesWithPodCIDRs(2)}, NewClaims(slog.New(slog.DiscardHandler), 7946)
 	var bounds overlay.Bounds
 	known := NewNodes(watch, nodesWithPodCIDRs(1), func() overlay.Bounds { return bounds }, claims)

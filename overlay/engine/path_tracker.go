@@ -54,10 +54,10 @@ type PathTracker struct {
 
 // peerPollInterval is how often the WireGuard peers are polled. Polling is needed because WireGuard sends no events for
 // its byte counters.
-const trackInterval = 5 * time.Second
+const peerPollInterval = 5 * time.Second
 
 // minPeerPollInterval is the minimum time between two polls, however often the mesh changes.
-const minTrackInterval = time.Second
+const minPeerPollInterval = time.Second
 
 // Run calls Track periodically and after each mesh change, until ctx is canceled.
 func (t *PathTracker) Run(ctx context.Context) error {
@@ -69,12 +69,12 @@ func (t *PathTracker) Run(ctx context.Context) error {
 			logged = err.Error()
 			t.Log.Warn("failed to probe the paths to other nodes", "error", err)
 		}
-		minDelay := time.After(minTrackInterval)
+		minDelay := time.After(minPeerPollInterval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-t.Changed:
-		case <-task.Beat(trackInterval):
+		case <-task.Beat(peerPollInterval):
 		}
 		select {
 		case <-ctx.Done():
@@ -101,9 +101,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
 	all := probeTargets(mesh, peers, t.Members(), t.Carrier)
-	err = t.Prober.Follow(mesh.OwnAddresses(), markDoubted(all, peers, mesh, doubted))
+	err = t.Prober.Follow(mesh.OwnAddresses(), markForReprobe(all, peers, mesh, doubted))
 	now := time.Now()
-	if proved := mtus.mergeInherited(mtus.currentProofs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
+	if proved := mtus.mergeInherited(mtus.confirmedUnderlayMTUs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
 		t.Rules.SetProved(proved)
 		mtus.confirmed = proved
 	}
@@ -169,7 +169,7 @@ func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, h
 
 // markForReprobe sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
 // again.
-func markDoubted(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
+func markForReprobe(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
 	doubted := map[string]bool{}
 	names := nodeNamesByKey(mesh)
 	for _, p := range peers {

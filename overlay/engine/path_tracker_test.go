@@ -43,7 +43,7 @@ func TestPathTrackerPollsOnChangeAndInterval(t *testing.T) {
 		}
 		done := make(chan error)
 		go func() { done <- tracker.Run(ctx) }()
-		time.Sleep(minTrackInterval)
+		time.Sleep(minPeerPollInterval)
 		synctest.Wait()
 		before := prober.followCalls.Load()
 		changed <- struct{}{}

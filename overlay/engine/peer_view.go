@@ -83,7 +83,7 @@ func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 		if n.Name == l.self || !claimed {
 			continue
 		}
-		o := peerView{Node: n, claim: c, localGeneration: generation, alive: alive[n.Name], remoteSite: seen.sites.Separates(n.Name), routeLane: routeLaneOf(n, routes)}
+		o := peerView{Node: n, claim: c, localGeneration: generation, alive: alive[n.Name], remoteSite: seen.sites.Separates(n.Name), routeLane: laneForPodCIDRs(n, routes)}
 		o.probe = probes[n.Name]
 		o.presharedPeer = preshared.Other{Name: n.Name, UID: n.UID, Own: own, Keys: c.Keys, Signing: c.Signing}
 		for lane, key := range c.Keys {
@@ -96,7 +96,7 @@ func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 				o.lastHandshake[lane] = seen.lastHandshakes[key]
 				o.hasSession[lane] = !o.lastHandshake[lane].IsZero() && seen.now.Sub(o.lastHandshake[lane]) < rotation.RejectAfterTime
 			}
-			o.presharedPeer.InUse[lane] = o.routeLane == lane && o.hasSession[lane] && !l.preshared.isStranded(o, lane)
+			o.presharedPeer.InUse[lane] = o.routeLane == lane && o.hasSession[lane] && !l.preshared.isStuckOnBrokenLane(o, lane)
 		}
 		// Protect the lanes as soon as the labels put the peer in another site, even before both agents advertise
 		// support for sites. In that period a preshared key request can arrive although the response cannot be
@@ -122,7 +122,7 @@ func (o Observation) peersByKey() (out [claim.Lanes]map[claim.Key]overlay.Peer) 
 }
 
 // laneForPodCIDRs returns the lane (WireGuard device) that n's pod CIDRs are routed to, or -1 if they have no route.
-func routeLaneOf(n overlay.Node, routes map[netip.Prefix]int) int {
+func laneForPodCIDRs(n overlay.Node, routes map[netip.Prefix]int) int {
 	for _, cidr := range n.PodCIDRs {
 		if lane, ok := routes[cidr]; ok {
 			return lane

@@ -47,11 +47,11 @@ func (e *pmtuEvidence) mergeInherited(current []Proof, at time.Time) []Proof {
 			out[i] = p
 		}
 	}
-	slices.SortFunc(out, compareProofs)
+	slices.SortFunc(out, compareByAddressAndSize)
 	return out
 }
 
-func compareProofs(a, b Proof) int {
+func compareByAddressAndSize(a, b Proof) int {
 	return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Size, b.Size))
 }
 
@@ -64,15 +64,15 @@ const maxReprobesPerPoll = 64
 // the search where the previous call stopped.
 func (e *pmtuEvidence) contradictedAddresses(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
 	before := e.dropCounts
-	now, err := count(e.confirmed)
+	dropCounts, err := count(e.confirmed)
 	if err != nil {
 		return nil, err
 	}
-	e.dropCounts = now
+	e.dropCounts = dropCounts
 	out := map[netip.Addr]bool{}
 	e.scanStart %= max(len(e.confirmed), 1)
 	for _, p := range slices.Concat(e.confirmed[e.scanStart:], e.confirmed[:e.scanStart]) {
-		if last, known := before[p]; known && now[p] > last {
+		if last, known := before[p]; known && dropCounts[p] > last {
 			out[p.Address] = true
 		}
 		if len(out) == maxReprobesPerPoll {
@@ -124,7 +124,7 @@ func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
 // confirmedUnderlayMTUs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two WireGuard
 // devices have endpoints at different IPs, or whose endpoint is not its node's address, because that peer could be
 // spoofing another host's IP.
-func (e *pmtuEvidence) currentProofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
+func (e *pmtuEvidence) confirmedUnderlayMTUs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
 	e.updateFirstSeen(paths, now)
 	at := map[claim.Key]netip.AddrPort{}
 	for _, p := range peers {
@@ -155,6 +155,6 @@ func (e *pmtuEvidence) currentProofs(mesh overlay.Mesh, peers []overlay.PeerStat
 			out = append(out, Proof{Address: endpoint.Addr().Unmap(), Size: uint16(min(size, math.MaxUint16))})
 		}
 	}
-	slices.SortFunc(out, compareProofs)
+	slices.SortFunc(out, compareByAddressAndSize)
 	return out
 }

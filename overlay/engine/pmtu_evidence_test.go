@@ -65,7 +65,7 @@ func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 
 // TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize checks that a confirmed path MTU has the peer's underlay IP and
 // the size of the encapsulated probe, and that stale results and unexpected endpoints confirm nothing.
-func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
+func TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize(t *testing.T) {
 	nodes := testNodes[:2:2]
 	local := newTestEngine(newFakeInputs()).Local
 	mesh, _ := overlay.Compute(local, nodes, fakeClaims{}.SetNodes(nodes), nil)
@@ -108,7 +108,7 @@ func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
 				mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort(c.nodeEndpoint)
 			}
 		}
-		got := e.currentProofs(mesh, c.peers, paths, now)
+		got := e.confirmedUnderlayMTUs(mesh, c.peers, paths, now)
 		if diff := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", what, diff)
 		}
@@ -122,21 +122,21 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 		is4  bool
 		size uint16
 	}
-	of := func(p Proof) counterKey { return counterKey{p.Address.Is4(), p.Size} }
+	counterKeyOf := func(p Proof) counterKey { return counterKey{p.Address.Is4(), p.Size} }
 	counts := map[counterKey]uint64{}
 	failing := errors.New("cannot count")
-	var fails error
+	var countErr error
 	count := func(all []Proof) (map[Proof]uint64, error) {
 		out := map[Proof]uint64{}
 		for _, p := range all {
-			out[p] = counts[of(p)]
+			out[p] = counts[counterKeyOf(p)]
 		}
-		return out, fails
+		return out, countErr
 	}
 	poll := func(e *pmtuEvidence) (out []string) {
 		t.Helper()
 		doubted, err := e.contradictedAddresses(count)
-		if !errors.Is(err, fails) {
+		if !errors.Is(err, countErr) {
 			t.Errorf("got unexpected error %v", err)
 		}
 		for _, p := range e.confirmed {
@@ -150,17 +150,17 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 		{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.3")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.4")[0], Size: 1400},
 		{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1500},
 	}}
-	counts[of(e.confirmed[0])] = 7
+	counts[counterKeyOf(e.confirmed[0])] = 7
 	for n, want := range []string{"", "", "192.0.2.2 192.0.2.3", "", "", "192.0.2.2 192.0.2.3 2001:db8::2", ""} {
-		fails = nil
+		countErr = nil
 		switch n {
 		case 2, 5:
-			counts[of(e.confirmed[0])]++
-			counts[of(e.confirmed[3])] += uint64(n / 5)
+			counts[counterKeyOf(e.confirmed[0])]++
+			counts[counterKeyOf(e.confirmed[3])] += uint64(n / 5)
 		case 3: // the nftables chain was recreated
-			counts[of(e.confirmed[0])] = 0
+			counts[counterKeyOf(e.confirmed[0])] = 0
 		case 4:
-			fails = failing
+			countErr = failing
 		}
 		if got := strings.Join(poll(&e), " "); got != want {
 			t.Errorf("poll %d: got contradicted IPs %q, want %q", n, got, want)
@@ -170,13 +170,13 @@ func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
 
 // TestReprobeMatchesPeerEndpointOnEitherDevice checks that a node is marked for another probe if its endpoint on either
 // WireGuard device has the given IP.
-func TestMarkDoubtedMatchesEndpointOnEitherLane(t *testing.T) {
+func TestReprobeMatchesPeerEndpointOnEitherDevice(t *testing.T) {
 	nodes := testNodes[:2:2]
 	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
 	peers := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key}, {Lane: 1, Key: mesh.Lanes[1].Peers[0].Key, Endpoint: netip.MustParseAddrPort("[::ffff:192.0.2.2]:51821")}}
 	all := []path.Destination{{Target: path.Target{Name: mesh.Lanes[0].Peers[0].Name}}, {Target: path.Target{Name: "another"}}}
 	for _, contradicted := range []bool{true, false} {
-		got := markDoubted(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: contradicted})
+		got := markForReprobe(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: contradicted})
 		if got[0].Doubted != contradicted || got[1].Doubted {
 			t.Errorf("contradicted %v: got targets %+v", contradicted, got)
 		}
@@ -213,7 +213,7 @@ func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 
 // TestProbeGracePeriodRestartsOnlyAfterNodeIsRemoved checks that a node's initial grace period restarts only if the
 // node disappears and returns.
-func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
+func TestProbeGracePeriodRestartsOnlyAfterNodeIsRemoved(t *testing.T) {
 	var e pmtuEvidence
 	start := time.Unix(1e9, 0)
 	e.updateFirstSeen([]path.Path{{Node: "a"}}, start)
@@ -230,7 +230,7 @@ func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
 
 // TestReprobesAreLimitedPerPollButReachAllPaths checks that one poll marks at most maxReprobesPerPoll paths for another
 // probe, and that later polls mark the rest.
-func TestReprobesAreLimitedAndRotate(t *testing.T) {
+func TestReprobesAreLimitedPerPollButReachAllPaths(t *testing.T) {
 	e, n := pmtuEvidence{}, uint64(0)
 	for i := range 200 {
 		e.confirmed = append(e.confirmed, Proof{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
@@ -245,11 +245,11 @@ func TestReprobesAreLimitedAndRotate(t *testing.T) {
 	}
 	all := map[netip.Addr]bool{}
 	for range 5 {
-		some, err := e.contradictedAddresses(count)
-		if err != nil || len(some) > maxReprobesPerPoll {
-			t.Errorf("got %d contradicted IPs in one poll and error %v, want at most maxReprobesPerPoll", len(some), err)
+		marked, err := e.contradictedAddresses(count)
+		if err != nil || len(marked) > maxReprobesPerPoll {
+			t.Errorf("got %d contradicted IPs in one poll and error %v, want at most maxReprobesPerPoll", len(marked), err)
 		}
-		maps.Copy(all, some)
+		maps.Copy(all, marked)
 	}
 	if len(all) != len(e.confirmed) {
 		t.Errorf("%d of %d IPs were marked, want all", len(all), len(e.confirmed))
@@ -258,7 +258,7 @@ func TestReprobesAreLimitedAndRotate(t *testing.T) {
 
 // TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete checks that the path MTUs that the previous agent confirmed
 // are kept for initialProbeGrace after a restart.
-func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
+func TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete(t *testing.T) {
 	proof := func(addr string, size uint16) Proof {
 		return Proof{Address: netip.MustParseAddr(addr), Size: size}
 	}
@@ -266,10 +266,10 @@ func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
 	start := time.Now()
 	e := pmtuEvidence{inherited: before, agentStart: start}
 	for _, tt := range []struct {
-		name  string
-		now   []Proof
-		after time.Duration
-		want  []Proof
+		name    string
+		current []Proof
+		after   time.Duration
+		want    []Proof
 	}{
 		{"nothing is known yet", nil, time.Second, before},
 		{"the full MTU is only assumed", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
@@ -277,7 +277,7 @@ func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
 		{"another node", []Proof{proof("192.0.2.1", 1500)}, time.Second, append([]Proof{proof("192.0.2.1", 1500)}, before...)},
 		{"probes had time", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},
 	} {
-		if got := e.mergeInherited(tt.now, start.Add(tt.after)); !slices.Equal(got, tt.want) {
+		if got := e.mergeInherited(tt.current, start.Add(tt.after)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}

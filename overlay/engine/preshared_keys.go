@@ -36,7 +36,7 @@ type presharedKeys struct {
 	// handshakeConfirmed marks the lanes that have completed a handshake with a preshared key since this agent started.
 	// loadedAtStart marks the lanes that had a key on disk at startup. A key that is in neither map has never protected
 	// traffic.
-	confirmed, loadedAtStart map[preshared.Pair]bool
+	handshakeConfirmed, loadedAtStart map[preshared.Pair]bool
 }
 
 // PresharedState is the negotiation state of the preshared key for one peer and lane.
@@ -102,14 +102,14 @@ func (k *presharedKeys) step(now time.Time, peerViews []peerView, messages [][]b
 		}
 	}
 	k.handleMessages(messages, parties, now)
-	wasMissing, wasFailing, confirmed := k.missingSince, k.failingSince, k.confirmed
+	wasMissing, wasFailing, confirmed := k.missingSince, k.failingSince, k.handshakeConfirmed
 	k.missingSince, k.failingSince = map[preshared.Pair]time.Time{}, map[preshared.Pair]time.Time{}
-	k.confirmed = make(map[preshared.Pair]bool, len(confirmed))
+	k.handshakeConfirmed = make(map[preshared.Pair]bool, len(confirmed))
 	requestsLeft := maxRequestsPerStep
 	for _, o := range peerViews {
 		for lane := range claim.Lanes {
 			pair := o.keyPair(lane)
-			k.confirmed[pair] = !k.savedKey(o, lane).IsZero() && (confirmed[pair] || o.hasSession[lane])
+			k.handshakeConfirmed[pair] = !k.savedKey(o, lane).IsZero() && (confirmed[pair] || o.hasSession[lane])
 			failed := k.isKeyFailing(o, lane) && trackDuration(wasFailing, k.failingSince, pair, now) >= keyFailureTimeout
 			if failed && k.mayDiscard(o, lane, now) {
 				k.discard(o, lane, "no handshake completes with it")
@@ -142,11 +142,11 @@ func (k *presharedKeys) yieldsToPeerRequest(o peerView, lane int, now time.Time)
 // it. A key that may have protected traffic is discarded only as a last resort after a long outage, in case the two
 // nodes have different keys and cannot negotiate.
 func (k *presharedKeys) mayDiscard(o peerView, lane int, now time.Time) bool {
-	if !k.enabled || !k.isProtected(o, lane) {
+	if !k.enabled || !k.isLaneProtected(o, lane) {
 		return true
 	}
 	for lane, h := range o.history.lanes {
-		if k.isProtected(o, lane) && now.Sub(h.lastHandshake) < rotation.RejectAfterTime+keyFailureTimeout {
+		if k.isLaneProtected(o, lane) && now.Sub(h.lastHandshake) < rotation.RejectAfterTime+keyFailureTimeout {
 			return false
 		}
 	}
@@ -162,14 +162,14 @@ func (k *presharedKeys) discard(o peerView, lane int, reason string) {
 }
 
 // isLaneProtected reports whether a lane has a preshared key that may have protected traffic.
-func (k *presharedKeys) isProtected(o peerView, lane int) bool {
-	return !k.savedKey(o, lane).IsZero() && (k.confirmed[o.keyPair(lane)] || k.loadedAtStart[o.keyPair(lane)])
+func (k *presharedKeys) isLaneProtected(o peerView, lane int) bool {
+	return !k.savedKey(o, lane).IsZero() && (k.handshakeConfirmed[o.keyPair(lane)] || k.loadedAtStart[o.keyPair(lane)])
 }
 
 // isOnlyProtectedLane reports whether lane is protected by a preshared key while the other lane's key has not been
 // negotiated yet.
 func (k *presharedKeys) isOnlyProtectedLane(o peerView, lane int) bool {
-	return k.isProtected(o, lane) && !k.isSettled(o, 1-lane)
+	return k.isLaneProtected(o, lane) && !k.isNegotiatedAndSaved(o, 1-lane)
 }
 
 // trackDuration returns how long a condition has been true for pair. It looks up the start time in before, or uses now
@@ -201,7 +201,7 @@ func (k *presharedKeys) handleMessages(messages [][]byte, parties map[string]pre
 // isStuckOnBrokenLane reports whether the routes cannot leave a broken lane. The lane is broken because the peer has
 // requested a new key for it since the last handshake, and the routes cannot move because the other lane has no key
 // yet.
-func (k *presharedKeys) isStranded(o peerView, lane int) bool {
+func (k *presharedKeys) isStuckOnBrokenLane(o peerView, lane int) bool {
 	return k.agreements.Wanted(o.presharedPeer, lane).After(o.lastHandshake[lane]) && k.isOnlyProtectedLane(o, lane)
 }
 
@@ -212,7 +212,7 @@ func (k *presharedKeys) needsKey(o peerView, lane int) bool {
 	// Nodes that are more than one generation apart may never catch up with each other, so the rekey may never come.
 	// Between sites this lane then needs a key after all, because the negotiation for the other lane has to travel
 	// through it.
-	if gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation); gap > 1 && o.remoteSite && !k.isSettled(o, 1-lane) {
+	if gap := max(o.localGeneration, o.claim.Generation) - min(o.localGeneration, o.claim.Generation); gap > 1 && o.remoteSite && !k.isNegotiatedAndSaved(o, 1-lane) {
 		aboutToRekey = false
 	}
 	return o.alive && !aboutToRekey && !o.presharedPeer.Keys[lane].IsZero() && !k.agreements.Settled(o.presharedPeer, lane)
@@ -228,7 +228,7 @@ func (k *presharedKeys) isKeyFailing(o peerView, lane int) bool {
 	}
 	key := k.savedKey(o, lane)
 	installed := o.installedPSK[lane] == key || o.history.trial.running
-	return reachable && !key.IsZero() && installed && k.isSettled(o, lane) && !o.hasSession[lane]
+	return reachable && !key.IsZero() && installed && k.isNegotiatedAndSaved(o, lane) && !o.hasSession[lane]
 }
 
 // lanesNeededForGossip returns the lanes to a node in another site whose preshared key must not change now. The
@@ -239,7 +239,7 @@ func (k *presharedKeys) lanesNeededForGossip(o peerView) (needed [claim.Lanes]bo
 	preferred := o.preferredLane()
 	for lane := range needed {
 		carrier := 1 - lane
-		needed[lane] = o.routeLane != carrier || !o.hasSession[carrier] || carrier != preferred && !k.isSettled(o, carrier)
+		needed[lane] = o.routeLane != carrier || !o.hasSession[carrier] || carrier != preferred && !k.isNegotiatedAndSaved(o, carrier)
 	}
 	return needed
 }
@@ -302,7 +302,7 @@ func (k *presharedKeys) peerRequestedKey(o peerView, lane int, now time.Time) bo
 }
 
 // isNegotiatedAndSaved reports whether the negotiation for a lane has finished and its result has been saved to disk.
-func (k *presharedKeys) isSettled(o peerView, lane int) bool {
+func (k *presharedKeys) isNegotiatedAndSaved(o peerView, lane int) bool {
 	return k.agreements.Settled(o.presharedPeer, lane) && k.agreements.Key(o.presharedPeer, lane) == k.savedKey(o, lane)
 }
 
@@ -325,7 +325,7 @@ func (k *presharedKeys) laneStates(o peerView) (out [claim.Lanes]PresharedState)
 			out[lane] = PresharedAgreed
 		case k.agreements.Declined(o.presharedPeer, lane):
 			out[lane] = PresharedDeclined
-		case k.isSettled(o, lane):
+		case k.isNegotiatedAndSaved(o, lane):
 			out[lane] = PresharedOff
 		default:
 			out[lane] = PresharedPending

@@ -19,7 +19,7 @@ import (
 
 // TestMemberListMergesNodesAndGossipMembers checks that each Node and gossip member appears once, with its gossip
 // address or else its Node address.
-func TestMembersMergesNodesAndGossip(t *testing.T) {
+func TestMemberListMergesNodesAndGossipMembers(t *testing.T) {
 	at := kithtest.Addrs("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9")
 	got := Members([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
 		{Name: "n1", Alive: true, Address: netip.AddrPortFrom(at[3], 7946)}, {Name: "n2"}, {Name: "n3", Alive: true, Address: netip.AddrPortFrom(at[2], 7946)},
@@ -35,7 +35,7 @@ func TestMembersMergesNodesAndGossip(t *testing.T) {
 
 // TestPeerStatusHasSendingDeviceAndTotalBytes checks that a peer is shown with its key on the WireGuard device (lane)
 // that this node sends on, and with the byte counts of both devices.
-func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
+func TestPeerStatusHasSendingDeviceAndTotalBytes(t *testing.T) {
 	keys := [claim.Lanes]claim.Key{{1}, {2}}
 	var mesh overlay.Mesh
 	for lane, key := range keys {
@@ -51,7 +51,7 @@ func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
 
 // TestLiveNodesAreReportedAfterBeingUnresponsiveForAMinute checks that Silent lists only the nodes that are alive in
 // gossip and have been unresponsive for a minute, and that it truncates a long list.
-func TestSilentListsLongUnresponsiveLiveNodes(t *testing.T) {
+func TestLiveNodesAreReportedAfterBeingUnresponsiveForAMinute(t *testing.T) {
 	now := time.Unix(1000, 0)
 	members := []overlay.Member{{Name: "dead"}}
 	paths := []path.Path{{Node: "dead", Silent: now.Add(-time.Hour)}, {Node: "unknown", Silent: now.Add(-time.Hour)}}

@@ -12,7 +12,7 @@ import (
 // allocated from it.
 func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 	configured := overlay.ClusterAddresses{Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}
-	for name, of := range map[string]struct {
+	for name, tt := range map[string]struct {
 		cidrs        []string
 		wantEnforced bool
 	}{
@@ -23,11 +23,11 @@ func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []overlay.Node
-			for i, cidr := range of.cidrs {
+			for i, cidr := range tt.cidrs {
 				nodes = append(nodes, overlay.Node{Name: fmt.Sprint("n", i+1), Requested: kithtest.Prefixes(cidr)})
 			}
 			got := dropUnusedPodRange(configured, "n1", nodes)
-			if enforced := len(got.Pods) > 0; enforced != of.wantEnforced || len(got.Services) != 1 {
+			if enforced := len(got.Pods) > 0; enforced != tt.wantEnforced || len(got.Services) != 1 {
 				t.Errorf("got unexpected ranges %v", got)
 			}
 		})

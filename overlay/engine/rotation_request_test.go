@@ -11,10 +11,10 @@ import (
 
 // assertGenerationStays runs the nodes for longer than a key rotation takes, and fails the test if any node's key
 // generation is then not want.
-func assertGenerationStays(t *testing.T, all []*laneNode, now *time.Time, want uint32) {
+func assertGenerationStays(t *testing.T, all []*laneTestNode, now *time.Time, want uint32) {
 	t.Helper()
 	for end := now.Add(5 * rekeyHoldTime); now.Before(end); *now = now.Add(activeStepInterval) {
-		runRound(t, all, *now)
+		stepAllNodes(t, all, *now)
 	}
 	for _, n := range all {
 		if got := n.Status().Generation; got != want {
@@ -24,22 +24,22 @@ func assertGenerationStays(t *testing.T, all []*laneNode, now *time.Time, want u
 }
 
 func TestRotationRequestSurvivesRestart(t *testing.T) {
-	all, now := newLaneNodes(t, true, true), time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	all, now := newLaneTestNodes(t, true, true), time.Now()
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	requested, err := all[0].RequestRotation()
 	if err != nil || requested != claim.FirstGeneration+1 {
 		t.Fatalf("got generation %d and error %v, want %d", requested, err, claim.FirstGeneration+1)
 	}
 	all[0].restart()
-	awaitSettled(t, all, &now, requested, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, requested, PresharedAgreed)
 
 	all[0].restart()
 	assertGenerationStays(t, all, &now, requested)
 }
 
 func TestRotationRequestFailsIfNotStored(t *testing.T) {
-	all, now := newLaneNodes(t, true, true), time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	all, now := newLaneTestNodes(t, true, true), time.Now()
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	if err := os.MkdirAll(filepath.Join(string(all[0].stateDir), "rotation-request", "blocked"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -50,8 +50,8 @@ func TestRotationRequestFailsIfNotStored(t *testing.T) {
 }
 
 func TestRotationRequestForDiscardedKeysIsIgnored(t *testing.T) {
-	all, now := newLaneNodes(t, true, true), time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	all, now := newLaneTestNodes(t, true, true), time.Now()
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	if err := all[0].stateDir.SaveRotationRequest(claim.FirstGeneration + 40); err != nil {
 		t.Fatal(err)
 	}

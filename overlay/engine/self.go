@@ -148,7 +148,7 @@ func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 	if err != nil {
 		return p, false, err
 	}
-	self.Reached = s.claimedAddresses()
+	self.Reached = s.advertisedAddresses()
 	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(local)}
 	p.NodeTraffic = self.NodeTraffic
 	p.Hub = self.Hub
@@ -191,10 +191,10 @@ func (s *Self) Follow(ctx context.Context, address netip.Addr, members Gossiper,
 				s.Log.Error("failed to update the gossip keys", "error", err)
 			}
 		case <-task.Beat(addressPollInterval):
-			now, err := s.Address()
+			currentAddress, err := s.Address()
 			switch {
-			case err == nil && now != address:
-				return fmt.Errorf("the node's address changed from %s to %s; restarting to use it", address, now)
+			case err == nil && currentAddress != address:
+				return fmt.Errorf("the node's address changed from %s to %s; restarting to use it", address, currentAddress)
 			case err == nil:
 				logged = ""
 			case err.Error() != logged:

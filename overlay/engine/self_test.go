@@ -38,15 +38,15 @@ func (f fakeInterfaces) SourceTo(to netip.Addr) (netip.Addr, error) {
 	return netip.Addr{}, errors.New("no route")
 }
 
-func twoNetworks() fakeInterfaces {
+func interfacesOnTwoNetworks() fakeInterfaces {
 	return fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1", "10.50.0.1": "eth1", "10.244.1.1": "kith0"}
 }
 
 // newTestSelf returns a Self whose InternalIP is 192.0.2.1 and which currently advertises the endpoint IP 10.50.0.1.
 func newTestSelf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 	t.Helper()
-	n := newLaneNodes(t, true)[0]
-	cache := startCache(t, n)
+	n := newLaneTestNodes(t, true)[0]
+	cache := newCacheFromDisk(t, n)
 	cache.Nodes.cached = []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
 	key := newTestKey(t)
 	own := newTestOwnClaim(t, n.stateDir, key, "10.50.0.1:51820")
@@ -64,23 +64,23 @@ func newTestSelf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Se
 // TestUnderlayIPMatchesConfiguration checks, on a node with two networks, that each underlay setting selects the
 // matching IP, that the default is the InternalIP, and that a removed IP is not replaced by an IP from the other
 // network.
-func TestAddressFollowsUnderlayConfig(t *testing.T) {
+func TestUnderlayIPMatchesConfiguration(t *testing.T) {
 	for want, choices := range map[string][]overlay.Choice{
 		"192.0.2.1": {{}, {Interface: "eth0"}, {Interface: "eth.*"}, {CIDRs: kithtest.Prefixes("192.0.2.0/24")}, {Reaches: "192.0.2.7"}},
 		"10.50.0.1": {{Interface: "eth1"}, {CIDRs: kithtest.Prefixes("10.50.0.0/16")}},
 		"10.50.0.2": {{Reaches: "10.50.0.9"}},
 	} {
 		for _, choice := range choices {
-			if got, err := newTestSelf(t, choice, twoNetworks()).Address(); err != nil || got.String() != want {
+			if got, err := newTestSelf(t, choice, interfacesOnTwoNetworks()).Address(); err != nil || got.String() != want {
 				t.Errorf("%+v: %v, %v, want %s", choice, got, err, want)
 			}
 		}
 	}
-	left := twoNetworks()
-	delete(left, "10.50.0.1")
-	delete(left, "10.50.0.2")
+	firstNetworkOnly := interfacesOnTwoNetworks()
+	delete(firstNetworkOnly, "10.50.0.1")
+	delete(firstNetworkOnly, "10.50.0.2")
 	for _, choice := range []overlay.Choice{{Interface: "eth1"}, {CIDRs: kithtest.Prefixes("10.0.0.0/8")}, {Reaches: "10.50.0.9"}} {
-		if got, err := newTestSelf(t, choice, left).Address(); err == nil {
+		if got, err := newTestSelf(t, choice, firstNetworkOnly).Address(); err == nil {
 			t.Errorf("%+v without a matching IP: got %v, want an error", choice, got)
 		}
 	}
@@ -95,7 +95,7 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 		"underlay.reaches 127.0.0.1":        {Reaches: "127.0.0.1"},
 		"underlay.family ipv4 and underlay": {Family: overlay.IPv4, Interface: "nosuch"},
 	} {
-		s := newTestSelf(t, choice, twoNetworks())
+		s := newTestSelf(t, choice, interfacesOnTwoNetworks())
 		if address, err := s.Address(); err == nil {
 			t.Errorf("%s: got address %s, want an error", key, address)
 		}
@@ -107,8 +107,8 @@ func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 
 // TestAdvertisedUnderlayIPIsKeptWithoutAPIServer checks that a node configured with `underlay.reaches: api-server`
 // keeps the IP that it already advertises while the API server's address is unknown.
-func TestAddressUsesClaimWithoutAPIServer(t *testing.T) {
-	s := newTestSelf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
+func TestAdvertisedUnderlayIPIsKeptWithoutAPIServer(t *testing.T) {
+	s := newTestSelf(t, overlay.Choice{Reaches: "api-server"}, interfacesOnTwoNetworks())
 	if got, err := s.Address(); err != nil || got.String() != "10.50.0.1" {
 		t.Errorf("got %v, %v, want the claimed IP", got, err)
 	}
@@ -123,9 +123,9 @@ func TestAddressUsesClaimWithoutAPIServer(t *testing.T) {
 // chanPublisher is a Publisher that sends each publication on the channel.
 type chanPublisher chan overlay.Publication
 
-func (p chanPublisher) Publish(ctx context.Context, now overlay.Publication) error {
+func (p chanPublisher) Publish(ctx context.Context, publication overlay.Publication) error {
 	select {
-	case p <- now:
+	case p <- publication:
 	case <-ctx.Done():
 	}
 	return nil
@@ -159,7 +159,7 @@ func (syncedNodes) WaitSynced(context.Context) error { return nil }
 // publishes later.
 func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestSelf(t, overlay.Choice{}, &failingInterfaces{fakeInterfaces: twoNetworks(), failures: 3})
+		s := newTestSelf(t, overlay.Choice{}, &failingInterfaces{fakeInterfaces: interfacesOnTwoNetworks(), failures: 3})
 		s.Nodes.watch = syncedNodes{node: overlay.Node{Name: "n1", UID: "u1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
 		ctx, cancel := context.WithCancel(t.Context())
 		published, done := make(chanPublisher), make(chan error, 1)
@@ -180,7 +180,7 @@ func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 
 // TestUnderlayIPIsFoundWithoutInternalIP checks how the underlay IP is selected for a Node that has no InternalIP,
 // because an external cloud provider has not initialized it yet.
-func TestAddressFallsBackWithoutInternalIP(t *testing.T) {
+func TestUnderlayIPIsFoundWithoutInternalIP(t *testing.T) {
 	unclaimed := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
 	for name, c := range map[string]struct {
 		interfaces   fakeInterfaces
@@ -188,7 +188,7 @@ func TestAddressFallsBackWithoutInternalIP(t *testing.T) {
 		server, want string
 	}{
 		"reaches the API server":    {unclaimed, overlay.Auto, "10.50.0.9", "10.50.0.2"},
-		"keeps its claimed address": {twoNetworks(), overlay.Auto, "192.0.2.9", "10.50.0.1"},
+		"keeps its claimed address": {interfacesOnTwoNetworks(), overlay.Auto, "192.0.2.9", "10.50.0.1"},
 		"no route":                  {unclaimed, overlay.Auto, "203.0.113.9", "--node-ip"},
 		"wrong family":              {unclaimed, overlay.IPv6, "10.50.0.9", "--node-ip"},
 		"route through the mesh":    {fakeInterfaces{"10.50.0.2": "kith0"}, overlay.Auto, "10.50.0.9", "--node-ip"},

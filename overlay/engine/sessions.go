@@ -21,9 +21,9 @@ const (
 	// A packet of minMTULimitedPacket bytes or more may have its padding cut short by the MTU, and can then be mistaken
 	// for an initiation. That mistake can cause a needless handshake, but never a trial handshake without the preshared
 	// key (see key_recovery.go).
-	initiationSize      = 148
-	transportPadding    = 16
-	minMTULimitedPacket = 576
+	handshakeInitiationSize  = 148
+	transportPaddingMultiple = 16
+	minMTULimitedPacket      = 576
 
 	// secondInitiatorDelay is how long a node waits for its peer to initiate a handshake on an idle lane before it
 	// initiates one itself. It applies to the node that is not normally the initiator, and keeps the two nodes from
@@ -41,10 +41,10 @@ const (
 
 // laneHistory records the session activity on one lane to one node since either node last changed that lane's key.
 type laneHistory struct {
-	keyPair    preshared.Pair
-	observedAt time.Time // when receivedBytes and deviceHandshake were last read from the device
-	received   int64
-	handshake  time.Time
+	keyPair         preshared.Pair
+	observedAt      time.Time // when receivedBytes and deviceHandshake were last read from the device
+	receivedBytes   int64
+	deviceHandshake time.Time
 
 	// last handshake, kept even if the peer is recreated; initially the creation time of this history
 	lastHandshake  time.Time
@@ -52,15 +52,16 @@ type laneHistory struct {
 	lastActive     time.Time // when the session was last known to work
 	lastInitiation time.Time // when the peer last definitely sent a handshake initiation
 	// when a handshake initiation arrived that has not led to a working session; zero if there is none
-	unansweredSince  time.Time
-	movePendingSince time.Time // since when the routes have been waiting to move to this lane; zero if they are not
+	initiationPendingSince time.Time
+	// since when the routes have been waiting to move to this lane; zero if they are not
+	movePendingSince time.Time
 	resetAt          time.Time
 }
 
 // pairHistory is the history of both lanes to one node.
 type pairHistory struct {
 	lanes [claim.Lanes]laneHistory
-	trial keyTrial
+	trial keylessHandshakeTrial
 }
 
 // observeSessions updates each peer's session history from seen, and sets the history field of each peerView. It
@@ -80,7 +81,7 @@ func observeSessions(before map[string]*pairHistory, seen Observation, peerViews
 		for lane, key := range o.presharedPeer.Keys {
 			h := &o.history.lanes[lane]
 			if pair := o.keyPair(lane); h.keyPair != pair || h.observedAt.IsZero() {
-				*h = laneHistory{keyPair: pair, observedAt: seen.now, received: received[key], lastHandshake: seen.now}
+				*h = laneHistory{keyPair: pair, observedAt: seen.now, receivedBytes: received[key], lastHandshake: seen.now}
 			}
 			h.observe(seen.now, received[key], seen.lastHandshakes[key])
 			if o.hasSession[lane] {
@@ -94,31 +95,31 @@ func observeSessions(before map[string]*pairHistory, seen Observation, peerViews
 }
 
 func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time) {
-	if received < h.received { // the counter restarted because the peer was recreated
-		h.received = 0
+	if received < h.receivedBytes { // the counter restarted because the peer was recreated
+		h.receivedBytes = 0
 	}
-	switch arrived := received - h.received; {
-	case handshake.After(h.handshake):
-		h.lastActive, h.unansweredSince = handshake, time.Time{}
+	switch arrived := received - h.receivedBytes; {
+	case handshake.After(h.deviceHandshake):
+		h.lastActive, h.initiationPendingSince = handshake, time.Time{}
 		// If the lane was reset in the previous step, count the session as active now rather than at the handshake.
 		// Otherwise a CPU-starved agent would find every handshake already too old, and keep resetting the lane.
 		if h.resetAt.Equal(h.observedAt) {
 			h.lastActive = now
 		}
 	case arrived == 0:
-	case handshake.IsZero() || arrived == initiationSize || arrived == 2*initiationSize:
-		h.lastInitiation, h.unansweredSince = now, cmp.Or(h.unansweredSince, now)
-	case arrived%transportPadding == 0:
-		h.lastActive, h.unansweredSince = h.observedAt, time.Time{}
+	case handshake.IsZero() || arrived == handshakeInitiationSize || arrived == 2*handshakeInitiationSize:
+		h.lastInitiation, h.initiationPendingSince = now, cmp.Or(h.initiationPendingSince, now)
+	case arrived%transportPaddingMultiple == 0:
+		h.lastActive, h.initiationPendingSince = h.observedAt, time.Time{}
 	default: // transport messages arrived, and possibly a handshake initiation too
-		h.lastActive, h.unansweredSince = h.observedAt, now
+		h.lastActive, h.initiationPendingSince = h.observedAt, now
 		if arrived < minMTULimitedPacket {
 			h.lastInitiation = now
 		}
 	}
 	h.observedAt = now
-	h.received = received
-	h.handshake = handshake
+	h.receivedBytes = received
+	h.deviceHandshake = handshake
 }
 
 // requestReset marks the WireGuard peer to be recreated in this step, unless it was reset less than minResetInterval
@@ -126,8 +127,8 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 func (h *laneHistory) requestReset(now time.Time) {
 	if now.Sub(h.resetAt) >= minResetInterval {
 		h.resetAt = now
-		h.received = 0
-		h.unansweredSince = time.Time{}
+		h.receivedBytes = 0
+		h.initiationPendingSince = time.Time{}
 	}
 }
 
@@ -148,7 +149,7 @@ func sessionTimersPending(peerViews []peerView, now time.Time) bool {
 	for _, o := range peerViews {
 		for lane, h := range o.history.lanes {
 			waiting := o.lacksSession(lane) && !o.shouldInitiate(lane, now) || !h.movePendingSince.IsZero()
-			if waiting || o.history.trial.running || h.resetAt.Equal(now) || o.remoteSite && !h.unansweredSince.IsZero() && now.Sub(h.unansweredSince) < sessionEvidenceTTL {
+			if waiting || o.history.trial.running || h.resetAt.Equal(now) || o.remoteSite && !h.initiationPendingSince.IsZero() && now.Sub(h.initiationPendingSince) < sessionEvidenceTTL {
 				return true
 			}
 		}
@@ -159,7 +160,7 @@ func sessionTimersPending(peerViews []peerView, now time.Time) bool {
 // restrictRouteMoves keeps routes from moving to a lane that lacks a preshared key while the other lane has one, or
 // whose session is not known to work. It clears those lanes' handshake times, so that the rotation treats the lanes as
 // down. It resets a lane if routes have waited too long for it. in.Peers and peerViews must be in the same order.
-func (l *Lanes) restrictMoves(in rotation.Input, peerViews []peerView) rotation.Input {
+func (l *Lanes) restrictRouteMoves(in rotation.Input, peerViews []peerView) rotation.Input {
 	for i, o := range peerViews {
 		p := &in.Peers[i]
 		// While only one lane has a preshared key, an outage of that lane must not divert traffic to the unprotected

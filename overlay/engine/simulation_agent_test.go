@@ -89,11 +89,11 @@ type simAgent struct {
 
 	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
 
-	lastTracked time.Duration
-	version     int // version of the API objects in the cache
+	lastTracked      time.Duration
+	syncedAPIVersion int // version of the API objects in the cache
 	// by node index: when this agent, or any member it gossips with, last heard from that node
-	lastAck []time.Duration
-	alive   []bool
+	lastAckByNode []time.Duration
+	aliveByNode   []bool
 }
 
 const (
@@ -106,7 +106,7 @@ const (
 func (n *simNode) startAgent() {
 	n.sim.syncClock()
 	clock, log := &n.sim.simClock, n.sim.logger(n.name)
-	a := &simAgent{simNode: n, version: -1, lastAck: make([]time.Duration, len(n.sim.nodes)), alive: make([]bool, len(n.sim.nodes))}
+	a := &simAgent{simNode: n, syncedAPIVersion: -1, lastAckByNode: make([]time.Duration, len(n.sim.nodes)), aliveByNode: make([]bool, len(n.sim.nodes))}
 	n.agent = a
 	a.prober = simProber{agent: a, table: path.New(path.Defaults())}
 	a.prober.timer = simTimer{clock: clock, onExpire: a.prober.sendDueProbes}
@@ -123,7 +123,7 @@ func (n *simNode) startAgent() {
 		Local: overlay.Local{
 			Name: n.name, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: simWireGuardPort, UnderlayMTU: 1500, Keepalive: 10 * time.Second,
 		},
-		Guard: func(context.Context) {}, Changed: func() { a.trackTimer.setEarlier(a.lastTracked + minTrackInterval - clock.now) },
+		Guard: func(context.Context) {}, Changed: func() { a.trackTimer.setEarlier(a.lastTracked + minPeerPollInterval - clock.now) },
 		Routing:      func() overlay.Routing { return overlay.Routing{GossipPort: simGossipPort} },
 		NATEndpoints: func() overlay.NATEndpoints { return a.laneSelector.Status().NATEndpoints },
 	}
@@ -208,8 +208,8 @@ func (a *simAgent) publishToAPI() {
 }
 
 func (a *simAgent) syncFromAPI() {
-	if api := &a.sim.api; a.watchFaults == 0 && a.version != api.version {
-		a.version, a.disk.nodes = api.version, slices.Clone(api.nodes)
+	if api := &a.sim.api; a.watchFaults == 0 && a.syncedAPIVersion != api.version {
+		a.syncedAPIVersion, a.disk.nodes = api.version, slices.Clone(api.nodes)
 		a.mergeClaims(api.claims)
 		a.reconcileSoon()
 	}
@@ -253,7 +253,7 @@ func (a *simAgent) reconcile() {
 func (a *simAgent) runTracker() {
 	a.sim.syncClock()
 	a.lastTracked = a.sim.now
-	a.trackTimer.set(max(minTrackInterval, trackInterval-a.sim.now%trackInterval))
+	a.trackTimer.set(max(minPeerPollInterval, peerPollInterval-a.sim.now%peerPollInterval))
 	if err := a.tracker.Track(context.Background()); err != nil {
 		a.sim.fail("%s: track: %v", a.name, err)
 	}
@@ -272,9 +272,9 @@ func (a *simAgent) SetNodes([]overlay.Node) []claim.Claim {
 }
 
 func (a *simAgent) Members() []overlay.Member {
-	members := make([]overlay.Member, len(a.alive))
+	members := make([]overlay.Member, len(a.aliveByNode))
 	for i, n := range a.sim.nodes {
-		members[i] = overlay.Member{Name: n.name, Alive: a.alive[i] || i == a.index}
+		members[i] = overlay.Member{Name: n.name, Alive: a.aliveByNode[i] || i == a.index}
 	}
 	return members
 }
@@ -302,16 +302,16 @@ func (a *simAgent) gossip() {
 	a.gossipTimer.set(simGossipInterval)
 	// memberlist suspects a member for longer if no other member confirms the suspicion, as on an isolated node.
 	suspicion := simSuspicionTimeout
-	if a.lastAck[a.index] = 0; a.sim.now-slices.Max(a.lastAck) > 2*simGossipInterval {
+	if a.lastAckByNode[a.index] = 0; a.sim.now-slices.Max(a.lastAckByNode) > 2*simGossipInterval {
 		suspicion = a.sim.randomDuration(simSuspicionTimeout, 6*simSuspicionTimeout)
 	}
 	for i, n := range a.sim.nodes {
-		if a.alive[i] && a.sim.now-a.lastAck[i] > suspicion {
-			a.alive[i] = false
+		if a.aliveByNode[i] && a.sim.now-a.lastAckByNode[i] > suspicion {
+			a.aliveByNode[i] = false
 			a.reconcileSoon()
 		}
-		rejoins := a.sim.now%simRejoinInterval < simGossipInterval || a.lastAck[i] == 0
-		if i != a.index && len(a.disk.nodes) > 0 && (a.alive[i] && (i > a.index || a.sim.now-a.lastAck[i] > simGossipInterval) || !a.alive[i] && rejoins) {
+		rejoins := a.sim.now%simRejoinInterval < simGossipInterval || a.lastAckByNode[i] == 0
+		if i != a.index && len(a.disk.nodes) > 0 && (a.aliveByNode[i] && (i > a.index || a.sim.now-a.lastAckByNode[i] > simGossipInterval) || !a.aliveByNode[i] && rejoins) {
 			a.roundTrip(n, func(remote *simAgent) {
 				if remote.simNode.agent == remote {
 					a.mergeGossipState(remote)
@@ -323,11 +323,11 @@ func (a *simAgent) gossip() {
 }
 
 func (a *simAgent) mergeGossipState(remote *simAgent) {
-	remote.lastAck[remote.index] = a.sim.now
+	remote.lastAckByNode[remote.index] = a.sim.now
 	a.mergeClaims(remote.disk.claims)
-	for i, at := range remote.lastAck {
-		if a.lastAck[i] = max(a.lastAck[i], at); i != a.index && !a.alive[i] && at != 0 && a.sim.now-at < simSuspicionTimeout {
-			a.alive[i] = true
+	for i, at := range remote.lastAckByNode {
+		if a.lastAckByNode[i] = max(a.lastAckByNode[i], at); i != a.index && !a.aliveByNode[i] && at != 0 && a.sim.now-at < simSuspicionTimeout {
+			a.aliveByNode[i] = true
 			a.reconcileSoon()
 		}
 	}

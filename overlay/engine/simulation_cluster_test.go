@@ -22,7 +22,7 @@ const (
 	keyRecoveryDelay = 10 * time.Second
 	// keyAgreementLimit is the time after the last fault by which both WireGuard devices of every pair must have
 	// preshared keys, and any key rotation must be over.
-	agreementLimit = 90 * time.Second
+	keyAgreementLimit = 90 * time.Second
 
 	simPacketInterval = time.Second
 )
@@ -59,8 +59,8 @@ type simFlow struct {
 	lastLoss time.Duration // when the last lost packet was sent
 	// lastPresharedSession is the last WireGuard session with a preshared key that carried the flow.
 	// lastPresharedSessionSince is when the flow's first packet in that session was sent.
-	protected      *wgSession
-	protectedSince time.Duration
+	lastPresharedSession      *wgSession
+	lastPresharedSessionSince time.Duration
 }
 
 func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
@@ -154,21 +154,21 @@ func (s *simulation) sendPodPacket(f *simFlow) {
 // has changed the WireGuard keys that the preshared key was negotiated for.
 func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
 	if !session.preshared.IsZero() {
-		if f.protected != session && f.from.hasStoredKey(session.preshared) && f.to.hasStoredKey(session.preshared) {
-			f.protected, f.protectedSince = session, sent
+		if f.lastPresharedSession != session && f.from.hasStoredKey(session.preshared) && f.to.hasStoredKey(session.preshared) {
+			f.lastPresharedSession, f.lastPresharedSessionSince = session, sent
 		}
 		return
 	}
 	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
 	// After three and a half minutes without a handshake, the agent may discard the key as a last resort.
-	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+keyFailureTimeout-time.Second && current(f.protected.initiator) && current(f.protected.responder) {
+	if f.lastPresharedSession != nil && sent > f.lastPresharedSessionSince && s.now-f.lastPresharedSession.created < wgRejectAfter+keyFailureTimeout-time.Second && current(f.lastPresharedSession.initiator) && current(f.lastPresharedSession.responder) {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
 	}
 }
 
 // describeUnconvergedPair describes the first pair of nodes that lacks a preshared key or has an unfinished key
 // rotation, or returns "".
-func (s *simulation) describeUnsettled() string {
+func (s *simulation) describeUnconvergedPair() string {
 	oldest, newest := s.nodes[0].disk.generation, s.nodes[0].disk.generation
 	for _, n := range s.nodes {
 		oldest, newest = min(oldest, n.disk.generation), max(newest, n.disk.generation)
@@ -198,14 +198,14 @@ func (s *simulation) describeUnsettled() string {
 // converge, or if a packet is lost more than limit after that fault.
 func (s *simulation) verifyRecovery(limit time.Duration) {
 	s.runFor(max(0, s.lastFaultEnd+limit+10*time.Second-s.now))
-	for s.describeUnsettled() != "" && s.now < s.lastFaultEnd+agreementLimit {
+	for s.describeUnconvergedPair() != "" && s.now < s.lastFaultEnd+keyAgreementLimit {
 		s.runFor(5 * time.Second)
 	}
 	last := slices.MaxFunc(s.flows, func(a, b *simFlow) int { return int(a.lastLoss - b.lastLoss) })
 	if outage := last.lastLoss - s.lastFaultEnd; outage > limit {
 		s.fail("outage: %s lost a packet to %s %.1f s after the last fault, want none after %s", last.from.name, last.to.name, outage.Seconds(), limit)
 	}
-	if problem := s.describeUnsettled(); problem != "" {
+	if problem := s.describeUnconvergedPair(); problem != "" {
 		s.fail("unsettled: %s", problem)
 	}
 }
@@ -236,10 +236,10 @@ func (s *simulation) dropPackets(name string, f linkFault) simFault {
 	}}
 }
 
-func (n *simNode) isEndpoint(from, to *simNode) bool { return from == n || to == n }
+func (n *simNode) isSenderOrReceiver(from, to *simNode) bool { return from == n || to == n }
 
 // uplinkOutage returns a fault that disconnects the node's site, or the node itself if there is only one site.
-func (n *simNode) lineOutage() simFault {
+func (n *simNode) uplinkOutage() simFault {
 	if n.site.name == "" {
 		return n.packetLoss(1)
 	}
@@ -248,16 +248,18 @@ func (n *simNode) lineOutage() simFault {
 }
 
 func (n *simNode) packetLoss(share float64) simFault {
-	return n.sim.dropPackets(fmt.Sprintf("%.0f%% packet loss at %s", 100*share, n.name), linkFault{matches: n.isEndpoint, loss: share})
+	return n.sim.dropPackets(fmt.Sprintf("%.0f%% packet loss at %s", 100*share, n.name), linkFault{matches: n.isSenderOrReceiver, loss: share})
 }
 
 func (n *simNode) wireGuardBlocked() simFault {
 	all := func(*wgMessage) bool { return true }
-	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, messageFilter: all})
+	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isSenderOrReceiver, loss: 1, messageFilter: all})
 }
 
 func (n *simNode) partition(peer *simNode) simFault {
-	between := func(from, to *simNode) bool { return n.isEndpoint(from, to) && peer.isEndpoint(from, to) }
+	between := func(from, to *simNode) bool {
+		return n.isSenderOrReceiver(from, to) && peer.isSenderOrReceiver(from, to)
+	}
 	return n.sim.dropPackets(fmt.Sprintf("partition between %s and %s", n.name, peer.name), linkFault{matches: between, loss: 1})
 }
 
@@ -310,8 +312,8 @@ func (n *simNode) presharedKeyLoss() simFault {
 			n.stopAgent()
 			n.disk.secrets, n.sim.keysLost = nil, n.site.name != ""
 			for _, f := range n.sim.flows {
-				if n.isEndpoint(f.from, f.to) {
-					f.protected = nil
+				if n.isSenderOrReceiver(f.from, f.to) {
+					f.lastPresharedSession = nil
 				}
 			}
 			restart()

@@ -35,7 +35,7 @@ func TestTrafficResumesAfterSiteOutage(t *testing.T) {
 		t.Run(fmt.Sprint(length.Seconds()), func(t *testing.T) {
 			forSeeds(t, 3, []topology{"H p s", "s p H", "H pp"}, func(s *simulation) {
 				s.runToSteadyState()
-				s.verifyKeysSurvive(length, s.nodes[1].lineOutage(), recoveryLimit)
+				s.verifyKeysSurvive(length, s.nodes[1].uplinkOutage(), recoveryLimit)
 			})
 		})
 	}
@@ -77,7 +77,7 @@ func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 
 // TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked checks that preshared keys are replaced only rarely if a
 // firewall blocks WireGuard but not gossip. In that case every replacement key also fails to complete a handshake.
-func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
+func TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked(t *testing.T) {
 	forSeeds(t, 1, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		s.inject(0, 2*time.Minute, s.nodes[0].wireGuardBlocked())
@@ -95,7 +95,7 @@ func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 
 // TestOutageDuringRotationKeepsPresharedKeyProtection interrupts gossip in the middle of a key rotation, when the idle
 // device has new WireGuard keys but no preshared key yet. Traffic must not move to that device.
-func TestOutageDuringRotationKeepsProtection(t *testing.T) {
+func TestOutageDuringRotationKeepsPresharedKeyProtection(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
 		s.runToSteadyState()
 		a, b := s.nodes[0], s.nodes[1]
@@ -113,11 +113,11 @@ func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 // TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys checks that an attacker cannot make nodes discard their
 // preshared keys by imitating a peer that has lost its keys. The attacker lets through only handshake initiations and
 // sessions without a preshared key, and drops all other messages.
-func TestDroppedResponsesCauseNoDowngrade(t *testing.T) {
+func TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p", "s H"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		protected := func(m *wgMessage) bool { return m.kind != wgInitiation && !m.session.preshared.IsZero() }
-		fault := s.dropPackets("only initiations and unprotected sessions pass", linkFault{matches: s.nodes[1].isEndpoint, loss: 1, messageFilter: protected})
+		fault := s.dropPackets("only initiations and unprotected sessions pass", linkFault{matches: s.nodes[1].isSenderOrReceiver, loss: 1, messageFilter: protected})
 		s.verifyKeysSurvive(2*time.Minute, fault, recoveryLimit)
 	})
 }
@@ -148,7 +148,7 @@ func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
 // TestRestartedAgentAvoidsDeviceWithStaleSession checks that a restarted agent does not move its routes to a WireGuard
 // device that has a recent handshake but no working session. The peer has lost that session, and does not initiate a
 // new one because its agent is stopped.
-func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
+func TestRestartedAgentAvoidsDeviceWithStaleSession(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		a, b := s.nodes[0], s.nodes[1]
@@ -166,7 +166,7 @@ func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
 
 // TestRebootedNodeRestoresSessionsOnBothDevices checks that both WireGuard devices get a session after a reboot, even
 // on the node that does not normally initiate handshakes on the idle device.
-func TestRebootedNodeRestoresBothLanes(t *testing.T) {
+func TestRebootedNodeRestoresSessionsOnBothDevices(t *testing.T) {
 	forSeeds(t, 2, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		s.inject(0, time.Second, s.nodes[1].reboot())
@@ -179,7 +179,7 @@ func TestRebootedNodeRestoresBothLanes(t *testing.T) {
 	})
 }
 
-func TestRotationsLoseNoSimulatedPacket(t *testing.T) {
+func TestKeyRotationLosesNoPacketsInSimulation(t *testing.T) {
 	forSeeds(t, 4, []topology{"nnn", "H p s", "H p p", "s H"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		for range 2 {

@@ -62,15 +62,15 @@ func numberFromEnv(t *testing.T, name string) (uint64, bool) {
 	return n, text != ""
 }
 
-func flatTopologies() []topology { return []topology{"nn", "nnn"} }
+func singleSiteTopologies() []topology { return []topology{"nn", "nnn"} }
 
 // multiSiteTopologies returns the multi-site cluster layouts. In some the hub has the lowest node name and in others
 // the highest, because the names decide which node of a pair initiates handshakes.
-func siteTopologies() []topology {
+func multiSiteTopologies() []topology {
 	return []topology{"H p", "H p s", "H p p", "s H", "H pp", "s p H", "HH p s", "Hn s"}
 }
 
-func allTopologies() []topology { return append(flatTopologies(), siteTopologies()...) }
+func allTopologies() []topology { return append(singleSiteTopologies(), multiSiteTopologies()...) }
 
 func (s *simulation) randomFault() (f simFault, length time.Duration) {
 	n := s.nodes[s.random.IntN(len(s.nodes))]
@@ -79,7 +79,7 @@ func (s *simulation) randomFault() (f simFault, length time.Duration) {
 		return instant[s.random.IntN(len(instant))], 0
 	}
 	lasting := []simFault{
-		n.lineOutage(), n.partition(peer), n.oneWayPartition(peer), n.packetLoss(0.1 + 0.8*s.random.Float64()), n.wireGuardBlocked(),
+		n.uplinkOutage(), n.partition(peer), n.oneWayPartition(peer), n.packetLoss(0.1 + 0.8*s.random.Float64()), n.wireGuardBlocked(),
 		n.agentRestart(), n.wireGuardCrash(), n.reboot(), n.diskLoss(), n.presharedKeyLoss(), n.lateWatch(), n.lateAnnotations(),
 	}
 	longest := []time.Duration{3, 3, 10, 10, 10, 10, 30, 30, 30, 30, 60, 60, 60, 60, 120, 320}[s.random.IntN(16)] * time.Second
@@ -88,7 +88,7 @@ func (s *simulation) randomFault() (f simFault, length time.Duration) {
 
 // runRandomFaultScenario injects up to six faults, which may overlap each other and the installation, and verifies that
 // the mesh recovers.
-func randomFaults(s *simulation) {
+func runRandomFaultScenario(s *simulation) {
 	if s.random.IntN(3) == 0 {
 		s.inject(0, s.randomDuration(0, 20*time.Second), s.slowReadiness())
 	}
@@ -108,14 +108,14 @@ func randomFaults(s *simulation) {
 // TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds
 // and regains its preshared keys, and that no pair loses the protection of a key that both nodes still have.
 func TestMeshRecoversFromRandomFaults(t *testing.T) {
-	forSeeds(t, 50, allTopologies(), randomFaults)
+	forSeeds(t, 50, allTopologies(), runRandomFaultScenario)
 }
 
 func TestSimulationIsDeterministic(t *testing.T) {
 	for seed, layout := range allTopologies() {
 		var traces [2]bytes.Buffer
 		for i := range traces {
-			simulate(t, layout, uint64(seed), &traces[i], randomFaults)
+			simulate(t, layout, uint64(seed), &traces[i], runRandomFaultScenario)
 		}
 		if traces[0].Len() == 0 || !bytes.Equal(traces[0].Bytes(), traces[1].Bytes()) {
 			t.Errorf("seed %d: got different or empty traces of %d and %d bytes, want identical ones", seed, traces[0].Len(), traces[1].Len())
@@ -129,7 +129,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 func TestMeshRecoversFromRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
 	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {
-		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, randomFaults); failure != "" {
+		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, runRandomFaultScenario); failure != "" {
 			t.Errorf("%s: %s", name, failure)
 		}
 	}

@@ -13,14 +13,14 @@ import (
 
 // The constants of the WireGuard paper, section 6.1, and the rate limit and queue length of its implementations.
 const (
-	wgRekeyAfter       = 120 * time.Second
-	wgRejectAfter      = 180 * time.Second
-	wgRekeyTimeout     = 5 * time.Second
-	wgKeepaliveTimeout = 10 * time.Second
-	wgMaxJitter        = 333 * time.Millisecond
-	wgMaxAttempts      = 18
-	wgInitiationRate   = 20 * time.Millisecond
-	wgMaxStaged        = 128
+	wgRekeyAfter            = 120 * time.Second
+	wgRejectAfter           = 180 * time.Second
+	wgRekeyTimeout          = 5 * time.Second
+	wgKeepaliveTimeout      = 10 * time.Second
+	wgMaxJitter             = 333 * time.Millisecond
+	wgMaxAttempts           = 18
+	wgMinInitiationInterval = 20 * time.Millisecond
+	wgMaxStagedPackets      = 128
 )
 
 type wgMessageType int
@@ -65,13 +65,13 @@ type wgPeer struct {
 	previous, current, next *wgSession
 	initiation              *wgMessage // the handshake initiation that awaits a response
 	stagedPackets           []*simPacket
-	attempts                int
-	received                int64
+	handshakeAttempts       int
+	receivedBytes           int64
 
 	// when a handshake message was last sent, an initiation was last accepted, and a handshake last completed; zero if
 	// never
-	lastSent, lastConsumed, lastHandshake                       time.Duration
-	retransmit, newHandshake, passiveKeepalive, activeKeepalive simTimer
+	lastHandshakeMessageSent, lastInitiationAccepted, lastHandshake       time.Duration
+	retransmitTimer, newHandshakeTimer, passiveKeepalive, activeKeepalive simTimer
 }
 
 func (d *wgDevice) peer(key claim.Key) *wgPeer {
@@ -85,8 +85,8 @@ func (d *wgDevice) peer(key claim.Key) *wgPeer {
 
 func (d *wgDevice) addPeer(key claim.Key, preshared overlay.Preshared) *wgPeer {
 	p, clock := &wgPeer{Peer: overlay.Peer{Key: key, Preshared: preshared}, device: d}, &d.node.sim.simClock
-	p.retransmit = simTimer{clock: clock, onExpire: p.retryHandshake}
-	p.newHandshake = simTimer{clock: clock, onExpire: func() { p.attempts = 0; p.initiate() }}
+	p.retransmitTimer = simTimer{clock: clock, onExpire: p.retryHandshake}
+	p.newHandshakeTimer = simTimer{clock: clock, onExpire: func() { p.handshakeAttempts = 0; p.initiate() }}
 	p.passiveKeepalive = simTimer{clock: clock, onExpire: p.sendKeepalive}
 	p.activeKeepalive = simTimer{clock: clock, onExpire: func() {
 		if p.Keepalive > 0 {
@@ -99,7 +99,7 @@ func (d *wgDevice) addPeer(key claim.Key, preshared overlay.Preshared) *wgPeer {
 
 func (d *wgDevice) removePeer(key claim.Key) {
 	if p := d.peer(key); p != nil {
-		for _, t := range []*simTimer{&p.retransmit, &p.newHandshake, &p.passiveKeepalive, &p.activeKeepalive} {
+		for _, t := range []*simTimer{&p.retransmitTimer, &p.newHandshakeTimer, &p.passiveKeepalive, &p.activeKeepalive} {
 			t.stop()
 		}
 		d.peers = slices.DeleteFunc(d.peers, func(other *wgPeer) bool { return other == p })
@@ -148,7 +148,7 @@ func (p *wgPeer) allowsIP(addr netip.Addr) bool {
 func (d *wgDevice) transmit(packet simPacket) {
 	for _, p := range d.peers {
 		if p.allowsIP(packet.dst.Addr()) {
-			p.stagedPackets = append(p.stagedPackets[max(0, len(p.stagedPackets)+1-wgMaxStaged):], &packet)
+			p.stagedPackets = append(p.stagedPackets[max(0, len(p.stagedPackets)+1-wgMaxStagedPackets):], &packet)
 			p.sendStaged()
 			return
 		}
@@ -171,14 +171,14 @@ func (p *wgPeer) sendStaged() {
 		return
 	}
 	if p.current == nil || p.now()-p.current.created >= wgRejectAfter {
-		p.attempts = 0
+		p.handshakeAttempts = 0
 		p.initiate()
 		return
 	}
 	for _, packet := range p.stagedPackets {
 		p.send(&wgMessage{kind: wgTransport, session: p.current, payload: packet})
-		if packet != nil && !p.newHandshake.pending() {
-			p.newHandshake.set(wgKeepaliveTimeout + wgRekeyTimeout + p.jitter())
+		if packet != nil && !p.newHandshakeTimer.pending() {
+			p.newHandshakeTimer.set(wgKeepaliveTimeout + wgRekeyTimeout + p.jitter())
 		}
 	}
 	p.stagedPackets = p.stagedPackets[:0]
@@ -188,16 +188,16 @@ func (p *wgPeer) sendStaged() {
 }
 
 func (p *wgPeer) initiate() {
-	if p.lastSent != 0 && p.now()-p.lastSent < wgRekeyTimeout {
+	if p.lastHandshakeMessageSent != 0 && p.now()-p.lastHandshakeMessageSent < wgRekeyTimeout {
 		return
 	}
-	p.lastSent, p.initiation = p.now(), &wgMessage{kind: wgInitiation}
+	p.lastHandshakeMessageSent, p.initiation = p.now(), &wgMessage{kind: wgInitiation}
 	p.send(p.initiation)
-	p.retransmit.set(wgRekeyTimeout + p.jitter())
+	p.retransmitTimer.set(wgRekeyTimeout + p.jitter())
 }
 
 func (p *wgPeer) retryHandshake() {
-	if p.attempts++; p.attempts > wgMaxAttempts {
+	if p.handshakeAttempts++; p.handshakeAttempts > wgMaxAttempts {
 		p.stagedPackets = nil
 		p.passiveKeepalive.stop()
 		return
@@ -233,8 +233,8 @@ func (p *wgPeer) restartKeepaliveTimer() {
 // onAuthenticated records a valid message of size bytes, and updates the endpoint to its source (roaming).
 func (p *wgPeer) onAuthenticated(from netip.AddrPort, size int64) {
 	p.Endpoint = from
-	p.received += size
-	p.newHandshake.stop()
+	p.receivedBytes += size
+	p.newHandshakeTimer.stop()
 	p.restartKeepaliveTimer()
 }
 
@@ -242,8 +242,8 @@ func (p *wgPeer) completeHandshake(session *wgSession) {
 	p.previous = p.current
 	p.current = session
 	p.next = nil
-	p.lastHandshake, p.attempts = p.now(), 0
-	p.retransmit.stop()
+	p.lastHandshake, p.handshakeAttempts = p.now(), 0
+	p.retransmitTimer.stop()
 	p.logf("handshake complete")
 }
 
@@ -256,12 +256,12 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 	case wgInitiation:
 		// An initiation is valid regardless of the preshared key. Accepting an initiation discards this device's own
 		// pending initiation.
-		if p.lastConsumed != 0 && p.now()-p.lastConsumed <= wgInitiationRate {
+		if p.lastInitiationAccepted != 0 && p.now()-p.lastInitiationAccepted <= wgMinInitiationInterval {
 			return
 		}
 		p.onAuthenticated(from, 148)
-		p.lastConsumed = p.now()
-		p.lastSent = p.now()
+		p.lastInitiationAccepted = p.now()
+		p.lastHandshakeMessageSent = p.now()
 		p.initiation = nil
 		p.previous, p.next = nil, &wgSession{created: p.now(), initiator: m.from, responder: d.key, preshared: p.Preshared}
 		p.send(&wgMessage{kind: wgResponse, initiation: m, session: p.next})
@@ -295,7 +295,7 @@ func (p *wgPeer) receiveTransport(from netip.AddrPort, m *wgMessage) {
 	if m.payload == nil {
 		return
 	}
-	p.received += 48 // model the payload as 48 bytes, because WireGuard pads payloads to a multiple of 16
+	p.receivedBytes += 48 // model the payload as 48 bytes, because WireGuard pads payloads to a multiple of 16
 	if !p.passiveKeepalive.pending() {
 		p.passiveKeepalive.set(wgKeepaliveTimeout)
 	}
@@ -332,7 +332,7 @@ func (d simDevice) Peers(context.Context) ([]overlay.PeerStatus, error) {
 	out := make([]overlay.PeerStatus, 0, claim.Lanes*len(d.sim.nodes))
 	for i, lane := range d.lanes {
 		for _, p := range lane.peers {
-			status := overlay.PeerStatus{Lane: i, Key: p.Key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, ReceivedBytes: p.received}
+			status := overlay.PeerStatus{Lane: i, Key: p.Key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, ReceivedBytes: p.receivedBytes}
 			if p.lastHandshake != 0 {
 				status.LastHandshake = d.sim.start.Add(p.lastHandshake)
 			}

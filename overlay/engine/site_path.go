@@ -33,14 +33,14 @@ const (
 )
 
 // sitePathInput is the input of selectPath: the current state of the paths to one node in another site.
-type pairInput struct {
+type sitePathInput struct {
 	now time.Time
 	// hubEndpoint is the public endpoint of the peer's first WireGuard device, if the peer is a hub (relay node).
 	hubEndpoint netip.AddrPort
 	// relays are the peer's relay endpoints, one per hub. There are none if either node is a hub.
 	relays []relay
 	// natCandidates are the peer's public NAT endpoints, as observed by a hub.
-	candidates [claim.Lanes]netip.AddrPort
+	natCandidates [claim.Lanes]netip.AddrPort
 	// lastKnown are the peer's previous endpoints. They are set if this node is a hub and its WireGuard device has lost
 	// the endpoints. Without them, the hub could not contact the peer, and would have to wait until the peer's session
 	// times out.
@@ -64,18 +64,18 @@ type laneInput struct {
 }
 
 // sitePathState is the state that selectPath carries from one call to the next.
-type pairState struct {
-	previousLanes   [claim.Lanes]laneInput
-	lastReceived    time.Time              // when bytes last arrived from the peer
-	lastSessionAt   [claim.Lanes]time.Time // when each lane was last seen with a session
-	unconfirmed     [claim.Lanes]bool      // the lane has a direct endpoint from which no packet has arrived yet
-	punchedInWindow [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
-	failedPunches   int
-	candidates      [claim.Lanes]netip.AddrPort
+type sitePathState struct {
+	previousLanes     [claim.Lanes]laneInput
+	lastReceived      time.Time              // when bytes last arrived from the peer
+	lastSessionAt     [claim.Lanes]time.Time // when each lane was last seen with a session
+	directUnconfirmed [claim.Lanes]bool      // the lane has a direct endpoint from which no packet has arrived yet
+	punchedInWindow   [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
+	failedPunches     int
+	natCandidates     [claim.Lanes]netip.AddrPort
 }
 
 // sitePathDecision is the result of selectPath.
-type pairPath struct {
+type sitePathDecision struct {
 	endpoints     [claim.Lanes]netip.AddrPort
 	sendKeepalive [claim.Lanes]bool
 	// avoidLane moves the routes off a lane so that the lane's endpoint can change. On a lane that carries traffic,
@@ -88,9 +88,9 @@ type pairPath struct {
 // A working endpoint is never replaced on a lane (WireGuard device) that carries traffic, even if roaming set it. The
 // two nodes need not agree on a path: when a packet from one node arrives on a new path, WireGuard's roaming switches
 // the receiving node to that path too.
-func selectPath(s pairState, in pairInput) (pairState, pairPath) {
+func selectPath(s sitePathState, in sitePathInput) (sitePathState, sitePathDecision) {
 	s = s.observe(in)
-	var out pairPath
+	var out sitePathDecision
 	for lane, l := range in.lanes {
 		out.endpoints[lane] = s.selectEndpoint(in, lane)
 		out.sendKeepalive[lane] = out.endpoints[lane] != l.endpoint
@@ -102,7 +102,7 @@ func selectPath(s pairState, in pairInput) (pairState, pairPath) {
 	return s, out
 }
 
-func (s pairState) observe(in pairInput) pairState {
+func (s sitePathState) observe(in sitePathInput) sitePathState {
 	for lane, l := range in.lanes {
 		arrived := l.receivedBytes > 0 && l.receivedBytes != s.previousLanes[lane].receivedBytes
 		if arrived || s.lastReceived.IsZero() {
@@ -113,11 +113,11 @@ func (s pairState) observe(in pairInput) pairState {
 		}
 		// A relayed packet would have roamed the endpoint back to the relay, so the new bytes arrived directly.
 		if arrived && isDirectEndpoint(l.endpoint) && isDirectEndpoint(s.previousLanes[lane].endpoint) {
-			s.unconfirmed[lane] = false
+			s.directUnconfirmed[lane] = false
 		}
 	}
-	if in.candidates != s.candidates {
-		s.candidates, s.failedPunches = in.candidates, 0
+	if in.natCandidates != s.natCandidates {
+		s.natCandidates, s.failedPunches = in.natCandidates, 0
 	}
 	return s
 }
@@ -128,7 +128,7 @@ func isDirectEndpoint(endpoint netip.AddrPort) bool {
 
 // selectEndpoint returns a lane's current endpoint if it works, and otherwise the hub endpoint, relay or last known
 // endpoint to try.
-func (s pairState) selectEndpoint(in pairInput, lane int) netip.AddrPort {
+func (s sitePathState) selectEndpoint(in sitePathInput, lane int) netip.AddrPort {
 	current := in.lanes[lane].endpoint
 	dead := in.unresponsive && in.now.Sub(s.lastReceived) >= pathDeadAfter
 	unproven := !in.lanes[lane].hasSession && (!in.lanes[1-lane].hasSession || in.now.Sub(s.lastSessionAt[lane]) >= laneHandshakeTimeout)
@@ -145,19 +145,19 @@ func (s pairState) selectEndpoint(in pairInput, lane int) netip.AddrPort {
 		return in.lastKnown[lane]
 	}
 	usable := in.usableRelays()
-	is := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }
+	isCurrent := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }
 	switch {
 	case dead:
 		// Cycle through the hubs, because the peer may be unable to reach one that this node reaches.
 		return endpointForLane(usable[int(in.now.Unix()/int64(hubAttemptDuration/time.Second))%len(usable)].endpoint, lane)
-	case slices.ContainsFunc(usable, is), !in.unresponsive && !unproven && slices.ContainsFunc(in.relays, is):
+	case slices.ContainsFunc(usable, isCurrent), !in.unresponsive && !unproven && slices.ContainsFunc(in.relays, isCurrent):
 		return current
 	}
 	return endpointForLane(usable[0].endpoint, lane)
 }
 
 // usableRelays returns the relays whose hub responds, or all relays if none does.
-func (in pairInput) usableRelays() []relay {
+func (in sitePathInput) usableRelays() []relay {
 	responsive := slices.DeleteFunc(slices.Clone(in.relays), func(r relay) bool { return !r.responsive })
 	if len(responsive) == 0 {
 		return in.relays
@@ -173,27 +173,27 @@ func inPunchWindow(now time.Time) bool { return now.Sub(now.Truncate(punchPeriod
 
 // holePunch attempts NAT hole punching by trying the peer's candidate endpoint on the idle lane. Once that lane has a
 // direct path, the routes move to it, and the other lane is tried.
-func (s pairState) holePunch(in pairInput, out pairPath) (pairState, pairPath) {
+func (s sitePathState) holePunch(in sitePathInput, out sitePathDecision) (sitePathState, sitePathDecision) {
 	eager := s.failedPunches < eagerPunchAttempts || in.now.Truncate(punchBackoffPeriods*punchPeriod).Equal(in.now.Truncate(punchPeriod))
-	open := inPunchWindow(in.now) && eager && !in.rotating && !in.unresponsive && in.sendingLane >= 0 &&
-		in.candidates[0].IsValid() && in.lanes[0].hasSession && in.lanes[1].hasSession
-	if !open && s.punchedInWindow != [claim.Lanes]bool{} {
+	mayPunch := inPunchWindow(in.now) && eager && !in.rotating && !in.unresponsive && in.sendingLane >= 0 &&
+		in.natCandidates[0].IsValid() && in.lanes[0].hasSession && in.lanes[1].hasSession
+	if !mayPunch && s.punchedInWindow != [claim.Lanes]bool{} {
 		s.punchedInWindow, s.failedPunches = [claim.Lanes]bool{}, s.failedPunches+1
 	}
-	confirmed := func(lane int) bool { return isDirectEndpoint(out.endpoints[lane]) && !s.unconfirmed[lane] }
+	confirmed := func(lane int) bool { return isDirectEndpoint(out.endpoints[lane]) && !s.directUnconfirmed[lane] }
 	if confirmed(0) && confirmed(1) {
 		s.failedPunches = 0
 	}
 	for lane := range claim.Lanes {
 		switch {
 		case confirmed(lane):
-		case open && lane != in.sendingLane && (in.sendingLane == in.preferredLane || confirmed(in.sendingLane)):
-			s.unconfirmed[lane], s.punchedInWindow[lane] = true, true
+		case mayPunch && lane != in.sendingLane && (in.sendingLane == in.preferredLane || confirmed(in.sendingLane)):
+			s.directUnconfirmed[lane], s.punchedInWindow[lane] = true, true
 			if !isDirectEndpoint(out.endpoints[lane]) {
-				out.endpoints[lane] = in.candidates[lane]
+				out.endpoints[lane] = in.natCandidates[lane]
 			}
-		case s.unconfirmed[lane]:
-			s.unconfirmed[lane] = false
+		case s.directUnconfirmed[lane]:
+			s.directUnconfirmed[lane] = false
 			out.endpoints[lane], out.sendKeepalive[lane] = endpointForLane(in.usableRelays()[0].endpoint, lane), true
 		}
 		// Keep sending keepalives for the rest of the hole punching window. They hold this node's NAT mapping open, and
@@ -201,7 +201,7 @@ func (s pairState) holePunch(in pairInput, out pairPath) (pairState, pairPath) {
 		out.sendKeepalive[lane] = out.sendKeepalive[lane] || s.punchedInWindow[lane]
 	}
 	for lane := range claim.Lanes {
-		out.avoidLane[lane] = open && !confirmed(lane) && confirmed(1-lane)
+		out.avoidLane[lane] = mayPunch && !confirmed(lane) && confirmed(1-lane)
 	}
 	return s, out
 }

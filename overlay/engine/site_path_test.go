@@ -21,7 +21,7 @@ type natPair struct {
 }
 
 type natNode struct {
-	state          pairState
+	state          sitePathState
 	lanes          [claim.Lanes]laneInput
 	lastDirectSend [claim.Lanes]time.Time // when the node last sent directly, which opens its NAT mapping
 	sendingLane    int
@@ -29,12 +29,12 @@ type natNode struct {
 	lastProbeReply time.Time
 }
 
-func relayEndpoint(hub, end int) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{248, byte(hub << 4), 0, byte(end)}), 51820)
+func relayEndpoint(hub, node int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{248, byte(hub << 4), 0, byte(node)}), 51820)
 }
 
-func publicEndpoint(end, lane int) netip.AddrPort {
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(end)}), uint16(51820+lane))
+func publicEndpoint(node, lane int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(node)}), uint16(51820+lane))
 }
 
 func newNATPair(seed uint64) *natPair {
@@ -64,12 +64,12 @@ func (p *natPair) run(d time.Duration) {
 	for until := p.now.Add(d); p.now.Before(until); p.now = p.now.Add(activeStepInterval) {
 		for i := range p.nodes {
 			e := &p.nodes[i]
-			in := pairInput{
+			in := sitePathInput{
 				now: p.now.Add(e.clockSkew), lanes: e.lanes, sendingLane: e.sendingLane, unresponsive: p.now.Sub(e.lastProbeReply) > 8*time.Second,
-				relays:     []relay{{relayEndpoint(0, 1-i), p.reachesHub[i][0]}, {relayEndpoint(1, 1-i), p.reachesHub[i][1]}},
-				candidates: [claim.Lanes]netip.AddrPort{publicEndpoint(1-i, 0), publicEndpoint(1-i, 1)},
+				relays:        []relay{{relayEndpoint(0, 1-i), p.reachesHub[i][0]}, {relayEndpoint(1, 1-i), p.reachesHub[i][1]}},
+				natCandidates: [claim.Lanes]netip.AddrPort{publicEndpoint(1-i, 0), publicEndpoint(1-i, 1)},
 			}
-			var out pairPath
+			var out sitePathDecision
 			e.state, out = selectPath(e.state, in)
 			if e.sendingLane = 0; out.avoidLane[0] {
 				e.sendingLane = 1
@@ -142,21 +142,21 @@ func TestRelayFailsOverToSecondHub(t *testing.T) {
 	}
 }
 
-func TestSelectPathKeepsWorkingEndpoint(t *testing.T) {
+func TestWorkingEndpointIsKeptWhilePeerAgentIsDown(t *testing.T) {
 	working := [claim.Lanes]laneInput{{publicEndpoint(9, 0), 1, true}, {publicEndpoint(9, 1), 1, true}}
-	for name, in := range map[string]pairInput{
+	for name, in := range map[string]sitePathInput{
 		"no hub":           {},
 		"a hub's endpoint": {hubEndpoint: publicEndpoint(1, 0)},
 		"a relay":          {relays: []relay{{relayEndpoint(0, 1), true}}},
 	} {
 		// Only the peer's agent is down: probes fail, but its kernel still sends packets.
-		var s pairState
+		var s sitePathState
 		for second := range int64(120) {
 			in.now = time.Unix(1e9+second, 0)
 			in.lanes = working
 			in.unresponsive = true
 			in.lanes[0].receivedBytes += second / 15
-			var out pairPath
+			var out sitePathDecision
 			if s, out = selectPath(s, in); out.endpoints[0] != working[0].endpoint || out.sendKeepalive != [claim.Lanes]bool{} {
 				t.Fatalf("%s: after %d s the path is %+v", name, second, out)
 			}

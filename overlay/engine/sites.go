@@ -22,7 +22,7 @@ const (
 type sitePaths struct {
 	port   uint16 // listen port of the first WireGuard device
 	probes func() []path.Path
-	pairs  map[string]pairState
+	pairs  map[string]sitePathState
 	// natEndpoints are the peers' public endpoints, which this node advertises if it is a hub (a relay between sites).
 	natEndpoints overlay.NATEndpoints
 	// nextStepIn is the time until the next step is due, or zero if there is only one site.
@@ -44,7 +44,7 @@ type siteView struct {
 	lastKnown overlay.NATEndpoints
 }
 
-func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, keys rotation.Input) map[string]pairPath {
+func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, keys rotation.Input) map[string]sitePathDecision {
 	before := s.pairs
 	if !slices.ContainsFunc(peerViews, func(o peerView) bool { return o.remoteSite }) {
 		s.pairs = nil
@@ -53,8 +53,8 @@ func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, ke
 		return nil
 	}
 	v := s.buildView(self, seen, peerViews)
-	paths := map[string]pairPath{}
-	s.pairs = map[string]pairState{}
+	paths := map[string]sitePathDecision{}
+	s.pairs = map[string]sitePathState{}
 	s.natEndpoints = overlay.NATEndpoints{}
 	s.nextStepIn = sitePollInterval
 	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
@@ -78,7 +78,7 @@ func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, ke
 // markAvoidedLanesDown clears the handshake times of the lanes (WireGuard devices) that the routes should leave, so
 // that the rotation treats those lanes as down. The rotation then moves the routes to the other lane, and meanwhile
 // does not advertise that this node has finished rotating.
-func hideAvoidedLanes(in rotation.Input, paths map[string]pairPath) rotation.Input {
+func markAvoidedLanesDown(in rotation.Input, paths map[string]sitePathDecision) rotation.Input {
 	for i, p := range in.Peers {
 		for lane, avoid := range paths[p.Name].avoidLane {
 			if avoid {
@@ -90,7 +90,7 @@ func hideAvoidedLanes(in rotation.Input, paths map[string]pairPath) rotation.Inp
 }
 
 // nextStepDelay returns how soon the path to this peer must be evaluated again.
-func (s pairState) nextStepDelay(in pairInput) time.Duration {
+func (s sitePathState) nextStepDelay(in sitePathInput) time.Duration {
 	switch {
 	case s.punchedInWindow != [claim.Lanes]bool{}:
 		return activeStepInterval
@@ -131,8 +131,8 @@ func (s *sitePaths) buildView(self string, seen Observation, peerViews []peerVie
 	return v
 }
 
-func (s *sitePaths) buildPairInput(v siteView, o peerView, seen Observation) pairInput {
-	in := pairInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sendingLane: o.routeLane, preferredLane: int(o.localGeneration % claim.Lanes), unresponsive: v.unresponsive[o.Name]}
+func (s *sitePaths) buildPairInput(v siteView, o peerView, seen Observation) sitePathInput {
+	in := sitePathInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sendingLane: o.routeLane, preferredLane: int(o.localGeneration % claim.Lanes), unresponsive: v.unresponsive[o.Name]}
 	for lane := range in.lanes {
 		in.lanes[lane].hasSession = o.hasSession[lane]
 	}
@@ -154,6 +154,6 @@ func (s *sitePaths) buildPairInput(v siteView, o peerView, seen Observation) pai
 	if at := v.candidates[o.Name]; inPunchWindow(seen.now) && (overlay.InPodCIDR(at[0].Addr(), seen.nodes) || overlay.InPodCIDR(at[1].Addr(), seen.nodes)) {
 		return in
 	}
-	in.candidates = v.candidates[o.Name]
+	in.natCandidates = v.candidates[o.Name]
 	return in
 }

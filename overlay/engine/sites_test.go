@@ -13,15 +13,15 @@ import (
 )
 
 // routeLaneKeysMatch reports whether n and o have matching keys on the lane (WireGuard device) that n's route uses.
-func (n *laneNode) routeLaneKeysMatch(o *laneNode) bool {
+func (n *laneTestNode) routeLaneKeysMatch(o *laneTestNode) bool {
 	lane := n.deviceState.Routes[0].Lane
 	mine, ok := n.findPeer(o, lane)
 	theirs, known := o.findPeer(n, lane)
 	return ok && known && mine.Preshared == theirs.Preshared
 }
 
-func newTwoSiteNodes(t *testing.T) []*laneNode {
-	all := newLaneNodes(t, true, true)
+func newTwoSiteNodes(t *testing.T) []*laneTestNode {
+	all := newLaneTestNodes(t, true, true)
 	for _, n := range all {
 		n.node.Labels, n.node.NodeTraffic = map[string]string{overlay.SiteLabel: n.node.Name}, overlay.FromOtherSites
 		n.sites.probes = func() []path.Path { return nil }
@@ -34,10 +34,10 @@ func newTwoSiteNodes(t *testing.T) []*laneNode {
 // before it discards its keys.
 func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 	all, now := newTwoSiteNodes(t), time.Now()
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for range 20 { // let the second WireGuard device negotiate its key too
 		now = now.Add(activeStepInterval)
-		runRound(t, all, now)
+		stepAllNodes(t, all, now)
 	}
 	lost := all[1]
 	lost.preshared = newPresharedKeys(lost.log, preshared.Self{Name: "n2", UID: lost.node.UID, Sign: lost.sign, Willing: true}, disk.Folder(t.TempDir()), lost)
@@ -45,7 +45,7 @@ func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 		n.deadInGossip, n.intercept = true, func([]byte) {}
 	}
 	start := now
-	for runRound(t, all, now); !all[0].routeLaneKeysMatch(lost); runRound(t, all, now) {
+	for stepAllNodes(t, all, now); !all[0].routeLaneKeysMatch(lost); stepAllNodes(t, all, now) {
 		if now = now.Add(time.Second); now.Sub(start) > 4*time.Minute {
 			t.Fatal("the tunnel stays down")
 		}
@@ -56,7 +56,7 @@ func TestLostPresharedKeysRecoverAcrossSites(t *testing.T) {
 	for _, n := range all {
 		n.intercept = nil
 	}
-	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitRotationComplete(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
 // TestNegotiationAcrossSitesKeepsTunnelUp delays messages and handshakes at random, and checks that the negotiation
@@ -70,13 +70,13 @@ func TestNegotiationAcrossSitesKeepsTunnelUp(t *testing.T) {
 			n.intercept = func(message []byte) { queued[i] = append(queued[i], message) }
 			n.delayHandshake = func() bool { return random.IntN(4) > 0 }
 		}
-		agreed := func(n, o *laneNode) bool {
+		agreed := func(n, o *laneTestNode) bool {
 			return n.Status().Peers[o.node.Name].Preshared == [claim.Lanes]PresharedState{PresharedAgreed, PresharedAgreed}
 		}
 		now := time.Now()
 		for step := 0; !agreed(all[0], all[1]) || !agreed(all[1], all[0]); step++ {
 			now = now.Add(activeStepInterval)
-			if runRound(t, all, now); !all[0].routeLaneKeysMatch(all[1]) || !all[1].routeLaneKeysMatch(all[0]) || step == 1000 {
+			if stepAllNodes(t, all, now); !all[0].routeLaneKeysMatch(all[1]) || !all[1].routeLaneKeysMatch(all[0]) || step == 1000 {
 				t.Fatalf("seed %d, step %d: the tunnel is broken, or there is no agreement: %+v, %+v", seed, step, all[0].Status(), all[1].Status())
 			}
 			for i := range queued {

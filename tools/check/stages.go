@@ -92,14 +92,14 @@ const meshSimulations = "^(" +
 	"TestHubRebootKeepsPresharedKeys|" +
 	"TestRestartedHubInitiatesHandshakes|" +
 	"TestPacketLossKeepsPostQuantumProtection|" +
-	"TestBlockedTunnelRarelyRenegotiates|" +
-	"TestOutageDuringRotationKeepsProtection|" +
-	"TestDroppedResponsesCauseNoDowngrade|" +
+	"TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked|" +
+	"TestOutageDuringRotationKeepsPresharedKeyProtection|" +
+	"TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys|" +
 	"TestFirstInstallationConvergesAcrossSites|" +
 	"TestLostPresharedKeysAreRenegotiated|" +
-	"TestRestartedAgentAvoidsStaleLane|" +
-	"TestRebootedNodeRestoresBothLanes|" +
-	"TestRotationsLoseNoSimulatedPacket|" +
+	"TestRestartedAgentAvoidsDeviceWithStaleSession|" +
+	"TestRebootedNodeRestoresSessionsOnBothDevices|" +
+	"TestKeyRotationLosesNoPacketsInSimulation|" +
 	"TestMeshRecoversFromRandomFaults|" +
 	"TestSimulationIsDeterministic|" +
 	"TestMeshRecoversFromRareFaultSequences" +

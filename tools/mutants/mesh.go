@@ -8,7 +8,7 @@ func grantConflictMutants() []mutant {
 		{
 			name: "grants ignore the IPs in a node's claim", file: file,
 			right: "for _, addr := range n.Reached {", wrong: "for _, addr := range n.Reached[:0] {",
-			pkg: "./overlay/engine", test: "TestClaimAddressOverridesNodeStatus",
+			pkg: "./overlay/engine", test: "TestAdvertisedIPOverridesNodeStatusForIPBlocks",
 		},
 		{
 			name: "an IP in a Node's status is trusted without the agent's confirmation", file: "overlay/address.go",
@@ -28,7 +28,7 @@ func grantConflictMutants() []mutant {
 		{
 			name: "pod CIDRs are granted before claims are verified", file: "overlay/engine/nodes.go",
 			right: "\t\tn.claims.SetNodes(nodes)\n", wrong: "",
-			pkg: "./overlay/engine", test: "TestFirstGrantHonorsClaimedAddresses",
+			pkg: "./overlay/engine", test: "TestPodCIDRCoveringAdvertisedIPIsRejectedAtFirstStart",
 		},
 		{
 			name: "a node is granted another node's pod CIDR", file: file,
@@ -255,7 +255,7 @@ func meshEngineMutants() []mutant {
 		{
 			name: "the device is configured before the guard is installed", file: "overlay/engine/engine.go",
 			right: "\te.Guard(ctx)\n", wrong: "\tdefer e.Guard(ctx)\n",
-			pkg: "./overlay/engine", test: "TestGuardRunsBeforePlanIsApplied",
+			pkg: "./overlay/engine", test: "TestCleartextBlockingRulesPrecedeDeviceChanges",
 		},
 		{
 			name: "a deleted Node's pod CIDR is treated as external", file: "policy/compile/network.go",

@@ -18,7 +18,7 @@ func meshOutageMutants() []mutant {
 		{
 			name: "an outage diverts traffic to a lane without a preshared key", file: sessions,
 			right: "if l.preshared.isOnlyProtectedLane(o, lane) {", wrong: "if false {",
-			pkg: pkg, test: "TestOutageDuringRotationKeepsProtection",
+			pkg: pkg, test: "TestOutageDuringRotationKeepsPresharedKeyProtection",
 		},
 		{
 			name: "both lanes are negotiated at once before sites are advertised", file: "overlay/engine/peer_view.go",
@@ -28,12 +28,12 @@ func meshOutageMutants() []mutant {
 		{
 			name: "routes move on the evidence of an old handshake", file: sessions,
 			right: "in.Now.Sub(h.lastActive) < sessionEvidenceTTL {", wrong: "in.Now.Sub(h.lastActive) < rotation.RejectAfterTime {",
-			pkg: pkg, test: "TestRestartedAgentAvoidsStaleLane",
+			pkg: pkg, test: "TestRestartedAgentAvoidsDeviceWithStaleSession",
 		},
 		{
 			name: "a rebooted node leaves the idle lane without a session", file: "overlay/compute.go",
 			right: " && !path.Initiate[lane] {", wrong: " {",
-			pkg: pkg, test: "TestRebootedNodeRestoresBothLanes",
+			pkg: pkg, test: "TestRebootedNodeRestoresSessionsOnBothDevices",
 		},
 		{
 			name: "a restarted hub does not initiate handshakes", file: "overlay/engine/site_path.go",
@@ -50,18 +50,18 @@ func keyRecoveryMutants() []mutant {
 	return []mutant{
 		{
 			name: "a peer's lost preshared keys go unnoticed", file: recovery,
-			right: "keyTrial{started: now, running: true}", wrong: "keyTrial{started: now}",
+			right: "keylessHandshakeTrial{started: now, running: true}", wrong: "keylessHandshakeTrial{started: now}",
 			pkg: pkg, test: "TestLostPresharedKeysAreRenegotiated",
 		},
 		{
 			name: "both nodes try the same lane without its preshared key", file: recovery,
 			right: "if l.self < o.Name {", wrong: "if l.self != o.Name {",
-			pkg: pkg, test: "TestDroppedResponsesCauseNoDowngrade",
+			pkg: pkg, test: "TestDroppedHandshakeResponsesDoNotDiscardPresharedKeys",
 		},
 		{
 			name: "a replaced preshared key is replaced again at once", file: keys,
-			right: "installed && k.isSettled(o, lane) &&", wrong: "installed &&",
-			pkg: pkg, test: "TestBlockedTunnelRarelyRenegotiates",
+			right: "installed && k.isNegotiatedAndSaved(o, lane) &&", wrong: "installed &&",
+			pkg: pkg, test: "TestKeyRenegotiationIsRateLimitedWhileWireGuardIsBlocked",
 		},
 		{
 			name: "an old request keeps the routes off a working lane", file: keys,

@@ -62,7 +62,7 @@ func mtuConfirmationMutants() []mutant {
 		{
 			name: "a peer confirms the MTU of an IP that is not its node's", file: "overlay/engine/pmtu_evidence.go",
 			right: ", endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():", wrong: ":",
-			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "endpoint is another host",
+			pkg: "./overlay/engine", test: "TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize", says: "endpoint is another host",
 		},
 		{
 			name: "probes triggered by ICMP errors are not rate limited", file: "overlay/path/mtu_search.go",
@@ -76,7 +76,7 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "the first reading of the ICMP drop counter disputes the path MTU", file: "overlay/engine/pmtu_evidence.go",
-			right: "last, known := before[p]; known && now", wrong: "last := before[p]; now",
+			right: "last, known := before[p]; known && dropCounts", wrong: "last := before[p]; dropCounts",
 			pkg: "./overlay/engine", test: "TestDroppedICMPErrorTriggersReprobe",
 		},
 		{

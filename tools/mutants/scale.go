@@ -21,7 +21,7 @@ func scaleMutants() []mutant {
 		},
 		{
 			name: "grants ignore new claims", file: "overlay/engine/nodes.go",
-			right: "nodes || claims ||", wrong: "nodes || claims && false ||", pkg: "./overlay/engine", test: "TestGrantsAreRecomputedOnlyWhenInputsChange",
+			right: "nodes || claims ||", wrong: "nodes || claims && false ||", pkg: "./overlay/engine", test: "TestNodesAreRevalidatedOnlyWhenInputsChange",
 		},
 	}
 }
