@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestFastPathExcludesPodsWithScheduledOrFQDNPolicies checks which interfaces Steady lists as eligible for the fast
+// TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces Steady lists as eligible for the fast
 // path. The last pod is outside the policy's namespace, so it is always eligible.
 func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
 	in := coffeeCluster()
