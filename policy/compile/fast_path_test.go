@@ -12,7 +12,7 @@ import (
 
 // TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath checks which interfaces Steady lists as eligible for the fast
 // path. The last pod is outside the policy's namespace, so it is always eligible.
-func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
+func TestPodsWithScheduledOrFQDNPoliciesCannotUseFastPath(t *testing.T) {
 	in := coffeeCluster()
 	var all []string
 	for _, a := range in.Attachments {
