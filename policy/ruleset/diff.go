@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Diff returns the transaction that turns have into want. A set or base chain cannot change its type or hook in place.
-// If one would have to, Replace is set and the transaction creates all of want.
+// Diff returns the transaction that turns have into want. The kernel cannot change a set's type or a base chain's hook
+// in place, so if either differs, the transaction has Replace set and creates all of want.
 func Diff(have, want Ruleset) Transaction {
 	if needsReplace(have, want) {
 		t := Diff(Ruleset{}, want)
@@ -51,7 +51,7 @@ func (t *Transaction) diffElements(set string, was, is map[Key]Value) {
 	}
 }
 
-// needsReplace reports whether a set has another type, or a chain another hook, in want than in have.
+// needsTableReplacement reports whether a set's type or a chain's hook differs between have and want.
 func needsReplace(have, want Ruleset) bool {
 	for name, is := range want.Sets {
 		if was := have.Sets[name]; was != nil && !reflect.DeepEqual(was.SetSpec, is.SetSpec) {
@@ -72,8 +72,8 @@ type elementState struct {
 	value  Value
 }
 
-// diffChain adds the operations that turn the chain was into the chain is. Either may be nil. If any rule differs, all
-// rules of the chain are replaced.
+// diffChain adds the operations that turn oldChain into newChain. Either may be nil. If any rule differs, all rules of
+// the chain are replaced.
 func (t *Transaction) diffChain(name string, was, is *Chain) {
 	switch {
 	case is == nil && was != nil:
@@ -125,7 +125,8 @@ func compareStrings(a, b string) int {
 	return 0
 }
 
-// compareElements orders changes by set and key, except that elements which open a pod's interface come last.
+// compareElements orders changes by set and key, except that the elements which unblock a pod's interface come last, so
+// that the pod's policies are written first.
 func compareElements(a, b ElementChange) int {
 	if a.Opens() != b.Opens() {
 		if a.Opens() {

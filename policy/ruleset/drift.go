@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// Undone describes, one line per object, the changes that another process made to the table. have is the table as read
-// from the kernel, and t is the transaction that repairs it. Objects that own changes are omitted: own holds Kith's
-// pending changes, which are not drift.
+// Undone describes the changes that another process made to the table and that t reverts, one line per object. have is
+// the table as read from the kernel. own holds Kith's own pending changes, which are not drift, so the objects that it
+// touches are left out.
 func (t Transaction) Undone(have Ruleset, own Transaction) []string {
 	switch {
 	case len(have.Chains) == 0:
@@ -52,7 +52,8 @@ func (t Transaction) touches(object string) bool {
 		slices.ContainsFunc(t.AddSets, func(s SetSpec) bool { return s.Name == object })
 }
 
-// describeElementDrift implements Undone for set elements. It skips elements that are missing because their whole set,
+// describeElementDrift describes the set elements that another process added, deleted or replaced, and that t repairs.
+// It skips elements that the pending transaction own changes, and elements that are missing only because their set,
 // listed in recreated, was deleted.
 func (t Transaction) describeElementDrift(own Transaction, recreated map[string]bool) []string {
 	type elementID struct {

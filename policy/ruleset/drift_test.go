@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestUndoneDescribesOnlyExternalChanges checks that each change by another process is reported by object name, and
-// that Kith's own pending changes are not reported.
+// TestDriftReportDescribesOnlyExternalChanges checks that Transaction.Undone reports each change by another process by
+// object name, and leaves out Kith's own pending changes.
 func TestUndoneDescribesOnlyExternalChanges(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
 	table := func(change func(Ruleset)) Ruleset {

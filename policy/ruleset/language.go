@@ -46,22 +46,23 @@ func (t Type) Size() int { return typeInfo[t].size }
 const Unknown = identity.Unknown
 
 // ArrivedBit is set in the packet mark of packets that this node received. In the output hook it distinguishes packets
-// forwarded by IPVS from locally generated ones, whose mark does not have it.
+// that IPVS forwards, which have the bit, from locally generated packets, which do not.
 const ArrivedBit = 1 << 24
 
 // LogGroup is the NFLOG group to which denied packets are logged.
 const LogGroup = 7955
 
-// ReplyNote is the suffix of the log prefix for packets in their connection's reply direction. A kernel without
-// CONFIG_NETFILTER_NETLINK_GLUE_CT attaches no conntrack entry to an NFLOG message, so a reply would otherwise look
-// like a connection to the client.
+// ReplyNote is appended to the NFLOG prefix of packets in their connection's reply direction. It is needed on kernels
+// without CONFIG_NETFILTER_NETLINK_GLUE_CT, which attach no conntrack entry to an NFLOG message: the listener could not
+// otherwise distinguish a reply from a new connection to the client.
 const ReplyNote = " reply"
 
 // Field is a value that a rule loads from a packet, its metadata or its conntrack entry.
 type Field uint8
 
-// The fields that rules match on. A connection's original source is the client. Its reply source and server port are
-// those of the server after DNAT. An ICMP error has the conntrack fields of the connection that it refers to.
+// The fields that rules match on. In a conntrack entry, OriginalSource is the client's IP, and ReplySource and
+// ServerPort are the server's IP and port after DNAT. For an ICMP error, the conntrack fields are those of the
+// connection that the error refers to.
 const (
 	InInterface Field = iota
 	OutInterface

@@ -6,12 +6,12 @@ import "fmt"
 type (
 	// Mark matches packets whose mark, ANDed with Mask, equals Value.
 	Mark struct{ Mask, Value uint32 }
-	// SetMark replaces the bits of Mask in the packet's mark. In a chain of type route, a change repeats the route
-	// lookup.
+	// SetMark sets the bits of Mask in the packet's mark to Value. In a chain of type route, changing the mark makes
+	// the kernel repeat the route lookup.
 	SetMark struct{ Mask, Value uint32 }
 	// ConnLabel matches connections that have a conntrack label, numbered from 0 to 127.
 	ConnLabel struct{ Bit uint8 }
-	// AddConnLabel adds a conntrack label. Rules cannot remove one.
+	// AddConnLabel adds a conntrack label. nftables has no way to remove a label.
 	AddConnLabel struct{ Bit uint8 }
 	// SYNACK matches the second packet of a TCP handshake.
 	SYNACK struct{}

@@ -8,22 +8,23 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The sets whose elements open a pod's interface to traffic. Their elements come last in a transaction.
+// The sets whose elements unblock a pod's interface. A transaction adds these elements last, after the pod's policies.
 const (
-	SetPods4  = "pods4"  // host veth . source MAC . source IP that a local pod may send with
-	SetPods6  = "pods6"  // the same for IPv6
+	SetPods4  = "pods4"  // allowed (host veth, source MAC, source IP) tuples of local pods
+	SetPods6  = "pods6"  // like SetPods4, for IPv6
 	SetOpened = "opened" // host veths on which packets may be delivered
 )
 
 // The other sets and maps that every ruleset has. The suffix 4 or 6 is the IP family.
 const (
-	MapIdentity4  = "identity4" // pod IP : identity number, for the identities that rules select
-	MapIdentity6  = "identity6"
-	SetSelf4      = "self4" // pairs of IPs that belong to the same local pod
-	SetSelf6      = "self6"
-	SetSubjects4  = "subjects4" // local pods that a policy selects, in either direction
-	SetSubjects6  = "subjects6"
-	SetCNPEgress4 = "cnpegress4" // local pods with ClusterNetworkPolicy egress rules, which also cover their node
+	MapIdentity4 = "identity4" // pod IP : identity number, for the identities that rules select
+	MapIdentity6 = "identity6"
+	SetSelf4     = "self4" // pairs of IPs that belong to the same local pod
+	SetSelf6     = "self6"
+	SetSubjects4 = "subjects4" // local pods that a policy selects, in either direction
+	SetSubjects6 = "subjects6"
+	// local pods with ClusterNetworkPolicy egress rules, which also apply to traffic to the local node
+	SetCNPEgress4 = "cnpegress4"
 	SetCNPEgress6 = "cnpegress6"
 	SetCluster4   = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
 	SetCluster6   = "cluster6"
@@ -48,10 +49,13 @@ const (
 // The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the
 // enforcer fills them.
 const (
-	ChainFastPath     = "fast_path"     // accepts stamped connections
-	ChainStampEgress  = "stamp_egress"  // records that the client's policies accept a connection
-	ChainStampIngress = "stamp_ingress" // completes the stamp when the server's policies accept it
-	SetPerPacket4     = "perpacket4"    // pods with scheduled or FQDN rules, whose connections are never stamped
+	// accepts connections whose conntrack mark shows that policies already allowed them
+	ChainFastPath = "fast_path"
+	// records in the conntrack mark that the client's egress policies accept a connection
+	ChainStampEgress = "stamp_egress"
+	// records in the conntrack mark that the server's ingress policies accept it too
+	ChainStampIngress = "stamp_ingress"
+	SetPerPacket4     = "perpacket4" // IPs of pods that cannot use the fast path, because of scheduled or FQDN rules
 	SetPerPacket6     = "perpacket6"
 )
 
@@ -61,14 +65,14 @@ const (
 	MapEgress6         = "egress6"
 	MapIngress4        = "ingress4" // all ingress tiers, keyed by server IP
 	MapIngress6        = "ingress6"
-	MapAdminEgress4    = "adminegress4" // the Admin and Baseline tiers, for connections to the subject's own node
+	MapAdminEgress4    = "adminegress4" // the Admin and Baseline tiers, for connections from a pod to its own node
 	MapAdminEgress6    = "adminegress6"
 	MapAdminUntracked4 = "adminuntracked4" // like MapAdminEgress4, for untracked packets
 	MapAdminUntracked6 = "adminuntracked6"
 )
 
-// The sets of local pod IPs whose packets are dropped unless a policy chain gives a verdict. Each set has the same keys
-// as the verdict map of its direction.
+// The sets of local pod IPs that a policy selects. Their packets are dropped unless a policy chain gives a verdict.
+// Each set has the same keys as the verdict map of its direction.
 const (
 	SetIsolatedEgress4  = "isolatedegress4"
 	SetIsolatedEgress6  = "isolatedegress6"
@@ -76,8 +80,9 @@ const (
 	SetIsolatedIngress6 = "isolatedingress6"
 )
 
-// The chains that repeat the egress checks for traffic to a local pod. The two base chains are empty while the fast
-// path is active.
+// The chains that repeat the egress checks for traffic to a local pod, so that a packet in flight during a commit
+// cannot combine the old egress rules with the new ingress rules. The two base chains are empty while the fast path is
+// active.
 const (
 	ChainRecheck        = "recheck"
 	ChainRecheckForward = "forward_recheck"
@@ -92,10 +97,11 @@ const (
 	MapAnswers6 = "answers6"
 )
 
-// The chains that check ICMP "too big" errors against the confirmed path MTU of the quoted packet's destination.
-// Despite the names they are not maps: each MTU has a set of IPs and a chain, both named by Proof.Chain. An IP in a
-// quoted packet needs a "typeof" key, and nft 0.9.8 crashes on a verdict map with such a key. Tables of earlier
-// releases may still contain verdict maps with these names.
+// The chains that check ICMP "too big" errors against the confirmed path MTU of the quoted packet's destination. Each
+// MTU has a set of IPs and a chain, both named by Proof.Chain.
+//
+// Despite the constants' names, these are chains and not verdict maps, because such a map needs a "typeof" key, on
+// which nft 0.9.8 crashes. Tables of earlier releases may still contain verdict maps with these names.
 const (
 	MapProved4 = "proved4"
 	MapProved6 = "proved6"
@@ -104,7 +110,8 @@ const (
 // Name suffixes of a policy chain's sets of selected pods. Their elements change as pods come and go, so they are not
 // interval sets.
 const (
-	SetAny   = "_any"   // identity, for rules without ports; followed by a hash of the ports, for a port class
+	// keyed by identity, for rules without ports; the sets of port classes append a hash of the ports
+	SetAny   = "_any"
 	SetPort  = "_port"  // identity . protocol . port
 	SetName4 = "_name4" // IP . protocol . port, for named ports of pods in an ipBlock
 	SetName6 = "_name6"
@@ -119,8 +126,9 @@ const (
 	ListNet6   = "net6_"
 	ListBlock4 = "block4_" // IP range . protocol . port range
 	ListBlock6 = "block6_"
-	ListWays   = "ways_"  // port range . protocol : jump to a port dispatch chain
-	ListPorts  = "ports_" // port range . protocol; port first, as the kernel is slow if many keys start alike
+	ListWays   = "ways_" // port range . protocol : jump to a port dispatch chain
+	// port range . protocol; the port is first because the kernel is slow if many keys share a prefix
+	ListPorts = "ports_"
 )
 
 // Name prefixes of the dynamic sets of an FQDN rule. The domain follows, without the asterisk of a wildcard. The keys
@@ -239,7 +247,7 @@ func listSpec(name string) (SetSpec, bool) {
 	return s, true
 }
 
-// learnedSpec returns the type of an FQDN rule's dynamic set, or false if name is not that of such a set.
+// dynamicDomainSetSpec returns the type of an FQDN rule's dynamic set, or false if name is not the name of such a set.
 func learnedSpec(name string) (SetSpec, bool) {
 	for i, kind := range domainSetPrefixes {
 		if strings.HasPrefix(name, kind) {
@@ -299,7 +307,8 @@ func PrefixOfSets(chain string, a policy.Action, hash string) string {
 	return chain + actionInfixes[a] + hash
 }
 
-// Opens reports whether the element opens a pod's interface. The pod's policies must be in the kernel before it.
+// Opens reports whether the element unblocks a pod's interface. The pod's policies must be in the kernel before such an
+// element is added.
 func (c ElementChange) Opens() bool {
 	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetOpened
 }

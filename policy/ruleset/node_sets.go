@@ -3,8 +3,8 @@ package ruleset
 import "slices"
 
 // The sets of node encryption. A ruleset has them only while traffic to another node's address is routed into the mesh.
-// They are hash sets that change element by element, so a packet in flight always finds the elements that a transaction
-// leaves alone.
+// They are hash sets that are updated element by element, not replaced as a whole, so an update never hides an
+// unchanged element from a packet in flight.
 const (
 	SetTunneled4 = "tunneled4" // addresses of other nodes that are routed into the mesh
 	SetTunneled6 = "tunneled6"
@@ -18,8 +18,8 @@ const (
 	SetCleartext6 = "cleartext6"
 
 	SetTunneledProtocols = "tunneledprotocols"
-	SetExemptPorts       = "exemptports"     // protocol . port
-	SetSiteExemptPorts   = "siteexemptports" // protocol . port, exempt only within a site
+	SetExemptPorts       = "exemptports"     // protocol . port pairs that are never tunneled
+	SetSiteExemptPorts   = "siteexemptports" // protocol . port pairs that are not tunneled within a site
 )
 
 // NodeTrafficSets returns the sets of node encryption.
