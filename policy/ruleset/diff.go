@@ -8,7 +8,7 @@ import (
 // Diff returns the transaction that turns have into want. The kernel cannot change a set's type or a base chain's hook
 // in place, so if either differs, the transaction has Replace set and creates all of want.
 func Diff(have, want Ruleset) Transaction {
-	if needsReplace(have, want) {
+	if needsTableReplacement(have, want) {
 		t := Diff(Ruleset{}, want)
 		t.Replace = true
 		return t
@@ -52,7 +52,7 @@ func (t *Transaction) diffElements(set string, was, is map[Key]Value) {
 }
 
 // needsTableReplacement reports whether a set's type or a chain's hook differs between have and want.
-func needsReplace(have, want Ruleset) bool {
+func needsTableReplacement(have, want Ruleset) bool {
 	for name, is := range want.Sets {
 		if was := have.Sets[name]; was != nil && !reflect.DeepEqual(was.SetSpec, is.SetSpec) {
 			return true
@@ -74,17 +74,17 @@ type elementState struct {
 
 // diffChain adds the operations that turn oldChain into newChain. Either may be nil. If any rule differs, all rules of
 // the chain are replaced.
-func (t *Transaction) diffChain(name string, was, is *Chain) {
+func (t *Transaction) diffChain(name string, oldChain, newChain *Chain) {
 	switch {
-	case is == nil && was != nil:
+	case newChain == nil && oldChain != nil:
 		t.DeleteChains = append(t.DeleteChains, name)
-	case is != nil && was == nil:
-		t.AddChains = append(t.AddChains, is.ChainSpec)
-		if len(is.Rules) > 0 {
-			t.SetRules = append(t.SetRules, *is)
+	case newChain != nil && oldChain == nil:
+		t.AddChains = append(t.AddChains, newChain.ChainSpec)
+		if len(newChain.Rules) > 0 {
+			t.SetRules = append(t.SetRules, *newChain)
 		}
-	case is != nil && !sameRules(was.Rules, is.Rules):
-		t.SetRules = append(t.SetRules, *is)
+	case newChain != nil && !sameRules(oldChain.Rules, newChain.Rules):
+		t.SetRules = append(t.SetRules, *newChain)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 // TestDriftReportDescribesOnlyExternalChanges checks that Transaction.Undone reports each change by another process by
 // object name, and leaves out Kith's own pending changes.
-func TestUndoneDescribesOnlyExternalChanges(t *testing.T) {
+func TestDriftReportDescribesOnlyExternalChanges(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
 	table := func(change func(Ruleset)) Ruleset {
 		r := Ruleset{Sets: map[string]*Set{}, Chains: map[string]*Chain{"forward": {ChainSpec: ChainSpec{Name: "forward"}, Rules: []Rule{{Exprs: []Expr{Counter{}}}}}}}

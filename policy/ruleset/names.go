@@ -190,7 +190,7 @@ func FixedSets() []SetSpec {
 
 // SpecOf returns the type and flags of one of Kith's sets, derived from its name.
 func SpecOf(name string) SetSpec {
-	if spec, ok := learnedSpec(name); ok {
+	if spec, ok := dynamicDomainSetSpec(name); ok {
 		return spec
 	}
 	if spec, ok := listSpec(name); ok {
@@ -202,7 +202,7 @@ func SpecOf(name string) SetSpec {
 	if n := strings.LastIndexByte(name, '_'); n > 0 {
 		return policySetSpec(name, name[n:])
 	}
-	for _, s := range namedSets() {
+	for _, s := range constantNamedSets() {
 		if s.Name == name {
 			return s
 		}
@@ -248,7 +248,7 @@ func listSpec(name string) (SetSpec, bool) {
 }
 
 // dynamicDomainSetSpec returns the type of an FQDN rule's dynamic set, or false if name is not the name of such a set.
-func learnedSpec(name string) (SetSpec, bool) {
+func dynamicDomainSetSpec(name string) (SetSpec, bool) {
 	for i, kind := range domainSetPrefixes {
 		if strings.HasPrefix(name, kind) {
 			t := [...]Type{TypeIPv4Addr, TypeIPv6Addr}[i%2]

@@ -35,5 +35,5 @@ func NodeTrafficSets() []SetSpec {
 	}
 }
 
-// namedSets returns all sets whose names are constants.
-func namedSets() []SetSpec { return slices.Concat(FixedSets(), NodeTrafficSets()) }
+// constantNamedSets returns all sets whose names are constants.
+func constantNamedSets() []SetSpec { return slices.Concat(FixedSets(), NodeTrafficSets()) }

@@ -23,7 +23,7 @@ func selfCheckMutants() []mutant {
 		{
 			name: "the agent's own pending change is reported as drift", file: "policy/ruleset/drift.go",
 			right: "if !own.touches(object) {", wrong: "if true {",
-			pkg: "./policy/ruleset", test: "TestUndoneDescribesOnlyExternalChanges",
+			pkg: "./policy/ruleset", test: "TestDriftReportDescribesOnlyExternalChanges",
 		},
 		{
 			name: "a node can report denials for another node's pods", file: "policy/observe/remote_denials.go",
