@@ -83,8 +83,8 @@ FAIL
 	}
 }
 
-// TestAssertionSurvivesLongOutput checks that neither progress lines before an assertion nor a dump after it push it
-// out of the summary.
+// TestSummaryKeepsAssertionInLongOutput checks that the summary still contains a failed assertion when the test prints
+// many progress lines before it and a long dump after it.
 func TestAssertionSurvivesLongOutput(t *testing.T) {
 	const assertion = "    one_test.go:2: exit status 1\n        the cause\n"
 	output := strings.Repeat("    one_test.go:1: progress\n", 500) + assertion +
@@ -184,7 +184,8 @@ func TestKernelStageSelectsOnlyKernelTests(t *testing.T) {
 	}
 }
 
-// TestSummaryTableListsFailedTests matters because CI systems often show only the end of a long log.
+// TestSummaryTableListsFailedTests checks that the names of failed tests appear in the final table, because CI systems
+// often show only the end of a long log.
 func TestSummaryTableListsFailedTests(t *testing.T) {
 	var out strings.Builder
 	const output = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"

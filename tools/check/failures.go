@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// The summary keeps this many messages at the start and at the end of a failed test's output, and this many lines at
-// each end of a message. An assertion therefore survives both the progress lines before it and the diagnostics after
-// it.
+// The summary abridges a failed test's output to its first and last messagesKeptPerEnd log messages, and each message
+// to its first and last linesKeptPerEnd lines. Keeping both ends preserves an assertion that has many progress lines
+// before it or long diagnostics after it.
 const (
 	messagesKeptPerEnd = 15
 	linesKeptPerEnd    = 15
@@ -18,7 +18,8 @@ const (
 	maxTailLines = 100
 )
 
-// messageStart matches the first line of what a test logs, and the result of a subtest.
+// messageStart matches the first line of a test's log message ("file.go:12: ..."), or a subtest's result line ("---
+// FAIL").
 var messageStart = regexp.MustCompile(`^\s+(\w+\.go:\d+: |--- )`)
 
 // failureCollector is an io.Writer that parses `go test` output and keeps the messages of each failed test. In the raw
@@ -28,8 +29,9 @@ type failureCollector struct {
 	currentTest   string // top-level test to which the following lines belong
 	linesByTest   map[string][]string
 	failedOutputs [][]string // per failed test: its result line, then its output
-	inFailedTest  bool       // lines belong to the last failed test; without -v they follow its result
-	tail          []string   // last lines of the whole output
+	// indented lines now belong to the last failed test; without -v, a test's output follows its result line
+	inFailedTest bool
+	tail         []string // last lines of the whole output
 }
 
 func newFailureCollector() *failureCollector {

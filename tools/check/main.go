@@ -32,8 +32,8 @@ func main() {
 	}
 }
 
-// cannotRunError explains why a stage cannot run on this machine. excused is set if the cause is an unreachable
-// external service, which does not fail CI.
+// cannotRunError explains why a stage cannot run on this machine. In CI that counts as a failure, unless allowedInCI is
+// set, as it is when an external service is unreachable.
 type cannotRunError struct {
 	reason  string
 	excused bool

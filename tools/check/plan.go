@@ -18,13 +18,13 @@ type stage struct {
 // stageQueue is a list of stages that run in order.
 type stageQueue []stage
 
-// round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores are enough for a second
-// queue.
+// stageRound is a set of queues that run concurrently. Two queues fit on two cores, because cluster tests spend most of
+// their time waiting.
 type round []stageQueue
 
-// guestTests matches the kernel tests that run in a QEMU guest: those that need kernel WireGuard, IPVS or IFB devices,
-// which the host may lack, and those whose behavior differs between kernel versions (the fast path, policy routing and
-// commits).
+// guestTestPattern matches the kernel tests that run in a QEMU guest: those that need kernel WireGuard, IPVS or IFB
+// devices, which the host may lack, and those whose behavior differs between kernel versions (the conntrack fast path,
+// policy routing and nftables commits).
 const guestTests = "^(" +
 	"TestMeshCarriesBothFamilies|" +
 	"TestReopenedDeviceHasEmptyPlan|" +
@@ -70,7 +70,7 @@ func standardPlan() []round {
 	}}
 }
 
-// soakTests matches the cluster tests that run longer, or run at all, when KITH_SOAK is set.
+// soakTestPattern matches the cluster tests that run longer when KITH_SOAK is set, or that are skipped without it.
 const soakTests = "^(" +
 	"TestNoOpenWindowForDeniedTraffic|" +
 	"TestPolicyStaysEnforcedDuringOutages|" +
@@ -111,7 +111,8 @@ func extendedPlan() []round {
 			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
 		},
 	}, {
-		// These run alone: the first two measure outages, and the last rebuilds the programs with another version.
+		// These stages run with no concurrent queue: faults-full and migrate measure outages, which other load would
+		// distort, and release rebuilds the shared binaries with another version.
 		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
 			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationFromFlannelKeepsServiceUp$", "./internal/adopt")},

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestSelectedTestsExist checks every test that a stage selects by name. go test succeeds if -run matches nothing, so a
-// renamed or moved test would otherwise leave its stage unnoticed.
+// TestTestsSelectedByStagesExist checks that every test that a stage selects by name exists. go test succeeds if -run
+// matches nothing, so a renamed or moved test would otherwise silently stop running.
 func TestSelectedTestsExist(t *testing.T) {
 	guestPackages := []string{"overlay/wireguard", "policy/nft", "policy/internal/datapathtest", "cmd/kith-agent/internal/agent"}
 	checkPattern(t, guestTests, guestPackages...)
@@ -25,7 +25,7 @@ func TestSelectedTestsExist(t *testing.T) {
 	}
 }
 
-// checkPattern requires that each alternative of a -run pattern matches a test in one of the directories.
+// checkPatternMatchesTests requires that each alternative of a -run pattern matches a test in one of the directories.
 func checkPattern(t *testing.T, pattern string, dirs ...string) {
 	t.Helper()
 	var source strings.Builder

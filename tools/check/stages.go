@@ -16,8 +16,8 @@ import (
 
 func runLint(ctx context.Context, r runner) error {
 	commands := []command{
-		// These tags cover all files except those that are compiled as part of a third-party module (see
-		// e2e/artifacts).
+		// These build tags make vet and staticcheck see all files, except those that are compiled as part of a
+		// third-party module (see e2e/artifacts).
 		{args: []string{"go", "vet", "-tags", "kernel,browser,e2e", "./..."}},
 		{dir: "tools", args: []string{"go", "vet", "./..."}},
 		{dir: "deploy/test", args: []string{"go", "vet", "./..."}},
@@ -63,8 +63,8 @@ func runGovulncheck(ctx context.Context, r runner) error {
 	return r.run(ctx, command{args: goToolArgs(r, "govulncheck", "-db", database, "./...")})
 }
 
-// chooseDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it resolves and dials no host,
-// and accepts only a local copy.
+// chooseVulnDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it makes no network
+// request, and accepts only a local copy.
 func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
 	database := os.Getenv("GOVULNDB")
 	if os.Getenv("KITH_DOWNLOADS") == "off" && !strings.HasPrefix(database, "file://") {
@@ -85,8 +85,8 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 // would analyze every dependency again.
 func goTestArgs(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
-// meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race
-// detector.
+// meshSimulationPattern matches the tests of overlay/engine that simulate a mesh on a virtual clock. They run
+// separately, because they would take minutes under the race detector.
 const meshSimulations = "^(" +
 	"TestTrafficResumesAfterSiteOutage|" +
 	"TestHubRebootKeepsPresharedKeys|" +
@@ -127,8 +127,8 @@ func runUnitTests(ctx context.Context, r runner) error {
 	)
 }
 
-// splitByConcurrency separates the packages that import context or sync from the rest, whose property tests the race
-// detector would only slow down.
+// splitByConcurrency classifies packages as concurrent if they import context or sync. Only those are tested with the
+// race detector, which would needlessly slow down the other packages' property tests.
 func (r runner) splitByConcurrency(ctx context.Context) (concurrent, sequential []string, err error) {
 	list := exec.CommandContext(ctx, "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
 	list.Dir, list.Stderr = r.root, r.out
@@ -214,8 +214,8 @@ func runKernelTests(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
-	// -p 1 keeps packages from competing for CPU time and the shared conntrack table. -v shows which checks this kernel
-	// cannot run and leaves to the guest stage.
+	// -p 1 keeps packages from competing for CPU time and the shared conntrack table. -v shows the checks that are
+	// skipped on this kernel, which the guest stage runs in QEMU instead.
 	args := append(goTestArgs("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "30m", "-run", tests), packages...)
 	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}})
 }
@@ -274,8 +274,8 @@ func needRoot() error {
 	return nil
 }
 
-// endToEnd returns a stage that runs tests of the e2e module; env is a space-separated list of variables.
-// The time limit allows for compiling Kubernetes first.
+// e2eStage returns a stage function that runs go test with args in the e2e module. env is a space-separated list of
+// KEY=VALUE pairs. The timeout is long because Kubernetes may have to be compiled first.
 func endToEnd(env string, args ...string) func(context.Context, runner) error {
 	return func(ctx context.Context, r runner) error {
 		if err := needRoot(); err != nil {
@@ -289,7 +289,7 @@ func runCompatCheck(ctx context.Context, r runner) error {
 	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./internal/compat"}})
 }
 
-// buildForMacOS checks that make build, which builds only the CLI there, works for macOS.
+// buildForMacOS checks that make build works for macOS, where it builds only the CLI.
 func buildForMacOS(ctx context.Context, r runner) error {
 	dir, err := os.MkdirTemp("", "kith-build-")
 	if err != nil {
