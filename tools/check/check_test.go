@@ -85,7 +85,7 @@ FAIL
 
 // TestSummaryKeepsAssertionInLongOutput checks that the summary still contains a failed assertion when the test prints
 // many progress lines before it and a long dump after it.
-func TestAssertionSurvivesLongOutput(t *testing.T) {
+func TestSummaryKeepsAssertionInLongOutput(t *testing.T) {
 	const assertion = "    one_test.go:2: exit status 1\n        the cause\n"
 	output := strings.Repeat("    one_test.go:1: progress\n", 500) + assertion +
 		strings.Repeat("    one_test.go:3: diagnostics\n"+strings.Repeat("        state\n", 500), 3)
@@ -122,12 +122,12 @@ func TestPrefixWriterPrefixesEachLine(t *testing.T) {
 	}
 }
 
-func TestQueuesRunConcurrentlyAndRoundsInOrder(t *testing.T) {
+func TestStageQueuesRunConcurrentlyAndRoundsSequentially(t *testing.T) {
 	start, guest := make(chan bool), false
 	run := func(do func()) func(context.Context, runner) error {
 		return func(context.Context, runner) error { do(); return nil }
 	}
-	results := runner{root: t.TempDir(), out: io.Discard}.runRounds(t.Context(), []round{
+	results := runner{root: t.TempDir(), out: io.Discard}.runRounds(t.Context(), []stageRound{
 		{{{"guest", "", run(func() { start <- true; guest = true })}}, {{"kernel", "", run(func() { <-start })}}},
 		{{{"cluster", "", run(func() {
 			if !guest {
@@ -149,7 +149,7 @@ func TestUnknownStageErrorListsValidStages(t *testing.T) {
 	}
 }
 
-func TestSelectStagesFollowsArgumentsInPlanOrder(t *testing.T) {
+func TestRequestedStagesAreSelectedInPlanOrder(t *testing.T) {
 	for args, want := range map[string]string{
 		"": strings.Join(stageNames(standardPlan()), " "), "-full": strings.Join(append(stageNames(standardPlan()), stageNames(extendedPlan())...), " "),
 		"soak lint": "lint soak", "-full mutants": "mutants",
@@ -195,7 +195,7 @@ func TestSummaryTableListsFailedTests(t *testing.T) {
 	}
 }
 
-func TestVulnStageDialsNothingWithDownloadsOff(t *testing.T) {
+func TestVulnStageMakesNoConnectionsWhenDownloadsAreOff(t *testing.T) {
 	for _, tt := range []struct {
 		downloads, database, want string
 		dials                     int
@@ -209,12 +209,12 @@ func TestVulnStageDialsNothingWithDownloadsOff(t *testing.T) {
 		t.Setenv("KITH_DOWNLOADS", tt.downloads)
 		t.Setenv("GOVULNDB", tt.database)
 		dials := 0
-		got, err := chooseDatabase(t.Context(), func(context.Context, string, string) (net.Conn, error) {
+		got, err := chooseVulnDatabase(t.Context(), func(context.Context, string, string) (net.Conn, error) {
 			dials++
 			return nil, errors.New("unreachable")
 		})
 		var notRun cannotRunError
-		if excused := errors.As(err, &notRun) && notRun.excused; got != tt.want || dials != tt.dials || excused != (tt.want == "") {
+		if excused := errors.As(err, &notRun) && notRun.allowedInCI; got != tt.want || dials != tt.dials || excused != (tt.want == "") {
 			t.Errorf("KITH_DOWNLOADS=%s GOVULNDB=%s: got %q, %d dials and error %v, want %q and %d dials",
 				tt.downloads, tt.database, got, dials, err, tt.want, tt.dials)
 		}

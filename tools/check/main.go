@@ -35,8 +35,8 @@ func main() {
 // cannotRunError explains why a stage cannot run on this machine. In CI that counts as a failure, unless allowedInCI is
 // set, as it is when an external service is unreachable.
 type cannotRunError struct {
-	reason  string
-	excused bool
+	reason      string
+	allowedInCI bool
 }
 
 func (c cannotRunError) Error() string { return c.reason }
@@ -91,7 +91,7 @@ func summarize(out io.Writer, results []stageResult) error {
 		switch {
 		case errors.As(r.err, &cannot):
 			status = "NOT RUN"
-			if !cannot.excused {
+			if !cannot.allowedInCI {
 				notRun = append(notRun, r.name)
 			}
 		case r.err != nil:

@@ -13,7 +13,7 @@ const (
 	// nftCompatProbeRuleset tests whether the installed nft can load Kith's kind of rules. For this lookup, nft 1.0.6
 	// emits a two-byte byteorder conversion of the one-byte protocol, which newer kernels reject. The agent does not
 	// use nft, but tests load its printed table with nft.
-	protocolInRanges = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
+	nftCompatProbeRuleset = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
 	// newerDebianRelease has an nft that does not emit the faulty byteorder conversion.
 	newerDebianRelease = "trixie"
 	// oldestDebianRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
@@ -22,8 +22,8 @@ const (
 
 // findCompatibleNft returns the path of an nft that can load Kith's table into this kernel: the installed nft, or else
 // a newer version that it unpacks into the cache.
-func (r runner) nftLoader(ctx context.Context) (string, error) {
-	if exec.CommandContext(ctx, "unshare", "--net", "nft", protocolInRanges).Run() == nil {
+func (r runner) findCompatibleNft(ctx context.Context) (string, error) {
+	if exec.CommandContext(ctx, "unshare", "--net", "nft", nftCompatProbeRuleset).Run() == nil {
 		return "nft", nil
 	}
 	fmt.Fprintf(r.out, "This kernel rejects rules from this machine's nft: tests load printed tables with that of Debian %s.\n", newerDebianRelease)

@@ -20,12 +20,12 @@ type stageQueue []stage
 
 // stageRound is a set of queues that run concurrently. Two queues fit on two cores, because cluster tests spend most of
 // their time waiting.
-type round []stageQueue
+type stageRound []stageQueue
 
 // guestTestPattern matches the kernel tests that run in a QEMU guest: those that need kernel WireGuard, IPVS or IFB
 // devices, which the host may lack, and those whose behavior differs between kernel versions (the conntrack fast path,
 // policy routing and nftables commits).
-const guestTests = "^(" +
+const guestTestPattern = "^(" +
 	"TestMeshCarriesBothFamilies|" +
 	"TestReopenedDeviceHasEmptyPlan|" +
 	"TestKernelModeHasNoPeersAtStart|" +
@@ -44,8 +44,8 @@ const guestTests = "^(" +
 	")$"
 
 // standardPlan returns the stages of make test. They must finish within 35 minutes on two cores with warm caches.
-func standardPlan() []round {
-	return []round{{
+func standardPlan() []stageRound {
+	return []stageRound{{
 		stageQueue{
 			{"lint", "gofmt, vet and staticcheck", runLint},
 			{"vuln", "known vulnerabilities in dependencies", runGovulncheck},
@@ -54,24 +54,24 @@ func standardPlan() []round {
 			{"install", "the chart, the manifests and the alerts", runChartTests},
 			{"page", "kith ui in Chromium", runBrowserTests},
 			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", runKernelTests},
-			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
-			{"runtime", "the CNI plugin under an older containerd, and namespace handling in the harness", endToEnd("", "./olderruntime", "./internal/nsenter")},
-			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
-			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
-			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestHubsRelayBetweenNATSites$", "./internal/sites")},
-			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^(TestUninstallCleanupRestoresNodes|TestWorkflowsPassActionlint)$", "./internal/adopt")},
-			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
+			{"guest", "the main kernel tests on Debian's kernel, in QEMU", e2eStage("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTestPattern), "./guest/...")},
+			{"runtime", "the CNI plugin under an older containerd, and namespace handling in the harness", e2eStage("", "./olderruntime", "./internal/nsenter")},
+			{"kind", "the README's quick start on a dual-stack kind cluster", e2eStage("", "./kind/...")},
+			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", e2eStage("", "./internal/upgrade")},
+			{"sites", "node encryption and relays behind NAT routers", e2eStage("", "-run", "^TestHubsRelayBetweenNATSites$", "./internal/sites")},
+			{"adopt", "kith install and uninstall, and the GitHub workflows", e2eStage("", "-run", "^(TestUninstallCleanupRestoresNodes|TestWorkflowsPassActionlint)$", "./internal/adopt")},
+			{"node", "a cluster with a node on Debian's kernel", e2eStage("", "./internal/distribution")},
 		},
 		stageQueue{
-			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|TestNoOpenWindowForDeniedTraffic/Upgrade", ".")},
-			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyConformsToUpstream$", ".")},
-			{"faults", "seeded random faults on a flat cluster", endToEnd("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
+			{"cluster", "every feature and invariant on a three-node cluster", e2eStage("", "-skip", "Upstream$|TestNoOpenWindowForDeniedTraffic/Upgrade", ".")},
+			{"netpol", "Kubernetes' NetworkPolicy suite", e2eStage("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyConformsToUpstream$", ".")},
+			{"faults", "seeded random faults on a flat cluster", e2eStage("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
 		},
 	}}
 }
 
 // soakTestPattern matches the cluster tests that run longer when KITH_SOAK is set, or that are skipped without it.
-const soakTests = "^(" +
+const soakTestPattern = "^(" +
 	"TestNoOpenWindowForDeniedTraffic|" +
 	"TestPolicyStaysEnforcedDuringOutages|" +
 	"TestAgentKillKeepsConnectionsAndPolicy|" +
@@ -88,35 +88,35 @@ const soakTests = "^(" +
 	")$"
 
 // extendedPlan returns the stages that make test-full runs after standardPlan.
-func extendedPlan() []round {
-	return []round{{
+func extendedPlan() []stageRound {
+	return []stageRound{{
 		stageQueue{
 			{"mutants", "the tests catch each known fault when it is injected", runMutationTests},
-			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasicPodNetworkingWorks$", ".")},
-			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
+			{"ipv6", "an IPv6-only cluster", e2eStage("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasicPodNetworkingWorks$", ".")},
+			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", e2eStage("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
-				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeStartsPodsAfterReregisteringWithNewPodCIDR$", ".")},
-			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestNodeTrafficIsEncryptedOnlyWithEncryptNodes$", "./internal/sites")},
-			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestConnectionsSurviveNATAndHubFaults$", "./internal/sites")},
-			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},
+				e2eStage("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeStartsPodsAfterReregisteringWithNewPodCIDR$", ".")},
+			{"node-encryption", "encrypted node traffic on a dual-stack cluster", e2eStage("", "-run", "^TestNodeTrafficIsEncryptedOnlyWithEncryptNodes$", "./internal/sites")},
+			{"site-faults", "failures of hubs and NAT routers", e2eStage("", "-run", "^TestConnectionsSurviveNATAndHubFaults$", "./internal/sites")},
+			{"line-outages", "line outages of 25 to 300 seconds at one site", e2eStage("", "-run", "^TestSiteRecoversFromUplinkOutages$", "./internal/sites")},
 			{"mesh-simulation", "10,000 seeds of the mesh simulation", runMeshSimulation},
-			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelmRelease)$", "./internal/adopt")},
+			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", e2eStage("", "-run", "^(TestPreflightFindsEachInjectedProblem|TestInstallUpgradesManifestButRefusesHelmRelease)$", "./internal/adopt")},
 			{"macos", "make build for macOS", buildForMacOS},
-			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
-			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
+			{"guest-all", "all kernel tests on Debian's kernel", e2eStage("", "./guest/...")},
+			{"guest-6.12", "all kernel tests on Linux 6.12", e2eStage("KITH_GUEST_KERNEL=6.12", "./guest/...")},
 		},
 		stageQueue{
-			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyConformsToUpstream$", ".")},
-			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
-			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
+			{"conformance", "the ClusterNetworkPolicy conformance suite", e2eStage("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyConformsToUpstream$", ".")},
+			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", e2eStage("KITH_UPGRADES=all", "./internal/upgrade")},
+			{"soak", "cluster tests at full length", e2eStage("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTestPattern, ".")},
 		},
 	}, {
 		// These stages run with no concurrent queue: faults-full and migrate measure outages, which other load would
 		// distort, and release rebuilds the shared binaries with another version.
 		stageQueue{
-			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
-			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigrationFromFlannelKeepsServiceUp$", "./internal/adopt")},
-			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestPublishedReleaseCanBeInstalled$", "./internal/adopt")},
+			{"faults-full", "ten seeds of 30 random faults on each topology", e2eStage("KITH_SOAK=1", "./internal/faults")},
+			{"migrate", "live migration from flannel under load", e2eStage("", "-run", "^TestMigrationFromFlannelKeepsServiceUp$", "./internal/adopt")},
+			{"release", "the release artifacts, a registry and go install", e2eStage("", "-run", "^TestPublishedReleaseCanBeInstalled$", "./internal/adopt")},
 		},
 	}}
 }
@@ -127,7 +127,7 @@ func runMeshSimulation(ctx context.Context, r runner) error {
 }
 
 // selectStages returns the plan for the command-line arguments.
-func selectStages(args []string) ([]round, error) {
+func selectStages(args []string) ([]stageRound, error) {
 	if len(args) == 0 {
 		return standardPlan(), nil
 	}
@@ -148,7 +148,7 @@ func selectStages(args []string) ([]round, error) {
 	return all, nil
 }
 
-func stageNames(rounds []round) []string {
+func stageNames(rounds []stageRound) []string {
 	var all []string
 	for _, s := range slices.Concat(slices.Concat(rounds...)...) {
 		all = append(all, s.name)

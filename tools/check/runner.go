@@ -19,7 +19,7 @@ const logDir = "build/logs"
 func logPath(stage string) string { return logDir + "/" + stage + ".log" }
 
 // runRounds runs the rounds in order, and returns the results in the order of the plan.
-func (r runner) runRounds(ctx context.Context, rounds []round) []stageResult {
+func (r runner) runRounds(ctx context.Context, rounds []stageRound) []stageResult {
 	var all []stageResult
 	for _, queues := range rounds {
 		results := make([][]stageResult, len(queues))

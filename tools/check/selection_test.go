@@ -10,23 +10,23 @@ import (
 
 // TestTestsSelectedByStagesExist checks that every test that a stage selects by name exists. go test succeeds if -run
 // matches nothing, so a renamed or moved test would otherwise silently stop running.
-func TestSelectedTestsExist(t *testing.T) {
+func TestTestsSelectedByStagesExist(t *testing.T) {
 	guestPackages := []string{"overlay/wireguard", "policy/nft", "policy/internal/datapathtest", "cmd/kith-agent/internal/agent"}
-	checkPattern(t, guestTests, guestPackages...)
-	checkPattern(t, soakTests, "e2e")
-	checkPattern(t, meshSimulations, "overlay/engine")
+	checkPatternMatchesTests(t, guestTestPattern, guestPackages...)
+	checkPatternMatchesTests(t, soakTestPattern, "e2e")
+	checkPatternMatchesTests(t, meshSimulationPattern, "overlay/engine")
 
 	selections := regexp.MustCompile(`"-run", "([^"]+)", "(\.[^"]*)"`).FindAllStringSubmatch(readSource(t, "tools/check/plan.go"), -1)
 	if len(selections) < 10 {
 		t.Fatalf("got %d literal -run patterns in plan.go, want at least 10", len(selections))
 	}
 	for _, s := range selections {
-		checkPattern(t, s[1], s[2], filepath.Join("e2e", s[2]))
+		checkPatternMatchesTests(t, s[1], s[2], filepath.Join("e2e", s[2]))
 	}
 }
 
 // checkPatternMatchesTests requires that each alternative of a -run pattern matches a test in one of the directories.
-func checkPattern(t *testing.T, pattern string, dirs ...string) {
+func checkPatternMatchesTests(t *testing.T, pattern string, dirs ...string) {
 	t.Helper()
 	var source strings.Builder
 	for _, dir := range dirs {

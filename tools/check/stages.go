@@ -51,11 +51,11 @@ func checkGofmt(ctx context.Context, r runner) error {
 	return nil
 }
 
-const vulnerabilityDatabase = "vuln.go.dev"
+const vulnDatabaseHost = "vuln.go.dev"
 
 func runGovulncheck(ctx context.Context, r runner) error {
 	dialer := net.Dialer{Timeout: 5 * time.Second}
-	database, err := chooseDatabase(ctx, dialer.DialContext)
+	database, err := chooseVulnDatabase(ctx, dialer.DialContext)
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func runGovulncheck(ctx context.Context, r runner) error {
 
 // chooseVulnDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it makes no network
 // request, and accepts only a local copy.
-func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
+func chooseVulnDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
 	database := os.Getenv("GOVULNDB")
 	if os.Getenv("KITH_DOWNLOADS") == "off" && !strings.HasPrefix(database, "file://") {
 		return "", cannotRunError{"KITH_DOWNLOADS=off, and $GOVULNDB is not the file:// URL of a local vulnerability database", true}
@@ -73,12 +73,12 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 	if database != "" {
 		return database, nil
 	}
-	conn, err := dial(ctx, "tcp", net.JoinHostPort(vulnerabilityDatabase, "443"))
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(vulnDatabaseHost, "443"))
 	if err != nil {
 		return "", cannotRunError{"the vulnerability database cannot be reached, and $GOVULNDB names no other: " + err.Error(), true}
 	}
 	_ = conn.Close()
-	return "https://" + vulnerabilityDatabase, nil
+	return "https://" + vulnDatabaseHost, nil
 }
 
 // goTestArgs returns a `go test` command line with vet disabled. The lint stage already runs vet, and running it here
@@ -87,7 +87,7 @@ func goTestArgs(args ...string) []string { return append([]string{"go", "test", 
 
 // meshSimulationPattern matches the tests of overlay/engine that simulate a mesh on a virtual clock. They run
 // separately, because they would take minutes under the race detector.
-const meshSimulations = "^(" +
+const meshSimulationPattern = "^(" +
 	"TestTrafficResumesAfterSiteOutage|" +
 	"TestHubRebootKeepsPresharedKeys|" +
 	"TestRestartedHubInitiatesHandshakes|" +
@@ -110,7 +110,7 @@ func runUnitTests(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
-	race, env := append(goTestArgs("-race", "-skip", meshSimulations), concurrent...), []string{"CGO_ENABLED=1"}
+	race, env := append(goTestArgs("-race", "-skip", meshSimulationPattern), concurrent...), []string{"CGO_ENABLED=1"}
 	if err := r.ensureProgram(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
@@ -120,7 +120,7 @@ func runUnitTests(ctx context.Context, r runner) error {
 	}
 	return r.runAll(ctx,
 		command{args: goTestArgs(sequential...)},
-		command{args: goTestArgs("-run", meshSimulations, "./overlay/engine")},
+		command{args: goTestArgs("-run", meshSimulationPattern, "./overlay/engine")},
 		command{args: race, env: env},
 		command{dir: "tools", args: goTestArgs("./...")},
 		command{dir: "e2e", args: goTestArgs("./...")},
@@ -183,14 +183,14 @@ func runBrowserTests(ctx context.Context, r runner) error {
 }
 
 func runMutationTests(ctx context.Context, r runner) error {
-	if err := needRoot(); err != nil {
+	if err := requireRoot(); err != nil {
 		return err
 	}
 	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./mutants"}})
 }
 
 func runKernelTests(ctx context.Context, r runner) error {
-	if err := needRoot(); err != nil {
+	if err := requireRoot(); err != nil {
 		return err
 	}
 	packages, err := kernelPackages(r.root)
@@ -202,7 +202,7 @@ func runKernelTests(ctx context.Context, r runner) error {
 			return err
 		}
 	}
-	loader, err := r.nftLoader(ctx)
+	loader, err := r.findCompatibleNft(ctx)
 	if err != nil {
 		return err
 	}
@@ -267,7 +267,7 @@ func kernelTestPattern(root string, packages []string) (string, error) {
 	return "^(" + strings.Join(names, "|") + ")$", nil
 }
 
-func needRoot() error {
+func requireRoot() error {
 	if os.Geteuid() != 0 {
 		return cannotRunError{reason: "this needs root"}
 	}
@@ -276,9 +276,9 @@ func needRoot() error {
 
 // e2eStage returns a stage function that runs go test with args in the e2e module. env is a space-separated list of
 // KEY=VALUE pairs. The timeout is long because Kubernetes may have to be compiled first.
-func endToEnd(env string, args ...string) func(context.Context, runner) error {
+func e2eStage(env string, args ...string) func(context.Context, runner) error {
 	return func(ctx context.Context, r runner) error {
-		if err := needRoot(); err != nil {
+		if err := requireRoot(); err != nil {
 			return err
 		}
 		return r.run(ctx, command{dir: "e2e", env: strings.Fields(env), args: append(goTestArgs("-tags", "e2e", "-count=1", "-v", "-timeout", "80m"), args...)})
