@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestOnlyConnectionsLostByConntrackAreReset checks that only a mid-stream segment in the state new gets a reset. An
-// invalid segment may belong to an open connection, which a reset would terminate. Without reject support in the
-// kernel, all are dropped.
+// TestOnlyConnectionsLostByConntrackAreReset checks that a TCP RST is sent only for a mid-stream segment in the
+// conntrack state new, which means that its entry was lost. An invalid segment is only dropped, because it may belong
+// to an open connection. If the kernel cannot reject, all these segments are dropped.
 func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 	addr := netip.MustParseAddr
 	for _, tt := range []struct {

@@ -168,8 +168,8 @@ func TestForwardHookFailsClosedForIsolatedPods(t *testing.T) {
 	}
 }
 
-// TestICMPErrorSourceMustBeOnPath checks that a router's ICMP error passes only for a connection that leaves the
-// cluster, and that an error from the mesh passes only for a connection to the sending node's pods.
+// TestICMPErrorSourceMustBeOnPath checks that a router's ICMP error passes only if its connection leaves the cluster,
+// and that an ICMP error from the mesh passes only if its connection involves a pod on the sending node.
 func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
 	r := isolatedPodRuleset()
 	addr := netip.MustParseAddr
@@ -194,8 +194,8 @@ func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
 	}
 }
 
-// TestForwardHookDropsPacketsToUnopenedVeth checks that the forward hook, like postrouting, drops packets to a blocked
-// veth. The table can change between the two hooks, so a packet could otherwise pass that neither version would allow.
+// TestForwardHookDropsPacketsToBlockedVeth checks that the forward hook, like postrouting, drops packets to a blocked
+// veth. Otherwise a pod could be attached between the two hooks, and receive a packet that skipped its policies.
 func TestForwardHookDropsPacketsToUnopenedVeth(t *testing.T) {
 	r := isolatedPodRuleset()
 	external := netip.MustParseAddr("203.0.113.7")

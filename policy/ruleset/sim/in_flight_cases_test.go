@@ -16,7 +16,7 @@ import (
 
 // clusterState describes a cluster with a server and a client on the first node, and a second client on another node.
 type clusterState struct {
-	teamLabel           string // the namespace's label
+	teamLabel           string // value of the namespace's "team" label
 	localApp, remoteApp string // the clients' app labels
 	policies            []policy.Policy
 }
@@ -64,7 +64,8 @@ func adminPolicy(name, namespaces string, rules ...policy.Rule) policy.Policy {
 
 func policyList(all ...policy.Policy) []policy.Policy { return all }
 
-// inFlightCases are sequences of states in which a packet could otherwise get a verdict that none of them gives.
+// inFlightCases returns named sequences of cluster states. In each, a naively applied update could give a packet in
+// flight a verdict that neither the old nor the new state gives.
 func inFlightCases() map[string][]clusterState {
 	allow := func(pods string) policy.Rule { return podRule(policy.Accept, "", pods) }
 	deny := func(pods string) policy.Rule { return podRule(policy.Deny, "", pods) }
@@ -86,7 +87,8 @@ func inFlightCases() map[string][]clusterState {
 	port80 := func(pods string) policy.Rule {
 		return policy.Rule{Peers: allow(pods).Peers, Ports: []policy.Port{{Protocol: identity.UDP, First: 80, Last: 80}}}
 	}
-	// The policy names keeps all pods in the identity map, so that an edit changes only sets.
+	// This extra policy selects every pod as a peer. That keeps all pods in the identity map, so that editing another
+	// policy changes only sets.
 	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustParseSelector("app=server"), Egress: &policy.Rules{allow("")}}
 	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustParseSelector("app=a"), Egress: &policy.Rules{}}
 	return map[string][]clusterState{
@@ -170,7 +172,8 @@ func TestUpdatesAreSafeInFlight(t *testing.T) {
 	}
 }
 
-// TestCommonUpdatesNeedNoDrain protects policy latency: a drain takes about ten times as long as a commit.
+// TestCommonUpdatesDoNotWaitForPacketsInFlight checks that common updates need no drain (a wait for packets to leave
+// the netfilter hooks). That matters for policy latency, because a drain takes about ten times as long as a commit.
 func TestCommonUpdatesNeedNoDrain(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "EditPeer"} {
@@ -186,8 +189,8 @@ func TestCommonUpdatesNeedNoDrain(t *testing.T) {
 	}
 }
 
-// TestIdentityNumberCollisionIsSafeInFlight swaps the numbers of an allowed and a denied identity, as a hash collision
-// may.
+// TestIdentityNumberCollisionIsSafeInFlight checks that packets in flight get the right verdict while an allowed and a
+// denied identity swap their numbers, as can happen after a hash collision.
 func TestIdentityNumberCollisionIsSafeInFlight(t *testing.T) {
 	before := clusterState{localApp: "a", remoteApp: "b", policies: policyList(
 		adminPolicy("deny", "", podRule(policy.Deny, "", "app=b")),
@@ -219,7 +222,8 @@ func TestIdentityNumberCollisionIsSafeInFlight(t *testing.T) {
 	checkRolloutForBothClients(t, run)
 }
 
-// TestSingleCommitIsUnsafeInFlight checks that the simulation finds the faults that the planner prevents.
+// TestUnplannedSingleCommitGivesWrongVerdictsInFlight validates the simulation: when an update is written as one
+// commit, without the transition planner, the simulation must find a packet with a wrong verdict.
 func TestSingleCommitIsUnsafeInFlight(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "RelabelDenied", "RelabelAllowed", "NamespaceDenied", "OtherRange"} {
@@ -254,8 +258,8 @@ func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
 	}
 }
 
-// TestTableWrittenInSeveralCommitsFailsClosed writes a whole table in several commits, as after another process has
-// replaced it.
+// TestTableWrittenInSeveralCommitsFailsClosed checks that denied traffic stays blocked while the whole table is written
+// in several commits, as happens after another process has replaced the table.
 func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 	const limit = 2
 	want := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())

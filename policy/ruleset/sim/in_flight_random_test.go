@@ -23,7 +23,8 @@ type clusterChange struct {
 
 var rolloutStart = time.Unix(1_800_000_000, 0)
 
-// pickFrom returns a pointer to a random item, or to a discarded one if there is none.
+// pickFrom returns a pointer to a random element of items. If items is empty, it returns a pointer to a throwaway
+// value, so that callers need no check.
 func pickFrom[T any](r *rand.Rand, items []T) *T {
 	if len(items) == 0 {
 		return new(T)
@@ -104,8 +105,8 @@ func cloneCluster(c policy.Cluster) policy.Cluster {
 	return c
 }
 
-// randomRollout applies three updates of one or two changes each. Some undo the previous update, which revives retired
-// objects.
+// randomRollout creates a random cluster and applies three updates of one or two changes each. Some updates undo the
+// previous one, to exercise the reuse of objects that are awaiting deletion.
 func randomRollout(r *rand.Rand) (run *rollout, states []policy.Cluster, log []string, err error) {
 	states = []policy.Cluster{random.Cluster(r)}
 	run = newRollout(states[0], *pickFrom(r, []int{math.MaxInt, math.MaxInt, math.MaxInt, 4}))

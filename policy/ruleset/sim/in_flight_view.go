@@ -22,23 +22,24 @@ type View struct {
 	MissedElement bool
 
 	history       *History
-	switchAt      int  // the index of the first read in generation To, or -1
-	lateIntervals bool // the interval sets lack the elements that generation To added
+	switchAt      int  // index of the first read that sees generation To, or -1 if the packet stays in From
+	lateIntervals bool // interval sets do not show the elements that generation To added yet
 
 	readCount       int
-	entryGeneration int           // the generation in which the packet entered the current base chain
-	entryRead       int           // the read at which it did so
-	switchPoints    []switchPoint // the reads that would have had another result in generation To
-	switchObject    string        // name of the object read at switchAt
+	entryGeneration int           // generation at the time the packet entered the current base chain
+	entryRead       int           // index of the read at which the packet entered the current base chain
+	switchPoints    []switchPoint // reads whose result would be different in generation To
+	switchObject    string        // name of the chain or set that is read at switchReadIndex
 }
 
-// switchPoint is a read of the table at which a packet can move to a later generation.
+// switchPoint is a read of the table at which a simulated packet can start to see a later generation.
 type switchPoint struct {
 	readIndex int
 	replaced  bool // the read looks up an element that the last commit replaces
 }
 
-// History is a sequence of consecutive generations of a table, between which the packets in flight were not drained.
+// History is a sequence of consecutive generations of a table. The writer did not wait for packets in flight between
+// them, so one packet may see several.
 type History struct {
 	generations   []ruleset.Ruleset
 	baseChains    [][]ruleset.ChainSpec
@@ -58,8 +59,8 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 	return h
 }
 
-// EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must take
-// the same packet through the View each time. A packet that is delayed across commits more than once is not modeled.
+// EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must
+// simulate the same packet each time. Only one generation switch per packet is modeled.
 func (h *History) EachView(walk func(*View) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
@@ -78,7 +79,8 @@ func (h *History) EachView(walk func(*View) error) error {
 	return nil
 }
 
-// variants returns the views that differ from v, which must be that of a packet that stayed in one generation.
+// variants returns the views in which the packet switches generations at one of the points that v recorded. v must have
+// been used to simulate a packet that stayed in one generation.
 func (v *View) variants() []View {
 	var views []View
 	late := v.history.addsIntervals[v.To]
@@ -97,7 +99,7 @@ func (v *View) variants() []View {
 	return views
 }
 
-// String describes the view after a walk.
+// String describes the view. It is complete only after a packet has been simulated in the view.
 func (v *View) String() string {
 	if v.switchAt < 0 {
 		return fmt.Sprintf("generation %d", v.From)
@@ -116,8 +118,8 @@ func (v *View) countRead(name string) int {
 	return v.To
 }
 
-// addSwitchPoint records the latest read as one whose result depends on the generation. A packet that moves to the
-// later generation before it enters the base chain has other rules, so that is a distinct view.
+// addSwitchPoint records that the result of the latest read depends on the generation. It also records the entry into
+// the current base chain as a switch point, because a packet that switches before that entry sees different rules.
 func (v *View) addSwitchPoint(c switchPoint) {
 	c.readIndex = v.readCount - 1
 	if last := len(v.switchPoints) - 1; c.readIndex != v.entryRead && (last < 0 || v.switchPoints[last].readIndex < v.entryRead) {
@@ -148,7 +150,7 @@ func (v *View) Rules(name string) ([]ruleset.Rule, error) {
 	return nil, nil
 }
 
-// Set returns the specification of a set that exists in any generation that the packet may see.
+// Set returns the spec of the named set, or false if the set exists in none of the generations that the packet may see.
 func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 	for _, r := range v.history.generations[v.From : v.To+1] {
 		if spec, ok := Whole(r).Set(name); ok {

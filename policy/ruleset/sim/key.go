@@ -94,7 +94,8 @@ func (pe *packetEvaluator) serverPort() ([]byte, bool) {
 	return binary.BigEndian.AppendUint16(nil, port), true
 }
 
-// addrBytes returns the bytes of a, and whether it has the given size and thus the field's IP family.
+// addrBytes returns the bytes of a, and reports whether their length is size, that is, whether a is of the expected IP
+// family.
 func addrBytes(a netip.Addr, size int) ([]byte, bool) {
 	b := a.AsSlice()
 	return b, len(b) == size

@@ -15,9 +15,9 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// labelChange is a cluster before and after a change of labels. mustWait reports whether a node would defer the change
-// until its policies have synced. newPodIPs belong to a pod that did not exist before; only other pods' policies count
-// for it, because its own are applied before it starts.
+// labelChange is a cluster before and after a label change. mustWait reports whether a node would defer the change
+// until its policies have synced. If the change creates a pod, newPodIPs holds its IPs: the new pod's own policies are
+// ignored, because they are always applied before it starts.
 type labelChange struct {
 	before, after policy.Cluster
 	newPodIPs     []netip.Addr
@@ -77,8 +77,8 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 	}
 }
 
-// TestLabelChangeWaitsOnlyForNamespacesOfLocalPods checks that a label change waits only for the policies of namespaces
-// that have pods on the node.
+// TestLabelChangeWaitsOnlyForNamespacesOfLocalPods checks that a node defers a label change only until the policies of
+// namespaces with local pods have synced, and never waits for other namespaces.
 func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 	for s := range uint64(400) {
 		r := random.New(s)

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Local returns the Paths that one node's agent can simulate, given the network, the local attachments and the kernel's
-// table. The rules of other nodes are skipped.
+// Local returns a simulator for a single node, built from what that node's agent knows: the network, the local
+// attachments and the kernel's table. Other nodes are assumed to pass every packet.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
 	p := &Paths{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeGuard.Addresses}
 	for _, n := range network.Nodes {
@@ -30,7 +30,7 @@ func Local(network compile.Network, attached []compile.Attachment, table Table) 
 // chain and rule that drop one of them.
 func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
-		return true, "", nil // the pod's own loopback delivers it
+		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees
 	}
 	for _, conn := range []Conn{{State: ruleset.StateNew, Direction: ruleset.Original}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}} {
 		conn.Original, conn.Reply = p.observedSource(f), f.Destination
@@ -42,8 +42,8 @@ func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 	return true, "", nil
 }
 
-// observedSource returns the source IP with which the local node sees a flow. Traffic from another node, or from its
-// pods, to this node's IP arrives with the other node's IP.
+// observedSource returns the source IP that the local node sees for a flow. Traffic from another node or its pods to
+// this node's IP is masqueraded, so it arrives with the other node's IP.
 func (p *Paths) observedSource(f policy.Flow) netip.Addr {
 	from, to := p.endpointNodes(f.Source, f.Destination)
 	if from == nil || to == nil || from == to || inPodCIDRs(to.Node, f.Destination) {

@@ -48,8 +48,8 @@ func TestNamedPortDenyCoversAllPortsOfUnknownPod(t *testing.T) {
 	}
 }
 
-// TestNamedPortChangeMustWaitForPolicies checks that moving a denied port name to another number counts as widening
-// access, because it opens the old port.
+// TestChangeOfDeniedNamedPortIsDeferred checks that moving a denied port name to another number must wait for policies
+// to sync, because it widens access: the old port number is no longer denied.
 func TestNamedPortChangeMustWaitForPolicies(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	peer := c.Pods[1]

@@ -19,8 +19,8 @@ type Paths struct {
 	nodes          map[string]*simulatedNode
 	attachmentByIP map[netip.Addr]compile.Attachment
 	now            time.Time // the time on all nodes
-	// tunneledNodeIPs are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change
-	// no verdict.
+	// tunneledNodeIPs are the node addresses that are routed into the mesh. Ports that are exempt from tunneling are
+	// not modeled, because they do not affect verdicts.
 	tunneledNodeIPs []netip.Addr
 }
 
@@ -62,8 +62,8 @@ func Compile(c policy.Cluster) *Paths {
 // Ruleset returns the ruleset of a node.
 func (p *Paths) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].ruleset }
 
-// Input returns the compiler's input for a node. Each pod gets an attachment with those of its IPs that lie in the
-// node's pod CIDRs and do not also belong to a newer pod.
+// Input returns the compiler's input for the named node. Each pod with an IP in the node's pod CIDRs gets an
+// attachment. An IP that several pods list goes to the newest pod.
 func Input(c policy.Cluster, name string) compile.Input {
 	in := compile.Input{
 		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies,
@@ -95,11 +95,12 @@ func inPodCIDRs(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Flow simulates a flow's first packet, a later packet and a reply, and between a pod and its own node also an
-// untracked packet. Policies apply to whole connections, so it returns an error if their verdicts differ.
+// Flow reports whether a flow is delivered. It simulates the first packet, a later packet and a reply, plus an
+// untracked packet if the flow is between a pod and its own node. Policies apply to whole connections, so it returns an
+// error if these packets get different verdicts.
 func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
-		return true, "", nil // the pod's own loopback delivers it
+		return true, "", nil // a pod reaches its own IP over its loopback interface, which no rule sees
 	}
 	var droppedBy []string
 	conns := []Conn{
@@ -204,8 +205,8 @@ func (p *Paths) isBetweenPodAndItsNode(f policy.Flow) bool {
 	return from == to && source != destination
 }
 
-// isUnknownPodIP reports whether a lies in a node's pod CIDRs but belongs to no known pod. That node has newer
-// information than the simulation, so its hop is skipped.
+// isUnknownPodIP reports whether a lies in n's pod CIDRs but belongs to no known pod. The simulation then skips node n,
+// which would know more about that pod than the simulation does.
 func (p *Paths) isUnknownPodIP(n *simulatedNode, a netip.Addr) bool {
 	_, pod := p.attachmentByIP[a]
 	return n != nil && inPodCIDRs(n.Node, a) && !pod && !slices.Contains(n.Mesh, a)
@@ -254,8 +255,8 @@ func addrOfSameFamily(as []netip.Addr, like netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// traverse passes a packet through the hooks of a node. A masqueraded packet continues with its new source, which the
-// next node's conntrack takes for the original one.
+// traverse passes a packet through the netfilter hooks of a node, and returns the rule that dropped it, or "". If the
+// packet is masqueraded, it updates p, so that the next node sees the new source as the connection's client.
 func (h nodeHop) traverse(p *Packet) (string, error) {
 	p.In = h.in
 	p.Out = h.out

@@ -12,23 +12,26 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// rollout takes the first node of a cluster through a series of states, and records each generation of its table.
+// rollout simulates how the first node of a cluster applies a series of cluster states, and records its table after
+// each commit.
 type rollout struct {
 	compiler   *compile.Compiler
 	planner    *transition.Planner
 	maxObjects int // the number of objects that fit in one commit
 	now        time.Time
 
-	network          compile.Network
-	attached         []compile.Attachment // the attachments of all states
-	answers          []policy.Answer
-	states           []ruleset.Ruleset   // the compiler's ruleset for each state
-	drainWindows     [][]tableGeneration // the table's generations, grouped into the periods between drains
-	histories        []*History          // one for each window, built on demand
-	updatesViaCopies int                 // number of updates that used temporary copies of chains
+	network  compile.Network
+	attached []compile.Attachment // every attachment that exists in any state
+	answers  []policy.Answer
+	states   []ruleset.Ruleset // the compiler's ruleset for each state
+	// the table after each commit, grouped into periods between drains (waits for packets in flight)
+	drainWindows     [][]tableGeneration
+	histories        []*History // one History for each entry of drainWindows, built on demand
+	updatesViaCopies int        // number of updates that used temporary copies of chains
 }
 
-// tableGeneration is the table after a commit, and the range of states whose verdicts it may give.
+// tableGeneration is the table after a commit. A packet that sees it must get the verdict of one of the cluster states
+// from firstState to lastState.
 type tableGeneration struct {
 	ruleset.Ruleset
 	firstState, lastState int
@@ -56,7 +59,7 @@ func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
 	return tx
 }
 
-// addLearnedIPs fills the domains' sets from the DNS responses, which do not change during a rollout.
+// addLearnedIPs fills the FQDN rules' sets from the cluster's DNS responses, which do not change during a rollout.
 func (r *rollout) addLearnedIPs(table ruleset.Ruleset) ruleset.Ruleset {
 	for _, answer := range r.answers {
 		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
@@ -92,13 +95,13 @@ func (r *rollout) apply(tx ruleset.Transaction) error {
 			}
 		}
 	}
-	// When Apply returns, the new state must be in effect. An empty commit represents another writer, and flips the
-	// generation's parity.
+	// Once all steps are written, only the new state's verdicts are acceptable. Record that with an empty commit, which
+	// also simulates another nftables user flipping the kernel's generation bit.
 	return r.commit(ruleset.Transaction{}, state, state)
 }
 
-// cleanUp deletes the retired objects as the background goroutine does, and checks that the table is then exactly as
-// wanted.
+// cleanUp deletes the objects that earlier updates left for packets in flight, as package nft does in the background.
+// It returns an error unless the table then equals the desired ruleset.
 func (r *rollout) cleanUp() error {
 	state := len(r.states) - 1
 	if epoch, pending := r.planner.Pending(); pending {
@@ -224,12 +227,13 @@ func danglingReference(r ruleset.Ruleset) error {
 	return nil
 }
 
-// viewCoverage counts the views spanning a commit that a check has exercised, and those in which every state allows or
-// denies the packet.
+// viewCoverage counts the simulated packets that saw more than one generation of the table: in total, those that every
+// possible state allows, and those that every possible state denies.
 type viewCoverage struct{ views, allowed, denied int }
 
-// checkFlow simulates each kind of packet of a flow in every view of the rollout. The packet must get the verdict of a
-// state that was in effect while it was in flight. After a missed element it may also be dropped.
+// checkFlow simulates each kind of packet of a flow with every View of the table that the rollout makes possible. The
+// packet must get the verdict of a state that was in effect while it was in flight. A drop is also acceptable if the
+// view simulates a lookup that missed a map element.
 func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 	paths := Local(r.network, r.attached, nil).At(r.now)
 	own := paths.nodes[r.network.Node]

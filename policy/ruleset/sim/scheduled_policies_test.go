@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// withRandomSchedules gives about half of a cluster's policies a start or end time. A table can hold only two future
-// times, so all cluster-wide policies share one, and all NetworkPolicies the other.
+// withRandomSchedules gives about half of a cluster's policies a start or end time. The compiler supports only two
+// future times per pod, so all ClusterNetworkPolicies share one time, and all NetworkPolicies share the other.
 func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
 	ends := map[bool]time.Time{}
 	for _, ofNamespace := range []bool{false, true} {

@@ -189,7 +189,7 @@ func (pe *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 	case ruleset.ToLoopback:
 		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
 	case ruleset.ConnMark:
-		// simulated connections have no stamp, so their policies are evaluated
+		// Simulated connections always have a conntrack mark of zero, so they never take the fast path.
 		return pe.hasConntrackEntry() && e.Value == 0, nil
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil

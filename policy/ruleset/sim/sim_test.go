@@ -39,7 +39,8 @@ func TestCompiledRulesMatchDecide(t *testing.T) {
 	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", *clusterCount, *firstSeed, *flowsPerCluster, allowed)
 }
 
-// TestForgedPodIPsChangeNoVerdict checks that no verdict changes when pod statuses list IPs that belong to others.
+// TestForgedPodIPsChangeNoVerdict checks that no verdict changes when a pod's status lists IPs that do not belong to
+// that pod.
 func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
 	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/3; s++ {
 		r := random.New(s)

@@ -16,7 +16,7 @@ type Table interface {
 	Set(name string) (ruleset.SetSpec, bool)
 	// Find looks a key up in a set. In an interval set, it matches the interval that contains the key.
 	Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error)
-	// Full reports whether a learned set has reached its size limit.
+	// Full reports whether a dynamic set has reached its size limit.
 	Full(set string) bool
 }
 
@@ -67,5 +67,5 @@ func (w Whole) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full reports whether a learned set has reached its size limit.
+// Full reports whether a dynamic set has reached its size limit.
 func (w Whole) Full(set string) bool { return len(w.Sets[set].Elements) >= ruleset.LearnedSize }
