@@ -12,7 +12,7 @@ func inFlightPacketMutants() []mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: test}
 	}
 	update := func(name, file, right, wrong, scenario string) mutant {
-		return simulated(name, file, right, wrong, "TestUpdatesAreSafeInFlight/"+scenario)
+		return simulated(name, file, right, wrong, "TestPacketsInFlightGetOldOrNewVerdictDuringUpdates/"+scenario)
 	}
 	return []mutant{
 		update("a chain is filled in the commit that starts using it", split,
@@ -41,8 +41,8 @@ func inFlightPacketMutants() []mutant {
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
 		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestIdentityNumberCollisionIsSafeInFlight"),
-		simulated("an isolated pod's packet without a verdict is accepted", "policy/compile/internal/base/dispatch.go", `rules = append(rules, rule.Drop("no verdict", rule.InSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodWithoutVerdictIsDropped"),
-		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesNeedNoDrain"),
+		simulated("an isolated pod's packet without a verdict is accepted", "policy/compile/internal/base/dispatch.go", `rules = append(rules, rule.Drop("no verdict", rule.InSet(set, d.podIPFields[family])))`, "_, _ = family, set", "TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing"),
+		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWaitForPacketsInFlight"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestTableWrittenInSeveralCommitsFailsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",

@@ -45,7 +45,7 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a peer that leaves a Deny rule does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "add(before, now, policy.Accept)", wrong: "add(now, before, policy.Accept)",
-			pkg: "./policy/ruleset/sim", test: "TestLeavingDenyRuleMustWaitForPolicies",
+			pkg: "./policy/ruleset/sim", test: "TestLabelChangeThatEscapesDenyRuleIsDeferred",
 		},
 		{
 			name: "a subject's label change does not wait for policies", file: "policy/compile/label_changes.go",
@@ -60,7 +60,7 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a named port change is assumed never to widen access", file: "policy/compile/label_changes.go",
 			right: "if oldID != nil && newID != nil && !slices.Equal(oldID.NamedPorts(), newID.NamedPorts()) {", wrong: "if false {",
-			pkg: "./policy/ruleset/sim", test: "TestNamedPortChangeMustWaitForPolicies",
+			pkg: "./policy/ruleset/sim", test: "TestChangeOfDeniedNamedPortIsDeferred",
 		},
 		{
 			name: "a previously unknown pod does not wait for policies", file: "policy/compile/label_changes.go",

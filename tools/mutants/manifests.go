@@ -12,7 +12,7 @@ func manifestAndCNIConfigMutants() []mutant {
 		{
 			name: "direct and hairpin traffic from a pod to itself are swapped", file: "policy/decide.go",
 			right: "src.Key() == dst.Key() && !f.Hairpin {", wrong: "src.Key() == dst.Key() && f.Hairpin {",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "a missing document separator silently drops a policy", file: "cmd/kith/manifest/duplicate_keys.go",

@@ -92,7 +92,7 @@ func policyBypassMutants() []mutant {
 		{
 			name: "established connections bypass policy", file: "policy/compile/internal/base/hooks.go",
 			right: "rule.Goto(chainEgressDispatch, ruleset.State{States: ruleset.StateEstablished}),", wrong: "rule.Accept(ruleset.State{States: ruleset.StateEstablished}),",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "CVE-2025-32793, a terminating pod's packets leave unencrypted", file: "policy/compile/internal/base/hooks.go",
@@ -102,12 +102,12 @@ func policyBypassMutants() []mutant {
 		{
 			name: "only the last of a pod's tiers is evaluated", file: "policy/compile/entry_chains.go",
 			right: "rules = append(rules, rule.Jump(name))", wrong: "rules = append(rules[:1], rule.Jump(name))",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "the forward hook does not drop packets to a closed veth", file: "policy/compile/internal/base/hooks.go",
 			right: "rule.Drop(NotOpen, rule.OutInterface(veths)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToUnopenedVeth",
+			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToBlockedVeth",
 		},
 		{
 			name: "CVE-2020-10749, a pod can send router advertisements", file: "policy/compile/internal/base/hooks.go",
@@ -118,7 +118,7 @@ func policyBypassMutants() []mutant {
 		{
 			name: "a full set of active connections denies IPs learned from DNS", file: "policy/compile/fqdn_rules.go",
 			right: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...))",
-			pkg: "./policy/ruleset/sim", test: "TestFullActiveSetStillAllowsLearnedIPs",
+			pkg: "./policy/ruleset/sim", test: "TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull",
 		},
 	}
 }

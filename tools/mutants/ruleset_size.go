@@ -55,7 +55,7 @@ func dispatchAndLimitMutants() []mutant {
 		{
 			name: "a Pass rule returns only from its port dispatch chain", file: "policy/compile/port_dispatch.go",
 			right: "if !ok || b.action == policy.Pass {", wrong: "if !ok || false && b.action == policy.Pass {",
-			pkg: "./policy/ruleset/sim", test: "TestPortDispatchMatchesDecide",
+			pkg: "./policy/ruleset/sim", test: "TestManyOverlappingPortRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "an oversized Deny rule denies nothing", file: "policy/size_limit.go",

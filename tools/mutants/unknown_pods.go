@@ -7,17 +7,17 @@ func unknownPodMutants() []mutant {
 		{
 			name: "an unknown pod IP matches no Deny rule", file: "policy/compile/internal/base/dispatch.go",
 			right: "rule.NotInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "rule.NotInSet(four, ruleset.SetNodes4)",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "a pod that no rule selects is treated as unknown", file: "policy/compile/identity_map.go",
 			right: "(m.mapsAllPods || m.refs[id] != nil)", wrong: "m.refs[id] != nil",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "node IPs are treated as unknown pods", file: "policy/compile/internal/base/dispatch.go",
 			right: "rule.NotInSet(four, ruleset.SetNodes4),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesAgreeWithReferenceEvaluator",
 		},
 		{
 			name: "a Deny rule with a named port misses unknown pods", file: "policy/compile/port_classes.go",

@@ -14,7 +14,7 @@ import (
 
 // TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull checks that a pod reaches IPs learned from DNS even when the
 // set of open connections is full, and that connections in that set continue after the DNS record has expired.
-func TestFullActiveSetStillAllowsLearnedIPs(t *testing.T) {
+func TestFQDNRuleStillAllowsTrafficWhenConnectionSetIsFull(t *testing.T) {
 	for _, tt := range []struct{ pod, address, net string }{{"10.244.1.5", "203.0.113.7", "0.0.0.0/0"}, {"fd00:1::5", "2001:db8::7", "::/0"}} {
 		for _, ports := range [][]policy.Port{nil, {{Protocol: identity.TCP, First: 443, Last: 443}}} {
 			address := netip.MustParseAddr(tt.address)

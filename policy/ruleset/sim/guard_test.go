@@ -196,7 +196,7 @@ func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
 
 // TestForwardHookDropsPacketsToBlockedVeth checks that the forward hook, like postrouting, drops packets to a blocked
 // veth. Otherwise a pod could be attached between the two hooks, and receive a packet that skipped its policies.
-func TestForwardHookDropsPacketsToUnopenedVeth(t *testing.T) {
+func TestForwardHookDropsPacketsToBlockedVeth(t *testing.T) {
 	r := isolatedPodRuleset()
 	external := netip.MustParseAddr("203.0.113.7")
 	for _, tt := range []struct {

@@ -89,7 +89,7 @@ func inFlightCases() map[string][]clusterState {
 	}
 	// This extra policy selects every pod as a peer. That keeps all pods in the identity map, so that editing another
 	// policy changes only sets.
-	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustParseSelector("app=server"), Egress: &policy.Rules{allow("")}}
+	selectAllPeers := policy.Policy{Namespace: "n", Name: "names", Subject: mustParseSelector("app=server"), Egress: &policy.Rules{allow("")}}
 	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustParseSelector("app=a"), Egress: &policy.Rules{}}
 	return map[string][]clusterState{
 		"SecondPolicy": {
@@ -119,19 +119,19 @@ func inFlightCases() map[string][]clusterState {
 			{remoteApp: "a", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {remoteApp: "a", policies: policyList(adminPolicy("deny", "", deny("app=a")))},
 			{remoteApp: "a", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
 		},
-		"EditPeer": {{localApp: "a", remoteApp: "b", policies: policyList(first, names)}, {localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b")), names)}},
+		"EditPeer": {{localApp: "a", remoteApp: "b", policies: policyList(first, selectAllPeers)}, {localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b")), selectAllPeers)}},
 		"EditAfterLabels": {
-			{localApp: "b", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=server")), names)},
-			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=server")), names)},
-			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=b")), names)},
+			{localApp: "b", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=server")), selectAllPeers)},
+			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=server")), selectAllPeers)},
+			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=b")), selectAllPeers)},
 		},
 		"EditMovesPeerBetweenSets": {
-			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
-			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b"), port80("app=a")), names)},
+			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=a"), port80("app=b")), selectAllPeers)},
+			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b"), port80("app=a")), selectAllPeers)},
 		},
 		"EditBothTiers": {
-			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, names)},
-			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), names)},
+			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, selectAllPeers)},
+			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), selectAllPeers)},
 		},
 		"RelabelWhileUnmatched": {
 			{localApp: "a", remoteApp: "a", policies: policyList(first)}, {localApp: "a", remoteApp: "a"}, {localApp: "a", remoteApp: "b"},
@@ -156,7 +156,7 @@ func checkRolloutForBothClients(t *testing.T, run *rollout) {
 	}
 }
 
-func TestUpdatesAreSafeInFlight(t *testing.T) {
+func TestPacketsInFlightGetOldOrNewVerdictDuringUpdates(t *testing.T) {
 	for name, scenes := range inFlightCases() {
 		for _, limit := range []int{math.MaxInt, 2} {
 			t.Run(fmt.Sprintf("%s/split=%t", name, limit < math.MaxInt), func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestUpdatesAreSafeInFlight(t *testing.T) {
 
 // TestCommonUpdatesDoNotWaitForPacketsInFlight checks that common updates need no drain (a wait for packets to leave
 // the netfilter hooks). That matters for policy latency, because a drain takes about ten times as long as a commit.
-func TestCommonUpdatesNeedNoDrain(t *testing.T) {
+func TestCommonUpdatesDoNotWaitForPacketsInFlight(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "EditPeer"} {
 		run := newRollout(cases[name][0].cluster(), math.MaxInt)
@@ -224,7 +224,7 @@ func TestIdentityNumberCollisionIsSafeInFlight(t *testing.T) {
 
 // TestUnplannedSingleCommitGivesWrongVerdictsInFlight validates the simulation: when an update is written as one
 // commit, without the transition planner, the simulation must find a packet with a wrong verdict.
-func TestSingleCommitIsUnsafeInFlight(t *testing.T) {
+func TestUnplannedSingleCommitGivesWrongVerdictsInFlight(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "RelabelDenied", "RelabelAllowed", "NamespaceDenied", "OtherRange"} {
 		run := newRollout(cases[name][0].cluster(), math.MaxInt)
@@ -241,7 +241,7 @@ func TestSingleCommitIsUnsafeInFlight(t *testing.T) {
 	}
 }
 
-func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
+func TestIsolatedPodTrafficIsDroppedIfItsPolicyChainIsMissing(t *testing.T) {
 	for name, damage := range map[string]func(ruleset.Ruleset){
 		"missing element": func(r ruleset.Ruleset) { clear(r.Sets[ruleset.MapIngress4].Elements) },
 		"empty chain": func(r ruleset.Ruleset) {
@@ -264,7 +264,7 @@ func TestTableWrittenInSeveralCommitsFailsClosed(t *testing.T) {
 	const limit = 2
 	want := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 	table, own := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}, want.nodes["one"]
-	run := rollout{maxObjects: limit}
+	run := rollout{maxObjectsPerCommit: limit}
 	steps := transition.New(table, func(tx ruleset.Transaction) bool { return tx.Size() <= limit }).Plan(ruleset.Diff(table, own.ruleset))
 	if len(steps[0].AddChains) == len(own.ruleset.Chains) {
 		t.Error("got all chains in the first step, want only the fixed ones")

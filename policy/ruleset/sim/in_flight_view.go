@@ -21,39 +21,39 @@ type View struct {
 	// MissedElement reports that a lookup missed an element that was being replaced.
 	MissedElement bool
 
-	history       *History
-	switchAt      int  // index of the first read that sees generation To, or -1 if the packet stays in From
-	lateIntervals bool // interval sets do not show the elements that generation To added yet
+	history         *History
+	switchReadIndex int  // index of the first read that sees generation To, or -1 if the packet stays in From
+	intervalSetsLag bool // interval sets do not show the elements that generation To added yet
 
-	readCount       int
-	entryGeneration int           // generation at the time the packet entered the current base chain
-	entryRead       int           // index of the read at which the packet entered the current base chain
-	switchPoints    []switchPoint // reads whose result would be different in generation To
-	switchObject    string        // name of the chain or set that is read at switchReadIndex
+	readCount                int
+	baseChainEntryGeneration int           // generation at the time the packet entered the current base chain
+	baseChainEntryRead       int           // index of the read at which the packet entered the current base chain
+	switchPoints             []switchPoint // reads whose result would be different in generation To
+	switchObjectName         string        // name of the chain or set that is read at switchReadIndex
 }
 
 // switchPoint is a read of the table at which a simulated packet can start to see a later generation.
 type switchPoint struct {
-	readIndex int
-	replaced  bool // the read looks up an element that the last commit replaces
+	readIndex            int
+	readsReplacedElement bool // the read looks up an element that the last commit replaces
 }
 
 // History is a sequence of consecutive generations of a table. The writer did not wait for packets in flight between
 // them, so one packet may see several.
 type History struct {
-	generations   []ruleset.Ruleset
-	baseChains    [][]ruleset.ChainSpec
-	addsIntervals []bool
+	generations         []ruleset.Ruleset
+	baseChains          [][]ruleset.ChainSpec
+	changesIntervalSets []bool
 }
 
 // NewHistory returns the History of the given generations. Sets and chains that did not change should be shared between
 // them.
 func NewHistory(generations []ruleset.Ruleset) *History {
-	h := &History{generations: generations, addsIntervals: make([]bool, len(generations))}
+	h := &History{generations: generations, changesIntervalSets: make([]bool, len(generations))}
 	for i, r := range generations {
 		h.baseChains = append(h.baseChains, Whole(r).Bases())
 		for name, set := range r.Sets {
-			h.addsIntervals[i] = h.addsIntervals[i] || i > 0 && set.Interval && set != generations[i-1].Sets[name]
+			h.changesIntervalSets[i] = h.changesIntervalSets[i] || i > 0 && set.Interval && set != generations[i-1].Sets[name]
 		}
 	}
 	return h
@@ -64,7 +64,7 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 func (h *History) EachView(walk func(*View) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
-			undisturbed := &View{From: from, To: to, history: h, switchAt: -1}
+			undisturbed := &View{From: from, To: to, history: h, switchReadIndex: -1}
 			if err := walk(undisturbed); err != nil {
 				return err
 			}
@@ -83,17 +83,17 @@ func (h *History) EachView(walk func(*View) error) error {
 // been used to simulate a packet that stayed in one generation.
 func (v *View) variants() []View {
 	var views []View
-	late := v.history.addsIntervals[v.To]
+	late := v.history.changesIntervalSets[v.To]
 	if late && v.From == v.To {
-		views = append(views, View{From: v.To - 1, switchAt: 0, lateIntervals: true})
+		views = append(views, View{From: v.To - 1, switchReadIndex: 0, intervalSetsLag: true})
 	}
 	for _, c := range v.switchPoints {
-		views = append(views, View{From: v.From, switchAt: c.readIndex})
+		views = append(views, View{From: v.From, switchReadIndex: c.readIndex})
 		if late {
-			views = append(views, View{From: v.From, switchAt: c.readIndex, lateIntervals: true})
+			views = append(views, View{From: v.From, switchReadIndex: c.readIndex, intervalSetsLag: true})
 		}
-		if c.replaced {
-			views = append(views, View{From: v.From, switchAt: c.readIndex, MissedElement: true})
+		if c.readsReplacedElement {
+			views = append(views, View{From: v.From, switchReadIndex: c.readIndex, MissedElement: true})
 		}
 	}
 	return views
@@ -101,18 +101,18 @@ func (v *View) variants() []View {
 
 // String describes the view. It is complete only after a packet has been simulated in the view.
 func (v *View) String() string {
-	if v.switchAt < 0 {
+	if v.switchReadIndex < 0 {
 		return fmt.Sprintf("generation %d", v.From)
 	}
-	return fmt.Sprintf("generation %d, then %d from %s on (late intervals: %t, missed element: %t)", v.From, v.To, v.switchObject, v.lateIntervals, v.MissedElement)
+	return fmt.Sprintf("generation %d, then %d from %s on (late intervals: %t, missed element: %t)", v.From, v.To, v.switchObjectName, v.intervalSetsLag, v.MissedElement)
 }
 
 // countRead counts a read of the named object, and returns the generation in which it happens.
 func (v *View) countRead(name string) int {
-	if v.readCount == v.switchAt {
-		v.switchObject = name
+	if v.readCount == v.switchReadIndex {
+		v.switchObjectName = name
 	}
-	if v.readCount++; v.switchAt < 0 || v.readCount <= v.switchAt {
+	if v.readCount++; v.switchReadIndex < 0 || v.readCount <= v.switchReadIndex {
 		return v.From
 	}
 	return v.To
@@ -122,8 +122,8 @@ func (v *View) countRead(name string) int {
 // the current base chain as a switch point, because a packet that switches before that entry sees different rules.
 func (v *View) addSwitchPoint(c switchPoint) {
 	c.readIndex = v.readCount - 1
-	if last := len(v.switchPoints) - 1; c.readIndex != v.entryRead && (last < 0 || v.switchPoints[last].readIndex < v.entryRead) {
-		v.switchPoints = append(v.switchPoints, switchPoint{readIndex: v.entryRead})
+	if last := len(v.switchPoints) - 1; c.readIndex != v.baseChainEntryRead && (last < 0 || v.switchPoints[last].readIndex < v.baseChainEntryRead) {
+		v.switchPoints = append(v.switchPoints, switchPoint{readIndex: v.baseChainEntryRead})
 	}
 	v.switchPoints = append(v.switchPoints, c)
 }
@@ -139,12 +139,12 @@ func (v *View) Rules(name string) ([]ruleset.Rule, error) {
 	first, last := v.history.generations[v.From].Chains[name], v.history.generations[v.To].Chains[name]
 	isBase := first != nil && first.Hook != nil || last != nil && last.Hook != nil
 	if isBase {
-		v.entryGeneration, v.entryRead = now, v.readCount-1
+		v.baseChainEntryGeneration, v.baseChainEntryRead = now, v.readCount-1
 	}
-	if v.switchAt < 0 && first != last {
+	if v.switchReadIndex < 0 && first != last {
 		v.addSwitchPoint(switchPoint{})
 	}
-	if chain := v.history.generations[now-(now-v.entryGeneration)%2].Chains[name]; chain != nil {
+	if chain := v.history.generations[now-(now-v.baseChainEntryGeneration)%2].Chains[name]; chain != nil {
 		return chain.Rules, nil
 	}
 	return nil, nil
@@ -165,15 +165,15 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	now := v.countRead(set.Name)
 	value, found := v.findIn(now, set, key)
 	switch {
-	case v.switchAt < 0 && v.From != v.To:
+	case v.switchReadIndex < 0 && v.From != v.To:
 		last, inLast := v.findIn(v.To, set, key)
 		previous, inPrevious := v.findIn(v.To-1, set, key)
 		if last != value || inLast != found {
-			v.addSwitchPoint(switchPoint{replaced: inLast && inPrevious && last != previous})
+			v.addSwitchPoint(switchPoint{readsReplacedElement: inLast && inPrevious && last != previous})
 		}
-	case v.MissedElement && v.readCount-1 == v.switchAt:
+	case v.MissedElement && v.readCount-1 == v.switchReadIndex:
 		return ruleset.Value{}, false, nil
-	case v.lateIntervals && set.Interval && now == v.To:
+	case v.intervalSetsLag && set.Interval && now == v.To:
 		if _, before := v.findIn(now-1, set, key); !before {
 			return ruleset.Value{}, false, nil
 		}

@@ -57,14 +57,14 @@ func (c labelChange) widensAccess(f policy.Flow) bool {
 // TestUndeferredLabelChangesNeverWidenAccess checks that a label change that no node would defer allows no flow that
 // was denied before.
 func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
-	quiet := 0
+	undeferred := 0
 	for s := range uint64(1500) {
 		r := random.New(s)
 		c := randomLabelChange(r)
 		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool { return c.mustWait(compile.CompilerOf(Input(c.before, n.Name))) }) {
 			continue
 		}
-		quiet++
+		undeferred++
 		for range 60 {
 			if f := random.Flow(r, c.after); c.widensAccess(f) {
 				t.Fatalf("seed %d: %s → %s, protocol %s, port %d is allowed by a label change that is not deferred\nbefore: %s\nafter: %s",
@@ -72,8 +72,8 @@ func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 			}
 		}
 	}
-	if quiet < 300 {
-		t.Errorf("only %d changes were not deferred, too few for a meaningful test", quiet)
+	if undeferred < 300 {
+		t.Errorf("only %d changes were not deferred, too few for a meaningful test", undeferred)
 	}
 }
 
@@ -101,9 +101,9 @@ func TestLabelChangeWaitsOnlyForNamespacesOfLocalPods(t *testing.T) {
 	}
 }
 
-// TestLeavingDenyRuleMustWaitForPolicies checks that a label change is deferred if it only removes a pod from a Deny
-// rule's peers.
-func TestLeavingDenyRuleMustWaitForPolicies(t *testing.T) {
+// TestLabelChangeThatEscapesDenyRuleIsDeferred checks that a label change is deferred if it only removes a pod from a
+// Deny rule's peers.
+func TestLabelChangeThatEscapesDenyRuleIsDeferred(t *testing.T) {
 	denied := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"z": "1"})}
 	node := policy.Node{Name: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}}
 	c := policy.Cluster{
@@ -123,9 +123,9 @@ func TestLeavingDenyRuleMustWaitForPolicies(t *testing.T) {
 	}
 }
 
-// TestUnchangedLabelsNeverWait checks that updates with unchanged labels, such as the frequent status updates, are not
-// deferred.
-func TestUnchangedLabelsNeverWait(t *testing.T) {
+// TestUpdateWithUnchangedLabelsIsNeverDeferred checks that updates with unchanged labels, such as the frequent status
+// updates, are not deferred.
+func TestUpdateWithUnchangedLabelsIsNeverDeferred(t *testing.T) {
 	for s := range uint64(50) {
 		c := random.Cluster(random.New(s))
 		compiler := compile.CompilerOf(Input(c, c.Nodes[0].Name))

@@ -8,9 +8,9 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestLocalSimulationsTogetherMatchDecide checks that a flow passes the local simulations of all nodes exactly if
-// policy.Decide allows it.
-func TestLocalSimulationsTogetherMatchDecide(t *testing.T) {
+// TestPerNodeSimulationsAgreeWithReferenceEvaluator checks that a flow passes the local simulations of all nodes
+// exactly if policy.Decide allows it.
+func TestPerNodeSimulationsAgreeWithReferenceEvaluator(t *testing.T) {
 	for s := range uint64(60) {
 		r := random.New(s)
 		c := random.Cluster(r)

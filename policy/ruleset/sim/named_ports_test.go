@@ -50,7 +50,7 @@ func TestNamedPortDenyCoversAllPortsOfUnknownPod(t *testing.T) {
 
 // TestChangeOfDeniedNamedPortIsDeferred checks that moving a denied port name to another number must wait for policies
 // to sync, because it widens access: the old port number is no longer denied.
-func TestNamedPortChangeMustWaitForPolicies(t *testing.T) {
+func TestChangeOfDeniedNamedPortIsDeferred(t *testing.T) {
 	c := clusterDenyingNamedPort()
 	peer := c.Pods[1]
 	peer.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 81}}

@@ -8,9 +8,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestTooBigBelowConfirmedMTUIsDropped checks that the input hook drops an ICMP error that reports an MTU below the
+// TestICMPTooBigBelowConfirmedMTUIsDropped checks that the input hook drops an ICMP error that reports an MTU below the
 // confirmed path MTU of the quoted destination. TestTooBigBelowConfirmedMTUIsIgnored checks the same in the kernel.
-func TestTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
+func TestICMPTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 	c := compile.NewCompiler()
 	four, six := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")
 	c.SetProved([]ruleset.Proof{{Address: four, Size: 1500}, {Address: six, Size: 1400}})

@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestPortDispatchMatchesDecide checks that many rules with distinct, overlapping ports give the verdicts of
-// policy.Decide for every action, and that unmatched packets continue to the following rules.
-func TestPortDispatchMatchesDecide(t *testing.T) {
+// TestManyOverlappingPortRulesAgreeWithReferenceEvaluator checks that many rules with distinct, overlapping ports give
+// the verdicts of policy.Decide for every action, and that unmatched packets continue to the following rules.
+func TestManyOverlappingPortRulesAgreeWithReferenceEvaluator(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1", Addresses: []netip.Addr{four, six}}
 	other := identity.Pod{Namespace: "a", Name: "q", UID: "2", Labels: map[string]string{"app": "q"}, Addresses: []netip.Addr{netip.MustParseAddr("10.244.2.5")}}

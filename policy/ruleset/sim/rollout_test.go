@@ -15,15 +15,15 @@ import (
 // rollout simulates how the first node of a cluster applies a series of cluster states, and records its table after
 // each commit.
 type rollout struct {
-	compiler   *compile.Compiler
-	planner    *transition.Planner
-	maxObjects int // the number of objects that fit in one commit
-	now        time.Time
+	compiler            *compile.Compiler
+	planner             *transition.Planner
+	maxObjectsPerCommit int // the number of objects that fit in one commit
+	now                 time.Time
 
-	network  compile.Network
-	attached []compile.Attachment // every attachment that exists in any state
-	answers  []policy.Answer
-	states   []ruleset.Ruleset // the compiler's ruleset for each state
+	network        compile.Network
+	allAttachments []compile.Attachment // every attachment that exists in any state
+	dnsAnswers     []policy.Answer
+	states         []ruleset.Ruleset // the compiler's ruleset for each state
 	// the table after each commit, grouped into periods between drains (waits for packets in flight)
 	drainWindows     [][]tableGeneration
 	histories        []*History // one History for each entry of drainWindows, built on demand
@@ -38,9 +38,9 @@ type tableGeneration struct {
 }
 
 func newRollout(c policy.Cluster, limit int) *rollout {
-	r := &rollout{compiler: compile.NewCompiler(), maxObjects: limit, answers: c.Answers}
+	r := &rollout{compiler: compile.NewCompiler(), maxObjectsPerCommit: limit, dnsAnswers: c.Answers}
 	r.compile(c)
-	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.maxObjects })
+	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.maxObjectsPerCommit })
 	r.drainWindows = [][]tableGeneration{{{Ruleset: r.states[0]}}}
 	return r
 }
@@ -54,16 +54,16 @@ func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
 	r.compiler.ReplaceAttachments(in.Attachments)
 	r.compiler.SetTime(r.now)
 	tx := r.compiler.Commit()
-	r.network, r.attached = in.Network, append(r.attached, in.Attachments...)
+	r.network, r.allAttachments = in.Network, append(r.allAttachments, in.Attachments...)
 	r.states = append(r.states, r.addLearnedIPs(r.compiler.Ruleset()))
 	return tx
 }
 
 // addLearnedIPs fills the FQDN rules' sets from the cluster's DNS responses, which do not change during a rollout.
 func (r *rollout) addLearnedIPs(table ruleset.Ruleset) ruleset.Ruleset {
-	for _, answer := range r.answers {
+	for _, answer := range r.dnsAnswers {
 		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
-			for _, a := range r.attached[:min(len(r.attached), 1)] {
+			for _, a := range r.allAttachments[:min(len(r.allAttachments), 1)] {
 				e := compile.AnswerElement(domain, a.Addresses[0], answer.Address)
 				if set := table.Sets[e.Set]; set != nil && domain.Matches(answer.Name) && a.Addresses[0].Is4() == answer.Address.Is4() {
 					set = &ruleset.Set{SetSpec: set.SetSpec, Elements: maps.Clone(set.Elements)}
@@ -125,7 +125,7 @@ func (r *rollout) drain() { r.drainWindows = append(r.drainWindows, []tableGener
 
 // splitIntoBatches splits an oversized transaction, in the order in which package nft writes it.
 func (r *rollout) splitIntoBatches(tx ruleset.Transaction) []ruleset.Transaction {
-	if tx.Size() <= r.maxObjects {
+	if tx.Size() <= r.maxObjectsPerCommit {
 		return []ruleset.Transaction{tx}
 	}
 	elements, rules := len(tx.AddElements)/2, len(tx.SetRules)/2
@@ -190,10 +190,10 @@ func simulateCommit(before ruleset.Ruleset, tx ruleset.Transaction) (ruleset.Rul
 	for _, name := range tx.DeleteSets {
 		delete(r.Sets, name)
 	}
-	return r, danglingReference(r)
+	return r, checkNoDanglingReferences(r)
 }
 
-func danglingReference(r ruleset.Ruleset) error {
+func checkNoDanglingReferences(r ruleset.Ruleset) error {
 	var sets, chains []string
 	for _, chain := range r.Chains {
 		for _, rule := range chain.Rules {
@@ -235,7 +235,7 @@ type viewCoverage struct{ views, allowed, denied int }
 // packet must get the verdict of a state that was in effect while it was in flight. A drop is also acceptable if the
 // view simulates a lookup that missed a map element.
 func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
-	paths := Local(r.network, r.attached, nil).At(r.now)
+	paths := Local(r.network, r.allAttachments, nil).At(r.now)
 	own := paths.nodes[r.network.Node]
 	if from, to := paths.endpointNodes(f.Source, f.Destination); from != own && to != own {
 		return nil
@@ -287,7 +287,7 @@ func (r *rollout) history(window int) *History {
 }
 
 func (c *viewCoverage) count(v *View, possible []bool) {
-	if v.switchAt <= 0 {
+	if v.switchReadIndex <= 0 {
 		return
 	}
 	c.views++

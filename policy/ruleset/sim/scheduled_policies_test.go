@@ -28,9 +28,9 @@ func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy
 	return c
 }
 
-// TestScheduledPoliciesSwitchWithoutRewrite checks that one unchanged table gives, at each time, the verdicts of the
-// policies in effect at that time.
-func TestScheduledPoliciesSwitchWithoutRewrite(t *testing.T) {
+// TestScheduledPoliciesStartAndExpireWithoutTableUpdate checks that one unchanged table gives, at each time, the
+// verdicts of the policies in effect at that time.
+func TestScheduledPoliciesStartAndExpireWithoutTableUpdate(t *testing.T) {
 	start, changed := time.Unix(1_800_000_000, 0), 0
 	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/5; s++ {
 		r := random.New(s)

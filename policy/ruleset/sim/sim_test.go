@@ -17,9 +17,9 @@ var (
 	firstSeed       = flag.Uint64("seed", 1, "the first cluster's seed")
 )
 
-// TestCompiledRulesMatchDecide compares the simulated verdicts of the compiled rules with policy.Decide, on random
-// clusters.
-func TestCompiledRulesMatchDecide(t *testing.T) {
+// TestCompiledRulesAgreeWithReferenceEvaluator compares the simulated verdicts of the compiled rules with
+// policy.Decide, on random clusters.
+func TestCompiledRulesAgreeWithReferenceEvaluator(t *testing.T) {
 	allowed := 0
 	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount); s++ {
 		r := random.New(s)
