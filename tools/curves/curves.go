@@ -87,8 +87,8 @@ func (ch chart) curveValues(found benchmarkResults, c curve) map[int]float64 {
 	return all
 }
 
-// growthPerDecade returns the factor by which the cost grows for a tenfold size, between the first and the last size. 1
-// means constant and 10 means linear.
+// growthPerDecade returns the average factor by which the cost grows when the size grows tenfold, measured between the
+// smallest and the largest size. A factor of 1 means constant cost, and 10 means linear growth.
 func growthPerDecade(all map[int]float64) (float64, bool) {
 	sizes := slices.Sorted(maps.Keys(all))
 	if len(sizes) < 2 || all[sizes[0]] <= 0 {
@@ -106,7 +106,7 @@ func scalingTable(found benchmarkResults) string {
 		for _, c := range p.curves {
 			for size := range p.curveValues(found, c) {
 				if decade := math.Log10(float64(size)); decade == math.Trunc(decade) {
-					columns[size] = true // other sizes appear only in the charts
+					columns[size] = true // only powers of ten get a column; other sizes appear only in the charts
 				}
 			}
 		}
@@ -124,7 +124,7 @@ func scalingTable(found benchmarkResults) string {
 	for _, p := range charts() {
 		for _, c := range p.curves {
 			all := p.curveValues(found, c)
-			// The growth factor must follow from the row, so it ignores the sizes that only the charts show.
+			// Drop the sizes without a column, so that a reader can recompute the growth factor from the row.
 			maps.DeleteFunc(all, func(size int, _ float64) bool { return !columns[size] })
 			fmt.Fprintf(&b, "| %s, %s |", c.name, p.unit)
 			for _, size := range sizes {

@@ -13,7 +13,8 @@ import (
 	"strings"
 )
 
-// policyScenarios are the pod-to-pod setups that BenchmarkWay compares with a node without Kith.
+// policyScenarios are the pod-to-pod setups for which the datapath benchmark (BenchmarkWay) reports Kith's overhead
+// relative to a node without Kith.
 var policyScenarios = [...]struct{ name, text string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
@@ -104,7 +105,7 @@ func measureOverhead(ctx context.Context, root string, out io.Writer) error {
 		return err
 	}
 	fmt.Fprintf(out, "=== %s\n", guestSection)
-	// The guest is amd64 and has no shared libraries.
+	// Build a static amd64 binary, because the guest has no shared libraries.
 	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/internal/datapathtest"); err != nil {
 		return err
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// updatePage replaces each marked table of the page for which the benchmark output has results, and keeps all other
-// text.
+// updatePage replaces the generated tables of the Markdown page, which lie between "<!-- begin NAME -->" and "<!-- end
+// NAME -->". It keeps a table if the benchmark output has no results for it.
 func updatePage(page, output string) (string, error) {
 	source := fmt.Sprintf("Measured with `make curves`. Date: %s. CPU: %s. Cores: %s. Kernel: %s.\n\n",
 		headerValue(output, "date"), headerValue(output, "cpu"), headerValue(output, "cores"), headerValue(output, "kernel"))
@@ -24,8 +24,8 @@ func updatePage(page, output string) (string, error) {
 	return page, nil
 }
 
-// headerValue returns the value of the first "key: value" line. It does not fall back to this machine's values, because
-// the output may come from another one.
+// headerValue returns the value of the first "key: value" line in the benchmark output, or "not recorded". It does not
+// fall back to this machine's values, because the output may come from another machine.
 func headerValue(output, key string) string {
 	for line := range strings.Lines(output) {
 		if value, ok := strings.CutPrefix(line, key+": "); ok {
