@@ -130,7 +130,7 @@ func scalingTable(found benchmarkResults) string {
 			for _, size := range sizes {
 				text := ""
 				if f, ok := all[size]; ok {
-					text = " " + formatTwoDigits(f)
+					text = " " + formatTwoSignificantDigits(f)
 				}
 				b.WriteString(text + " |")
 			}
@@ -150,6 +150,6 @@ func formatThousands(n int) string {
 	return strconv.Itoa(n)
 }
 
-func formatTwoDigits(f float64) string {
+func formatTwoSignificantDigits(f float64) string {
 	return strconv.FormatFloat(f, 'f', max(0, 1-int(math.Floor(math.Log10(max(f, 0.001))))), 64)
 }

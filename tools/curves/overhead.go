@@ -15,14 +15,14 @@ import (
 
 // policyScenarios are the pod-to-pod setups for which the datapath benchmark (BenchmarkWay) reports Kith's overhead
 // relative to a node without Kith.
-var policyScenarios = [...]struct{ name, text string }{
+var policyScenarios = [...]struct{ name, label string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
 	{"evaluated", "With policies, fast path off"},
 }
 
 // trafficTypes are the workloads that BenchmarkWay runs in each scenario.
-var trafficTypes = [...]struct{ name, text string }{
+var trafficTypes = [...]struct{ name, label string }{
 	{"echo", "UDP round trip"}, {"stream", "TCP stream"}, {"connect", "New connection"},
 }
 
@@ -48,7 +48,7 @@ func overheadTable(text string) string {
 			if len(found[r.name+"-echo"]) == 0 {
 				continue
 			}
-			fmt.Fprintf(&b, "| %s | %s |", machine, r.text)
+			fmt.Fprintf(&b, "| %s | %s |", machine, r.label)
 			for _, c := range trafficTypes {
 				fmt.Fprintf(&b, " %s |", medianAndRange(found[r.name+"-"+c.name]))
 			}
@@ -60,7 +60,7 @@ func overheadTable(text string) string {
 	}
 	head, line := "| Machine | Pods |", "| --- | --- |"
 	for _, c := range trafficTypes {
-		head, line = head+" "+c.text+" |", line+" ---: |"
+		head, line = head+" "+c.label+" |", line+" ---: |"
 	}
 	return head + "\n" + line + "\n" + b.String()
 }
