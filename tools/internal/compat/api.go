@@ -11,7 +11,8 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// goChanges returns the incompatible changes of importable packages, including the JSON names of their structs' fields.
+// incompatibleGoChanges returns the incompatible API changes in importable packages between two source trees, including
+// removed JSON field names.
 func goChanges(release, checkout string) ([]string, error) {
 	before, err := loadModule(release)
 	if err != nil {

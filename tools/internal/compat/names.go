@@ -14,7 +14,8 @@ import (
 	"strings"
 )
 
-// literalKinds lists the patterns that identify public names among the string literals of the files under dirPrefix.
+// literalKinds describes how to recognize each kind of public name: as a string literal that matches pattern, in a file
+// under dirPrefix.
 var literalKinds = []struct {
 	kind, dirPrefix string
 	pattern         *regexp.Regexp
@@ -25,8 +26,9 @@ var literalKinds = []struct {
 	{"route", "", regexp.MustCompile(`^((GET|POST) /|/v1/)[\w/]+$`)},
 }
 
-// sourceNames lists the names that apidiff cannot see. The CLI's JSON fields are compared by name only, because their
-// types are private and may move; the CLI's golden files pin the structure.
+// publicNamesInLiterals lists the public names that exist only in string literals, which apidiff cannot see: metrics,
+// configuration keys, annotations, routes and the CLI's JSON fields. The JSON fields are compared by name only, because
+// their Go types are private and may move; the CLI's golden files check the structure.
 func sourceNames(dir string) ([]string, error) {
 	var names []string
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
@@ -77,7 +79,7 @@ func (s jsonSchema) propertyPaths(prefix string) []string {
 	return all
 }
 
-// helmValues lists the chart's values. Those under config are the agent's configuration keys.
+// helmValues lists the paths of the chart's values. The values under "config" are the agent's configuration keys.
 func helmValues(dir string) ([]string, error) {
 	content, err := os.ReadFile(filepath.Join(dir, "deploy", "helm", "kith", "values.schema.json"))
 	if err != nil {
