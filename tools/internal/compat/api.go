@@ -13,7 +13,7 @@ import (
 
 // incompatibleGoChanges returns the incompatible API changes in importable packages between two source trees, including
 // removed JSON field names.
-func goChanges(release, checkout string) ([]string, error) {
+func incompatibleGoChanges(release, checkout string) ([]string, error) {
 	before, err := loadModule(release)
 	if err != nil {
 		return nil, err

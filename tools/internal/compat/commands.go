@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	flagLine       = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--?[a-z][\w-]*)(?:\s|\[|$)`)
-	completionLine = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
+	flagLinePattern       = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--?[a-z][\w-]*)(?:\s|\[|$)`)
+	completionLinePattern = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
 )
 
 // commandsAndFlags builds the programs and lists the commands and flags in their help.
@@ -43,7 +43,7 @@ func commandsAndFlags(dir string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range completionLine.FindAllStringSubmatch(completions, -1) {
+		for _, m := range completionLinePattern.FindAllStringSubmatch(completions, -1) {
 			queue = append(queue, append(slices.Clone(words), m[1]))
 		}
 	}
@@ -55,7 +55,7 @@ func commandsAndFlags(dir string) ([]string, error) {
 
 func flagsInHelp(help string) []string {
 	var all []string
-	for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
+	for _, m := range flagLinePattern.FindAllStringSubmatch(help, -1) {
 		all = append(all, strings.Fields(m[1]+" "+m[2])...)
 	}
 	return all

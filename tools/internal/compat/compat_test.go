@@ -29,18 +29,18 @@ func writeFakeModule(t *testing.T, word string) string {
 	return dir
 }
 
-func TestRenamesAreReported(t *testing.T) {
+func TestRenamedPublicNamesAreReportedAsRemoved(t *testing.T) {
 	for word, want := range map[string][]string{
 		"old": nil,
 		"new": {"./api.Fold: removed", "JSON field old of example.com/m/api.T: removed", "annotation kith.network/old: removed",
 			"configuration key policy.old: removed", "metric kith_old: removed", "route /v1/old: removed", "Helm value image.old: removed"},
 	} {
 		release, checkout := writeFakeModule(t, "old"), writeFakeModule(t, word)
-		got, err := goChanges(release, checkout)
+		got, err := incompatibleGoChanges(release, checkout)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, list := range []nameLister{sourceNames, helmValues} {
+		for _, list := range []nameLister{publicNamesInLiterals, helmValues} {
 			gone, err := removedNames(list, release, checkout)
 			if err != nil {
 				t.Fatal(err)
@@ -53,7 +53,7 @@ func TestRenamesAreReported(t *testing.T) {
 	}
 }
 
-func TestFlagsInHelpIgnoresFlagsInProse(t *testing.T) {
+func TestHelpParserIgnoresFlagsMentionedInProse(t *testing.T) {
 	got := flagsInHelp("Use --prose.\nFlags:\n  -o, --output string   Format\n      --local   Here\n  -config file\n")
 	if want := []string{"-o", "--output", "--local", "-config"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -43,9 +43,9 @@ func run(root, revision string) error {
 	if _, err := runCommand(release, "tar", "-xf", archive); err != nil {
 		return err
 	}
-	breaks, err := goChanges(release, root)
+	breaks, err := incompatibleGoChanges(release, root)
 	errs := []error{err}
-	for _, list := range []nameLister{sourceNames, helmValues, commandsAndFlags} {
+	for _, list := range []nameLister{publicNamesInLiterals, helmValues, commandsAndFlags} {
 		gone, err := removedNames(list, release, root)
 		breaks, errs = append(breaks, gone...), append(errs, err)
 	}

@@ -29,7 +29,7 @@ var literalKinds = []struct {
 // publicNamesInLiterals lists the public names that exist only in string literals, which apidiff cannot see: metrics,
 // configuration keys, annotations, routes and the CLI's JSON fields. The JSON fields are compared by name only, because
 // their Go types are private and may move; the CLI's golden files check the structure.
-func sourceNames(dir string) ([]string, error) {
+func publicNamesInLiterals(dir string) ([]string, error) {
 	var names []string
 	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
@@ -47,7 +47,7 @@ func sourceNames(dir string) ([]string, error) {
 		for node := range ast.Preorder(file) {
 			if literal, ok := node.(*ast.BasicLit); ok && literal.Kind == token.STRING {
 				text, _ := strconv.Unquote(literal.Value)
-				names = append(names, literalNames(name, text)...)
+				names = append(names, classifyLiteral(name, text)...)
 			}
 		}
 		return nil
@@ -55,7 +55,7 @@ func sourceNames(dir string) ([]string, error) {
 	return names, err
 }
 
-func literalNames(file, text string) []string {
+func classifyLiteral(file, text string) []string {
 	var names []string
 	if field := jsonName(text); field != "" && strings.HasPrefix(file, "cmd/kith/") {
 		names = append(names, "JSON field "+field+" of the CLI")
