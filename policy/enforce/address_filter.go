@@ -38,7 +38,8 @@ func (pi *podIPFilter) applyPods(c identity.PodChange, r *compile.Compiler) {
 	}
 }
 
-// setNodes updates the nodes' pod CIDRs, and reapplies the pods whose trusted IPs changed as a result.
+// setNodes updates the nodes' pod CIDRs. Pods for which that changes the set of IPs that pass the filter are given to
+// the compiler again.
 func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 	pi.mu.Lock()
 	defer pi.mu.Unlock()
@@ -51,7 +52,8 @@ func (pi *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 	}
 }
 
-// maxReportedPods limits how many pods Problems lists, because a user who can create one such pod can create many.
+// maxReportedPods limits how many pods with untrusted IPs Problems lists, so that a user cannot flood the status by
+// creating many such pods.
 const maxReportedPods = 8
 
 // Problems reports the pods whose status lists untrusted IPs.

@@ -8,16 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// maxHintsPerNode limits the queued hints from one node.
+// maxHintsPerNode limits the queued pod IP announcements (hints) from one node.
 const maxHintsPerNode = 512
 
-// hintQueue buffers other nodes' announcements of pod IPs (hints), and passes them to the enforcer with at most one
-// queued update. A node that floods can therefore neither fill the enforcer's queue nor displace other nodes' hints.
+// hintQueue buffers other nodes' announcements of pod IPs (hints). It occupies at most one slot in the enforcer's
+// update queue, and limits each sender separately, so a flooding node can neither fill the enforcer's queue nor
+// displace other nodes' hints.
 type hintQueue struct {
 	enforcer *Enforcer
 
 	mu         sync.Mutex
-	pending    map[string][]identity.Hint // by announcing node
+	pending    map[string][]identity.Hint // keyed by the name of the announcing node
 	lastExpiry time.Time                  // expiry of the most recent hint
 }
 
@@ -55,7 +56,8 @@ func (h *hintQueue) applyPending(c *compile.Compiler) {
 	}
 }
 
-// dropExpired schedules the removal of expired hints from the compiler, unless it cannot have any.
+// dropExpired queues an update that removes expired hints from the compiler. It does nothing if all hints were already
+// removed.
 func (h *hintQueue) dropExpired(now time.Time) {
 	h.mu.Lock()
 	none := h.lastExpiry.IsZero()

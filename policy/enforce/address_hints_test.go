@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestHintFloodIsBoundedPerNode checks that a node that floods hints uses one slot of the enforcer's queue, and
-// displaces no hints of other nodes.
+// TestPodIPAnnouncementFloodIsBoundedPerNode checks that a node that floods pod IP announcements (hints) uses only one
+// slot of the enforcer's queue, and displaces no announcements of other nodes.
 func TestHintFloodIsBoundedPerNode(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	h := newHintQueue(e)

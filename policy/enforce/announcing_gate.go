@@ -17,21 +17,22 @@ type Announcer interface {
 	Withdraw([]netip.Addr) error
 }
 
-// announcingGate is a gate that also announces and withdraws pod IPs, so that other nodes learn of them sooner than
-// through the API server.
+// announcingGate wraps gate, which unblocks and blocks pod interfaces, and also announces and withdraws the pods' IPs,
+// so that other nodes learn of them sooner than through the API server.
 type announcingGate struct {
 	gate
 	log       *slog.Logger
 	announcer Announcer
 }
 
-// NewGate returns the cni.Gate for CNI operations. It opens an attachment once the sources have delivered everything
-// that the API server had when Prepare was called, and then announces the attachment's IPs.
+// NewGate returns the cni.Gate through which CNI operations unblock and block pod traffic. It unblocks an attachment
+// once the sources have delivered everything that the API server had when Prepare was called, and then announces the
+// attachment's IPs to other nodes.
 func NewGate(in *Input, a Announcer, sources ...Source) cni.Gate {
 	return announcingGate{gate{in.enforcer, sources, in.barrier}, in.enforcer.log, a}
 }
 
-// Prepare is like gate.Prepare, and also announces the attachment's IPs once it is open.
+// Prepare is like gate.Prepare, and also announces the attachment's IPs once its traffic is unblocked.
 func (g announcingGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	open := g.gate.Prepare(ctx, p)
 	return func(a cni.Attachment) error {
@@ -43,7 +44,7 @@ func (g announcingGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachm
 	}
 }
 
-// Close closes the attachment, and withdraws its addresses.
+// Close blocks the attachment's traffic, and withdraws the announcement of its IPs.
 func (g announcingGate) Close(ctx context.Context, a cni.Attachment) error {
 	if err := g.gate.Close(ctx, a); err != nil {
 		return err
@@ -57,8 +58,8 @@ func (g announcingGate) Close(ctx context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// announce announces an attachment's IPs, and only logs a failure. It needs the pod's UID, which some runtimes do not
-// provide; other nodes then learn the IPs from the API server.
+// announce announces an attachment's IPs to other nodes, and only logs a failure. It does nothing if the runtime did
+// not provide the pod's UID; other nodes then learn the IPs from the API server.
 func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 	if a.UID == "" {
 		return
@@ -68,8 +69,8 @@ func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 	}
 }
 
-// AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
-// before doing so.
+// AnnounceAgain announces the IPs of local pods whose status does not list IPs yet, in case the previous agent stopped
+// before it announced them.
 func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 	var unreported []compile.Attachment
 	err := e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
@@ -84,8 +85,9 @@ func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 	}
 }
 
-// RenewAnnouncements repeats the announcements of pods whose status has no IPs yet, until ctx is done. Otherwise they
-// would expire during an API outage, and other nodes would stop recognizing a pod that started just before it.
+// RenewAnnouncements periodically repeats the IP announcements of pods whose status has no IPs yet, until ctx is done.
+// Otherwise the announcements would expire during an API outage, and other nodes would stop recognizing a pod that
+// started just before the outage.
 func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interval time.Duration) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -95,9 +97,10 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 			return
 		case <-ticker.C:
 		}
-		// Announcing on the enforcer's goroutine keeps a renewal from overtaking the withdrawal of its addresses.
+		// Announce on the enforcer's goroutine, where attachments are also deleted, so that a deleted pod's IPs are
+		// never announced again after they were withdrawn.
 		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx is done
-			// Before the pods are listed, every status seems to lack IPs.
+			// Until the initial list of pods has arrived, every pod would seem to lack IPs in its status.
 			if !e.Completed() {
 				return
 			}

@@ -27,8 +27,8 @@ func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
 	return errors.New("the announcement queue is full")
 }
 
-// TestGateAnnouncesAndWithdrawsPodIPs checks that IPs are announced when an attachment opens and withdrawn when it
-// closes, and that a failed announcement does not fail the operation.
+// TestPodIPsAreAnnouncedOnADDAndWithdrawnOnDEL checks that IPs are announced when an attachment is unblocked and
+// withdrawn when it is blocked again, and that a failed withdrawal does not fail the operation.
 func TestGateAnnouncesAndWithdrawsPodIPs(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(putBaseInput)

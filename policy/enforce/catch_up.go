@@ -44,23 +44,25 @@ type Sources struct {
 }
 
 const (
-	// maxLabelDelay limits how long a label change is deferred. A working API server responds sooner. After this time,
-	// the change is applied under the policies known so far.
+	// maxLabelDelay limits how long a label change waits for the policy watches to catch up. A healthy API server
+	// responds well within this time. Once it has passed, the change is applied under the policies known so far.
 	maxLabelDelay = 5 * time.Second
-	// startupCatchUpTimeout limits one attempt of a starting agent to wait for the watches to catch up.
+	// startupCatchUpTimeout is the timeout for each attempt, at startup, to wait until the watches have caught up.
 	startupCatchUpTimeout = 30 * time.Second
-	// maxPerNamespaceQueries is the number of namespaces above which one cluster-wide query replaces the per-namespace
-	// ones.
+	// maxPerNamespaceQueries is the most namespaces that are queried individually. For more namespaces, one
+	// cluster-wide query is used instead.
 	maxPerNamespaceQueries = 8
-	// delayPerQuery and delayPerNode rate-limit the queries: a node sends at most 20 per second, and all nodes together
-	// start at most 500 rounds per second.
+	// delayPerQuery and delayPerNode set the pause after each round of queries, which is proportional to the number of
+	// queries or of nodes. A node thus sends at most 20 queries per second, and all nodes together start at most 500
+	// rounds per second.
 	delayPerQuery   = 50 * time.Millisecond
 	delayPerNode    = 2 * time.Millisecond
 	queryRetryDelay = 200 * time.Millisecond
 )
 
-// run starts rounds of catch-up queries for the deferred changes until ctx is done. All changes deferred during the
-// delay after one round are handled together in the next.
+// run processes the deferred label changes until ctx is done. Each round queries the API server to confirm that the
+// watches have caught up, and is followed by a pause. Changes that are deferred during the pause are handled together
+// in the next round.
 func (b *labelBarrier) run(ctx context.Context) error {
 	var running errgroup.Group
 	deferred := b.changeDeferred.Subscribe()
@@ -81,7 +83,8 @@ func (b *labelBarrier) run(ctx context.Context) error {
 	}
 }
 
-// queryRound is one round of catch-up queries. Each query runs once, however many changes wait for it.
+// queryRound is one round of queries that confirm that the watches have caught up with the API server. Each query runs
+// once, however many changes wait for it.
 type queryRound struct {
 	groups  map[string]*changeGroup
 	queries map[string]*catchUpQuery
@@ -99,8 +102,8 @@ type catchUpQuery struct {
 	err     error
 }
 
-// planRound determines the queries that the changes must wait for. For many namespaces it uses one cluster-wide query,
-// which is cheaper.
+// planRound determines the queries that the deferred changes must wait for. If they involve many namespaces, it uses
+// one cluster-wide query, which is cheaper than one query per namespace.
 func (b *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRound {
 	r := &queryRound{groups: map[string]*changeGroup{}, queries: map[string]*catchUpQuery{}}
 	policies, namespaces := map[string]bool{}, map[string]bool{}
@@ -159,8 +162,9 @@ func (r *queryRound) addChange(k objectKey, needs []string) {
 	r.groups[key].keys = append(r.groups[key].keys, k)
 }
 
-// awaitAndRelease releases a group's changes when all its queries have succeeded, or after maxLabelDelay: an agent that
-// cannot reach the API server enforces what it knows. Other groups do not wait for this one.
+// awaitAndRelease applies a group's deferred changes once all of the group's queries have succeeded. After
+// maxLabelDelay it applies them anyway, so that an agent without an API server still enforces the labels that it knows.
+// Groups are independent of each other.
 func (b *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
 	all, cancel := context.WithTimeout(ctx, maxLabelDelay)
 	defer cancel()
@@ -212,9 +216,10 @@ func (b *labelBarrier) recordResult(changes int, err error) {
 	}
 }
 
-// completeStartup lets the enforcer start writing once all watches have caught up. Their initial lists are from
-// different moments, so objects created in between must arrive first; until then the table found at startup stays in
-// place. If the API server responds but a watch still lags after startupCatchUpTimeout, it proceeds without that watch.
+// completeStartup lets the enforcer start writing once all watches have caught up with the API server. Until then, the
+// table found at startup stays in place. The wait is needed because the watches take their initial lists at different
+// moments, so one list may lack objects that were created before another list. If the API server responds but a watch
+// still lags after startupCatchUpTimeout, startup proceeds anyway.
 func (b *labelBarrier) completeStartup(ctx context.Context) error {
 	b.enforcer.Update(func(*compile.Compiler) { b.enable() })
 	_, err := task.Retry(ctx, b.log, "all policies", func() (struct{}, error) {

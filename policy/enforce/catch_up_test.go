@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// countingSource is a fake watch that counts catch-up calls, and responds with respond.
+// countingSource is a fake watch that counts catch-up calls, and handles each call with its respond function.
 type countingSource struct {
 	calls   *atomic.Int64
 	respond func(context.Context) error
@@ -59,8 +59,8 @@ func (b *labelBarrier) deferPodChange(name string, namespaces ...string) {
 	b.deferChange(p.Key(), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: namespaces}})
 }
 
-// TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few queries per second, and
-// fewer in a large cluster.
+// TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few API queries per second
+// from a node, and even fewer in a large cluster.
 func TestLabelChurnCausesFewQueries(t *testing.T) {
 	for nodes, maxQueries := range map[int]int64{1: 20 + 5, 1000: 2*5 + 5} {
 		synctest.Test(t, func(t *testing.T) {
@@ -105,8 +105,8 @@ func TestChurningPodIsNotDeferredForever(t *testing.T) {
 	})
 }
 
-// TestStuckQueryDelaysOnlyItsOwnChanges checks that while one query gets no response, changes that need only other
-// queries are applied. After maxLabelDelay all changes are applied, and a problem is reported.
+// TestStuckQueryDelaysOnlyItsOwnChanges checks that an API query without a response delays only the label changes that
+// depend on it. After maxLabelDelay those changes are applied too, and a problem is reported.
 func TestStuckQueryDelaysOnlyItsOwnChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -134,7 +134,8 @@ func TestStuckQueryDelaysOnlyItsOwnChanges(t *testing.T) {
 }
 
 // TestStartupWaitsForPolicyWatches checks that the enforcer does not write until the policies are at least as recent as
-// the pods. Without an API server it waits indefinitely, but for a lagging watch only until startupCatchUpTimeout.
+// the pods. It waits indefinitely if the API server is unreachable, but only until startupCatchUpTimeout if a watch
+// merely lags.
 func TestStartupWaitsForPolicyWatches(t *testing.T) {
 	lagging := func(ctx context.Context) error {
 		<-ctx.Done()

@@ -10,15 +10,15 @@ import (
 
 // Names maintains the kernel's sets of IPs that domain names resolve to.
 type Names interface {
-	// Listen sets the pods whose policies name domains. It is called after each write, before the callers of Await
-	// return.
+	// Listen sets the pods with FQDN rules, whose DNS responses must be inspected. It is called after each write of the
+	// table, before the callers of Await return.
 	Listen(map[netip.Addr]compile.Listener)
-	// Restore writes the learned IPs again to the sets for which lost returns true.
+	// Restore rewrites the IPs learned from DNS into each set for which lost returns true.
 	Restore(ctx context.Context, lost func(set string) bool)
 }
 
-// createdLearnedSets returns a predicate for the learned DNS sets that a transaction creates, or nil if it creates
-// none.
+// createdDNSSets returns a predicate that matches the names of the dynamic DNS sets that a transaction creates, or nil
+// if it creates no such set.
 func createdLearnedSets(t ruleset.Transaction) func(string) bool {
 	names := map[string]bool{}
 	for _, spec := range t.AddSets {
@@ -32,6 +32,6 @@ func createdLearnedSets(t ruleset.Transaction) func(string) bool {
 	return func(set string) bool { return names[set] }
 }
 
-// allSets returns a predicate that matches every set. After a resync any set may have lost its learned elements,
-// because Read does not return them.
+// matchAllSets returns a predicate that matches every set name. It replaces createdDNSSets after a resync: Read does
+// not return the IPs learned from DNS, so any set may have lost them unnoticed.
 func allSets(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }

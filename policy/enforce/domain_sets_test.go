@@ -69,7 +69,7 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 		c.PutPolicy(names("b.example"))
 	})
 	e.Complete()
-	for range 2 { // the second call returns only after any Restore that the first triggered
+	for range 2 { // wait twice: a Restore runs after the first wait returns, but before the second does
 		change(func(*compile.Compiler) {})
 	}
 	pod := testAttachment.Addresses[0]

@@ -17,8 +17,8 @@ const (
 	driftProblemDuration = time.Hour
 	// maxDriftDetails is how many changed objects a report lists.
 	maxDriftDetails = 3
-	// driftLogQuietPeriod is how long the table must be free of external changes before the next one is logged, so that
-	// constant changes do not fill the log.
+	// driftLogQuietPeriod suppresses repeated log messages: an external change is logged only if there was no other
+	// within this period before it.
 	driftLogQuietPeriod = time.Minute
 )
 
@@ -31,7 +31,7 @@ type Undone struct {
 }
 
 // requestResync makes the next write read and diff the table, because another process may have changed it. Differences
-// count as drift only if the kernel's state was known until now.
+// are reported as drift, unless a resync was already pending for another reason, such as a failed write.
 func (e *Enforcer) requestResync() {
 	e.externalChange = e.externalChange || !e.needResync
 	e.needResync = true
@@ -44,8 +44,8 @@ func (e *Enforcer) Compare(ctx context.Context) bool {
 	return err == nil && e.Enforcement().Undone.Count > before
 }
 
-// recordDrift records and logs an external change, if the repair transaction t reverts one. own holds the enforcer's
-// own pending changes, which are not drift.
+// recordDrift updates the status and logs a warning if the repair transaction t reverts a change by another process.
+// own holds the enforcer's own pending changes, which are not drift.
 func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction) {
 	suspected := e.externalChange
 	e.externalChange = false
@@ -73,7 +73,7 @@ func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction)
 // Problems returns Diagnostics as text.
 func (e *Enforcer) Problems() []string { return agentapi.ProblemTexts(e.Diagnostics()) }
 
-// Diagnostics reports for an hour that another process changed the table.
+// Diagnostics returns a problem if another process has changed the table within the last hour.
 func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	u := e.Enforcement().Undone
 	if u.Count == 0 || time.Since(u.Last) > driftProblemDuration {

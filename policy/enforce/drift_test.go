@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestDriftIsReportedForAnHour checks that an external change is reported as a problem for an hour, even before the
-// input is complete. The enforcer's own writes, and notifications without a difference, are not reported.
+// TestDriftIsReportedForAnHour checks that a change of the table by another process is reported as a problem for an
+// hour, even before the watches have synced. The enforcer's own writes are not reported, and neither are notifications
+// after which the table is unchanged.
 func TestDriftIsReportedForAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{current: rulesetWithTestPod()}
@@ -47,7 +48,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		e.Update(func(*compile.Compiler) {
 			table.mu.Lock()
 			defer table.mu.Unlock()
-			table.current = ruleset.Ruleset{} // without a notification from Watch
+			table.current = ruleset.Ruleset{} // delete the table without sending a notification through Watch
 		})
 		expectProblem("without a notice", "2 times")
 		if !e.Compare(t.Context()) || e.Compare(t.Context()) {

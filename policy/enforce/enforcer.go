@@ -68,30 +68,32 @@ type queuedUpdate struct {
 	isApplied      func(*compile.Compiler) bool
 	done           chan<- struct{}
 	canceled       <-chan struct{} // closed when the caller has stopped waiting
-	completesInput bool            // the initial input is complete with this update
+	completesInput bool            // this update marks the end of the initial sync of all watches
 }
 
-// Enforcer keeps the kernel's table equal to the compiler's ruleset. The goroutine of Run owns the compiler, and all
-// others send it updates. Until every input source has synced, an existing table is preserved, so a restart keeps the
-// last good rules even without an API server. The rules need no copy on disk: a reboot that clears them also stops the
-// pods.
+// Enforcer keeps the kernel's table equal to the compiler's ruleset. Only the goroutine of Run uses the compiler; other
+// goroutines send it updates.
+//
+// Until every input source has synced, an existing table is preserved, so a restarted agent keeps the last good rules
+// even without an API server. The rules need no copy on disk, because a reboot that clears them also stops the pods.
 type Enforcer struct {
-	log             *slog.Logger
-	table           Table
-	options         Options
-	updates         chan queuedUpdate
-	queries         chan func(*compile.Compiler)
-	pendingChanges  coalescingQueue // latest unapplied change of each API object
-	wakeup          task.Signal     // signaled when pendingChanges is not empty
-	startupRead     chan struct{}   // closed once the table has been read at startup
-	inputComplete   chan struct{}   // closed once the compiler has received the initial input of all sources
-	compiler        *compile.Compiler
-	waiters         []queuedUpdate
-	needResync      bool             // kernel state is unknown: read and diff it before the next write
-	externalChange  bool             // only another process caused needResync, so differences are reported as drift
-	startupRuleset  ruleset.Ruleset  // restored after drift until all watches have synced
+	log            *slog.Logger
+	table          Table
+	options        Options
+	updates        chan queuedUpdate
+	queries        chan func(*compile.Compiler)
+	pendingChanges coalescingQueue // latest unapplied change of each API object
+	wakeup         task.Signal     // signaled when pendingChanges is not empty
+	startupRead    chan struct{}   // closed once the table has been read at startup
+	inputComplete  chan struct{}   // closed once the compiler has received the initial input of all sources
+	compiler       *compile.Compiler
+	waiters        []queuedUpdate
+	needResync     bool // kernel state is unknown: read and diff it before the next write
+	externalChange bool // only another process caused needResync, so differences are reported as drift
+	// table found at startup; external changes are reverted to it until all watches have synced
+	startupRuleset  ruleset.Ruleset
 	scheduleTimer   <-chan time.Time // fires when a scheduled policy starts or expires
-	scheduleChanges int              // the compiler's TermChanges when status.Terms was last updated
+	scheduleChanges int              // value of Compiler.TermChanges when status.Terms was last refreshed
 	fastPath        fastPathState
 
 	mu              sync.Mutex
@@ -101,7 +103,7 @@ type Enforcer struct {
 
 // Enforcement is the status of an Enforcer.
 type Enforcement struct {
-	Enforcing bool // the input is complete, and the last write succeeded
+	Enforcing bool // all watches have synced, and the last write succeeded
 	Apply     agentapi.Apply
 	Counts    compile.Counts
 	Undone    Undone
@@ -129,13 +131,14 @@ func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
 	e.wakeup.Notify()
 }
 
-// Complete marks the initial input as complete after the updates queued so far. It must be called exactly once. It uses
-// the same queue as those updates, so that incomplete input is never written.
+// Complete signals that all watches have delivered their initial state, so that the enforcer may start writing. It must
+// be called exactly once. The signal goes through the update queue, so it takes effect only after all earlier updates.
 func (e *Enforcer) Complete() {
 	e.updates <- queuedUpdate{change: func(*compile.Compiler) {}, completesInput: true}
 }
 
-// Completed reports whether the initial input is complete, after which the enforcer writes the compiler's ruleset.
+// Completed reports whether Complete has taken effect: all watches have synced, and the enforcer writes the compiler's
+// ruleset.
 func (e *Enforcer) Completed() bool {
 	select {
 	case <-e.inputComplete:
@@ -222,8 +225,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// applyUpdates applies u and the updates queued after it to the compiler. It applies the pending object changes before
-// each one, so that a caller of Await sees everything passed to Put earlier.
+// applyUpdates applies u, and any further queued updates, to the compiler. Before each update it applies the changes
+// queued by Put, so that a caller of Await sees everything that was passed to Put earlier.
 func (e *Enforcer) applyUpdates(u queuedUpdate) {
 	for n := 1; ; n++ {
 		e.pendingChanges.applyAll(e.compiler)
@@ -283,8 +286,8 @@ func (e *Enforcer) writeTable(ctx context.Context) error {
 	return err
 }
 
-// afterWrite updates the DNS listeners, wakes the callers of Await, and restores the learned IPs of the sets for which
-// lost returns true.
+// afterWrite tells the DNS tracker which pods have FQDN rules, wakes the callers of Await, and rewrites the IPs learned
+// from DNS into each set for which lost returns true.
 func (e *Enforcer) afterWrite(ctx context.Context, lost func(set string) bool) {
 	names := e.options.Names
 	if names != nil {
@@ -296,12 +299,12 @@ func (e *Enforcer) afterWrite(ctx context.Context, lost func(set string) bool) {
 	}
 }
 
-// diffAgainstKernel reads the table, and returns the transaction that makes it equal to the compiler's ruleset. The
-// compiler's latest changes, own, are not reported as drift.
+// diffAgainstKernel reads the table, and returns the transaction that makes it equal to the compiler's ruleset. It
+// reports differences as drift, except for those in own, which holds the compiler's latest changes.
 func (e *Enforcer) diffAgainstKernel(ctx context.Context, own ruleset.Transaction) (ruleset.Transaction, error) {
 	have, err := e.table.Read(ctx)
 	if err != nil {
-		e.externalChange = false // drift can no longer be distinguished from changes that were never written
+		e.externalChange = false // this write is lost, so the next diff would mistake its changes for drift
 		return ruleset.Transaction{}, fmt.Errorf("read table: %w", err)
 	}
 	want := e.compiler.Ruleset()

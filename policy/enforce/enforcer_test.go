@@ -151,7 +151,8 @@ func TestFirstStartInstallsDenyAllTableOnce(t *testing.T) {
 	}
 }
 
-// TestADDWaitsForPolicy checks that an attachment opens only when its pod is known and its policy is in the table.
+// TestADDWaitsForPolicy checks that CNI ADD unblocks a pod's interface only once the pod is known and its policy is in
+// the table.
 func TestADDWaitsForPolicy(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -318,7 +319,8 @@ func TestStartupTableIsRestoredBeforeInputIsComplete(t *testing.T) {
 			e, foreign := startEnforcer(t, table)
 			e.Update(putBaseInput)
 			foreign <- struct{}{}
-			foreign <- struct{}{} // returns once the first was received, so the startup table has been read
+			// blocks until the enforcer has received the first value, and so has read the startup table
+			foreign <- struct{}{}
 			for _, wrong := range []ruleset.Ruleset{{}, withEmptyChains(c.want)} {
 				table.mu.Lock()
 				table.current = wrong

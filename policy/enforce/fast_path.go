@@ -12,7 +12,8 @@ import (
 // FastPath lets established connections skip policy evaluation while the table stays unchanged. The zero value disables
 // it.
 type FastPath struct {
-	// Mask is the contiguous range of bits in the conntrack mark that holds a connection's stamp.
+	// Mask is the contiguous range of bits in the conntrack mark that holds a connection's stamp: a value which records
+	// that the current rules have accepted the connection.
 	Mask uint32
 	// Drain returns when the kernel has finished with the packets that it was evaluating at the time of the call.
 	Drain func() error
@@ -23,38 +24,42 @@ type FastPath struct {
 
 const (
 	// resumeQuietPeriod is how long the table must stay unchanged before the fast path resumes, so that a burst of
-	// changes uses one generation.
+	// changes uses up only one of the limited generation numbers.
 	resumeQuietPeriod = 200 * time.Millisecond
 	// resumeRetryDelay is the delay before the next attempt after resuming the fast path failed.
 	resumeRetryDelay = time.Minute
-	// clearIntervalFactor limits the time spent on clearing stamps: clearings start at least this many times their
-	// duration apart.
+	// clearIntervalFactor limits the share of time spent clearing stamps from the conntrack table. If clearing takes
+	// time d, the next clearing starts no sooner than clearIntervalFactor*d after the previous one started.
 	clearIntervalFactor = 50
 )
 
 var errNoGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
 
-// fastPathState tracks the stamp generations of the fast path. Only the goroutine of Run uses it.
+// fastPathState tracks whether the fast path is active, and its generation: the number that accepted connections get in
+// their conntrack mark (their stamp), and that changes whenever the rules do. Only the goroutine of Run uses it.
 type fastPathState struct {
 	mask              fastpath.Mask
-	generation        fastpath.Generation   // the generation in the kernel
-	unusedGenerations []fastpath.Generation // generations that no connection is stamped with
-	// another process changed the table, so stamps may be wrong even if it undid the change
+	generation        fastpath.Generation   // the generation that the kernel's rules currently accept
+	unusedGenerations []fastpath.Generation // generations that no connection has in its conntrack mark
+	// tampered is set if another process changed the table. Denied connections may have been stamped meanwhile, even if
+	// that process has since undone its change.
 	tampered        bool
 	resumeTimer     <-chan time.Time
-	prepared        chan resumePreparation // not nil while a preparation runs
+	prepared        chan resumePreparation // receives the result of FastPath.prepare; nil unless that is running
 	nextClear       time.Time
 	lastLoggedError string // the last error that was logged
 }
 
-// resumePreparation is the result of the slow steps before the fast path resumes.
+// resumePreparation is the result of FastPath.prepare, which does the slow work that must precede resuming the fast
+// path.
 type resumePreparation struct {
 	unusedGenerations []fastpath.Generation
 	nextClear         time.Time
 	err               error
 }
 
-// suspend extends a transaction so that it invalidates all stamps, if it may revoke access.
+// suspendIfNeeded returns t, extended to suspend the fast path if t may change a verdict or the table was tampered
+// with. All connections are then evaluated again.
 func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
 	stale := f.generation != fastpath.Suspended && (f.tampered || fastpath.Invalidates(t))
 	f.tampered = false
@@ -65,7 +70,8 @@ func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
 	return fastpath.Suspend(t)
 }
 
-// scheduleResume starts the quiet period after a successful write, or restarts it if the write changed something.
+// scheduleResume starts the timer that resumes the fast path, after a successful write. A running timer is restarted
+// only if the write changed something.
 func (f *fastPathState) scheduleResume(written ruleset.Transaction) {
 	idle := f.resumeTimer == nil && f.prepared == nil
 	if f.mask == 0 || f.generation != fastpath.Suspended || written.Empty() && !idle {
@@ -78,7 +84,8 @@ func (f *fastPathState) scheduleResume(written ruleset.Transaction) {
 	f.resumeTimer = time.After(wait)
 }
 
-// prepareFastPath runs the slow steps in the background, so that they delay no write.
+// prepareFastPath starts FastPath.prepare in the background, so that draining packets and clearing stamps delay no
+// write.
 func (e *Enforcer) prepareFastPath() {
 	f := &e.fastPath
 	f.resumeTimer = nil
@@ -93,8 +100,9 @@ func (e *Enforcer) prepareFastPath() {
 	go func(done chan<- resumePreparation, p resumePreparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, resumePreparation{unusedGenerations: f.unusedGenerations, nextClear: f.nextClear})
 }
 
-// prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp.
-// If the generations are used up, or unknown after a restart, it clears all stamps.
+// prepare gets ready for the next generation. It waits for packets that are still passing through the previous rules,
+// which could otherwise be stamped as accepted by the new rules. If no generation number is known to be free, as after
+// a restart, it also clears the stamps of all connections.
 func (f FastPath) prepare(p resumePreparation) resumePreparation {
 	if p.err = f.Drain(); p.err != nil || len(p.unusedGenerations) > 0 {
 		return p
@@ -111,7 +119,8 @@ func (f FastPath) prepare(p resumePreparation) resumePreparation {
 	return p
 }
 
-// resumeFastPath writes the next generation, unless the table changed during the preparation.
+// resumeFastPath enables the fast path with the next unused generation, unless the table changed while p was being
+// prepared.
 func (e *Enforcer) resumeFastPath(ctx context.Context, p resumePreparation) {
 	f := &e.fastPath
 	f.prepared = nil

@@ -47,7 +47,7 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 	tr.restart()
 	t.Cleanup(func() {
 		tr.stop()
-		time.Sleep(time.Hour) // let a running preparation finish
+		time.Sleep(time.Hour) // let the background goroutine that drains and clears finish
 	})
 	return tr
 }
@@ -137,8 +137,8 @@ func TestFastPathFailsClosed(t *testing.T) {
 	})
 }
 
-// TestTamperingInvalidatesStamps checks that any external change starts a new generation, because denied connections
-// may have been stamped while the rules were wrong.
+// TestExternalTableChangeInvalidatesFastPathConnections checks that any change by another process starts a new fast
+// path generation, because denied connections may have been marked as accepted while the rules were wrong.
 func TestTamperingInvalidatesStamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t)

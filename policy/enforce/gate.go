@@ -27,13 +27,13 @@ const closeTimeout = 20 * time.Second
 type gate struct {
 	enforcer *Enforcer
 	sources  []Source
-	barrier  *labelBarrier // nil if label changes are never deferred
+	barrier  *labelBarrier // nil if label changes are never deferred until policies have synced
 }
 
 // Prepare starts to query the API server about a pod, and returns immediately. The returned function blocks until one
-// transaction has applied the pod's policies and allowed its veth's traffic. Those policies include every change made
-// before Prepare was called, which a watch alone could deliver later. While the API server is unreachable, no
-// attachment opens.
+// transaction has applied the pod's policies and unblocked its veth. The query ensures that those policies include
+// every change made before Prepare was called, even if a watch lags. While the API server is unreachable, no pod is
+// unblocked.
 func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	pod, caughtUp := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
 	go func() { caughtUp <- g.catchUp(ctx, pod) }()
@@ -47,12 +47,13 @@ func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error
 
 func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	pod := identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name}
-	// An earlier label change may have been received, but still be deferred by the label barrier.
+	// Wait for deferred label changes too: the enforcer may have received a change of this pod's labels, but not
+	// applied it yet.
 	var deferred, claimed atomic.Bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
 		deferred.Store(g.barrier != nil && g.barrier.hasDeferred(pod))
-		// Other nodes map an IP to an identity through the API. If it still belongs to another pod there, they would
-		// grant this pod the other pod's access.
+		// Wait while the API server still assigns one of the IPs to another pod. Other nodes would map the IP to that
+		// pod's identity, and grant this pod its access.
 		claimed.Store(c.Claimed(Attachment(a)))
 		return !deferred.Load() && !claimed.Load()
 	})
@@ -82,8 +83,8 @@ func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 	return group.Wait()
 }
 
-// Close returns once the attachment's traffic is blocked. Before the input is complete it returns immediately: the
-// caller deletes the veth next, and waiting for the API server would only delay that.
+// Close returns once the attachment's traffic is blocked. Before the watches have synced it returns immediately,
+// because the caller deletes the veth next, and waiting for the API server would only delay that.
 func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 	deleteAttachment := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
 	if !g.enforcer.Completed() {
@@ -96,7 +97,7 @@ func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 	return g.enforcer.Await(ctx, deleteAttachment, func(*compile.Compiler) bool { return true })
 }
 
-// Check returns an error if the attachment is not open.
+// Check returns an error if the attachment's traffic is blocked.
 func (g gate) Check(ctx context.Context, a cni.Attachment) error {
 	var opened bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {

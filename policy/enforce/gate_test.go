@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// laggingSource is a watch with events in transit. CatchUp returns the next value sent on arrived.
+// laggingSource is a fake watch that has not caught up: CatchUp blocks until the test sends its result on arrived.
 type laggingSource struct{ arrived chan error }
 
 func newLaggingSource() laggingSource { return laggingSource{make(chan error, 1)} }
@@ -83,8 +83,8 @@ func rulesetAfterChanges(changes []func(*compile.Compiler)) ruleset.Ruleset {
 	return c.Ruleset()
 }
 
-// TestADDFailsWithoutAPIServer checks that cached state opens no attachment, and that the runtime gets an error that
-// makes it retry.
+// TestADDFailsWithoutAPIServer checks that CNI ADD does not unblock a pod on the basis of cached state, and that the
+// runtime gets an error that makes it retry.
 func TestADDFailsWithoutAPIServer(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -101,8 +101,8 @@ func TestADDFailsWithoutAPIServer(t *testing.T) {
 	}
 }
 
-// TestADDWaitsUntilIPIsReleased checks that an attachment stays closed while the API still assigns its IP to an earlier
-// pod.
+// TestADDWaitsUntilIPIsReleased checks that a pod's interface stays blocked while the API server still assigns its IP
+// to an earlier pod.
 func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -120,8 +120,8 @@ func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 	}
 }
 
-// TestPrepareQueriesAPIBeforeLinkExists checks that the API server is queried when an ADD starts, before the veth
-// exists, and that the attachment stays closed until the response.
+// TestADDQueriesAPIServerBeforeVethExists checks that the API server is queried as soon as an ADD starts, and that the
+// pod's interface stays blocked until the response arrives.
 func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
@@ -138,7 +138,8 @@ func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
 	}
 }
 
-// blockingSource closes called when CatchUp is called, and returns from it when release is closed.
+// blockingSource is a fake watch whose CatchUp closes the channel called, and then blocks until the test closes
+// release.
 type blockingSource struct{ called, release chan struct{} }
 
 func (s blockingSource) CatchUp(context.Context, identity.PodKey) error {

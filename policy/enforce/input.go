@@ -24,8 +24,9 @@ type Input struct {
 	invalidModes invalidModeTracker
 
 	// Only the enforcer's goroutine uses network and the fields below.
-	network         compile.Network
-	isValidCIDR     func(netip.Prefix) bool // nil until the first call of Network is applied
+	network compile.Network
+	// reports whether a released pod CIDR may be retained; nil until the first Network update
+	isValidCIDR     func(netip.Prefix) bool
 	released        releasedCIDRs
 	cidrExpiryTimer *time.Timer
 }
@@ -61,8 +62,8 @@ func (in *Input) Policy(p policy.Policy, r *compile.Compiler) { in.barrier.apply
 // allObjectsKey is the coalescing key of a change that replaces all objects of the type T.
 type allObjectsKey[T any] struct{}
 
-// coalescingKey returns the key under which a change replaces an earlier queued one: that of its object, or
-// allObjectsKey for a full list.
+// coalescingKey returns the queue key of a change. A change replaces any queued change with the same key, which is the
+// key of the changed object, or allObjectsKey for a full list.
 func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 	switch {
 	case c.All:
@@ -73,10 +74,10 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 	return key(c.Put[0])
 }
 
-// Network queues a change of the nodes. A pod CIDR that no Node has any more remains part of the cluster's ranges for
-// an hour, as long as fits returns true for it.
+// Network queues a change of the nodes. When a pod CIDR no longer belongs to any Node, it is still treated as a cluster
+// range for an hour, provided that fits returns true for it.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
-	// Policies use the same queue, so a policy queued later never sees older Node labels.
+	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
 			in.released.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
@@ -87,8 +88,8 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	})
 }
 
-// setNetwork gives the compiler the latest network with the released CIDRs, and runs again when the next released CIDR
-// expires.
+// setNetwork gives the compiler the latest network, plus the retained pod CIDRs of deleted Nodes. It schedules itself
+// to run again when the next retained CIDR expires.
 func (in *Input) setNetwork(r *compile.Compiler) {
 	r.SetNetwork(in.released.update(in.network, time.Now(), in.isValidCIDR))
 	if in.cidrExpiryTimer != nil {
@@ -99,8 +100,8 @@ func (in *Input) setNetwork(r *compile.Compiler) {
 	}
 }
 
-// Written returns once everything queued earlier is in the kernel. Before the input is complete it returns immediately,
-// because the table found at startup stays in effect.
+// Written returns once everything queued earlier is in the kernel. Before the watches have synced it returns
+// immediately, because nothing is written until then.
 func (in *Input) Written(ctx context.Context) error {
 	if !in.enforcer.Completed() {
 		return nil
@@ -117,7 +118,8 @@ func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now) }
 // Problems returns Diagnostics as text.
 func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }
 
-// Diagnostics reports untrusted pod IPs, label changes whose order is unconfirmed, and invalid policy modes.
+// Diagnostics reports untrusted pod IPs, label changes that were applied before policies were confirmed to be in sync,
+// and invalid policy modes.
 func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }

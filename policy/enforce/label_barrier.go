@@ -13,9 +13,10 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// labelBarrier keeps label changes from overtaking policy changes that were made before them. Each kind of object has
-// its own watch, and one can be ahead of another. A pod could then lose the policy of its old labels before the policy
-// of its new ones has arrived, or a peer could be allowed by an outdated policy.
+// labelBarrier keeps a label change from being applied before policy changes that were made earlier. That can happen
+// because each kind of object has its own watch, and the pod watch may be ahead of the policy watch. A relabeled pod
+// could then lose the policy for its old labels before the policy for its new labels has arrived, or an outdated policy
+// could allow it as a peer.
 //
 // A change that could widen access under the known policies is therefore deferred until the policy watches have
 // delivered everything that the API server had when the change arrived. All other changes are applied immediately.
@@ -29,20 +30,20 @@ type labelBarrier struct {
 
 	mu             sync.Mutex
 	enabled        bool
-	queued         map[objectKey]deferredChange // deferred changes whose queries have not started
-	inFlight       map[objectKey]deferredChange // deferred changes whose queries are running
+	queued         map[objectKey]deferredChange // deferred changes for which no API query has started yet
+	inFlight       map[objectKey]deferredChange // deferred changes that are waiting for a running API query
 	lastQueryError string
 }
 
 // objectKey identifies a pod or, if its name is empty, a namespace.
 type objectKey = identity.PodKey
 
-// policyModeKeyName is the name in the objectKey under which a namespace's policies wait for its mode (enforce or
-// audit). It is not a valid pod name.
+// policyModeKeyName is a placeholder for objectKey.Name that cannot be a pod name. The key represents a namespace's
+// policies that are waiting for the Namespace watch to confirm its mode (enforce or audit).
 const policyModeKeyName = "mode of policies"
 
-// deferredChange is the new state of a pod or a namespace. Exactly one of the two is set, except under
-// policyModeKeyName, where neither is.
+// deferredChange is the new state of a pod or of a namespace. Exactly one of the two pointers is set, except that both
+// are nil for a key with policyModeKeyName.
 type deferredChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
@@ -56,7 +57,8 @@ func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sour
 	}
 }
 
-// enable starts deferring changes. Until the input is complete nothing is written, so no change needs to wait.
+// enable starts deferring changes. Before the watches have synced nothing is written to the kernel, so no change needs
+// to wait.
 func (b *labelBarrier) enable() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -78,8 +80,9 @@ func (b *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 	return false
 }
 
-// applyPolicy applies a changed policy. If only its Namespace's audit mode would stop its enforcement, that effect is
-// deferred until the Namespace watch has caught up, because that watch may lag behind the policy watch.
+// applyPolicy applies a changed policy. If the change would stop the policy's enforcement only because its Namespace is
+// in audit mode, the policy stays enforced until the Namespace watch has caught up, since the known mode may be
+// outdated.
 func (b *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,8 +93,8 @@ func (b *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
 	}
 }
 
-// applyPods applies a change of pods, and defers the label and port changes that could widen access. The rest of such a
-// pod is applied immediately, so that its IPs stay current and it can terminate.
+// applyPods applies a change of pods, but defers label and named port changes that could widen access. A pod's other
+// fields are still applied immediately, so that its IPs stay current and its termination is noticed.
 func (b *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -177,7 +180,8 @@ func (b *labelBarrier) deferChange(k objectKey, c deferredChange) {
 	b.changeDeferred.Notify()
 }
 
-// discard drops an object's deferred changes, because it was deleted or its latest state need not wait.
+// discard drops an object's deferred changes. It is called when the object is deleted, or when its latest state can be
+// applied immediately.
 func (b *labelBarrier) discard(k objectKey) {
 	delete(b.queued, k)
 	delete(b.inFlight, k)
@@ -193,9 +197,9 @@ func (b *labelBarrier) discardExcept(keep func(objectKey) bool) {
 	}
 }
 
-// takeQueued moves the queued changes to inFlight and returns them, except those of objects that already have a change
-// in flight. A later change waits for the next round instead of replacing the one in flight, so an object that changes
-// constantly is not deferred forever.
+// takeQueued moves the queued changes to inFlight and returns them. If an object already has a change in flight, its
+// newer change stays queued for the next round. Replacing the change in flight would defer a constantly changing object
+// forever.
 func (b *labelBarrier) takeQueued() map[objectKey]deferredChange {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -58,8 +58,9 @@ func (upToDateSource) CatchUpNamespace(context.Context, string) error { return n
 // test injects.
 type laggingPolicyWatch struct {
 	*Input
-	watch        *watch.FakeWatcher
-	listRequests chan struct{} // receives a value for each list request of a catch-up
+	watch *watch.FakeWatcher
+	// receives a value whenever the enforcer lists policies to check that the watch has caught up
+	listRequests chan struct{}
 
 	mu          sync.Mutex
 	apiPolicies networkingv1.NetworkPolicyList
@@ -81,8 +82,8 @@ func (l *laggingPolicyWatch) setAPIPolicies(version string, all ...networkingv1.
 	l.apiPolicies.ResourceVersion = version
 }
 
-// startLaggingPolicyWatch starts an enforcer that knows the policy first at resource version 5. It calls look with
-// every ruleset that is written.
+// startLaggingPolicyWatch starts an enforcer that knows only initialPolicy, at resource version 5. It calls inspect
+// with every ruleset that is written.
 func startLaggingPolicyWatch(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset.Ruleset), changes ...func(*compile.Compiler)) *laggingPolicyWatch {
 	t.Helper()
 	e := New(slog.New(slog.DiscardHandler), inspectedTable{&memoryTable{}, look}, Options{})
@@ -153,8 +154,8 @@ func (l *laggingPolicyWatch) await(t *testing.T, settled func(*compile.Compiler)
 	}
 }
 
-// awaitCatchUpQuery returns when the policies are listed for a catch-up, or when the pod's labels were applied without
-// one.
+// awaitCatchUpQuery returns once the enforcer has listed the policies to check its watch, or at once if the pod's
+// labels were already applied without that check.
 func (l *laggingPolicyWatch) awaitCatchUpQuery(t *testing.T, p identity.Pod) {
 	t.Helper()
 	overtook := false
@@ -170,8 +171,9 @@ func (l *laggingPolicyWatch) updatePod(p identity.Pod) {
 
 const oldIsolationPolicy = `{metadata: {namespace: shop, name: old, resourceVersion: "5"}, spec: {podSelector: {matchLabels: {x: "0"}}, policyTypes: [Ingress]}}`
 
-// TestLabelsDoNotOvertakePolicies creates a policy that isolates x=1, and then gives that label to a pod that another
-// policy isolates. Although the pod watch is faster, the pod must stay isolated at all times.
+// TestPodLabelChangeWaitsForEarlierPolicy creates a policy that isolates pods with x=1, and then gives that label to a
+// pod that another policy isolates. The pod must stay isolated at all times, even though its new label arrives before
+// the new policy.
 func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	pod := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}
 	key := ruleset.Key{Low: string(testAttachment.Addresses[0].AsSlice())}
@@ -195,8 +197,8 @@ func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	}
 }
 
-// TestPeersDoNotOvertakePolicies edits a policy to stop allowing z=1, and then relabels or creates a remote pod with
-// that label. The pod must never be allowed.
+// TestPeerLabelChangeWaitsForEarlierPolicyEdit edits a policy to stop allowing peers with z=1, and then relabels or
+// creates a remote pod with that label. The pod must never be allowed, even though its label arrives before the edit.
 func TestPeersDoNotOvertakePolicies(t *testing.T) {
 	const text = `{metadata: {namespace: shop, name: p, resourceVersion: "%d"}, spec: {podSelector: {matchLabels: {x: "0"}}, ingress: [{from: [{podSelector: {matchLabels: {z: "%d"}}}]}]}}`
 	address := netip.MustParseAddr("10.244.2.7")
@@ -230,7 +232,8 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 	}
 }
 
-// TestADDWaitsForDeferredLabels checks that an attachment stays closed while a label change of its pod is deferred.
+// TestADDWaitsForDeferredLabels checks that a pod's interface stays blocked while a change of the pod's labels is
+// deferred.
 func TestADDWaitsForDeferredLabels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, _ := startEnforcer(t, &memoryTable{})
@@ -307,7 +310,7 @@ func nodeOfPod(in compile.Input, p identity.Pod) string {
 	return ""
 }
 
-// applyRandomChange changes a random pod or namespace in in, and passes the change through the barrier.
+// applyRandomChange changes a random pod or namespace of the given Input, and passes the change through the barrier.
 func applyRandomChange(r *rand.Rand, in *compile.Input, o *labelBarrier, c *compile.Compiler) {
 	other := random.Cluster(r)
 	if r.IntN(5) == 0 {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// invalidModeTracker tracks the Namespaces whose mode annotation is neither audit nor enforce. Their policies are
-// enforced.
+// invalidModeTracker tracks the Namespaces whose mode annotation is neither audit nor enforce, in order to report them.
+// The policies of such a Namespace are enforced.
 type invalidModeTracker struct {
 	mu              sync.Mutex
 	modeByNamespace map[string]string

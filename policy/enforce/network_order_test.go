@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestPolicyDoesNotOvertakeNodes checks that a policy sees the Nodes that were queued just before it.
+// TestPolicyIsAppliedAfterEarlierNodeChange checks that a policy change sees the Node change that was queued just
+// before it.
 func TestPolicyDoesNotOvertakeNodes(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	in := NewInput(e.log, e, Sources{}, func() int { return 1 })

@@ -7,16 +7,17 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// coalescingQueue holds the latest unapplied change of each API object. An object that changes faster than the kernel
-// can be written therefore blocks no watch, and uses no memory per version. All changes are applied together and in
-// order, so none takes effect without those queued before it.
+// coalescingQueue holds only the latest unapplied change of each API object. If an object changes faster than the
+// kernel can be written, the watch is not blocked, and old versions use no memory. All queued changes are applied
+// together and in order, so no change takes effect before an earlier one.
 type coalescingQueue struct {
 	mu          sync.Mutex
 	changes     []objectChange
 	latestIndex map[any]int // index in changes of each object's latest change
 }
 
-// objectChange is a queued change of an object. Its change is nil if a later one has replaced it.
+// objectChange is a queued change of an object. The change function is nil if a later change of the object has replaced
+// it.
 type objectChange struct {
 	object any
 	change func(*compile.Compiler)

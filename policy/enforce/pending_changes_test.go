@@ -24,7 +24,7 @@ func newIdleInput() *Input {
 // without blocking the watches, and that one change per object is queued.
 func TestChurnDoesNotBlockWatches(t *testing.T) {
 	const times = 3 * maxUpdatesPerWrite
-	in := newIdleInput() // stands for an enforcer that is busy writing
+	in := newIdleInput() // an enforcer that is not running simulates one that is busy writing
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -31,9 +31,9 @@ func (l laggingNamespaces) CatchUpNamespace(ctx context.Context, _ string) error
 	return l.CatchUpNamespaces(ctx)
 }
 
-// TestPoliciesDoNotOvertakeTheirNamespace ends a Namespace's audit mode, and then removes a policy's now redundant mode
-// "enforce". The policy must stay enforced even though the Namespace watch lags. If the Namespace is still in audit
-// mode, the policy follows it.
+// TestPolicyStaysEnforcedWhileNamespaceWatchLags switches a Namespace from audit to enforce mode, and then removes the
+// explicit mode "enforce" from a policy in it. The policy must stay enforced even though the Namespace change arrives
+// late. In a second case the Namespace stays in audit mode, and the policy must end up audited.
 func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 	for now, audited := range map[string]bool{"": false, "audit": true} {
 		synctest.Test(t, func(t *testing.T) {

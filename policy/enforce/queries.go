@@ -19,8 +19,8 @@ func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) er
 	}
 }
 
-// Written returns the number of transactions written so far, and whether the kernel has the ruleset of the complete
-// input.
+// Written returns the number of transactions written so far, and reports whether policies are being enforced: all
+// watches have synced, and the last write succeeded.
 func (e *Enforcer) Written() (uint64, bool) {
 	now := e.Enforcement()
 	return now.Apply.Transactions, now.Enforcing

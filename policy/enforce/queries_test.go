@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestAskReadsCompilerWithoutWriting checks that Ask sees the compiler's state before and after the input is complete,
-// and causes no write.
+// TestCompilerQueryDoesNotWriteTable checks that Ask sees the compiler's state both before and after the watches have
+// synced, and causes no write.
 func TestAskReadsCompilerWithoutWriting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{externalChanges: make(chan struct{}, 1)}

@@ -27,8 +27,8 @@ const (
 	maxReleasedCIDRs      = 4096
 )
 
-// update returns n with Vacated set to the released CIDRs. It forgets those for which fits returns false, such as a
-// CIDR that was accepted before a conflict with it was known.
+// update returns n with Vacated set to the retained pod CIDRs of deleted Nodes. It stops retaining a CIDR if fits
+// returns false for it, for example because the CIDR turned out to conflict with another range.
 func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
 	var assigned []netip.Prefix
 	for _, node := range n.Nodes {
@@ -55,8 +55,8 @@ func (c *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip
 	return n
 }
 
-// inherit takes over the released CIDRs of the previous agent. The table does not record when they were released, so
-// their hour starts again.
+// inherit retains the CIDRs that the previous agent process had retained. The nftables table does not record when they
+// were released, so their retention period starts again.
 func (c *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
 	for _, cidr := range cidrs {
 		c.released = append(c.released, releasedCIDR{cidr, now})

@@ -124,7 +124,8 @@ func TestReleasedCIDRsExpireWithoutNodeChange(t *testing.T) {
 	})
 }
 
-// TestReleasedCIDRsSurviveRestart deletes one Node before the agent stops, and others while it is down.
+// TestReleasedCIDRsSurviveRestart checks that a restarted agent retains the pod CIDRs of deleted Nodes, both of a Node
+// deleted before the agent stopped and of Nodes deleted while it was down.
 func TestReleasedCIDRsSurviveRestart(t *testing.T) {
 	const own, before, during, during6, refused = "10.244.1.0/24", "10.244.2.0/24", "10.244.3.0/24", "fd00:1::/64", "10.96.0.0/24"
 	table := &memoryTable{}

@@ -157,8 +157,8 @@ func TestScheduledPolicyExpiresWithoutAPIServer(t *testing.T) {
 	})
 }
 
-// TestConfirmedPolicyDoesNotExpire checks that a policy whose end time is removed stays enforced, although the kernel
-// had rules with that time.
+// TestPolicyStaysEnforcedAfterItsEndTimeIsRemoved checks that removing a policy's end time keeps the policy enforced
+// past that time, which the kernel's earlier rules contained.
 func TestConfirmedPolicyDoesNotExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestNode(t, "n2")

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// loadStartupTable reads the existing table, which stays in effect until the input is complete. If there is none, it
-// installs a deny-all table.
+// loadStartupTable reads the existing table, which stays in effect until the watches have synced. If no table exists,
+// it installs a deny-all table.
 func (e *Enforcer) loadStartupTable(ctx context.Context) error {
 	have, err := e.table.Read(ctx)
 	if err != nil {
@@ -48,8 +48,8 @@ func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	return e.startupPathMTUs
 }
 
-// restoreStartupTable reverts external changes while the input is incomplete. The table found at startup is the latest
-// policy that this node knows.
+// restoreStartupTable reverts changes by other processes before the watches have synced. It restores the table found at
+// startup, which holds the latest policies that this node knows.
 func (e *Enforcer) restoreStartupTable(ctx context.Context) error {
 	if !e.needResync {
 		return nil
