@@ -12,7 +12,7 @@ import (
 
 // TestPodIPAnnouncementFloodIsBoundedPerNode checks that a node that floods pod IP announcements (hints) uses only one
 // slot of the enforcer's queue, and displaces no announcements of other nodes.
-func TestHintFloodIsBoundedPerNode(t *testing.T) {
+func TestPodIPAnnouncementFloodIsBoundedPerNode(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	h := newHintQueue(e)
 	for i := range 3 * maxUpdatesPerWrite {

@@ -39,7 +39,7 @@ func (g announcingGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachm
 		if err := open(a); err != nil {
 			return err
 		}
-		announce(g.log, g.announcer, Attachment(a))
+		announceAttachmentIPs(g.log, g.announcer, Attachment(a))
 		return nil
 	}
 }
@@ -58,9 +58,9 @@ func (g announcingGate) Close(ctx context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// announce announces an attachment's IPs to other nodes, and only logs a failure. It does nothing if the runtime did
-// not provide the pod's UID; other nodes then learn the IPs from the API server.
-func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
+// announceAttachmentIPs announces an attachment's IPs to other nodes, and only logs a failure. It does nothing if the
+// runtime did not provide the pod's UID; other nodes then learn the IPs from the API server.
+func announceAttachmentIPs(log *slog.Logger, to Announcer, a compile.Attachment) {
 	if a.UID == "" {
 		return
 	}
@@ -81,7 +81,7 @@ func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 		return
 	}
 	for _, at := range unreported {
-		announce(e.log, to, at)
+		announceAttachmentIPs(e.log, to, at)
 	}
 }
 
@@ -105,7 +105,7 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 				return
 			}
 			for _, at := range c.Unstated() {
-				announce(e.log, to, at)
+				announceAttachmentIPs(e.log, to, at)
 			}
 		})
 	}

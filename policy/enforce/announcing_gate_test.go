@@ -29,7 +29,7 @@ func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
 
 // TestPodIPsAreAnnouncedOnADDAndWithdrawnOnDEL checks that IPs are announced when an attachment is unblocked and
 // withdrawn when it is blocked again, and that a failed withdrawal does not fail the operation.
-func TestGateAnnouncesAndWithdrawsPodIPs(t *testing.T) {
+func TestPodIPsAreAnnouncedOnADDAndWithdrawnOnDEL(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(putBaseInput)
 	e.Complete()

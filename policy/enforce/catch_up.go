@@ -126,15 +126,15 @@ func (b *labelBarrier) planRound(changes map[objectKey]deferredChange) *queryRou
 	return r
 }
 
-func (b *labelBarrier) addNamespaceQuery(r *queryRound, name string, of map[string]bool) string {
-	if len(of) > maxPerNamespaceQueries {
+func (b *labelBarrier) addNamespaceQuery(r *queryRound, name string, allNamespaces map[string]bool) string {
+	if len(allNamespaces) > maxPerNamespaceQueries {
 		return r.addQuery("namespaces", b.sources.Namespaces.CatchUpNamespaces)
 	}
 	return r.addQuery("namespace "+name, func(ctx context.Context) error { return b.sources.Namespaces.CatchUpNamespace(ctx, name) })
 }
 
-func (b *labelBarrier) addPolicyQuery(r *queryRound, namespace string, of map[string]bool) string {
-	if len(of) > maxPerNamespaceQueries {
+func (b *labelBarrier) addPolicyQuery(r *queryRound, namespace string, allNamespaces map[string]bool) string {
+	if len(allNamespaces) > maxPerNamespaceQueries {
 		return r.addQuery("network policies", b.sources.Policies.CatchUpAll)
 	}
 	return r.addQuery("network policies of "+namespace, func(ctx context.Context) error { return b.sources.Policies.CatchUpIn(ctx, namespace) })
@@ -166,17 +166,17 @@ func (r *queryRound) addChange(k objectKey, needs []string) {
 // maxLabelDelay it applies them anyway, so that an agent without an API server still enforces the labels that it knows.
 // Groups are independent of each other.
 func (b *labelBarrier) awaitAndRelease(ctx context.Context, g *changeGroup) {
-	all, cancel := context.WithTimeout(ctx, maxLabelDelay)
+	queryCtx, cancel := context.WithTimeout(ctx, maxLabelDelay)
 	defer cancel()
 	var answers errgroup.Group
 	for _, q := range g.queries {
-		answers.Go(func() error { return q.wait(all) })
+		answers.Go(func() error { return q.wait(queryCtx) })
 	}
 	err := answers.Wait()
 	if ctx.Err() != nil {
 		return
 	}
-	b.recordResult(len(g.keys), err)
+	b.recordQueryResult(len(g.keys), err)
 	b.enforcer.Update(func(r *compile.Compiler) { b.applyDeferred(g.keys, r) })
 }
 
@@ -199,8 +199,8 @@ func (q *catchUpQuery) wait(ctx context.Context) error {
 	return q.err
 }
 
-// recordResult stores the error of a group's queries for Problems, and logs when failures start and stop.
-func (b *labelBarrier) recordResult(changes int, err error) {
+// recordQueryResult stores the error of a group's queries for Problems, and logs when failures start and stop.
+func (b *labelBarrier) recordQueryResult(changes int, err error) {
 	b.mu.Lock()
 	before := b.lastQueryError
 	b.lastQueryError = ""

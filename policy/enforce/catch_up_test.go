@@ -79,9 +79,9 @@ func TestLabelChurnCausesFewQueries(t *testing.T) {
 	}
 }
 
-// TestChurningPodIsNotDeferredForever checks that constantly changing one label of a pod does not keep its other labels
-// from being applied.
-func TestChurningPodIsNotDeferredForever(t *testing.T) {
+// TestPodWithConstantLabelChangesIsNotDeferredForever checks that constantly changing one label of a pod does not keep
+// its other labels from being applied.
+func TestPodWithConstantLabelChangesIsNotDeferredForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		source := countingSource{&asked, func(ctx context.Context) error { time.Sleep(20 * time.Millisecond); return nil }}
@@ -105,9 +105,9 @@ func TestChurningPodIsNotDeferredForever(t *testing.T) {
 	})
 }
 
-// TestStuckQueryDelaysOnlyItsOwnChanges checks that an API query without a response delays only the label changes that
-// depend on it. After maxLabelDelay those changes are applied too, and a problem is reported.
-func TestStuckQueryDelaysOnlyItsOwnChanges(t *testing.T) {
+// TestStuckAPIQueryDelaysOnlyDependentLabelChanges checks that an API query without a response delays only the label
+// changes that depend on it. After maxLabelDelay those changes are applied too, and a problem is reported.
+func TestStuckAPIQueryDelaysOnlyDependentLabelChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		o, _ := startBarrier(t, Sources{countingSource{&asked, neverRespond}, countingSource{&asked, respondAtOnce}, countingSource{&asked, respondAtOnce}}, 1)

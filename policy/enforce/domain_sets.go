@@ -19,7 +19,7 @@ type Names interface {
 
 // createdDNSSets returns a predicate that matches the names of the dynamic DNS sets that a transaction creates, or nil
 // if it creates no such set.
-func createdLearnedSets(t ruleset.Transaction) func(string) bool {
+func createdDNSSets(t ruleset.Transaction) func(string) bool {
 	names := map[string]bool{}
 	for _, spec := range t.AddSets {
 		if spec.Learned {
@@ -34,4 +34,4 @@ func createdLearnedSets(t ruleset.Transaction) func(string) bool {
 
 // matchAllSets returns a predicate that matches every set name. It replaces createdDNSSets after a resync: Read does
 // not return the IPs learned from DNS, so any set may have lost them unnoticed.
-func allSets(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }
+func matchAllSets(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }

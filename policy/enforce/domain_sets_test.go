@@ -48,7 +48,7 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 		return idleDNSTap{}, nil
 	})
 	go func() { _ = tracker.Run(t.Context()) }()
-	e, foreign := startEnforcerWithOptions(t, table, Options{Names: tracker})
+	e, externalChanges := startEnforcerWithOptions(t, table, Options{Names: tracker})
 	names := func(d policy.Domain) policy.Policy {
 		return policy.Policy{
 			Tier: policy.Admin, Name: string(d), Namespaces: labels.Everything(), Subject: labels.Everything(),
@@ -91,7 +91,7 @@ func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
 	table.mu.Lock()
 	table.current = ruleset.Ruleset{}
 	table.mu.Unlock()
-	foreign <- struct{}{}
+	externalChanges <- struct{}{}
 	learns("the table was emptied")
 	change(func(c *compile.Compiler) { c.DeletePolicy(names("a.example").Key()) })
 	change(func(c *compile.Compiler) { c.PutPolicy(names("a.example")) })

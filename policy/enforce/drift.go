@@ -82,11 +82,11 @@ func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	return []agentapi.Problem{problems.WithDefaults(agentapi.Problem{
 		Code: agentapi.CodePolicyTableModified,
 		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
-			ruleset.Table, formatTimes(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
+			ruleset.Table, formatOccurrenceCount(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
 	})}
 }
 
-func formatTimes(n uint64) string {
+func formatOccurrenceCount(n uint64) string {
 	if n == 1 {
 		return "once"
 	}

@@ -16,13 +16,13 @@ import (
 func TestDriftIsReportedForAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{current: rulesetWithTestPod()}
-		e, foreign := startEnforcer(t, table)
+		e, externalChanges := startEnforcer(t, table)
 		tamper := func(change func(ruleset.Ruleset)) {
 			table.mu.Lock()
 			table.current = applyTransaction(table.current, ruleset.Transaction{})
 			change(table.current)
 			table.mu.Unlock()
-			foreign <- struct{}{}
+			externalChanges <- struct{}{}
 			synctest.Wait()
 		}
 		expectProblem := func(when, want string) {
@@ -40,7 +40,7 @@ func TestDriftIsReportedForAnHour(t *testing.T) {
 		e.Update(putBaseInput)
 		e.Update(putPod)
 		e.Complete()
-		foreign <- struct{}{}
+		externalChanges <- struct{}{}
 		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
 		expectProblem("after its own writes", "")
 		tamper(func(r ruleset.Ruleset) { clear(r.Sets[ruleset.SetPods4].Elements) })

@@ -77,24 +77,24 @@ type queuedUpdate struct {
 // Until every input source has synced, an existing table is preserved, so a restarted agent keeps the last good rules
 // even without an API server. The rules need no copy on disk, because a reboot that clears them also stops the pods.
 type Enforcer struct {
-	log            *slog.Logger
-	table          Table
-	options        Options
-	updates        chan queuedUpdate
-	queries        chan func(*compile.Compiler)
-	pendingChanges coalescingQueue // latest unapplied change of each API object
-	wakeup         task.Signal     // signaled when pendingChanges is not empty
-	startupRead    chan struct{}   // closed once the table has been read at startup
-	inputComplete  chan struct{}   // closed once the compiler has received the initial input of all sources
-	compiler       *compile.Compiler
-	waiters        []queuedUpdate
-	needResync     bool // kernel state is unknown: read and diff it before the next write
-	externalChange bool // only another process caused needResync, so differences are reported as drift
+	log              *slog.Logger
+	table            Table
+	options          Options
+	updates          chan queuedUpdate
+	queries          chan func(*compile.Compiler)
+	pendingChanges   coalescingQueue // latest unapplied change of each API object
+	wakeup           task.Signal     // signaled when pendingChanges is not empty
+	startupTableRead chan struct{}   // closed once the table has been read at startup
+	inputComplete    chan struct{}   // closed once the compiler has received the initial input of all sources
+	compiler         *compile.Compiler
+	waiters          []queuedUpdate
+	needResync       bool // kernel state is unknown: read and diff it before the next write
+	externalChange   bool // only another process caused needResync, so differences are reported as drift
 	// table found at startup; external changes are reverted to it until all watches have synced
-	startupRuleset  ruleset.Ruleset
-	scheduleTimer   <-chan time.Time // fires when a scheduled policy starts or expires
-	scheduleChanges int              // value of Compiler.TermChanges when status.Terms was last refreshed
-	fastPath        fastPathState
+	startupRuleset      ruleset.Ruleset
+	scheduleTimer       <-chan time.Time // fires when a scheduled policy starts or expires
+	seenScheduleVersion int              // value of Compiler.TermChanges when status.Terms was last refreshed
+	fastPath            fastPathState
 
 	mu              sync.Mutex
 	status          Enforcement
@@ -117,7 +117,7 @@ const maxUpdatesPerWrite = 4096
 // New returns an Enforcer for a table. It writes nothing until Run is called.
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
-		log: log, table: t, options: o, startupRead: make(chan struct{}), inputComplete: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
+		log: log, table: t, options: o, startupTableRead: make(chan struct{}), inputComplete: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
 		queries: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
 	}
 }
@@ -181,7 +181,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	if err := e.loadStartupTable(ctx); err != nil {
 		return err
 	}
-	close(e.startupRead)
+	close(e.startupTableRead)
 	var backoff task.Backoff
 	var retry <-chan time.Time
 	for {
@@ -204,7 +204,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		case <-e.fastPath.resumeTimer:
 			e.prepareFastPath()
 			continue
-		case p := <-e.fastPath.prepared:
+		case p := <-e.fastPath.preparationResult:
 			e.resumeFastPath(ctx, p)
 			continue
 		case <-e.scheduleTimer:
@@ -256,14 +256,14 @@ func (e *Enforcer) applyUpdates(u queuedUpdate) {
 func (e *Enforcer) writeTable(ctx context.Context) error {
 	start := time.Now()
 	e.updateClock(start)
-	transaction, lost := e.compiler.Commit(), createdLearnedSets
+	transaction, lost := e.compiler.Commit(), createdDNSSets
 	var err error
 	if e.needResync {
-		lost = allSets
+		lost = matchAllSets
 		transaction, err = e.diffAgainstKernel(ctx, transaction)
 	}
 	if err == nil {
-		transaction = e.fastPath.suspend(transaction)
+		transaction = e.fastPath.suspendIfNeeded(transaction)
 	}
 	if err == nil && !transaction.Empty() {
 		err = e.table.Apply(ctx, transaction)
@@ -319,8 +319,8 @@ func (e *Enforcer) recordWrite(t ruleset.Transaction, start time.Time, err error
 	defer e.mu.Unlock()
 	e.status.Enforcing = err == nil
 	e.status.Counts = e.compiler.Counts()
-	if n := e.compiler.TermChanges(); err == nil && n != e.scheduleChanges {
-		e.status.Terms, e.scheduleChanges = enforcementWindows(e.compiler), n
+	if n := e.compiler.TermChanges(); err == nil && n != e.seenScheduleVersion {
+		e.status.Terms, e.seenScheduleVersion = enforcementWindows(e.compiler), n
 	}
 	apply := &e.status.Apply
 	apply.Error = ""
@@ -338,7 +338,7 @@ func (e *Enforcer) recordWrite(t ruleset.Transaction, start time.Time, err error
 
 // wakeWaiters wakes the callers of Await whose change is in the kernel, and forgets those that stopped waiting.
 func (e *Enforcer) wakeWaiters() {
-	still := e.waiters[:0]
+	stillWaiting := e.waiters[:0]
 	for _, u := range e.waiters {
 		select {
 		case <-u.canceled:
@@ -349,8 +349,8 @@ func (e *Enforcer) wakeWaiters() {
 			close(u.done)
 			continue
 		}
-		still = append(still, u)
+		stillWaiting = append(stillWaiting, u)
 	}
-	clear(e.waiters[len(still):])
-	e.waiters = still
+	clear(e.waiters[len(stillWaiting):])
+	e.waiters = stillWaiting
 }

@@ -159,9 +159,9 @@ func TestADDWaitsForPolicy(t *testing.T) {
 	e.Update(putBaseInput)
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
-	assertWaits(t, opened, "before the input is complete")
+	assertStillBlocked(t, opened, "before the input is complete")
 	e.Complete()
-	assertWaits(t, opened, "before the pod is known")
+	assertStillBlocked(t, opened, "before the pod is known")
 	e.Update(putPod)
 	if err := <-opened; err != nil {
 		t.Fatalf("Open: %v", err)
@@ -184,7 +184,7 @@ func TestADDWaitsForPolicy(t *testing.T) {
 	}
 }
 
-func assertWaits(t *testing.T, c <-chan error, when string) {
+func assertStillBlocked(t *testing.T, c <-chan error, when string) {
 	t.Helper()
 	select {
 	case err := <-c:
@@ -193,17 +193,17 @@ func assertWaits(t *testing.T, c <-chan error, when string) {
 	}
 }
 
-// TestRestartWritesNothing checks that an agent that finds a correct table does not write.
-func TestRestartWritesNothing(t *testing.T) {
+// TestRestartWithCorrectTableWritesNothing checks that an agent that finds a correct table does not write.
+func TestRestartWithCorrectTableWritesNothing(t *testing.T) {
 	table := &memoryTable{current: rulesetWithTestPod()}
-	e, foreign := startEnforcer(t, table)
+	e, externalChanges := startEnforcer(t, table)
 	e.Update(func(c *compile.Compiler) {
 		putBaseInput(c)
 		putPod(c)
 		c.PutAttachment(Attachment(testAttachment))
 	})
 	e.Complete()
-	foreign <- struct{}{}
+	externalChanges <- struct{}{}
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
@@ -215,14 +215,14 @@ func TestRestartWritesNothing(t *testing.T) {
 	}
 }
 
-// TestNothingIsWrittenBeforeInputIsComplete checks that an existing table stays unchanged while the API server is
+// TestNothingIsWrittenBeforeWatchesHaveSynced checks that an existing table stays unchanged while the API server is
 // unreachable.
-func TestNothingIsWrittenBeforeInputIsComplete(t *testing.T) {
+func TestNothingIsWrittenBeforeWatchesHaveSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{current: rulesetWithTestPod()}
-		e, foreign := startEnforcer(t, table)
+		e, externalChanges := startEnforcer(t, table)
 		e.Update(putBaseInput)
-		foreign <- struct{}{}
+		externalChanges <- struct{}{}
 		if err := (gate{enforcer: e}).Close(t.Context(), testAttachment); err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +269,7 @@ func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	for e.Enforcement().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
-	assertWaits(t, opened, "though the table refused the write")
+	assertStillBlocked(t, opened, "though the table refused the write")
 	table.setApplyErr(nil)
 	if err := <-opened; err != nil {
 		t.Fatal(err)
@@ -287,7 +287,7 @@ func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 // process changed.
 func TestExternalChangeIsReverted(t *testing.T) {
 	table := &memoryTable{}
-	e, foreign := startEnforcer(t, table)
+	e, externalChanges := startEnforcer(t, table)
 	e.Update(putBaseInput)
 	e.Complete()
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
@@ -298,7 +298,7 @@ func TestExternalChangeIsReverted(t *testing.T) {
 	table.current = ruleset.Ruleset{}
 	table.mu.Unlock()
 	before := table.writeCount()
-	foreign <- struct{}{}
+	externalChanges <- struct{}{}
 	for table.writeCount() == before {
 		time.Sleep(time.Millisecond)
 	}
@@ -307,25 +307,25 @@ func TestExternalChangeIsReverted(t *testing.T) {
 	}
 }
 
-// TestStartupTableIsRestoredBeforeInputIsComplete checks that while the API server is unreachable, external changes are
-// reverted to the table found at startup, or to the deny-all table if there was none.
-func TestStartupTableIsRestoredBeforeInputIsComplete(t *testing.T) {
+// TestStartupTableIsRestoredBeforeWatchesHaveSynced checks that while the API server is unreachable, external changes
+// are reverted to the table found at startup, or to the deny-all table if there was none.
+func TestStartupTableIsRestoredBeforeWatchesHaveSynced(t *testing.T) {
 	closed := compile.NewCompiler().Ruleset()
 	for name, c := range map[string]struct{ atStartup, want ruleset.Ruleset }{
 		"a table": {rulesetWithTestPod(), rulesetWithTestPod()}, "none": {ruleset.Ruleset{}, closed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			table := &memoryTable{current: c.atStartup}
-			e, foreign := startEnforcer(t, table)
+			e, externalChanges := startEnforcer(t, table)
 			e.Update(putBaseInput)
-			foreign <- struct{}{}
+			externalChanges <- struct{}{}
 			// blocks until the enforcer has received the first value, and so has read the startup table
-			foreign <- struct{}{}
+			externalChanges <- struct{}{}
 			for _, wrong := range []ruleset.Ruleset{{}, withEmptyChains(c.want)} {
 				table.mu.Lock()
 				table.current = wrong
 				table.mu.Unlock()
-				foreign <- struct{}{}
+				externalChanges <- struct{}{}
 				table.awaitRuleset(t, c.want)
 			}
 		})

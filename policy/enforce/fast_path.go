@@ -33,7 +33,7 @@ const (
 	clearIntervalFactor = 50
 )
 
-var errNoGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
+var errNoFreeGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
 
 // fastPathState tracks whether the fast path is active, and its generation: the number that accepted connections get in
 // their conntrack mark (their stamp), and that changes whenever the rules do. Only the goroutine of Run uses it.
@@ -43,24 +43,24 @@ type fastPathState struct {
 	unusedGenerations []fastpath.Generation // generations that no connection has in its conntrack mark
 	// tampered is set if another process changed the table. Denied connections may have been stamped meanwhile, even if
 	// that process has since undone its change.
-	tampered        bool
-	resumeTimer     <-chan time.Time
-	prepared        chan resumePreparation // receives the result of FastPath.prepare; nil unless that is running
-	nextClear       time.Time
-	lastLoggedError string // the last error that was logged
+	tampered          bool
+	resumeTimer       <-chan time.Time
+	preparationResult chan resumePreparation // receives the result of FastPath.prepare; nil unless that is running
+	earliestNextClear time.Time
+	lastLoggedError   string // the last error that was logged
 }
 
 // resumePreparation is the result of FastPath.prepare, which does the slow work that must precede resuming the fast
 // path.
 type resumePreparation struct {
 	unusedGenerations []fastpath.Generation
-	nextClear         time.Time
+	earliestNextClear time.Time
 	err               error
 }
 
 // suspendIfNeeded returns t, extended to suspend the fast path if t may change a verdict or the table was tampered
 // with. All connections are then evaluated again.
-func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
+func (f *fastPathState) suspendIfNeeded(t ruleset.Transaction) ruleset.Transaction {
 	stale := f.generation != fastpath.Suspended && (f.tampered || fastpath.Invalidates(t))
 	f.tampered = false
 	if !stale {
@@ -73,13 +73,13 @@ func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
 // scheduleResume starts the timer that resumes the fast path, after a successful write. A running timer is restarted
 // only if the write changed something.
 func (f *fastPathState) scheduleResume(written ruleset.Transaction) {
-	idle := f.resumeTimer == nil && f.prepared == nil
+	idle := f.resumeTimer == nil && f.preparationResult == nil
 	if f.mask == 0 || f.generation != fastpath.Suspended || written.Empty() && !idle {
 		return
 	}
 	wait := resumeQuietPeriod
 	if len(f.unusedGenerations) == 0 {
-		wait = max(wait, time.Until(f.nextClear))
+		wait = max(wait, time.Until(f.earliestNextClear))
 	}
 	f.resumeTimer = time.After(wait)
 }
@@ -92,12 +92,12 @@ func (e *Enforcer) prepareFastPath() {
 	if e.needResync {
 		return // the next successful write schedules the resumption again
 	}
-	if f.prepared != nil {
+	if f.preparationResult != nil {
 		f.resumeTimer = time.After(resumeQuietPeriod)
 		return
 	}
-	f.prepared = make(chan resumePreparation, 1)
-	go func(done chan<- resumePreparation, p resumePreparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, resumePreparation{unusedGenerations: f.unusedGenerations, nextClear: f.nextClear})
+	f.preparationResult = make(chan resumePreparation, 1)
+	go func(done chan<- resumePreparation, p resumePreparation) { done <- e.options.FastPath.prepare(p) }(f.preparationResult, resumePreparation{unusedGenerations: f.unusedGenerations, earliestNextClear: f.earliestNextClear})
 }
 
 // prepare gets ready for the next generation. It waits for packets that are still passing through the previous rules,
@@ -112,9 +112,9 @@ func (f FastPath) prepare(p resumePreparation) resumePreparation {
 	if err != nil {
 		return resumePreparation{err: err}
 	}
-	p.unusedGenerations, p.nextClear = fastpath.Mask(f.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
+	p.unusedGenerations, p.earliestNextClear = fastpath.Mask(f.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
 	if len(p.unusedGenerations) == 0 {
-		p.err = errNoGeneration
+		p.err = errNoFreeGeneration
 	}
 	return p
 }
@@ -123,11 +123,11 @@ func (f FastPath) prepare(p resumePreparation) resumePreparation {
 // prepared.
 func (e *Enforcer) resumeFastPath(ctx context.Context, p resumePreparation) {
 	f := &e.fastPath
-	f.prepared = nil
+	f.preparationResult = nil
 	f.unusedGenerations = p.unusedGenerations
-	f.nextClear = p.nextClear
+	f.earliestNextClear = p.earliestNextClear
 	if p.err != nil {
-		e.fastPathFailed(p.err)
+		e.handleFastPathFailure(p.err)
 		return
 	}
 	if f.resumeTimer != nil || e.needResync {
@@ -139,14 +139,14 @@ func (e *Enforcer) resumeFastPath(ctx context.Context, p resumePreparation) {
 		e.needResync = true
 		e.wakeup.Notify() // the kernel may have committed the transaction, so read and repair the table now
 		if ctx.Err() == nil {
-			e.fastPathFailed(err)
+			e.handleFastPathFailure(err)
 		}
 		return
 	}
 	f.generation, f.lastLoggedError = next, ""
 }
 
-func (e *Enforcer) fastPathFailed(err error) {
+func (e *Enforcer) handleFastPathFailure(err error) {
 	f := &e.fastPath
 	f.resumeTimer = time.After(resumeRetryDelay)
 	if f.lastLoggedError != err.Error() {

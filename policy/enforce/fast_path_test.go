@@ -18,13 +18,13 @@ const testMask fastpath.Mask = 0xf0
 // fastPathNode is a test node with the fast path enabled, and fake Drain and Clear functions.
 type fastPathNode struct {
 	*testNode
-	clearCalls atomic.Int64
-	drainTime  atomic.Int64 // duration of Drain, in nanoseconds
-	clearErr   atomic.Pointer[error]
-	changes    uint32
+	clearCalls  atomic.Int64
+	drainTime   atomic.Int64 // duration of Drain, in nanoseconds
+	clearErr    atomic.Pointer[error]
+	changeCount uint32
 }
 
-const clearDuration = time.Second
+const fakeClearDuration = time.Second
 
 func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 	tr := &fastPathNode{testNode: &testNode{t: t, node: "n2", table: &memoryTable{externalChanges: make(chan struct{})}}}
@@ -40,7 +40,7 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 				return nil, *err
 			}
 			tr.clearCalls.Add(1)
-			time.Sleep(clearDuration)
+			time.Sleep(fakeClearDuration)
 			return remaining, nil
 		},
 	}
@@ -53,8 +53,8 @@ func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
 }
 
 func (n *fastPathNode) changeRuleset() {
-	n.changes++
-	rate := 100 + n.changes
+	n.changeCount++
+	rate := 100 + n.changeCount
 	n.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
 }
 
@@ -73,7 +73,7 @@ func TestEveryWriteSuspendsTheFastPath(t *testing.T) {
 		tr := newFastPathNode(t)
 		tr.expectGenerationAfter(time.Hour, 0, "before the input is complete")
 		tr.syncInput()
-		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration-1, 0, "while stamps are cleared")
+		tr.expectGenerationAfter(resumeQuietPeriod+fakeClearDuration-1, 0, "while stamps are cleared")
 		tr.expectGenerationAfter(1, 1, "after that")
 		tr.enforcer.Update(func(*compile.Compiler) {})
 		tr.expectGenerationAfter(0, 1, "after an update that changes nothing")
@@ -100,32 +100,32 @@ func TestEveryWriteSuspendsTheFastPath(t *testing.T) {
 	})
 }
 
-func TestGenerationsAreReusedAfterClearing(t *testing.T) {
+func TestConntrackMarkGenerationsAreReusedAfterClearing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t, testMask.Stamp(3), testMask.Stamp(7))
 		tr.syncInput()
-		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
+		tr.expectGenerationAfter(resumeQuietPeriod+fakeClearDuration, 1, "at first")
 		for _, g := range []fastpath.Generation{2, 4, 5, 6} {
 			tr.changeRuleset()
 			tr.expectGenerationAfter(resumeQuietPeriod, g, "with generations 3 and 7 still in use")
 		}
 		tr.changeRuleset()
-		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2, 0, "soon after the last clearing")
-		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2+clearDuration, 1, "after the next clearing")
+		tr.expectGenerationAfter(clearIntervalFactor*fakeClearDuration/2, 0, "soon after the last clearing")
+		tr.expectGenerationAfter(clearIntervalFactor*fakeClearDuration/2+fakeClearDuration, 1, "after the next clearing")
 		if n := tr.clearCalls.Load(); n != 2 {
 			t.Errorf("stamps were cleared %d times, want twice", n)
 		}
 	})
 }
 
-func TestFastPathFailsClosed(t *testing.T) {
+func TestFastPathStaysSuspendedWithoutFreeGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t)
 		tr.clearErr.Store(new(errors.New("no conntrack")))
 		tr.syncInput()
 		tr.expectGenerationAfter(time.Hour, 0, "while stamps cannot be cleared")
 		tr.clearErr.Store(nil)
-		tr.expectGenerationAfter(resumeRetryDelay+clearDuration, 1, "after the retry")
+		tr.expectGenerationAfter(resumeRetryDelay+fakeClearDuration, 1, "after the retry")
 
 		var all []uint32
 		for g := range testMask.Last() {
@@ -139,11 +139,11 @@ func TestFastPathFailsClosed(t *testing.T) {
 
 // TestExternalTableChangeInvalidatesFastPathConnections checks that any change by another process starts a new fast
 // path generation, because denied connections may have been marked as accepted while the rules were wrong.
-func TestTamperingInvalidatesStamps(t *testing.T) {
+func TestExternalTableChangeInvalidatesFastPathConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t)
 		tr.syncInput()
-		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
+		tr.expectGenerationAfter(resumeQuietPeriod+fakeClearDuration, 1, "at first")
 		tr.table.externalChanges <- struct{}{}
 		tr.expectGenerationAfter(0, 0, "after a change that was undone at once")
 		tr.expectGenerationAfter(resumeQuietPeriod, 2, "after that")
@@ -167,7 +167,7 @@ func TestFastPathIsSuspendedWhenDisabledInConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastPathNode(t)
 		tr.syncInput()
-		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
+		tr.expectGenerationAfter(resumeQuietPeriod+fakeClearDuration, 1, "at first")
 		tr.options.FastPath = FastPath{}
 		tr.restart()
 		tr.syncInput()

@@ -111,7 +111,7 @@ func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 	e.Complete()
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
-	assertWaits(t, opened, "with an address of another pod")
+	assertStillBlocked(t, opened, "with an address of another pod")
 	ended := before
 	ended.Addresses = nil
 	e.Update(func(c *compile.Compiler) { c.PutPod(ended) })
@@ -122,7 +122,7 @@ func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 
 // TestADDQueriesAPIServerBeforeVethExists checks that the API server is queried as soon as an ADD starts, and that the
 // pod's interface stays blocked until the response arrives.
-func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
+func TestADDQueriesAPIServerBeforeVethExists(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 	e.Complete()
@@ -131,7 +131,7 @@ func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
 	<-api.called
 	opened := make(chan error, 1)
 	go func() { opened <- open(testAttachment) }()
-	assertWaits(t, opened, "before the API server has answered")
+	assertStillBlocked(t, opened, "before the API server has answered")
 	close(api.release)
 	if err := <-opened; err != nil {
 		t.Error(err)

@@ -27,7 +27,7 @@ type Input struct {
 	network compile.Network
 	// reports whether a released pod CIDR may be retained; nil until the first Network update
 	isValidCIDR     func(netip.Prefix) bool
-	released        releasedCIDRs
+	releasedCIDRs   releasedCIDRs
 	cidrExpiryTimer *time.Timer
 }
 
@@ -80,7 +80,7 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
 		if in.isValidCIDR == nil {
-			in.released.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
+			in.releasedCIDRs.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
 		}
 		in.network, in.isValidCIDR = n, fits
 		in.setNetwork(r)
@@ -91,11 +91,11 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 // setNetwork gives the compiler the latest network, plus the retained pod CIDRs of deleted Nodes. It schedules itself
 // to run again when the next retained CIDR expires.
 func (in *Input) setNetwork(r *compile.Compiler) {
-	r.SetNetwork(in.released.update(in.network, time.Now(), in.isValidCIDR))
+	r.SetNetwork(in.releasedCIDRs.update(in.network, time.Now(), in.isValidCIDR))
 	if in.cidrExpiryTimer != nil {
 		in.cidrExpiryTimer.Stop()
 	}
-	if at, ok := in.released.nextExpiry(); ok {
+	if at, ok := in.releasedCIDRs.nextExpiry(); ok {
 		in.cidrExpiryTimer = time.AfterFunc(time.Until(at), func() { in.enforcer.Put(allObjectsKey[releasedCIDR]{}, in.setNetwork) })
 	}
 }

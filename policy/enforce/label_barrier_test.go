@@ -84,11 +84,11 @@ func (l *laggingPolicyWatch) setAPIPolicies(version string, all ...networkingv1.
 
 // startLaggingPolicyWatch starts an enforcer that knows only initialPolicy, at resource version 5. It calls inspect
 // with every ruleset that is written.
-func startLaggingPolicyWatch(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset.Ruleset), changes ...func(*compile.Compiler)) *laggingPolicyWatch {
+func startLaggingPolicyWatch(t *testing.T, initialPolicy networkingv1.NetworkPolicy, inspect func(ruleset.Ruleset), changes ...func(*compile.Compiler)) *laggingPolicyWatch {
 	t.Helper()
-	e := New(slog.New(slog.DiscardHandler), inspectedTable{&memoryTable{}, look}, Options{})
+	e := New(slog.New(slog.DiscardHandler), inspectedTable{&memoryTable{}, inspect}, Options{})
 	l := &laggingPolicyWatch{watch: watch.NewFake(), listRequests: make(chan struct{}, 1000)}
-	l.setAPIPolicies("5", first)
+	l.setAPIPolicies("5", initialPolicy)
 	client := fake.NewClientset()
 	client.PrependReactor("list", "networkpolicies", func(kubetesting.Action) (bool, runtime.Object, error) {
 		l.mu.Lock()
@@ -174,7 +174,7 @@ const oldIsolationPolicy = `{metadata: {namespace: shop, name: old, resourceVers
 // TestPodLabelChangeWaitsForEarlierPolicy creates a policy that isolates pods with x=1, and then gives that label to a
 // pod that another policy isolates. The pod must stay isolated at all times, even though its new label arrives before
 // the new policy.
-func TestLabelsDoNotOvertakePolicies(t *testing.T) {
+func TestPodLabelChangeWaitsForEarlierPolicy(t *testing.T) {
 	pod := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}
 	key := ruleset.Key{Low: string(testAttachment.Addresses[0].AsSlice())}
 	opened := false
@@ -199,7 +199,7 @@ func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 
 // TestPeerLabelChangeWaitsForEarlierPolicyEdit edits a policy to stop allowing peers with z=1, and then relabels or
 // creates a remote pod with that label. The pod must never be allowed, even though its label arrives before the edit.
-func TestPeersDoNotOvertakePolicies(t *testing.T) {
+func TestPeerLabelChangeWaitsForEarlierPolicyEdit(t *testing.T) {
 	const text = `{metadata: {namespace: shop, name: p, resourceVersion: "%d"}, spec: {podSelector: {matchLabels: {x: "0"}}, ingress: [{from: [{podSelector: {matchLabels: {z: "%d"}}}]}]}}`
 	address := netip.MustParseAddr("10.244.2.7")
 	for name, before := range map[string]map[string]string{"relabelled": {"z": "0"}, "new": nil} {
@@ -246,9 +246,9 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 		go func() {
 			opened <- gate{enforcer: e, barrier: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
 		}()
-		assertWaits(t, opened, "while its labels are queued")
+		assertStillBlocked(t, opened, "while its labels are queued")
 		keys := slices.Collect(maps.Keys(o.takeQueued()))
-		assertWaits(t, opened, "while its labels are in flight")
+		assertStillBlocked(t, opened, "while its labels are in flight")
 		e.Update(func(c *compile.Compiler) { o.applyDeferred(keys, c) })
 		if err := <-opened; err != nil {
 			t.Error(err)
@@ -256,9 +256,9 @@ func TestADDWaitsForDeferredLabels(t *testing.T) {
 	})
 }
 
-// TestBarrierConvergesToAPIState checks that after any sequence of changes, deferrals and releases, every pod and
-// namespace ends in its latest state, and nothing stays deferred.
-func TestBarrierConvergesToAPIState(t *testing.T) {
+// TestDeferredLabelChangesConvergeToAPIState checks that after any sequence of changes, deferrals and releases, every
+// pod and namespace ends in its latest state, and nothing stays deferred.
+func TestDeferredLabelChangesConvergeToAPIState(t *testing.T) {
 	held := 0
 	for seed := range uint64(100) {
 		r := random.New(seed)

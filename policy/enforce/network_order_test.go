@@ -11,7 +11,7 @@ import (
 
 // TestPolicyIsAppliedAfterEarlierNodeChange checks that a policy change sees the Node change that was queued just
 // before it.
-func TestPolicyDoesNotOvertakeNodes(t *testing.T) {
+func TestPolicyIsAppliedAfterEarlierNodeChange(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	in := NewInput(e.log, e, Sources{}, func() int { return 1 })
 	in.Network(compile.Network{Nodes: []policy.Node{{Name: "n1"}}}, func(netip.Prefix) bool { return true })

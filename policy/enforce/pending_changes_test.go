@@ -20,9 +20,9 @@ func newIdleInput() *Input {
 	return NewInput(log, New(log, nil, Options{}), Sources{}, func() int { return 1 })
 }
 
-// TestChurnDoesNotBlockWatches checks that pods and policies can change any number of times while the enforcer is busy,
-// without blocking the watches, and that one change per object is queued.
-func TestChurnDoesNotBlockWatches(t *testing.T) {
+// TestRapidObjectChangesDoNotBlockWatches checks that pods and policies can change any number of times while the
+// enforcer is busy, without blocking the watches, and that one change per object is queued.
+func TestRapidObjectChangesDoNotBlockWatches(t *testing.T) {
 	const times = 3 * maxUpdatesPerWrite
 	in := newIdleInput() // an enforcer that is not running simulates one that is busy writing
 	done := make(chan struct{})
@@ -61,9 +61,9 @@ func TestQueueCompactsReplacedChanges(t *testing.T) {
 	}
 }
 
-// TestFullListKeepsOrderWithSingleChanges checks that a full list of pods overrides earlier changes, and that later
-// changes override the list.
-func TestFullListKeepsOrderWithSingleChanges(t *testing.T) {
+// TestFullPodListAndSingleChangesAreAppliedInOrder checks that a full list of pods overrides earlier changes, and that
+// later changes override the list.
+func TestFullPodListAndSingleChangesAreAppliedInOrder(t *testing.T) {
 	in := newIdleInput()
 	pod := func(name, uid string) identity.Pod { return identity.Pod{Namespace: "shop", Name: name, UID: uid} }
 	in.Pods(identity.PodChange{Put: []identity.Pod{pod("a", "1")}})

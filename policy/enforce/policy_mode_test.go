@@ -34,8 +34,8 @@ func (l laggingNamespaces) CatchUpNamespace(ctx context.Context, _ string) error
 // TestPolicyStaysEnforcedWhileNamespaceWatchLags switches a Namespace from audit to enforce mode, and then removes the
 // explicit mode "enforce" from a policy in it. The policy must stay enforced even though the Namespace change arrives
 // late. In a second case the Namespace stays in audit mode, and the policy must end up audited.
-func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
-	for now, audited := range map[string]bool{"": false, "audit": true} {
+func TestPolicyStaysEnforcedWhileNamespaceWatchLags(t *testing.T) {
+	for newMode, audited := range map[string]bool{"": false, "audit": true} {
 		synctest.Test(t, func(t *testing.T) {
 			e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 			late := laggingNamespaces{make(chan struct{})}
@@ -64,13 +64,13 @@ func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 			e.Update(func(r *compile.Compiler) { in.Policy(withoutMode, r) })
 			time.Sleep(maxLabelDelay / 2)
 			if !enforced() {
-				t.Errorf("new mode %q: the Namespace's outdated audit mode stopped the policy's enforcement", now)
+				t.Errorf("new mode %q: the Namespace's outdated audit mode stopped the policy's enforcement", newMode)
 			}
-			in.Namespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Mode: now}}})
+			in.Namespaces(identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Mode: newMode}}})
 			close(late.arrived)
 			time.Sleep(time.Second)
 			if enforced() == audited {
-				t.Errorf("Namespace mode %q: got enforced %t, want the opposite", now, !audited)
+				t.Errorf("Namespace mode %q: got enforced %t, want the opposite", newMode, !audited)
 			}
 		})
 	}

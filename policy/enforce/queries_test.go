@@ -11,7 +11,7 @@ import (
 
 // TestCompilerQueryDoesNotWriteTable checks that Ask sees the compiler's state both before and after the watches have
 // synced, and causes no write.
-func TestAskReadsCompilerWithoutWriting(t *testing.T) {
+func TestCompilerQueryDoesNotWriteTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{externalChanges: make(chan struct{}, 1)}
 		e, _ := startEnforcer(t, table)

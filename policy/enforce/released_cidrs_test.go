@@ -98,7 +98,7 @@ func runWithNodes(t *testing.T, table *memoryTable, fits func(netip.Prefix) bool
 	return setNodes
 }
 
-func wantClusterRanges(t *testing.T, table *memoryTable, when string, want ...string) {
+func checkClusterRanges(t *testing.T, table *memoryTable, when string, want ...string) {
 	t.Helper()
 	synctest.Wait()
 	have, _ := table.Read(t.Context())
@@ -116,11 +116,11 @@ func TestReleasedCIDRsExpireWithoutNodeChange(t *testing.T) {
 		time.Sleep(time.Minute)
 		setNodes(own)
 		time.Sleep(releasedCIDRRetention - time.Minute - time.Second)
-		wantClusterRanges(t, table, "just before an hour", own, first, second)
+		checkClusterRanges(t, table, "just before an hour", own, first, second)
 		time.Sleep(time.Second)
-		wantClusterRanges(t, table, "an hour after the first deletion", own, second)
+		checkClusterRanges(t, table, "an hour after the first deletion", own, second)
 		time.Sleep(time.Minute)
-		wantClusterRanges(t, table, "an hour after the second deletion", own)
+		checkClusterRanges(t, table, "an hour after the second deletion", own)
 	})
 }
 
@@ -134,8 +134,8 @@ func TestReleasedCIDRsSurviveRestart(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		runWithNodes(t, table, func(p netip.Prefix) bool { return !p.Overlaps(parsePrefixes(refused)[0]) }, own)
-		wantClusterRanges(t, table, "after the restart", own, "10.244.2.0/23", during6)
+		checkClusterRanges(t, table, "after the restart", own, "10.244.2.0/23", during6)
 		time.Sleep(releasedCIDRRetention)
-		wantClusterRanges(t, table, "an hour later", own)
+		checkClusterRanges(t, table, "an hour later", own)
 	})
 }

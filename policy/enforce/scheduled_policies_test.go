@@ -159,7 +159,7 @@ func TestScheduledPolicyExpiresWithoutAPIServer(t *testing.T) {
 
 // TestPolicyStaysEnforcedAfterItsEndTimeIsRemoved checks that removing a policy's end time keeps the policy enforced
 // past that time, which the kernel's earlier rules contained.
-func TestConfirmedPolicyDoesNotExpire(t *testing.T) {
+func TestPolicyStaysEnforcedAfterItsEndTimeIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestNode(t, "n2")
 		defer func() { tr.stop() }()

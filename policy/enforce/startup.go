@@ -40,7 +40,7 @@ func (e *Enforcer) inheritPathMTUs(all []ruleset.Proof) {
 // read at startup, or ctx is done.
 func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	select {
-	case <-e.startupRead:
+	case <-e.startupTableRead:
 	case <-ctx.Done():
 	}
 	e.mu.Lock()

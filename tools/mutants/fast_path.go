@@ -13,7 +13,7 @@ func fastPathMutants() []mutant {
 	return []mutant{
 		unit("a write keeps the stamps valid", enforcer, "(f.tampered || fastpath.Invalidates(t))", "f.tampered", "TestEveryWriteSuspendsTheFastPath"),
 		unit("the fast path resumes without draining after a change", enforcer, "if f.resumeTimer != nil || e.needResync {", "if e.needResync {", "TestEveryWriteSuspendsTheFastPath"),
-		unit("stamps survive another process's change", enforcer, "(f.tampered || fastpath.Invalidates(t))", "fastpath.Invalidates(t)", "TestTamperingInvalidatesStamps"),
+		unit("stamps survive another process's change", enforcer, "(f.tampered || fastpath.Invalidates(t))", "fastpath.Invalidates(t)", "TestExternalTableChangeInvalidatesFastPathConnections"),
 		kernel("generations wrap around without clearing", enforcer,
 			"f.unusedGenerations = f.unusedGenerations[1:]", "f.unusedGenerations = append(f.unusedGenerations[1:], next)", "TestGenerationWrapAroundKeepsDenials"),
 		kernel("a restart reuses generations without clearing", "policy/enforce/startup.go",

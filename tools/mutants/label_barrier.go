@@ -7,7 +7,7 @@ func labelBarrierMutants() []mutant {
 		{
 			name: "label changes never wait for policies", file: "policy/enforce/label_barrier.go",
 			right: "b.enabled = true", wrong: "b.enabled = false",
-			pkg: pkg, test: "TestLabelsDoNotOvertakePolicies",
+			pkg: pkg, test: "TestPodLabelChangeWaitsForEarlierPolicy",
 		},
 		{
 			name: "ADD completes while the pod's labels are deferred", file: "policy/enforce/gate.go",
@@ -27,7 +27,7 @@ func labelBarrierMutants() []mutant {
 		{
 			name: "a constantly changing pod is deferred forever", file: "policy/enforce/label_barrier.go",
 			right: "b.queued[k] = c", wrong: "b.queued[k] = c\n\tdelete(b.inFlight, k)",
-			pkg: pkg, test: "TestChurningPodIsNotDeferredForever",
+			pkg: pkg, test: "TestPodWithConstantLabelChangesIsNotDeferredForever",
 		},
 	}
 }
@@ -40,7 +40,7 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a peer's label change does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "add(now, before, policy.Deny)", wrong: "add(before, now, policy.Deny)",
-			pkg: pkg, test: "TestPeersDoNotOvertakePolicies",
+			pkg: pkg, test: "TestPeerLabelChangeWaitsForEarlierPolicyEdit",
 		},
 		{
 			name: "a peer that leaves a Deny rule does not wait for policies", file: "policy/compile/label_changes.go",
@@ -50,7 +50,7 @@ func labelChangeMutants() []mutant {
 		{
 			name: "a subject's label change does not wait for policies", file: "policy/compile/label_changes.go",
 			right: "if len(before) == 0 {\n\t\treturn false", wrong: "if true {\n\t\treturn false",
-			pkg: pkg, test: "TestLabelsDoNotOvertakePolicies",
+			pkg: pkg, test: "TestPodLabelChangeWaitsForEarlierPolicy",
 		},
 		{
 			name: "an additional policy is assumed never to widen access", file: "policy/compile/label_changes.go",

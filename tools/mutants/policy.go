@@ -14,7 +14,7 @@ func policySemanticsMutants() []mutant {
 		{
 			name: "CVE-2023-27595, rules are removed on restart", file: "policy/enforce/enforcer.go",
 			right: "if !e.Completed() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
-			pkg: enforcePkg, test: "TestNothingIsWrittenBeforeInputIsComplete",
+			pkg: enforcePkg, test: "TestNothingIsWrittenBeforeWatchesHaveSynced",
 		},
 		{
 			name: "CVE-2024-7598, a policy is deleted before its pods", file: "policy/kube/deferred_deletes.go",
