@@ -37,7 +37,8 @@ func newVersionedClient(client dynamic.Interface) *versionedClient {
 	return s
 }
 
-// withAnyVersion calls do with the version that last succeeded. If that returns NotFound, it tries the other versions.
+// withAnyVersion calls do with the API version that last succeeded. If that call returns NotFound, it retries with each
+// of the other versions.
 func (v *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
 	last := int(v.lastWorking.Load())
 	err := do(v.clients[last], v.versions[last])
@@ -54,7 +55,7 @@ func (v *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, sche
 	return err
 }
 
-// withNewestVersion calls do with each version, newest first, until it returns something other than NotFound.
+// withNewestVersion calls do with each API version, newest first, until do returns something other than NotFound.
 func (v *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) error) (err error) {
 	for i, c := range v.clients {
 		if err = do(c); !apierrors.IsNotFound(err) {

@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// fakeCRD models the API versions that a CRD serves. Changing them closes all watches, as the API server does.
+// fakeCRD models the API versions that a CRD serves. Changing the served versions closes all watches, as on a real API
+// server.
 type fakeCRD struct {
 	mu            sync.Mutex
 	served        map[string]bool

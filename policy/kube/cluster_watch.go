@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	listRetryDelay  = time.Second      // delay after a failed list request
-	crdPollInterval = 15 * time.Second // delay while the CRD is not installed, plus up to as much jitter
+	listRetryDelay = time.Second // delay after a failed list request
+	// delay between checks while the CRD is not installed; a random jitter of up to the same duration is added
+	crdPollInterval = 15 * time.Second
 )
 
 // ClusterWatch watches ClusterNetworkPolicies in the newest API version that is served. If the CRD is not installed, it
@@ -42,7 +43,8 @@ type ClusterWatch struct {
 	crdAppeared chan struct{} // signaled when CatchUpAll finds that the CRD exists
 }
 
-// decodedPolicy is the translation of a ClusterNetworkPolicy that matched the supported schema.
+// decodedPolicy is the last version of a ClusterNetworkPolicy that could be decoded completely, translated to the
+// policy model.
 type decodedPolicy struct {
 	uid    types.UID
 	policy policy.Policy
@@ -72,12 +74,13 @@ func NewCluster(client dynamic.Interface, log *slog.Logger, sink func(Change)) (
 	return w, nil
 }
 
-// handleUpsert translates an added or updated object and passes it to the sink, with its problems.
+// handleUpsert translates an added or updated object and passes the result to the sink, together with any validation
+// problems.
 //
-// If part of the object does not match the supported schema, its previous version stays in effect, so that a CRD
-// upgrade cannot cut off a running cluster. If there is no previous version, as after a restart, the policy fails
-// closed (see translateUnstructured). Waiting until all objects can be decoded would also be safe, but one object would
-// then block all other policies and all new pods on the node.
+// If part of the object does not match the supported schema, the previous version of the policy stays in effect, so
+// that a CRD upgrade cannot cut off a running cluster. If there is no previous version, as after an agent restart, the
+// policy fails closed (see translateUnstructured). Waiting until all objects can be decoded would also be safe, but one
+// bad object would then block all other policies and all new pods on the node.
 func (w *ClusterWatch) handleUpsert(obj any) {
 	u, ok := obj.(*unstructured.Unstructured)
 	if !ok {
@@ -89,7 +92,8 @@ func (w *ClusterWatch) handleUpsert(obj any) {
 	case len(decodeProblems) == 0:
 		w.lastDecoded[u.GetName()] = decodedPolicy{u.GetUID(), p}
 	case known && before.uid == u.GetUID():
-		mode, term := p.Mode, p.Term // mode and window come from annotations, which can always be read
+		// keep the new mode and enforcement window: they come from annotations, which can always be decoded
+		mode, term := p.Mode, p.Term
 		p, problems = before.policy, decodeProblems
 		p.Mode, p.Term = mode, term
 		for i := range problems {
@@ -130,7 +134,8 @@ func (w *ClusterWatch) Run(ctx context.Context) error {
 // HasSynced reports whether the sink has received the initial list of policies, or the CRD was found to be missing.
 func (w *ClusterWatch) HasSynced() bool { return w.handler.HasSynced() || w.crdMissing.Load() }
 
-// CatchUp blocks until the sink has received every policy change that the API server has now. The pod is ignored.
+// CatchUp blocks until the sink has received every policy change that the API server had at the time of the call. The
+// pod argument is ignored, because ClusterNetworkPolicies are not namespaced.
 func (w *ClusterWatch) CatchUp(ctx context.Context, _ identity.PodKey) error {
 	return w.CatchUpAll(ctx)
 }
@@ -157,7 +162,8 @@ func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
 	})
 }
 
-// fieldManager is the server-side apply owner of Kith's conditions. Conditions of other managers are preserved.
+// fieldManager is the server-side apply field manager for the status conditions that Kith writes. Conditions of other
+// managers are preserved.
 const fieldManager = "kith"
 
 // SetStatus writes a policy's conditions. It returns nil without writing if the policy was changed or deleted since s

@@ -76,7 +76,8 @@ func clientServingVersions(serves func(version string) bool, objects ...runtime.
 	return c
 }
 
-// startClusterWatch runs a ClusterWatch against a fake client. List requests fail with NotFound while known is false.
+// startClusterWatch runs a ClusterWatch against a fake client. While crdInstalled is false, list requests fail with
+// NotFound.
 func startClusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
 	t.Helper()
 	client := v1alpha2Client(objects...)
@@ -100,8 +101,8 @@ func startClusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Obje
 	return w, client, changes
 }
 
-// awaitWatches waits until a fake client has count watches. Unlike a real API server, the fake loses changes made
-// between a list and the following watch.
+// awaitWatches waits until count watches have started on a fake client. Tests must wait for this before changing
+// objects, because the fake, unlike a real API server, loses changes made between a list and the following watch.
 func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int) {
 	t.Helper()
 	kithtest.Eventually(t, "all watches have started", func() bool {
@@ -118,8 +119,8 @@ func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int
 const denyAllYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: a, uid: u1, generation: 7, resourceVersion: "1"},
   spec: {tier: Admin, priority: 5, subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`
 
-// TestSetStatusPatchesOnlyObservedVersion checks that only the status is applied, with the resource version as a
-// precondition, and that NotFound and Conflict are not errors.
+// TestStatusWriteRequiresUnchangedResourceVersion checks that SetStatus applies only the status, with the observed
+// resource version as a precondition, and does not treat NotFound and Conflict as errors.
 func TestSetStatusPatchesOnlyObservedVersion(t *testing.T) {
 	client := v1alpha2Client()
 	w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
@@ -174,7 +175,7 @@ func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 		t.Errorf("got first change %+v, want policy a as created", c)
 	}
 	kithtest.Eventually(t, "synced", w.HasSynced)
-	awaitWatches(t, client.Actions, 2) // the first watch is for v1beta1, which is not served
+	awaitWatches(t, client.Actions, 2) // expect two watch requests: v1beta1, which is not served, and then v1alpha2
 	bad := parseUnstructured(t, denyAllYAML)
 	if err := unstructured.SetNestedField(bad.Object, "Log", "spec", "tier"); err != nil {
 		t.Fatal(err)

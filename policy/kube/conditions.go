@@ -23,11 +23,13 @@ type Object struct {
 	Generation int64
 	Problems   []Problem
 	Conditions []metav1.Condition
-	Audited    bool // in audit mode; set by an annotation, so it does not change Generation
-	Term       policy.Term
+	// the policy is in audit mode; an annotation sets the mode, so a change of mode does not change Generation
+	Audited bool
+	Term    policy.Term
 }
 
-// Status is the conditions to write to a ClusterNetworkPolicy, provided that it still has the resource version Version.
+// Status is a status update: the conditions to write to a ClusterNetworkPolicy, provided that the policy's resource
+// version still equals Version.
 type Status struct {
 	Name, Version string
 	Conditions    []metav1.Condition
@@ -94,8 +96,8 @@ func notEnforcedCondition(reason, why string) metav1.Condition {
 	}
 }
 
-// completeConditions fills in the observed generation and transition time of want, and reports whether it differs from
-// o's current conditions.
+// completeConditions fills in the observed generation and transition time of each condition in want. It reports whether
+// the completed conditions differ from o's current conditions.
 func (o Object) completeConditions(want []metav1.Condition, now time.Time) (changed bool) {
 	for i := range want {
 		c := &want[i]

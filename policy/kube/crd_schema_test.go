@@ -49,7 +49,7 @@ func TestCRDSchemaMatchesGoTypes(t *testing.T) {
 	}
 }
 
-// collectTypeFields adds the JSON paths of all fields of t, recursively, to into.
+// collectTypeFields adds the JSON paths of all fields of t, recursively, to the set paths.
 func collectTypeFields(t reflect.Type, at string, into map[string]bool) {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
@@ -63,7 +63,7 @@ func collectTypeFields(t reflect.Type, at string, into map[string]bool) {
 	}
 }
 
-// collectSchemaFields adds the paths of all properties of an OpenAPI schema, recursively, to into.
+// collectSchemaFields adds the paths of all properties of an OpenAPI schema, recursively, to the set paths.
 func collectSchemaFields(schema map[string]any, at string, into map[string]bool) {
 	if items, ok := schema["items"].(map[string]any); ok {
 		collectSchemaFields(items, at, into)

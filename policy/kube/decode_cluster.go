@@ -13,14 +13,15 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// translateUnstructured is TranslateCluster for an object that may not match the supported schema, such as one from
-// another release of the CRD. A part that cannot be decoded is treated as invalid:
-//   - A rule fails closed.
-//   - If it is the tier, priority or subject, the policy gets the earliest position or widest scope that it could have.
-//     Its Accept rules then match nothing, and its Pass rules deny.
-//   - A direction whose rules are not a list denies everything.
+// translateUnstructured is TranslateCluster for an object that may not match the supported schema, such as an object
+// from another release of the CRD. A part that cannot be decoded is treated as invalid:
+//   - An undecodable rule fails closed.
+//   - If the tier, priority or subject is undecodable, the policy gets the earliest position or widest scope that it
+//     could have. Its Accept rules then match nothing, and its Pass rules deny.
+//   - If the ingress or egress field is not a list, that direction denies everything.
 //
-// decodeProblems lists the parts that could not be decoded. problems includes them and all other problems.
+// decodeProblems lists the parts that could not be decoded. problems contains decodeProblems and all validation
+// problems.
 func translateUnstructured(u *unstructured.Unstructured) (p policy.Policy, decodeProblems, problems []Problem) {
 	r := specDecoder{translator{policyName: policy.Name{Name: u.GetName()}}}
 	cnp := policyv1alpha2.ClusterNetworkPolicy{Spec: r.decodeSpec(u.Object["spec"])}
@@ -70,8 +71,9 @@ func decodeField[T any](r *specDecoder, fields map[string]any, name string) T {
 	return out
 }
 
-// decodeRules decodes a list of rules. A rule that cannot be decoded keeps only its index and action, and fails closed
-// because it has no peers. Without a valid action it denies everything.
+// decodeRules decodes a list of rules. A rule that cannot be decoded keeps only its index and action. It then has no
+// peers, which is invalid, so translation makes it fail closed. If the action is invalid too, the rule denies
+// everything.
 func decodeRules[T any](r *specDecoder, fields map[string]any, name string) []T {
 	list, err := decodeValue[[]any](fields[name])
 	if err != nil {
@@ -102,7 +104,8 @@ func decodeValue[T any](v any) (T, error) {
 	return box.Value, nil
 }
 
-// readConditions returns the status conditions of u. It skips malformed ones, which Kith did not write.
+// readConditions returns the status conditions of u. It skips malformed conditions, which can only come from other
+// controllers.
 func readConditions(u *unstructured.Unstructured) []metav1.Condition {
 	status, _ := u.Object["status"].(map[string]any)
 	list, _ := status["conditions"].([]any)

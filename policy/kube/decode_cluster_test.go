@@ -65,9 +65,9 @@ func withPriority(t *testing.T, version string, priority any) *unstructured.Unst
 	return u
 }
 
-// TestUndecodablePolicyKeepsPreviousVersion checks that an undecodable policy keeps its last good version, or fails
-// closed if there is none: at startup, or after it was deleted or re-created. It is reported as refused and does not
-// block CatchUp.
+// TestUndecodablePolicyKeepsPreviousVersion checks that an undecodable policy keeps its last good version. If there is
+// no good version (at startup, or after the policy was deleted or re-created), the policy fails closed. In both cases
+// it is reported as refused and does not block CatchUp.
 func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 	var known atomic.Bool
 	known.Store(true)
@@ -140,8 +140,8 @@ func TestReadConditionsSkipsMalformedEntries(t *testing.T) {
 	}
 }
 
-// FuzzReadObject checks that translateUnstructured reports a decoding problem exactly if the object does not match the
-// schema, and otherwise agrees with TranslateCluster.
+// FuzzReadObject checks that translateUnstructured reports a decoding problem if and only if the object does not match
+// the schema. For objects that match, the result must equal that of TranslateCluster.
 func FuzzReadObject(f *testing.F) {
 	f.Add(denyAllYAML)
 	f.Add(`{spec: {tier: Admin, priority: 1.5, subject: {namespaces: {matchLabels: {a: 1}}}, egress: [{action: [], to: 5}, null, {to: [null]}]}}`)

@@ -18,21 +18,22 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// deferredDeletes delays a policy's deletion until it is known whether its namespace is terminating.
+// deferredDeletes delays a policy's deletion until the API server has confirmed that the policy's namespace is not
+// terminating.
 //
 // In a terminating namespace, policies may be deleted before the pods that they isolate (CVE-2024-7598, addressed by
-// KEP-5080 from Kubernetes 1.33). Such policies stay in effect until the namespace is gone. They also stay while the
-// API server is unreachable.
+// KEP-5080 from Kubernetes 1.33). A deleted policy of a terminating namespace therefore stays in effect until the
+// namespace is gone. A deleted policy also stays in effect while the API server is unreachable.
 //
-// The request is skipped if the cluster deletes pods first and the namespace watch shows the namespace as active. That
-// is safe unless the ordering fails and the watch also lags by more than the 5 seconds that the namespace controller
-// waits before it starts.
+// The API server is not queried if the cluster deletes pods before policies and the namespace watch shows the namespace
+// as active. This shortcut is unsafe only if two things go wrong at once: the deletion order is violated, and the watch
+// lags by more than the 5 seconds that the namespace controller waits before it starts deleting.
 type deferredDeletes struct {
 	client kubernetes.Interface
-	// reports whether the namespace watch shows it as present and not terminating
+	// reports whether the namespace watch shows the namespace as present and not terminating
 	namespaceActive func(namespace string) bool
 	onDelete        func(policy.Name) // applies a deletion; called with mu held
-	// reports a policy that is kept until its namespace is gone; called with mu held
+	// called for a deleted policy that stays in effect until its terminating namespace is gone; called with mu held
 	onRetain      func(policy.Name)
 	checkRequests chan string   // namespaces whose state must be checked
 	stopped       chan struct{} // closed when run returns
@@ -49,7 +50,8 @@ func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string
 	}
 }
 
-// enqueue handles the deletion of policy n. It applies it at once if that is safe, and otherwise defers it.
+// enqueue handles the deletion of policy n. The deletion is applied at once if the namespace is known to be safe, and
+// is otherwise deferred until the namespace has been checked.
 func (d *deferredDeletes) enqueue(n policy.Name) {
 	d.mu.Lock()
 	if d.orderedDeletion && d.namespaceActive(n.Namespace) {
@@ -72,12 +74,14 @@ func (d *deferredDeletes) enqueue(n policy.Name) {
 	}
 }
 
-// cancelAndRun cancels any deferred deletion of policy n, which was added or updated, and calls do with mu held.
+// cancelAndRun is called when policy n is added or updated. It cancels any deferred deletion of n, and then calls do
+// with mu held.
 func (d *deferredDeletes) cancelAndRun(n policy.Name, do func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if names := d.pending[n.Namespace]; slices.Contains(names, n.Name) {
-		// Keep the entry even if it becomes empty: it shows that a goroutine is checking this namespace.
+		// Keep the map entry even if the list becomes empty: the entry shows that a goroutine is checking this
+		// namespace.
 		d.pending[n.Namespace] = slices.DeleteFunc(names, func(s string) bool { return s == n.Name })
 	}
 	do()
@@ -104,8 +108,8 @@ func (d *deferredDeletes) run(ctx context.Context) {
 	}
 }
 
-// resolveNamespace applies a namespace's deferred deletions once it is known to be active or gone. It retries with
-// backoff.
+// applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
+// It retries failed requests with backoff.
 func (d *deferredDeletes) resolveNamespace(ctx context.Context, namespace string) {
 	var backoff task.Backoff
 	for d.hasPending(namespace) && ctx.Err() == nil {
@@ -122,8 +126,8 @@ func (d *deferredDeletes) resolveNamespace(ctx context.Context, namespace string
 	}
 }
 
-// markTerminating records that a namespace is terminating. Its policies stay in effect, so CatchUp must not wait for
-// their deletion.
+// markTerminating records that a namespace is terminating. Its deleted policies stay in effect, so they are passed to
+// onRetain, which keeps Watch.CatchUp from waiting for their deletion.
 func (d *deferredDeletes) markTerminating(namespace string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,7 +143,8 @@ func (d *deferredDeletes) pendingNames(namespace string) []string {
 	return slices.Clone(d.pending[namespace])
 }
 
-// hasPending reports whether namespace has deferred deletions. If not, it removes the namespace's state.
+// hasPendingOrCleanUp reports whether namespace has deferred deletions. If it has none, the namespace's state is
+// removed.
 func (d *deferredDeletes) hasPending(namespace string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

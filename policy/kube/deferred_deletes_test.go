@@ -45,8 +45,8 @@ func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Client
 	return client, changes
 }
 
-// awaitWatch waits until resource is watched. Unlike a real API server, the fake loses changes made between a list and
-// the following watch.
+// awaitWatch waits until a watch on resource has started. Tests must wait for this before changing objects, because the
+// fake client, unlike a real API server, loses changes made between a list and the following watch.
 func awaitWatch(t *testing.T, client *fake.Clientset, resource string) {
 	t.Helper()
 	watching := func(a clienttesting.Action) bool { return a.Matches("watch", resource) }
@@ -130,8 +130,8 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 	}
 }
 
-// TestCatchUpIgnoresPoliciesOfTerminatingNamespace checks that CatchUpIn does not wait for deferred deletions, because
-// a namespace may be terminating forever.
+// TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace checks that CatchUpIn does not wait for deferred deletions,
+// because a namespace may stay in the terminating state forever.
 func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
 	client := fake.NewClientset(newNamespace(true))
 	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("unexpected change %+v", c) })
@@ -152,8 +152,8 @@ func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
 	<-done
 }
 
-// TestOrderedDeletionSkipsNamespaceCheck checks that a deletion is applied without a request only if the cluster
-// deletes pods before policies and the namespace is active.
+// TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst checks that a policy deletion is applied without querying the
+// namespace only if the cluster deletes pods before policies and the namespace is active.
 func TestOrderedDeletionSkipsNamespaceCheck(t *testing.T) {
 	for name, c := range map[string]struct {
 		server      string

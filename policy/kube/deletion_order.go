@@ -14,15 +14,16 @@ import (
 const maxVersionRetryDelay = time.Hour
 
 // deletesPodsFirst reports whether a cluster with this API server version deletes a namespace's pods before its
-// policies. The namespace controller always does so from 1.34 (KEP-5080), and it may be one minor version older than
-// the API server.
+// policies. The namespace controller guarantees that order from Kubernetes 1.34 (KEP-5080). The controller may be one
+// minor version older than the API server, so the server must be at least 1.35.
 func deletesPodsFirst(server string) bool {
 	v, err := version.ParseGeneric(server)
 	return err == nil && v.AtLeast(version.MajorMinor(1, 35))
 }
 
 // detectOrderedDeletion requests the API server's version until it succeeds or ctx is canceled, and returns the result
-// of deletesPodsFirst. One check is enough, because a cluster that is downgraded by one version still deletes in order.
+// of deletesPodsFirst. The check need not be repeated, because a 1.35 cluster that is downgraded by one minor version
+// still deletes pods first.
 func detectOrderedDeletion(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
 	backoff := task.Backoff{Last: maxVersionRetryDelay}
 	for {

@@ -17,7 +17,8 @@ const (
 	maxRelistDelay = 2 * time.Second
 )
 
-// deliveredVersions records the resource version of each object that the sink has received, by namespace and name.
+// deliveredVersions records the resource version of each object that the watch has delivered to its consumer (the
+// sink), by namespace and name. Comparing these versions with a fresh list shows whether the watch has caught up.
 // Cluster-scoped objects use the namespace "".
 type deliveredVersions struct {
 	mu          sync.Mutex
@@ -78,8 +79,8 @@ func (r listResult) forNamespace(namespace string) namespaceListing {
 	return namespaceListing{version: r.version}
 }
 
-// findStale returns the namespace/name of an object whose listed state has not been delivered yet, or "". The channel
-// is closed when the result may have changed.
+// findStale returns the namespace/name of an object whose state in listed has not been delivered yet, or "" if there is
+// none. The returned channel is closed on the next delivery, after which the result may differ.
 func (v *deliveredVersions) findStale(listed listResult) (object string, changed <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -120,8 +121,8 @@ func isOlderVersion(have, want string) bool {
 	return err != nil || order < 0
 }
 
-// catchUp blocks until the sink has received everything that list returns. It lists again with backoff, so that it does
-// not wait forever for an object that was deleted after the first list.
+// catchUp calls list, and blocks until the sink has received the listed state. While waiting, it calls list again with
+// backoff, so that it does not wait forever for an object that was deleted after the first call.
 func (v *deliveredVersions) catchUp(ctx context.Context, list func(context.Context) (listResult, error)) error {
 	backoff := task.Backoff{First: minRelistDelay, Last: maxRelistDelay}
 	for {

@@ -90,7 +90,7 @@ func (s *fakeAPIServer) listVersions(context.Context) (listResult, error) {
 }
 
 // TestCatchUpWaitsForLaggingWatch delays watch events randomly while objects keep changing. When catchUp returns, the
-// delivered state must be at least as recent as the call.
+// delivered state must be at least as recent as the server's state at the time of the call.
 func TestCatchUpWaitsForLaggingWatch(t *testing.T) {
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
@@ -126,8 +126,9 @@ func TestCatchUpWaitsForLaggingWatch(t *testing.T) {
 	}
 }
 
-// deliveredIsRecent reports whether the first delivered changes of history give a state that the server had after
-// minChanges or more changes. Objects that were created and deleted in between need not be delivered.
+// deliveredIsRecent replays history[:delivered], and reports whether the result equals a state that the server had
+// after at least minChanges changes. It compares states instead of counts, because an object that was created and
+// deleted in the meantime need not be delivered.
 func deliveredIsRecent(history []func(*deliveredVersions), delivered, minChanges int) bool {
 	have, server := newDeliveredVersions(), newDeliveredVersions()
 	for _, change := range history[:delivered] {

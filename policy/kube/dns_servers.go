@@ -16,8 +16,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// The namespace and label of the cluster's DNS Service. kubeadm, kind and most distributions use them regardless of the
-// DNS implementation.
+// The namespace and label of the cluster's DNS Service. kubeadm, kind and most distributions use these values, even
+// with CoreDNS.
 const (
 	dnsNamespace = metav1.NamespaceSystem
 	dnsLabel     = "k8s-app=kube-dns"

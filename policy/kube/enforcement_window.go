@@ -11,10 +11,12 @@ import (
 // TermFields is the common prefix of the field paths of the enforce-from and enforce-until annotations.
 const TermFields = "metadata.annotations.kith.network/enforce-"
 
-// maxTimestampBytes limits how much of a time annotation is cached and shown in a problem.
+// maxTimestampBytes limits how many bytes of an enforce-from or enforce-until value are cached and quoted in an error
+// message.
 const maxTimestampBytes = 64
 
-// relevantAnnotations returns only the annotations that Translate reads, truncated to the length that a problem shows.
+// relevantAnnotations returns only the annotations that Translate reads. To bound memory use, it truncates their values
+// to the length that an error message would quote.
 func relevantAnnotations(all map[string]string) map[string]string {
 	var kept map[string]string
 	keep := func(key, text string) {
@@ -34,8 +36,8 @@ func relevantAnnotations(all map[string]string) map[string]string {
 	return kept
 }
 
-// enforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records a
-// problem and returns the zero Term, so that the policy is always enforced.
+// parseEnforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records
+// a problem and returns the zero Term (an unbounded window), so that the policy is always enforced.
 func (t *translator) enforcementWindow(annotations map[string]string) policy.Term {
 	valid := true
 	read := func(key string) time.Time {

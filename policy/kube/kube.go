@@ -48,12 +48,14 @@ type Watch struct {
 	delivered      *deliveredVersions
 	deletions      *deferredDeletes
 	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
-	// it is nil, every policy deletion waits for a request to the API server.
+	// Stays is nil, every policy deletion is delayed until the API server confirms that the policy's namespace is not
+	// terminating.
 	Stays func(namespace string) bool
 }
 
-// New returns a Watch that calls sink for each change, from one goroutine at a time. Run starts it. CatchUp lists
-// policies through the metadata client names, because listing full objects for every pod start could exhaust memory.
+// New returns a Watch that calls sink for each change, from one goroutine at a time. Run starts the watch. The
+// parameter names is a metadata-only client, which CatchUp uses to list policies, because listing full objects at every
+// pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
 	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", translateForCache)
 	w := &Watch{
@@ -125,7 +127,8 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 	})
 }
 
-// namesPerPage is large because metadata is small, and pod starts wait for these requests.
+// metadataPageSize is the page size for listing policy metadata. It is large to keep the number of requests low,
+// because pod starts wait for the list, and metadata objects are small.
 const namesPerPage = 5000
 
 // listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
@@ -161,8 +164,8 @@ func translateForCache(obj any) (any, error) {
 	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
 }
 
-// stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates oversized rule
-// lists, but leaves one excess rule so that Translate reports the problem.
+// stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates rule lists that
+// exceed policy.MaxRules, but keeps one rule over the limit so that Translate still reports the problem.
 func stripUnusedFields(obj any) (any, error) {
 	np, ok := obj.(*networkingv1.NetworkPolicy)
 	if !ok {

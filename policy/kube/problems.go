@@ -31,7 +31,8 @@ type policyProblems struct {
 	problems []Problem
 }
 
-// Replace updates the problems of the policy in c, and returns those that are new.
+// Replace replaces the stored problems and expiry time of the policy that c changes. It returns the problems that the
+// policy did not have before.
 func (p *Problems) Replace(c Change) []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestProblemsReplaceKeepsLatestPerPolicy also checks that Replace returns only the new problems.
+// TestPolicyChangeReplacesStoredProblems also checks that Problems.Replace returns only the new problems.
 func TestProblemsReplaceKeepsLatestPerPolicy(t *testing.T) {
 	var p Problems
 	change := func(namespace, name, uid string, fields ...string) Change {

@@ -7,8 +7,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Bound applies a size limit to p: rules that would exceed limit set elements fail closed (see
-// [policy.Policy.Bounded]). If there are any, it returns one problem, which names the first.
+// Bound applies a size limit to p. The limit is a number of nftables set elements, and rules that would exceed it fail
+// closed (see [policy.Policy.Bounded]). If any rule does, Bound also returns a single problem, which names the first
+// such rule.
 func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	bounded, closed := p.Bounded(limit)
 	if len(closed) == 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// AppliedPolicies tracks the ClusterNetworkPolicies that this node's rules are compiled from, and the digest of those
-// that have been committed to the kernel. The zero value is ready to use.
+// AppliedPolicies tracks the ClusterNetworkPolicies that this node's rules are compiled from. It also holds the digest
+// (hash) of the policies that were last committed to the kernel. The zero value is ready to use.
 type AppliedPolicies struct {
 	mu              sync.Mutex
 	byName          map[string]Object
@@ -22,8 +22,9 @@ type AppliedPolicies struct {
 	changed task.Signal
 }
 
-// Take records a change, and ignores NetworkPolicies. The caller must pass it together with the compiler's other input,
-// so that the next commit includes every change recorded before it.
+// Take records a change to a ClusterNetworkPolicy, and ignores changes to NetworkPolicies. Call it at the same point at
+// which the change is passed to the compiler, because Written assumes that a commit includes every change recorded
+// before it.
 func (p *AppliedPolicies) Take(c Change) {
 	if c.Name.Namespace != "" {
 		return
@@ -71,8 +72,8 @@ func (p *AppliedPolicies) Digest() string {
 // republishInterval is how often the digest is published again, in case another client has overwritten it.
 const republishInterval = 5 * time.Second
 
-// Publish calls publish with the digest of the committed policies whenever it changes, and periodically in case it was
-// overwritten. It returns when ctx is canceled or publish fails.
+// Publish calls publish with the digest of the committed policies whenever the digest changes, and also periodically in
+// case another client has overwritten the published value. It returns when ctx is canceled or publish fails.
 func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Context, string) error) error {
 	changed := p.Changed()
 	for {
@@ -81,7 +82,8 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 				return err
 			}
 		}
-		cooldown := time.After(debounceDelay) // coalesce bursts of changes, because every agent receives each update
+		// coalesce bursts of changes, because every published digest is sent to all agents
+		cooldown := time.After(debounceDelay)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -100,8 +102,8 @@ const (
 	// debounceDelay is how long the nodes' digests must be stable before conditions are written. It is also the minimum
 	// interval between published digests.
 	debounceDelay = time.Second
-	// idlePollInterval is the interval between polls while nothing changes. Polling detects that this node has become
-	// the status writer.
+	// idlePollInterval is the interval between polls while nothing changes. Only one node writes conditions, and idle
+	// polling is how this node notices that it has taken over that role.
 	idlePollInterval = 5 * time.Second
 	// maxWriteRetryDelay limits the backoff after a failure to write conditions.
 	maxWriteRetryDelay = 5 * time.Second
@@ -119,14 +121,15 @@ type StatusWriter struct {
 	unchanged        bool   // the last poll found no change
 }
 
-// NewStatusWriter returns a StatusWriter that writes conditions with set. policies must return none while another node
-// is the writer. nodes returns each node's policy digest.
+// NewStatusWriter returns a StatusWriter that writes conditions by calling set. The function policies returns the
+// policies to update, and must return none while another node is responsible for writing conditions. The function nodes
+// returns the policy digest of each node.
 func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() map[string]string, set func(context.Context, Status) error) *StatusWriter {
 	return &StatusWriter{log: log, listPolicies: policies, nodeDigests: nodes, setStatus: set}
 }
 
-// Run keeps the conditions up to date until ctx is canceled. A signal on policies or nodes triggers a poll after
-// debounceDelay.
+// Run keeps the conditions up to date until ctx is canceled. A signal on the policies or nodes channel triggers a poll
+// after debounceDelay.
 func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{}) {
 	for wait := debounceDelay; ; {
 		select {
@@ -154,8 +157,8 @@ func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{})
 	}
 }
 
-// poll writes any outdated conditions, but only if the policies and the nodes' digests are unchanged since the previous
-// poll.
+// writeConditionsIfStable performs one poll. It writes any outdated conditions, but only if the policies and the nodes'
+// digests are unchanged since the previous poll.
 func (w *StatusWriter) poll(ctx context.Context) error {
 	policies := w.listPolicies()
 	if w.unchanged = len(policies) == 0; w.unchanged {

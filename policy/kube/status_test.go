@@ -71,7 +71,7 @@ func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 	})
 }
 
-// TestPublishSendsDigestRightAfterCommit checks that a new digest does not wait for the periodic republish.
+// TestDigestIsPublishedRightAfterCommit checks that a new policy digest does not wait for the periodic republish.
 func TestPublishSendsDigestRightAfterCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

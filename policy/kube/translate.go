@@ -48,8 +48,8 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	for i, r := range np.Spec.Egress[:len(out)] {
 		out[i] = t.translateRule(fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
 	}
-	// Rules for a direction that is not in policyTypes have no effect. They were validated above, as the API server
-	// does.
+	// Rules for a direction that is not in policyTypes have no effect. They were still validated above, because the API
+	// server validates them too.
 	if ingress {
 		p.Ingress = &in
 	}
@@ -90,8 +90,9 @@ func (t *translator) limitRuleCount(direction string, rules int) int {
 	return policy.MaxRules
 }
 
-// allowNothing makes every rule match nothing. It is used if the pod selector or policy types are invalid: the policy
-// then applies more widely than intended, and its rules could open access to pods that other policies isolate.
+// allowNothing makes every rule match nothing. It is used if the pod selector or policy types are invalid. The policy
+// is then applied to all pods or both directions, so its rules could otherwise grant access to pods that other policies
+// isolate.
 func allowNothing(directions ...*policy.Rules) {
 	for _, rules := range directions {
 		if rules != nil {

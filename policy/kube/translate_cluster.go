@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// translateClusterRule is a ClusterNetworkPolicy rule of either direction. It uses the egress peer type, which has all
-// the fields of an ingress peer.
+// clusterRule is a ClusterNetworkPolicy rule of either direction. It uses the egress peer type, which has all the
+// fields of an ingress peer.
 type clusterRule struct {
 	name      string
 	action    policyv1alpha2.ClusterNetworkPolicyRuleAction
@@ -106,8 +106,8 @@ func (t *translator) namespacedPodSelectors(field string, p *policyv1alpha2.Name
 	return namespaces, pods
 }
 
-// translateClusterRules converts the rules of one direction. It returns nil for an empty list, because such a policy
-// does not affect that direction.
+// translateClusterRules converts the rules of one direction. It returns nil for an empty list, because a
+// ClusterNetworkPolicy without rules for a direction does not affect that direction.
 func (t *translator) translateClusterRules(field, peers string, from []clusterRule) *policy.Rules {
 	if len(from) == 0 {
 		return nil
@@ -205,7 +205,8 @@ func (t *translator) translateClusterPeer(field string, p policyv1alpha2.Cluster
 // maxDomainLength limits a domain name's length, because it becomes part of the name of an nftables set.
 const maxDomainLength = 240
 
-// domainNamePattern is the API's validation pattern, without the punctuation that its range A-z includes by mistake.
+// domainNamePattern is the API's validation pattern for domain names, with one correction: the API's character range
+// A-z includes punctuation by mistake, which this pattern rejects.
 var domainNamePattern = regexp.MustCompile(`^([a-z0-9_]([-a-z0-9_]*[a-z0-9])?\.)+[a-z0-9_]([-a-z0-9_]*[a-z0-9])?$`)
 
 func (t *translator) parseDomains(field string, names []policyv1alpha2.DomainName) []policy.Domain {
@@ -255,8 +256,8 @@ func (t *translator) translateClusterProtocol(field string, p policyv1alpha2.Clu
 	return out
 }
 
-// clusterPortRange converts a destinationPort. The API requires a number or a range, so an empty one must use an
-// unsupported field and is invalid.
+// clusterPortRange converts a destinationPort. The API requires either a number or a range. A destinationPort with
+// neither must have set a field that Kith does not know, and is invalid.
 func (t *translator) clusterPortRange(field string, p *policyv1alpha2.Port) (first, last uint16) {
 	field += ".destinationPort"
 	switch {

@@ -112,7 +112,8 @@ spec: {tier: Admin, subject: {namespaces: {}}, egress: [{name: bad, action: `+ac
 	}
 }
 
-// TestInvalidSubjectOrTierMakesPolicyDenyOnly checks that such a policy selects all pods and accepts or passes nothing.
+// TestInvalidSubjectOrTierMakesPolicyDenyOnly checks that a policy with an invalid subject or tier selects all pods,
+// and that none of its rules accepts or passes traffic.
 func TestInvalidSubjectOrTierMakesPolicyDenyOnly(t *testing.T) {
 	const rules = `ingress: [{action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
 	for field, text := range map[string]string{

@@ -198,8 +198,8 @@ func TestInvalidSelectorAndTypeIsolateAllPods(t *testing.T) {
 	}
 }
 
-// TestInvalidScopeDoesNotWidenAccess checks that a policy with an invalid pod selector or policy type allows no traffic
-// to pods that another policy isolates.
+// TestInvalidSelectorOrTypeDoesNotWidenAccess checks that a policy with an invalid pod selector or policy type allows
+// no traffic to pods that another policy isolates.
 func TestInvalidScopeDoesNotWidenAccess(t *testing.T) {
 	deny, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: deny, namespace: shop}, spec: {policyTypes: [Ingress, Egress]}}`))
 	if len(problems) > 0 {
@@ -269,7 +269,8 @@ func FuzzTranslate(f *testing.F) {
 	})
 }
 
-// checkRulesWellFormed fails the test if a rule has an incomplete peer or port, or combines "all" with a list.
+// checkRulesWellFormed fails the test if a rule has an incomplete peer or port, or sets AllPeers or AllPorts together
+// with a list.
 func checkRulesWellFormed(t *testing.T, rules policy.Rules) {
 	t.Helper()
 	for _, r := range rules {
