@@ -22,9 +22,9 @@ func ClusterVersions() []string { return []string{"v1beta1", "v1alpha2"} }
 // versionedClient accesses ClusterNetworkPolicies in whichever API version is served. All versions share the same
 // objects and resource versions, so a watch can resume in another version without missing events.
 type versionedClient struct {
-	versions    []schema.GroupVersion
-	clients     []dynamic.ResourceInterface
-	lastWorking atomic.Int32 // index of the version that last succeeded
+	versions           []schema.GroupVersion
+	clients            []dynamic.ResourceInterface
+	lastWorkingVersion atomic.Int32 // index of the version that last succeeded
 }
 
 func newVersionedClient(client dynamic.Interface) *versionedClient {
@@ -40,7 +40,7 @@ func newVersionedClient(client dynamic.Interface) *versionedClient {
 // withAnyVersion calls do with the API version that last succeeded. If that call returns NotFound, it retries with each
 // of the other versions.
 func (v *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
-	last := int(v.lastWorking.Load())
+	last := int(v.lastWorkingVersion.Load())
 	err := do(v.clients[last], v.versions[last])
 	for i := range v.clients {
 		if !apierrors.IsNotFound(err) {
@@ -48,7 +48,7 @@ func (v *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, sche
 		}
 		if i != last {
 			if err = do(v.clients[i], v.versions[i]); err == nil {
-				v.lastWorking.Store(int32(i))
+				v.lastWorkingVersion.Store(int32(i))
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func (v *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) e
 	for i, c := range v.clients {
 		if err = do(c); !apierrors.IsNotFound(err) {
 			if err == nil {
-				v.lastWorking.Store(int32(i))
+				v.lastWorkingVersion.Store(int32(i))
 			}
 			return err
 		}

@@ -154,9 +154,9 @@ func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
 		case w.crdAppeared <- struct{}{}:
 		default:
 		}
-		listed := namespaceListing{versions: map[string]string{}, version: list.GetResourceVersion()}
+		listed := namespaceListing{versionByName: map[string]string{}, listVersion: list.GetResourceVersion()}
 		for _, cnp := range list.Items {
-			listed.versions[cnp.GetName()] = cnp.GetResourceVersion()
+			listed.versionByName[cnp.GetName()] = cnp.GetResourceVersion()
 		}
 		return listResult{byNamespace: map[string]namespaceListing{"": listed}}, nil
 	})

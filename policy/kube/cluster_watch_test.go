@@ -78,11 +78,11 @@ func clientServingVersions(serves func(version string) bool, objects ...runtime.
 
 // startClusterWatch runs a ClusterWatch against a fake client. While crdInstalled is false, list requests fail with
 // NotFound.
-func startClusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
+func startClusterWatch(t *testing.T, crdInstalled *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
 	t.Helper()
 	client := v1alpha2Client(objects...)
 	client.PrependReactor("list", "clusternetworkpolicies", func(clienttesting.Action) (bool, runtime.Object, error) {
-		return !known.Load(), nil, apierrors.NewNotFound(v1alpha2Resource.GroupResource(), "")
+		return !crdInstalled.Load(), nil, apierrors.NewNotFound(v1alpha2Resource.GroupResource(), "")
 	})
 	changes := make(chan Change, 10)
 	w, err := NewCluster(client, slog.New(slog.NewTextHandler(io.Discard, nil)), func(c Change) { changes <- c })
@@ -121,7 +121,7 @@ const denyAllYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: Clust
 
 // TestStatusWriteRequiresUnchangedResourceVersion checks that SetStatus applies only the status, with the observed
 // resource version as a precondition, and does not treat NotFound and Conflict as errors.
-func TestSetStatusPatchesOnlyObservedVersion(t *testing.T) {
+func TestStatusWriteRequiresUnchangedResourceVersion(t *testing.T) {
 	client := v1alpha2Client()
 	w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
 	if err != nil {

@@ -90,7 +90,7 @@ func TestAcceptedConditionMessageIsTruncated(t *testing.T) {
 	}
 }
 
-func TestDigestDependsOnIdentityNotOrderOrStatus(t *testing.T) {
+func TestDigestDependsOnUIDAndGenerationNotOrderOrStatus(t *testing.T) {
 	a, b := Object{Name: "a", UID: "1", Generation: 1}, Object{Name: "b", UID: "2", Generation: 1}
 	seen := map[string]bool{}
 	newer, another := a, a

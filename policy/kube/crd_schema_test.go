@@ -50,27 +50,27 @@ func TestCRDSchemaMatchesGoTypes(t *testing.T) {
 }
 
 // collectTypeFields adds the JSON paths of all fields of t, recursively, to the set paths.
-func collectTypeFields(t reflect.Type, at string, into map[string]bool) {
+func collectTypeFields(t reflect.Type, prefix string, paths map[string]bool) {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
-		collectTypeFields(t.Elem(), at, into)
+		collectTypeFields(t.Elem(), prefix, paths)
 	case reflect.Struct:
 		for i := range t.NumField() {
 			name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
-			into[at+"."+name] = true
-			collectTypeFields(t.Field(i).Type, at+"."+name, into)
+			paths[prefix+"."+name] = true
+			collectTypeFields(t.Field(i).Type, prefix+"."+name, paths)
 		}
 	}
 }
 
 // collectSchemaFields adds the paths of all properties of an OpenAPI schema, recursively, to the set paths.
-func collectSchemaFields(schema map[string]any, at string, into map[string]bool) {
+func collectSchemaFields(schema map[string]any, prefix string, paths map[string]bool) {
 	if items, ok := schema["items"].(map[string]any); ok {
-		collectSchemaFields(items, at, into)
+		collectSchemaFields(items, prefix, paths)
 	}
 	properties, _ := schema["properties"].(map[string]any)
 	for name, below := range properties {
-		into[at+"."+name] = true
-		collectSchemaFields(below.(map[string]any), at+"."+name, into)
+		paths[prefix+"."+name] = true
+		collectSchemaFields(below.(map[string]any), prefix+"."+name, paths)
 	}
 }

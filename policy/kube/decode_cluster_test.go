@@ -55,7 +55,7 @@ func TestUndecodableFieldsFailClosed(t *testing.T) {
 	}
 }
 
-func withPriority(t *testing.T, version string, priority any) *unstructured.Unstructured {
+func denyAllWithPriority(t *testing.T, version string, priority any) *unstructured.Unstructured {
 	t.Helper()
 	u := parseUnstructured(t, denyAllYAML)
 	u.SetResourceVersion(version)
@@ -71,7 +71,7 @@ func withPriority(t *testing.T, version string, priority any) *unstructured.Unst
 func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 	var known atomic.Bool
 	known.Store(true)
-	w, client, changes := startClusterWatch(t, &known, withPriority(t, "1", "five"))
+	w, client, changes := startClusterWatch(t, &known, denyAllWithPriority(t, "1", "five"))
 	update := func(u *unstructured.Unstructured) {
 		t.Helper()
 		if _, err := client.Resource(v1alpha2Resource).Update(t.Context(), u, metav1.UpdateOptions{}); err != nil {
@@ -97,26 +97,26 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 	}
 	expectChange("bad at start", 0, 1)
 	kithtest.Eventually(t, "synced", w.HasSynced)
-	update(withPriority(t, "2", int64(5)))
+	update(denyAllWithPriority(t, "2", int64(5)))
 	expectChange("corrected", 5, 0)
-	update(withPriority(t, "3", "five"))
+	update(denyAllWithPriority(t, "3", "five"))
 	expectChange("bad, with a previous version", 5, 1)
-	update(withPriority(t, "4", int64(6)))
+	update(denyAllWithPriority(t, "4", int64(6)))
 	expectChange("corrected again", 6, 0)
 	// the mode annotation applies even if the spec cannot be decoded
 	for i, mode := range []string{"audit", "enforce"} {
-		u := withPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
+		u := denyAllWithPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
 		u.SetAnnotations(map[string]string{identity.ModeKey: mode})
 		update(u)
 		if c := nextChange(t, changes); c.Put == nil || c.Put.Priority != 6 || c.Object.Audited != (mode == "audit") || c.Put.InAudit("") != c.Object.Audited {
 			t.Errorf("got a change that is not in mode %s with priority 6: %+v", mode, c)
 		}
 	}
-	other := withPriority(t, "5", "five")
+	other := denyAllWithPriority(t, "5", "five")
 	other.SetUID("u2")
 	update(other)
 	expectChange("recreated under its name", 0, 1)
-	update(withPriority(t, "6", int64(6)))
+	update(denyAllWithPriority(t, "6", int64(6)))
 	expectChange("known again", 6, 0)
 	if err := client.Resource(v1alpha2Resource).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 	if c := nextChange(t, changes); c.Name.String() != "a" || c.Put != nil || len(c.Problems) != 0 {
 		t.Errorf("got %+v, want the deletion of a", c)
 	}
-	if _, err := client.Resource(v1alpha2Resource).Create(t.Context(), withPriority(t, "7", "five"), metav1.CreateOptions{}); err != nil {
+	if _, err := client.Resource(v1alpha2Resource).Create(t.Context(), denyAllWithPriority(t, "7", "five"), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	expectChange("bad after the deletion", 0, 1)

@@ -103,16 +103,16 @@ func (d *deferredDeletes) run(ctx context.Context) {
 			_ = workers.Wait() // the goroutines never return an error
 			return
 		case namespace := <-d.checkRequests:
-			workers.Go(func() error { d.resolveNamespace(ctx, namespace); return nil })
+			workers.Go(func() error { d.applyWhenNamespaceSafe(ctx, namespace); return nil })
 		}
 	}
 }
 
 // applyWhenNamespaceSafe applies a namespace's deferred deletions once the namespace is known to be active or deleted.
 // It retries failed requests with backoff.
-func (d *deferredDeletes) resolveNamespace(ctx context.Context, namespace string) {
+func (d *deferredDeletes) applyWhenNamespaceSafe(ctx context.Context, namespace string) {
 	var backoff task.Backoff
-	for d.hasPending(namespace) && ctx.Err() == nil {
+	for d.hasPendingOrCleanUp(namespace) && ctx.Err() == nil {
 		names := d.pendingNames(namespace)
 		if err := d.awaitActiveOrGone(ctx, namespace); err == nil {
 			d.applyDeletions(namespace, names)
@@ -145,7 +145,7 @@ func (d *deferredDeletes) pendingNames(namespace string) []string {
 
 // hasPendingOrCleanUp reports whether namespace has deferred deletions. If it has none, the namespace's state is
 // removed.
-func (d *deferredDeletes) hasPending(namespace string) bool {
+func (d *deferredDeletes) hasPendingOrCleanUp(namespace string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.pending[namespace]) == 0 {

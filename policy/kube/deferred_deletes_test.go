@@ -109,11 +109,11 @@ func TestRecreatedPolicyCancelsDeferredDeletion(t *testing.T) {
 
 func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 	client, changes := startWatchWithPolicy(t, newNamespace(false))
-	away := make(chan struct{})
+	apiRecovered := make(chan struct{})
 	client.Lock() // PrependReactor does not lock the fake client itself
 	client.PrependReactor("list", "namespaces", func(clienttesting.Action) (bool, runtime.Object, error) {
 		select {
-		case <-away:
+		case <-apiRecovered:
 			return false, nil, nil
 		default:
 			return true, nil, errors.New("away")
@@ -124,7 +124,7 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectNoChange(t, changes)
-	close(away)
+	close(apiRecovered)
 	if c := nextChange(t, changes); c.Put != nil {
 		t.Errorf("unexpected change %+v", c)
 	}
@@ -132,7 +132,7 @@ func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
 
 // TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace checks that CatchUpIn does not wait for deferred deletions,
 // because a namespace may stay in the terminating state forever.
-func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
+func TestCatchUpDoesNotWaitForDeletionsInTerminatingNamespace(t *testing.T) {
 	client := fake.NewClientset(newNamespace(true))
 	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("unexpected change %+v", c) })
 	if err != nil {
@@ -154,7 +154,7 @@ func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
 
 // TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst checks that a policy deletion is applied without querying the
 // namespace only if the cluster deletes pods before policies and the namespace is active.
-func TestOrderedDeletionSkipsNamespaceCheck(t *testing.T) {
+func TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		server      string
 		terminating bool

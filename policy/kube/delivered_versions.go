@@ -60,15 +60,15 @@ func (v *deliveredVersions) notifyChanged() {
 // namespaceListing is the result of listing one namespace: each object's resource version by name, and the list's
 // resource version.
 type namespaceListing struct {
-	versions map[string]string
-	version  string
+	versionByName map[string]string
+	listVersion   string
 }
 
 // listResult holds the listings of one or more namespaces. If allNamespaces is set, a namespace without a listing has
 // no objects.
 type listResult struct {
 	byNamespace   map[string]namespaceListing
-	version       string
+	listVersion   string
 	allNamespaces bool
 }
 
@@ -76,7 +76,7 @@ func (r listResult) forNamespace(namespace string) namespaceListing {
 	if one, ok := r.byNamespace[namespace]; ok {
 		return one
 	}
-	return namespaceListing{version: r.version}
+	return namespaceListing{listVersion: r.listVersion}
 }
 
 // findStale returns the namespace/name of an object whose state in listed has not been delivered yet, or "" if there is
@@ -84,8 +84,8 @@ func (r listResult) forNamespace(namespace string) namespaceListing {
 func (v *deliveredVersions) findStale(listed listResult) (object string, changed <-chan struct{}) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for namespace, there := range listed.byNamespace {
-		if name := findStaleInNamespace(v.byNamespace[namespace], there); name != "" {
+	for namespace, listing := range listed.byNamespace {
+		if name := findStaleInNamespace(v.byNamespace[namespace], listing); name != "" {
 			return namespace + "/" + name, v.changed
 		}
 	}
@@ -103,13 +103,13 @@ func (v *deliveredVersions) findStale(listed listResult) (object string, changed
 // findStaleInNamespace returns the name of an object whose listed version or deletion has not been delivered yet, or
 // "".
 func findStaleInNamespace(delivered map[string]string, listed namespaceListing) string {
-	for name, version := range listed.versions {
+	for name, version := range listed.versionByName {
 		if isOlderVersion(delivered[name], version) {
 			return name
 		}
 	}
 	for name, version := range delivered {
-		if _, there := listed.versions[name]; !there && isOlderVersion(version, listed.version) {
+		if _, there := listed.versionByName[name]; !there && isOlderVersion(version, listed.listVersion) {
 			return name
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-func TestFindStaleComparesDeliveredWithListedVersions(t *testing.T) {
+func TestObjectIsStaleUntilListedVersionIsDelivered(t *testing.T) {
 	given := map[string]string{"b": "9", "c": "12"}
 	tests := []struct {
 		name   string
@@ -82,7 +82,7 @@ func (s *fakeAPIServer) listVersions(context.Context) (listResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	version := strconv.Itoa(s.version)
-	now := listResult{byNamespace: map[string]namespaceListing{}, version: version, allNamespaces: true}
+	now := listResult{byNamespace: map[string]namespaceListing{}, listVersion: version, allNamespaces: true}
 	if len(s.objects) > 0 {
 		now.byNamespace["a"] = namespaceListing{maps.Clone(s.objects), version}
 	}
@@ -156,10 +156,10 @@ func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 	// the list type that the fake metadata client expects
 	list := metav1.List{Items: []runtime.RawExtension{{Object: one}}}
 	list.ResourceVersion = "8"
-	var refusal error
+	var listErr error
 	names.PrependReactor("list", "networkpolicies", func(kubetesting.Action) (bool, runtime.Object, error) {
-		if refusal != nil {
-			return true, nil, refusal
+		if listErr != nil {
+			return true, nil, listErr
 		}
 		return true, &list, nil
 	})
@@ -175,8 +175,8 @@ func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
 	if actions := client.Actions(); len(actions) > 0 {
 		t.Errorf("got requests for full objects %v, want only metadata", actions)
 	}
-	refusal = errors.New("away")
-	if err := w.CatchUp(t.Context(), pod); !errors.Is(err, refusal) {
+	listErr = errors.New("away")
+	if err := w.CatchUp(t.Context(), pod); !errors.Is(err, listErr) {
 		t.Errorf("failing list: got %v, want the list's error", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // TestDNSServerIPsFollowServiceAndEndpointChanges checks that NameServers.Addresses follows changes to the DNS Service
 // and its EndpointSlices, and ignores the cluster IP "None" of a headless Service.
-func TestNameServersTrackDNSServiceAndEndpoints(t *testing.T) {
+func TestDNSServerIPsFollowServiceAndEndpointChanges(t *testing.T) {
 	meta := func(namespace, name, app string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"k8s-app": app}}
 	}

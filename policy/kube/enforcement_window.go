@@ -38,7 +38,7 @@ func relevantAnnotations(all map[string]string) map[string]string {
 
 // parseEnforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records
 // a problem and returns the zero Term (an unbounded window), so that the policy is always enforced.
-func (t *translator) enforcementWindow(annotations map[string]string) policy.Term {
+func (t *translator) parseEnforcementWindow(annotations map[string]string) policy.Term {
 	valid := true
 	read := func(key string) time.Time {
 		text, present := annotations[key]

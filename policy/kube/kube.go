@@ -129,25 +129,25 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 
 // metadataPageSize is the page size for listing policy metadata. It is large to keep the number of requests low,
 // because pod starts wait for the list, and metadata objects are small.
-const namesPerPage = 5000
+const metadataPageSize = 5000
 
 // listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
 func (w *Watch) listVersions(ctx context.Context, namespace string) (listResult, error) {
 	listed := listResult{byNamespace: map[string]namespaceListing{}}
 	var err error
-	listed.version, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: namesPerPage}, func(obj runtime.Object) error {
+	listed.listVersion, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: metadataPageSize}, func(obj runtime.Object) error {
 		np := obj.(*metav1.PartialObjectMetadata)
-		if listed.byNamespace[np.Namespace].versions == nil {
-			listed.byNamespace[np.Namespace] = namespaceListing{versions: map[string]string{}}
+		if listed.byNamespace[np.Namespace].versionByName == nil {
+			listed.byNamespace[np.Namespace] = namespaceListing{versionByName: map[string]string{}}
 		}
-		listed.byNamespace[np.Namespace].versions[np.Name] = np.ResourceVersion
+		listed.byNamespace[np.Namespace].versionByName[np.Name] = np.ResourceVersion
 		return nil
 	})
 	if err != nil {
 		return listResult{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
 	}
 	for name, space := range listed.byNamespace {
-		listed.byNamespace[name] = namespaceListing{space.versions, listed.version}
+		listed.byNamespace[name] = namespaceListing{space.versionByName, listed.listVersion}
 	}
 	return listed, nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // TestPolicyChangeReplacesStoredProblems also checks that Problems.Replace returns only the new problems.
-func TestProblemsReplaceKeepsLatestPerPolicy(t *testing.T) {
+func TestPolicyChangeReplacesStoredProblems(t *testing.T) {
 	var p Problems
 	change := func(namespace, name, uid string, fields ...string) Change {
 		c := Change{Name: policy.Name{Namespace: namespace, Name: name}, UID: uid}

@@ -116,9 +116,9 @@ type StatusWriter struct {
 	nodeDigests  func() map[string]string
 	setStatus    func(context.Context, Status) error
 
-	lastNodeDigests  map[string]string
-	lastPolicyDigest string // digest of the policies at the last poll
-	unchanged        bool   // the last poll found no change
+	lastNodeDigests   map[string]string
+	lastPolicyDigest  string // digest of the policies at the last poll
+	lastPollUnchanged bool   // the last poll found no change
 }
 
 // NewStatusWriter returns a StatusWriter that writes conditions by calling set. The function policies returns the
@@ -143,9 +143,9 @@ func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{})
 			continue
 		case <-task.Beat(wait):
 		}
-		err := w.poll(ctx)
+		err := w.writeConditionsIfStable(ctx)
 		if err == nil || ctx.Err() != nil {
-			if wait = debounceDelay; w.unchanged {
+			if wait = debounceDelay; w.lastPollUnchanged {
 				wait = idlePollInterval
 			}
 			continue
@@ -159,16 +159,16 @@ func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{})
 
 // writeConditionsIfStable performs one poll. It writes any outdated conditions, but only if the policies and the nodes'
 // digests are unchanged since the previous poll.
-func (w *StatusWriter) poll(ctx context.Context) error {
+func (w *StatusWriter) writeConditionsIfStable(ctx context.Context) error {
 	policies := w.listPolicies()
-	if w.unchanged = len(policies) == 0; w.unchanged {
+	if w.lastPollUnchanged = len(policies) == 0; w.lastPollUnchanged {
 		return nil
 	}
 	nodes := w.nodeDigests()
 	digest := Digest(policies)
-	w.unchanged = digest == w.lastPolicyDigest && maps.Equal(nodes, w.lastNodeDigests)
+	w.lastPollUnchanged = digest == w.lastPolicyDigest && maps.Equal(nodes, w.lastNodeDigests)
 	w.lastPolicyDigest, w.lastNodeDigests = digest, nodes
-	if !w.unchanged {
+	if !w.lastPollUnchanged {
 		return nil
 	}
 	for _, s := range Conditions(policies, nodes, time.Now()) {

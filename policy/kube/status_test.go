@@ -16,25 +16,25 @@ func TestStatusWriterDebouncesAndRetries(t *testing.T) {
 	digest := Digest([]Object{object})
 	policies, nodes := []Object{object}, map[string]string{"n": "old"}
 	var writes []string
-	var refuse error
+	var writeErr error
 	w := NewStatusWriter(slog.New(slog.DiscardHandler), func() []Object { return policies }, func() map[string]string { return nodes },
 		func(_ context.Context, s Status) error {
 			writes = append(writes, s.Conditions[1].Message)
-			return refuse
+			return writeErr
 		})
 	poll := func(what string, n int) {
 		t.Helper()
-		if err := w.poll(t.Context()); !errors.Is(err, refuse) || len(writes) != n {
-			t.Errorf("%s: got writes %q and error %v, want %d and %v", what, writes, err, n, refuse)
+		if err := w.writeConditionsIfStable(t.Context()); !errors.Is(err, writeErr) || len(writes) != n {
+			t.Errorf("%s: got writes %q and error %v, want %d and %v", what, writes, err, n, writeErr)
 		}
 	}
 	poll("first poll", 0)
 	nodes = map[string]string{"n": digest}
 	poll("a node changed", 0)
-	refuse = errors.New("away")
+	writeErr = errors.New("away")
 	poll("settled", 1)
 	poll("again", 2)
-	refuse = nil
+	writeErr = nil
 	poll("the API is back", 3)
 	policies = nil
 	poll("another node is the writer", 3)
@@ -72,7 +72,7 @@ func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 }
 
 // TestDigestIsPublishedRightAfterCommit checks that a new policy digest does not wait for the periodic republish.
-func TestPublishSendsDigestRightAfterCommit(t *testing.T) {
+func TestDigestIsPublishedRightAfterCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var applied AppliedPolicies

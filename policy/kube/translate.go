@@ -59,7 +59,7 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	if scopeInvalid {
 		allowNothing(p.Ingress, p.Egress)
 	}
-	p.Mode, p.Term = t.parseMode(np.Annotations), t.enforcementWindow(np.Annotations)
+	p.Mode, p.Term = t.parseMode(np.Annotations), t.parseEnforcementWindow(np.Annotations)
 	return p, t.problems
 }
 

@@ -50,7 +50,7 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 		makeDenyOnly(p.Ingress)
 		makeDenyOnly(p.Egress)
 	}
-	p.Mode, p.Term = t.parseMode(cnp.Annotations), t.enforcementWindow(cnp.Annotations)
+	p.Mode, p.Term = t.parseMode(cnp.Annotations), t.parseEnforcementWindow(cnp.Annotations)
 	return p, t.problems
 }
 

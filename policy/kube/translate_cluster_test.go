@@ -21,7 +21,7 @@ func parseClusterPolicy(t testing.TB, text string) *policyv1alpha2.ClusterNetwor
 	return cnp
 }
 
-func TestTranslateClusterConvertsEverySupportedField(t *testing.T) {
+func TestClusterPolicyTranslationCoversEverySupportedField(t *testing.T) {
 	p, problems := TranslateCluster(parseClusterPolicy(t, `
 metadata: {name: all-fields}
 spec:

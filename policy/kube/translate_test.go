@@ -200,7 +200,7 @@ func TestInvalidSelectorAndTypeIsolateAllPods(t *testing.T) {
 
 // TestInvalidSelectorOrTypeDoesNotWidenAccess checks that a policy with an invalid pod selector or policy type allows
 // no traffic to pods that another policy isolates.
-func TestInvalidScopeDoesNotWidenAccess(t *testing.T) {
+func TestInvalidSelectorOrTypeDoesNotWidenAccess(t *testing.T) {
 	deny, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: deny, namespace: shop}, spec: {policyTypes: [Ingress, Egress]}}`))
 	if len(problems) > 0 {
 		t.Fatal(problems)
@@ -210,12 +210,12 @@ func TestInvalidScopeDoesNotWidenAccess(t *testing.T) {
 		`podSelector: {matchLabels: {app: "bad value!"}}, policyTypes: [Ingress, Egress]`,
 		`podSelector: {matchLabels: {app: other}}, policyTypes: [Ingres]`,
 	} {
-		unclear, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: unclear, namespace: shop}, spec: {`+spec+`, ingress: [{}], egress: [{}]}}`))
+		invalid, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: unclear, namespace: shop}, spec: {`+spec+`, ingress: [{}], egress: [{}]}}`))
 		if len(problems) != 1 {
 			t.Errorf("%s: got problems %v, want one", spec, problems)
 		}
 		c := policy.Cluster{
-			Pods: []identity.Pod{shop}, Namespaces: []identity.Namespace{{Name: "shop"}}, Policies: []policy.Policy{deny, unclear},
+			Pods: []identity.Pod{shop}, Namespaces: []identity.Namespace{{Name: "shop"}}, Policies: []policy.Policy{deny, invalid},
 		}
 		pod, other := shop.Addresses[0], netip.MustParseAddr("192.0.2.1")
 		for _, ends := range [][2]netip.Addr{{other, pod}, {pod, other}} {
@@ -253,13 +253,13 @@ func FuzzTranslate(f *testing.F) {
 				t.Errorf("problem without field or fix: %+v", problem)
 			}
 		}
-		unclear := slices.ContainsFunc(problems, func(p Problem) bool {
+		scopeInvalid := slices.ContainsFunc(problems, func(p Problem) bool {
 			return strings.HasPrefix(p.Field, "spec.podSelector") || strings.HasPrefix(p.Field, "spec.policyTypes")
 		})
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			if rules := p.In(d); rules != nil {
 				checkRulesWellFormed(t, *rules)
-				if unclear && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return !reflect.DeepEqual(r, policy.Rule{}) }) {
+				if scopeInvalid && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return !reflect.DeepEqual(r, policy.Rule{}) }) {
 					t.Errorf("a policy with an invalid selector or type allows traffic: %s", describePolicy(p))
 				}
 			}

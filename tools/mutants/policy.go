@@ -39,7 +39,7 @@ func policySemanticsMutants() []mutant {
 		{
 			name: "a policy with an invalid scope widens access to other pods", file: "policy/kube/translate.go",
 			right: "if scopeInvalid {", wrong: "if scopeInvalid && false {",
-			pkg: "./policy/kube", test: "TestInvalidScopeDoesNotWidenAccess",
+			pkg: "./policy/kube", test: "TestInvalidSelectorOrTypeDoesNotWidenAccess",
 		},
 		{
 			name: "endPort is ignored", file: "policy/kube/translate.go",
@@ -129,7 +129,7 @@ func namespaceDeletionMutants() []mutant {
 		{
 			name: "CVE-2024-7598, ordered deletion is trusted in a terminating namespace", file: "policy/kube/deferred_deletes.go",
 			right: "d.orderedDeletion && d.namespaceActive(n.Namespace)", wrong: "d.orderedDeletion",
-			pkg: "./policy/kube", test: "TestOrderedDeletionSkipsNamespaceCheck",
+			pkg: "./policy/kube", test: "TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst",
 		},
 	}
 }
