@@ -1,6 +1,7 @@
 package main
 
-// claimForgeryMutants returns faults that let a node impersonate another node, or an earlier Node object with its name.
+// claimForgeryMutants returns faults in the verification of claims (signed key advertisements) that let a node
+// impersonate another node, or a deleted Node of the same name.
 func claimForgeryMutants() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
@@ -37,8 +38,8 @@ func claimForgeryMutants() []mutant {
 	}
 }
 
-// claimReplayMutants returns faults that accept replayed claims, reuse an epoch, or let a flood of claims exhaust the
-// verifier.
+// claimReplayMutants returns faults that accept a replayed claim (signed key advertisement), reuse its sequence number
+// (epoch), or let a flood of claims exhaust the verifier.
 func claimReplayMutants() []mutant {
 	const pkg, engine = "./overlay/claim", "./overlay/engine"
 	return []mutant{
@@ -129,8 +130,8 @@ func admissionCheckMutants() []mutant {
 	}
 }
 
-// untrustedInputMutants returns faults in the validation and protection of gossip, pod IP hints, probes and state
-// files.
+// untrustedInputMutants returns faults in the validation and protection of gossip, pod IP announcements, probes and
+// state files.
 func untrustedInputMutants() []mutant {
 	return []mutant{
 		{

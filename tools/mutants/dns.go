@@ -1,7 +1,7 @@
 package main
 
-// dnsMutants returns faults that let one pod's DNS responses starve other pods, trust the wrong servers, or delay, lose
-// or duplicate held responses.
+// dnsMutants returns faults that let one pod's DNS responses starve other pods, or that trust the wrong DNS servers.
+// Others delay, lose or duplicate the responses that the agent queues until their IPs are allowed.
 func dnsMutants() []mutant {
 	const dir, pkg = "policy/dns/tap/", "./policy/dns/tap"
 	return []mutant{

@@ -1,7 +1,7 @@
 package main
 
-// podGuardMutants returns faults that remove a part of the anti-spoofing guard or another rule that applies regardless
-// of policy.
+// antiSpoofingMutants returns faults that remove an anti-spoofing rule, or another rule that applies regardless of
+// policy.
 func podGuardMutants() []mutant {
 	const file, pkg = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest"
 	return []mutant{

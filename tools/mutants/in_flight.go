@@ -1,7 +1,7 @@
 package main
 
-// inFlightPacketMutants returns faults that give a packet in flight a verdict that neither the old nor the new ruleset
-// gives.
+// inFlightPacketMutants returns faults that affect a packet that is being evaluated during an nftables update, so that
+// its verdict matches neither the old nor the new ruleset.
 func inFlightPacketMutants() []mutant {
 	const (
 		split, identities  = "policy/internal/transition/split.go", "policy/internal/transition/identities.go"

@@ -38,14 +38,15 @@ const kernelTag = "kernel"
 
 // mutant is a known fault, and the test that must catch it. It replaces the text right in file with the text wrong.
 type mutant struct {
-	name           string // unique description of the fault, with its CVE if another project had it
-	file           string // relative to the repository root
+	name string // unique description of the fault, including the CVE if the fault is known from another project
+	file string // relative to the repository root
+	// right is the original source text, which must occur exactly once in file. wrong is its faulty replacement.
 	right, wrong   string
 	pkg            string // package of the test that must fail
 	test           string // test name, or Test/subtest
 	says           string // text that the failure output must contain, if the test checks several things
 	tags           string
-	failsByTimeout bool // the test fails by timing out, so other mutants run concurrently
+	failsByTimeout bool // the test catches the mutant only by timing out, so it runs in the background
 }
 
 // allMutants returns every mutant.

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestMutantsMatchSourceAndNameExistingTests checks that every mutant has a unique name, can be applied, and names a
-// test that exists. Only the much slower mutants stage checks that the test catches it.
+// TestEveryMutantAppliesAndRefersToExistingTest checks that every mutant has a unique name, can be applied, and refers
+// to a test that exists. Whether that test catches the mutant is checked only by the much slower mutants stage.
 func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
@@ -29,8 +29,8 @@ func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
 	}
 }
 
-// TestWithMutantsKeepsOriginalBodyLast checks that a function's original body follows its mutated copies, even if there
-// are several.
+// TestMutatedFunctionKeepsOriginalBodyAfterMutants checks that the generated source has a function's mutated copies
+// first, followed by its original body.
 func TestWithMutantsKeepsOriginalBodyLast(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.go")
 	text := "package a\n\nfunc (t T) size(n int) (int, error) {\n\treturn n + 1, nil\n}\n\nfunc end() { stop(now) }\n"

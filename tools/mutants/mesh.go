@@ -1,7 +1,7 @@
 package main
 
-// grantConflictMutants returns faults that grant a node an IP or pod CIDR that belongs to another node, or that is
-// unconfirmed.
+// addressConflictMutants returns faults that accept a Node's IP or pod CIDR although it belongs to another node or has
+// not been verified.
 func grantConflictMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
@@ -58,8 +58,8 @@ func grantConflictMutants() []mutant {
 	}
 }
 
-// reservedRangeMutants returns faults that grant a pod CIDR in a reserved range, or let a rejected CIDR or IP take
-// effect in another component.
+// reservedRangeMutants returns faults that accept a pod CIDR in a reserved IP range, or that let another component use
+// a rejected CIDR or IP.
 func reservedRangeMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
@@ -111,8 +111,8 @@ func reservedRangeMutants() []mutant {
 	}
 }
 
-// meshComputeMutants returns faults that accept conflicting peer keys or endpoints, or that compute routes which bypass
-// or exceed the tunnel.
+// meshComputeMutants returns faults in computing the desired mesh state: accepting conflicting peer keys or endpoints,
+// or computing routes that bypass the tunnel or exceed its MTU.
 func meshComputeMutants() []mutant {
 	const file, pkg = "overlay/compute.go", "./overlay"
 	return []mutant{

@@ -1,7 +1,7 @@
 package main
 
-// meshOutageMutants returns faults that prolong a mesh outage, or let one remove a preshared key. The mesh simulation
-// catches them.
+// meshOutageMutants returns faults that prolong a mesh outage, or that lose a WireGuard preshared key during an outage.
+// The mesh simulation tests catch them.
 func meshOutageMutants() []mutant {
 	const pkg, keys, sessions = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go"
 	return []mutant{
@@ -43,8 +43,8 @@ func meshOutageMutants() []mutant {
 	}
 }
 
-// keyRecoveryMutants returns faults that leave two nodes without a working preshared key after lost state or crossing
-// requests.
+// keyRecoveryMutants returns faults that leave two nodes without a working preshared key after one node loses its
+// state, or after both start a negotiation at the same time.
 func keyRecoveryMutants() []mutant {
 	const pkg, keys, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/key_recovery.go"
 	return []mutant{

@@ -28,7 +28,7 @@ func pathMTUMutants() []mutant {
 		{
 			name: "routers may fragment the probes of kernel WireGuard", file: fixedChains,
 			right: "rule.New(rule.InSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
-			// a kernel test would not catch it on every kernel
+			// Use a unit test, because a kernel test would catch this mutant only on some kernel versions.
 			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set",
 		},
 		{
@@ -39,8 +39,8 @@ func pathMTUMutants() []mutant {
 	}
 }
 
-// mtuConfirmationMutants returns faults that confirm a path MTU without evidence, or mishandle the ICMP errors that
-// dispute it.
+// mtuConfirmationMutants returns faults that treat a path MTU as confirmed without a successful probe, or that
+// mishandle ICMP errors that report a lower MTU.
 func mtuConfirmationMutants() []mutant {
 	const pathState = "overlay/path/path_state.go"
 	return []mutant{

@@ -1,6 +1,6 @@
 package main
 
-// setSizeAndHashMutants returns faults that make a policy's sets larger than its size implies, ignore ipBlock
+// setSizeAndHashMutants returns faults that make a policy's nftables sets disproportionately large, ignore ipBlock
 // exceptions, or merge objects whose hashes collide.
 func setSizeAndHashMutants() []mutant {
 	const pkg = "./policy/compile"

@@ -1,7 +1,7 @@
 package main
 
-// selfCheckMutants returns faults that report a race as a mismatch between the kernel and the policies, misreport drift
-// in the table, or accept false denial reports.
+// selfCheckMutants returns faults in the agent's comparison of kernel verdicts with the policies: reporting a transient
+// race as a mismatch, misreporting external changes to the table, or accepting false reports of denied packets.
 func selfCheckMutants() []mutant {
 	const pkg, file = "./policy/selfcheck", "policy/selfcheck/selfcheck.go"
 	return []mutant{

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// selectorVar is the environment variable that names the active mutant. Each mutated package copies it into a Go
+// activeMutantEnv is the environment variable that names the active mutant. Each mutated package copies it into a Go
 // variable with the same name.
 const selectorVar = "KITH_MUTANT"
 
