@@ -58,9 +58,9 @@ func conntrackLimitMutants() []mutant {
 	}
 }
 
-// fairShareMutants returns faults that penalize a pod within its fair share of the conntrack table, or that remove the
-// limiter's bounds on memory and evictions.
-func fairShareMutants() []mutant {
+// conntrackFairShareMutants returns faults that penalize a pod within its fair share of the conntrack table, or that
+// remove the limiter's bounds on memory and evictions.
+func conntrackFairShareMutants() []mutant {
 	const fairShareFile = "policy/conntrack/fair_share.go"
 	return []mutant{
 		{

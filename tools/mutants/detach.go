@@ -1,7 +1,7 @@
 package main
 
-// detachMutants returns faults that deliver a packet that was in flight while its pod's attachment was removed.
-func detachMutants() []mutant {
+// podDetachMutants returns faults that deliver a packet that was in flight while its pod's attachment was removed.
+func podDetachMutants() []mutant {
 	const static, ipvs = "policy/compile/internal/base/hooks.go", "policy/compile/internal/base/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: kernelTag}

@@ -2,7 +2,7 @@ package main
 
 // antiSpoofingMutants returns faults that remove an anti-spoofing rule, or another rule that applies regardless of
 // policy.
-func podGuardMutants() []mutant {
+func antiSpoofingMutants() []mutant {
 	const file, pkg = "policy/compile/internal/base/hooks.go", "./policy/internal/datapathtest"
 	return []mutant{
 		{

@@ -9,7 +9,7 @@ import (
 
 // TestEveryMutantAppliesAndRefersToExistingTest checks that every mutant has a unique name, can be applied, and refers
 // to a test that exists. Whether that test catches the mutant is checked only by the much slower mutants stage.
-func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
+func TestEveryMutantAppliesAndRefersToExistingTest(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func TestMutantsMatchSourceAndNameExistingTests(t *testing.T) {
 
 // TestMutatedFunctionKeepsOriginalBodyAfterMutants checks that the generated source has a function's mutated copies
 // first, followed by its original body.
-func TestWithMutantsKeepsOriginalBodyLast(t *testing.T) {
+func TestMutatedFunctionKeepsOriginalBodyAfterMutants(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.go")
 	text := "package a\n\nfunc (t T) size(n int) (int, error) {\n\treturn n + 1, nil\n}\n\nfunc end() { stop(now) }\n"
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -54,7 +54,7 @@ func (t T) size(n int) (int, error) {if KITH_MUTANT == "less" { return func() (i
 
 func end() {if KITH_MUTANT == "late" { func() /*line a.go (late):7:12*/{ stop() }(); return }; /*line a.go:7:13*/ stop(now) }
 `
-	if got := strings.ReplaceAll(s.withMutants(), path, "a.go"); got != want {
+	if got := strings.ReplaceAll(s.textWithMutants(), path, "a.go"); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 }

@@ -2,7 +2,7 @@ package main
 
 // addressConflictMutants returns faults that accept a Node's IP or pod CIDR although it belongs to another node or has
 // not been verified.
-func grantConflictMutants() []mutant {
+func addressConflictMutants() []mutant {
 	const file, pkg = "overlay/grant.go", "./overlay"
 	return []mutant{
 		{
@@ -149,9 +149,9 @@ func meshComputeMutants() []mutant {
 	}
 }
 
-// forgedMTUHintMutants returns faults that let anyone who can send an ICMP error lower the MTU of the tunnel between
+// forgedICMPMTUMutants returns faults that let anyone who can send an ICMP error lower the MTU of the tunnel between
 // two nodes.
-func forgedMTUHintMutants() []mutant {
+func forgedICMPMTUMutants() []mutant {
 	return []mutant{
 		{
 			name: "an MTU reported by ICMP limits the wireguard-go tunnel", file: "overlay/wireguard/underlay.go", tags: kernelTag,

@@ -5,10 +5,10 @@ import "slices"
 // podEnvironmentMutants returns faults that let a node's routes, disk or other CNI plugins cut off its pods, or that
 // fail to report it.
 func podEnvironmentMutants() []mutant {
-	return slices.Concat(ownPodCIDRMutants(), fullDiskMutants(), podMACMutants(), podReportMutants())
+	return slices.Concat(localPodCIDRMutants(), fullDiskMutants(), podMACMutants(), podProblemReportingMutants())
 }
 
-func ownPodCIDRMutants() []mutant {
+func localPodCIDRMutants() []mutant {
 	return []mutant{
 		{
 			name: "a pod counts as a gateway", file: "overlay/wireguard/reserved.go", tags: kernelTag,
@@ -69,7 +69,7 @@ func podMACMutants() []mutant {
 	}
 }
 
-func podReportMutants() []mutant {
+func podProblemReportingMutants() []mutant {
 	const starts, test = "cmd/kith-agent/internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{

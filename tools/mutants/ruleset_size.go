@@ -43,9 +43,9 @@ func setSizeAndHashMutants() []mutant {
 	}
 }
 
-// dispatchAndLimitMutants returns faults in port dispatch, in the policy size limits, and in the queue of pending
-// changes.
-func dispatchAndLimitMutants() []mutant {
+// portDispatchAndPolicyLimitMutants returns faults in port dispatch, in the policy size limits, and in the queue of
+// pending changes.
+func portDispatchAndPolicyLimitMutants() []mutant {
 	return []mutant{
 		{
 			name: "port classes are always matched sequentially", file: "policy/compile/port_dispatch.go",

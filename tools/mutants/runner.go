@@ -18,8 +18,8 @@ const outputWaitDelay = 10 * time.Second
 
 // mutantRunner runs the tests of mutants, prints the results and collects the failures.
 type mutantRunner struct {
-	root         string
-	timeoutTests sync.WaitGroup
+	root            string
+	backgroundTests sync.WaitGroup
 
 	mu   sync.Mutex
 	out  io.Writer
@@ -60,7 +60,7 @@ func runMutants(ctx context.Context, out io.Writer, root string, all []mutant) e
 	}
 	tryOthers()
 	worker.Wait()
-	t.timeoutTests.Wait()
+	t.backgroundTests.Wait()
 	return errors.Join(t.errs...)
 }
 
@@ -86,7 +86,7 @@ func (r *mutantRunner) runBinary(ctx context.Context, b *testBinary) {
 			r.printLine("caught by %s in %s: %s", m.test, roundedSince(start), m.name)
 		}
 		if m.failsByTimeout {
-			r.timeoutTests.Go(try)
+			r.backgroundTests.Go(try)
 		} else {
 			try()
 		}

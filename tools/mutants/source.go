@@ -12,7 +12,7 @@ import (
 
 // activeMutantEnv is the environment variable that names the active mutant. Each mutated package copies it into a Go
 // variable with the same name.
-const selectorVar = "KITH_MUTANT"
+const activeMutantEnv = "KITH_MUTANT"
 
 // sourceFile is a parsed Kith source file, and the mutants to insert into its functions.
 type sourceFile struct {
@@ -54,7 +54,7 @@ func (s *sourceFile) enclosingFunc(m mutant) *ast.FuncDecl {
 	return nil
 }
 
-// withMutants returns the file's text with all its mutants inserted. Each is a mutated copy of its function's body,
+// textWithMutants returns the file's text with all its mutants inserted. Each is a mutated copy of its function's body,
 // which precedes the original body and runs only if it is selected:
 //
 //	func (t *Table) size() int {
@@ -63,7 +63,7 @@ func (s *sourceFile) enclosingFunc(m mutant) *ast.FuncDecl {
 //		}
 //		return len(t.rows)
 //	}
-func (s *sourceFile) withMutants() string {
+func (s *sourceFile) textWithMutants() string {
 	before := map[*ast.FuncDecl]string{}
 	for _, m := range s.mutants {
 		fn := s.enclosingFunc(m)
@@ -75,7 +75,7 @@ func (s *sourceFile) withMutants() string {
 		} else {
 			call += "; return"
 		}
-		before[fn] += fmt.Sprintf("if %s == %q { %s }; ", selectorVar, m.name, call)
+		before[fn] += fmt.Sprintf("if %s == %q { %s }; ", activeMutantEnv, m.name, call)
 	}
 	var out bytes.Buffer
 	done := 0

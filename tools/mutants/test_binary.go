@@ -63,9 +63,9 @@ func prepareBinaries(root, dir string, all []mutant) ([]*testBinary, error) {
 	}
 	texts := map[string]string{}
 	for _, s := range sources {
-		texts[s.path] = s.withMutants()
+		texts[s.path] = s.textWithMutants()
 		texts[filepath.Join(filepath.Dir(s.path), "mutant_chosen.go")] = fmt.Sprintf(
-			"package %s\n\nimport \"os\"\n\nvar %s = os.Getenv(%q)\n", s.syntax.Name, selectorVar, selectorVar)
+			"package %s\n\nimport \"os\"\n\nvar %s = os.Getenv(%q)\n", s.syntax.Name, activeMutantEnv, activeMutantEnv)
 	}
 	return out, errors.Join(append(errs, writeOverlay(shared, texts))...)
 }
@@ -119,7 +119,7 @@ func (b *testBinary) build(ctx context.Context, root string) error {
 func (b *testBinary) runTests(ctx context.Context, root, mutant, tests string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, b.path, "-test.run", tests, "-test.failfast", "-test.timeout=10m", "-test.paniconexit0")
 	cmd.Dir, cmd.WaitDelay = filepath.Join(root, b.pkg), outputWaitDelay
-	cmd.Env = append(os.Environ(), selectorVar+"="+mutant)
+	cmd.Env = append(os.Environ(), activeMutantEnv+"="+mutant)
 	return cmd.CombinedOutput()
 }
 
