@@ -18,8 +18,8 @@ type Audience struct {
 // Hear is a callback that receives the records of a DNS response to a pod.
 type Hear func(ctx context.Context, pod netip.Addr, records []Telling)
 
-// Unheard describes a DNS response that was delivered without inspection. If Busy is true, it exceeded a rate limit.
-// Otherwise its server is not trusted.
+// Unheard describes a DNS response that was delivered to a pod without being inspected. Busy gives the reason: if true,
+// the response exceeded a rate limit; if false, it came from an untrusted server.
 type Unheard struct {
 	Server, Pod netip.Addr
 	Busy        bool

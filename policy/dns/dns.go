@@ -97,8 +97,8 @@ func parseAnswerSection(p *dnsmessage.Parser) (map[policy.Domain][]answerRecord,
 	}
 }
 
-// followCNAMEs follows the CNAME chain from the queried name. Each address is returned for every name in the chain that
-// leads to it, with the lowest TTL along the chain.
+// followCNAMEs follows the CNAME chain from the queried name. For each address that it finds, it returns one record per
+// name in the chain so far, with the lowest TTL along the chain.
 func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecord) []Telling {
 	var out []Telling
 	ttl, chain := ^uint32(0), []policy.Domain{}
@@ -121,8 +121,9 @@ func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecor
 	return out
 }
 
-// isAllowableAddr reports whether a DNS response may allow traffic to a. It excludes addresses that no public name
-// should have, in particular link-local ones, where cloud metadata services hand out credentials.
+// isAllowableAddr reports whether a policy may allow traffic to a on the basis of a DNS response. It rejects addresses
+// that no public name should resolve to, in particular link-local addresses, where cloud metadata services hand out
+// credentials.
 func isAllowableAddr(a netip.Addr) bool {
 	return a.IsValid() && !a.Is4In6() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast()
 }

@@ -86,7 +86,7 @@ func TestReadReturnsAddressesOfQueriedName(t *testing.T) {
 	}
 }
 
-// ipPacket returns an IP packet with minimal headers that carries payload from port 53, over UDP or TCP.
+// buildIPPacket returns an IP packet with minimal headers that carries payload from port 53, over UDP or TCP.
 func ipPacket(source, destination string, protocol byte, payload []byte) []byte {
 	from, to := netip.MustParseAddr(source), netip.MustParseAddr(destination)
 	transport := append([]byte{0, 53, 0x9c, 0x40, byte((8 + len(payload)) >> 8), byte(8 + len(payload)), 0xbe, 0xef}, payload...)
@@ -133,7 +133,7 @@ func TestUnwrapExtractsCompleteMessages(t *testing.T) {
 	}
 }
 
-// TestSumMatchesReferenceChecksums compares Sum with independently computed checksums.
+// TestUDPChecksumMatchesReferenceValues compares the checksums that Sum computes with independently computed values.
 func TestSumMatchesReferenceChecksums(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
 		"IPv4": {hex.EncodeToString(ipPacket("10.0.0.1", "10.0.0.2", udp, []byte("abc"))), "8afd"},
