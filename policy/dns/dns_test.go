@@ -47,7 +47,7 @@ func mustPack(t testing.TB, m dnsmessage.Message) []byte {
 	return b
 }
 
-func TestReadReturnsAddressesOfQueriedName(t *testing.T) {
+func TestResponseParsingReturnsOnlyAddressesOfQueriedName(t *testing.T) {
 	const www, real = policy.Domain("www.example.com"), policy.Domain("real.example.net")
 	four, six := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
 	query, failed := newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30))
@@ -87,10 +87,10 @@ func TestReadReturnsAddressesOfQueriedName(t *testing.T) {
 }
 
 // buildIPPacket returns an IP packet with minimal headers that carries payload from port 53, over UDP or TCP.
-func ipPacket(source, destination string, protocol byte, payload []byte) []byte {
+func buildIPPacket(source, destination string, protocol byte, payload []byte) []byte {
 	from, to := netip.MustParseAddr(source), netip.MustParseAddr(destination)
 	transport := append([]byte{0, 53, 0x9c, 0x40, byte((8 + len(payload)) >> 8), byte(8 + len(payload)), 0xbe, 0xef}, payload...)
-	if protocol == tcp {
+	if protocol == protocolTCP {
 		transport = append(append([]byte{0, 53, 0x9c, 0x40}, make([]byte, 16)...), payload...)
 		transport[12] = 5 << 4
 	}
@@ -103,18 +103,18 @@ func ipPacket(source, destination string, protocol byte, payload []byte) []byte 
 	return append(ip, transport...)
 }
 
-func TestUnwrapExtractsCompleteMessages(t *testing.T) {
+func TestOnlyCompleteDNSMessagesAreExtractedFromPacket(t *testing.T) {
 	for name, tt := range map[string]struct {
 		packet []byte
 		want   string
 	}{
-		"UDP":                   {ipPacket("10.96.0.10", "10.244.1.5", udp, []byte("message")), "10.244.1.5 message"},
-		"UDP, IPv6":             {ipPacket("fd00:96::a", "fd00:1::5", udp, []byte("message")), "fd00:1::5 message"},
-		"TCP, two messages":     {ipPacket("10.96.0.10", "10.244.1.5", tcp, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
-		"TCP, part of a second": {ipPacket("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
-		"TCP, no data":          {ipPacket("10.96.0.10", "10.244.1.5", tcp, nil), "10.244.1.5"},
-		"neither":               {ipPacket("10.96.0.10", "10.244.1.5", 132, nil), "error"},
-		"cut":                   {ipPacket("10.96.0.10", "10.244.1.5", udp, []byte("message"))[:30], "error"},
+		"UDP":                   {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message")), "10.244.1.5 message"},
+		"UDP, IPv6":             {buildIPPacket("fd00:96::a", "fd00:1::5", protocolUDP, []byte("message")), "fd00:1::5 message"},
+		"TCP, two messages":     {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
+		"TCP, part of a second": {buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
+		"TCP, no data":          {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, nil), "10.244.1.5"},
+		"neither":               {buildIPPacket("10.96.0.10", "10.244.1.5", 132, nil), "error"},
+		"cut":                   {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message"))[:30], "error"},
 		"nothing":               {nil, "error"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,10 +134,10 @@ func TestUnwrapExtractsCompleteMessages(t *testing.T) {
 }
 
 // TestUDPChecksumMatchesReferenceValues compares the checksums that Sum computes with independently computed values.
-func TestSumMatchesReferenceChecksums(t *testing.T) {
+func TestUDPChecksumMatchesReferenceValues(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
-		"IPv4": {hex.EncodeToString(ipPacket("10.0.0.1", "10.0.0.2", udp, []byte("abc"))), "8afd"},
-		"IPv6": {hex.EncodeToString(ipPacket("fd00::1", "fd00::2", udp, []byte("abcd"))), "a495"},
+		"IPv4": {hex.EncodeToString(buildIPPacket("10.0.0.1", "10.0.0.2", protocolUDP, []byte("abc"))), "8afd"},
+		"IPv6": {hex.EncodeToString(buildIPPacket("fd00::1", "fd00::2", protocolUDP, []byte("abcd"))), "a495"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, _ := hex.DecodeString(tt.packet)
@@ -152,7 +152,7 @@ func TestSumMatchesReferenceChecksums(t *testing.T) {
 // FuzzRead checks that no input causes a panic, and that Read returns only canonical names and allowable addresses.
 func FuzzRead(f *testing.F) {
 	f.Add(mustPack(f, newResponse("www.example.com.", cnameRecord("www.example.com.", "b.example.", 5), addrRecord("b.example.", "203.0.113.7", 30))))
-	f.Add(ipPacket("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one")))
+	f.Add(buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one")))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		records, _ := Read(b)
 		for _, x := range records {

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	tcp, udp     = 6, 17
-	udpHeaderLen = 8
+	protocolTCP, protocolUDP = 6, 17
+	udpHeaderLen             = 8
 )
 
 var errIncompletePacket = errors.New("not a complete UDP or TCP packet")
@@ -45,9 +45,9 @@ func Unwrap(packet []byte) (netip.Addr, [][]byte, error) {
 	switch {
 	case err != nil:
 		return netip.Addr{}, nil, err
-	case s.protocol == udp && len(s.transport) >= udpHeaderLen:
+	case s.protocol == protocolUDP && len(s.transport) >= udpHeaderLen:
 		return s.destination, [][]byte{s.transport[udpHeaderLen:]}, nil
-	case s.protocol == tcp && len(s.transport) >= 20:
+	case s.protocol == protocolTCP && len(s.transport) >= 20:
 		if header := int(s.transport[12]>>4) * 4; header >= 20 && header <= len(s.transport) {
 			return s.destination, splitTCPMessages(s.transport[header:]), nil
 		}
@@ -83,7 +83,7 @@ func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
 // lack a valid checksum, because the kernel defers it to checksum offload.
 func Sum(packet []byte) {
 	s, err := parseIPPacket(packet)
-	if err != nil || s.protocol != udp || len(s.transport) < udpHeaderLen {
+	if err != nil || s.protocol != protocolUDP || len(s.transport) < udpHeaderLen {
 		return
 	}
 	length := int(binary.BigEndian.Uint16(s.transport[4:]))
@@ -92,7 +92,7 @@ func Sum(packet []byte) {
 	}
 	binary.BigEndian.PutUint16(s.transport[6:], 0)
 	sum := addToChecksum(addToChecksum(0, s.source.AsSlice()), s.destination.AsSlice())
-	sum = addToChecksum(sum+udp+uint32(length), s.transport[:length])
+	sum = addToChecksum(sum+protocolUDP+uint32(length), s.transport[:length])
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
