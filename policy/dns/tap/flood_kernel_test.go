@@ -30,8 +30,8 @@ const untrustedServer = "192.0.2.66"
 
 var secondPodAddresses = []string{"10.244.1.6", "fd00:1::6"}
 
-// newTwoPodNetwork returns a test network as seen from each of two pods. The server's namespace also has the IP
-// untrustedServer.
+// newTwoPodNetwork builds a test network with two pods, and returns one testNetwork for each pod. Both share the node
+// and the DNS server. The server's namespace also gets the IP untrustedServer.
 func newTwoPodNetwork(t *testing.T) (*testNetwork, *testNetwork) {
 	t.Helper()
 	l := newTestNetwork(t)
@@ -57,7 +57,7 @@ func bothPodsFilter() dns.Audience {
 	return a
 }
 
-// openTap opens a tap in the node's namespace that passes inspected responses to hear. It does not start the tap.
+// openTap opens a tap in the node's namespace that passes inspected responses to onResponse. It does not start the tap.
 func (tn *testNetwork) openTap(hear dns.Hear) *Tap {
 	tn.Helper()
 	return tn.openTapWithMissedCallback(hear, func(dns.Unheard) {})
@@ -75,8 +75,8 @@ func (tn *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns
 	return tap
 }
 
-// runTap runs tap until the test ends. It renews the heartbeat first, so that responses are captured as soon as it
-// returns.
+// runTap runs tap in the background until the test ends. The kernel captures responses only while the tap's heartbeat
+// is fresh, so runTap renews the heartbeat before it returns.
 func (tn *testNetwork) runTap(tap *Tap) {
 	tn.Helper()
 	must(tn, tap.table.renewHeartbeat())
@@ -235,8 +235,8 @@ func TestOnlyTrustedServersAreInspected(t *testing.T) {
 	receive(t, calls)
 }
 
-// TestUntrustedTCPStreamIsNotCaptured checks that a large download from port 53 of an untrusted host completes, and is
-// not copied, while the tap's callback is blocked.
+// TestUntrustedTCPStreamIsNotCaptured checks that a large download from port 53 of an untrusted host completes while
+// the tap's callback is blocked, and that none of its packets is copied to the tap.
 func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 	l, _ := newTwoPodNetwork(t)
 	tap := l.openTap(func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() })
@@ -269,8 +269,9 @@ func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 	}
 }
 
-// TestHeldResponsesAreAlwaysReleased checks that a held response is forwarded when its inspection times out or the tap
-// is closed, and that responses are no longer held once the heartbeat expires.
+// TestHeldResponsesAreAlwaysReleased checks that a response that the tap is delaying for inspection is forwarded when
+// the inspection times out or the tap is closed. It also checks that the kernel stops delaying responses once the tap's
+// heartbeat expires.
 func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() }
 	t.Run("nobody is done hearing it", func(t *testing.T) {
@@ -315,7 +316,8 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 		tap.table.heartbeatTTL = heartbeatTimeout
 		defer tap.Close()
 		must(t, tap.Listen(singlePodFilter()))
-		if l.resolveOnce(serverAddresses[0]); t.Failed() { // without a first heartbeat, nothing is held
+		// the heartbeat has never been set, so the kernel must not hold this response
+		if l.resolveOnce(serverAddresses[0]); t.Failed() {
 			return
 		}
 		must(t, tap.table.renewHeartbeat())
@@ -333,7 +335,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 	})
 }
 
-// TestNftListsTapTable checks that the nft tool can print the table's sets and rules.
+// TestNftToolCanPrintTapTable checks that "nft list table" shows the table's sets and rules.
 func TestNftListsTapTable(t *testing.T) {
 	l := newTestNetwork(t)
 	tap := l.openTap(nil)
@@ -356,7 +358,8 @@ func TestNftListsTapTable(t *testing.T) {
 	})
 }
 
-// TestEmptyResponsesAreNotHeld checks that NXDOMAIN responses and responses without records bypass the tap.
+// TestEmptyResponsesBypassInspection checks that NXDOMAIN responses and responses without records are delivered without
+// passing through the tap.
 func TestEmptyResponsesAreNotHeld(t *testing.T) {
 	l := newTestNetwork(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
@@ -378,7 +381,8 @@ func TestEmptyResponsesAreNotHeld(t *testing.T) {
 				var m dnsmessage.Message
 				must(t, m.Unpack(b[:n]))
 				m.Response, m.RCode = true, code
-				if code == dnsmessage.RCodeNameError { // include an address, so that only the response code exempts it
+				// include an address, so that the response bypasses the tap because of its response code alone
+				if code == dnsmessage.RCodeNameError {
 					must(t, m.Unpack(buildResponse(t, b[:n], 0)))
 					m.RCode = code
 				}

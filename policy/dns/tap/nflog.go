@@ -11,18 +11,21 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// The NFLOG groups that deliver DNS responses to the tap: one for held responses, which the kernel drops and the tap
-// must forward, and one for copies of responses that were not held.
+// The NFLOG groups that deliver DNS responses to the tap. heldGroup carries held responses: the kernel drops the
+// original, and the tap forwards its copy after inspection. copyGroup carries copies of responses that the kernel
+// delivers itself.
 const (
 	heldGroup = 7953
 	copyGroup = 7954
 )
 
 const (
-	// heldBufferBytes, which the kernel doubles, fits all responses that can be held at once. An overflow would lose
+	// heldSocketRcvBufBytes is the receive buffer size of the socket for held responses. The kernel doubles the value,
+	// and the result fits all responses that the rate limit allows to be held at once. An overflow would lose
 	// responses.
 	heldBufferBytes = 33 << 20
-	// copyBufferBytes can be small, because an overflow only means that some responses are not inspected.
+	// copySocketRcvBufBytes is the receive buffer size of the socket for copies. It can be small, because an overflow
+	// only means that some responses are not inspected.
 	copyBufferBytes = 1 << 20
 )
 
@@ -55,7 +58,8 @@ func openResponseSocket(group uint16) (*responseSocket, error) {
 	return &responseSocket{log, group == heldGroup}, nil
 }
 
-// read returns copies of the next responses. It blocks like nfnetlink.Log.Read.
+// read returns the next responses, copied out of the socket's buffer. Like nfnetlink.Log.Read, it blocks until a
+// response arrives, the deadline passes or ctx is canceled.
 func (s *responseSocket) read(ctx context.Context, until time.Time) ([]capturedResponse, error) {
 	packets, err := s.Read(ctx, until)
 	var out []capturedResponse

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// maxQueuedBytes limits the responses queued for one pod. Each counts as its packet's length plus
-	// entryOverheadBytes.
+	// maxQueuedBytes limits the total size of the responses queued for one pod. A response counts as its packet length
+	// plus entryOverheadBytes.
 	maxQueuedBytes     = 128 << 10
 	entryOverheadBytes = 256
 )
@@ -17,7 +17,7 @@ const (
 type queuedResponse struct {
 	capturedResponse
 	queuedAt time.Time
-	released bool // already forwarded, or never held
+	released bool // the pod has already been sent this response, either by the tap or directly by the kernel
 }
 
 // podQueue is the FIFO of responses for the pod on one interface.
@@ -32,9 +32,11 @@ type podQueue struct {
 type fairQueue struct {
 	mu          sync.Mutex
 	byInterface map[int]*podQueue
-	roundRobin  []int             // interface indexes with queued responses, next first
-	held        []*queuedResponse // held responses, oldest first; may include released ones
-	ready       chan struct{}
+	roundRobin  []int // interface indexes with queued responses, next first
+	// responses that the pod does not get until the tap forwards them, oldest first; entries marked as released are
+	// removed lazily
+	held  []*queuedResponse
+	ready chan struct{}
 }
 
 func newFairQueue() *fairQueue {
@@ -88,7 +90,8 @@ func (q *fairQueue) take() *queuedResponse {
 	return w
 }
 
-// release marks w as released. It returns true if w was still held, in which case the caller must forward it.
+// release marks w as released. It returns true if w had not been released before, in which case the caller must forward
+// the response to the pod.
 func (q *fairQueue) release(w *queuedResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -97,8 +100,8 @@ func (q *fairQueue) release(w *queuedResponse) bool {
 	return !was
 }
 
-// releaseOverdue releases and returns the responses that were queued before the given time and are still held. The
-// caller must forward them. They stay queued for inspection.
+// releaseOverdue finds the responses that were queued before the given time and have not been forwarded yet, marks them
+// as released, and returns them. The caller must forward them to their pods. The responses stay queued for inspection.
 func (q *fairQueue) releaseOverdue(before time.Time) (out []*queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

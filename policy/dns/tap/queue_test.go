@@ -32,8 +32,8 @@ func TestQueueIsRoundRobinAndBoundedPerPod(t *testing.T) {
 	}
 }
 
-// TestEachHeldResponseIsForwardedOnce interleaves put, take, release and releaseOverdue randomly, and checks that every
-// held response is forwarded exactly once.
+// TestEachHeldResponseIsForwardedOnce interleaves put, take, release and releaseOverdue randomly. It checks that every
+// held response (a response that only the tap can deliver to the pod) is forwarded exactly once.
 func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 	for seed := range uint64(200) {
 		r, q, now := rand.New(rand.NewPCG(seed, 0)), newFairQueue(), time.Unix(0, 0)
@@ -84,8 +84,8 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 	}
 }
 
-// TestHeldBufferFitsRateLimit checks that the NFLOG buffer, including the kernel's overhead per packet, fits all
-// responses that the rate limit lets the kernel hold during two heartbeat timeouts.
+// TestSocketBufferFitsAllResponsesAllowedByRateLimit checks that the NFLOG socket's receive buffer fits all responses
+// that the rate limit lets through during two heartbeat timeouts, including the kernel's overhead per packet.
 func TestHeldBufferFitsRateLimit(t *testing.T) {
 	const copied, doubled = 4096 + 256, 2
 	if limit := nodeBurst + nodeRate*int(2*heartbeatTimeout/time.Second); limit*copied > doubled*heldBufferBytes {

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// hookPriority runs the postrouting chain after NAT, so that it sees responses as the pod will.
+	// hookPriority places the postrouting chain after NAT, so that the chain sees the same addresses as the receiving
+	// pod.
 	hookPriority = 200
-	// maxHeldBytes is the largest packet that is held. It is the minimum IPv6 MTU, so it can be forwarded to any pod
-	// without fragmentation.
+	// maxHeldBytes is the size of the largest response packet that is held (delayed until the tap has inspected it). It
+	// equals the minimum IPv6 MTU, so that the tap can forward the packet to any pod without fragmentation.
 	maxHeldBytes = 1280
-	// maxInspectedBytes is the largest packet that is inspected, enough for about 250 addresses.
+	// maxInspectedBytes is the size of the largest response packet that is inspected, enough for about 250 addresses.
 	maxInspectedBytes = 4096
 	// minTCPResponseBytes is the smallest TCP packet that can carry a response with an address. Bare ACKs are shorter.
 	minTCPResponseBytes = 75
@@ -25,14 +26,14 @@ const (
 )
 
 // Rate limits on inspected responses, per pod and for the whole node, in packets per second. Excess responses are
-// delivered without inspection. The node's limit ensures that held responses fit in the NFLOG buffer even if nothing is
-// read for two heartbeat timeouts.
+// delivered without inspection. The node's limit ensures that held responses fit in the NFLOG socket buffer even if the
+// tap reads nothing for twice heartbeatTimeout.
 const (
 	podRate, podBurst   = 100, 200
 	nodeRate, nodeBurst = 2000, 3500
 	// missedLogRate and missedLogBurst limit the notifications about responses that were not inspected.
 	missedLogRate, missedLogBurst = 1, 5
-	// missedLogSnaplen copies enough of a packet to read its IP addresses.
+	// missedLogSnaplen is the number of packet bytes included in a notification, enough to read the IP addresses.
 	missedLogSnaplen = 60
 )
 
@@ -91,8 +92,9 @@ func (t *captureTable) addRules() {
 	add(chainResponses, entryRules...)
 }
 
-// trustedRules returns the rules for responses from trusted servers. They accept responses without records or that are
-// too large, hold short UDP responses, and copy the rest.
+// trustedServerRules returns the rules for responses from trusted servers. A response that has no records or is too
+// large is accepted without inspection. A short UDP response is held until the tap has inspected it. Any other response
+// is delivered, and a copy goes to the tap.
 func (t *captureTable) trustedRules() [][]expr.Any {
 	udp, tcp := matchProtocol(unix.IPPROTO_UDP), matchProtocol(unix.IPPROTO_TCP)
 	return [][]expr.Any{
@@ -131,8 +133,8 @@ func (f ipFamily) matchAddrInSet(at uint32, set string) []expr.Any {
 	return append(f.loadHeader(at, f.addrLen), &expr.Lookup{SourceRegister: 1, SetName: set + f.name})
 }
 
-// serverRules returns the rules that send responses from trusted servers to chainTrusted, and report other UDP
-// responses.
+// serverTrustRules returns the rules that check a response's source. Responses from trusted servers go to chainTrusted.
+// For UDP responses from other servers, the tap is notified that they were not inspected.
 func (f ipFamily) serverRules(t *captureTable) [][]expr.Any {
 	rules := [][]expr.Any{
 		append(f.matchAddrInSet(f.srcOffset, setServers), gotoChain(chainTrusted)),
@@ -195,7 +197,8 @@ func overRateLimit(rate uint64, burst uint32) expr.Any {
 	return &expr.Limit{Type: expr.LimitTypePkts, Rate: rate, Unit: expr.LimitTimeSecond, Burst: burst, Over: true}
 }
 
-// overPodRateLimit matches packets that exceed the rate limit of their output interface.
+// overPodRateLimit matches packets that exceed the per-pod rate limit. The pod is identified by the packet's output
+// interface.
 func (t *captureTable) overPodRateLimit() []expr.Any {
 	set := t.sets[setPodRates]
 	return []expr.Any{

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// packetSender writes held responses to pod interfaces through a packet socket. This bypasses netfilter, which they
-// have already traversed.
+// packetSender delivers inspected DNS responses, whose originals the kernel dropped, by writing them to pod interfaces
+// through a packet socket. This bypasses netfilter, which the responses have already traversed.
 type packetSender struct {
 	socket        int
 	netlinkHandle *netlink.Handle
@@ -29,7 +29,7 @@ type neighborKey struct {
 	pod     netip.Addr
 }
 
-// errNoNeighbor means that the response's pod has no neighbor entry, because it was deleted.
+// errNoNeighbor means that the destination pod has no neighbor table entry, because the pod was deleted.
 var errNoNeighbor = errors.New("the pod no longer has a neighbor entry")
 
 func newPacketSender() (*packetSender, error) {
@@ -37,7 +37,7 @@ func newPacketSender() (*packetSender, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With protocol 0, the socket only sends and receives nothing.
+	// A packet socket with protocol 0 receives no packets; this one is used only for sending.
 	socket, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		links.Close()

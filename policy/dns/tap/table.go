@@ -21,7 +21,8 @@ const (
 	// tableFlagOwner is NFT_TABLE_F_OWNER: the kernel deletes the table when the netlink socket that created it is
 	// closed.
 	tableFlagOwner = 2
-	// heartbeatTimeout is how long the kernel keeps capturing responses after the last heartbeat.
+	// heartbeatTimeout is how long the kernel keeps capturing responses after the tap last renewed its heartbeat (see
+	// setHeartbeat). If the tap stalls, responses then flow without inspection.
 	heartbeatTimeout = 3 * time.Second
 	// heartbeatInterval is how often the tap renews the heartbeat.
 	heartbeatInterval = time.Second
@@ -29,15 +30,20 @@ const (
 
 // Set names. The IP sets exist for each family, with the suffix 4 or 6.
 const (
-	setPods        = "pods"      // IPs of the monitored pods
-	setServers     = "servers"   // IPs of the trusted DNS servers
-	setAnyServer   = "any"       // holds TCP and UDP if every server is trusted
-	setHeartbeat   = "hearing"   // holds TCP and UDP with a timeout; nothing is captured once they expire
-	setPodRates    = "paced"     // rate limiter state for each pod interface
-	podRateTimeout = time.Minute // long enough for any limiter's burst to refill
+	setPods    = "pods"    // IPs of the monitored pods
+	setServers = "servers" // IPs of the trusted DNS servers
+	// contains the protocol numbers of TCP and UDP if every server is trusted, and is otherwise empty
+	setAnyServer = "any"
+	// contains the protocol numbers of TCP and UDP, with a timeout that the tap keeps renewing; nothing is captured
+	// once they expire
+	setHeartbeat = "hearing"
+	setPodRates  = "paced" // rate limiter state for each pod interface
+	// lifetime of an idle element of setPodRates; long enough for the rate limiter's burst to refill
+	podRateTimeout = time.Minute
 )
 
-// captureTable manages the nftables table inet kith_dns, which holds or copies DNS responses to pods.
+// captureTable manages the nftables table inet kith_dns, which diverts or copies DNS responses to the tap before they
+// reach a pod.
 type captureTable struct {
 	mu           sync.Mutex
 	conn         *netlink.Conn
@@ -151,7 +157,7 @@ func desiredContents(a dns.Audience) setContents {
 	return out
 }
 
-// applyDifference calls do with the elements of the named set that are in the map in but not in notIn.
+// applyDifference calls do with the named set and the elements whose keys are in keys but not in exclude.
 func (t *captureTable) applyDifference(name string, in, notIn map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
 	var elements []nftables.SetElement
 	for key := range in {
@@ -165,8 +171,9 @@ func (t *captureTable) applyDifference(name string, in, notIn map[string]struct{
 	return do(t.sets[name], elements)
 }
 
-// renewHeartbeat lets the kernel capture responses for another timeout period. It deletes and re-adds the elements,
-// because on some kernels adding an existing element does not reset its timeout.
+// renewHeartbeat lets the kernel capture responses for another heartbeatTTL. It adds the heartbeat elements, deletes
+// them and adds them again: on some kernels, adding an existing element does not reset its timeout, and the first add
+// ensures that the delete cannot fail.
 func (t *captureTable) renewHeartbeat() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -36,7 +36,8 @@ import (
 )
 
 const (
-	// maxHoldTime is the longest that a response is held. Resolvers typically retry after 5 seconds.
+	// maxHoldTime is the longest that a response is delayed for inspection. It is below the 5 seconds after which
+	// resolvers typically retry.
 	maxHoldTime = 3 * time.Second
 	// overdueCheckInterval is how often held responses are checked against maxHoldTime.
 	overdueCheckInterval = 200 * time.Millisecond
@@ -55,8 +56,8 @@ type Tap struct {
 	onMissed    func(dns.Unheard)
 }
 
-// Open creates a Tap that monitors no pods until Listen is called. It passes inspected responses to hear, and calls
-// unheard for a sample of the responses that were not inspected.
+// Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
+// onResponse, and calls onMissed for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, error) {
 	t := &Tap{log: log, onResponse: hear, onMissed: unheard, holdTimeout: maxHoldTime, queue: newFairQueue()}
 	if err := t.open(); err != nil {
@@ -65,7 +66,8 @@ func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, err
 	return t, nil
 }
 
-// open opens the sockets before it creates the table, because a response that is held without a reader is lost.
+// open sets up the sockets and the nftables table. The sockets come first, because the table's rules drop the responses
+// that they send to NFLOG, so a response would be lost if no socket were listening.
 func (t *Tap) open() (err error) {
 	if t.sender, err = newPacketSender(); err != nil {
 		return err
@@ -99,7 +101,8 @@ func (t *Tap) Close() error {
 	return err
 }
 
-// flushHeld forwards all held responses in the queue and in the socket. The table must already be deleted.
+// flushHeld forwards all held responses that are in the queue or in the socket. The nftables table must already be
+// deleted, so that no more responses arrive.
 func (t *Tap) flushHeld() {
 	for _, w := range t.queue.releaseOverdue(time.Now().Add(maxHoldTime)) {
 		t.forward(w.capturedResponse)
@@ -137,8 +140,9 @@ func (t *Tap) Run(ctx context.Context) error {
 	return nil
 }
 
-// readHeld enqueues held responses and renews the heartbeat. It renews only when the socket is empty, which bounds the
-// responses that can accumulate in the socket's buffer.
+// readHeld reads held responses into the queue, and renews the heartbeat that keeps the kernel capturing. It renews the
+// heartbeat only when the socket is empty, so capturing stops if the reader falls behind, before the socket's buffer
+// overflows.
 func (t *Tap) readHeld(ctx context.Context) error {
 	next := time.Now()
 	for ctx.Err() == nil {
@@ -160,8 +164,8 @@ func (t *Tap) readHeld(ctx context.Context) error {
 	return nil
 }
 
-// readCopies enqueues copies of responses that were not held, and reports notifications about responses that were not
-// inspected.
+// readCopies reads the copies of responses that were not held into the queue. The same socket receives the kernel's
+// notifications about responses that were not inspected, which are passed to onMissed.
 func (t *Tap) readCopies(ctx context.Context) error {
 	for ctx.Err() == nil {
 		responses, err := t.copySocket.read(ctx, time.Now().Add(heartbeatInterval))
@@ -180,7 +184,8 @@ func (t *Tap) readCopies(ctx context.Context) error {
 	return nil
 }
 
-// enqueue queues responses for inspection. If a pod's queue is full, it forwards a held response at once.
+// enqueue queues responses for inspection. If a pod's queue is full, the response is not inspected, and a held response
+// is forwarded at once.
 func (t *Tap) enqueue(responses []capturedResponse) {
 	for _, a := range responses {
 		if !t.queue.put(a, time.Now()) && a.held {

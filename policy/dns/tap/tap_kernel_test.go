@@ -24,7 +24,7 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// testNetwork is three network namespaces: a node that routes between a pod and a DNS server.
+// testNetwork consists of three network namespaces: a pod, a DNS server, and a node that routes between them.
 type testNetwork struct {
 	testing.TB
 	node, pod, server netns.NsHandle
@@ -123,7 +123,7 @@ func hostPrefix(a string) *net.IPNet {
 	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(addr.BitLen(), addr.BitLen())}
 }
 
-// buildResponse returns a response to query with 1+more A records.
+// buildResponse returns a response to query that has one A record plus extraRecords more.
 func buildResponse(t testing.TB, query []byte, more int) []byte {
 	t.Helper()
 	var q dnsmessage.Message
@@ -256,7 +256,8 @@ func singlePodFilter() dns.Audience {
 	return dns.Audience{Pods: mustParseAddrs(podAddresses...), Servers: mustParseAddrs(serverAddresses...)}
 }
 
-// TestResponseIsHeldUntilInspected checks both IP families, and that responses to unmonitored pods are not held.
+// TestResponseIsHeldUntilInspected checks that a pod receives a DNS response only after the tap's callback has
+// returned, for IPv4 and IPv6. Responses to unmonitored pods must not be delayed.
 func TestResponseIsHeldUntilInspected(t *testing.T) {
 	l := newTestNetwork(t)
 	tap, calls := l.startBlockingTap()
@@ -281,8 +282,8 @@ func TestResponseIsHeldUntilInspected(t *testing.T) {
 	}
 }
 
-// TestLargeAndTCPResponsesAreNotHeld checks that TCP responses, and UDP responses that may exceed the pod's MTU, are
-// inspected without being held.
+// TestLargeAndTCPResponsesAreInspectedWithoutDelay checks that TCP responses, and UDP responses that may exceed the
+// pod's MTU, reach the pod without waiting for their inspection.
 func TestLargeAndTCPResponsesAreNotHeld(t *testing.T) {
 	l := newTestNetwork(t)
 	for _, server := range serverAddresses {
