@@ -22,8 +22,8 @@ func dnsMutants() []mutant {
 		},
 		{
 			name: "empty DNS responses are held", file: dir + "rules.go", tags: kernelTag,
-			right: "concat(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),", wrong: "",
-			pkg: pkg, test: "TestEmptyResponsesAreNotHeld", failsByTimeout: true,
+			right: "concatExprs(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),", wrong: "",
+			pkg: pkg, test: "TestEmptyResponsesBypassInspection", failsByTimeout: true,
 		},
 		{
 			name: "held DNS responses never time out", file: dir + "tap.go", tags: kernelTag,

@@ -58,17 +58,17 @@ func bothPodsFilter() dns.Audience {
 }
 
 // openTap opens a tap in the node's namespace that passes inspected responses to onResponse. It does not start the tap.
-func (tn *testNetwork) openTap(hear dns.Hear) *Tap {
+func (tn *testNetwork) openTap(onResponse dns.Hear) *Tap {
 	tn.Helper()
-	return tn.openTapWithMissedCallback(hear, func(dns.Unheard) {})
+	return tn.openTapWithMissedCallback(onResponse, func(dns.Unheard) {})
 }
 
-func (tn *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
+func (tn *testNetwork) openTapWithMissedCallback(onResponse dns.Hear, onMissed func(dns.Unheard)) *Tap {
 	tn.Helper()
 	var tap *Tap
 	kithtest.Inside(tn, tn.node, func() {
 		var err error
-		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), hear, unheard)
+		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), onResponse, onMissed)
 		must(tn, err)
 	})
 	tap.holdTimeout, tap.table.heartbeatTTL = time.Hour, time.Hour // avoid timeouts on a slow machine
@@ -336,7 +336,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 }
 
 // TestNftToolCanPrintTapTable checks that "nft list table" shows the table's sets and rules.
-func TestNftListsTapTable(t *testing.T) {
+func TestNftToolCanPrintTapTable(t *testing.T) {
 	l := newTestNetwork(t)
 	tap := l.openTap(nil)
 	defer tap.Close()
@@ -360,7 +360,7 @@ func TestNftListsTapTable(t *testing.T) {
 
 // TestEmptyResponsesBypassInspection checks that NXDOMAIN responses and responses without records are delivered without
 // passing through the tap.
-func TestEmptyResponsesAreNotHeld(t *testing.T) {
+func TestEmptyResponsesBypassInspection(t *testing.T) {
 	l := newTestNetwork(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
 	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty response was inspected") })

@@ -23,10 +23,10 @@ const (
 	// heldSocketRcvBufBytes is the receive buffer size of the socket for held responses. The kernel doubles the value,
 	// and the result fits all responses that the rate limit allows to be held at once. An overflow would lose
 	// responses.
-	heldBufferBytes = 33 << 20
+	heldSocketRcvBufBytes = 33 << 20
 	// copySocketRcvBufBytes is the receive buffer size of the socket for copies. It can be small, because an overflow
 	// only means that some responses are not inspected.
-	copyBufferBytes = 1 << 20
+	copySocketRcvBufBytes = 1 << 20
 )
 
 // capturedResponse is a DNS response received through NFLOG on its way to a pod's interface. If held is true, the
@@ -42,14 +42,14 @@ type capturedResponse struct {
 // responseSocket is an NFLOG socket that receives the DNS responses of one group.
 type responseSocket struct {
 	*nfnetlink.Log
-	held bool
+	receivesHeld bool
 }
 
 // openResponseSocket subscribes to an NFLOG group, with full packet copies, no batching and the group's buffer size.
 func openResponseSocket(group uint16) (*responseSocket, error) {
-	o := nfnetlink.LogOptions{Group: group, Buffer: copyBufferBytes, CopyBytes: math.MaxUint16, Batch: 1}
+	o := nfnetlink.LogOptions{Group: group, Buffer: copySocketRcvBufBytes, CopyBytes: math.MaxUint16, Batch: 1}
 	if group == heldGroup {
-		o.Buffer = heldBufferBytes
+		o.Buffer = heldSocketRcvBufBytes
 	}
 	log, err := nfnetlink.OpenLog(o)
 	if err != nil {
@@ -60,12 +60,12 @@ func openResponseSocket(group uint16) (*responseSocket, error) {
 
 // read returns the next responses, copied out of the socket's buffer. Like nfnetlink.Log.Read, it blocks until a
 // response arrives, the deadline passes or ctx is canceled.
-func (s *responseSocket) read(ctx context.Context, until time.Time) ([]capturedResponse, error) {
-	packets, err := s.Read(ctx, until)
+func (s *responseSocket) read(ctx context.Context, deadline time.Time) ([]capturedResponse, error) {
+	packets, err := s.Read(ctx, deadline)
 	var out []capturedResponse
 	for _, p := range packets {
 		if _, pod, ok := dns.Ends(p.Payload); ok {
-			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: s.held, pod: pod, logPrefix: p.Prefix})
+			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: s.receivesHeld, pod: pod, logPrefix: p.Prefix})
 		}
 	}
 	return out, err

@@ -22,9 +22,9 @@ type queuedResponse struct {
 
 // podQueue is the FIFO of responses for the pod on one interface.
 type podQueue struct {
-	responses []*queuedResponse
-	bytes     int
-	scheduled bool // the interface is in fairQueue.roundRobin
+	responses    []*queuedResponse
+	queuedBytes  int
+	inRoundRobin bool // the interface is in fairQueue.roundRobin
 }
 
 // fairQueue dequeues responses round-robin across pods, one response per turn, so that a busy pod cannot starve the
@@ -52,16 +52,16 @@ func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 		l = &podQueue{}
 		q.byInterface[a.ifindex] = l
 	}
-	if l.bytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
+	if l.queuedBytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
 		return false
 	}
 	w := &queuedResponse{a, now, !a.held}
-	l.responses, l.bytes = append(l.responses, w), l.bytes+len(a.packet)+entryOverheadBytes
+	l.responses, l.queuedBytes = append(l.responses, w), l.queuedBytes+len(a.packet)+entryOverheadBytes
 	if a.held {
 		q.held = append(q.held, w)
 	}
-	if !l.scheduled {
-		l.scheduled, q.roundRobin = true, append(q.roundRobin, a.ifindex)
+	if !l.inRoundRobin {
+		l.inRoundRobin, q.roundRobin = true, append(q.roundRobin, a.ifindex)
 	}
 	select {
 	case q.ready <- struct{}{}:
@@ -81,7 +81,7 @@ func (q *fairQueue) take() *queuedResponse {
 	q.roundRobin = q.roundRobin[1:]
 	l := q.byInterface[link]
 	w := l.responses[0]
-	l.responses, l.bytes = l.responses[1:], l.bytes-len(w.packet)-entryOverheadBytes
+	l.responses, l.queuedBytes = l.responses[1:], l.queuedBytes-len(w.packet)-entryOverheadBytes
 	if len(l.responses) == 0 {
 		delete(q.byInterface, link)
 	} else {

@@ -86,9 +86,9 @@ func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 
 // TestSocketBufferFitsAllResponsesAllowedByRateLimit checks that the NFLOG socket's receive buffer fits all responses
 // that the rate limit lets through during two heartbeat timeouts, including the kernel's overhead per packet.
-func TestHeldBufferFitsRateLimit(t *testing.T) {
+func TestSocketBufferFitsAllResponsesAllowedByRateLimit(t *testing.T) {
 	const copied, doubled = 4096 + 256, 2
-	if limit := nodeBurst + nodeRate*int(2*heartbeatTimeout/time.Second); limit*copied > doubled*heldBufferBytes {
-		t.Errorf("%d responses can be held, but the buffer fits only %d", limit, doubled*heldBufferBytes/copied)
+	if limit := nodeBurst + nodeRate*int(2*heartbeatTimeout/time.Second); limit*copied > doubled*heldSocketRcvBufBytes {
+		t.Errorf("%d responses can be held, but the buffer fits only %d", limit, doubled*heldSocketRcvBufBytes/copied)
 	}
 }

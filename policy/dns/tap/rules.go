@@ -73,9 +73,9 @@ func (t *captureTable) addRules() {
 	}
 	add(chainRateLimited, append(t.logMissed(prefixRateLimited), accept()))
 	add(chainHeld, append(t.overPodRateLimit(), gotoChain(chainRateLimited)), []expr.Any{overRateLimit(nodeRate, nodeBurst), gotoChain(chainRateLimited)}, []expr.Any{logToGroup(heldGroup), drop()})
-	add(chainTrusted, t.trustedRules()...)
+	add(chainTrusted, t.trustedServerRules()...)
 	for _, f := range ipFamilies() {
-		add("from"+f.name, f.serverRules(t)...)
+		add("from"+f.nameSuffix, f.serverTrustRules(t)...)
 	}
 	var entryRules [][]expr.Any
 	for _, f := range ipFamilies() {
@@ -86,7 +86,7 @@ func (t *captureTable) addRules() {
 			r := f.matchAddrInSet(f.dstOffset, setPods)
 			r = append(r, matchSourcePort53()...)
 			r = append(r, matchProtocolInSet(t, setHeartbeat)...)
-			entryRules = append(entryRules, append(append(r, known...), gotoChain("from"+f.name)))
+			entryRules = append(entryRules, append(append(r, known...), gotoChain("from"+f.nameSuffix)))
 		}
 	}
 	add(chainResponses, entryRules...)
@@ -95,16 +95,16 @@ func (t *captureTable) addRules() {
 // trustedServerRules returns the rules for responses from trusted servers. A response that has no records or is too
 // large is accepted without inspection. A short UDP response is held until the tap has inspected it. Any other response
 // is delivered, and a copy goes to the tap.
-func (t *captureTable) trustedRules() [][]expr.Any {
+func (t *captureTable) trustedServerRules() [][]expr.Any {
 	udp, tcp := matchProtocol(unix.IPPROTO_UDP), matchProtocol(unix.IPPROTO_TCP)
 	return [][]expr.Any{
-		concat(udp, loadTransport(rcodeOffset, 1), []expr.Any{
+		concatExprs(udp, loadTransport(rcodeOffset, 1), []expr.Any{
 			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{0x0f}, Xor: []byte{0}},
 			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{0}}, accept()}),
-		concat(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),
-		concat(udp, matchPacketLength(expr.CmpOpLte, maxHeldBytes), []expr.Any{gotoChain(chainHeld)}),
-		concat(matchPacketLength(expr.CmpOpGt, maxInspectedBytes), []expr.Any{accept()}),
-		concat(tcp, matchPacketLength(expr.CmpOpLt, minTCPResponseBytes), []expr.Any{accept()}),
+		concatExprs(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),
+		concatExprs(udp, matchPacketLength(expr.CmpOpLte, maxHeldBytes), []expr.Any{gotoChain(chainHeld)}),
+		concatExprs(matchPacketLength(expr.CmpOpGt, maxInspectedBytes), []expr.Any{accept()}),
+		concatExprs(tcp, matchPacketLength(expr.CmpOpLt, minTCPResponseBytes), []expr.Any{accept()}),
 		append(t.overPodRateLimit(), gotoChain(chainRateLimited)),
 		{logToGroup(copyGroup)},
 	}
@@ -112,7 +112,7 @@ func (t *captureTable) trustedRules() [][]expr.Any {
 
 // ipFamily holds the header offsets and name suffix that differ between IPv4 and IPv6.
 type ipFamily struct {
-	name                 string
+	nameSuffix           string
 	nfproto              byte
 	srcOffset, dstOffset uint32 // offsets of the addresses in the IP header
 	addrLen              uint32
@@ -130,12 +130,12 @@ func (f ipFamily) loadHeader(at, size uint32) []expr.Any {
 }
 
 func (f ipFamily) matchAddrInSet(at uint32, set string) []expr.Any {
-	return append(f.loadHeader(at, f.addrLen), &expr.Lookup{SourceRegister: 1, SetName: set + f.name})
+	return append(f.loadHeader(at, f.addrLen), &expr.Lookup{SourceRegister: 1, SetName: set + f.nameSuffix})
 }
 
 // serverTrustRules returns the rules that check a response's source. Responses from trusted servers go to chainTrusted.
 // For UDP responses from other servers, the tap is notified that they were not inspected.
-func (f ipFamily) serverRules(t *captureTable) [][]expr.Any {
+func (f ipFamily) serverTrustRules(t *captureTable) [][]expr.Any {
 	rules := [][]expr.Any{
 		append(f.matchAddrInSet(f.srcOffset, setServers), gotoChain(chainTrusted)),
 		append(matchProtocolInSet(t, setAnyServer), gotoChain(chainTrusted)),
@@ -143,10 +143,10 @@ func (f ipFamily) serverRules(t *captureTable) [][]expr.Any {
 	if f.nfproto == unix.NFPROTO_IPV4 {
 		rules = append(rules, append(f.loadHeader(f.srcOffset, 2), cmpEqual(169, 254), gotoChain(chainTrusted)))
 	}
-	return append(rules, concat(matchProtocol(unix.IPPROTO_UDP), t.logMissed(prefixUntrusted)))
+	return append(rules, concatExprs(matchProtocol(unix.IPPROTO_UDP), t.logMissed(prefixUntrusted)))
 }
 
-func concat(all ...[]expr.Any) (out []expr.Any) {
+func concatExprs(all ...[]expr.Any) (out []expr.Any) {
 	for _, some := range all {
 		out = append(out, some...)
 	}

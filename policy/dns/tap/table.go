@@ -158,10 +158,10 @@ func desiredContents(a dns.Audience) setContents {
 }
 
 // applyDifference calls do with the named set and the elements whose keys are in keys but not in exclude.
-func (t *captureTable) applyDifference(name string, in, notIn map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
+func (t *captureTable) applyDifference(name string, keys, exclude map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
 	var elements []nftables.SetElement
-	for key := range in {
-		if _, both := notIn[key]; !both {
+	for key := range keys {
+		if _, both := exclude[key]; !both {
 			elements = append(elements, nftables.SetElement{Key: []byte(key)})
 		}
 	}

@@ -58,8 +58,8 @@ type Tap struct {
 
 // Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
 // onResponse, and calls onMissed for a sample of the responses that were not inspected.
-func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, error) {
-	t := &Tap{log: log, onResponse: hear, onMissed: unheard, holdTimeout: maxHoldTime, queue: newFairQueue()}
+func Open(log *slog.Logger, onResponse dns.Hear, onMissed func(dns.Unheard)) (*Tap, error) {
+	t := &Tap{log: log, onResponse: onResponse, onMissed: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue()}
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}

@@ -124,12 +124,12 @@ func hostPrefix(a string) *net.IPNet {
 }
 
 // buildResponse returns a response to query that has one A record plus extraRecords more.
-func buildResponse(t testing.TB, query []byte, more int) []byte {
+func buildResponse(t testing.TB, query []byte, extraRecords int) []byte {
 	t.Helper()
 	var q dnsmessage.Message
 	must(t, q.Unpack(query))
 	q.Response = true
-	for i := range 1 + more {
+	for i := range 1 + extraRecords {
 		q.Answers = append(q.Answers, dnsmessage.Resource{
 			Header: dnsmessage.ResourceHeader{Name: q.Questions[0].Name, Class: dnsmessage.ClassINET, TTL: 30},
 			Body:   &dnsmessage.AResource{A: [4]byte{203, 0, byte(113 + i/250), byte(7 + i%250)}},
@@ -151,7 +151,7 @@ func buildQuery(t testing.TB) []byte {
 }
 
 // serveDNS responds to UDP and TCP queries at address until the test ends.
-func (tn *testNetwork) serveDNS(address string, more int) {
+func (tn *testNetwork) serveDNS(address string, extraRecords int) {
 	tn.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort)
 	kithtest.Inside(tn, tn.server, func() {
@@ -167,7 +167,7 @@ func (tn *testNetwork) serveDNS(address string, more int) {
 				if err != nil {
 					return
 				}
-				_, _ = c.WriteToUDPAddrPort(buildResponse(tn, b[:n], more), from)
+				_, _ = c.WriteToUDPAddrPort(buildResponse(tn, b[:n], extraRecords), from)
 			}
 		}()
 		go func() {
@@ -176,7 +176,7 @@ func (tn *testNetwork) serveDNS(address string, more int) {
 				if err != nil {
 					return
 				}
-				answer := buildResponse(tn, buildQuery(tn), more)
+				answer := buildResponse(tn, buildQuery(tn), extraRecords)
 				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...))
 			}
 		}()
@@ -284,7 +284,7 @@ func TestResponseIsHeldUntilInspected(t *testing.T) {
 
 // TestLargeAndTCPResponsesAreInspectedWithoutDelay checks that TCP responses, and UDP responses that may exceed the
 // pod's MTU, reach the pod without waiting for their inspection.
-func TestLargeAndTCPResponsesAreNotHeld(t *testing.T) {
+func TestLargeAndTCPResponsesAreInspectedWithoutDelay(t *testing.T) {
 	l := newTestNetwork(t)
 	for _, server := range serverAddresses {
 		l.serveDNS(server, 80)
