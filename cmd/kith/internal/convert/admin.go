@@ -5,7 +5,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readAdminPolicy reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy.
+// parseAdminPolicy parses an AdminNetworkPolicy or a BaselineAdminNetworkPolicy, and stores its rules in root.input.
 func readAdminPolicy(root field) {
 	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec")
 	actions := map[string]policy.Action{"Allow": policy.Accept, "Deny": policy.Deny}
@@ -67,7 +67,8 @@ func adminPeers(peer field) (out []policy.Peer) {
 func adminPort(port field) policy.Port {
 	key, f := port.oneOf("portNumber", "portRange", "namedPort")
 	if key == "namedPort" {
-		// a ClusterNetworkPolicy's named port has no protocol
+		// The protocol is a placeholder: the generated ClusterNetworkPolicy, like the input, gives a named port no
+		// protocol.
 		return policy.Port{Protocol: identity.TCP, Name: f.scalarText()}
 	}
 	protocol, first, last := identity.TCP, "port", "port"

@@ -11,11 +11,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// calicoOrderOfK8sPolicies is the order at which Calico evaluates Kubernetes NetworkPolicies.
+// calicoOrderOfK8sPolicies is the value of spec.order that Calico implicitly assigns to Kubernetes NetworkPolicies.
 const calicoOrderOfK8sPolicies = 1000
 
-// readCalico reads a NetworkPolicy or a GlobalNetworkPolicy. The first matching rule of all policies decides, and
-// traffic of a selected pod that matches none is denied.
+// parseCalicoPolicy parses a Calico NetworkPolicy or GlobalNetworkPolicy, and stores its rules in root.input. In
+// Calico, the first matching rule across all policies decides, and a selected pod's traffic that matches no rule is
+// denied.
 func readCalico(root field) {
 	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
@@ -123,7 +124,7 @@ func calicoPeers(f field) (peers []policy.Peer, all bool) {
 		}
 	case len(nets) > 0:
 		return ipBlockPeers(nets, except), false
-	case len(except) > 0: // the rule applies only to the IP families that notNets mentions
+	case len(except) > 0: // with notNets alone, the rule applies only to the IP families that notNets mentions
 		return slices.DeleteFunc(ipBlockPeers(allNetworks(), except), func(p policy.Peer) bool { return len(p.Block.Except) == 0 }), false
 	default:
 		return nil, true
@@ -134,9 +135,11 @@ func calicoPeers(f field) (peers []policy.Peer, all bool) {
 // calicoOnlyLabel matches the labels that only Calico sets.
 var calicoOnlyLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
 
-// calicoPods returns the pod sets whose union is matched by the selector and namespaceSelector in f.
+// parseCalicoPodSelectors converts the selector and namespaceSelector in f. Kubernetes selectors have no OR, so it
+// returns one podSelector for each alternative.
 func calicoPods(f field) (out []podSelector) {
-	// split separates the terms that match a namespace's name from the other terms.
+	// split separates the terms on nameKey, Calico's label for a namespace's name, from the other terms. It rewrites
+	// nameKey to the equivalent Kubernetes label.
 	split := func(terms []labelTerm, nameKey string) (name, others []labelTerm) {
 		for _, t := range terms {
 			switch {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all
-// allow rules.
+// parseCiliumPolicy parses a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy, and stores its rules in
+// root.input. In Cilium, deny rules take precedence over all allow rules.
 func (o Options) readCilium(root field) {
 	s, specs := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").lookup("specs").items()
 	if root.lookup("spec").present() || len(specs) == 0 {
@@ -129,8 +129,8 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	return nil
 }
 
-// externalPeers returns peers for the parts of cidrs that are outside except and outside the cluster's pod and node
-// ranges.
+// externalPeers returns ipBlock peers for cidrs, minus the networks in except and minus the cluster's pod and node
+// ranges. Unlike an ipBlock, a Cilium CIDR rule does not match pods or nodes.
 func (o Options) externalPeers(f field, cidrs, except []netip.Prefix) []policy.Peer {
 	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
 		f.unsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
@@ -163,7 +163,8 @@ func (o Options) entityPeers(f field) []policy.Peer {
 			f.addFinding(Narrower, "also denies the pod's own node")
 		}
 		return given(o.Nodes, "--node-cidr")
-	case name == "host" && f.omitted != nil: // a NetworkPolicy always allows traffic with the pod's own node
+	// An allow rule for "host" needs no peer, because a NetworkPolicy always allows traffic with the pod's own node.
+	case name == "host" && f.omitted != nil:
 		if f.input.namespace == "" && strings.Contains(f.path, "toEntities") {
 			f.addFinding(Narrower, "a cluster-wide default deny also applies to the pod's own node")
 		}

@@ -1,12 +1,12 @@
 // Package convert translates Cilium and Calico policies, AdminNetworkPolicy and BaselineAdminNetworkPolicy into
 // NetworkPolicy and ClusterNetworkPolicy.
 //
-// Input: the manifests of all policies of a cluster, and its addresses. Output: manifests, and a Report for each
-// policy.
+// Input: the manifests of all policies of a cluster, and the cluster's address ranges. Output: manifests, and a Report
+// for each policy.
 //
-// Invariant: access is never widened without a finding or a note. An allow rule without an equivalent is omitted, which
-// makes its policy narrower. A deny rule or a subject without one, or an unknown field, makes the policy not
-// convertible.
+// Invariant: the output never allows more than the input without saying so in a finding or a note. An allow rule that
+// has no equivalent is omitted, which makes its policy narrower. A policy is not convertible if it has an unknown
+// field, or if a deny rule or its pod selector has no equivalent.
 //
 // Out of scope: host policies, layer 7, and non-default enforcement modes of the other plugins.
 package convert
@@ -48,9 +48,9 @@ func (s Status) String() string { return [...]string{"exact", "narrower", "not c
 
 // Report is the result of converting one policy.
 type Report struct {
-	Policy   string // file, line, kind and name
+	Policy   string // identifies the input policy by file, line, kind and name
 	Status   Status
-	Findings []string // each starts with the file, line and field path
+	Findings []string // warnings and errors, each starting with the file, line and field path
 }
 
 // Result is the result of converting all policies.
@@ -61,7 +61,8 @@ type Result struct {
 	Manifests []byte // YAML for all policies that could be converted
 }
 
-// The families of input policies. Each is also the prefix of the generated policies' names.
+// The families of input policies, by the API that defines them. A family's name is also the prefix of the names of the
+// policies generated from it.
 const (
 	familyCilium = "cilium"
 	familyCalico = "calico"
@@ -73,19 +74,23 @@ type inputPolicy struct {
 	Report
 	object                  manifest.Object
 	family, namespace, name string
-	order                   float64     // Calico's order, or the priority of an AdminNetworkPolicy
-	tier                    policy.Tier // tier for the rules whose order matters
-	sections                []ruleSection
-	output                  []policy.Policy
+	order                   float64 // Calico's order, or the priority of an AdminNetworkPolicy
+	// the ClusterNetworkPolicy tier in which the rules of an AdminNetworkPolicy or BaselineAdminNetworkPolicy are
+	// placed
+	tier     policy.Tier
+	sections []ruleSection
+	output   []policy.Policy
 }
 
 // ruleSection holds a policy's rules for one direction and one set of pods.
 type ruleSection struct {
+	// origin is the YAML field to which findings about the section refer.
 	origin    field
 	subject   podSelector
 	direction policy.Direction
-	isolates  bool
-	rules     []parsedRule
+	// isolates is true if the selected pods' traffic that no rule allows is denied.
+	isolates bool
+	rules    []parsedRule
 }
 
 type parsedRule struct {
@@ -153,7 +158,8 @@ func parseObject(object manifest.Object, namespace string, o Options) *inputPoli
 		s.namespace = cmp.Or(root.lookup("metadata").lookup("namespace").scalarText(), namespace)
 	}
 	s.Policy = stripUnprintable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
-	if err := object.Node.Decode(new(any)); err != nil { // rejects cyclic and excessive aliases
+	// decoding fails on cyclic or excessive YAML aliases, which the parsers would follow
+	if err := object.Node.Decode(new(any)); err != nil {
 		root.reject(err.Error())
 	} else {
 		parse(root)
@@ -177,7 +183,8 @@ func (p *inputPolicy) render() []byte {
 	return append([]byte("---\n"), text...)
 }
 
-// assumptionNotes lists the differences that apply to every converted policy of a family.
+// assumptionNotes returns notes about the assumptions and semantic differences that apply to all converted Cilium or
+// Calico policies, rather than to one policy.
 func assumptionNotes(sources []*inputPolicy) (out []string) {
 	has := func(family string) bool {
 		return slices.ContainsFunc(sources, func(s *inputPolicy) bool { return s.family == family })

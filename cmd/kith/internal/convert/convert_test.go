@@ -37,8 +37,8 @@ func testOptions() Options {
 	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
 }
 
-// expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests. It returns all of them, and separately
-// the Kubernetes NetworkPolicies among them.
+// expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests. It returns all manifests in all, and
+// only the Kubernetes NetworkPolicies in native.
 func expandPolicies(lines string) (all, native string) {
 	for i, line := range strings.Split(lines, "\n") {
 		short, spec, _ := strings.Cut(line, " ")
@@ -246,8 +246,9 @@ func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 	}
 }
 
-// TestCalicoOrderMatchesFirstMatchEvaluation compares the conversion of random ordered policies with a first-match
-// evaluation. The output must never allow more, and must allow the same if it is reported as exact.
+// TestConvertedCalicoPoliciesMatchFirstMatchEvaluation converts random Calico policies with different orders, and
+// compares the result with Calico's semantics, in which the first matching rule decides. The output must never allow
+// more, and must allow the same if it is reported as exact.
 func TestCalicoOrderMatchesFirstMatchEvaluation(t *testing.T) {
 	subjects := [][2]string{{calicoDB, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
 	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}

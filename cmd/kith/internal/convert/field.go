@@ -16,8 +16,8 @@ type field struct {
 	node  *yaml.Node
 	path  string
 	line  int
-	// omitted is non-nil inside an allow rule, which can be left out without widening access. It is set to true when
-	// the enclosing part of the rule is left out.
+	// omitted is non-nil only inside an allow rule, whose parts can be dropped without allowing more traffic. All
+	// fields of such a part share the pointer, and set it to true if one of them is unsupported.
 	omitted *bool
 }
 
@@ -52,7 +52,7 @@ func (f field) addFinding(status Status, reason string) {
 
 func (f field) reject(reason string) { f.addFinding(NotConvertible, reason) }
 
-// unsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
+// markUnsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
 // Anywhere else, the policy is rejected.
 func (f field) unsupported(reason string) {
 	if f.omitted == nil {
@@ -63,7 +63,7 @@ func (f field) unsupported(reason string) {
 	f.addFinding(Narrower, reason+"; this traffic is not allowed")
 }
 
-// unsupportedKeys calls unsupported for each of the given keys that is set in f.
+// markUnsupportedKeys calls markUnsupported for each of the given keys that is set in f.
 func (f field) unsupportedKeys(keys ...string) {
 	for _, key := range keys {
 		if value := f.lookup(key); value.present() {
@@ -72,7 +72,8 @@ func (f field) unsupportedKeys(keys ...string) {
 	}
 }
 
-// omittableAlone returns f as a part of a rule that can be omitted without omitting the rest of the rule.
+// withOwnOmittedFlag returns a copy of f with a new omitted flag. If something inside f is unsupported, only f is then
+// dropped, and the rest of the rule is kept.
 func (f field) omittableAlone() field {
 	if f.omitted != nil {
 		f.omitted = new(bool)
@@ -115,7 +116,7 @@ func (f field) lookup(key string) field {
 	return f.child("."+key, nil, f.line)
 }
 
-// allowKeys rejects the policy if f has a key that is not in known. It returns f.
+// allowOnlyKeys rejects the policy if f has a key that is not in known. It returns f.
 func (f field) allowKeys(known ...string) field {
 	for _, key := range f.keys() {
 		if !slices.Contains(known, key) {
@@ -135,6 +136,7 @@ func (f field) oneOf(known ...string) (string, field) {
 	return keys[0], f.lookup(keys[0]).required()
 }
 
+// required rejects the policy if f is absent. It returns f.
 func (f field) required() field {
 	if !f.present() {
 		f.reject("is required")

@@ -72,7 +72,7 @@ func (p podSelector) usesOnlyNamespaceName() bool {
 	return !slices.ContainsFunc(requirements(p.namespaces), func(r labels.Requirement) bool { return r.Key() != identity.NameLabel })
 }
 
-// includesNamespace reports whether the namespace is selected regardless of its other labels.
+// includesNamespace reports whether p is certain to select the named namespace, whatever labels that namespace has.
 func (p podSelector) includesNamespace(namespace string) bool {
 	return p.usesOnlyNamespaceName() && p.namespaces.Matches(labels.Set{identity.NameLabel: namespace})
 }
@@ -168,7 +168,7 @@ func (f field) protocol() identity.Protocol {
 	return identity.TCP
 }
 
-// port returns a range of ports, or a named port if first and last are the same name.
+// parsePort returns the range of ports from first to last, or a named port if both are the same name.
 func (f field) port(protocol identity.Protocol, first, last string) policy.Port {
 	if first == last && strings.Trim(first, "0123456789") != "" {
 		return policy.Port{Protocol: protocol, Name: first}
@@ -183,12 +183,13 @@ func (f field) port(protocol identity.Protocol, first, last string) policy.Port 
 
 func bothDirections() []policy.Direction { return []policy.Direction{policy.Ingress, policy.Egress} }
 
-// peerKey returns "from" or "to", with which Cilium's and Kubernetes' peer fields for direction d begin.
+// peerKey returns the prefix of the names of peer fields in Cilium and Kubernetes policies: "from" for ingress and "to"
+// for egress.
 func peerKey(d policy.Direction) string {
 	return [...]string{policy.Ingress: "from", policy.Egress: "to"}[d]
 }
 
-// effective reports whether the rule was not omitted and matches any traffic.
+// matchesAnyTraffic reports whether the rule was not omitted, and has at least one peer and one port.
 func (r parsedRule) effective() bool {
 	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
 }

@@ -10,7 +10,8 @@ import (
 func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
 	rejectTies(sections)
 	dropRedundantDenies(sections)
-	next := [2]int32{denyPriority, denyPriority} // next Calico priority, indexed by direction
+	// the priority for the next converted Calico policy, indexed by direction
+	next := [2]int32{denyPriority, denyPriority}
 	for i, s := range sections {
 		switch from := s.origin.input; from.family {
 		case familyAdmin:
@@ -27,8 +28,9 @@ func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
 	}
 }
 
-// rejectTies rejects Calico Deny rules that compete with Allow rules of the same order in a policy of the other scope.
-// Calico breaks ties by name, but does not document how the namespace counts.
+// rejectAmbiguousOrder rejects a Calico policy with Deny rules if a policy with Allow rules has the same order, may
+// select the same pods, and is in another namespace or global. Calico breaks such ties by name, but does not document
+// how the namespace affects that comparison.
 func rejectTies(sections []ruleSection) {
 	for _, s := range sections {
 		from, denies := s.origin.input, s.rulesWithAction(policy.Deny)
@@ -45,7 +47,8 @@ func rejectTies(sections []ruleSection) {
 	}
 }
 
-// followedBy reports whether a rule with the given action may apply to the same pods after rule n of sections[0].
+// isFollowedByAction reports whether a rule with the given action is evaluated after rule n of sections[0], and may
+// apply to the same pods.
 func followedBy(sections []ruleSection, n int, action policy.Action) bool {
 	s := sections[0]
 	has := func(r parsedRule) bool { return r.Action == action }
@@ -54,8 +57,8 @@ func followedBy(sections []ruleSection, n int, action policy.Action) bool {
 	})
 }
 
-// dropRedundantDenies removes the Calico Deny rules that no Allow rule follows, because the default deny has the same
-// effect.
+// dropRedundantDenies removes each Calico Deny rule after which no Allow rule is evaluated. The default deny has the
+// same effect as such a rule.
 func dropRedundantDenies(sections []ruleSection) {
 	for i := range sections {
 		s := &sections[i]
@@ -68,8 +71,9 @@ func dropRedundantDenies(sections []ruleSection) {
 	}
 }
 
-// calicoAdminRules returns the rules of sections[0] that must go into the Admin tier. An Allow that precedes a Deny
-// becomes a Pass, which leaves the decision to the NetworkPolicy that contains the same rule.
+// calicoAdminRules returns the rules of sections[0] that must go into the Admin tier: every Deny, and every Allow that
+// precedes a Deny. Such an Allow becomes a Pass, which skips the later Deny. The traffic is then allowed by the
+// generated NetworkPolicy, which also contains that Allow rule.
 func calicoAdminRules(sections []ruleSection) (out []parsedRule) {
 	for n, r := range sections[0].rules {
 		switch {

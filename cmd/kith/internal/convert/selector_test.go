@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// matchesSample evaluates a selector for the labels a=1 and b=2.
+// matchesSampleLabels reports whether a selector matches the labels a=1 and b=2.
 func matchesSample(s dnfSelector) bool {
 	fails := func(t labelTerm) bool {
 		value, has := map[string]string{"a": "1", "b": "2"}[t.key]

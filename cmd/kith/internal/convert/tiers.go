@@ -12,17 +12,19 @@ import (
 
 // The priorities of generated ClusterNetworkPolicies.
 const (
-	denyPriority           = 500 // Admin tier; Calico policies take successive priorities from here
+	// deny rules in the Admin tier; Calico policies get consecutive priorities starting at this value
+	denyPriority           = 500
 	baselineAcceptPriority = 800
 	baselineDenyPriority   = 900
-	lastPriority           = 1000 // domain names in the Admin tier, and a BaselineAdminNetworkPolicy
+	// lowest precedence: Admin-tier rules for domain names, and a converted BaselineAdminNetworkPolicy
+	lastPriority = 1000
 )
 
-// maxItems is the maximum length of every list in a ClusterNetworkPolicy.
+// maxListLength is the maximum length of any list (rules, peers, ports) in a ClusterNetworkPolicy.
 const maxItems = 25
 
-// tierAssigner distributes rules over the tiers. Allow rules and isolation become NetworkPolicies, and deny rules go to
-// the Admin tier.
+// tierAssigner distributes the input rules over the policy tiers. Allow rules and default denies become
+// NetworkPolicies, and explicit deny rules become ClusterNetworkPolicies in the Admin tier.
 type tierAssigner struct {
 	isolatingPolicies []policy.Policy // the NetworkPolicies in the input and those generated so far
 	baselineIsolates  bool            // whether a generated Baseline policy isolates any pods
@@ -70,8 +72,8 @@ func (s ruleSection) allowRules() (out []parsedRule) {
 	return out
 }
 
-// emitDefaultDeny emits the policies that isolate the section's pods. It reports whether they also contain the
-// section's allow rules.
+// emitDefaultDeny emits the policies that make the section's pods deny traffic by default, if the section requires
+// that. It reports whether the emitted policies already include the section's allow rules.
 func (a *tierAssigner) emitDefaultDeny(s ruleSection) bool {
 	switch namespaces, fixed := s.subject.fixedNamespaces(); {
 	case !s.isolates:
@@ -89,8 +91,8 @@ func (a *tierAssigner) emitDefaultDeny(s ruleSection) bool {
 	return false
 }
 
-// emitAllowRules emits the section's allow rules without isolating more pods, by limiting them to pods that other
-// policies already isolate.
+// emitAllowRules emits the allow rules of a section that must not isolate any pod. A NetworkPolicy isolates every pod
+// that it selects, so the emitted policies select only pods that other policies already isolate.
 func (a *tierAssigner) emitAllowRules(s ruleSection) {
 	if len(s.allowRules()) == 0 {
 		return
@@ -131,8 +133,9 @@ func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subjec
 	return a.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
 }
 
-// emitClusterPolicies emits as many ClusterNetworkPolicies as the rules need. Their order is preserved because Kith
-// evaluates policies of equal priority by name.
+// emitClusterPolicies emits the rules as ClusterNetworkPolicies, split into as many policies as maxListLength requires.
+// The rules keep their order, because the policies get ascending names, and Kith evaluates policies of equal priority
+// by name.
 func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
 	var all policy.Rules
 	for _, r := range rules {
@@ -205,8 +208,9 @@ func (a *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules
 	return out
 }
 
-// rejectMixedTiers rejects generated ClusterNetworkPolicies that share a tier with those of another origin, because an
-// Accept or a Pass of one could bypass a Deny of the other.
+// rejectMixedTiers rejects a Cilium or Calico policy whose generated ClusterNetworkPolicies would share a tier with
+// policies of another family, or with existing ClusterNetworkPolicies. An Accept or Pass rule in one could then bypass
+// a Deny rule in the other.
 func rejectMixedTiers(sources []*inputPolicy, native policy.Cluster) {
 	for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
 		inTier := func(p policy.Policy) bool { return p.Tier == tier }
