@@ -17,10 +17,10 @@ const calicoOrderOfK8sPolicies = 1000
 // parseCalicoPolicy parses a Calico NetworkPolicy or GlobalNetworkPolicy, and stores its rules in root.input. In
 // Calico, the first matching rule across all policies decides, and a selected pod's traffic that matches no rule is
 // denied.
-func readCalico(root field) {
-	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec").required()
+func parseCalicoPolicy(root field) {
+	s, spec := root.input, root.allowOnlyKeys("apiVersion", "kind", "metadata", "spec", "status").lookup("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
-	spec.allowKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
+	spec.allowOnlyKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
 	for _, key := range forHosts {
 		if valueOr(spec.lookup(key), false) {
 			spec.lookup(key).reject("host endpoint policies have no equivalent")
@@ -33,11 +33,11 @@ func readCalico(root field) {
 	for _, d := range calicoPolicyTypes(spec) {
 		var rules []parsedRule
 		for _, f := range spec.lookup(d.String()).items() {
-			if r := calicoRule(f, d); r.effective() {
+			if r := parseCalicoRule(f, d); r.matchesAnyTraffic() {
 				rules = append(rules, r)
 			}
 		}
-		for _, subject := range calicoPods(spec) {
+		for _, subject := range parseCalicoPodSelectors(spec) {
 			s.sections = append(s.sections, ruleSection{spec.lookup("selector"), subject.inNamespace(s.namespace), d, true, slices.Clone(rules)})
 		}
 	}
@@ -65,7 +65,7 @@ func calicoPolicyTypes(spec field) (out []policy.Direction) {
 	return bothDirections()
 }
 
-func calicoRule(f field, d policy.Direction) (r parsedRule) {
+func parseCalicoRule(f field, d policy.Direction) (r parsedRule) {
 	switch action := f.lookup("action"); action.scalarText() {
 	case "Allow":
 		f.omitted = new(bool)
@@ -78,30 +78,30 @@ func calicoRule(f field, d policy.Direction) (r parsedRule) {
 		action.reject("only Allow, Deny and Log are supported")
 	}
 	r.origin = f
-	missing := []string{"notProtocol", "icmp", "notICMP", "ipVersion", "http"}
-	f.allowKeys(append(missing, "action", "metadata", "protocol", "source", "destination")...).unsupportedKeys(missing...)
+	unsupported := []string{"notProtocol", "icmp", "notICMP", "ipVersion", "http"}
+	f.allowOnlyKeys(append(unsupported, "action", "metadata", "protocol", "source", "destination")...).markUnsupportedKeys(unsupported...)
 	peer, local := f.lookup("source"), f.lookup("destination")
 	if d == policy.Egress {
 		peer, local = local, peer
 	}
 	addressing := []string{"selector", "namespaceSelector", "nets", "notNets"}
-	missing = []string{"notSelector", "notPorts", "serviceAccounts", "services", "domains"}
-	known := slices.Concat(addressing, missing, []string{"ports"})
-	peer.allowKeys(known...).unsupportedKeys(missing...)
-	local.allowKeys(known...).unsupportedKeys(append(missing, addressing...)...)
-	f.lookup("source").unsupportedKeys("ports")
-	r.Peers, r.AllPeers = calicoPeers(peer)
+	unsupported = []string{"notSelector", "notPorts", "serviceAccounts", "services", "domains"}
+	known := slices.Concat(addressing, unsupported, []string{"ports"})
+	peer.allowOnlyKeys(known...).markUnsupportedKeys(unsupported...)
+	local.allowOnlyKeys(known...).markUnsupportedKeys(append(unsupported, addressing...)...)
+	f.lookup("source").markUnsupportedKeys("ports")
+	r.Peers, r.AllPeers = parseCalicoPeers(peer)
 	ports := f.lookup("destination").lookup("ports").items()
 	if r.AllPorts = !f.lookup("protocol").present() && len(ports) == 0; r.AllPorts {
 		return r
 	}
-	protocol := f.lookup("protocol").required().protocol()
+	protocol := f.lookup("protocol").required().parseProtocol()
 	for _, p := range ports {
 		first, last, isRange := strings.Cut(p.scalarText(), ":")
 		if !isRange {
 			last = first
 		}
-		r.Ports = append(r.Ports, p.port(protocol, first, last))
+		r.Ports = append(r.Ports, p.parsePort(protocol, first, last))
 	}
 	if len(ports) == 0 {
 		r.Ports = []policy.Port{{Protocol: protocol, First: 1, Last: math.MaxUint16}}
@@ -109,14 +109,14 @@ func calicoRule(f field, d policy.Direction) (r parsedRule) {
 	return r
 }
 
-func calicoPeers(f field) (peers []policy.Peer, all bool) {
+func parseCalicoPeers(f field) (peers []policy.Peer, all bool) {
 	nets, except := parseNetworks(f.lookup("nets").items()...), parseNetworks(f.lookup("notNets").items()...)
 	byLabel := f.lookup("selector").scalarText()+f.lookup("namespaceSelector").scalarText() != ""
 	switch {
 	case byLabel && len(nets)+len(except) > 0:
-		f.unsupported("selectors cannot be combined with networks")
+		f.markUnsupported("selectors cannot be combined with networks")
 	case byLabel:
-		for _, p := range calicoPods(f) {
+		for _, p := range parseCalicoPodSelectors(f) {
 			if f.lookup("namespaceSelector").scalarText() == "" {
 				p = p.inNamespace(f.input.namespace)
 			}
@@ -137,7 +137,7 @@ var calicoOnlyLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
 
 // parseCalicoPodSelectors converts the selector and namespaceSelector in f. Kubernetes selectors have no OR, so it
 // returns one podSelector for each alternative.
-func calicoPods(f field) (out []podSelector) {
+func parseCalicoPodSelectors(f field) (out []podSelector) {
 	// split separates the terms on nameKey, Calico's label for a namespace's name, from the other terms. It rewrites
 	// nameKey to the equivalent Kubernetes label.
 	split := func(terms []labelTerm, nameKey string) (name, others []labelTerm) {
@@ -146,7 +146,7 @@ func calicoPods(f field) (out []podSelector) {
 			case t.key == nameKey:
 				name = append(name, labelTerm{identity.NameLabel, t.operator, t.values})
 			case calicoOnlyLabel.MatchString(t.key):
-				f.unsupported(fmt.Sprintf("the label %q exists only in Calico", t.key))
+				f.markUnsupported(fmt.Sprintf("the label %q exists only in Calico", t.key))
 			default:
 				others = append(others, t)
 			}
@@ -155,14 +155,14 @@ func calicoPods(f field) (out []podSelector) {
 	}
 	namespaces, selectors := f.lookup("namespaceSelector").calicoSelector(), f.lookup("selector").calicoSelector()
 	if len(namespaces)*len(selectors) > maxAlternatives {
-		f.unsupported(errTooComplex.Error())
+		f.markUnsupported(errTooComplex.Error())
 		return nil
 	}
 	for _, namespace := range namespaces {
 		for _, selector := range selectors {
 			name, ofNamespace := split(namespace, "projectcalico.org/name")
 			podNamespace, ofPod := split(selector, "projectcalico.org/namespace")
-			out = append(out, podSelector{f.selector(slices.Concat(name, podNamespace, ofNamespace)), f.selector(ofPod)})
+			out = append(out, podSelector{f.buildSelector(slices.Concat(name, podNamespace, ofNamespace)), f.buildSelector(ofPod)})
 		}
 	}
 	return out
@@ -171,7 +171,7 @@ func calicoPods(f field) (out []podSelector) {
 func (f field) calicoSelector() dnfSelector {
 	out, err := parseSelector(f.scalarText())
 	if err != nil {
-		f.unsupported(err.Error())
+		f.markUnsupported(err.Error())
 	}
 	return out
 }

@@ -14,32 +14,32 @@ import (
 
 // parseCiliumPolicy parses a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy, and stores its rules in
 // root.input. In Cilium, deny rules take precedence over all allow rules.
-func (o Options) readCilium(root field) {
-	s, specs := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").lookup("specs").items()
+func (o Options) parseCiliumPolicy(root field) {
+	s, specs := root.input, root.allowOnlyKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").lookup("specs").items()
 	if root.lookup("spec").present() || len(specs) == 0 {
 		specs = append(specs, root.lookup("spec"))
 	}
 	for _, spec := range specs {
-		spec.allowKeys("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
+		spec.allowOnlyKeys("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
 		at := spec.lookup("endpointSelector").required()
-		subject := ciliumPods(at)
+		subject := parseCiliumPodSelector(at)
 		if s.namespace != "" && !subject.includesNamespace(s.namespace) {
 			at.reject("a namespaced policy must select its own namespace")
 		}
 		for _, d := range bothDirections() {
 			part := ruleSection{origin: at, subject: subject.inNamespace(s.namespace), direction: d}
 			for _, f := range spec.lookup(d.String() + "Deny").items() {
-				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Deny))
+				part.rules = append(part.rules, o.parseCiliumRule(f, d, policy.Deny))
 			}
 			for _, f := range spec.lookup(d.String()).items() {
 				f.omitted = new(bool)
-				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Accept))
+				part.rules = append(part.rules, o.parseCiliumRule(f, d, policy.Accept))
 			}
-			isolates := spec.lookup("enableDefaultDeny").allowKeys("ingress", "egress").lookup(d.String())
+			isolates := spec.lookup("enableDefaultDeny").allowOnlyKeys("ingress", "egress").lookup(d.String())
 			if part.isolates = valueOr(isolates, len(part.rules) > 0); part.isolates && len(part.rules) == 0 {
 				isolates.addFinding(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
 			}
-			part.rules = slices.DeleteFunc(part.rules, func(r parsedRule) bool { return !r.effective() })
+			part.rules = slices.DeleteFunc(part.rules, func(r parsedRule) bool { return !r.matchesAnyTraffic() })
 			s.sections = append(s.sections, part)
 		}
 	}
@@ -50,7 +50,7 @@ func (o Options) readCilium(root field) {
 var ciliumSpecialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
 	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
 
-func ciliumPods(f field) podSelector {
+func parseCiliumPodSelector(f field) podSelector {
 	var namespace, pod []labelTerm
 	for _, t := range f.selectorTerms() {
 		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
@@ -60,15 +60,15 @@ func ciliumPods(f field) podSelector {
 		case key == "io.kubernetes.pod.namespace":
 			namespace = append(namespace, labelTerm{identity.NameLabel, t.operator, t.values})
 		case ciliumSpecialLabel.MatchString(key):
-			f.unsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
+			f.markUnsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
 		default:
 			pod = append(pod, t)
 		}
 	}
-	return podSelector{f.selector(namespace), f.selector(pod)}
+	return podSelector{f.buildSelector(namespace), f.buildSelector(pod)}
 }
 
-func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) parsedRule {
+func (o Options) parseCiliumRule(f field, d policy.Direction, action policy.Action) parsedRule {
 	r, known, selectors := parsedRule{policy.Rule{Action: action}, f}, []string{"toPorts", "icmps"}, 0
 	kinds := []string{"Endpoints", "CIDR", "CIDRSet", "Entities", "Nodes", "Groups"}
 	if d == policy.Egress {
@@ -81,22 +81,22 @@ func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) p
 			continue
 		}
 		if selectors++; selectors > 1 {
-			list.unsupported("a rule can have only one kind of peer")
+			list.markUnsupported("a rule can have only one kind of peer")
 		} else if len(list.items()) == 0 {
-			list.unsupported("the meaning of an empty list depends on the Cilium version")
+			list.markUnsupported("the meaning of an empty list depends on the Cilium version")
 		}
 		for _, item := range list.items() {
-			if item = item.omittableAlone(); kind == "Entities" && item.scalarText() == "all" {
+			if item = item.withOwnOmittedFlag(); kind == "Entities" && item.scalarText() == "all" {
 				r.AllPeers = true
-			} else if peers := o.ciliumPeers(kind, item); item.notOmitted() {
+			} else if peers := o.parseCiliumPeers(kind, item); item.notOmitted() {
 				r.Peers = append(r.Peers, peers...)
 			}
 		}
 	}
-	f.allowKeys(known...).unsupportedKeys("icmps")
+	f.allowOnlyKeys(known...).markUnsupportedKeys("icmps")
 	r.AllPorts = len(f.lookup("toPorts").items()) == 0
 	for _, item := range f.lookup("toPorts").items() {
-		r.Ports = append(r.Ports, ciliumPorts(item.omittableAlone())...)
+		r.Ports = append(r.Ports, parseCiliumPorts(item.withOwnOmittedFlag())...)
 	}
 	// A rule with only ports matches all peers, but an empty rule matches nothing.
 	if r.AllPeers || selectors == 0 && !r.AllPorts {
@@ -105,10 +105,10 @@ func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) p
 	return r
 }
 
-func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
+func (o Options) parseCiliumPeers(kind string, f field) []policy.Peer {
 	switch kind {
 	case "Endpoints":
-		p := ciliumPods(f)
+		p := parseCiliumPodSelector(f)
 		if p.namespaces.Empty() {
 			p = p.inNamespace(f.input.namespace)
 		}
@@ -116,7 +116,7 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	case "CIDR":
 		return o.externalPeers(f, parseNetworks(f), nil)
 	case "CIDRSet":
-		if f.allowKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").unsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.notOmitted() {
+		if f.allowOnlyKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").markUnsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.notOmitted() {
 			return nil
 		}
 		return o.externalPeers(f, parseNetworks(f.lookup("cidr")), parseNetworks(f.lookup("except").items()...))
@@ -125,7 +125,7 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	case "FQDNs":
 		return o.fqdnPeers(f)
 	}
-	f.unsupported("has no equivalent")
+	f.markUnsupported("has no equivalent")
 	return nil
 }
 
@@ -133,7 +133,7 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 // ranges. Unlike an ipBlock, a Cilium CIDR rule does not match pods or nodes.
 func (o Options) externalPeers(f field, cidrs, except []netip.Prefix) []policy.Peer {
 	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
-		f.unsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
+		f.markUnsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
 	}
 	return ipBlockPeers(cidrs, slices.Concat(except, o.Pods, o.Nodes))
 }
@@ -141,7 +141,7 @@ func (o Options) externalPeers(f field, cidrs, except []netip.Prefix) []policy.P
 func (o Options) entityPeers(f field) []policy.Peer {
 	given := func(cidrs []netip.Prefix, flag string) []policy.Peer {
 		if len(cidrs) == 0 {
-			f.omittableAlone().unsupported("needs " + flag)
+			f.withOwnOmittedFlag().markUnsupported("needs " + flag)
 		} else if strings.Contains(f.path, "fromEntities") {
 			f.addFinding(Exact, "warning: NodePort and LoadBalancer clients can also arrive from a node's IP (SNAT)")
 		}
@@ -169,7 +169,7 @@ func (o Options) entityPeers(f field) []policy.Peer {
 			f.addFinding(Narrower, "a cluster-wide default deny also applies to the pod's own node")
 		}
 	default:
-		f.unsupported(fmt.Sprintf("the entity %q has no equivalent", name))
+		f.markUnsupported(fmt.Sprintf("the entity %q has no equivalent", name))
 	}
 	return nil
 }
@@ -179,9 +179,9 @@ func (o Options) fqdnPeers(selector field) []policy.Peer {
 	name, subdomains := strings.CutPrefix(f.scalarText(), "**.")
 	switch {
 	case strings.Contains(name, "*") || subdomains && key == "matchName":
-		f.unsupported("the only equivalent wildcard is a leading **., which matches subdomains at any depth")
+		f.markUnsupported("the only equivalent wildcard is a leading **., which matches subdomains at any depth")
 	case !o.AdminAccept:
-		f.unsupported("domain names need an Admin-tier Accept rule, which overrides NetworkPolicies (permit it with --admin-accept)")
+		f.markUnsupported("domain names need an Admin-tier Accept rule, which overrides NetworkPolicies (permit it with --admin-accept)")
 	default:
 		f.addFinding(Exact, "warning: becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
 	}
@@ -191,33 +191,33 @@ func (o Options) fqdnPeers(selector field) []policy.Peer {
 	return []policy.Peer{{Domains: []policy.Domain{policy.MakeDomain(name)}}}
 }
 
-func ciliumPorts(f field) (out []policy.Port) {
+func parseCiliumPorts(f field) (out []policy.Port) {
 	proxied := []string{"serverNames", "terminatingTLS", "originatingTLS", "listener"}
-	f.allowKeys(append(proxied, "ports", "rules")...).unsupportedKeys(proxied...)
-	rules := f.lookup("rules").allowKeys("dns", "http", "kafka", "l7", "l7proto")
+	f.allowOnlyKeys(append(proxied, "ports", "rules")...).markUnsupportedKeys(proxied...)
+	rules := f.lookup("rules").allowOnlyKeys("dns", "http", "kafka", "l7", "l7proto")
 	anyName := slices.ContainsFunc(rules.lookup("dns").items(), func(f field) bool {
-		return f.allowKeys("matchName", "matchPattern").lookup("matchPattern").scalarText() == "*"
+		return f.allowOnlyKeys("matchName", "matchPattern").lookup("matchPattern").scalarText() == "*"
 	})
 	if n := len(rules.keys()); n > 1 || n == 1 && !anyName {
-		rules.unsupported("layer 7 rules have no equivalent")
+		rules.markUnsupported("layer 7 rules have no equivalent")
 	}
 	if len(f.lookup("ports").items()) == 0 {
-		f.unsupported("has no ports")
+		f.markUnsupported("has no ports")
 	}
 	for _, p := range f.lookup("ports").items() {
 		protocols := allProtocols()
-		if name := p.allowKeys("port", "endPort", "protocol").lookup("protocol"); name.scalarText() != "" && !strings.EqualFold(name.scalarText(), "ANY") {
-			protocols = []identity.Protocol{name.protocol()}
+		if name := p.allowOnlyKeys("port", "endPort", "protocol").lookup("protocol"); name.scalarText() != "" && !strings.EqualFold(name.scalarText(), "ANY") {
+			protocols = []identity.Protocol{name.parseProtocol()}
 		}
 		first := strings.ToLower(cmp.Or(p.lookup("port").scalarText(), "0"))
 		last := cmp.Or(strings.TrimLeft(p.lookup("endPort").scalarText(), "0"), first)
 		if first == "0" && last == "0" {
 			if first, last = "1", "65535"; len(protocols) > 1 {
-				p.unsupported("port 0 needs a specific protocol")
+				p.markUnsupported("port 0 needs a specific protocol")
 			}
 		}
 		for _, protocol := range protocols {
-			out = append(out, p.port(protocol, first, last))
+			out = append(out, p.parsePort(protocol, first, last))
 		}
 	}
 	if !f.notOmitted() {

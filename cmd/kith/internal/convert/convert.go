@@ -141,11 +141,11 @@ func parseObject(object manifest.Object, namespace string, o Options) *inputPoli
 	var parse func(field)
 	switch kind := strings.TrimPrefix(object.APIVersion, "crd.") + " " + object.Kind; kind {
 	case "cilium.io/v2 CiliumNetworkPolicy", "cilium.io/v2 CiliumClusterwideNetworkPolicy":
-		s.family, parse = familyCilium, o.readCilium
+		s.family, parse = familyCilium, o.parseCiliumPolicy
 	case "projectcalico.org/v3 NetworkPolicy", "projectcalico.org/v3 GlobalNetworkPolicy", "projectcalico.org/v1 NetworkPolicy", "projectcalico.org/v1 GlobalNetworkPolicy":
-		s.family, parse = familyCalico, readCalico
+		s.family, parse = familyCalico, parseCalicoPolicy
 	case "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy":
-		s.family, parse = familyAdmin, readAdminPolicy
+		s.family, parse = familyAdmin, parseAdminPolicy
 	default:
 		if !object.IsForeignPolicy() && !slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint"}, object.Kind) {
 			return nil

@@ -93,12 +93,12 @@ func decideConnection(t *testing.T, c policy.Cluster, connection string) policy.
 }
 
 const (
-	ciliumDB           = "cnp endpointSelector: {matchLabels: {app: db}}, "
-	ciliumWeb          = "cnp endpointSelector: {matchLabels: {'k8s:app': web}}, "
-	adminAllNamespaces = "anp priority: 5, subject: {namespaces: {}}, "
-	calicoDB           = `np selector: app == "db", `
-	calicoWeb          = `np selector: app == "web", `
-	noDefaultDeny      = "enableDefaultDeny: {ingress: false, egress: false}, "
+	ciliumDBPolicyPrefix  = "cnp endpointSelector: {matchLabels: {app: db}}, "
+	ciliumWebPolicyPrefix = "cnp endpointSelector: {matchLabels: {'k8s:app': web}}, "
+	adminPolicyPrefix     = "anp priority: 5, subject: {namespaces: {}}, "
+	calicoDBPolicyPrefix  = `np selector: app == "db", `
+	calicoWebPolicyPrefix = `np selector: app == "web", `
+	noDefaultDeny         = "enableDefaultDeny: {ingress: false, egress: false}, "
 )
 
 // TestConvertedPoliciesGiveExpectedVerdicts checks the verdicts that result from every supported field. The e2e test
@@ -110,77 +110,77 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 		status          Status
 		allowed, denied string
 	}{
-		{ciliumDB + "description: d, labels: [{key: k}], ingress: [{}]", Exact, "db>web job>web", "web>db net>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {'any:app': web}}]}]", Exact, "web>db", "ops>db job>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{}]}]", Exact, "job>db", "ops>db net>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: []}]", Narrower, "", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system}}]}]", Exact, "ops>db", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: ops}}]}]", Exact, "ops>db", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: NotIn, values: [web]}]}]}]", Exact, "job>db", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.serviceaccount: a}}, {matchLabels: {app: web}}]}]", Narrower, "web>db", "job>db"},
-		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '80'}, {port: '90', endPort: 92, protocol: UDP}, {port: sql, protocol: TCP}]}]}]", Exact,
+		{ciliumDBPolicyPrefix + "description: d, labels: [{key: k}], ingress: [{}]", Exact, "db>web job>web", "web>db net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchLabels: {'any:app': web}}]}]", Exact, "web>db", "ops>db job>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{}]}]", Exact, "job>db", "ops>db net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: []}]", Narrower, "", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system}}]}]", Exact, "ops>db", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: ops}}]}]", Exact, "ops>db", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: NotIn, values: [web]}]}]}]", Exact, "job>db", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.serviceaccount: a}}, {matchLabels: {app: web}}]}]", Narrower, "web>db", "job>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{toPorts: [{ports: [{port: '80'}, {port: '90', endPort: 92, protocol: UDP}, {port: sql, protocol: TCP}]}]}]", Exact,
 			"net>db web>db:80/SCTP web>db:92/UDP web>db:5432", "web>db:92 web>db:93/UDP"},
-		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '0', protocol: UDP}]}]}]", Exact, "web>db:9/UDP", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
-		{ciliumDB + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
-		{ciliumDB + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
-		{ciliumDB + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
-		{ciliumDB + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
-		{ciliumDB + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
-		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{toPorts: [{ports: [{port: '0', protocol: UDP}]}]}]", Exact, "web>db:9/UDP", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
 		{"cnp endpointSelector: {matchExpressions: [{key: app, operator: Exists}]}, enableDefaultDeny: {ingress: true}, ingress: [{}]", Exact, "web>job", "job>web job>db"},
-		{ciliumDB + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
-		{ciliumDB + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
-		{ciliumDB + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
-		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
-		{ciliumDB + noDefaultDeny + "ingressDeny: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "web>db:81 ops>db", "web>db"},
-		{ciliumWeb + "egress: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>net", "web>lan web>db"},
-		{ciliumWeb + "egress: [{toEntities: [cluster]}]", Exact, "web>ops web>node", "web>net"},
-		{ciliumWeb + "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}, {toCIDR: [10.1.0.0/16]}, {toEntities: [kube-apiserver]}]", Exact,
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
+		{ciliumDBPolicyPrefix + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
+		{ciliumDBPolicyPrefix + noDefaultDeny + "ingressDeny: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "web>db:81 ops>db", "web>db"},
+		{ciliumWebPolicyPrefix + "egress: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>net", "web>lan web>db"},
+		{ciliumWebPolicyPrefix + "egress: [{toEntities: [cluster]}]", Exact, "web>ops web>node", "web>net"},
+		{ciliumWebPolicyPrefix + "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}, {toCIDR: [10.1.0.0/16]}, {toEntities: [kube-apiserver]}]", Exact,
 			"web>job web>net web>node", "web>db web>lan web>api"},
-		{ciliumWeb + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
-		{ciliumWeb + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
-		{ciliumWeb + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
-		{ciliumWeb + "egress: [{toEntities: [world-ipv6, remote-node]}]", Exact, "web6>net6 web>node", "web>net web>db"},
-		{ciliumWeb + "egress: [{toServices: [{k8sService: {serviceName: a}}]}, {toCIDR: [10.1.0.1]}]", Narrower, "web>lan", "web>db"},
-		{ciliumWeb + "egress: [{toFQDNs: [{matchName: a.b.example.org}]}], egressDeny: [{toPorts: [{ports: [{port: '25'}]}]}]", Exact, "web>net", "web>lan web>net:25"},
-		{ciliumWeb + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}]}]", Exact, "web>net", "web>lan"},
-		{ciliumWeb + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
-		{ciliumWeb + noDefaultDeny + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
-		{ciliumDB + noDefaultDeny + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
-		{"ccnp endpointSelector: {}, " + noDefaultDeny + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + ciliumDB + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
-		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + ciliumWeb + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
+		{ciliumWebPolicyPrefix + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
+		{ciliumWebPolicyPrefix + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
+		{ciliumWebPolicyPrefix + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
+		{ciliumWebPolicyPrefix + "egress: [{toEntities: [world-ipv6, remote-node]}]", Exact, "web6>net6 web>node", "web>net web>db"},
+		{ciliumWebPolicyPrefix + "egress: [{toServices: [{k8sService: {serviceName: a}}]}, {toCIDR: [10.1.0.1]}]", Narrower, "web>lan", "web>db"},
+		{ciliumWebPolicyPrefix + "egress: [{toFQDNs: [{matchName: a.b.example.org}]}], egressDeny: [{toPorts: [{ports: [{port: '25'}]}]}]", Exact, "web>net", "web>lan web>net:25"},
+		{ciliumWebPolicyPrefix + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}]}]", Exact, "web>net", "web>lan"},
+		{ciliumWebPolicyPrefix + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
+		{ciliumWebPolicyPrefix + noDefaultDeny + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
+		{ciliumDBPolicyPrefix + noDefaultDeny + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
+		{"ccnp endpointSelector: {}, " + noDefaultDeny + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + ciliumDBPolicyPrefix + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
+		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + ciliumWebPolicyPrefix + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
 		{"ccnp specs: [{endpointSelector: {matchLabels: {io.kubernetes.pod.namespace: default}}, ingress: [{}]}]", Exact, "web>ops", "net>db"},
 
-		{calicoDB + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
-		{calicoDB + "types: [Egress], ingress: [{action: Deny}]", Exact, "web>db", "db>web"},
+		{calicoDBPolicyPrefix + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
+		{calicoDBPolicyPrefix + "types: [Egress], ingress: [{action: Deny}]", Exact, "web>db", "db>web"},
 		{`crd selector: app == "db"`, Narrower, "web>job", "web>db db>web"},
-		{calicoDB + "ingress: [{action: Log}, {action: Allow, metadata: {}, source: {selector: has(app)}}, {action: Deny}]", Exact, "web>db", "job>db ops>db net>db"},
-		{calicoDB + `ingress: [{action: Allow, source: {namespaceSelector: team == "ops"}}]`, Exact, "ops>db", "web>db"},
-		{calicoDB + `ingress: [{action: Allow, source: {selector: app == "db" && app == "web"}}]`, Exact, "", "web>db"},
-		{calicoDB + "ingress: [{action: Allow, source: {selector: '!all()'}}]", Exact, "", "web>db"},
-		{calicoDB + "ingress: [{action: Allow, protocol: TCP, destination: {ports: [80, '90:92', sql]}}, {action: Allow, protocol: 17}]", Exact,
+		{calicoDBPolicyPrefix + "ingress: [{action: Log}, {action: Allow, metadata: {}, source: {selector: has(app)}}, {action: Deny}]", Exact, "web>db", "job>db ops>db net>db"},
+		{calicoDBPolicyPrefix + `ingress: [{action: Allow, source: {namespaceSelector: team == "ops"}}]`, Exact, "ops>db", "web>db"},
+		{calicoDBPolicyPrefix + `ingress: [{action: Allow, source: {selector: app == "db" && app == "web"}}]`, Exact, "", "web>db"},
+		{calicoDBPolicyPrefix + "ingress: [{action: Allow, source: {selector: '!all()'}}]", Exact, "", "web>db"},
+		{calicoDBPolicyPrefix + "ingress: [{action: Allow, protocol: TCP, destination: {ports: [80, '90:92', sql]}}, {action: Allow, protocol: 17}]", Exact,
 			"net>db web>db:91 web>db:5432 web>db:7/UDP", "web>db:93"},
-		{calicoDB + "ingress: [{action: Allow, protocol: ICMP}, {action: Allow, protocol: TCP, source: {ports: [1]}}, {action: Allow, destination: {selector: has(x)}}]", Narrower, "", "web>db"},
-		{calicoWeb + "egress: [{action: Allow, destination: {nets: [10.0.0.0/8], notNets: [10.1.0.0/16]}}]", Exact, "web>db db>web", "web>lan web>net"},
-		{calicoDB + "types: [Ingress, Egress], doNotTrack: false, applyOnForward: false, ingress: [{action: Allow, protocol: SCTP, source: {nets: [10.1.0.0/16]}}]", Exact,
+		{calicoDBPolicyPrefix + "ingress: [{action: Allow, protocol: ICMP}, {action: Allow, protocol: TCP, source: {ports: [1]}}, {action: Allow, destination: {selector: has(x)}}]", Narrower, "", "web>db"},
+		{calicoWebPolicyPrefix + "egress: [{action: Allow, destination: {nets: [10.0.0.0/8], notNets: [10.1.0.0/16]}}]", Exact, "web>db db>web", "web>lan web>net"},
+		{calicoDBPolicyPrefix + "types: [Ingress, Egress], doNotTrack: false, applyOnForward: false, ingress: [{action: Allow, protocol: SCTP, source: {nets: [10.1.0.0/16]}}]", Exact,
 			"lan>db:80/SCTP", "lan>db net>db:80/SCTP db>web"},
-		{calicoDB + "ingress: [{action: Allow, source: {notNets: [10.0.0.0/8]}}]", Exact, "net>db", "lan>db"},
-		{calicoWeb + "egress: [{action: Allow, protocol: UDP, destination: {namespaceSelector: has(team), ports: [53]}}]", Exact, "web>ops:53/UDP", "web>ops:53 web>db:53/UDP"},
-		{calicoWeb + "egress: [{action: Allow, destination: {notNets: [10.0.0.0/8]}}]", Exact, "web>net", "web>lan web6>net6"},
-		{calicoWeb + "order: 20, egress: [{action: Deny, destination: {nets: [10.0.0.0/8]}}, {action: Allow}]\n" +
-			calicoWeb + "order: 10, egress: [{action: Allow, destination: {selector: has(app)}}]", Exact, "web>db web>net", "web>job web>lan"},
+		{calicoDBPolicyPrefix + "ingress: [{action: Allow, source: {notNets: [10.0.0.0/8]}}]", Exact, "net>db", "lan>db"},
+		{calicoWebPolicyPrefix + "egress: [{action: Allow, protocol: UDP, destination: {namespaceSelector: has(team), ports: [53]}}]", Exact, "web>ops:53/UDP", "web>ops:53 web>db:53/UDP"},
+		{calicoWebPolicyPrefix + "egress: [{action: Allow, destination: {notNets: [10.0.0.0/8]}}]", Exact, "web>net", "web>lan web6>net6"},
+		{calicoWebPolicyPrefix + "order: 20, egress: [{action: Deny, destination: {nets: [10.0.0.0/8]}}, {action: Allow}]\n" +
+			calicoWebPolicyPrefix + "order: 10, egress: [{action: Allow, destination: {selector: has(app)}}]", Exact, "web>db web>net", "web>job web>lan"},
 		{`gnp namespaceSelector: projectcalico.org/name == "default", ingress: [{action: Allow, source: {selector: has(app)}}]`, Exact, "ops>db job>ops", "job>db"},
 		{`gnp selector: projectcalico.org/namespace != "kube-system", types: [Egress]`, Exact, "ops>net", "web>net web>db"},
 
-		{adminAllNamespaces + "ingress: [{name: ops, action: Allow, from: [{namespaces: {matchLabels: {team: ops}}}]}]\nk8s podSelector: {}", Exact, "ops>db", "web>db"},
-		{adminAllNamespaces + "ingress: [{action: Deny, from: [{namespaces: {}}]}]\nanp priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}}, " +
+		{adminPolicyPrefix + "ingress: [{name: ops, action: Allow, from: [{namespaces: {matchLabels: {team: ops}}}]}]\nk8s podSelector: {}", Exact, "ops>db", "web>db"},
+		{adminPolicyPrefix + "ingress: [{action: Deny, from: [{namespaces: {}}]}]\nanp priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}}, " +
 			"ingress: [{action: Pass, from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}]}]", Exact, "web>db", "job>db web>job"},
-		{adminAllNamespaces + "egress: [{action: Deny, to: [{namespaces: {}}], ports: [{portNumber: {port: 80}}, {portRange: {protocol: UDP, start: 1, end: 9}}, {namedPort: sql}]}]", Exact,
+		{adminPolicyPrefix + "egress: [{action: Deny, to: [{namespaces: {}}], ports: [{portNumber: {port: 80}}, {portRange: {protocol: UDP, start: 1, end: 9}}, {namedPort: sql}]}]", Exact,
 			"web>db:9", "web>db web>db:9/UDP web>db:5432"},
-		{adminAllNamespaces + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
+		{adminPolicyPrefix + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
 			strings.Repeat("{action: Deny, to: [{networks: [0.0.0.0/0]}]}, ", 25) + "]", Exact, "web>net web>node", "web>lan"},
 		{"banp subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}, egress: [" +
 			"{action: Allow, to: [{nodes: {}}, {networks: [10.1.0.0/16]}], ports: [{portNumber: {protocol: TCP, port: 80}}]}, {action: Deny, to: [{networks: [0.0.0.0/0]}]}]", Exact,
@@ -210,8 +210,8 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 	kithtest.Golden(t, "testdata/output.json", strings.Join(slices.Compact(output), ""))
 }
 
-func TestRulesNeedingUnsetOptionsAllowNothing(t *testing.T) {
-	r, c := convertAndApply(t, ciliumWeb+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
+func TestRuleAllowsNothingIfRequiredOptionIsMissing(t *testing.T) {
+	r, c := convertAndApply(t, ciliumWebPolicyPrefix+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
 	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decideConnection(t, c, "web>net").Allowed || decideConnection(t, c, "web>api").Allowed {
 		t.Errorf("got %v, want a narrower policy with 3 findings that allows nothing\n%s", r.Reports, r.Manifests)
 	}
@@ -219,14 +219,14 @@ func TestRulesNeedingUnsetOptionsAllowNothing(t *testing.T) {
 
 func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 	for _, tt := range [][2]string{
-		{ciliumDB + "ingress: [{fromEndpoint: [{}]}]", "standard input:2: spec.ingress[0].fromEndpoint: unknown"},
-		{ciliumDB + "ingress: [{fromRequires: [{}]}]", "fromRequires"},
-		{ciliumDB + "ingress: [{authentication: {mode: required}}]", "authentication"},
-		{ciliumDB + "ingress: {}", "must be a list"},
-		{ciliumDB + "ingress: &a [*a]", "contains itself"},
-		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '70000'}]}]}]", "from 1 to 65535"},
-		{ciliumDB + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
-		{ciliumDB + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromEndpoint: [{}]}]", "standard input:2: spec.ingress[0].fromEndpoint: unknown"},
+		{ciliumDBPolicyPrefix + "ingress: [{fromRequires: [{}]}]", "fromRequires"},
+		{ciliumDBPolicyPrefix + "ingress: [{authentication: {mode: required}}]", "authentication"},
+		{ciliumDBPolicyPrefix + "ingress: {}", "must be a list"},
+		{ciliumDBPolicyPrefix + "ingress: &a [*a]", "contains itself"},
+		{ciliumDBPolicyPrefix + "ingress: [{toPorts: [{ports: [{port: '70000'}]}]}]", "from 1 to 65535"},
+		{ciliumDBPolicyPrefix + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
+		{ciliumDBPolicyPrefix + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
 		{"cnp endpointSelector: {matchLabels: {'reserved:init': ''}}, ingress: [{}]", "reserved:init"},
 		{"ccnp nodeSelector: {}", "nodeSelector"},
 		{"gnp selector: all()", "cannot deny external clients"},
@@ -237,7 +237,7 @@ func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 		{"np order: 1, ingress: [{action: Deny}]", "only from pods"},
 		{"np egress: [{action: Allow}]\ngnp egress: [{action: Deny}]", "same order"},
 		{"set nets: []", "no equivalent"},
-		{"np order: 1, egress: [{action: Deny}]\n" + adminAllNamespaces + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
+		{"np order: 1, egress: [{action: Deny}]\n" + adminPolicyPrefix + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
 		{"anp priority: 1001, subject: {namespaces: {}}, egress: [{action: Deny, to: [{nodes: {}}]}]", "at most 1000"},
 	} {
 		if r, _ := convertAndApply(t, tt[0], testOptions()); r.Status != NotConvertible || !strings.Contains(fmt.Sprint(r.Reports), tt[1]) {
@@ -249,8 +249,8 @@ func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 // TestConvertedCalicoPoliciesMatchFirstMatchEvaluation converts random Calico policies with different orders, and
 // compares the result with Calico's semantics, in which the first matching rule decides. The output must never allow
 // more, and must allow the same if it is reported as exact.
-func TestCalicoOrderMatchesFirstMatchEvaluation(t *testing.T) {
-	subjects := [][2]string{{calicoDB, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
+func TestConvertedCalicoPoliciesMatchFirstMatchEvaluation(t *testing.T) {
+	subjects := [][2]string{{calicoDBPolicyPrefix, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
 	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}
 	counts := map[Status]int{}
 	for seed := range uint64(150) {

@@ -54,7 +54,7 @@ func (f field) reject(reason string) { f.addFinding(NotConvertible, reason) }
 
 // markUnsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
 // Anywhere else, the policy is rejected.
-func (f field) unsupported(reason string) {
+func (f field) markUnsupported(reason string) {
 	if f.omitted == nil {
 		f.reject(reason + "; omitting it could allow more traffic")
 		return
@@ -64,17 +64,17 @@ func (f field) unsupported(reason string) {
 }
 
 // markUnsupportedKeys calls markUnsupported for each of the given keys that is set in f.
-func (f field) unsupportedKeys(keys ...string) {
+func (f field) markUnsupportedKeys(keys ...string) {
 	for _, key := range keys {
 		if value := f.lookup(key); value.present() {
-			value.unsupported("has no equivalent")
+			value.markUnsupported("has no equivalent")
 		}
 	}
 }
 
 // withOwnOmittedFlag returns a copy of f with a new omitted flag. If something inside f is unsupported, only f is then
 // dropped, and the rest of the rule is kept.
-func (f field) omittableAlone() field {
+func (f field) withOwnOmittedFlag() field {
 	if f.omitted != nil {
 		f.omitted = new(bool)
 	}
@@ -117,7 +117,7 @@ func (f field) lookup(key string) field {
 }
 
 // allowOnlyKeys rejects the policy if f has a key that is not in known. It returns f.
-func (f field) allowKeys(known ...string) field {
+func (f field) allowOnlyKeys(known ...string) field {
 	for _, key := range f.keys() {
 		if !slices.Contains(known, key) {
 			f.lookup(key).reject("unknown or unsupported field")
@@ -128,7 +128,7 @@ func (f field) allowKeys(known ...string) field {
 
 // oneOf returns the only key of f and its value. It rejects the policy unless exactly one of the known keys is set.
 func (f field) oneOf(known ...string) (string, field) {
-	keys := f.allowKeys(known...).keys()
+	keys := f.allowOnlyKeys(known...).keys()
 	if len(keys) != 1 {
 		f.reject("must have exactly one of " + strings.Join(known, ", "))
 		return "", f

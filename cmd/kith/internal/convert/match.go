@@ -23,23 +23,23 @@ type labelTerm struct {
 
 // selectorTerms parses f as a Kubernetes label selector.
 func (f field) selectorTerms() (out []labelTerm) {
-	equal := f.allowKeys("matchLabels", "matchExpressions").lookup("matchLabels")
+	equal := f.allowOnlyKeys("matchLabels", "matchExpressions").lookup("matchLabels")
 	for _, key := range equal.keys() {
 		out = append(out, labelTerm{key, selection.In, []string{equal.lookup(key).scalarText()}})
 	}
 	operators := map[string]selection.Operator{"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist}
 	for _, e := range f.lookup("matchExpressions").items() {
-		e.allowKeys("key", "operator", "values")
+		e.allowOnlyKeys("key", "operator", "values")
 		out = append(out, labelTerm{e.lookup("key").scalarText(), operators[e.lookup("operator").scalarText()], e.lookup("values").scalarTexts()})
 	}
 	return out
 }
 
-func (f field) selector(terms []labelTerm) labels.Selector {
+func (f field) buildSelector(terms []labelTerm) labels.Selector {
 	var all []labels.Requirement
 	for _, t := range terms {
 		if r, err := labels.NewRequirement(t.key, t.operator, t.values); err != nil {
-			f.unsupported(fmt.Sprintf("the requirement on %q is not a valid Kubernetes label selector", t.key))
+			f.markUnsupported(fmt.Sprintf("the requirement on %q is not a valid Kubernetes label selector", t.key))
 		} else {
 			all = append(all, *r)
 		}
@@ -158,18 +158,18 @@ func allProtocols() []identity.Protocol {
 	return []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP}
 }
 
-func (f field) protocol() identity.Protocol {
+func (f field) parseProtocol() identity.Protocol {
 	for _, p := range allProtocols() {
 		if strings.EqualFold(f.scalarText(), p.String()) || f.scalarText() == strconv.Itoa(int(p)) {
 			return p
 		}
 	}
-	f.unsupported("only TCP, UDP and SCTP can be selected")
+	f.markUnsupported("only TCP, UDP and SCTP can be selected")
 	return identity.TCP
 }
 
 // parsePort returns the range of ports from first to last, or a named port if both are the same name.
-func (f field) port(protocol identity.Protocol, first, last string) policy.Port {
+func (f field) parsePort(protocol identity.Protocol, first, last string) policy.Port {
 	if first == last && strings.Trim(first, "0123456789") != "" {
 		return policy.Port{Protocol: protocol, Name: first}
 	}
@@ -190,7 +190,7 @@ func peerKey(d policy.Direction) string {
 }
 
 // matchesAnyTraffic reports whether the rule was not omitted, and has at least one peer and one port.
-func (r parsedRule) effective() bool {
+func (r parsedRule) matchesAnyTraffic() bool {
 	return r.origin.notOmitted() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
 }
 

@@ -8,7 +8,7 @@ import (
 
 // emitOrderedRules emits ClusterNetworkPolicies for the rules whose precedence matters.
 func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
-	rejectTies(sections)
+	rejectAmbiguousOrder(sections)
 	dropRedundantDenies(sections)
 	// the priority for the next converted Calico policy, indexed by direction
 	next := [2]int32{denyPriority, denyPriority}
@@ -31,7 +31,7 @@ func (a *tierAssigner) emitOrderedRules(sections []ruleSection) {
 // rejectAmbiguousOrder rejects a Calico policy with Deny rules if a policy with Allow rules has the same order, may
 // select the same pods, and is in another namespace or global. Calico breaks such ties by name, but does not document
 // how the namespace affects that comparison.
-func rejectTies(sections []ruleSection) {
+func rejectAmbiguousOrder(sections []ruleSection) {
 	for _, s := range sections {
 		from, denies := s.origin.input, s.rulesWithAction(policy.Deny)
 		if from.family != familyCalico || len(denies) == 0 {
@@ -49,7 +49,7 @@ func rejectTies(sections []ruleSection) {
 
 // isFollowedByAction reports whether a rule with the given action is evaluated after rule n of sections[0], and may
 // apply to the same pods.
-func followedBy(sections []ruleSection, n int, action policy.Action) bool {
+func isFollowedByAction(sections []ruleSection, n int, action policy.Action) bool {
 	s := sections[0]
 	has := func(r parsedRule) bool { return r.Action == action }
 	return slices.ContainsFunc(s.rules[n+1:], has) || slices.ContainsFunc(sections[1:], func(later ruleSection) bool {
@@ -65,7 +65,7 @@ func dropRedundantDenies(sections []ruleSection) {
 		if from := s.origin.input; from.family != familyCalico || from.order <= calicoOrderOfK8sPolicies {
 			continue
 		}
-		for n := len(s.rules) - 1; n >= 0 && s.rules[n].Action == policy.Deny && !followedBy(sections[i:], n, policy.Accept); n-- {
+		for n := len(s.rules) - 1; n >= 0 && s.rules[n].Action == policy.Deny && !isFollowedByAction(sections[i:], n, policy.Accept); n-- {
 			s.rules = s.rules[:n]
 		}
 	}
@@ -81,7 +81,7 @@ func calicoAdminRules(sections []ruleSection) (out []parsedRule) {
 			if r.origin.input.order >= calicoOrderOfK8sPolicies {
 				r.origin.addFinding(Narrower, "now takes precedence over Kubernetes NetworkPolicies, which Calico evaluates at order 1000")
 			}
-		case followedBy(sections, n, policy.Deny):
+		case isFollowedByAction(sections, n, policy.Deny):
 			r.Action = policy.Pass
 		default:
 			continue

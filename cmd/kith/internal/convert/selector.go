@@ -59,7 +59,7 @@ func (p *selectorParser) fail() {
 	p.tokens = nil
 }
 
-func (p *selectorParser) accept(tokens ...string) bool {
+func (p *selectorParser) consumeIfNext(tokens ...string) bool {
 	if len(p.tokens) < len(tokens) || !slices.Equal(p.tokens[:len(tokens)], tokens) {
 		return false
 	}
@@ -68,7 +68,7 @@ func (p *selectorParser) accept(tokens ...string) bool {
 }
 
 func (p *selectorParser) expect(token string) {
-	if !p.accept(token) {
+	if !p.consumeIfNext(token) {
 		p.fail()
 	}
 }
@@ -79,7 +79,7 @@ func (p *selectorParser) parseDisjunction() dnfSelector {
 
 func (p *selectorParser) parseSequence(operator string, operand func() dnfSelector) dnfSelector {
 	out := operand()
-	for p.accept(operator) {
+	for p.consumeIfNext(operator) {
 		if next := operand(); (operator == "||") != p.negated {
 			out = append(out, next...)
 		} else {
@@ -104,18 +104,18 @@ func crossProduct(left, right dnfSelector) (out dnfSelector) {
 
 func (p *selectorParser) parseOperand() (out dnfSelector) {
 	switch {
-	case p.accept("!"):
+	case p.consumeIfNext("!"):
 		p.negated = !p.negated
 		out = p.parseOperand()
 		p.negated = !p.negated
-	case p.accept("("):
+	case p.consumeIfNext("("):
 		out = p.parseDisjunction()
 		p.expect(")")
-	case p.accept("all", "(", ")"):
+	case p.consumeIfNext("all", "(", ")"):
 		if !p.negated {
 			out = dnfSelector{nil}
 		}
-	case p.accept("has", "("):
+	case p.consumeIfNext("has", "("):
 		out = p.singleTerm(p.parseLabelKey(), selection.Exists, nil)
 		p.expect(")")
 	default:
@@ -126,13 +126,13 @@ func (p *selectorParser) parseOperand() (out dnfSelector) {
 
 func (p *selectorParser) parseComparison(key string) dnfSelector {
 	switch {
-	case p.accept("=="):
+	case p.consumeIfNext("=="):
 		return p.singleTerm(key, selection.In, []string{p.parseStringLiteral()})
-	case p.accept("!="):
+	case p.consumeIfNext("!="):
 		return p.singleTerm(key, selection.NotIn, []string{p.parseStringLiteral()})
-	case p.accept("in", "{"):
+	case p.consumeIfNext("in", "{"):
 		return p.singleTerm(key, selection.In, p.parseValueSet())
-	case p.accept("not", "in", "{"):
+	case p.consumeIfNext("not", "in", "{"):
 		return p.singleTerm(key, selection.NotIn, p.parseValueSet())
 	}
 	p.fail()
@@ -150,7 +150,7 @@ func (p *selectorParser) singleTerm(key string, operator selection.Operator, val
 
 func (p *selectorParser) parseValueSet() []string {
 	values := []string{p.parseStringLiteral()}
-	for p.accept(",") {
+	for p.consumeIfNext(",") {
 		values = append(values, p.parseStringLiteral())
 	}
 	p.expect("}")

@@ -9,7 +9,7 @@ import (
 )
 
 // matchesSampleLabels reports whether a selector matches the labels a=1 and b=2.
-func matchesSample(s dnfSelector) bool {
+func matchesSampleLabels(s dnfSelector) bool {
 	fails := func(t labelTerm) bool {
 		value, has := map[string]string{"a": "1", "b": "2"}[t.key]
 		positive := has && (t.values == nil || slices.Contains(t.values, value))
@@ -28,7 +28,7 @@ func sampleSelectors() map[string]bool {
 
 func TestParseSelectorAcceptsOnlySupportedSyntax(t *testing.T) {
 	for text, want := range sampleSelectors() {
-		if s, err := parseSelector(text); err != nil || matchesSample(s) != want {
+		if s, err := parseSelector(text); err != nil || matchesSampleLabels(s) != want {
 			t.Errorf("%s: %v, %v; want %v", text, s, err, want)
 		}
 	}
@@ -48,7 +48,7 @@ func FuzzSelector(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		s, err := parseSelector(text)
 		negation, negationErr := parseSelector("!(" + text + ")")
-		if len(s) > maxAlternatives || err == nil && negationErr == nil && matchesSample(s) == matchesSample(negation) {
+		if len(s) > maxAlternatives || err == nil && negationErr == nil && matchesSampleLabels(s) == matchesSampleLabels(negation) {
 			t.Errorf("%q: %v, negated: %v", text, s, negation)
 		}
 	})

@@ -21,7 +21,7 @@ const (
 )
 
 // maxListLength is the maximum length of any list (rules, peers, ports) in a ClusterNetworkPolicy.
-const maxItems = 25
+const maxListLength = 25
 
 // tierAssigner distributes the input rules over the policy tiers. Allow rules and default denies become
 // NetworkPolicies, and explicit deny rules become ClusterNetworkPolicies in the Admin tier.
@@ -65,7 +65,7 @@ func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }
 // allowRules returns the section's allow rules that a NetworkPolicy can express.
 func (s ruleSection) allowRules() (out []parsedRule) {
 	for _, r := range s.rulesWithAction(policy.Accept) {
-		if r = r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) }); r.effective() {
+		if r = r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) }); r.matchesAnyTraffic() {
 			out = append(out, r)
 		}
 	}
@@ -139,21 +139,21 @@ func (a *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subjec
 func (a *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
 	var all policy.Rules
 	for _, r := range rules {
-		if r = r.forClusterPolicy(s.direction); !r.effective() {
+		if r = r.forClusterPolicy(s.direction); !r.matchesAnyTraffic() {
 			continue
 		}
-		ports := slices.Collect(slices.Chunk(r.Ports, maxItems))
+		ports := slices.Collect(slices.Chunk(r.Ports, maxListLength))
 		if r.AllPorts {
 			ports = [][]policy.Port{nil}
 		}
-		for peers := range slices.Chunk(expandExcepts(r.Peers), maxItems) {
-			for _, some := range ports {
-				all = append(all, policy.Rule{Name: r.Name, Action: r.Action, Peers: peers, Ports: some, AllPorts: r.AllPorts})
+		for peers := range slices.Chunk(expandExcepts(r.Peers), maxListLength) {
+			for _, chunk := range ports {
+				all = append(all, policy.Rule{Name: r.Name, Action: r.Action, Peers: peers, Ports: chunk, AllPorts: r.AllPorts})
 			}
 		}
 	}
-	for some := range slices.Chunk(all, maxItems) {
-		a.emit(s, policy.Policy{Tier: tier, Priority: priority, Namespaces: s.subject.namespaces, Subject: s.subject.labels}, some)
+	for chunk := range slices.Chunk(all, maxListLength) {
+		a.emit(s, policy.Policy{Tier: tier, Priority: priority, Namespaces: s.subject.namespaces, Subject: s.subject.labels}, chunk)
 	}
 }
 
