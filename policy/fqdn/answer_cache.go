@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// maxEntriesPerPod limits the learned IPs of one pod, so that a pod that resolves names endlessly cannot fill the
-	// sets.
+	// maxEntriesPerPod limits the number of IPs learned from DNS for one pod, so that a pod that resolves names
+	// endlessly cannot fill the nftables sets that all pods share.
 	maxEntriesPerPod = 4096
 	// limitLogInterval is the minimum time between warnings that a pod exceeds its limit.
 	limitLogInterval = time.Minute
-	// minRestoreLifetime is the remaining lifetime at or below which an element is not restored. The kernel rounds
-	// timeouts, and a zero timeout never expires.
+	// minRestoreLifetime is the remaining lifetime that an element must exceed to be restored to the kernel. The kernel
+	// could round a shorter timeout down to zero, which means that the element never expires.
 	minRestoreLifetime = time.Second
 )
 
@@ -31,12 +31,13 @@ type podCache struct {
 	countBySet   map[string]int // number of this pod's entries, by set name
 	totalBySet   map[string]int // number of entries of all pods, by set name; shared between caches
 	nextExpiry   time.Time      // no entry expires before this time
-	rejected     int            // IPs rejected or evicted because of a limit since the last warning
+	rejected     int            // number of IPs that were rejected or evicted because of a limit since the last warning
 	lastWarning  time.Time
 	queriedNames nameByAddr
 }
 
-// newPodCache returns an empty cache that adds its entries to the shared per-set counts.
+// newPodCache returns an empty cache. totalBySet holds the entry counts of all pods by set name, and the cache keeps it
+// up to date.
 func newPodCache(now time.Time, shared map[string]int) *podCache {
 	return &podCache{entries: map[ruleset.ElementChange]cacheEntry{}, countBySet: map[string]int{}, totalBySet: shared, nextExpiry: now.Add(maxTTL + ttlGrace), queriedNames: nameByAddr{}}
 }
@@ -65,8 +66,9 @@ func (c *podCache) markWritten(e ruleset.ElementChange) {
 	c.entries[e] = cacheEntry{c.entries[e].expiresAt, true}
 }
 
-// entriesToRestore marks the entries of lost sets as missing from the kernel. It returns the remaining lifetimes of
-// those whose set the pod's rules still use.
+// entriesToRestore handles nftables sets whose contents were lost, as reported by the function lost. It marks the
+// entries of those sets as missing from the kernel. It returns the remaining lifetimes of the entries that should be
+// written again: those in setsInUse, the sets that the pod's rules still use.
 func (c *podCache) entriesToRestore(now time.Time, lost func(set string) bool, named map[string]bool) map[ruleset.ElementChange]time.Duration {
 	out := map[ruleset.ElementChange]time.Duration{}
 	for e, known := range c.entries {
@@ -87,8 +89,8 @@ func (c *podCache) updateNextExpiry(until time.Time) {
 	}
 }
 
-// hasCapacity reports whether e fits within maxEntriesPerPod. If the cache is full, it removes expired entries, but
-// scans for them only if one may have expired.
+// hasCapacity reports whether e fits within maxEntriesPerPod. If the cache is full and nextExpiry has passed, it first
+// removes the expired entries.
 func (c *podCache) hasCapacity(e ruleset.ElementChange, now time.Time) bool {
 	if _, exists := c.entries[e]; exists || len(c.entries) < maxEntriesPerPod {
 		return true

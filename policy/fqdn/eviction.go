@@ -9,15 +9,17 @@ import (
 )
 
 const (
-	// maxEntriesPerSet limits the entries of all pods in one set. It is below the set's size in the kernel, because
-	// expired elements take up space until they are garbage collected.
+	// maxEntriesPerSet limits the number of entries that all pods together have in one nftables set. It is below the
+	// set's size in the kernel, because expired elements take up space until the kernel garbage-collects them.
 	maxEntriesPerSet = ruleset.LearnedSize - 1024
-	// maxEvictBatch limits the entries evicted at once. Evicting in batches makes the search for them rare.
+	// maxEvictBatch limits the number of entries evicted at once. Choosing entries requires scanning and sorting a
+	// pod's cache, so they are evicted in batches to spread that cost.
 	maxEvictBatch = 256
 )
 
-// makeSetCapacity reports whether e fits in its set. If the set is full, it evicts entries of the pod with the most,
-// provided that it has at least two more than this pod. Established connections are not affected.
+// makeRoomInSet reports whether e can be added to its nftables set. If the set is full, it makes room by evicting
+// entries of the pod that has the most entries in the set, provided that pod has at least two more than the pod that
+// owns cache. Eviction does not affect established connections.
 func (t *Tracker) makeSetCapacity(cache *podCache, e ruleset.ElementChange, now time.Time) bool {
 	if _, exists := cache.entries[e]; exists || t.totalBySet[e.Set] < maxEntriesPerSet {
 		return true
@@ -42,7 +44,8 @@ func (t *Tracker) makeSetCapacity(cache *podCache, e ruleset.ElementChange, now 
 	return true
 }
 
-// evict removes a pod's n entries in set that expire soonest, from the cache and the kernel.
+// evict removes n of a pod's entries in the given set from the cache and the kernel, choosing the entries that expire
+// soonest.
 func (t *Tracker) evict(from *podCache, set string, n int) {
 	var all []ruleset.ElementChange
 	for e := range from.entries {

@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// boundedSets is a fake SetWriter with the kernel's size limit. It keeps expired elements until the test clears them.
+// sizeLimitedSets is a fake SetWriter with the kernel's limit on set size. It keeps expired elements until the test
+// clears them.
 type boundedSets map[string]map[ruleset.ElementChange]time.Time
 
 func (s boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
@@ -41,8 +42,8 @@ func (s boundedSets) Forget(elements []ruleset.ElementChange) error {
 	return nil
 }
 
-// TestFullSetEvictsFromLargestPods checks that pods with few entries can still learn all their IPs after other pods
-// have filled a set, and that the large pods can learn again once their entries expire.
+// TestFullSetEvictsFromPodsWithMostEntries checks that pods with few entries can still learn all their IPs after other
+// pods have filled a set, and that the pods that filled it can learn again once their entries expire.
 func TestFullSetEvictsFromLargestPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20

@@ -9,19 +9,19 @@ import (
 )
 
 const (
-	// maxNamesPerPod limits the IPs for which a pod's queried name is stored. A full map is cleared, and refills from
-	// later responses.
+	// maxNamesPerPod limits the number of IP-to-name mappings stored for one pod. When the limit is reached, the map is
+	// cleared and refills from later DNS responses.
 	maxNamesPerPod = 128
 	// maxNameLength is the maximum length of a domain name.
 	maxNameLength = 253
 )
 
-// nameByAddr maps each IP to the name that a pod most recently resolved to it. This is only what the DNS server
-// returned, and does not prove who owns the IP.
+// nameByAddr maps an IP to the domain name that a pod most recently resolved to that IP. The mapping only reflects what
+// the DNS server returned, and does not prove who owns the IP.
 type nameByAddr map[netip.Addr]string
 
-// record stores the queried name for each IP in a response. It iterates backward, so that the queried name, which comes
-// first, overwrites its CNAME targets.
+// record stores the queried name for each IP in a response. The records list the queried name before its CNAME targets,
+// so record iterates backward to make the queried name win.
 func (a nameByAddr) record(records []dns.Telling) {
 	for _, one := range slices.Backward(records) {
 		if _, known := a[one.Address]; !known && len(a) >= maxNamesPerPod {

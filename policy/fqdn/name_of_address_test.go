@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestNameOfReturnsLastQueriedName checks that NameOf ignores CNAME targets, names with control characters, other pods
-// and pods that are no longer monitored, and that its memory is bounded.
+// TestIPMapsToNameThatPodLastQueried checks that NameOf ignores CNAME targets, names with control characters, other
+// pods and pods that are no longer monitored, and that the stored names are bounded.
 func TestNameOfReturnsLastQueriedName(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
 	l.Listen(dualStackListener("example.com"))

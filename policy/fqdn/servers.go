@@ -33,8 +33,8 @@ func (t *Tracker) SetServers(s Servers) {
 	t.syncTap()
 }
 
-// captureFilter returns a filter with the distinct servers of s. It trusts any server until the DNS Service watch has
-// synced, and also if there are neither cluster nor configured servers.
+// captureFilter returns a DNS capture filter that trusts the servers in s, without duplicates. The filter trusts every
+// server in two cases: the DNS Service watch has not synced yet, or there are neither cluster nor configured servers.
 func (s Servers) captureFilter() dns.Audience {
 	all := slices.Concat(s.Cluster, s.Configured, s.Node)
 	slices.SortFunc(all, netip.Addr.Compare)

@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestCaptureFilterMergesServersOrTrustsAny checks that servers are deduplicated, and that any server is trusted if the
-// cluster has no DNS Service.
+// TestTrustedServersAreMergedOrAllServersTrusted checks that the trusted DNS servers are deduplicated, and that every
+// server is trusted if the cluster has no DNS Service.
 func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
 	list := func(all ...string) (out []netip.Addr) {
 		for _, a := range all {
@@ -39,7 +39,7 @@ func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
 	}
 }
 
-// TestTrackerTrustsAnyServerUntilSetServers checks the filter that the tap receives before and after SetServers.
+// TestEveryDNSServerIsTrustedUntilServersAreKnown checks the filter that the tap receives before and after SetServers.
 func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
 	filter := make(chan dns.Audience, 8)
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return filterRecordingTap{filter}, nil })
@@ -60,8 +60,8 @@ func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
 	}
 }
 
-// TestMissedResponsesAreReportedOnceAndExpire checks that there is one problem and one log line per untrusted server
-// and per rate-limited pod, up to maxProblems.
+// TestUninspectedResponsesAreReportedOnceAndExpire checks that there is one problem and one log line per untrusted
+// server and per rate-limited pod, up to maxProblems.
 func TestMissedResponsesAreReportedOnceAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := lineCounter(0)

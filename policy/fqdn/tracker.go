@@ -1,11 +1,11 @@
 // Package fqdn implements FQDN policies: it adds the IPs that each pod resolves to the nftables sets that the pod's
 // domain name rules match.
 //
-// The inputs are the pods with such rules (Listen), the trusted DNS servers (SetServers), and the responses that a
-// DNSTap intercepts. The output is set elements with timeouts (SetWriter).
+// The inputs are the pods that have domain name rules (Listen), the trusted DNS servers (SetServers), and the responses
+// that a DNSTap intercepts. The output is set elements with timeouts (SetWriter).
 //
 // Invariants:
-//   - An IP is in the kernel before the pod receives the response, if the tap holds that response.
+//   - If the tap delays a response for inspection, the response's IPs are in the kernel before the pod receives it.
 //   - An IP stays allowed until the longest-lived record for it expires.
 //   - One pod's responses cannot crowd out those of other pods.
 //   - A new pod inherits nothing from a previous pod with the same IP.
@@ -45,7 +45,7 @@ type SetWriter interface {
 	Forget([]ruleset.ElementChange) error
 }
 
-// DNSTap intercepts DNS responses to the pods in a filter.
+// DNSTap intercepts DNS responses to pods. Listen sets the pods to monitor and the DNS servers to trust.
 type DNSTap interface {
 	Listen(dns.Audience) error
 	Run(context.Context) error
@@ -67,7 +67,7 @@ type Tracker struct {
 
 	mu             sync.Mutex
 	listeners      map[netip.Addr]compile.Listener
-	trustedServers dns.Audience // the trusted servers; Pods is not set
+	trustedServers dns.Audience // the trusted DNS servers; the Pods field is unused
 	loggedServers  dns.Audience // the trusted servers that were last logged
 	dnsTap         DNSTap
 	cancelTap      func()               // stops the tap's Run
@@ -81,7 +81,8 @@ func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
 		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, totalBySet: map[string]int{}}
 }
 
-// Listen replaces the set of monitored pods, keyed by IP. It removes the learned IPs of pods that are no longer in it.
+// Listen replaces the set of monitored pods with pods, which is keyed by pod IP. It removes the learned IPs of pods
+// that are no longer monitored.
 func (t *Tracker) Listen(to map[netip.Addr]compile.Listener) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,8 +142,9 @@ func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	return dnsTap.Listen(a)
 }
 
-// Run runs a tap whenever there are monitored pods, until ctx is canceled. It reopens a tap that fails, and never stops
-// the agent. While there is no tap, pods can reach the IPs that they have already resolved, but no new ones.
+// Run keeps a DNS tap running whenever there are monitored pods, until ctx is canceled. If the tap fails, Run opens a
+// new one instead of returning an error, so the failure does not stop the agent. While there is no tap, pods can reach
+// the IPs that they have already resolved, but no new IPs.
 func (t *Tracker) Run(ctx context.Context) error {
 	tapNeeded := t.tapNeeded.Subscribe()
 	for {
@@ -227,8 +229,9 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 	}
 }
 
-// Restore rewrites the learned elements of the sets for which lost returns true, with their remaining lifetimes. It
-// takes the lock for one pod at a time, so that new responses are delayed only briefly.
+// Restore writes the learned elements to the kernel again, with their remaining lifetimes, after nftables sets have
+// lost their contents. The function lost reports which sets are affected. Restore takes the lock for one pod at a time,
+// so that new DNS responses are delayed only briefly.
 func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	t.mu.Lock()
 	byPod := map[string]compile.Listener{}

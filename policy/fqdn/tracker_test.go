@@ -48,6 +48,8 @@ func (f *fakeTap) Listen(a dns.Audience) error   { f.podUpdates <- a.Pods; retur
 func (f *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (f *fakeTap) Close() error                  { close(f.podUpdates); return nil }
 
+// dualStackMonitoredPod returns the argument for Tracker.Listen that monitors one pod with an IPv4 and an IPv6 address,
+// whose rules name the given domains.
 func dualStackListener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	l := compile.Listener{Addresses: []netip.Addr{four, six}, Domains: domains}
@@ -103,7 +105,8 @@ func (b *brokenTap) Listen(a dns.Audience) error {
 	}
 }
 
-// TestTrackerReopensTapAfterFailedUpdate checks that a new tap receives the full filter without another call to Listen.
+// TestTrackerReopensTapAfterFailedUpdate checks that after a filter update fails, the replacement tap receives the full
+// filter without another call to Tracker.Listen.
 func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	broken, working := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
 	taps := make(chan DNSTap, 3)
@@ -200,8 +203,9 @@ func manyRecords(start, n int) []dns.Telling {
 	return out
 }
 
-// TestFullCacheLogsAndScansRarely checks that a pod at its limit causes one warning per minute and no scan for expired
-// entries until one can have expired. After expiry, the pod learns again.
+// TestFullCacheRateLimitsWarningsAndExpiryScans checks that a pod at its entry limit causes at most one warning per
+// minute, and that its cache is not scanned for expired entries before any can have expired. After expiry, the pod
+// learns IPs again.
 func TestFullCacheLogsAndScansRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, logged := &fakeSets{addedByTimeout: map[time.Duration]int{}}, lineCounter(0)
@@ -211,7 +215,7 @@ func TestFullCacheLogsAndScansRarely(t *testing.T) {
 		l.handleResponse(t.Context(), pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
 		for _, known := range l.podCaches {
-			// an expired entry that any scan would remove
+			// plant an expired entry: if it disappears, the cache was scanned
 			known.entries[unseen] = cacheEntry{expiresAt: time.Now().Add(-time.Hour)}
 		}
 		for i := range 100 {
@@ -238,8 +242,8 @@ func TestFullCacheLogsAndScansRarely(t *testing.T) {
 	})
 }
 
-// TestLongestTTLWins checks that a shorter record never shortens an IP's lifetime, even for another name, over the
-// other IP family, or after a failed write.
+// TestLongestTTLWins checks that a record with a shorter TTL never shortens an IP's lifetime, even if the record is for
+// another name, arrives over the other IP family, or follows a failed write.
 func TestLongestTTLWins(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	long := dns.Telling{Name: "a.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 5 * time.Minute}
