@@ -27,19 +27,20 @@ type cacheEntry struct {
 
 // podCache holds the set elements learned from the DNS responses to one pod.
 type podCache struct {
-	entries      map[ruleset.ElementChange]cacheEntry
-	countBySet   map[string]int // number of this pod's entries, by set name
-	totalBySet   map[string]int // number of entries of all pods, by set name; shared between caches
-	nextExpiry   time.Time      // no entry expires before this time
-	rejected     int            // number of IPs that were rejected or evicted because of a limit since the last warning
-	lastWarning  time.Time
-	queriedNames nameByAddr
+	entries    map[ruleset.ElementChange]cacheEntry
+	countBySet map[string]int // number of this pod's entries, by set name
+	totalBySet map[string]int // number of entries of all pods, by set name; shared between caches
+	nextExpiry time.Time      // no entry expires before this time
+	// number of IPs that were rejected or evicted because of a limit since the last warning
+	rejectedCount int
+	lastWarningAt time.Time
+	queriedNames  nameByAddr
 }
 
 // newPodCache returns an empty cache. totalBySet holds the entry counts of all pods by set name, and the cache keeps it
 // up to date.
-func newPodCache(now time.Time, shared map[string]int) *podCache {
-	return &podCache{entries: map[ruleset.ElementChange]cacheEntry{}, countBySet: map[string]int{}, totalBySet: shared, nextExpiry: now.Add(maxTTL + ttlGrace), queriedNames: nameByAddr{}}
+func newPodCache(now time.Time, totalBySet map[string]int) *podCache {
+	return &podCache{entries: map[ruleset.ElementChange]cacheEntry{}, countBySet: map[string]int{}, totalBySet: totalBySet, nextExpiry: now.Add(maxTTL + ttlGrace), queriedNames: nameByAddr{}}
 }
 
 // add stores e for the given lifetime, and never shortens an existing entry. It returns the timeout to write to the
@@ -69,14 +70,14 @@ func (c *podCache) markWritten(e ruleset.ElementChange) {
 // entriesToRestore handles nftables sets whose contents were lost, as reported by the function lost. It marks the
 // entries of those sets as missing from the kernel. It returns the remaining lifetimes of the entries that should be
 // written again: those in setsInUse, the sets that the pod's rules still use.
-func (c *podCache) entriesToRestore(now time.Time, lost func(set string) bool, named map[string]bool) map[ruleset.ElementChange]time.Duration {
+func (c *podCache) entriesToRestore(now time.Time, lost func(set string) bool, setsInUse map[string]bool) map[ruleset.ElementChange]time.Duration {
 	out := map[ruleset.ElementChange]time.Duration{}
 	for e, known := range c.entries {
 		if !lost(e.Set) {
 			continue
 		}
 		c.entries[e] = cacheEntry{expiresAt: known.expiresAt}
-		if rest := known.expiresAt.Sub(now); rest > minRestoreLifetime && named[e.Set] {
+		if rest := known.expiresAt.Sub(now); rest > minRestoreLifetime && setsInUse[e.Set] {
 			out[e] = rest
 		}
 	}
@@ -124,9 +125,9 @@ func (c *podCache) removeExpired(now time.Time) {
 
 // logRejected warns about rejected IPs, at most once per limitLogInterval.
 func (c *podCache) logRejected(log *slog.Logger, pod netip.Addr, now time.Time) {
-	if c.rejected == 0 || now.Sub(c.lastWarning) < limitLogInterval {
+	if c.rejectedCount == 0 || now.Sub(c.lastWarningAt) < limitLogInterval {
 		return
 	}
-	log.Warn("pod exceeds the limit of IPs learned from DNS; further IPs are not allowed", "pod", pod, "addresses", c.rejected)
-	c.rejected, c.lastWarning = 0, now
+	log.Warn("pod exceeds the limit of IPs learned from DNS; further IPs are not allowed", "pod", pod, "addresses", c.rejectedCount)
+	c.rejectedCount, c.lastWarningAt = 0, now
 }

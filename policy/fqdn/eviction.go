@@ -20,7 +20,7 @@ const (
 // makeRoomInSet reports whether e can be added to its nftables set. If the set is full, it makes room by evicting
 // entries of the pod that has the most entries in the set, provided that pod has at least two more than the pod that
 // owns cache. Eviction does not affect established connections.
-func (t *Tracker) makeSetCapacity(cache *podCache, e ruleset.ElementChange, now time.Time) bool {
+func (t *Tracker) makeRoomInSet(cache *podCache, e ruleset.ElementChange, now time.Time) bool {
 	if _, exists := cache.entries[e]; exists || t.totalBySet[e.Set] < maxEntriesPerSet {
 		return true
 	}
@@ -63,5 +63,5 @@ func (t *Tracker) evict(from *podCache, set string, n int) {
 	for _, e := range all {
 		from.remove(e)
 	}
-	from.rejected += len(all)
+	from.rejectedCount += len(all)
 }

@@ -18,9 +18,9 @@ import (
 
 // sizeLimitedSets is a fake SetWriter with the kernel's limit on set size. It keeps expired elements until the test
 // clears them.
-type boundedSets map[string]map[ruleset.ElementChange]time.Time
+type sizeLimitedSets map[string]map[ruleset.ElementChange]time.Time
 
-func (s boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (s sizeLimitedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e, lifetime := range elements {
 		set := s[e.Set]
 		if set == nil {
@@ -35,7 +35,7 @@ func (s boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange
 	return nil
 }
 
-func (s boundedSets) Forget(elements []ruleset.ElementChange) error {
+func (s sizeLimitedSets) Forget(elements []ruleset.ElementChange) error {
 	for _, e := range elements {
 		delete(s[e.Set], e)
 	}
@@ -44,10 +44,10 @@ func (s boundedSets) Forget(elements []ruleset.ElementChange) error {
 
 // TestFullSetEvictsFromPodsWithMostEntries checks that pods with few entries can still learn all their IPs after other
 // pods have filled a set, and that the pods that filled it can learn again once their entries expire.
-func TestFullSetEvictsFromLargestPods(t *testing.T) {
+func TestFullSetEvictsFromPodsWithMostEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20
-		p := boundedSets{}
+		p := sizeLimitedSets{}
 		l := New(slog.New(slog.DiscardHandler), p, nil)
 		listeners := map[netip.Addr]compile.Listener{}
 		at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }

@@ -44,7 +44,7 @@ func isPlainHostname(name string) bool {
 func (t *Tracker) NameOf(pod, address netip.Addr) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	listener, listens := t.listeners[pod]
+	listener, listens := t.monitoredPods[pod]
 	if cache := t.podCaches[listener.Interface]; listens && cache != nil {
 		return cache.queriedNames[address]
 	}

@@ -13,9 +13,9 @@ import (
 
 // TestIPMapsToNameThatPodLastQueried checks that NameOf ignores CNAME targets, names with control characters, other
 // pods and pods that are no longer monitored, and that the stored names are bounded.
-func TestNameOfReturnsLastQueriedName(t *testing.T) {
+func TestIPMapsToNameThatPodLastQueried(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
-	l.Listen(dualStackListener("example.com"))
+	l.Listen(dualStackMonitoredPod("example.com"))
 	pod, address := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	for _, tt := range []struct {
 		names []policy.Domain

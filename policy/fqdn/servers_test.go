@@ -17,7 +17,7 @@ import (
 
 // TestTrustedServersAreMergedOrAllServersTrusted checks that the trusted DNS servers are deduplicated, and that every
 // server is trusted if the cluster has no DNS Service.
-func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
+func TestTrustedServersAreMergedOrAllServersTrusted(t *testing.T) {
 	list := func(all ...string) (out []netip.Addr) {
 		for _, a := range all {
 			out = append(out, netip.MustParseAddr(a))
@@ -40,11 +40,11 @@ func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
 }
 
 // TestEveryDNSServerIsTrustedUntilServersAreKnown checks the filter that the tap receives before and after SetServers.
-func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
+func TestEveryDNSServerIsTrustedUntilServersAreKnown(t *testing.T) {
 	filter := make(chan dns.Audience, 8)
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return filterRecordingTap{filter}, nil })
 	go func() { _ = l.Run(t.Context()) }()
-	l.Listen(dualStackListener("example.com"))
+	l.Listen(dualStackMonitoredPod("example.com"))
 	if a := <-filter; !a.AnyServer || len(a.Pods) != 2 {
 		t.Errorf("before SetServers: got filter %+v, want any server and two pod IPs", a)
 	}
@@ -62,10 +62,10 @@ func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
 
 // TestUninspectedResponsesAreReportedOnceAndExpire checks that there is one problem and one log line per untrusted
 // server and per rate-limited pod, up to maxProblems.
-func TestMissedResponsesAreReportedOnceAndExpire(t *testing.T) {
+func TestUninspectedResponsesAreReportedOnceAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := lineCounter(0)
-		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).missed
+		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).uninspectedResponses
 		pod, other, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("192.0.2.53")
 		for _, u := range []dns.Unheard{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, Busy: true}, {Server: pod, Pod: pod, Busy: true}} {
 			p.record(u)

@@ -59,14 +59,14 @@ type OpenTap func(hear dns.Hear, unheard func(dns.Unheard)) (DNSTap, error)
 // Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while a local pod has a policy
 // with domain names.
 type Tracker struct {
-	log       *slog.Logger
-	sets      SetWriter
-	openTap   OpenTap
-	missed    *missedResponses
-	tapNeeded task.Signal // signals Run that a tap may need to be opened
+	log                  *slog.Logger
+	sets                 SetWriter
+	openTap              OpenTap
+	uninspectedResponses *missedResponses
+	tapNeeded            task.Signal // signals Run that a tap may need to be opened
 
 	mu             sync.Mutex
-	listeners      map[netip.Addr]compile.Listener
+	monitoredPods  map[netip.Addr]compile.Listener
 	trustedServers dns.Audience // the trusted DNS servers; the Pods field is unused
 	loggedServers  dns.Audience // the trusted servers that were last logged
 	dnsTap         DNSTap
@@ -77,24 +77,24 @@ type Tracker struct {
 
 // New returns a Tracker. It trusts every DNS server until SetServers is called.
 func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
-	return &Tracker{log: log, sets: sets, openTap: open, missed: &missedResponses{log: log, lastSeen: map[dns.Unheard]time.Time{}},
+	return &Tracker{log: log, sets: sets, openTap: open, uninspectedResponses: &missedResponses{log: log, lastSeen: map[dns.Unheard]time.Time{}},
 		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, totalBySet: map[string]int{}}
 }
 
 // Listen replaces the set of monitored pods with pods, which is keyed by pod IP. It removes the learned IPs of pods
 // that are no longer monitored.
-func (t *Tracker) Listen(to map[netip.Addr]compile.Listener) {
+func (t *Tracker) Listen(pods map[netip.Addr]compile.Listener) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if reflect.DeepEqual(to, t.listeners) || len(to)+len(t.listeners) == 0 {
+	if reflect.DeepEqual(pods, t.monitoredPods) || len(pods)+len(t.monitoredPods) == 0 {
 		return
 	}
-	for a, was := range t.listeners {
-		if to[a].Interface != was.Interface {
+	for a, was := range t.monitoredPods {
+		if pods[a].Interface != was.Interface {
 			t.removePod(was.Interface)
 		}
 	}
-	t.listeners = to
+	t.monitoredPods = pods
 	t.syncTap()
 }
 
@@ -103,7 +103,7 @@ func (t *Tracker) syncTap() {
 	switch {
 	case t.dnsTap == nil:
 		t.tapNeeded.Notify()
-	case len(t.listeners) == 0:
+	case len(t.monitoredPods) == 0:
 		t.stopTap()
 	default:
 		if err := t.applyFilter(t.dnsTap); err != nil {
@@ -138,7 +138,7 @@ func (t *Tracker) removePod(pod string) {
 
 func (t *Tracker) applyFilter(dnsTap DNSTap) error {
 	a := t.trustedServers
-	a.Pods = slices.Collect(maps.Keys(t.listeners))
+	a.Pods = slices.Collect(maps.Keys(t.monitoredPods))
 	return dnsTap.Listen(a)
 }
 
@@ -153,7 +153,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 			return nil
 		case <-tapNeeded:
 		}
-		for ctx.Err() == nil && t.hasListeners() {
+		for ctx.Err() == nil && t.hasMonitoredPods() {
 			if err := task.IgnoreCanceled(ctx, t.runTap(ctx)); err != nil {
 				t.log.Error("DNS tap failed, opening it again", "error", err)
 			}
@@ -161,10 +161,10 @@ func (t *Tracker) Run(ctx context.Context) error {
 	}
 }
 
-func (t *Tracker) hasListeners() bool {
+func (t *Tracker) hasMonitoredPods() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return len(t.listeners) > 0
+	return len(t.monitoredPods) > 0
 }
 
 // runTap opens a tap, with retries, and runs it until it fails or is canceled.
@@ -184,7 +184,7 @@ func (t *Tracker) runTap(ctx context.Context) error {
 
 // startTap opens a tap and gives it the current filter.
 func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
-	dnsTap, err := t.openTap(t.handleResponse, t.missed.record)
+	dnsTap, err := t.openTap(t.handleResponse, t.uninspectedResponses.record)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
 func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []dns.Telling) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	listener, listens := t.listeners[pod]
+	listener, listens := t.monitoredPods[pod]
 	if !listens {
 		return
 	}
@@ -216,8 +216,8 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 	for _, one := range records {
 		lifetime := min(one.TTL, maxTTL) + ttlGrace
 		for _, e := range listener.Lessons(one.Name, one.Address) {
-			if !cache.hasCapacity(e, now) || !t.makeSetCapacity(cache, e, now) {
-				cache.rejected++
+			if !cache.hasCapacity(e, now) || !t.makeRoomInSet(cache, e, now) {
+				cache.rejectedCount++
 			} else if rest, missing := cache.add(e, now, lifetime); missing {
 				toWrite[e] = rest
 			}
@@ -235,7 +235,7 @@ func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []
 func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	t.mu.Lock()
 	byPod := map[string]compile.Listener{}
-	for _, listener := range t.listeners {
+	for _, listener := range t.monitoredPods {
 		byPod[listener.Interface] = listener
 	}
 	t.mu.Unlock()
@@ -253,13 +253,13 @@ func (t *Tracker) restorePod(ctx context.Context, listener compile.Listener, los
 	if cache == nil {
 		return nil
 	}
-	named := map[string]bool{}
+	setsInUse := map[string]bool{}
 	for _, d := range listener.Domains {
 		for _, own := range listener.Addresses {
-			named[compile.AnswerElement(d, own, own).Set] = true
+			setsInUse[compile.AnswerElement(d, own, own).Set] = true
 		}
 	}
-	return t.writeElements(ctx, cache, cache.entriesToRestore(time.Now(), lost, named))
+	return t.writeElements(ctx, cache, cache.entriesToRestore(time.Now(), lost, setsInUse))
 }
 
 // writeElements adds a pod's elements to the kernel with the given timeouts, and marks them as written.
@@ -277,4 +277,4 @@ func (t *Tracker) writeElements(ctx context.Context, cache *podCache, timeouts m
 func (t *Tracker) Problems() []string { return agentapi.ProblemTexts(t.Diagnostics()) }
 
 // Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
-func (t *Tracker) Diagnostics() []agentapi.Problem { return t.missed.problems() }
+func (t *Tracker) Diagnostics() []agentapi.Problem { return t.uninspectedResponses.problems() }

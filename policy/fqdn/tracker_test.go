@@ -22,7 +22,7 @@ import (
 // fakeSets is a SetWriter that counts added elements by timeout, and removed elements.
 type fakeSets struct {
 	addedByTimeout map[time.Duration]int
-	removed        int
+	removedCount   int
 	learnErr       error
 }
 
@@ -37,7 +37,7 @@ func (s *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]t
 }
 
 func (s *fakeSets) Forget(elements []ruleset.ElementChange) error {
-	s.removed += len(elements)
+	s.removedCount += len(elements)
 	return nil
 }
 
@@ -50,7 +50,7 @@ func (f *fakeTap) Close() error                  { close(f.podUpdates); return n
 
 // dualStackMonitoredPod returns the argument for Tracker.Listen that monitors one pod with an IPv4 and an IPv6 address,
 // whose rules name the given domains.
-func dualStackListener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
+func dualStackMonitoredPod(domains ...policy.Domain) map[netip.Addr]compile.Listener {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	l := compile.Listener{Addresses: []netip.Addr{four, six}, Domains: domains}
 	return map[netip.Addr]compile.Listener{four: l, six: l}
@@ -74,12 +74,12 @@ func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	default:
 	}
 	for range 2 {
-		l.Listen(dualStackListener("example.com"))
+		l.Listen(dualStackMonitoredPod("example.com"))
 		filter := <-opened
 		if got := <-filter.podUpdates; len(got) != 2 {
 			t.Errorf("got monitored IPs %v, want two", got)
 		}
-		l.Listen(dualStackListener("example.com"))
+		l.Listen(dualStackMonitoredPod("example.com"))
 		l.Listen(map[netip.Addr]compile.Listener{})
 		if got, exists := <-filter.podUpdates; exists {
 			t.Errorf("got filter update %v, want the tap to be closed", got)
@@ -140,7 +140,7 @@ func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
 	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
-	l.Listen(dualStackListener("*.example.com", "www.example.com"))
+	l.Listen(dualStackMonitoredPod("*.example.com", "www.example.com"))
 	pod := netip.MustParseAddr("10.244.1.5")
 	six, four := netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("203.0.113.7")
 	records := []dns.Telling{
@@ -181,9 +181,9 @@ func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
 	} {
 		l.Listen(at("kith1", "www.example.com"))
 		l.handleResponse(t.Context(), pod, records)
-		p.removed = 0
-		if l.Listen(c.next); p.removed != c.want {
-			t.Errorf("%s: removed %d elements, want %d", name, p.removed, c.want)
+		p.removedCount = 0
+		if l.Listen(c.next); p.removedCount != c.want {
+			t.Errorf("%s: removed %d elements, want %d", name, p.removedCount, c.want)
 		}
 	}
 }
@@ -206,11 +206,11 @@ func manyRecords(start, n int) []dns.Telling {
 // TestFullCacheRateLimitsWarningsAndExpiryScans checks that a pod at its entry limit causes at most one warning per
 // minute, and that its cache is not scanned for expired entries before any can have expired. After expiry, the pod
 // learns IPs again.
-func TestFullCacheLogsAndScansRarely(t *testing.T) {
+func TestFullCacheRateLimitsWarningsAndExpiryScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, logged := &fakeSets{addedByTimeout: map[time.Duration]int{}}, lineCounter(0)
 		l := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
-		l.Listen(dualStackListener("*.example.com"))
+		l.Listen(dualStackMonitoredPod("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
 		l.handleResponse(t.Context(), pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
@@ -268,7 +268,7 @@ func TestLongestTTLWins(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(dualStackListener("*.example.com"))
+				l.Listen(dualStackMonitoredPod("*.example.com"))
 				for i, a := range c.responses {
 					if p.learnErr = nil; i < c.failedWrites {
 						p.learnErr = errors.New("no room")
@@ -306,9 +306,9 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(dualStackListener("a.example", "b.example", "c.example"))
+				l.Listen(dualStackMonitoredPod("a.example", "b.example", "c.example"))
 				l.handleResponse(t.Context(), pod, all)
-				l.Listen(dualStackListener("a.example", "b.example"))
+				l.Listen(dualStackMonitoredPod("a.example", "b.example"))
 				time.Sleep(ttlGrace)
 				clear(p.addedByTimeout)
 				l.Restore(t.Context(), c.lost)
@@ -316,7 +316,7 @@ func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 					t.Errorf("learned again (-want +got)\n%s", d)
 				}
 				clear(p.addedByTimeout)
-				l.Listen(dualStackListener("a.example", "b.example", "c.example"))
+				l.Listen(dualStackMonitoredPod("a.example", "b.example", "c.example"))
 				old := []dns.Telling{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
 				l.handleResponse(t.Context(), pod, old)
 				if got := p.addedByTimeout[time.Hour]; got != c.wantLaterWrites || len(p.addedByTimeout) > 1 {

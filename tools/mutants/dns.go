@@ -48,7 +48,7 @@ func dnsMutants() []mutant {
 		{
 			name: "a full FQDN set evicts nothing for a new pod", file: "policy/fqdn/eviction.go",
 			right: "more := largest.countBySet[e.Set] - cache.countBySet[e.Set]", wrong: "more := largest.countBySet[e.Set] - largest.countBySet[e.Set]",
-			pkg: "./policy/fqdn", test: "TestFullSetEvictsFromLargestPods",
+			pkg: "./policy/fqdn", test: "TestFullSetEvictsFromPodsWithMostEntries",
 		},
 	}
 }
