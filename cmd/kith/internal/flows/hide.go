@@ -18,8 +18,9 @@ const TestNamespaces = `^kith-test-[a-z0-9]{5}$`
 
 var testNamespace = regexp.MustCompile(TestNamespaces)
 
-// hiddenFilter returns a predicate that matches the records of deleted `kith test` namespaces, unless the view requests
-// them. A namespace that exists, or that the user may not read, is never hidden.
+// newHiddenRecordMatcher returns a function that reports whether a record should be hidden, because it involves a `kith
+// test` namespace that has been deleted. Nothing is hidden if v.IncludeTests is set or the query mentions such a
+// namespace. A namespace that exists, or that the user may not read, is never hidden.
 func (v View) hiddenFilter(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")

@@ -55,7 +55,8 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	}
 	all, failed := k.AllRecords(ctx, agents, v.Query)
 	if slices.ContainsFunc(all, hidden) {
-		if q := v.Query; q.Last > 0 { // hidden records may have taken up the limit, so query again without it
+		// Hidden records counted toward --last and may have displaced visible ones, so query again without a limit.
+		if q := v.Query; q.Last > 0 {
 			q.Last = 0
 			all, failed = k.AllRecords(ctx, agents, q)
 		}
