@@ -16,12 +16,12 @@ import (
 // TestNamespaces is a regular expression for the names of the namespaces that `kith test` creates.
 const TestNamespaces = `^kith-test-[a-z0-9]{5}$`
 
-var testNamespace = regexp.MustCompile(TestNamespaces)
+var testNamespacePattern = regexp.MustCompile(TestNamespaces)
 
 // newHiddenRecordMatcher returns a function that reports whether a record should be hidden, because it involves a `kith
 // test` namespace that has been deleted. Nothing is hidden if v.IncludeTests is set or the query mentions such a
 // namespace. A namespace that exists, or that the user may not read, is never hidden.
-func (v View) hiddenFilter(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
+func (v View) newHiddenRecordMatcher(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")
 	if v.IncludeTests || strings.Contains(filters, "kith-test") {
@@ -29,7 +29,7 @@ func (v View) hiddenFilter(ctx context.Context, k *cluster.Client) func(flow.Rec
 	}
 	cache := map[string]bool{}
 	deleted := func(p flow.Party) bool {
-		if p.Who == nil || !testNamespace.MatchString(p.Namespace) {
+		if p.Who == nil || !testNamespacePattern.MatchString(p.Namespace) {
 			return false
 		}
 		if _, known := cache[p.Namespace]; !known {

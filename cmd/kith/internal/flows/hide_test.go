@@ -35,11 +35,11 @@ func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
 	}
 	for namespace, want := range map[string]bool{"kith-test-b2c4d": true, "kith-test-going": true, "kith-test-alive": false, "kith-test-other": false, "shop": false} {
 		r := flow.Record{Destination: flow.Party{Who: &flow.Who{Namespace: namespace}}}
-		if got := (View{}).hiddenFilter(t.Context(), k)(r); got != want {
+		if got := (View{}).newHiddenRecordMatcher(t.Context(), k)(r); got != want {
 			t.Errorf("%s: hidden %t, want %t", namespace, got, want)
 		}
 		for _, v := range []View{{IncludeTests: true}, {Query: flow.Query{Filter: flow.Filter{Namespace: namespace}}}} {
-			if v.hiddenFilter(t.Context(), k)(r) {
+			if v.newHiddenRecordMatcher(t.Context(), k)(r) {
 				t.Errorf("%s is hidden although requested", namespace)
 			}
 		}

@@ -43,7 +43,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	if agents, err = v.selectAgents(agents); err != nil {
 		return false, err
 	}
-	hidden := v.hiddenFilter(ctx, k)
+	hidden := v.newHiddenRecordMatcher(ctx, k)
 	if v.Query.Follow {
 		take := func(r flow.Record) error {
 			if hidden(r) {
