@@ -15,7 +15,7 @@ import (
 
 // DiffOptions name two versions of a set of policies, and the objects that both share.
 type DiffOptions struct {
-	Old, New string // a file, a directory, REV:PATH, or - for Shared.Stdin
+	Old, New string // each is a file, a directory, a git REV:PATH, or "-" to read Shared.Stdin
 	Shared   manifest.Source
 	Flows    string // a file of recorded flows; optional
 }
@@ -103,8 +103,8 @@ func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Man
 	return versions, nil
 }
 
-// printNotes prints the notes of both versions. A note that they share is printed once, and any other is prefixed with
-// its version's name.
+// printNotes prints the notes about the old and the new version. A note that applies to both is printed once. Every
+// other note is prefixed with the name of its version.
 func printNotes(w io.Writer, names []string, notes [2][]string) {
 	for i, some := range notes {
 		for _, note := range some {

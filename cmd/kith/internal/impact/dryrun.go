@@ -21,7 +21,8 @@ type Proposal struct {
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
 }
 
-// DryRun evaluates a policy change against recorded flows. Report.Notes contains warnings for both the CLI and the UI.
+// DryRun evaluates a policy change against recorded flows. It returns warnings in Report.Notes instead of printing
+// them, so that both the CLI and the web UI can show them.
 func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.FlowSource) (Report, error) {
 	snapshot, err := k.Snapshot(ctx)
 	if err != nil {
@@ -76,8 +77,8 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 	return after, append(notes, auditNotes(after)...), nil
 }
 
-// applyPolicies returns the cluster as it would be after kubectl apply of the policies in applied. The cluster's own
-// Namespace objects also determine whether a policy is in audit mode.
+// applyPolicies returns the cluster as it would be after kubectl apply of the policies in applied. Whether each policy
+// is in audit mode is then determined again, because that also depends on the cluster's Namespace objects.
 func applyPolicies(to, applied policy.Cluster) policy.Cluster {
 	to = to.AllEnforced()
 	for _, p := range applied.AllEnforced().Policies {
@@ -111,8 +112,8 @@ type Report struct {
 	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
 }
 
-// Connection aggregates the recorded connections between two workloads that have the same port and the same causes for
-// their verdict.
+// Connection aggregates the recorded connections between two workloads that use the same port and whose verdict changes
+// for the same reasons.
 type Connection struct {
 	From        string        `json:"from"`
 	To          string        `json:"to"`
@@ -162,7 +163,7 @@ func mergeConnection(all []Connection, s *diff.Seen) []Connection {
 	for i, known := range all {
 		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Uncertainty == c.Uncertainty && slices.Equal(known.Causes, c.Causes) {
 			all[i].Count += c.Count
-			return all // Last is already right, because the newest records come first
+			return all // the entry's Last needs no update, because connections are merged newest first
 		}
 	}
 	return append(all, c)

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// hostNetworkChanges reports the workloads that start or stop using hostNetworkChanges, which exempts them from all
-// policies.
+// hostNetworkChanges returns a Change for each workload that starts or stops using hostNetwork. No policy applies to a
+// hostNetwork pod.
 func hostNetworkChanges(before, after manifest.Manifests) (out []Change) {
 	const host, pod = "it uses hostNetwork, so no policy selects it and peers see its node's IP", "it is on the pod network, where policies apply"
 	all := []diff.Range{{Protocol: identity.TCP, Last: 65535}, {Protocol: identity.UDP, Last: 65535}, {Protocol: identity.SCTP, Last: 65535}, {}}

@@ -17,7 +17,7 @@ type DiffReport struct {
 	result             diff.Result
 	hostNetworkChanges []Change
 	omissions          []string   // input that was not compared
-	flowGaps           []string   // reasons why the counts in uses may be too low
+	flowGaps           []string   // reasons why the counts in lineUsage may be too low
 	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
 }
 
@@ -26,7 +26,7 @@ type Change struct {
 	Now       string   `json:"now"` // the new verdict: allow or deny
 	Subjects  []string `json:"subjects"`
 	Direction string   `json:"direction"`
-	// peers; empty for a subject that reaches itself through a Service
+	// Peers are the other ends of the connections. It is empty for a subject that reaches itself through a Service.
 	Peers        []string      `json:"others,omitempty"`
 	PeerRelation string        `json:"place,omitempty"`
 	Family       string        `json:"family,omitempty"`
@@ -35,14 +35,14 @@ type Change struct {
 	Causes       []changeCause `json:"causes"`
 	Count        *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
 	Last         *time.Time    `json:"last,omitempty"`
-	// Incomplete reports that flow records are missing, so that Count is only a lower limit.
+	// Incomplete is true if flow records are missing, so that the real number may be higher than Count.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// BySelector reports that Subjects and Peers are selectors, and that only the policies of Direction were
-	// evaluated.
+	// BySelector is true if Subjects and Peers are label selectors instead of names of pods. In that case only the
+	// subjects' policies for Direction were evaluated, and the peers' policies were not.
 	BySelector bool `json:"bySelector,omitempty"`
 	// PortNames limit Ranges to the container ports with these names.
 	PortNames []string `json:"portNames,omitempty"`
-	// Partial reports that other rules decide some of the connections described.
+	// Partial is true if only some of the described connections change, because other rules decide the rest.
 	Partial bool `json:"partial,omitempty"`
 }
 
@@ -66,7 +66,8 @@ func (r DiffReport) Changed() bool {
 	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges) > 0
 }
 
-// Inconclusive reports whether the comparison of selectors exceeded its limit.
+// Inconclusive reports whether the policies' selectors were too complex to compare, so that changes for pods outside
+// the input may have been missed.
 func (r DiffReport) Inconclusive() bool { return r.result.TooComplex }
 
 func (r DiffReport) changes() []Change {
@@ -126,8 +127,8 @@ func changeCauses(turns []diff.Turn) (out []changeCause) {
 	return out
 }
 
-// peerRelation describes how a change's peer relates to its subject, such as "own node". It returns "" for an unrelated
-// peer.
+// peerRelation describes how a change's peer relates to the pod whose policy changed, such as "own node". It returns ""
+// for an unrelated peer.
 func peerRelation(p diff.Place) string {
 	return [...]string{"", "own node", "node before the change", "node after the change", "itself"}[p]
 }

@@ -19,7 +19,7 @@ import (
 
 // revision is a file or directory from a git revision (REV:PATH), extracted into a temporary directory.
 type revision struct {
-	name   string // as given on the command line
+	name   string // REV:PATH, as given on the command line
 	path   string // location of the extracted file or directory
 	dir    string // temporary directory, deleted by remove
 	absent bool   // the path does not exist in the revision
@@ -68,7 +68,8 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 	return r, nil
 }
 
-// lacksPath reports whether REV of REV:PATH exists and does not contain PATH.
+// revisionLacksPath reports whether, for a name of the form REV:PATH, the revision exists but does not contain the
+// path.
 func lacksPath(ctx context.Context, name string) bool {
 	rev, file, _ := strings.Cut(name, ":")
 	args := []string{"ls-tree"}
@@ -91,8 +92,8 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 	return runGit(ctx, nil, "cat-file", "blob", name)
 }
 
-// writeTree extracts the manifests of a directory. It does not use git archive, which omits files marked export-ignore
-// in .gitattributes.
+// extractTree writes the manifests of a directory in the revision to r.dir. It does not use git archive, which omits
+// files marked export-ignore in .gitattributes.
 func (r revision) writeTree(ctx context.Context) error {
 	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
@@ -102,7 +103,7 @@ func (r revision) writeTree(ctx context.Context) error {
 	var total int64
 	var objects bytes.Buffer
 	for entry := range strings.SplitSeq(string(list), "\x00") {
-		about, name, _ := strings.Cut(entry, "\t") // mode, type, object and size, then the name
+		about, name, _ := strings.Cut(entry, "\t") // git ls-tree -l prints "MODE TYPE OBJECT SIZE", a tab, and the name
 		fields := strings.Fields(about)
 		if len(fields) != 4 || fields[1] != "blob" || !isManifestName(name) {
 			continue
