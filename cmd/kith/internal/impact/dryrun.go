@@ -211,7 +211,7 @@ func (c Connection) String() string {
 	if c.Port != 0 {
 		port = fmt.Sprintf("%d/%s", c.Port, c.Protocol)
 	}
-	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, formatTimes(c.Count), c.Last.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, formatOccurrenceCount(c.Count), c.Last.UTC().Format(time.RFC3339))
 }
 
 // Details explains the verdict, one line per cause.

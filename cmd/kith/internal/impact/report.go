@@ -163,10 +163,10 @@ func (c Change) Usage() string {
 	case *c.Count == 0:
 		return "no recorded use"
 	}
-	return fmt.Sprintf("used %s, last at %s", formatTimes(*c.Count), c.Last.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("used %s, last at %s", formatOccurrenceCount(*c.Count), c.Last.UTC().Format(time.RFC3339))
 }
 
-func formatTimes(n uint64) string {
+func formatOccurrenceCount(n uint64) string {
 	if n == 1 {
 		return "once"
 	}

@@ -39,7 +39,7 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 		return r, fmt.Errorf("read %s: a revision cannot begin with a hyphen", name)
 	}
 	kind, err := runGit(ctx, nil, "cat-file", "-t", name)
-	if r.absent = err != nil && lacksPath(ctx, name); err != nil && !r.absent {
+	if r.absent = err != nil && revisionLacksPath(ctx, name); err != nil && !r.absent {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	if r.dir, err = os.MkdirTemp("", "kith-diff-"); err != nil {
@@ -62,7 +62,7 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 		r.path = filepath.Join(r.dir, path.Base(file))
 		return r, os.WriteFile(r.path, text, 0o600)
 	}
-	if err := r.writeTree(ctx); err != nil {
+	if err := r.extractTree(ctx); err != nil {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	return r, nil
@@ -70,7 +70,7 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 
 // revisionLacksPath reports whether, for a name of the form REV:PATH, the revision exists but does not contain the
 // path.
-func lacksPath(ctx context.Context, name string) bool {
+func revisionLacksPath(ctx context.Context, name string) bool {
 	rev, file, _ := strings.Cut(name, ":")
 	args := []string{"ls-tree"}
 	if !strings.HasPrefix(file, "./") && !strings.HasPrefix(file, "../") {
@@ -94,7 +94,7 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 
 // extractTree writes the manifests of a directory in the revision to r.dir. It does not use git archive, which omits
 // files marked export-ignore in .gitattributes.
-func (r revision) writeTree(ctx context.Context) error {
+func (r revision) extractTree(ctx context.Context) error {
 	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
 		return err
