@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// awaitDeniedRecord calls send until a denial is recorded, and returns the first such record.
+// awaitDeniedRecord calls send repeatedly until a flow record reports a denial, and returns the first denial record.
 func (l observedLab) awaitDeniedRecord(send func()) (record string) {
 	l.Helper()
 	l.waitUntil("a denial is recorded", func() bool {
@@ -29,9 +29,10 @@ func (l observedLab) awaitDeniedRecord(send func()) (record string) {
 	return record
 }
 
-// TestRepliesOfDeniedConnectionAreAttributedToIt checks that after a policy denies an open connection, the server's
-// packets are dropped and recorded as part of that connection. If they were recorded as a connection to the client's
-// port, which the policies allow, they would raise the problem KernelDisagrees.
+// TestDroppedRepliesAreRecordedUnderOriginalConnection checks that after a policy denies an open connection, the
+// server's packets are dropped and recorded as part of that connection. If they were recorded as a new connection from
+// the server to the client's port, the record would show a drop that the policies allow, and the agent would raise a
+// false KernelDisagrees problem.
 func TestRepliesOfDeniedConnectionAreAttributedToIt(t *testing.T) {
 	for _, kind := range []string{"data", "ICMP error"} {
 		t.Run(kind, func(t *testing.T) {
@@ -62,8 +63,8 @@ func TestRepliesOfDeniedConnectionAreAttributedToIt(t *testing.T) {
 	}
 }
 
-// TestDeniedHairpinIsExplained checks that a ClusterNetworkPolicy applies to a pod that reaches itself through a
-// Service, and that the flow record names the policy even though the kernel's log entry omits the Service.
+// TestDeniedHairpinFlowIsRecordedWithPolicyName checks that a ClusterNetworkPolicy applies to a pod that reaches itself
+// through a Service, and that the flow record names the policy even though the kernel's log entry omits the Service.
 func TestDeniedHairpinIsExplained(t *testing.T) {
 	deny := isolatingPolicy("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 	deny.Tier = policy.Admin

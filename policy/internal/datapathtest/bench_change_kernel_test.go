@@ -12,8 +12,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// BenchmarkChange measures the time from a change of the compiler's input until it is in effect in the kernel, for a
-// pod that the given number of policies select. The pause between changes lets the previous one finish its cleanup.
+// BenchmarkChange measures the time from a policy or label change until the change is in effect in the kernel. The
+// subtest name is the number of policies that select the affected pod. The benchmark sleeps between changes, so that
+// the previous change can finish its background cleanup.
 func BenchmarkChange(b *testing.B) {
 	for _, policies := range []int{1, 100, 1000} {
 		b.Run(fmt.Sprint(policies), func(b *testing.B) {

@@ -20,7 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-// addKubeProxyChains creates what a node has even without Kith: conntrack, and NAT chains for Services.
+// addKubeProxyChains simulates kube-proxy, to give the benchmark a realistic baseline: it adds a rule that uses
+// conntrack, and empty NAT chains.
 func (l *lab) addKubeProxyChains() {
 	l.Helper()
 	conn, table := l.addForeignTable("others")
@@ -34,7 +35,8 @@ func (l *lab) addKubeProxyChains() {
 	must(l, "add kube-proxy's chains", conn.Flush())
 }
 
-// benchPath is the path between two pods of one node under one ruleset, with the timings measured on it.
+// benchPath is one configuration to benchmark: connections between two pods of a node under one ruleset, and the
+// timings measured on those connections.
 type benchPath struct {
 	name    string
 	lab     *lab
@@ -159,9 +161,10 @@ func measureCPUTime(b *testing.B, do func()) time.Duration {
 	return threadCPUTime(b) - start
 }
 
-// BenchmarkWay compares, in alternating turns, the CPU time between two pods of a node: without Kith, with pods that no
-// policy isolates, with two isolated pods, and with those two and no fast path. KITH_TABLE names a file with another
-// table to compare, such as the one that an older agent left (nft list table inet kith).
+// BenchmarkWay compares the CPU cost of traffic between two pods of a node in four configurations, measured
+// alternately: without Kith, with no isolating policy, with both pods isolated, and with both pods isolated and the
+// fast path off. KITH_TABLE optionally names a file with a fifth table to compare, such as the output of "nft list
+// table inet kith" from an older agent.
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{singlePort(identity.UDP, 80), singlePort(identity.TCP, 80), singlePort(identity.TCP, 90)}
@@ -187,7 +190,8 @@ func BenchmarkWay(b *testing.B) {
 			}
 		}
 	}
-	// Other load on the machine only adds time, so the lower quartile is the least disturbed.
+	// Use the lower quartile: other load on the machine can only add time, so the faster samples are the least
+	// disturbed.
 	quartile := func(ds []time.Duration) float64 {
 		slices.Sort(ds)
 		return float64(ds[len(ds)/4])

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// cidrPeers returns n ipBlock peers: non-adjacent /24 networks, followed by the CIDR of the lab's pods.
+// cidrPeers returns n ipBlock peers: n-1 /24 networks that are not adjacent, so that they cannot be merged, followed by
+// the CIDR of the test pods.
 func cidrPeers(n int) []policy.Peer {
 	var out []policy.Peer
 	for i := range n - 1 {
@@ -22,8 +23,8 @@ func cidrPeers(n int) []policy.Peer {
 	return append(out, policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}})
 }
 
-// BenchmarkHalveList halves a rule with 10,000 CIDRs and one port, and restores it. It measures the time from the
-// policy event until the kernel has the change.
+// BenchmarkHalveList alternately shrinks a rule with one port from 10,000 CIDRs to 5,000 and grows it back. It measures
+// the time from the policy event until the kernel has the change.
 func BenchmarkHalveList(b *testing.B) {
 	l, c := newLoadedLab(b, 100, 10)
 	put := func(n int) time.Duration {
@@ -44,8 +45,9 @@ func BenchmarkHalveList(b *testing.B) {
 	b.ReportMetric(float64(fill[len(fill)/2].Microseconds())/1e3, "ms/fill")
 }
 
-// BenchmarkPacketOfLists compares the per-packet cost of one flow, in alternating turns, under three policies: one CIDR
-// and port (one lookup), long lists of both (two lookups), and 200 rules with distinct ports.
+// BenchmarkPacketOfLists compares the per-packet cost of one flow under three policies, measured alternately: a rule
+// with one CIDR and one port (one set lookup), a rule with long lists of CIDRs and ports (two set lookups), and 200
+// rules with distinct ports.
 func BenchmarkPacketOfLists(b *testing.B) {
 	ports := func(first, n int) []policy.Port {
 		out := []policy.Port{singlePort(identity.UDP, 80)}

@@ -55,8 +55,9 @@ func (l *lab) dialUDP(from, to endpoint) net.Conn {
 	return conn
 }
 
-// cpuPerPacket sends a burst and returns the CPU time per packet. This covers the path from the send call to the
-// receiver's socket, because a veth delivers synchronously. Wall time would include other load on the machine.
+// cpuPerPacket sends a burst of packets and returns the sending thread's CPU time per packet. A veth delivers
+// synchronously, so this time covers the whole path from the send call to the receiver's socket. CPU time is used
+// because wall time would include other load on the machine.
 func cpuPerPacket(b testing.TB, conn net.Conn) time.Duration {
 	const burst = 1000
 	marker := make([]byte, 64)
@@ -77,7 +78,8 @@ func threadCPUTime(b testing.TB) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// BenchmarkPacket compares the per-packet cost of one flow under 10 and 10,000 policies, in alternating turns.
+// BenchmarkPacket compares the per-packet cost of one flow under 10 and under 10,000 policies, measuring the two
+// alternately.
 func BenchmarkPacket(b *testing.B) {
 	var few, many []time.Duration
 	l10, l10000 := newLab(b), newLab(b)
@@ -106,7 +108,8 @@ func BenchmarkPacket(b *testing.B) {
 	b.ReportMetric(float64(m)/float64(f), "ratio")
 }
 
-// newLoadedLab returns a compiler with the given numbers of pods and policies, and a lab whose table has its ruleset.
+// newLoadedLab returns a test network and a compiler, both loaded with the given numbers of pods and policies. The
+// compiled rules are already in the kernel.
 func newLoadedLab(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 	b.Helper()
 	l := newLab(b)
@@ -122,8 +125,8 @@ func newLoadedLab(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 	return l, c
 }
 
-// BenchmarkPod measures the time from the creation or deletion of a remote pod with known labels until the kernel has
-// the change.
+// BenchmarkPod measures the time from the creation or deletion of a remote pod until the kernel has the change. Other
+// pods already have the same labels, so each change is a single set element.
 func BenchmarkPod(b *testing.B) {
 	l, c := newLoadedLab(b, 10000, 1000)
 	pod := identity.Pod{Namespace: "even", Name: "new", UID: "new", Labels: map[string]string{"app": "crowd7"}, Addresses: parseAddrs("10.200.255.1")}

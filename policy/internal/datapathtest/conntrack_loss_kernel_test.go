@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// closesAfterWrite writes to conn, and reports whether the connection is then closed or reset before the deadline. An
-// endpoint that only reads would not notice, because nothing is sent to it.
+// closesAfterWrite writes to conn, and reports whether the connection is then closed or reset before the deadline. The
+// write is needed because the reset is sent only in response to a packet.
 func closesAfterWrite(t testing.TB, conn net.Conn) bool {
 	t.Helper()
 	must(t, "set deadline", conn.SetDeadline(time.Now().Add(longTimeout)))
@@ -28,8 +28,8 @@ func closesAfterWrite(t testing.TB, conn net.Conn) bool {
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// TestConnectionsLostByConntrackAreReset checks that an allowed connection of an isolated pod does not hang when
-// conntrack loses its entry: the endpoint that writes first gets a reset, and then the other one does.
+// TestConnectionsLostByConntrackAreReset checks that an allowed connection of an isolated pod does not hang when its
+// conntrack entry disappears. Each endpoint must get a reset when it next writes, whichever endpoint writes first.
 func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -75,8 +75,8 @@ func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 	})
 }
 
-// TestStraySegmentsDoNotResetOpenConnections checks that a TCP segment without a connection, forged or not, does not
-// affect open connections, and that a stray reset is dropped.
+// TestStraySegmentsDoNotResetOpenConnections checks that TCP segments that belong to no known connection do not affect
+// open connections, and that a reset without a connection is dropped.
 func TestStraySegmentsDoNotResetOpenConnections(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

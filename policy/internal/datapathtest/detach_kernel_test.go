@@ -18,7 +18,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// detachTransactions returns the transactions that remove and restore the attachment of pod0 under the policies.
+// detachTransactions returns two nftables transactions for a table with the given policies: one that removes pod0 from
+// the node (as on CNI DEL), and one that adds it back.
 func (l *lab) detachTransactions(policies ...policy.Policy) (detach, attach ruleset.Transaction) {
 	c := l.cluster()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()}
@@ -28,8 +29,8 @@ func (l *lab) detachTransactions(policies ...policy.Policy) (detach, attach rule
 	return ruleset.Diff(with, without), ruleset.Diff(without, with)
 }
 
-// detachAfterPrerouting removes pod0 from all but the anti-spoofing sets. Every packet then behaves like one that
-// passed the prerouting hook just before the transaction.
+// detachAfterPrerouting removes pod0 from every nftables set except the anti-spoofing sets, which the prerouting hook
+// checks. This simulates a race: every packet behaves as if it had passed prerouting just before the pod was removed.
 func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 	l.Helper()
 	detach, _ := l.detachTransactions(policies...)
@@ -39,7 +40,8 @@ func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 	must(l, "detach", l.table.Apply(l.Context(), detach))
 }
 
-// TestDetachDropsPacketsInFlight checks each path on which a packet could find its pod's policies removed.
+// TestPodRemovalDropsPacketsInFlight checks that a packet that is being processed while its pod's rules are removed is
+// dropped, instead of passing because no policy applies any more. It covers each kind of destination.
 func TestDetachDropsPacketsInFlight(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -93,8 +95,9 @@ func TestIPVSDropsPacketsInFlight(t *testing.T) {
 	})
 }
 
-// TestDetachUnderTrafficLeaksNoPacket races real transactions against a pod that sends denied packets. A long chain of
-// another table keeps most packets between the prerouting and forward hooks.
+// TestPodRemovalUnderTrafficLeaksNoPacket repeatedly removes and re-adds a pod while it sends denied packets. To widen
+// the race window, a slow chain in another table makes packets spend most of their time between the prerouting and
+// forward hooks.
 func TestDetachUnderTrafficLeaksNoPacket(t *testing.T) {
 	const rounds, delayRules = 100, 200
 	l := newLab(t)

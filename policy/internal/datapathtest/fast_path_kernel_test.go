@@ -21,7 +21,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// smallMask is a conntrack mark mask with room for only seven stamp generations, so that they wrap around quickly.
+// smallStampMask is a conntrack mark mask with room for only seven generations, so that the generation number wraps
+// around quickly.
+//
+// The fast path stamps an allowed connection by writing the current ruleset generation into its conntrack mark. Packets
+// of a connection whose stamp is current skip policy evaluation.
 const smallMask fastpath.Mask = 0x00f00000
 
 // connectPod0ToPod1 opens a UDP connection from pod0 to a port of pod1.
@@ -29,7 +33,8 @@ func (l *lab) connectPod0ToPod1(family int, port uint16) socketPair {
 	return l.connectUDP(l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, family, identity.UDP, port), 20000+port)
 }
 
-// unrelatedPolicy returns a policy that changes the table for each n, and does not affect pod0 and pod1.
+// unrelatedPolicy returns a policy that does not affect pod0 and pod1. Each n gives a different policy, so applying it
+// forces a change of the nftables table.
 func unrelatedPolicy(n int) policy.Policy {
 	return isolatingPolicy("pod3", policy.Ingress, allowPod("pod2", singlePort(identity.UDP, uint16(1000+n))))
 }
@@ -39,8 +44,8 @@ func (l *lab) compilePolicies(policies ...policy.Policy) ruleset.Ruleset {
 	return compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
 }
 
-// TestFastPathSkipsEvaluation writes a denial without suspending the fast path, which the enforcer never does. Only the
-// stamp can then deliver a packet.
+// TestFastPathSkipsPolicyEvaluation writes a deny policy while leaving the fast path on, which the real enforcer never
+// does. Open connections must keep working, which proves that their stamp (conntrack mark) bypasses policy evaluation.
 func TestFastPathSkipsEvaluation(t *testing.T) {
 	services := parseAddrs("10.96.0.10", "fd00:96::10")
 	forEachIPFamily(t, func(t *testing.T, family int) {
@@ -64,8 +69,8 @@ func TestFastPathSkipsEvaluation(t *testing.T) {
 	})
 }
 
-// TestFastPathKeepsTheGuards checks that a stamped connection can carry neither a spoofed packet nor one that leaves
-// outside the tunnel.
+// TestFastPathStillBlocksSpoofingAndTunnelLeaks checks that a connection on the fast path can carry neither a spoofed
+// packet nor a packet that leaves the node outside the tunnel.
 func TestFastPathKeepsTheGuards(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -90,7 +95,7 @@ func TestFastPathKeepsTheGuards(t *testing.T) {
 	})
 }
 
-// TestInterruptedWriteSuspendsTheFastPath checks that the fast path is already off when a transaction of several
+// TestFastPathIsOffAfterInterruptedWrite checks that the fast path is already off when a transaction of several netlink
 // batches fails midway.
 func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
 	l := newLab(t, nft.BatchLimit(32<<10))
@@ -111,8 +116,9 @@ func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
 	}
 }
 
-// TestStampNeedsOneGeneration checks that a connection is not stamped if its egress and ingress verdicts come from
-// different generations. This happens when another table queues a packet between the two chains during a change.
+// TestVerdictsFromDifferentGenerationsDoNotEnableFastPath checks that a connection is not stamped for the fast path if
+// its egress and ingress verdicts come from different ruleset generations. This can happen if another table queues a
+// packet between the egress and ingress chains while the ruleset changes.
 func TestStampNeedsOneGeneration(t *testing.T) {
 	l := newLab(t)
 	l.enforcePolicies()
@@ -126,8 +132,8 @@ func TestStampNeedsOneGeneration(t *testing.T) {
 	}
 }
 
-// TestConnectionsWithVariableVerdictAreNotStamped checks that a connection stays off the fast path if its verdict can
-// change without a change of the table, or differs by direction.
+// TestConnectionsWithVariableVerdictStayOffFastPath checks that a connection is not stamped for the fast path if its
+// verdict can change without a ruleset update (through a schedule or DNS expiry), or differs by direction.
 func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
 	everything := policy.Rule{AllPeers: true, AllPorts: true}
 	scheduled := func(pod string, d policy.Direction) policy.Policy {
@@ -161,8 +167,8 @@ func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
 	})
 }
 
-// TestGenerationWrapAroundKeepsDenials checks that a denied connection, which keeps its last stamp, stays denied when
-// that generation is reused.
+// TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround checks a connection that still has the stamp (conntrack
+// mark) from when it was allowed. It must stay denied when the generation number in that stamp is reused.
 func TestGenerationWrapAroundKeepsDenials(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallMask)
@@ -185,13 +191,14 @@ func TestGenerationWrapAroundKeepsDenials(t *testing.T) {
 	l.expectTraffic("after the denial", true, conns...)
 }
 
-// TestFastPathAcrossRestarts checks that a restart keeps the generation if the policies are unchanged, and that no
-// stamp of an earlier agent admits a denied connection.
+// TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections checks that an agent restart keeps the generation if the
+// policies are unchanged, and that no stamp (conntrack mark) written under an earlier agent admits a denied connection.
 func TestFastPathAcrossRestarts(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallMask)
 	idle := l.connectPod0ToPod1(0, 80)
-	l.expectTraffic("under the first agent", true, idle) // idle keeps the stamp of the first generation
+	// the connection idle sends nothing until the last agent starts, so it keeps the first generation's stamp
+	l.expectTraffic("under the first agent", true, idle)
 	before := a.applyPolicies(unrelatedPolicy(0))
 	active := l.connectPod0ToPod1(0, 81)
 	l.expectTraffic("under the first agent", true, active)
@@ -211,8 +218,9 @@ func TestFastPathAcrossRestarts(t *testing.T) {
 	}
 }
 
-// TestForeignMarksArePreservedAndAdmitNothing adds a table that saves and restores whole marks, and marks some
-// connections itself. Its marks must survive the clearing of stamps, and none of them may admit a denied connection.
+// TestOtherTablesMarksArePreservedAndDoNotBypassPolicy adds another nftables table that saves and restores whole
+// conntrack marks, and marks some connections itself. Its marks must survive when Kith clears its own fast path stamps,
+// and no such mark may admit a denied connection.
 func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
 	marks := map[uint16]uint32{81: 0x1, 82: smallMask.Stamp(2) | 0x80}
 	l := newLab(t)
@@ -236,7 +244,8 @@ func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
 			t.Errorf("the connection to port %d has mark %#x, want %#x", port, got, marks[port])
 		}
 	}
-	// Clear the other table's bit 0x80, which turns the mark of port 82 into a valid stamp.
+	// Make the other table clear its bit 0x80. The remaining mark of the connection to port 82 then looks like a stamp
+	// of generation 2.
 	nfttest.RunNft(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
 	for n := range int(smallMask.Last()) {
 		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))

@@ -23,8 +23,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestDeniedPacketsAreRecorded checks that a packet dropped by each kind of policy produces a flow record that names
-// the policy. This includes a connection that was first allowed, which is recorded both times.
+// TestDeniedPacketsAreRecorded checks that a packet dropped by a NetworkPolicy or a ClusterNetworkPolicy produces a
+// flow record that names the policy. A connection that is first allowed and later denied must get a record for each
+// verdict.
 func TestDeniedPacketsAreRecorded(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

@@ -16,8 +16,9 @@ import (
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
-// TestDNATDoesNotCaptureMeshTraffic checks that a hostPort or an external IP on one of the mesh's ports diverts neither
-// the node's incoming nor its outgoing packets. Other ports are translated as usual.
+// TestDNATDoesNotCaptureMeshTraffic checks that DNAT rules for a hostPort or an external IP do not divert the node's
+// WireGuard and gossip packets, incoming or outgoing, even if the rules use the same ports. Other ports are translated
+// as usual.
 func TestDNATDoesNotCaptureMeshTraffic(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

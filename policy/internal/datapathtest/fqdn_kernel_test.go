@@ -47,8 +47,8 @@ func withLifetime(elements []ruleset.ElementChange, lifetime time.Duration) map[
 }
 
 // TestFQDNRuleAllowsLearnedIPs checks that a pod reaches the IPs that DNS returned to it, on the rule's ports. After
-// the record expires, new connections are denied and open ones continue, also across an agent restart. They are
-// terminated when no rule names the domain any more.
+// the DNS record expires, new connections are denied and open connections continue, even across an agent restart. Open
+// connections are blocked once no rule names the domain any more.
 func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -76,7 +76,8 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 		learn(time.Hour)
 		reaches("another port", l.newFlow(pod, remote, family, identity.TCP, echoPorts[1]), false)
 		reaches("another pod of that name", l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0]), false)
-		must(t, "close the table", l.table.Close()) // only its owner could delete it otherwise
+		// release ownership, because the kernel lets only the owning socket delete an owned table
+		must(t, "close the table", l.table.Close())
 		conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.ns)))
 		must(t, "open nftables", err)
 		conn.DelTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: ruleset.Table})
@@ -104,8 +105,8 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 	})
 }
 
-// TestWatchIgnoresOwnSetWriter checks that Watch ignores elements from the table's own SetWriter, but reports those
-// from another process.
+// TestTableWatchIgnoresOwnDNSElementWrites checks that Table.Watch does not report elements added by the table's own
+// SetWriter, but does report elements added by another process.
 func TestWatchIgnoresOwnSetWriter(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
@@ -128,8 +129,8 @@ func TestWatchIgnoresOwnSetWriter(t *testing.T) {
 	}
 }
 
-// TestFullActiveSetDeniesNothing checks that when the set of a domain's open connections is full, a pod still reaches
-// newly learned IPs, and the connections in that set continue.
+// TestFQDNTrafficPassesWhenOpenConnectionSetIsFull fills the nftables set that tracks a domain's open connections. The
+// pod must still reach newly learned IPs, and the connections already in the set must continue.
 func TestFullActiveSetDeniesNothing(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -153,7 +154,8 @@ func TestFullActiveSetDeniesNothing(t *testing.T) {
 	})
 }
 
-// fillActiveSet adds unused IPs to the set of open connections that belongs to like's DNS set, until it is full.
+// fillOpenConnectionSet fills the nftables set that tracks a domain's open connections with unused IPs. template is an
+// element of the domain's DNS set, and supplies the domain and the pod IP.
 func fillActiveSet(t *testing.T, p *nft.SetWriter, like ruleset.ElementChange) {
 	t.Helper()
 	like.Set = strings.Replace(like.Set, "dns", "active", 1)

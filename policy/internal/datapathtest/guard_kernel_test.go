@@ -82,8 +82,9 @@ func TestPodAddressesNeverOnTheUnderlay(t *testing.T) {
 	})
 }
 
-// TestUnderlayDoesNotReachPods checks that traffic from the underlay reaches a pod only through a NodePort or a
-// Service, unless its source is exempt from masquerading and thus sees pod IPs.
+// TestUnderlayTrafficCannotReachPodsDirectly checks that traffic from the underlay reaches a pod only through a
+// NodePort or a Service. The exception is a source in a no-masquerade CIDR, which sees real pod IPs and may therefore
+// address them.
 func TestUnderlayDoesNotReachPods(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -153,8 +154,8 @@ func TestPacketsToDeletedNodeDoNotLeakToUnderlay(t *testing.T) {
 	})
 }
 
-// TestNodeCannotSpoofSourcesOverLoopback checks that a process on the node cannot impersonate another node or a pod
-// towards the node's mesh IP. Such packets need only a raw socket, and arrive on lo.
+// TestNodeCannotSpoofSourcesOverLoopback checks that a process on the node cannot send packets to the node's mesh IP
+// with the source IP of another node or a pod. A raw socket is enough to send these packets, and they arrive on lo.
 func TestNodeCannotSpoofSourcesOverLoopback(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -380,7 +381,7 @@ func TestPodsCannotSendRouterOrSpoofedNDPMessages(t *testing.T) {
 		source netip.Addr
 		want   shouldPass
 	}{
-		// The kernel also learns a neighbor entry from a router solicitation.
+		// Router solicitations must be dropped too, because the kernel creates a neighbor entry from them.
 		{routerSolicitation, local, false}, {routerSolicitation, remoteMeshIPs[1], false},
 		{advertisement, local, false}, {advertisement, pod.addresses[1], false}, {redirect, local, false}, {redirect, pod.addresses[1], false},
 		{solicitation, local, true}, {solicitation, netip.IPv6Unspecified(), true}, {solicitation, l.pods[1].addresses[1], false},
@@ -408,7 +409,7 @@ func receivesICMPType(conn net.PacketConn, typ byte, timeout time.Duration) bool
 }
 
 func TestPodReachesItselfThroughAService(t *testing.T) {
-	const statusDNAT = 1 << 5 // IPS_DST_NAT
+	const statusDNAT = 1 << 5 // IPS_DST_NAT, the conntrack status bit for DNATed connections
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()

@@ -34,8 +34,8 @@ func icmpErrorPacket(from, to netip.Addr, quoted ipPacket, marker string) ipPack
 	return p
 }
 
-// trackedConn is a connection that the router's conntrack has seen in both directions. It holds one packet of each
-// direction, as the receiver sees it.
+// trackedConn is a connection that the router's conntrack has seen in both directions. It holds one request and one
+// reply packet, for ICMP errors to quote.
 type trackedConn struct {
 	request, reply ipPacket
 }
@@ -98,7 +98,7 @@ func TestICMPErrorsPassOnlyFromEndpointsOrRouters(t *testing.T) {
 }
 
 // TestICMPErrorsOfDeniedConnectionsAreDropped checks that an ICMP error gets the verdict of the connection that it
-// quotes. Otherwise the endpoints of a newly denied connection could keep communicating through errors.
+// quotes. Otherwise the endpoints of a newly denied connection could keep exchanging data inside ICMP errors.
 func TestICMPErrorsOfDeniedConnectionsAreDropped(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -137,8 +137,8 @@ func TestICMPErrorsOfDeniedConnectionsAreDropped(t *testing.T) {
 	})
 }
 
-// TestICMPErrorsCrossNAT checks that an error from an external router reaches a masqueraded pod, and that a pod's
-// port-unreachable error reaches a NodePort client.
+// TestICMPErrorsAreDeliveredThroughNAT checks that an error from an external router reaches a masqueraded pod, and that
+// a pod's port-unreachable error reaches a NodePort client.
 func TestICMPErrorsCrossNAT(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

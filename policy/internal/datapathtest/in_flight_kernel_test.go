@@ -26,8 +26,9 @@ import (
 // floodCount is the number of datagrams that a flood has sent and delivered on one connection.
 type floodCount struct{ sent, delivered int }
 
-// startFlood sends on two connections as fast as it can, until the returned function is called. It limits the datagrams
-// in transit on the allowed one, so that only the rules can lose any.
+// startFlood sends datagrams on a denied and an allowed connection as fast as it can, until the returned function is
+// called. It limits the datagrams in transit on the allowed connection, so that the socket buffer cannot overflow and
+// any loss must be caused by the rules.
 func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofAllowed floodCount)) {
 	const maxInTransit = 64
 	var ofDenied, ofAllowed floodCount
@@ -60,7 +61,8 @@ func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofA
 		cancel()
 		sender.Wait()
 		must(l, "drain", nft.Drain())
-		// Send one more datagram: once it has arrived, so have all earlier ones.
+		// Send one final datagram. Datagrams arrive in order, so once the final one has arrived, no earlier one is
+		// still in transit.
 		send(allowed, &ofAllowed)
 		for range 200 {
 			if receive(allowed, &ofAllowed); ofAllowed.delivered == ofAllowed.sent {
@@ -73,10 +75,11 @@ func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofA
 	}
 }
 
-// floodCase changes a cluster back and forth. In both states pod1 may reach pod0, and pod2 may not.
+// floodCase defines two cluster states, "a" and "b", that a test switches between. In both states pod1 may reach pod0,
+// and pod2 may not.
 type floodCase struct {
 	name   string
-	weight int // relative cost of one change; divides the number of commits
+	weight int // relative cost of one state change; the test divides its number of commits by this value
 	modify func(c *policy.Cluster, state string)
 }
 
@@ -126,8 +129,8 @@ func floodCases() []floodCase {
 	}
 }
 
-// TestCommitsUnderFloodLeakNoPacket checks that no commit delivers a packet that both states deny. KITH_COMMITS sets
-// the number of changes per case.
+// TestRulesetUpdatesUnderFloodLeakNoPacket switches between two rulesets under heavy traffic, and checks that no packet
+// that both rulesets deny is delivered. KITH_COMMITS sets the number of switches per case.
 func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -149,8 +152,9 @@ func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.weight
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
-				// After a pause the retired chains are usually deleted, so the next change creates them. Otherwise it
-				// revives them.
+				// Pause after every other change, to cover two paths. A pause usually lets the cleanup delete the
+				// chains that are no longer used, so the next change creates them again. Without a pause, the next
+				// change reuses those chains.
 				if i%2 == 0 {
 					must(t, "drain", errors.Join(nft.Drain(), nft.Drain()))
 				}
@@ -160,8 +164,9 @@ func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 			if ofDenied.delivered > 0 || ofDenied.sent == 0 {
 				t.Errorf("got %d of %d denied packets delivered, want none", ofDenied.delivered, ofDenied.sent)
 			}
-			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a
-			// packet reaches no verdict.
+			// Before Linux 6.17, a preempted map lookup can miss an element that is being replaced. The packet then
+			// matches no verdict and is dropped in the chain in_isolated, so tolerate as many lost packets as that
+			// chain counted.
 			counted, err := nft.NewTally(nft.InNamespace(int(l.router.ns))).Read()
 			must(t, "read the counters", err)
 			missed := 0
@@ -177,7 +182,8 @@ func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 	}
 }
 
-// cancelAfterCommits is a context that is canceled after a number of commits: Apply checks it once before each.
+// cancelAfterCommits is a context that reports cancellation after a given number of nftables commits. It relies on
+// Table.Apply calling Err exactly once before each commit.
 type cancelAfterCommits struct {
 	context.Context
 	remaining *int
@@ -190,8 +196,9 @@ func (c cancelAfterCommits) Err() error {
 	return nil
 }
 
-// TestInterruptedUpdateKeepsVerdicts interrupts an update that works on copies of sets and chains after each commit, as
-// a crash would. The verdicts must stay the same, and the next write must finish the update.
+// TestInterruptedUpdateKeepsVerdicts uses an update so large that it takes several commits and builds temporary copies
+// of sets and chains. It interrupts the update after each commit in turn, as a crash would. The verdicts must stay the
+// same, and the next write must finish the update.
 func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
 	l := newLab(t, nft.BatchLimit(32<<10))
 	l.fastPathOff = true

@@ -101,8 +101,8 @@ func (l *lab) deliversSCTP(f testFlow, timeout time.Duration) bool {
 	return l.capturesMarker(f.to, marker, timeout, send)
 }
 
-// deliversToNode runs do, and reports whether marker reaches a raw IP socket of the router. A packet socket would also
-// see packets that the input hook drops.
+// deliversToNode runs do, and reports whether marker reaches a raw IP socket of the router. It does not use a packet
+// socket, because a packet socket would also see packets that the input hook drops.
 func (l *lab) deliversToNode(f testFlow, marker string, timeout time.Duration, do func()) bool {
 	var conn net.PacketConn
 	var err error

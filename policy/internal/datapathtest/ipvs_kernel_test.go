@@ -32,8 +32,8 @@ func serviceIPFor(a netip.Addr) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// addIPVSServices exposes every pod's ports through IPVS as kube-proxy would: as Services, whose IPs are on kube-ipvs0,
-// and for local pods also as NodePorts.
+// addIPVSServices exposes every pod's ports through IPVS, as kube-proxy would. Each pod gets a Service IP on
+// kube-ipvs0, and each local pod also gets NodePorts.
 func (l *lab) addIPVSServices() {
 	l.Helper()
 	handle, err := ipvs.New(fmt.Sprintf("/proc/self/fd/%d", int(l.router.ns)))
@@ -85,8 +85,8 @@ func (l *lab) addVirtualServer(handle *ipvs.Handle, from, to netip.AddrPort) {
 	}
 }
 
-// viaIPVS returns the flows that this node's IPVS can balance, each addressed to a Service IP or NodePort. Traffic from
-// the node itself to a remote pod leaves through the mesh with the mesh IP.
+// viaIPVS keeps only the flows that this node's IPVS can load-balance, and addresses each to a Service IP or NodePort.
+// Traffic from the node itself to a remote pod leaves through the mesh, with the node's mesh IP as its source.
 func (l *lab) viaIPVS(flows []testFlow) []testFlow {
 	var out []testFlow
 	for _, f := range flows {
@@ -103,8 +103,8 @@ func (l *lab) viaIPVS(flows []testFlow) []testFlow {
 	return out
 }
 
-// reachesBackend reports whether the first packet of a flow arrives at the IPVS backend. It ignores replies, which
-// other chains evaluate.
+// reachesBackend reports whether the first packet of a flow arrives at the IPVS backend. It does not wait for a reply,
+// because replies traverse different chains, which could hide a leaked request.
 func (l *lab) reachesBackend(f testFlow, want shouldPass) bool {
 	l.Helper()
 	f.Destination, f.Port = f.via.Addr(), f.via.Port()
@@ -160,7 +160,7 @@ func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
 }
 
-// TestPolicyTerminatesOpenIPVSConnection checks that a new denial also drops the client's packets on an open IPVS
+// TestIPVSConnectionIsBlockedByNewPolicy checks that a new denial also drops the client's packets on an open IPVS
 // connection.
 func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 	requireIPVS(t)

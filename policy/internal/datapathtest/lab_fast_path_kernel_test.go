@@ -29,7 +29,8 @@ func defaultStampMask() fastpath.Mask {
 	return fastpath.Mask(config.Default().Policy.ConntrackMarkMask)
 }
 
-// resumeFastPath writes the next generation at once, so that every test of the lab also tests the fast path.
+// resumeFastPath turns the fast path on again after a ruleset change, using the next unused generation number. Unlike
+// the agent, it does so immediately, so that every test also exercises the fast path.
 func (l *lab) resumeFastPath() {
 	l.Helper()
 	if l.fastPathOff {
@@ -77,8 +78,8 @@ func (l *lab) conntrackMark(h socketPair) uint32 {
 	return 0
 }
 
-// expectTraffic sends a packet in each direction of the connections, twice, and fails the test unless each is delivered
-// or dropped as wanted.
+// expectTraffic sends a packet in each direction of the connections, and fails the test unless each is delivered (want
+// is true) or dropped (want is false). It sends twice, because the second packet may take the fast path.
 func (l *lab) expectTraffic(when string, want bool, conns ...socketPair) {
 	l.Helper()
 	for range 2 {
@@ -90,7 +91,7 @@ func (l *lab) expectTraffic(when string, want bool, conns ...socketPair) {
 	}
 }
 
-// labAgent is an enforcer that maintains the lab's table.
+// labAgent stands in for the agent: it runs a real enforcer that maintains the test network's nftables table.
 type labAgent struct {
 	*lab
 	enforcer *enforce.Enforcer
@@ -125,11 +126,13 @@ func (l *lab) startAgent(mask fastpath.Mask, policies ...policy.Policy) *labAgen
 	return a
 }
 
-// applyPolicies replaces the policies, waits for the fast path, and returns its generation.
+// applyPolicies replaces the policies, waits until the fast path is on again, and returns the fast path's new
+// generation number.
 func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation {
 	a.Helper()
 	must(a, "apply the policies", a.enforcer.Await(a.Context(), func(c *compile.Compiler) { c.ReplacePolicies(policies) }, func(*compile.Compiler) bool { return true }))
-	// The pause before the stamps are cleared again grows with the machine's load.
+	// The deadline is long because the enforcer waits before it clears the conntrack marks again, and that wait grows
+	// with the machine's load.
 	for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		if g := a.stampGeneration(); g != fastpath.Suspended {
 			return g
@@ -139,7 +142,7 @@ func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation 
 	return fastpath.Suspended
 }
 
-// stampGeneration returns the fast path's current generation in the kernel.
+// fastPathGeneration returns the fast path's current generation number in the kernel.
 func (a *labAgent) stampGeneration() fastpath.Generation {
 	a.Helper()
 	reader, err := nft.OpenReader(nft.InNamespace(int(a.router.ns)))

@@ -25,14 +25,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// lab is a test network of namespaces around one node, the router: pods on veths, a mesh namespace behind kith0 that
-// has the IPs of another node and its pods, and an external host on the underlay.
+// lab is a test network made of network namespaces:
+//   - router is the node under test.
+//   - pods are its local pods, connected by veth pairs.
+//   - mesh stands in for another node and its pods, and is connected through kith0.
+//   - outside is an external host on the underlay.
 type lab struct {
 	testing.TB
 	table                 *nft.Table
 	hasLearnedIPs         bool
 	fastPathOff           bool                  // keep the fast path off, so that policies evaluate every packet
-	unusedGenerations     []fastpath.Generation // stamp generations that have not been used yet
+	unusedGenerations     []fastpath.Generation // fast path generation numbers that no conntrack mark contains yet
 	router, mesh, outside *labHost
 	pods                  []*labHost // local pods
 	remotePods            []endpoint // pods of the other node, all in the mesh namespace
@@ -334,7 +337,8 @@ func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	l.Helper()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
 	if l.hasLearnedIPs {
-		nfttest.Reconcile(l, l.table, compile.Compile(in)) // without policies, which deletes the learned DNS sets
+		// apply a ruleset without policies first, to delete the IPs learned from the previous DNS answers
+		nfttest.Reconcile(l, l.table, compile.Compile(in))
 	}
 	in.Policies = c.Policies
 	compiler := compile.CompilerOf(in)

@@ -24,7 +24,8 @@ const (
 	longTimeout  = 5 * time.Second
 )
 
-// shouldPass is whether a packet is expected to arrive. If so, the test waits long enough for a busy machine.
+// shouldPass specifies whether a packet is expected to arrive. Its timeout is long if the packet should arrive, to
+// tolerate a busy machine, and short otherwise.
 type shouldPass bool
 
 func (p shouldPass) timeout() time.Duration {
@@ -164,7 +165,7 @@ func TestIsolatedPodsFailClosedAfterConntrackFlush(t *testing.T) {
 		l.checkDelivery(in, "after the conntrack flush", false)
 		l.checkDelivery(out, "after the conntrack flush", false)
 		l.checkDelivery(unpoliced, "after the conntrack flush", true)
-		// Repeat with a server packet as the first one after the flush.
+		// Flush again, and this time let the server send the first packet.
 		l.flushConntrack()
 		marker := newMarker()
 		if l.capturesMarker(in.from, marker, shortTimeout, func() { _, _ = in.server.Write([]byte(marker)) }) {

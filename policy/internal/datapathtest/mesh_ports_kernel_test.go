@@ -31,9 +31,9 @@ func (l *lab) deliversFirstPacket(f testFlow, want shouldPass) bool {
 	return l.capturesMarker(f.to, marker, want.timeout(), send)
 }
 
-// TestPodsCannotReachMeshPorts checks that pods cannot reach the gossip, WireGuard, probe and announcement ports of
-// nodes, whatever the policies, and not through a Service either. Other ports of nodes, and the same ports of other
-// hosts, stay reachable.
+// TestPodsCannotReachMeshPorts checks that pods cannot reach the nodes' gossip, WireGuard, probe and announcement
+// ports, either directly or through a Service, even if no policy denies the traffic. Other ports of nodes, and the same
+// ports of other hosts, stay reachable.
 func TestPodsCannotReachMeshPorts(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

@@ -14,7 +14,8 @@ import (
 )
 
 // TestMSSIsClampedToRouteMTU checks that both ends of a connection, opened in either direction, send segments that fit
-// the route's MTU. A route MTU above the interface's does not raise the MSS that the ends announced.
+// the route's MTU. If the route's MTU is larger than the interface's MTU, the MSS that the endpoints announced must not
+// be raised.
 func TestMSSIsClampedToRouteMTU(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

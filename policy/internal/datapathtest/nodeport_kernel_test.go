@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// foreignChain is a base chain in a separate table of the router, like those of kube-proxy.
+// foreignChain is a base chain in an nftables table that is not Kith's, such as a chain of kube-proxy.
 type foreignChain struct {
 	conn  *nftables.Conn
 	table *nftables.Table
@@ -50,7 +50,7 @@ func matchDestination(to netip.Addr) []expr.Any {
 	}
 }
 
-// addDNAT queues a rule that translates the destination from to the destination to.
+// addDNAT queues a rule that rewrites the destination address and port from "from" to "to".
 func (c foreignChain) addDNAT(protocol identity.Protocol, from, to netip.AddrPort) {
 	family := uint32(unix.NFPROTO_IPV4)
 	if to.Addr().Is6() {

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// socketPair is a connection with the descriptors of its client and server sockets. They can be nonblocking, because a
-// veth delivers a packet within the send call.
+// socketPair is a connection with the file descriptors of its client and server sockets. Nonblocking reads are enough
+// to detect delivery, because a veth delivers a packet before the send call returns.
 type socketPair struct {
 	testFlow
 	client, server int
@@ -47,7 +47,8 @@ func (l *lab) bindSocket(at endpoint, kind int, address netip.AddrPort) int {
 	return fd
 }
 
-// connectUDP connects a UDP client, bound to the source port from, and its server to each other.
+// connectUDP creates a UDP client socket with the given source port and a server socket, and connects them to each
+// other.
 func (l *lab) connectUDP(f testFlow, from uint16) socketPair {
 	l.Helper()
 	client, server := netip.AddrPortFrom(f.Source, from), netip.AddrPortFrom(f.Destination, f.Port)
@@ -77,8 +78,8 @@ func isDelivered(t testing.TB, from, to int, want bool) bool {
 	}
 }
 
-// TestOpenConnectionsFollowEachChange repeatedly replaces all policies. After each change, every open connection must
-// carry packets in both directions or in neither, as policy.Decide specifies. KITH_SEQUENCES sets the number of
+// TestOpenConnectionsFollowEachPolicyChange repeatedly replaces all policies. After each change, every open connection
+// must carry packets in both directions or in neither, as policy.Decide specifies. KITH_SEQUENCES sets the number of
 // changes, and KITH_SEED the seed.
 func TestOpenConnectionsFollowEachChange(t *testing.T) {
 	l := newLab(t)
@@ -106,7 +107,8 @@ func TestOpenConnectionsFollowEachChange(t *testing.T) {
 		for _, h := range conns {
 			want := l.referenceAllows(c, h.testFlow)
 			counts.count(want)
-			// Only the first packet after a change is sure to be evaluated, so the directions take turns.
+			// Only the first packet after a change is certain to be evaluated against the policies; later packets may
+			// take the fast path. Alternate which direction sends first, so that both are tested.
 			var there, back bool
 			if i%2 == 0 {
 				there, back = isDelivered(t, h.client, h.server, want), isDelivered(t, h.server, h.client, want)

@@ -29,7 +29,8 @@ func runNftIgnoringErrors(t testing.TB, l *lab, commands string) {
 	})
 }
 
-// checkOwned reports a test error unless the lab's table has an owner, which keeps a second nft.Table from reading it.
+// checkTableIsOwned reports a test error unless the kernel's nftables table is owned by the lab's socket. Ownership
+// shows as ErrOwned when a second nft.Table tries to read the table.
 func (l *lab) checkOwned() {
 	l.Helper()
 	nfttest.MustRead(l, l.table)

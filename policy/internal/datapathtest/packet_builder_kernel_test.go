@@ -63,8 +63,8 @@ func (p ipPacket) ethernetFrame(source, destination net.HardwareAddr) []byte {
 	return append(b, p.marshal()...)
 }
 
-// withChecksum computes the transport checksum over the pseudo-header and the payload, and stores it at an offset of
-// the payload.
+// withChecksum computes the transport checksum over the pseudo-header and the payload, and stores it at the given
+// offset in the payload.
 func (p ipPacket) withChecksum(offset int) ipPacket {
 	pseudo := append(append([]byte{}, p.source.AsSlice()...), p.destination.AsSlice()...)
 	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(p.payload)))

@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// tooBigPacket returns an ICMP or ICMPv6 packet-too-big error that reports the MTU size.
+// tooBigPacket returns an ICMP or ICMPv6 packet-too-big error that reports the given MTU.
 func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
 	f := testFlow{Flow: policy.Flow{Source: from, Destination: to, Protocol: protoICMP}}
 	typ := byte(3)
@@ -37,8 +37,8 @@ func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
 	return p
 }
 
-// withExtraHeader inserts IPv4 options, or an IPv6 extension header of the type next, before the payload. A fragment
-// header describes an unfragmented packet.
+// withExtraHeader inserts IPv4 options, or an IPv6 extension header of type headerType, before the payload. An IPv6
+// fragment header is written with offset 0 and no More Fragments flag, so the packet is still complete.
 func (p ipPacket) withExtraHeader(next byte) ipPacket {
 	if p.source.Is4() {
 		return p.withOptions([]byte{1, 1, 1, 0})
@@ -51,12 +51,15 @@ func (p ipPacket) withExtraHeader(next byte) ipPacket {
 	return p
 }
 
-// pathMTULab is a lab whose node has an unconnected UDP socket on the WireGuard port, as kernel WireGuard does.
+// pathMTULab is a test network for path MTU discovery. Its node has an unconnected UDP socket on the WireGuard port,
+// like the socket of kernel WireGuard.
 type pathMTULab struct {
 	*lab
-	compiler            *compile.Compiler
-	family              int
-	targetIP, controlIP netip.Addr // two peer nodes: the one under test, and a control whose errors are accepted
+	compiler *compile.Compiler
+	family   int
+	// IPs of two peer nodes. targetIP is under test. ICMP errors about controlIP are always accepted, which shows when
+	// earlier errors have been processed.
+	targetIP, controlIP netip.Addr
 }
 
 func newPathMTULab(t *testing.T, family int) *pathMTULab {
@@ -73,6 +76,8 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	return s
 }
 
+// setConfirmedMTUs replaces the path MTUs that probes have confirmed (ruleset.Proof), and writes the resulting rules to
+// the kernel.
 func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
 	m.Helper()
 	m.compiler.SetProved(all)
@@ -80,8 +85,8 @@ func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
 	nfttest.CheckRuleset(m, m.table, m.compiler.Ruleset())
 }
 
-// TestForgedMTUBehindExtraHeadersIsIgnored checks that a packet-too-big error below the confirmed path MTU is dropped
-// even with IPv4 options or IPv6 extension headers.
+// TestForgedICMPTooBigWithExtraHeadersIsIgnored checks that a packet-too-big error below the path MTU that probes have
+// confirmed is dropped, even if the error has IPv4 options or IPv6 extension headers.
 func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
@@ -120,6 +125,7 @@ func (m *pathMTULab) sendTooBig(by *labHost, quoted ipPacket, size int) {
 	m.inject(by, m.frameToRouter(by, tooBigPacket(by.addresses[m.family], localNodeIPs[m.family], quoted, size)))
 }
 
+// udpPacketToQuote returns a UDP packet from the node's WireGuard port, for an ICMP error to quote.
 func (m *pathMTULab) quotedUDP(to netip.Addr, port uint16) ipPacket {
 	return udpPacket(testFlow{Flow: policy.Flow{Source: localNodeIPs[m.family], Destination: to, Protocol: identity.UDP, Port: port}}, 51820, "")
 }
@@ -129,9 +135,9 @@ func (m *pathMTULab) quotedPing(to netip.Addr) ipPacket {
 	return icmpPacket(f, []byte{8, 128}[m.family], "")
 }
 
-// acceptsTooBig sends a packet-too-big error, and reports whether the kernel changed the target's path MTU. To know
-// that the error was processed, it then sends one with controlMTU for the control address, and waits for that to take
-// effect.
+// acceptsTooBig sends a packet-too-big error, and reports whether the kernel changed the path MTU of targetIP. To know
+// when that error has been processed, it sends a second error that sets the MTU of controlIP to controlMTU, and waits
+// for the second error to take effect.
 func (m *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMTU int) bool {
 	m.Helper()
 	before := m.cachedMTU(m.targetIP)
@@ -143,8 +149,8 @@ func (m *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMT
 	return m.cachedMTU(m.targetIP) != before
 }
 
-// TestTooBigBelowConfirmedMTUIsIgnored checks that while a path MTU is confirmed, no ICMP error can lower it, whatever
-// packet the error quotes. Errors are accepted again once the confirmation is withdrawn.
+// TestICMPTooBigBelowConfirmedMTUIsIgnored checks that while probes confirm a path MTU, no ICMP error can lower it,
+// whatever packet the error quotes. Errors are accepted again once the confirmation is withdrawn.
 func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
@@ -174,8 +180,8 @@ func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 	})
 }
 
-// TestDroppedTooBigErrorsAreCounted checks that dropped packet-too-big errors are counted, because they are a reason to
-// probe the path again.
+// TestDroppedTooBigErrorsAreCounted checks that dropped packet-too-big errors are counted. The agent uses the count to
+// decide when to probe the path MTU again.
 func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
@@ -219,8 +225,8 @@ func TestOtherICMPErrorsReachNodeSockets(t *testing.T) {
 	})
 }
 
-// TestOnlyMarkedProbesGetDontFragment checks that the DF bit is set on WireGuard packets with the ECT(1) mark, and on
-// no others.
+// TestDontFragmentIsSetOnlyOnMTUProbes checks that the DF bit is set on WireGuard packets with the ECN codepoint
+// ECT(1), which marks path MTU probes, and on no other packets.
 func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 	s := newPathMTULab(t, 0)
 	for name, c := range map[string]struct {
@@ -241,8 +247,8 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 	}
 }
 
-// TestFragmentedProbesAreDropped checks that WireGuard packets with the ECT(1) mark are dropped if they arrive
-// fragmented, and that no others are.
+// TestFragmentedMTUProbesAreDropped checks that path MTU probes (WireGuard packets with the ECN codepoint ECT(1)) are
+// dropped if they arrive fragmented, and that other fragmented packets are delivered.
 func TestFragmentedProbesAreDropped(t *testing.T) {
 	s := newPathMTULab(t, 0)
 	const fits, isCut = 1000, 3000

@@ -122,7 +122,7 @@ func dialFlow(f testFlow, timeout time.Duration) (net.Conn, error) {
 	return d.DialContext(context.Background(), network, to.String())
 }
 
-// echoes reports whether the server echoes data on an open connection.
+// echoSucceeds reports whether the server echoes data on an open connection.
 func echoes(conn net.Conn, timeout time.Duration) bool {
 	marker, b := []byte("kith and kin"), make([]byte, 12)
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
@@ -189,7 +189,7 @@ func (l *lab) findMismatches(flows []testFlow, want func(testFlow) bool) []testF
 		}()
 	}
 	group.Wait()
-	// Concurrent probes can overload a slow machine, so retry each remaining flow that should pass on its own.
+	// Concurrent probes can overload a slow machine. Retry the flows that failed but should pass, one at a time.
 	return slices.DeleteFunc(mismatched, func(f testFlow) bool { return want(f) && l.connects(f, longTimeout) })
 }
 

@@ -30,8 +30,9 @@ func (c *verdictCounts) count(allowed bool) {
 	}
 }
 
-// needMoreClusters reports whether a test that has checked done clusters must continue. It must check at least minimum,
-// and see both allowed and denied flows; several clusters in a row can have only one kind.
+// needMoreClusters reports whether a test must check another random cluster. It must check at least minClusters, and
+// continue until it has seen both allowed and denied flows, because several clusters in a row can produce only one
+// verdict.
 func (c *verdictCounts) needMoreClusters(done, minimum int) bool {
 	return done < minimum || c.allowed == 0 || c.denied == 0
 }
@@ -113,8 +114,8 @@ func (r randomGenerator) rules(t policy.Tier, d policy.Direction) *policy.Rules 
 	return &rules
 }
 
-// maybeEnlargeRule sometimes adds many ports, CIDRs or exceptions to a rule, more than the compiler combines into one
-// set.
+// maybeEnlargeRule sometimes adds many ports, CIDRs or exceptions to a rule, to exercise the compiler's path for rules
+// that are too large for one combined nftables set.
 func (r randomGenerator) maybeEnlargeRule(rule *policy.Rule) {
 	if r.withPercentChance(10) {
 		for i := range uint16(10) {

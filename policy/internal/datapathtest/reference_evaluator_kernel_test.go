@@ -28,8 +28,8 @@ func intFromEnv(t testing.TB, name string, fallback int) int {
 	return n
 }
 
-// TestKernelVerdictsMatchReferenceEvaluator compares the fate of real packets with policy.Decide on random clusters.
-// KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
+// TestKernelVerdictsMatchReferenceEvaluator checks on random clusters that real packets are delivered or dropped as
+// policy.Decide specifies. KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
 func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	const flowsEach = 60
 	l := newLab(t)
@@ -48,7 +48,9 @@ func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 			counts.count(l.referenceAllows(c, f))
 		}
 		if len(mismatched) > 0 {
-			pods := len(c.Pods) // shrinking must keep the pods: an attachment without its pod drops everything
+			// minimizing the failing cluster must not remove pods: the kernel drops all traffic of an attached pod that
+			// is missing from the cluster
+			pods := len(c.Pods)
 			c = random.Shrink(c, func(c policy.Cluster) bool {
 				l.enforce(c, l.attachments())
 				return len(c.Pods) == pods && len(l.findMismatches(mismatched[:1], func(f testFlow) bool { return l.referenceAllows(c, f) })) > 0

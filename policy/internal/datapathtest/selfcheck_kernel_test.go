@@ -30,7 +30,8 @@ import (
 	"github.com/kithnet/kith/policy/selfcheck"
 )
 
-// observedLab is a lab that runs an enforcer, a flow observer and the self-check, wired as in the agent.
+// observedLab is a test network that runs an enforcer, a flow observer and the self-check (which compares the kernel's
+// verdicts with the policies), wired together as in the agent.
 type observedLab struct {
 	*lab
 	enforcer *enforce.Enforcer
@@ -42,7 +43,8 @@ func newObservedLab(t *testing.T, policies []policy.Policy) observedLab {
 	return observeLab(t, newLab(t), policies)
 }
 
-// observeLab starts the enforcer, the flow observer and the self-check on a lab, and waits until the policies apply.
+// startObservers starts the enforcer, the flow observer and the self-check on a test network, and waits until the
+// policies apply.
 func observeLab(t *testing.T, l *lab, policies []policy.Policy) observedLab {
 	l.startEchoServers()
 	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultStampMask()))}
@@ -117,7 +119,8 @@ func (l observedLab) flowRecords() (all []string) {
 	return all
 }
 
-// awaitMessage calls meanwhile until one of the strings that problems returns contains want.
+// awaitMessage polls getMessages until one of the returned strings contains want. It calls beforePoll before each
+// attempt.
 func (l observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
 	l.Helper()
 	l.waitUntil(want, func() bool {
@@ -126,8 +129,9 @@ func (l observedLab) awaitMessage(problems func() []string, want string, meanwhi
 	})
 }
 
-// TestSelfCheckRestoresMissingElement deletes an element through the table's own socket, so that Watch misses it. The
-// first connection that wrongly passes must trigger a problem report and a repair.
+// TestSelfCheckRestoresMissingSetElement deletes a set element through the table's own netlink socket, so that
+// Table.Watch does not notice the change. The first connection that wrongly passes must trigger a problem report and a
+// repair.
 func TestSelfCheckRestoresMissingElement(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})

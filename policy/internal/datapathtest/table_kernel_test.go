@@ -21,13 +21,14 @@ func openTable(t testing.TB, ns netns.NsHandle, opts ...nft.Option) *nft.Table {
 	return table
 }
 
-// createUnownedTable creates an empty table inet kith without an owner, as on kernels before 6.9. An nft.Table updates
-// such a table in place, so other processes can still change it. It must be called before the first Read.
+// createUnownedTable creates an empty nftables table inet kith without the owner flag, as on kernels before 6.9. An
+// nft.Table updates an existing unowned table in place, so other processes can still change the table. Call
+// createUnownedTable before the first Read.
 func (l *lab) createUnownedTable() {
 	l.Helper()
 	conn, _ := l.addForeignTable(ruleset.Table)
 	must(l, "create an unowned table", conn.Flush())
-	// Reopen the table, so that its Watch does not report the creation.
+	// Reopen the table, so that Table.Watch does not report the creation as an external change.
 	must(l, "close the table", l.table.Close())
 	l.table = openTable(l, l.router.ns)
 }

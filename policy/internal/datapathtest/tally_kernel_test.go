@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// readDropsByCause reads a Tally, and returns the nonzero drop counts of the given causes.
+// readDropsByCause reads the nftables drop counters, and returns the nonzero counts for the given causes since the
+// previous read.
 func readDropsByCause(t *testing.T, tally *nft.Tally, of ...compile.Cause) map[compile.Cause]uint64 {
 	t.Helper()
 	counted, err := tally.Read()
@@ -37,8 +38,8 @@ func readDropsByCause(t *testing.T, tally *nft.Tally, of ...compile.Cause) map[c
 	return out
 }
 
-// TestTallyCountsEachDropOnce checks that each dropped packet is counted once, with its cause, also after the rules
-// were rewritten.
+// TestEachDroppedPacketIsCountedOnce checks that each dropped packet is counted once, with its cause, even after the
+// rules were rewritten.
 func TestTallyCountsEachDropOnce(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
@@ -67,8 +68,8 @@ func TestTallyCountsEachDropOnce(t *testing.T) {
 	})
 }
 
-// TestTallySeparatesSpoofedFromLinkLocalDrops checks that one chain counts a pod's spoofed packets separately from the
-// link-local packets that IPv6 sends on every link.
+// TestSpoofedAndLinkLocalDropsAreCountedSeparately checks that a pod's spoofed packets are counted separately from the
+// harmless link-local packets that IPv6 sends on every link, although one chain drops both.
 func TestTallySeparatesSpoofedFromLinkLocalDrops(t *testing.T) {
 	s := newPathMTULab(t, 1)
 	tally := nft.NewTally(nft.InNamespace(int(s.router.ns)))

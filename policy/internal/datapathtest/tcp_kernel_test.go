@@ -38,13 +38,15 @@ func maxWindowSegment(f testFlow, flags byte, seq, acknowledged uint32, marker s
 	return p.withChecksum(16)
 }
 
-// TestResetPassesAfterLongTransfer checks that a pod's RST is delivered after more than 2 GiB of data. If conntrack has
-// not seen the transfer, the RST's sequence number looks old, and the peer hangs. Segments that skip half a window
-// stand in for the data.
+// TestTCPResetIsDeliveredAfterLongTransfer checks that a pod's RST is delivered after more than 2 GiB of data. If the
+// transfer bypassed conntrack, the RST's sequence number would appear to lie in the past, the RST would be dropped, and
+// the peer would hang. Instead of sending real data, the test advances the sequence number by about half a window per
+// segment.
 func TestResetPassesAfterLongTransfer(t *testing.T) {
 	l := newAllowAllLab(t)
 	client, server := l.pods[0], l.pods[1]
-	for _, p := range []*labHost{client, server} { // their own TCP stacks must not respond
+	// remove the pods' IPs, so that their TCP stacks do not respond to the handcrafted segments
+	for _, p := range []*labHost{client, server} {
 		l.setSysctls(p, "0", "ipv4/ip_forward")
 		must(t, "remove the address", p.handle.AddrDel(l.linkByName(p, p.linkName), &netlink.Addr{IPNet: ipNet(hostPrefix(p.addresses[0]))}))
 	}
@@ -89,9 +91,10 @@ func (l *lab) redirectToIFB(pod *labHost) {
 	}))
 }
 
-// TestBandwidthLimitKeepsEstablishedTimeout checks that an idle connection through an IFB device keeps conntrack's
-// timeout of five days. If only one direction bypasses conntrack, the other's data looks unacknowledged, the entry
-// expires after 300 s, and the next segment gets a reset.
+// TestBandwidthLimitKeepsConntrackEstablishedTimeout checks that an idle connection through an IFB device keeps
+// conntrack's five-day timeout for established connections. If only one direction bypassed conntrack, the data in the
+// other direction would look unacknowledged. The entry would then expire after 300 s, and the next segment would get a
+// reset.
 func TestBandwidthLimitKeepsEstablishedTimeout(t *testing.T) {
 	l := newAllowAllLab(t)
 	l.redirectToIFB(l.pods[0])
@@ -104,7 +107,7 @@ func TestBandwidthLimitKeepsEstablishedTimeout(t *testing.T) {
 		}
 	}
 	var timeout time.Duration
-	// The last ACK may be delayed.
+	// Poll, because the timeout stays short until the last ACK, which may be delayed.
 	for deadline := time.Now().Add(longTimeout); timeout < 48*time.Hour; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the idle connection's conntrack entry expires in %s", timeout)

@@ -40,7 +40,7 @@ func (l *lab) notrackPodToNode() {
 		extraMatches []expr.Any
 	}{
 		{"there", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, []expr.Any{
-			// RTN_LOCAL
+			// match local destinations: address type 2 is RTN_LOCAL
 			&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true}, &expr.Cmp{Register: 1, Data: []byte{2, 0, 0, 0}},
 		}},
 		{"back", nftables.ChainHookOutput, expr.MetaKeyOIFNAME, nil},
@@ -73,8 +73,8 @@ func (r randomGenerator) flowsToNode(l *lab, count int) []testFlow {
 	return out
 }
 
-// TestPodToNodeVerdictsWithAndWithoutConntrack checks that traffic from pods to their own node gets the verdict of
-// policy.Decide, whether or not conntrack sees it.
+// TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack checks that traffic from pods to their own node gets the
+// verdict of policy.Decide, whether or not conntrack sees it.
 func TestPodToNodeVerdictsWithAndWithoutConntrack(t *testing.T) {
 	const flowsEach = 40
 	l := newLab(t)
