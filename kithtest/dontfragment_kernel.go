@@ -41,7 +41,7 @@ func RulesSetDF(t testing.TB) (can bool) {
 		}
 	})
 	if !can {
-		t.Log("THIS KERNEL DOES NOT LET RULES SET DF: only the receiver rejects fragmented probes (TestFragmentedProbesAreDropped)")
+		t.Log("THIS KERNEL DOES NOT LET RULES SET DF: only the receiver rejects fragmented probes (TestFragmentedMTUProbesAreDropped)")
 	}
 	return can
 }

@@ -32,15 +32,15 @@ const guestTestPattern = "^(" +
 	"TestLargePeerChangesApplyAtOnce|" +
 	"TestHubRelaysTrafficOnBothLanes|" +
 	"TestForgedICMPDoesNotLowerConfirmedPathMTU|" +
-	"TestOnlyMarkedProbesGetDontFragment|" +
+	"TestDontFragmentIsSetOnlyOnMTUProbes|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
-	"TestGenerationWrapAroundKeepsDenials|" +
-	"TestResetPassesAfterLongTransfer|" +
-	"TestBandwidthLimitKeepsEstablishedTimeout|" +
+	"TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround|" +
+	"TestTCPResetIsDeliveredAfterLongTransfer|" +
+	"TestBandwidthLimitKeepsConntrackEstablishedTimeout|" +
 	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
 	"TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
-	"TestCommitsUnderFloodLeakNoPacket" +
+	"TestRulesetUpdatesUnderFloodLeakNoPacket" +
 	")$"
 
 // standardPlan returns the stages of make test. They must finish within 35 minutes on two cores with warm caches.

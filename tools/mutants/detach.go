@@ -4,7 +4,7 @@ package main
 func podDetachMutants() []mutant {
 	const static, ipvs = "policy/compile/internal/base/hooks.go", "policy/compile/internal/base/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
-		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestDetachDropsPacketsInFlight/IPv4", tags: kernelTag}
+		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/internal/datapathtest", test: "TestPodRemovalDropsPacketsInFlight/IPv4", tags: kernelTag}
 	}
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, "dropFromBlockedVeth(),", "", "delivers a reply"),

@@ -136,7 +136,7 @@ func underlayLeakMutants() []mutant {
 		{
 			name: "IPv6 packets to remote pods leave unencrypted", file: file, tags: kernelTag,
 			right: "rule.Drop(LeavesInClear, rule.InSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
-			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
+			pkg: pkg, test: "TestPodIPsNeverCrossTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
 			name: "pod packets leave unencrypted when the tunnel route is missing", file: file, tags: kernelTag,
@@ -151,7 +151,7 @@ func underlayLeakMutants() []mutant {
 		{
 			name: "hosts on the underlay reach pod IPs directly", file: file, tags: kernelTag,
 			right: "rule.Drop(ComesInClear, rule.InSet(ruleset.SetCluster4, ruleset.IPDestination), rule.NotInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
-			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "an external host: reaches a pod true",
+			pkg: pkg, test: "TestUnderlayTrafficCannotReachPodsDirectly/IPv4", says: "an external host: reaches a pod true",
 		},
 		{
 			name: "a NodePort hides a pod's source IP", file: file, tags: kernelTag,

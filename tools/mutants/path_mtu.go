@@ -8,17 +8,17 @@ func pathMTUMutants() []mutant {
 		{
 			name: "IPv4 ICMP errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
 			right: "rule.Jump(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
-			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
+			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "ICMPv6 errors below the confirmed path MTU reach the kernel", file: fixedChains, tags: kernelTag,
 			right: "rule.Jump(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
-			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
+			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "MTU 1500 is confirmed: an error about",
 		},
 		{
 			name: "an ICMP error that reports exactly the confirmed path MTU is dropped", file: "policy/nft/path_mtu.go", tags: kernelTag,
 			right: "&expr.Cmp{Op: expr.CmpOpLt,", wrong: "&expr.Cmp{Op: expr.CmpOpLte,",
-			pkg: datapath, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
+			pkg: datapath, test: "TestICMPTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
 		{
 			name: "the set of an outdated confirmed path MTU is not deleted", file: "policy/compile/path_mtu.go",
@@ -34,7 +34,7 @@ func pathMTUMutants() []mutant {
 		{
 			name: "a fragmented probe is reassembled and accepted", file: "policy/compile/internal/base/probes.go", tags: kernelTag,
 			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
-			pkg: datapath, test: "TestFragmentedProbesAreDropped", says: "a fragmented probe arrives",
+			pkg: datapath, test: "TestFragmentedMTUProbesAreDropped", says: "a fragmented probe arrives",
 		},
 	}
 }

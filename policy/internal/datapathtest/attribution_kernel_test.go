@@ -33,7 +33,7 @@ func (l observedLab) awaitDeniedRecord(send func()) (record string) {
 // server's packets are dropped and recorded as part of that connection. If they were recorded as a new connection from
 // the server to the client's port, the record would show a drop that the policies allow, and the agent would raise a
 // false KernelDisagrees problem.
-func TestRepliesOfDeniedConnectionAreAttributedToIt(t *testing.T) {
+func TestDroppedRepliesAreRecordedUnderOriginalConnection(t *testing.T) {
 	for _, kind := range []string{"data", "ICMP error"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
@@ -65,7 +65,7 @@ func TestRepliesOfDeniedConnectionAreAttributedToIt(t *testing.T) {
 
 // TestDeniedHairpinFlowIsRecordedWithPolicyName checks that a ClusterNetworkPolicy applies to a pod that reaches itself
 // through a Service, and that the flow record names the policy even though the kernel's log entry omits the Service.
-func TestDeniedHairpinIsExplained(t *testing.T) {
+func TestDeniedHairpinFlowIsRecordedWithPolicyName(t *testing.T) {
 	deny := isolatingPolicy("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 	deny.Tier = policy.Admin
 	deny.Name = "closed"
@@ -73,8 +73,8 @@ func TestDeniedHairpinIsExplained(t *testing.T) {
 	deny.Namespaces = labels.Everything()
 	a := newObservedLab(t, []policy.Policy{deny})
 	f := a.newFlow(a.pods[0].endpoint, a.pods[0].endpoint, 0, identity.TCP, 80)
-	f.via = netip.MustParseAddrPort("10.96.0.10:80")
-	a.addServiceDNAT(f.via.Addr(), f.Destination)
+	f.serviceAddr = netip.MustParseAddrPort("10.96.0.10:80")
+	a.addServiceDNAT(f.serviceAddr.Addr(), f.Destination)
 	if got := a.awaitDeniedRecord(func() { a.connects(f, shortTimeout) }); !strings.Contains(got, "denied at ingress by closed") {
 		t.Errorf("recorded %q, want the policy's name", got)
 	}

@@ -35,7 +35,7 @@ func benchmarkAtScale(b *testing.B, pods, policies int) {
 	l.startEchoServers()
 	from, to := l.pods[1].endpoint, l.pods[0].endpoint
 	flow := l.dialUDP(from, to)
-	if !echoes(flow, longTimeout) {
+	if !echoSucceeds(flow, longTimeout) {
 		b.Fatalf("the flow under %d policies does not pass", policies)
 	}
 	pod, replica := l.attachments()[2], l.cluster().Pods[2]

@@ -72,7 +72,7 @@ func BenchmarkPacketOfLists(b *testing.B) {
 		cluster.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, rule...)}
 		l.enforce(cluster, l.attachments())
 		flows[name] = l.dialUDP(l.pods[1].endpoint, l.pods[0].endpoint)
-		if !echoes(flows[name], longTimeout) {
+		if !echoSucceeds(flows[name], longTimeout) {
 			b.Fatalf("%s: the flow does not pass", name)
 		}
 	}

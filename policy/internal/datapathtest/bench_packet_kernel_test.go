@@ -92,7 +92,7 @@ func BenchmarkPacket(b *testing.B) {
 		c.lab.startEchoServers()
 		c.lab.enforce(c.lab.largeCluster(500, c.policies), c.lab.attachments())
 		flows[i] = c.lab.dialUDP(c.lab.pods[1].endpoint, c.lab.pods[0].endpoint)
-		if !echoes(flows[i], longTimeout) {
+		if !echoSucceeds(flows[i], longTimeout) {
 			b.Fatalf("the flow under %d policies does not pass", c.policies)
 		}
 	}

@@ -17,7 +17,7 @@ func (l *lab) compilerInput(c policy.Cluster) compile.Input {
 	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
 }
 
-func TestCompiledRulesetsPrintAndLoad(t *testing.T) {
+func TestCompiledRulesetsRoundTripThroughNftTool(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
 	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
@@ -62,8 +62,8 @@ func TestIncrementalCommitsKeepKernelInSync(t *testing.T) {
 
 // applyEvent applies one random cluster event to the compiler.
 func (r randomGenerator) applyEvent(l *lab, c *compile.Compiler) {
-	now := r.cluster(l)
-	pod := pickRandom(r, now.Pods...)
+	cluster := r.cluster(l)
+	pod := pickRandom(r, cluster.Pods...)
 	attachment := pickRandom(r, l.attachments()...)
 	switch r.IntN(12) {
 	case 0:
@@ -73,18 +73,18 @@ func (r randomGenerator) applyEvent(l *lab, c *compile.Compiler) {
 	case 2:
 		c.DeleteAttachment(attachment.Interface)
 	case 3:
-		c.ReplacePolicies(now.Policies)
+		c.ReplacePolicies(cluster.Policies)
 	case 4:
 		c.SetNetwork(l.network())
 	case 5:
-		c.ReplacePods(now.Pods)
+		c.ReplacePods(cluster.Pods)
 	case 6, 7:
 		c.PutAttachment(attachment)
 	case 8:
-		c.PutNamespace(pickRandom(r, now.Namespaces...))
+		c.PutNamespace(pickRandom(r, cluster.Namespaces...))
 	case 9:
 		c.PutPod(pod)
 	default:
-		c.PutPolicy(pickRandom(r, now.Policies...))
+		c.PutPolicy(pickRandom(r, cluster.Policies...))
 	}
 }

@@ -44,7 +44,7 @@ func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 		bound.Namespaces = labels.Everything()
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress, allowAll), isolatingPolicy("pod1", policy.Egress, allowAll), bound)
 		byService := l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 90)
-		byService.via = service
+		byService.serviceAddr = service
 		for name, f := range map[string]testFlow{
 			"from a remote pod":              l.newFlow(l.remotePods[0], l.pods[0].endpoint, family, identity.TCP, 80),
 			"to a remote pod":                l.newFlow(l.pods[1].endpoint, l.remotePods[0], family, identity.TCP, 81),

@@ -42,7 +42,7 @@ func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 
 // TestPodRemovalDropsPacketsInFlight checks that a packet that is being processed while its pod's rules are removed is
 // dropped, instead of passing because no policy applies any more. It covers each kind of destination.
-func TestDetachDropsPacketsInFlight(t *testing.T) {
+func TestPodRemovalDropsPacketsInFlight(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.fastPathOff = true
@@ -98,7 +98,7 @@ func TestIPVSDropsPacketsInFlight(t *testing.T) {
 // TestPodRemovalUnderTrafficLeaksNoPacket repeatedly removes and re-adds a pod while it sends denied packets. To widen
 // the race window, a slow chain in another table makes packets spend most of their time between the prerouting and
 // forward hooks.
-func TestDetachUnderTrafficLeaksNoPacket(t *testing.T) {
+func TestPodRemovalUnderTrafficLeaksNoPacket(t *testing.T) {
 	const rounds, delayRules = 100, 200
 	l := newLab(t)
 	l.fastPathOff = true

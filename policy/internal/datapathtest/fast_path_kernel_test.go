@@ -26,7 +26,7 @@ import (
 //
 // The fast path stamps an allowed connection by writing the current ruleset generation into its conntrack mark. Packets
 // of a connection whose stamp is current skip policy evaluation.
-const smallMask fastpath.Mask = 0x00f00000
+const smallStampMask fastpath.Mask = 0x00f00000
 
 // connectPod0ToPod1 opens a UDP connection from pod0 to a port of pod1.
 func (l *lab) connectPod0ToPod1(family int, port uint16) socketPair {
@@ -46,7 +46,7 @@ func (l *lab) compilePolicies(policies ...policy.Policy) ruleset.Ruleset {
 
 // TestFastPathSkipsPolicyEvaluation writes a deny policy while leaving the fast path on, which the real enforcer never
 // does. Open connections must keep working, which proves that their stamp (conntrack mark) bypasses policy evaluation.
-func TestFastPathSkipsEvaluation(t *testing.T) {
+func TestFastPathSkipsPolicyEvaluation(t *testing.T) {
 	services := parseAddrs("10.96.0.10", "fd00:96::10")
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -56,7 +56,7 @@ func TestFastPathSkipsEvaluation(t *testing.T) {
 		must(t, "connect to the Service", unix.Connect(conns[0].client, toSockaddr(netip.AddrPortFrom(services[family], 80))))
 		l.expectTraffic("before the denial", true, conns...)
 		denying := l.compilePolicies(isolatingPolicy("pod0", policy.Egress))
-		defaultStampMask().Put(denying, defaultStampMask().Current(nfttest.MustRead(t, l.table)))
+		defaultFastPathMarkMask().Put(denying, defaultFastPathMarkMask().Current(nfttest.MustRead(t, l.table)))
 		nfttest.Reconcile(t, l.table, denying)
 		l.expectTraffic("with a valid stamp", true, conns...)
 		if fresh := l.connectPod0ToPod1(family, 81); isDelivered(t, fresh.client, fresh.server, false) {
@@ -71,14 +71,14 @@ func TestFastPathSkipsEvaluation(t *testing.T) {
 
 // TestFastPathStillBlocksSpoofingAndTunnelLeaks checks that a connection on the fast path can carry neither a spoofed
 // packet nor a packet that leaves the node outside the tunnel.
-func TestFastPathKeepsTheGuards(t *testing.T) {
+func TestFastPathStillBlocksSpoofingAndTunnelLeaks(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.enforcePolicies()
 		f := l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.UDP, 80)
 		h := l.connectUDP(f, 20000)
 		l.expectTraffic("at first", true, h)
-		if mark := l.conntrackMark(h); mark != defaultStampMask().Stamp(1) {
+		if mark := l.conntrackMark(h); mark != defaultFastPathMarkMask().Stamp(1) {
 			t.Fatalf("the connection has mark %#x", mark)
 		}
 		// Another pod takes the client's address.
@@ -119,22 +119,22 @@ func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
 // TestVerdictsFromDifferentGenerationsDoNotEnableFastPath checks that a connection is not stamped for the fast path if
 // its egress and ingress verdicts come from different ruleset generations. This can happen if another table queues a
 // packet between the egress and ingress chains while the ruleset changes.
-func TestStampNeedsOneGeneration(t *testing.T) {
+func TestVerdictsFromDifferentGenerationsDoNotEnableFastPath(t *testing.T) {
 	l := newLab(t)
 	l.enforcePolicies()
-	mixed := defaultStampMask().Chains(2)
-	mixed[1] = defaultStampMask().Chains(1)[1]
+	mixed := defaultFastPathMarkMask().Chains(2)
+	mixed[1] = defaultFastPathMarkMask().Chains(1)[1]
 	must(t, "write two generations", l.table.Apply(t.Context(), ruleset.Transaction{SetRules: mixed}))
 	h := l.connectPod0ToPod1(0, 80)
 	l.expectTraffic("with two generations", true, h)
-	if l.conntrackMark(h) == defaultStampMask().Stamp(2) {
+	if l.conntrackMark(h) == defaultFastPathMarkMask().Stamp(2) {
 		t.Error("an egress verdict of generation 1 produced a stamp of generation 2")
 	}
 }
 
 // TestConnectionsWithVariableVerdictStayOffFastPath checks that a connection is not stamped for the fast path if its
 // verdict can change without a ruleset update (through a schedule or DNS expiry), or differs by direction.
-func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
+func TestConnectionsWithVariableVerdictStayOffFastPath(t *testing.T) {
 	everything := policy.Rule{AllPeers: true, AllPorts: true}
 	scheduled := func(pod string, d policy.Direction) policy.Policy {
 		p := isolatingPolicy(pod, d, everything)
@@ -160,7 +160,7 @@ func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
 			l.enforcePolicies(c.policies...)
 			h := l.connectPod0ToPod1(family, c.port)
 			l.expectTraffic(c.name, true, h)
-			if stamped := l.conntrackMark(h) == defaultStampMask().Stamp(fastpath.Generation(i+1)); stamped != c.stamped {
+			if stamped := l.conntrackMark(h) == defaultFastPathMarkMask().Stamp(fastpath.Generation(i+1)); stamped != c.stamped {
 				t.Errorf("with %s, the connection is stamped: %t", c.name, stamped)
 			}
 		}
@@ -169,17 +169,17 @@ func TestConnectionsWithVariableVerdictAreNotStamped(t *testing.T) {
 
 // TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround checks a connection that still has the stamp (conntrack
 // mark) from when it was allowed. It must stay denied when the generation number in that stamp is reused.
-func TestGenerationWrapAroundKeepsDenials(t *testing.T) {
+func TestDeniedConnectionStaysDeniedWhenGenerationWrapsAround(t *testing.T) {
 	l := newLab(t)
-	a := l.startAgent(smallMask)
+	a := l.startAgent(smallStampMask)
 	conns := []socketPair{l.connectPod0ToPod1(0, 80), l.connectPod0ToPod1(1, 80)}
 	l.expectTraffic("before the denial", true, conns...)
-	first := a.stampGeneration()
-	if mark := l.conntrackMark(conns[0]); mark != smallMask.Stamp(first) {
+	first := a.fastPathGeneration()
+	if mark := l.conntrackMark(conns[0]); mark != smallStampMask.Stamp(first) {
 		t.Fatalf("the connection has mark %#x in generation %d", mark, first)
 	}
 	reused := false
-	for n := range int(smallMask.Last()) {
+	for n := range int(smallStampMask.Last()) {
 		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
 		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns...)
 		reused = reused || g == first
@@ -193,9 +193,9 @@ func TestGenerationWrapAroundKeepsDenials(t *testing.T) {
 
 // TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections checks that an agent restart keeps the generation if the
 // policies are unchanged, and that no stamp (conntrack mark) written under an earlier agent admits a denied connection.
-func TestFastPathAcrossRestarts(t *testing.T) {
+func TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections(t *testing.T) {
 	l := newLab(t)
-	a := l.startAgent(smallMask)
+	a := l.startAgent(smallStampMask)
 	idle := l.connectPod0ToPod1(0, 80)
 	// the connection idle sends nothing until the last agent starts, so it keeps the first generation's stamp
 	l.expectTraffic("under the first agent", true, idle)
@@ -205,13 +205,13 @@ func TestFastPathAcrossRestarts(t *testing.T) {
 	a.stop()
 	l.expectTraffic("without an agent", true, active)
 
-	a = l.startAgent(smallMask, unrelatedPolicy(0))
-	if g, writes := a.stampGeneration(), a.enforcer.Enforcement().Apply.Transactions; g != before || writes != 0 {
+	a = l.startAgent(smallStampMask, unrelatedPolicy(0))
+	if g, writes := a.fastPathGeneration(), a.enforcer.Enforcement().Apply.Transactions; g != before || writes != 0 {
 		t.Errorf("a restart changed the generation from %d to %d, with %d transactions", before, g, writes)
 	}
 	a.stop()
 
-	a = l.startAgent(smallMask, isolatingPolicy("pod0", policy.Egress))
+	a = l.startAgent(smallStampMask, isolatingPolicy("pod0", policy.Egress))
 	for n := range 2 {
 		l.expectTraffic("after a restart with a denial", false, idle, active)
 		a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
@@ -221,8 +221,8 @@ func TestFastPathAcrossRestarts(t *testing.T) {
 // TestOtherTablesMarksArePreservedAndDoNotBypassPolicy adds another nftables table that saves and restores whole
 // conntrack marks, and marks some connections itself. Its marks must survive when Kith clears its own fast path stamps,
 // and no such mark may admit a denied connection.
-func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
-	marks := map[uint16]uint32{81: 0x1, 82: smallMask.Stamp(2) | 0x80}
+func TestOtherTablesMarksArePreservedAndDoNotBypassPolicy(t *testing.T) {
+	marks := map[uint16]uint32{81: 0x1, 82: smallStampMask.Stamp(2) | 0x80}
 	l := newLab(t)
 	nfttest.RunNft(t, l.router.ns, fmt.Sprintf(`table inet other {
 		chain restore {
@@ -235,9 +235,9 @@ func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
 	}`, marks[81], marks[82]), "-f", "-")
 	l.enforcePolicies()
 	l.expectTraffic("before the agent starts", true, l.connectPod0ToPod1(0, 82))
-	a := l.startAgent(smallMask)
+	a := l.startAgent(smallStampMask)
 	conns := map[uint16]socketPair{80: l.connectPod0ToPod1(0, 80), 81: l.connectPod0ToPod1(0, 81), 82: l.connectPod0ToPod1(0, 82)}
-	marks[80] = smallMask.Stamp(a.stampGeneration())
+	marks[80] = smallStampMask.Stamp(a.fastPathGeneration())
 	for port, h := range conns {
 		l.expectTraffic("before the denial", true, h)
 		if got := l.conntrackMark(h); got != marks[port] {
@@ -247,7 +247,7 @@ func TestForeignMarksArePreservedAndAdmitNothing(t *testing.T) {
 	// Make the other table clear its bit 0x80. The remaining mark of the connection to port 82 then looks like a stamp
 	// of generation 2.
 	nfttest.RunNft(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
-	for n := range int(smallMask.Last()) {
+	for n := range int(smallStampMask.Last()) {
 		g := a.applyPolicies(isolatingPolicy("pod0", policy.Egress), unrelatedPolicy(n))
 		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns[80], conns[81], conns[82])
 	}

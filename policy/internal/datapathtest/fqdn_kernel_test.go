@@ -107,7 +107,7 @@ func TestFQDNRuleAllowsLearnedIPs(t *testing.T) {
 
 // TestTableWatchIgnoresOwnDNSElementWrites checks that Table.Watch does not report elements added by the table's own
 // SetWriter, but does report elements added by another process.
-func TestWatchIgnoresOwnSetWriter(t *testing.T) {
+func TestTableWatchIgnoresOwnDNSElementWrites(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
 	l.enforcePolicies(allowOnlyDomain("pod0", "a.example"))
@@ -131,7 +131,7 @@ func TestWatchIgnoresOwnSetWriter(t *testing.T) {
 
 // TestFQDNTrafficPassesWhenOpenConnectionSetIsFull fills the nftables set that tracks a domain's open connections. The
 // pod must still reach newly learned IPs, and the connections already in the set must continue.
-func TestFullActiveSetDeniesNothing(t *testing.T) {
+func TestFQDNTrafficPassesWhenOpenConnectionSetIsFull(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
@@ -143,7 +143,7 @@ func TestFullActiveSetDeniesNothing(t *testing.T) {
 		}
 		must(t, "learn", writer.Learn(t.Context(), withLifetime(elements(l.remotePods[0]), time.Hour)))
 		c := l.openTCP(l.newFlow(pod, l.remotePods[0], family, identity.TCP, 8090))
-		fillActiveSet(t, writer, compile.AnswerElement("*.example", pod.addresses[family], pod.addresses[family]))
+		fillOpenConnectionSet(t, writer, compile.AnswerElement("*.example", pod.addresses[family], pod.addresses[family]))
 		must(t, "learn", writer.Learn(t.Context(), withLifetime(elements(l.remotePods[1]), time.Hour)))
 		reached := l.newFlow(pod, l.remotePods[1], family, identity.TCP, echoPorts[0])
 		if mismatched := l.findMismatches([]testFlow{reached}, func(testFlow) bool { return true }); len(mismatched) > 0 {
@@ -156,10 +156,10 @@ func TestFullActiveSetDeniesNothing(t *testing.T) {
 
 // fillOpenConnectionSet fills the nftables set that tracks a domain's open connections with unused IPs. template is an
 // element of the domain's DNS set, and supplies the domain and the pod IP.
-func fillActiveSet(t *testing.T, p *nft.SetWriter, like ruleset.ElementChange) {
+func fillOpenConnectionSet(t *testing.T, p *nft.SetWriter, template ruleset.ElementChange) {
 	t.Helper()
-	like.Set = strings.Replace(like.Set, "dns", "active", 1)
-	pod, next := like.Key.Low[:len(like.Key.Low)/2], netip.MustParseAddr("198.18.0.0")
+	template.Set = strings.Replace(template.Set, "dns", "active", 1)
+	pod, next := template.Key.Low[:len(template.Key.Low)/2], netip.MustParseAddr("198.18.0.0")
 	if len(pod) == 16 {
 		next = netip.MustParseAddr("2001:2::")
 	}
@@ -167,8 +167,8 @@ func fillActiveSet(t *testing.T, p *nft.SetWriter, like ruleset.ElementChange) {
 		for done := 0; ; done += chunk {
 			elements := map[ruleset.ElementChange]time.Duration{}
 			for range chunk {
-				like.Key.Low = pod + string(next.AsSlice())
-				elements[like], next = time.Hour, next.Next()
+				template.Key.Low = pod + string(next.AsSlice())
+				elements[template], next = time.Hour, next.Next()
 			}
 			err := p.Learn(t.Context(), elements)
 			if errors.Is(err, unix.ENFILE) {
@@ -176,7 +176,7 @@ func fillActiveSet(t *testing.T, p *nft.SetWriter, like ruleset.ElementChange) {
 			}
 			must(t, "fill", err)
 			if done > 2*ruleset.LearnedSize {
-				t.Fatalf("set %s is never full", like.Set)
+				t.Fatalf("set %s is never full", template.Set)
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func TestPodsCannotSpoofSourceIPOrMAC(t *testing.T) {
 	})
 }
 
-func TestPodAddressesNeverOnTheUnderlay(t *testing.T) {
+func TestPodIPsNeverCrossTheUnderlay(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
@@ -85,7 +85,7 @@ func TestPodAddressesNeverOnTheUnderlay(t *testing.T) {
 // TestUnderlayTrafficCannotReachPodsDirectly checks that traffic from the underlay reaches a pod only through a
 // NodePort or a Service. The exception is a source in a no-masquerade CIDR, which sees real pod IPs and may therefore
 // address them.
-func TestUnderlayDoesNotReachPods(t *testing.T) {
+func TestUnderlayTrafficCannotReachPodsDirectly(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
@@ -97,7 +97,7 @@ func TestUnderlayDoesNotReachPods(t *testing.T) {
 		pod, service := l.pods[0].endpoint, parseAddrs("10.96.0.1", "fd96::1")[family]
 		direct := l.newFlow(l.outside.endpoint, pod, family, identity.UDP, 80)
 		byNode := direct
-		byNode.via = l.nodePort(pod.addresses[family], 80)
+		byNode.serviceAddr = l.nodePort(pod.addresses[family], 80)
 		for name, c := range map[string]struct {
 			source, destination netip.Addr
 			want                shouldPass
@@ -291,12 +291,12 @@ func TestPodSourceIPSurvivesNodePort(t *testing.T) {
 			l := newLab(t)
 			pod, remote := l.pods[0].endpoint, l.remotePods[0]
 			f := l.newFlow(pod, remote, family, identity.TCP, 80)
-			f.via = netip.AddrPortFrom(localNodeIPs[family], 30080)
+			f.serviceAddr = netip.AddrPortFrom(localNodeIPs[family], 30080)
 			if first == "kith" {
 				l.enforcePolicies()
 			}
 			a := l.addForeignChain("nodeport", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
-			a.addDNAT(identity.TCP, f.via, netip.AddrPortFrom(f.Destination, f.Port))
+			a.addDNAT(identity.TCP, f.serviceAddr, netip.AddrPortFrom(f.Destination, f.Port))
 			must(t, "make node port", a.conn.Flush())
 			m := l.addForeignChain("masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)
 			m.addRule(append(matchDestination(f.Destination), &expr.Masq{})...)
@@ -309,7 +309,7 @@ func TestPodSourceIPSurvivesNodePort(t *testing.T) {
 	})
 }
 
-func TestPodWithoutAttachmentPassesNoTraffic(t *testing.T) {
+func TestPodWithoutCNIAttachmentCannotSendOrReceive(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.startEchoServers()
@@ -317,7 +317,7 @@ func TestPodWithoutAttachmentPassesNoTraffic(t *testing.T) {
 		l.enforce(l.cluster(), l.attachments()[1:])
 		closed, open := l.pods[0].endpoint, l.pods[1].endpoint
 		fromOutside := l.newFlow(l.outside.endpoint, closed, family, identity.TCP, 80)
-		fromOutside.via = l.nodePort(closed.addresses[family], 80)
+		fromOutside.serviceAddr = l.nodePort(closed.addresses[family], 80)
 		flows := []testFlow{fromOutside}
 		for _, e := range []endpoint{open, l.remotePods[0], l.router.endpoint, l.mesh.endpoint} {
 			for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP, protoICMP} {
@@ -426,9 +426,9 @@ func TestPodReachesItselfThroughAService(t *testing.T) {
 		must(t, "make hairpin", h.conn.Flush())
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod0", policy.Egress))
 		itself := l.newFlow(pod, pod, family, identity.TCP, 80)
-		itself.via = service
+		itself.serviceAddr = service
 		other := l.newFlow(l.pods[1].endpoint, pod, family, identity.TCP, 80)
-		other.via = service
+		other.serviceAddr = service
 		if !l.connects(itself, longTimeout) {
 			t.Error("an isolated pod does not reach itself")
 		}
@@ -443,7 +443,7 @@ func TestPodReachesItselfThroughAService(t *testing.T) {
 		if l.connects(itself, shortTimeout) {
 			t.Error("a pod reaches itself by a Service, though a ClusterNetworkPolicy denies it")
 		}
-		if itself.via = (netip.AddrPort{}); !l.connects(itself, longTimeout) {
+		if itself.serviceAddr = (netip.AddrPort{}); !l.connects(itself, longTimeout) {
 			t.Error("a pod does not reach its own address")
 		}
 	})

@@ -139,7 +139,7 @@ func TestICMPErrorsOfDeniedConnectionsAreDropped(t *testing.T) {
 
 // TestICMPErrorsAreDeliveredThroughNAT checks that an error from an external router reaches a masqueraded pod, and that
 // a pod's port-unreachable error reaches a NodePort client.
-func TestICMPErrorsCrossNAT(t *testing.T) {
+func TestICMPErrorsAreDeliveredThroughNAT(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.addNodePorts()
@@ -162,7 +162,7 @@ func TestICMPErrorsCrossNAT(t *testing.T) {
 			t.Error("a router's error does not arrive")
 		}
 		in := l.newFlow(l.outside.endpoint, pod.endpoint, family, identity.UDP, 80)
-		in.via = l.nodePort(pod.addresses[family], 80)
+		in.serviceAddr = l.nodePort(pod.addresses[family], 80)
 		var conn net.Conn
 		var err error
 		kithtest.Inside(t, in.from.ns, func() { conn, err = dialFlow(in, longTimeout) })

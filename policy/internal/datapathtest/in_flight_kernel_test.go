@@ -78,9 +78,9 @@ func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofA
 // floodCase defines two cluster states, "a" and "b", that a test switches between. In both states pod1 may reach pod0,
 // and pod2 may not.
 type floodCase struct {
-	name   string
-	weight int // relative cost of one state change; the test divides its number of commits by this value
-	modify func(c *policy.Cluster, state string)
+	name          string
+	costPerChange int // relative cost of one state change; the test divides its number of commits by this value
+	modify        func(c *policy.Cluster, state string)
 }
 
 func floodCases() []floodCase {
@@ -131,7 +131,7 @@ func floodCases() []floodCase {
 
 // TestRulesetUpdatesUnderFloodLeakNoPacket switches between two rulesets under heavy traffic, and checks that no packet
 // that both rulesets deny is delivered. KITH_COMMITS sets the number of switches per case.
-func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
+func TestRulesetUpdatesUnderFloodLeakNoPacket(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {
 			l := newLab(t)
@@ -149,7 +149,7 @@ func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 			nfttest.Reconcile(t, l.table, rulesets[0])
 			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
 
-			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.weight
+			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.costPerChange
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
 				// Pause after every other change, to cover two paths. A pause usually lets the cleanup delete the

@@ -95,8 +95,8 @@ func (l *lab) viaIPVS(flows []testFlow) []testFlow {
 			continue
 		case f.to.ns == l.outside.ns || f.to.ns == l.router.ns || f.Destination == remoteMeshIPs[0] || f.Destination == remoteMeshIPs[1]:
 			continue
-		case !f.via.IsValid():
-			f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
+		case !f.serviceAddr.IsValid():
+			f.serviceAddr = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 		}
 		out = append(out, f)
 	}
@@ -107,7 +107,7 @@ func (l *lab) viaIPVS(flows []testFlow) []testFlow {
 // because replies traverse different chains, which could hide a leaked request.
 func (l *lab) reachesBackend(f testFlow, want shouldPass) bool {
 	l.Helper()
-	f.Destination, f.Port = f.via.Addr(), f.via.Port()
+	f.Destination, f.Port = f.serviceAddr.Addr(), f.serviceAddr.Port()
 	kind := func(f testFlow, marker string) ipPacket { return udpPacket(f, uint16(1024+rand.IntN(60000)), marker) }
 	if f.Protocol == identity.TCP {
 		kind = func(f testFlow, marker string) ipPacket {
@@ -173,13 +173,13 @@ func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 			"ingress": l.newFlow(l.pods[1].endpoint, l.pods[2].endpoint, family, identity.TCP, 80),
 		} {
 			l.enforcePolicies()
-			f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
+			f.serviceAddr = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 			var conn net.Conn
 			var err error
 			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
 			must(t, "dial", err)
 			defer conn.Close()
-			if !echoes(conn, longTimeout) {
+			if !echoSucceeds(conn, longTimeout) {
 				t.Fatalf("%s: does not pass without policies", name)
 			}
 			l.enforcePolicies(isolatingPolicy("pod0", policy.Egress), isolatingPolicy("pod2", policy.Ingress))
@@ -200,9 +200,9 @@ func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
 		l.startEchoServers()
 		l.addIPVSServices()
 		f := l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, family, identity.TCP, 80)
-		f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
+		f.serviceAddr = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 		deny := isolatingPolicy("pod0", policy.Egress, policy.Rule{
-			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(f.via.Addr())}}}, AllPorts: true,
+			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(f.serviceAddr.Addr())}}}, AllPorts: true,
 		})
 		deny.Tier = policy.Admin
 		deny.Namespace = ""

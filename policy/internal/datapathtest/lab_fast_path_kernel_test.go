@@ -25,7 +25,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-func defaultStampMask() fastpath.Mask {
+func defaultFastPathMarkMask() fastpath.Mask {
 	return fastpath.Mask(config.Default().Policy.ConntrackMarkMask)
 }
 
@@ -37,11 +37,11 @@ func (l *lab) resumeFastPath() {
 		return
 	}
 	if len(l.unusedGenerations) == 0 {
-		remaining, err := l.clearMarks(uint32(defaultStampMask()))
+		remaining, err := l.clearMarks(uint32(defaultFastPathMarkMask()))
 		must(l, "clear the stamps", err)
-		l.unusedGenerations = defaultStampMask().Unused(remaining)
+		l.unusedGenerations = defaultFastPathMarkMask().Unused(remaining)
 	}
-	must(l, "resume the fast path", l.table.Apply(l.Context(), ruleset.Transaction{SetRules: defaultStampMask().Chains(l.unusedGenerations[0])}))
+	must(l, "resume the fast path", l.table.Apply(l.Context(), ruleset.Transaction{SetRules: defaultFastPathMarkMask().Chains(l.unusedGenerations[0])}))
 	l.unusedGenerations = l.unusedGenerations[1:]
 }
 
@@ -134,7 +134,7 @@ func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation 
 	// The deadline is long because the enforcer waits before it clears the conntrack marks again, and that wait grows
 	// with the machine's load.
 	for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if g := a.stampGeneration(); g != fastpath.Suspended {
+		if g := a.fastPathGeneration(); g != fastpath.Suspended {
 			return g
 		}
 	}
@@ -143,7 +143,7 @@ func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation 
 }
 
 // fastPathGeneration returns the fast path's current generation number in the kernel.
-func (a *labAgent) stampGeneration() fastpath.Generation {
+func (a *labAgent) fastPathGeneration() fastpath.Generation {
 	a.Helper()
 	reader, err := nft.OpenReader(nft.InNamespace(int(a.router.ns)))
 	must(a, "open a reader", err)

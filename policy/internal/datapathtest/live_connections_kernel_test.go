@@ -193,7 +193,7 @@ func (l *lab) deliversPacket(f testFlow, timeout time.Duration, build func(testF
 	return l.capturesMarker(f.to, marker, timeout, func() { l.inject(from, l.frameToRouter(from, build(f, marker))) })
 }
 
-func TestIsolatedPodsDropPacketsWithoutConnection(t *testing.T) {
+func TestIsolatedPodsDropInvalidAndUntrackedPackets(t *testing.T) {
 	const untracked = 9
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

@@ -49,9 +49,9 @@ func (l *lab) bindSocket(at endpoint, kind int, address netip.AddrPort) int {
 
 // connectUDP creates a UDP client socket with the given source port and a server socket, and connects them to each
 // other.
-func (l *lab) connectUDP(f testFlow, from uint16) socketPair {
+func (l *lab) connectUDP(f testFlow, sourcePort uint16) socketPair {
 	l.Helper()
-	client, server := netip.AddrPortFrom(f.Source, from), netip.AddrPortFrom(f.Destination, f.Port)
+	client, server := netip.AddrPortFrom(f.Source, sourcePort), netip.AddrPortFrom(f.Destination, f.Port)
 	h := socketPair{f, l.bindSocket(f.from, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, client), l.bindSocket(f.to, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, server)}
 	must(l, "connect", unix.Connect(h.client, toSockaddr(server)))
 	must(l, "connect back", unix.Connect(h.server, toSockaddr(client)))
@@ -81,7 +81,7 @@ func isDelivered(t testing.TB, from, to int, want bool) bool {
 // TestOpenConnectionsFollowEachPolicyChange repeatedly replaces all policies. After each change, every open connection
 // must carry packets in both directions or in neither, as policy.Decide specifies. KITH_SEQUENCES sets the number of
 // changes, and KITH_SEED the seed.
-func TestOpenConnectionsFollowEachChange(t *testing.T) {
+func TestOpenConnectionsFollowEachPolicyChange(t *testing.T) {
 	l := newLab(t)
 	l.enforcePolicies()
 	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))

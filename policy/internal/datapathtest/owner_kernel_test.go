@@ -31,7 +31,7 @@ func runNftIgnoringErrors(t testing.TB, l *lab, commands string) {
 
 // checkTableIsOwned reports a test error unless the kernel's nftables table is owned by the lab's socket. Ownership
 // shows as ErrOwned when a second nft.Table tries to read the table.
-func (l *lab) checkOwned() {
+func (l *lab) checkTableIsOwned() {
 	l.Helper()
 	nfttest.MustRead(l, l.table)
 	if _, err := openTable(l, l.router.ns).Read(l.Context()); !errors.Is(err, nft.ErrOwned) {
@@ -47,7 +47,7 @@ func TestOtherProcessesCannotChangeOwnedTable(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress))
-		l.checkOwned()
+		l.checkTableIsOwned()
 		before := nfttest.MustRead(t, l.table)
 		f := l.newFlow(l.remotePods[0], l.pods[0].endpoint, family, identity.UDP, 80)
 		marker := newMarker()
@@ -79,7 +79,7 @@ func TestOtherProcessesCannotChangeOwnedTable(t *testing.T) {
 			t.Error("a denied packet arrived after the owner exited")
 		}
 		l.table = openTable(t, l.router.ns)
-		l.checkOwned()
+		l.checkTableIsOwned()
 		runNftIgnoringErrors(t, l, "flush ruleset")
 		if len(nfttest.MustRead(t, l.table).Chains) == 0 {
 			t.Error("flush ruleset deleted the next owner's table")

@@ -11,12 +11,12 @@ import (
 
 // ipPacket is an IPv4 or IPv6 packet that a test builds field by field.
 type ipPacket struct {
-	source, destination netip.Addr
-	protocol            uint8
-	hopLimit            uint8
-	ipv4Options         []byte // IPv4 only
-	fragmentOffset      uint16 // IPv4 flags and fragment offset
-	payload             []byte
+	source, destination    netip.Addr
+	protocol               uint8
+	hopLimit               uint8
+	ipv4Options            []byte // IPv4 only
+	flagsAndFragmentOffset uint16 // IPv4 flags and fragment offset
+	payload                []byte
 }
 
 // marshal returns the packet in wire format, with the IPv4 header checksum.
@@ -34,7 +34,7 @@ func (p ipPacket) marshal() []byte {
 	b := make([]byte, 12, 20+len(p.payload))
 	b[0], b[8], b[9] = 0x45+byte(len(p.ipv4Options)/4), hops, p.protocol
 	binary.BigEndian.PutUint16(b[2:], uint16(20+len(p.ipv4Options)+len(p.payload)))
-	binary.BigEndian.PutUint16(b[6:], p.fragmentOffset)
+	binary.BigEndian.PutUint16(b[6:], p.flagsAndFragmentOffset)
 	b = append(append(append(b, p.source.AsSlice()...), p.destination.AsSlice()...), p.ipv4Options...)
 	binary.BigEndian.PutUint16(b[10:], ^onesComplementSum(b))
 	return append(b, p.payload...)
@@ -48,7 +48,7 @@ func (p ipPacket) withOptions(options []byte) ipPacket {
 
 // withFragmentOffset returns a copy of p with the given IPv4 flags and fragment offset.
 func (p ipPacket) withFragmentOffset(offset uint16) ipPacket {
-	p.fragmentOffset = offset
+	p.flagsAndFragmentOffset = offset
 	return p
 }
 

@@ -20,7 +20,7 @@ import (
 )
 
 // tooBigPacket returns an ICMP or ICMPv6 packet-too-big error that reports the given MTU.
-func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
+func tooBigPacket(from, to netip.Addr, quoted ipPacket, mtu int) ipPacket {
 	f := testFlow{Flow: policy.Flow{Source: from, Destination: to, Protocol: protoICMP}}
 	typ := byte(3)
 	if from.Is6() {
@@ -28,7 +28,7 @@ func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
 	}
 	p := icmpPacket(f, typ, string(quoted.marshal()))
 	p.payload[2], p.payload[3] = 0, 0
-	binary.BigEndian.PutUint32(p.payload[4:], uint32(size))
+	binary.BigEndian.PutUint32(p.payload[4:], uint32(mtu))
 	if from.Is6() {
 		return p.withChecksum(2)
 	}
@@ -39,15 +39,15 @@ func tooBigPacket(from, to netip.Addr, quoted ipPacket, size int) ipPacket {
 
 // withExtraHeader inserts IPv4 options, or an IPv6 extension header of type headerType, before the payload. An IPv6
 // fragment header is written with offset 0 and no More Fragments flag, so the packet is still complete.
-func (p ipPacket) withExtraHeader(next byte) ipPacket {
+func (p ipPacket) withExtraHeader(headerType byte) ipPacket {
 	if p.source.Is4() {
 		return p.withOptions([]byte{1, 1, 1, 0})
 	}
 	extension := []byte{p.protocol, 0, 1, 4, 0, 0, 0, 0} // PadN option
-	if next == unix.IPPROTO_FRAGMENT {
+	if headerType == unix.IPPROTO_FRAGMENT {
 		extension = []byte{p.protocol, 0, 0, 0, 0, 0, 0, 9}
 	}
-	p.protocol, p.payload = next, append(extension, p.payload...)
+	p.protocol, p.payload = headerType, append(extension, p.payload...)
 	return p
 }
 
@@ -87,7 +87,7 @@ func (m *pathMTULab) setConfirmedMTUs(all ...ruleset.Proof) {
 
 // TestForgedICMPTooBigWithExtraHeadersIsIgnored checks that a packet-too-big error below the path MTU that probes have
 // confirmed is dropped, even if the error has IPv4 options or IPv6 extension headers.
-func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
+func TestForgedICMPTooBigWithExtraHeadersIsIgnored(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
 		size := 1400
@@ -98,9 +98,9 @@ func TestForgedMTUBehindExtraHeadersIsIgnored(t *testing.T) {
 					s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: 1500}, ruleset.Proof{Address: s.controlIP, Size: 1280})
 				}
 				size--
-				s.inject(s.outside, s.frameToRouter(s.outside, tooBigPacket(s.outside.addresses[family], localNodeIPs[family], s.quotedUDP(s.targetIP, 51820), size).withExtraHeader(next)))
+				s.inject(s.outside, s.frameToRouter(s.outside, tooBigPacket(s.outside.addresses[family], localNodeIPs[family], s.udpPacketToQuote(s.targetIP, 51820), size).withExtraHeader(next)))
 				s.waitUntil("the kernel accepts the error about the control address", func() bool {
-					s.sendTooBig(s.outside, s.quotedUDP(s.controlIP, 51820), size)
+					s.sendTooBig(s.outside, s.udpPacketToQuote(s.controlIP, 51820), size)
 					return s.cachedMTU(s.controlIP) == size
 				})
 				if got := s.cachedMTU(s.targetIP) == size; got == proved {
@@ -126,11 +126,11 @@ func (m *pathMTULab) sendTooBig(by *labHost, quoted ipPacket, size int) {
 }
 
 // udpPacketToQuote returns a UDP packet from the node's WireGuard port, for an ICMP error to quote.
-func (m *pathMTULab) quotedUDP(to netip.Addr, port uint16) ipPacket {
+func (m *pathMTULab) udpPacketToQuote(to netip.Addr, port uint16) ipPacket {
 	return udpPacket(testFlow{Flow: policy.Flow{Source: localNodeIPs[m.family], Destination: to, Protocol: identity.UDP, Port: port}}, 51820, "")
 }
 
-func (m *pathMTULab) quotedPing(to netip.Addr) ipPacket {
+func (m *pathMTULab) pingPacketToQuote(to netip.Addr) ipPacket {
 	f := testFlow{Flow: policy.Flow{Source: localNodeIPs[m.family], Destination: to, Protocol: []identity.Protocol{protoICMP, protoICMPv6}[m.family]}}
 	return icmpPacket(f, []byte{8, 128}[m.family], "")
 }
@@ -143,7 +143,7 @@ func (m *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMT
 	before := m.cachedMTU(m.targetIP)
 	m.sendTooBig(by, quoted, size)
 	m.waitUntil("the kernel accepts the error about the control address", func() bool {
-		m.sendTooBig(m.outside, m.quotedUDP(m.controlIP, 51820), controlMTU)
+		m.sendTooBig(m.outside, m.udpPacketToQuote(m.controlIP, 51820), controlMTU)
 		return m.cachedMTU(m.controlIP) == controlMTU
 	})
 	return m.cachedMTU(m.targetIP) != before
@@ -151,14 +151,14 @@ func (m *pathMTULab) acceptsTooBig(by *labHost, quoted ipPacket, size, controlMT
 
 // TestICMPTooBigBelowConfirmedMTUIsIgnored checks that while probes confirm a path MTU, no ICMP error can lower it,
 // whatever packet the error quotes. Errors are accepted again once the confirmation is withdrawn.
-func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
+func TestICMPTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
 		controlMTU := 1450
 		for _, proof := range []uint16{1500, 1390} {
 			s.setConfirmedMTUs(ruleset.Proof{Address: s.targetIP, Size: proof}, ruleset.Proof{Address: s.controlIP, Size: 1280})
 			for what, quoted := range map[string]ipPacket{
-				"the tunnel": s.quotedUDP(s.targetIP, 51820), "an unknown connection": s.quotedUDP(s.targetIP, 9), "a ping": s.quotedPing(s.targetIP),
+				"the tunnel": s.udpPacketToQuote(s.targetIP, 51820), "an unknown connection": s.udpPacketToQuote(s.targetIP, 9), "a ping": s.pingPacketToQuote(s.targetIP),
 			} {
 				for _, size := range []int{int(proof) - 1, 1280, 576, 1, 0} {
 					controlMTU--
@@ -169,12 +169,12 @@ func TestTooBigBelowConfirmedMTUIsIgnored(t *testing.T) {
 			}
 		}
 		controlMTU--
-		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1390, controlMTU) || s.cachedMTU(s.targetIP) != 1390 {
+		if !s.acceptsTooBig(s.outside, s.udpPacketToQuote(s.targetIP, 51820), 1390, controlMTU) || s.cachedMTU(s.targetIP) != 1390 {
 			t.Errorf("after an error with the confirmed MTU: got cached MTU %d, want 1390", s.cachedMTU(s.targetIP))
 		}
 		s.setConfirmedMTUs()
 		controlMTU--
-		if !s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, controlMTU) || s.cachedMTU(s.targetIP) != 1300 {
+		if !s.acceptsTooBig(s.outside, s.udpPacketToQuote(s.targetIP, 51820), 1300, controlMTU) || s.cachedMTU(s.targetIP) != 1300 {
 			t.Errorf("without a confirmed MTU: got cached MTU %d, want 1300", s.cachedMTU(s.targetIP))
 		}
 	})
@@ -198,7 +198,7 @@ func TestDroppedTooBigErrorsAreCounted(t *testing.T) {
 		if n := count(); n != 0 {
 			t.Errorf("got %d drops before any error, want 0", n)
 		}
-		s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, 1450)
+		s.acceptsTooBig(s.outside, s.udpPacketToQuote(s.targetIP, 51820), 1300, 1450)
 		if n := count(); n != 1 {
 			t.Errorf("got %d drops, want 1", n)
 		}
@@ -227,7 +227,7 @@ func TestOtherICMPErrorsReachNodeSockets(t *testing.T) {
 
 // TestDontFragmentIsSetOnlyOnMTUProbes checks that the DF bit is set on WireGuard packets with the ECN codepoint
 // ECT(1), which marks path MTU probes, and on no other packets.
-func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
+func TestDontFragmentIsSetOnlyOnMTUProbes(t *testing.T) {
 	s := newPathMTULab(t, 0)
 	for name, c := range map[string]struct {
 		port, ecn int
@@ -249,16 +249,16 @@ func TestOnlyMarkedProbesGetDontFragment(t *testing.T) {
 
 // TestFragmentedMTUProbesAreDropped checks that path MTU probes (WireGuard packets with the ECN codepoint ECT(1)) are
 // dropped if they arrive fragmented, and that other fragmented packets are delivered.
-func TestFragmentedProbesAreDropped(t *testing.T) {
+func TestFragmentedMTUProbesAreDropped(t *testing.T) {
 	s := newPathMTULab(t, 0)
-	const fits, isCut = 1000, 3000
+	const fits, needsFragments = 1000, 3000
 	for name, c := range map[string]struct {
 		port      uint16
 		ecn, size int
 		arrives   bool
 	}{
-		"a fragmented probe": {51821, 1, isCut, false}, "an unfragmented probe": {51821, 1, fits, true}, "fragmented tunnel traffic": {51821, 0, isCut, true},
-		"fragmented ECT(0)": {51821, 2, isCut, true}, "fragmented CE": {51821, 3, isCut, true}, "fragmented on another port": {5555, 1, isCut, true},
+		"a fragmented probe": {51821, 1, needsFragments, false}, "an unfragmented probe": {51821, 1, fits, true}, "fragmented tunnel traffic": {51821, 0, needsFragments, true},
+		"fragmented ECT(0)": {51821, 2, needsFragments, true}, "fragmented CE": {51821, 3, needsFragments, true}, "fragmented on another port": {5555, 1, needsFragments, true},
 	} {
 		to := netip.AddrPortFrom(localNodeIPs[0], c.port)
 		receiver := s.bindSocket(s.router.endpoint, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, to)
@@ -270,7 +270,7 @@ func TestFragmentedProbesAreDropped(t *testing.T) {
 			must(t, "send", unix.Sendto(sender, make([]byte, size), 0, toSockaddr(to)))
 		}
 		s.waitUntil(name+": the expected packets arrive", func() bool {
-			n, _ := unix.Read(receiver, make([]byte, isCut))
+			n, _ := unix.Read(receiver, make([]byte, needsFragments))
 			got[n] = true
 			return got[1] && (got[c.size] || !c.arrives)
 		})

@@ -76,7 +76,7 @@ func (l *lab) serveUDP(at netip.AddrPort) {
 type testFlow struct {
 	from, to endpoint
 	policy.Flow
-	via netip.AddrPort // if valid, the Service or NodePort address to dial instead of the destination
+	serviceAddr netip.AddrPort // if valid, the Service or NodePort address to dial instead of the destination
 }
 
 func (f testFlow) String() string {
@@ -106,11 +106,11 @@ func dialAndEcho(f testFlow, timeout time.Duration) bool {
 		return false
 	}
 	defer conn.Close()
-	return echoes(conn, timeout)
+	return echoSucceeds(conn, timeout)
 }
 
 func dialFlow(f testFlow, timeout time.Duration) (net.Conn, error) {
-	to := f.via
+	to := f.serviceAddr
 	if !to.IsValid() {
 		to = netip.AddrPortFrom(f.Destination, f.Port)
 	}
@@ -123,7 +123,7 @@ func dialFlow(f testFlow, timeout time.Duration) (net.Conn, error) {
 }
 
 // echoSucceeds reports whether the server echoes data on an open connection.
-func echoes(conn net.Conn, timeout time.Duration) bool {
+func echoSucceeds(conn net.Conn, timeout time.Duration) bool {
 	marker, b := []byte("kith and kin"), make([]byte, 12)
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return false

@@ -33,8 +33,8 @@ func (c *verdictCounts) count(allowed bool) {
 // needMoreClusters reports whether a test must check another random cluster. It must check at least minClusters, and
 // continue until it has seen both allowed and denied flows, because several clusters in a row can produce only one
 // verdict.
-func (c *verdictCounts) needMoreClusters(done, minimum int) bool {
-	return done < minimum || c.allowed == 0 || c.denied == 0
+func (c *verdictCounts) needMoreClusters(checked, minClusters int) bool {
+	return checked < minClusters || c.allowed == 0 || c.denied == 0
 }
 
 func pickRandom[T any](r randomGenerator, from ...T) T { return from[r.IntN(len(from))] }
@@ -217,7 +217,7 @@ func (r randomGenerator) flows(l *lab, count int) []testFlow {
 		if from.ns == l.outside.ns && l.isLocalPodIP(f.Destination) {
 			// Pod IPs are not reachable from outside, so external clients use a NodePort.
 			f.Protocol, f.Port = pickRandom(r, identity.TCP, identity.UDP), pickRandom(r, echoPorts...)
-			f.via = l.nodePort(f.Destination, f.Port)
+			f.serviceAddr = l.nodePort(f.Destination, f.Port)
 		}
 		if from.ns != to.ns && (l.isLocalPodIP(f.Source) || l.isLocalPodIP(f.Destination)) {
 			out = append(out, f)

@@ -40,14 +40,14 @@ type observedLab struct {
 }
 
 func newObservedLab(t *testing.T, policies []policy.Policy) observedLab {
-	return observeLab(t, newLab(t), policies)
+	return startObservers(t, newLab(t), policies)
 }
 
 // startObservers starts the enforcer, the flow observer and the self-check on a test network, and waits until the
 // policies apply.
-func observeLab(t *testing.T, l *lab, policies []policy.Policy) observedLab {
+func startObservers(t *testing.T, l *lab, policies []policy.Policy) observedLab {
 	l.startEchoServers()
-	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultStampMask()))}
+	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultFastPathMarkMask()))}
 	node := passage.Node{
 		Network: l.network,
 		Pods: func() (all []passage.Pod) {
@@ -121,18 +121,18 @@ func (l observedLab) flowRecords() (all []string) {
 
 // awaitMessage polls getMessages until one of the returned strings contains want. It calls beforePoll before each
 // attempt.
-func (l observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
+func (l observedLab) awaitMessage(getMessages func() []string, want string, beforePoll func()) {
 	l.Helper()
 	l.waitUntil(want, func() bool {
-		meanwhile()
-		return strings.Contains(strings.Join(problems(), "\n"), want)
+		beforePoll()
+		return strings.Contains(strings.Join(getMessages(), "\n"), want)
 	})
 }
 
 // TestSelfCheckRestoresMissingSetElement deletes a set element through the table's own netlink socket, so that
 // Table.Watch does not notice the change. The first connection that wrongly passes must trigger a problem report and a
 // repair.
-func TestSelfCheckRestoresMissingElement(t *testing.T) {
+func TestSelfCheckRestoresMissingSetElement(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
 		pod := a.pods[0]
@@ -157,7 +157,7 @@ func TestSelfCheckRestoresMissingElement(t *testing.T) {
 func TestExternalChangesAreReportedAsProblems(t *testing.T) {
 	l := newLab(t)
 	l.createUnownedTable()
-	a := observeLab(t, l, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
+	a := startObservers(t, l, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
 	for _, harm := range [][2]string{
 		{"add element inet kith subjects4 { 10.9.9.9 }", "element 10.9.9.9 of set subjects4 was added"},
 		{"add element inet kith identity4 { 10.9.9.9 : 0:7 }", "element 10.9.9.9 : 0:7 of map identity4 was added"},

@@ -18,7 +18,7 @@ import (
 
 // readDropsByCause reads the nftables drop counters, and returns the nonzero counts for the given causes since the
 // previous read.
-func readDropsByCause(t *testing.T, tally *nft.Tally, of ...compile.Cause) map[compile.Cause]uint64 {
+func readDropsByCause(t *testing.T, tally *nft.Tally, causes ...compile.Cause) map[compile.Cause]uint64 {
 	t.Helper()
 	counted, err := tally.Read()
 	must(t, "read counters", err)
@@ -30,7 +30,7 @@ func readDropsByCause(t *testing.T, tally *nft.Tally, of ...compile.Cause) map[c
 		all[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
 	}
 	out := map[compile.Cause]uint64{}
-	for _, cause := range of {
+	for _, cause := range causes {
 		if all[cause] > 0 {
 			out[cause] = all[cause]
 		}
@@ -40,7 +40,7 @@ func readDropsByCause(t *testing.T, tally *nft.Tally, of ...compile.Cause) map[c
 
 // TestEachDroppedPacketIsCountedOnce checks that each dropped packet is counted once, with its cause, even after the
 // rules were rewritten.
-func TestTallyCountsEachDropOnce(t *testing.T) {
+func TestEachDroppedPacketIsCountedOnce(t *testing.T) {
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		s := newPathMTULab(t, family)
 		proof := ruleset.Proof{Address: s.targetIP, Size: 1500}
@@ -52,7 +52,7 @@ func TestTallyCountsEachDropOnce(t *testing.T) {
 			s.setConfirmedMTUs(proof, ruleset.Proof{Address: s.controlIP, Size: 1280})
 			for range 1 + round {
 				controlMTU--
-				s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, controlMTU)
+				s.acceptsTooBig(s.outside, s.udpPacketToQuote(s.targetIP, 51820), 1300, controlMTU)
 			}
 			want := map[compile.Cause]uint64{compile.ICMPError: uint64(1 + round)}
 			if diff := cmp.Diff(want, readDropsByCause(t, tally, compile.ICMPError)); diff != "" {
@@ -70,7 +70,7 @@ func TestTallyCountsEachDropOnce(t *testing.T) {
 
 // TestSpoofedAndLinkLocalDropsAreCountedSeparately checks that a pod's spoofed packets are counted separately from the
 // harmless link-local packets that IPv6 sends on every link, although one chain drops both.
-func TestTallySeparatesSpoofedFromLinkLocalDrops(t *testing.T) {
+func TestSpoofedAndLinkLocalDropsAreCountedSeparately(t *testing.T) {
 	s := newPathMTULab(t, 1)
 	tally := nft.NewTally(nft.InNamespace(int(s.router.ns)))
 	readDropsByCause(t, tally)

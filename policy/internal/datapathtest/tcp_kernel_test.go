@@ -42,7 +42,7 @@ func maxWindowSegment(f testFlow, flags byte, seq, acknowledged uint32, marker s
 // transfer bypassed conntrack, the RST's sequence number would appear to lie in the past, the RST would be dropped, and
 // the peer would hang. Instead of sending real data, the test advances the sequence number by about half a window per
 // segment.
-func TestResetPassesAfterLongTransfer(t *testing.T) {
+func TestTCPResetIsDeliveredAfterLongTransfer(t *testing.T) {
 	l := newAllowAllLab(t)
 	client, server := l.pods[0], l.pods[1]
 	// remove the pods' IPs, so that their TCP stacks do not respond to the handcrafted segments
@@ -95,14 +95,14 @@ func (l *lab) redirectToIFB(pod *labHost) {
 // conntrack's five-day timeout for established connections. If only one direction bypassed conntrack, the data in the
 // other direction would look unacknowledged. The entry would then expire after 300 s, and the next segment would get a
 // reset.
-func TestBandwidthLimitKeepsEstablishedTimeout(t *testing.T) {
+func TestBandwidthLimitKeepsConntrackEstablishedTimeout(t *testing.T) {
 	l := newAllowAllLab(t)
 	l.redirectToIFB(l.pods[0])
 	l.setSysctls(l.router, "432000", "netfilter/nf_conntrack_tcp_timeout_established")
 	c := l.openTCP(l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, 0, identity.TCP, 80))
 	go func() { _, _ = io.Copy(c.server, c.server) }()
 	for range 5 {
-		if !echoes(c.client, longTimeout) {
+		if !echoSucceeds(c.client, longTimeout) {
 			t.Fatal("the connection carries nothing")
 		}
 	}

@@ -75,7 +75,7 @@ func (r randomGenerator) flowsToNode(l *lab, count int) []testFlow {
 
 // TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack checks that traffic from pods to their own node gets the
 // verdict of policy.Decide, whether or not conntrack sees it.
-func TestPodToNodeVerdictsWithAndWithoutConntrack(t *testing.T) {
+func TestPodToNodeTrafficFollowsPolicyWithAndWithoutConntrack(t *testing.T) {
 	const flowsEach = 40
 	l := newLab(t)
 	l.addNodeLocalDNSIP()

@@ -9,7 +9,7 @@ import (
 )
 
 // TestICMPTooBigBelowConfirmedMTUIsDropped checks that the input hook drops an ICMP error that reports an MTU below the
-// confirmed path MTU of the quoted destination. TestTooBigBelowConfirmedMTUIsIgnored checks the same in the kernel.
+// confirmed path MTU of the quoted destination. TestICMPTooBigBelowConfirmedMTUIsIgnored checks the same in the kernel.
 func TestICMPTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 	c := compile.NewCompiler()
 	four, six := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")
