@@ -57,7 +57,8 @@ func describeJSONError(err error) error {
 	return fmt.Errorf("invalid value in the flow record: %w", err)
 }
 
-// validateRecord rejects JSON written by other programs, which would otherwise count as traffic that no policy affects.
+// validateRecord rejects JSON objects that are not flow records. They would otherwise decode as empty records, and be
+// counted as connections that no policy affects.
 func validateRecord(r flow.Record) error {
 	switch {
 	case r.Lost > 0:

@@ -22,8 +22,9 @@ type Limit int64
 
 // The size limits.
 const (
-	MaxManifests    Limit = 256 << 20 // one file or stream, or all manifests of a git revision
-	MaxDocument     Limit = 32 << 20  // one YAML or JSON document; each item of a List from kubectl counts separately
+	MaxManifests Limit = 256 << 20 // limits one file or stream, or the total of the manifests in a git revision
+	// limits one YAML or JSON document; each item of a List from kubectl counts as a document
+	MaxDocument     Limit = 32 << 20
 	MaxFlows        Limit = 512 << 20
 	MaxExpectations Limit = 32 << 20
 )
@@ -65,8 +66,8 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 	return normalizeText(data), nil
 }
 
-// normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. It does not decode
-// truncated UTF-16, which the parser then rejects.
+// normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. UTF-16 with an odd
+// number of bytes is left undecoded, so that the caller's parser rejects it.
 func normalizeText(data []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) == 0 || len(data)%2 != 0 || order.Uint16(data) != '\ufeff' {
