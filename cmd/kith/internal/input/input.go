@@ -88,14 +88,14 @@ func normalizeText(data []byte) []byte {
 	return bytes.TrimPrefix(data, []byte("\ufeff"))
 }
 
-var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+var shellSafePattern = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
 // Quote returns a path as one argument for a POSIX shell.
 func Quote(path string) string {
 	if strings.HasPrefix(path, "-") && path != "-" {
 		path = "./" + path
 	}
-	if shellSafe.MatchString(path) {
+	if shellSafePattern.MatchString(path) {
 		return path
 	}
 	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"

@@ -36,7 +36,7 @@ func TestReadFileStopsAtSizeLimit(t *testing.T) {
 	}
 }
 
-func TestQuotedPathSurvivesShell(t *testing.T) {
+func TestQuotedPathIsReadUnchangedByShell(t *testing.T) {
 	for _, path := range []string{"a/b.yaml", "two words", "it's", "$HOME", "*", "~", "a\nb", ""} {
 		if got, err := exec.Command("sh", "-c", "printf '[%s]' "+Quote(path)).Output(); err != nil || string(got) != "["+path+"]" {
 			t.Errorf("%q: the shell read %q, %v", path, got, err)
@@ -44,7 +44,7 @@ func TestQuotedPathSurvivesShell(t *testing.T) {
 	}
 }
 
-func TestParseFlowsErrorsNameLineAndCause(t *testing.T) {
+func TestFlowParseErrorsIncludeLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
 		sampleRecord + "\n" + sampleRecord[:40] + "\n" + sampleRecord: "f:3: the flow record is truncated",
 		sampleRecord + sampleRecord[:40]:                              "f:2: the flow record is truncated",
