@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// RequireOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It checks the kernel version instead of
-// probing, so that a broken probe fails the test.
+// RequireOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It checks the kernel version instead of using
+// Kith's feature probe, so that a broken probe makes the test fail instead of being skipped.
 func RequireOwnedTables(t *testing.T) {
 	t.Helper()
 	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
@@ -25,8 +25,9 @@ func RequireOwnedTables(t *testing.T) {
 	}
 }
 
-// InUserNamespace reports whether the test is running in a new user namespace. If not, it first runs the test, which
-// must be a top-level one, again in a child process that has such a namespace.
+// InUserNamespace re-runs the calling test in a child process with a new user namespace. It returns true in the child,
+// which should go on with the test. In the parent, it waits for the child and returns false. The test must be a
+// top-level test.
 func InUserNamespace(t *testing.T) bool {
 	t.Helper()
 	const inside = "KITH_IN_USER_NAMESPACE"

@@ -14,8 +14,9 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// RunNft runs the nft tool in a namespace, and returns its output. KITH_NFT=absent skips the test. Any other value
-// names the binary to use, because new kernels reject what nft 1.0.6 generates from Kith's printed rules.
+// RunNft runs the nft tool in a network namespace, and returns its output. If the environment variable KITH_NFT is
+// "absent", the test is skipped. Any other value names the nft binary to use. The override exists because new kernels
+// reject the netlink messages that nft 1.0.6 generates from Kith's printed rules.
 func RunNft(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
 	t.Helper()
 	program := cmp.Or(os.Getenv("KITH_NFT"), "nft")

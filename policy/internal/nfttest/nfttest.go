@@ -37,7 +37,8 @@ func MustRead(t testing.TB, table Table) ruleset.Ruleset {
 	return have
 }
 
-// Reconcile reads the table, applies the difference to want as the agent does, and returns that transaction.
+// Reconcile makes the kernel's table equal to want, as the agent does: it reads the table and applies the difference.
+// It returns the applied transaction.
 func Reconcile(t testing.TB, table Table, want ruleset.Ruleset) ruleset.Transaction {
 	t.Helper()
 	tx := ruleset.Diff(MustRead(t, table), want)
