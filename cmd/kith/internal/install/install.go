@@ -31,13 +31,14 @@ const fieldManager = "kith"
 // Current describes the installation of Kith that a cluster has now.
 type Current struct {
 	Settings
-	// Installed is true if the agents' DaemonSet exists. Without it, only Config and Migration can be set.
+	// Installed is true if the agents' DaemonSet exists. If it is false, all fields are empty except Config and
+	// Migration, which come from the ConfigMap.
 	Installed bool
 	// Migrating is true if the agents run only on the nodes that have MigratedLabel.
 	Migrating bool
 	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
-	// unversioned is true if the agent pods have no version label, which identifies release v0.1.0.
+	// lacksVersionLabel is true if the agent pods have no version label, which is the case only for release v0.1.0.
 	unversioned bool
 }
 
@@ -82,8 +83,7 @@ func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// CheckNotHelmManaged returns nil unless Helm manages the installation. In that case it returns an error that ends with
-// advice.
+// CheckNotHelmManaged returns an error if Helm manages the installation. The error message ends with the given advice.
 func (c Current) CheckNotHelmManaged(advice string) error {
 	if c.helmRelease == "" {
 		return nil
@@ -146,8 +146,8 @@ func (i Installer) Install(ctx context.Context, current Current, s Settings) err
 	return nil
 }
 
-// preUpgrade installs the new CNI plugin while the old agents still run, because the old plugin makes a Node NotReady
-// during the replacement of its agent.
+// preUpgrade prepares an upgrade from v0.1.0 by installing the new CNI plugin binary while the old agents still run.
+// With the old binary, a Node would become NotReady while its agent is replaced.
 func (i Installer) preUpgrade(ctx context.Context, current Current, s Settings) error {
 	objects, err := render(deploy.PreUpgrade(), s)
 	if err != nil {
@@ -185,9 +185,11 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 	return err
 }
 
-// keepCRD reports whether the live CRD must be left unchanged, because it is newer than the shipped one or was
-// installed by other software. The chart has the same rule. Kith's copy is recognized by an annotation that upstream's
-// lacks, except in the manifests of v0.1.0.
+// shouldKeepCRD reports whether the live CRD must be left unchanged, because it is newer than the shipped one or was
+// installed by other software. The Helm chart applies the same rule.
+//
+// A CRD that Kith installed is recognized by an Argo CD annotation that the upstream CRD lacks. Release v0.1.0 did not
+// set that annotation, so with that release the CRD is assumed to be Kith's.
 func (c Current) keepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()
@@ -200,8 +202,8 @@ func isNewerVersion(a, b string) bool {
 	return errA == nil && errB == nil && va.GreaterThan(vb)
 }
 
-// WaitRollout waits until all pods of a DaemonSet are current and ready. Each pod that becomes ready renews the
-// timeout.
+// WaitRollout waits until all pods of a DaemonSet are up to date and ready. The timeout restarts whenever another pod
+// becomes ready.
 func (i Installer) WaitRollout(ctx context.Context, name string) error {
 	for reported, done := int32(-1), false; !done; {
 		err := cluster.Poll(ctx, i.Wait, func() error {

@@ -1,7 +1,8 @@
 // Package install applies and removes Kith's objects, for `kith install`, `uninstall` and `migrate`.
 //
-// The objects are those of the embedded manifest, which is generated from the chart. Render repeats the chart's
-// substitutions for the image and the configuration, and an end-to-end test compares the two.
+// The objects come from an embedded manifest, which is generated from the Helm chart. Render inserts the image and the
+// configuration in the same way as the chart's templates, and an end-to-end test checks that both give the same
+// objects.
 package install
 
 import (
@@ -44,7 +45,7 @@ type Settings struct {
 	Image nodepod.Image
 	// Config is the text of the agent's configuration file, without its "migration" section.
 	Config string
-	// Migration is nil unless Kith runs beside a previous plugin.
+	// Migration is nil unless Kith runs alongside the CNI plugin that it is replacing.
 	Migration *Migration
 }
 

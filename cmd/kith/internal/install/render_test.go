@@ -9,7 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// TestSettingsSurviveInTheConfigMap checks that the settings of an installation can be read back from its ConfigMap.
+// TestSettingsRoundTripThroughConfigMap checks that the settings of an installation can be read back from its
+// ConfigMap.
 func TestSettingsSurviveInTheConfigMap(t *testing.T) {
 	for _, file := range []string{"", "# only comments\n", `{"wireguard": {"rotation": "off"}}`, "---\r\nwireguard:\r\n  rotation: off\r\npodCIDRs: [10.0.0.0/8]"} {
 		for _, migration := range []*Migration{nil, {Interfaces: []string{"flannel.1"}, Nodes: []string{"007", "true"}}} {

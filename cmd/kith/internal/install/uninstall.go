@@ -42,8 +42,8 @@ func (i Installer) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// Purge uninstalls Kith and also removes it from the nodes and the Node objects. The ConfigMap stays until all nodes
-// are clean, because it names their directories.
+// Purge uninstalls Kith, and also removes its state from the nodes and the Node objects. The ConfigMap is deleted only
+// after all nodes are clean, because a retry needs it to find Kith's directories on the nodes.
 func (i Installer) Purge(ctx context.Context, s Settings) error {
 	nodes, err := i.LinuxNodes(ctx)
 	if err != nil {
@@ -95,8 +95,8 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 // and policy conditions.
 func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) error {
 	for _, n := range nodes {
-		// The API server may take a moment to notice that the admission policy that protects the annotations was
-		// deleted.
+		// Retry, because an admission policy protects these annotations, and the API server may keep enforcing it for a
+		// moment after its deletion.
 		if err := cluster.Poll(ctx, i.Wait, func() error { return RemoveNodeMarkers(ctx, i.Client, n.Name) }); err != nil {
 			return err
 		}
