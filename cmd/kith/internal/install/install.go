@@ -39,7 +39,7 @@ type Current struct {
 	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
 	// lacksVersionLabel is true if the agent pods have no version label, which is the case only for release v0.1.0.
-	unversioned bool
+	lacksVersionLabel bool
 }
 
 // Read finds the installation and its settings.
@@ -67,7 +67,7 @@ func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	pod := set.Spec.Template
 	c.Installed = true
 	c.Migrating = pod.Spec.NodeSelector[MigratedLabel] != ""
-	c.unversioned = pod.Labels["app.kubernetes.io/version"] == ""
+	c.lacksVersionLabel = pod.Labels["app.kubernetes.io/version"] == ""
 	for _, container := range pod.Spec.Containers {
 		if container.Name == cluster.AgentContainer {
 			c.Image.Name = container.Image
@@ -118,7 +118,7 @@ func (i Installer) Install(ctx context.Context, current Current, s Settings) err
 	if err != nil {
 		return err
 	}
-	if current.unversioned {
+	if current.lacksVersionLabel {
 		if err := i.preUpgrade(ctx, current, s); err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 	case apierrors.IsNotFound(err):
 	case err != nil:
 		return err
-	case u.GetKind() == "CustomResourceDefinition" && current.keepCRD(live, u):
+	case u.GetKind() == "CustomResourceDefinition" && current.shouldKeepCRD(live, u):
 		i.Printf("Kept the existing %s, which is newer or was installed by other software.", kindAndName(u))
 		return nil
 	default:
@@ -190,10 +190,10 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 //
 // A CRD that Kith installed is recognized by an Argo CD annotation that the upstream CRD lacks. Release v0.1.0 did not
 // set that annotation, so with that release the CRD is assumed to be Kith's.
-func (c Current) keepCRD(live, shipped *unstructured.Unstructured) bool {
+func (c Current) shouldKeepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()
-	return have[marker] != want[marker] && !c.unversioned || isNewerVersion(have[bundle], want[bundle])
+	return have[marker] != want[marker] && !c.lacksVersionLabel || isNewerVersion(have[bundle], want[bundle])
 }
 
 func isNewerVersion(a, b string) bool {

@@ -11,7 +11,7 @@ import (
 
 // TestSettingsRoundTripThroughConfigMap checks that the settings of an installation can be read back from its
 // ConfigMap.
-func TestSettingsSurviveInTheConfigMap(t *testing.T) {
+func TestSettingsRoundTripThroughConfigMap(t *testing.T) {
 	for _, file := range []string{"", "# only comments\n", `{"wireguard": {"rotation": "off"}}`, "---\r\nwireguard:\r\n  rotation: off\r\npodCIDRs: [10.0.0.0/8]"} {
 		for _, migration := range []*Migration{nil, {Interfaces: []string{"flannel.1"}, Nodes: []string{"007", "true"}}} {
 			text, err := CheckConfig("kith.yaml", []byte(file))
@@ -47,7 +47,7 @@ func TestCheckConfigRejectsUnknownKeysAndMigration(t *testing.T) {
 	}
 }
 
-func TestRepositoryStripsTagAndDigest(t *testing.T) {
+func TestImageRepositoryExcludesTagAndDigest(t *testing.T) {
 	for image, want := range map[string]string{
 		"host:5000/kith": "host:5000/kith", "host:5000/kith:v1@sha256:00": "host:5000/kith", ManifestImage(): "docker.io/kithnet/kith",
 	} {
@@ -72,7 +72,7 @@ func TestNewerOrForeignCRDIsKept(t *testing.T) {
 		{"argocd.argoproj.io/sync-options", "", true},
 	} {
 		live := shipped.DeepCopy()
-		if err := unstructured.SetNestedField(live.Object, tt.value, "metadata", "annotations", tt.annotation); err != nil || (Current{}).keepCRD(live, shipped) != tt.keep {
+		if err := unstructured.SetNestedField(live.Object, tt.value, "metadata", "annotations", tt.annotation); err != nil || (Current{}).shouldKeepCRD(live, shipped) != tt.keep {
 			t.Errorf("%s=%q: got error %v or the wrong decision, want keep=%t", tt.annotation, tt.value, err, tt.keep)
 		}
 	}
