@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// The Secret that stores the gossip keys, its data field (one key per line), and the annotation that holds the new
-// key's fingerprint during a rotation.
+// gossipSecret is the name of the Secret that stores the gossip keys. gossipKeysField is its data field, with one key
+// per line. rotateToAnnotation holds the new key's fingerprint during a rotation.
 const (
 	gossipSecret       = "kith-gossip"
 	gossipField        = "key"

@@ -42,8 +42,8 @@ func (f *fakeCluster) save(_ context.Context, ring gossipKeyring) error {
 	return nil
 }
 
-// nodeFingerprints lets one node catch up with the Secret, and fails the test if a node cannot decrypt another's
-// gossip.
+// nodeFingerprints returns each node's keys, and then lets one node load the current Secret. It fails the test if any
+// node cannot decrypt another node's gossip.
 func (f *fakeCluster) nodeFingerprints(context.Context) (map[string][]string, error) {
 	var want []string
 	for _, key := range f.ring.keys {
@@ -84,7 +84,8 @@ func TestGossipRotationResumesAfterAnyInterruption(t *testing.T) {
 		cancel()
 		if err != nil {
 			f.callsLeft = 1000
-			// Only the Secret shows whether the rotation completed just before the interruption.
+			// The interrupted run may have completed the rotation despite its error. Resume only if the Secret shows
+			// otherwise, because another run would start a new rotation.
 			if f.ring.newFingerprint != "" || f.ring.keys[0] == old {
 				err = r.run(t.Context())
 			} else {

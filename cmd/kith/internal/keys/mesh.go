@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// acceptedKeyPrefix, followed by a node name, is the field of the gossip Secret that makes agents accept that node's
-// new signing key.
+// acceptedKeyPrefix, followed by a node name, forms the name of a data field in the gossip Secret. The field holds a
+// new signing key for that node, which the agents then trust instead of the one that they have stored.
 const acceptedKeyPrefix = "node."
 
 // Accept records the signing key of the named node's agent in the gossip Secret, and returns that key.
@@ -60,8 +60,8 @@ func acceptKeyPatch(node *corev1.Node, n cluster.NodeStatus) (key string, patch 
 	return key, patch, err
 }
 
-// RotationReply begins the output of `kith mesh rotate --local` and must not change. The first release has no JSON form
-// of that command, so this is the only reply that the clients and agents of all releases share.
+// RotationReply is the start of the output of `kith mesh rotate --local`. It must not change: RotateMesh parses this
+// text, because agents of the first release cannot print the result as JSON.
 const RotationReply = "The mesh goes to generation %d"
 
 // RotateMesh requests a rotation of the WireGuard keys from the first agent that responds.

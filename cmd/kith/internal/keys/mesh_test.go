@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// TestAcceptUsesKeyReportedByAgent checks that the accepted key comes from the node's own agent, and not from the
-// Node's annotation.
+// TestAcceptedSigningKeyComesFromAgentNotAnnotation checks that `kith mesh accept` takes the key from the node's own
+// agent, and not from the Node's annotation.
 func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
@@ -33,7 +33,8 @@ func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
 	}
 }
 
-// TestRotationKeepsAcceptedKeys checks that writing a new gossip key preserves the other fields of the Secret.
+// TestGossipRotationPreservesAcceptedSigningKeys checks that writing a new gossip key preserves the other fields of the
+// Secret.
 func TestRotationKeepsAcceptedKeys(t *testing.T) {
 	secret := &corev1.Secret{Data: map[string][]byte{gossipField: []byte("a"), "node.n2": []byte("u2 key")}}
 	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
