@@ -108,7 +108,7 @@ func signingKeyMutants() []mutant {
 		{
 			name: "gossip key rotation deletes accepted signing keys", file: "cmd/kith/internal/keys/gossip.go",
 			right: "if secret.Data == nil {", wrong: "if true {",
-			pkg: "./cmd/kith/internal/keys", test: "TestRotationKeepsAcceptedKeys",
+			pkg: "./cmd/kith/internal/keys", test: "TestGossipRotationPreservesAcceptedSigningKeys",
 		},
 	}
 }

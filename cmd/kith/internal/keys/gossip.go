@@ -22,7 +22,7 @@ import (
 // per line. rotateToAnnotation holds the new key's fingerprint during a rotation.
 const (
 	gossipSecret       = "kith-gossip"
-	gossipField        = "key"
+	gossipKeysField    = "key"
 	rotateToAnnotation = "kith.network/rotate-to"
 )
 
@@ -72,7 +72,7 @@ func (r gossipRotation) run(ctx context.Context) error {
 			fmt.Fprintln(r.out, "Gossip key rotated: all nodes use the new key, and the old key is removed.")
 			return nil
 		}
-		fmt.Fprintf(r.out, "Key %s is now %s.\n", next.newFingerprint, next.newKeyRole())
+		fmt.Fprintf(r.out, "Key %s is now %s.\n", next.newFingerprint, next.describeNewKeyRole())
 	}
 }
 
@@ -103,7 +103,7 @@ func (g gossipKeyring) nextStep(newKey func() string) (gossipKeyring, func(keys 
 	return gossipKeyring{keys: g.keys[:1]}, func(keys []string) bool { return len(keys) > 0 && keys[0] == g.newFingerprint }, nil
 }
 
-func (g gossipKeyring) newKeyRole() string {
+func (g gossipKeyring) describeNewKeyRole() string {
 	if len(g.keys) > 0 && fingerprint(g.keys[0]) == g.newFingerprint {
 		return "the primary key, used for encryption"
 	}
@@ -160,7 +160,7 @@ func (s secretStore) load(ctx context.Context) (gossipKeyring, error) {
 	if err != nil {
 		return gossipKeyring{}, fmt.Errorf("get secret %s/%s: %w", s.Namespace, gossipSecret, err)
 	}
-	return gossipKeyring{keys: strings.Fields(string(secret.Data[gossipField])), newFingerprint: secret.Annotations[rotateToAnnotation]}, nil
+	return gossipKeyring{keys: strings.Fields(string(secret.Data[gossipKeysField])), newFingerprint: secret.Annotations[rotateToAnnotation]}, nil
 }
 
 func (s secretStore) save(ctx context.Context, ring gossipKeyring) error {
@@ -179,7 +179,7 @@ func setKeyring(secret *corev1.Secret, ring gossipKeyring) {
 	if secret.Data == nil {
 		secret.Data = map[string][]byte{}
 	}
-	secret.Data[gossipField] = []byte(strings.Join(ring.keys, "\n") + "\n")
+	secret.Data[gossipKeysField] = []byte(strings.Join(ring.keys, "\n") + "\n")
 	if ring.newFingerprint == "" {
 		delete(secret.Annotations, rotateToAnnotation)
 		return

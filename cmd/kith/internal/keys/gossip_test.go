@@ -110,11 +110,11 @@ func TestGossipRotationRejectsInconsistentSecret(t *testing.T) {
 func TestSetKeyringWritesKeysAndAnnotation(t *testing.T) {
 	secret := &corev1.Secret{}
 	setKeyring(secret, gossipKeyring{keys: []string{"a", "b"}, newFingerprint: "x"})
-	if got := fmt.Sprintf("%q %v", secret.Data[gossipField], secret.Annotations); got != `"a\nb\n" map[kith.network/rotate-to:x]` {
+	if got := fmt.Sprintf("%q %v", secret.Data[gossipKeysField], secret.Annotations); got != `"a\nb\n" map[kith.network/rotate-to:x]` {
 		t.Error(got)
 	}
 	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
-	if got := fmt.Sprintf("%q %v", secret.Data[gossipField], secret.Annotations); got != `"b\n" map[]` {
+	if got := fmt.Sprintf("%q %v", secret.Data[gossipKeysField], secret.Annotations); got != `"b\n" map[]` {
 		t.Error(got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // TestAcceptedSigningKeyComesFromAgentNotAnnotation checks that `kith mesh accept` takes the key from the node's own
 // agent, and not from the Node's annotation.
-func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
+func TestAcceptedSigningKeyComesFromAgentNotAnnotation(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: "n2", UID: "u2", Annotations: map[string]string{"kith.network/signing-public-key": "another"},
@@ -35,10 +35,10 @@ func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
 
 // TestGossipRotationPreservesAcceptedSigningKeys checks that writing a new gossip key preserves the other fields of the
 // Secret.
-func TestRotationKeepsAcceptedKeys(t *testing.T) {
-	secret := &corev1.Secret{Data: map[string][]byte{gossipField: []byte("a"), "node.n2": []byte("u2 key")}}
+func TestGossipRotationPreservesAcceptedSigningKeys(t *testing.T) {
+	secret := &corev1.Secret{Data: map[string][]byte{gossipKeysField: []byte("a"), "node.n2": []byte("u2 key")}}
 	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
-	if string(secret.Data["node.n2"]) != "u2 key" || string(secret.Data[gossipField]) != "b\n" {
+	if string(secret.Data["node.n2"]) != "u2 key" || string(secret.Data[gossipKeysField]) != "b\n" {
 		t.Errorf("got Secret data %q, want the new gossip key and the accepted signing key", secret.Data)
 	}
 }
