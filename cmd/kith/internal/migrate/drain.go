@@ -78,8 +78,8 @@ func (m Migrator) confirmPlan(ctx context.Context, nodes []corev1.Node) (failed 
 	return m.Confirm()
 }
 
-// drain calls remove for the pods that are on the node now, and waits until they are deleted. It ignores their
-// replacements.
+// drain calls remove for each pod that is currently on the node, and waits until those pods are deleted. Pods that are
+// created on the node in the meantime are ignored.
 func (m Migrator) drain(ctx context.Context, node string, remove func(context.Context, *corev1.Pod) error) error {
 	pods, err := m.podsToMove(ctx, node)
 	if err := errors.Join(err, m.checkEvictable(pods)); err != nil {
@@ -117,16 +117,16 @@ func (m Migrator) drain(ctx context.Context, node string, remove func(context.Co
 	})
 }
 
-// evict respects PodDisruptionBudgets. It does not let client-go wait for Retry-After, so that other pods are evicted
-// meanwhile.
+// evict evicts a pod, which respects PodDisruptionBudgets. It disables client-go's retries, which would sleep for the
+// Retry-After period of a refused eviction and delay the eviction of other pods.
 func (m Migrator) evict(ctx context.Context, p *corev1.Pod) error {
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}, DeleteOptions: metav1.NewPreconditionDeleteOptions(string(p.UID))}
 	return m.API.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(p.Namespace).Resource("pods").Name(p.Name).SubResource("eviction").
 		MaxRetries(0).Body(eviction).Do(ctx).Error()
 }
 
-// deletePod deletes a pod without an eviction. It is for pods that have already lost their network, which a
-// PodDisruptionBudget would only keep unavailable.
+// deletePod deletes a pod directly, ignoring PodDisruptionBudgets. It is used for pods that have already lost their
+// network: a budget that blocked their deletion would only prolong their outage.
 func (m Migrator) deletePod(ctx context.Context, p *corev1.Pod) error {
 	return m.API.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, *metav1.NewPreconditionDeleteOptions(string(p.UID)))
 }

@@ -3,8 +3,11 @@
 // The previous plugin runs on all nodes until the end. Kith runs on the nodes with install.MigratedLabel, with the same
 // pod CIDRs.
 //
-// Invariants: all state is in the cluster. A node has Taint from before its first change until it is verified, and
-// every step can be repeated, so running a command again resumes it, and either direction can take over from the other.
+// Invariants:
+//   - All state is stored in the cluster.
+//   - A node carries Taint from before its first change until it has been verified.
+//   - Every step is idempotent, so running a command again resumes it. An interrupted migration can be rolled back, and
+//     an interrupted rollback can be migrated again.
 package migrate
 
 import (
@@ -24,7 +27,8 @@ import (
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 )
 
-// Taint keeps pods off the node that is being changed. Unlike a cordon, it cannot be confused with an administrator's.
+// Taint is the key of the taint that keeps pods off the node that is being changed. A cordon is not used, because it
+// could not be distinguished from a cordon set by an administrator.
 const Taint = "kith.network/migrating"
 
 // Migrator implements `kith migrate` and its subcommands.
@@ -33,7 +37,8 @@ type Migrator struct {
 	Current install.Current
 	// Only restricts the nodes to change, and sets their order.
 	Only []string
-	// Force evicts pods that no controller recreates, and rolls back to a plugin whose DaemonSet is unknown.
+	// Force allows evicting pods that no controller would recreate, and rolling back although no DaemonSet of the
+	// previous plugin is found.
 	Force bool
 	// SkipConnectivity omits the test pods, for clusters whose policies deny their traffic.
 	SkipConnectivity bool
@@ -58,8 +63,9 @@ func nodeNames(nodes []corev1.Node) (all []string) {
 	return all
 }
 
-// pendingNodes returns the nodes for which done is false, in the order to process them: an interrupted node first, then
-// those in only in that order. If only is empty, control plane nodes come last.
+// pendingNodes returns the nodes for which done is false, in processing order. A node whose change was interrupted
+// comes first. If onlyNames is not empty, just the named nodes follow, in the given order. Otherwise all others follow,
+// with control plane nodes last.
 func pendingNodes(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
 	for _, name := range only {
 		if !slices.Contains(nodeNames(nodes), name) {
@@ -117,8 +123,8 @@ func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
 	return m.printRemaining(ctx)
 }
 
-// migrationConfig returns the "migration" section of the agents' configuration. It runs the preflight checks only when
-// a migration starts, because later the nodes are in transition.
+// migrationConfig returns the "migration" section of the agents' configuration. It runs the preflight checks when a
+// migration starts, but not when one is resumed, because the checks do not apply to a partly migrated cluster.
 func (m Migrator) migrationConfig(ctx context.Context, s install.Settings, nodes []corev1.Node) (*install.Migration, error) {
 	if m.Current.Installed {
 		return &install.Migration{Interfaces: m.Current.Migration.Interfaces, Nodes: nodeNames(nodes)}, nil
@@ -175,7 +181,8 @@ func (m Migrator) Rollback(ctx context.Context) error {
 	if len(daemons) == 0 && !m.Force {
 		return errors.New("found no DaemonSet of the previous plugin: install it again, or pass --force if it runs under an unknown name")
 	}
-	// Only this group may remove the annotations that make the other agents route a node through the mesh.
+	// A rollback must remove Kith's Node annotations, or the other agents would keep routing the node through the mesh.
+	// Kith's admission policy allows that only for members of this group.
 	admin, err := m.ImpersonateWithGroup(ctx, "kith:break-glass")
 	if err == nil {
 		_, err = admin.AllNodes(ctx)
@@ -218,7 +225,8 @@ func (m Migrator) Finish(ctx context.Context) error {
 	}
 	s := m.Current.Settings
 	s.Migration = nil
-	// Remove the old routes first, because the restarted agents move their own routes to the main table.
+	// Remove the previous plugin's routes first, because the restarted agents will install their own routes in the main
+	// routing table.
 	if err := m.RunOnNodes(ctx, s, nodetask.RemovePrevious, request, nodes...); err != nil {
 		return err
 	}

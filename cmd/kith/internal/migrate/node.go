@@ -68,7 +68,8 @@ func (m Migrator) moveToKith(ctx context.Context, s install.Settings, n corev1.N
 			if err := cluster.Poll(ctx, m.Wait, func() error { return m.agentReady(ctx, n.Name) }); err != nil {
 				return err
 			}
-			// Pods that tolerate the taint may have been recreated, and attached by the previous plugin.
+			// Pods that tolerate the taint may have been recreated before the agent started. The previous plugin has
+			// then set up their network, so they must be deleted again.
 			pods, err := m.podsToMove(ctx, n.Name)
 			if err != nil || len(pods) == 0 {
 				return err
@@ -95,12 +96,13 @@ func (m Migrator) moveToPreviousPlugin(ctx context.Context, admin *cluster.Clien
 			return m.Retry(ctx, func() error { return install.RemoveNodeMarkers(ctx, admin, n.Name) })
 		}},
 		step{"removing Kith from the node", func() error {
-			// Keep the node's signing key: the other agents have pinned it, so the node needs it if it is migrated
-			// again.
+			// Keep the node's signing key. The other agents trust only that key for this node, so the node needs it if
+			// it is migrated again.
 			if err := m.RunOnNodes(ctx, s, nodetask.Cleanup, nodetask.Request{KeepState: true}, n); err != nil {
 				return err
 			}
-			return m.drain(ctx, n.Name, m.deletePod) // removes pods that tolerate the taint
+			// delete the pods that were recreated despite the taint, and have now lost their network
+			return m.drain(ctx, n.Name, m.deletePod)
 		}},
 	)
 }
@@ -130,8 +132,8 @@ func (m Migrator) agentReady(ctx context.Context, node string) error {
 	return errors.New("the agent has not started")
 }
 
-// meshHealthy returns the first error that `kith status` would report about the node, or an error if another node has
-// no tunnel to it.
+// checkMeshHealthy returns the first error that `kith status` would report about the node, or an error if another node
+// has no tunnel to it.
 func (m Migrator) meshHealthy(ctx context.Context, node string) error {
 	all, err := m.Status(ctx)
 	if err != nil {
@@ -150,7 +152,8 @@ func (m Migrator) meshHealthy(ctx context.Context, node string) error {
 	return nil
 }
 
-// checkConnectivity tests pod connections between the node and one node of each CNI plugin.
+// checkConnectivity tests pod connections between the given node and two others: one that uses Kith, and one that uses
+// the previous plugin.
 func (m Migrator) checkConnectivity(ctx context.Context, s install.Settings, node string) error {
 	nodes, err := m.LinuxNodes(ctx)
 	if err != nil {
