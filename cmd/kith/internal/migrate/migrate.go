@@ -66,8 +66,8 @@ func nodeNames(nodes []corev1.Node) (all []string) {
 // pendingNodes returns the nodes for which done is false, in processing order. A node whose change was interrupted
 // comes first. If onlyNames is not empty, just the named nodes follow, in the given order. Otherwise all others follow,
 // with control plane nodes last.
-func pendingNodes(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
-	for _, name := range only {
+func pendingNodes(nodes []corev1.Node, onlyNames []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
+	for _, name := range onlyNames {
 		if !slices.Contains(nodeNames(nodes), name) {
 			return nil, fmt.Errorf("--node %s: there is no such Linux node", name)
 		}
@@ -77,15 +77,15 @@ func pendingNodes(nodes []corev1.Node, only []string, done func(corev1.Node) boo
 		switch {
 		case hasMigrationTaint(n):
 			return -1
-		case len(only) > 0:
-			return slices.Index(only, n.Name)
+		case len(onlyNames) > 0:
+			return slices.Index(onlyNames, n.Name)
 		case controlPlane:
 			return 1
 		}
 		return 0
 	}
 	todo := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
-		return done(n) || len(only) > 0 && !slices.Contains(only, n.Name) && !hasMigrationTaint(n)
+		return done(n) || len(onlyNames) > 0 && !slices.Contains(onlyNames, n.Name) && !hasMigrationTaint(n)
 	})
 	slices.SortStableFunc(todo, func(a, b corev1.Node) int { return rank(a) - rank(b) })
 	return todo, nil
@@ -212,7 +212,7 @@ func (m Migrator) Finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := m.canFinish(ctx, nodes); err != nil {
+	if err := m.checkCanFinish(ctx, nodes); err != nil {
 		return err
 	}
 	m.Printf("Plan: remove the previous plugin's routes, interfaces and configuration from %d nodes, and restart the agents. A rollback is then no longer possible.", len(nodes))
@@ -234,7 +234,7 @@ func (m Migrator) Finish(ctx context.Context) error {
 		return err
 	}
 	for _, n := range nodes {
-		if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
+		if err := m.editNodeWithRetry(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
 			return err
 		}
 	}
@@ -242,7 +242,7 @@ func (m Migrator) Finish(ctx context.Context) error {
 	return nil
 }
 
-func (m Migrator) canFinish(ctx context.Context, nodes []corev1.Node) error {
+func (m Migrator) checkCanFinish(ctx context.Context, nodes []corev1.Node) error {
 	if !m.Current.Installed {
 		return cluster.ErrNotInstalled
 	}

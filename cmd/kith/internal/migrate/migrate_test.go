@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 )
 
-func TestPendingNodesStartWithInterruptedNode(t *testing.T) {
+func TestInterruptedNodeIsProcessedFirst(t *testing.T) {
 	node := func(name, label string, taints ...corev1.Taint) corev1.Node {
 		return corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{label: "true"}}, Spec: corev1.NodeSpec{Taints: taints}}
 	}
@@ -36,7 +36,7 @@ func TestPendingNodesStartWithInterruptedNode(t *testing.T) {
 	}
 }
 
-func TestForceDoesNotEvictStaticPods(t *testing.T) {
+func TestForceFlagDoesNotAllowEvictingStaticPods(t *testing.T) {
 	pods := []*corev1.Pod{
 		{ObjectMeta: metav1.ObjectMeta{Name: "bare"}},
 		{ObjectMeta: metav1.ObjectMeta{Name: "static", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "1"}}},

@@ -30,7 +30,7 @@ func (m Migrator) changeNode(ctx context.Context, s install.Settings, node strin
 		n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
 	}
 	drain := step{"evicting its pods", func() error {
-		err := m.editNode(ctx, node, func(n *corev1.Node) {
+		err := m.editNodeWithRetry(ctx, node, func(n *corev1.Node) {
 			untaint(n)
 			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: Taint, Effect: corev1.TaintEffectNoSchedule})
 		})
@@ -48,7 +48,7 @@ func (m Migrator) changeNode(ctx context.Context, s install.Settings, node strin
 			return err
 		}
 	}
-	if err := m.editNode(ctx, node, untaint); err != nil {
+	if err := m.editNodeWithRetry(ctx, node, untaint); err != nil {
 		return err
 	}
 	m.Printf("  done")
@@ -62,10 +62,10 @@ func (m Migrator) moveToKith(ctx context.Context, s install.Settings, n corev1.N
 	return m.changeNode(ctx, s, n.Name,
 		step{"removing the previous plugin's pod interfaces", detach},
 		step{"starting the agent", func() error {
-			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { n.Labels[install.MigratedLabel] = "true" }); err != nil {
+			if err := m.editNodeWithRetry(ctx, n.Name, func(n *corev1.Node) { n.Labels[install.MigratedLabel] = "true" }); err != nil {
 				return err
 			}
-			if err := cluster.Poll(ctx, m.Wait, func() error { return m.agentReady(ctx, n.Name) }); err != nil {
+			if err := cluster.Poll(ctx, m.Wait, func() error { return m.checkAgentReady(ctx, n.Name) }); err != nil {
 				return err
 			}
 			// Pods that tolerate the taint may have been recreated before the agent started. The previous plugin has
@@ -79,7 +79,9 @@ func (m Migrator) moveToKith(ctx context.Context, s install.Settings, n corev1.N
 			}
 			return detach()
 		}},
-		step{"checking the mesh", func() error { return cluster.Poll(ctx, m.Wait, func() error { return m.meshHealthy(ctx, n.Name) }) }},
+		step{"checking the mesh", func() error {
+			return cluster.Poll(ctx, m.Wait, func() error { return m.checkMeshHealthy(ctx, n.Name) })
+		}},
 	)
 }
 
@@ -87,7 +89,7 @@ func (m Migrator) moveToPreviousPlugin(ctx context.Context, admin *cluster.Clien
 	s := m.Current.Settings
 	return m.changeNode(ctx, s, n.Name,
 		step{"stopping the agent", func() error {
-			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
+			if err := m.editNodeWithRetry(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
 				return err
 			}
 			if err := m.WaitPodsDeleted(ctx, n.Name, install.DaemonSets()...); err != nil {
@@ -107,11 +109,11 @@ func (m Migrator) moveToPreviousPlugin(ctx context.Context, admin *cluster.Clien
 	)
 }
 
-func (m Migrator) editNode(ctx context.Context, name string, change func(*corev1.Node)) error {
+func (m Migrator) editNodeWithRetry(ctx context.Context, name string, change func(*corev1.Node)) error {
 	return m.Retry(ctx, func() error { return m.EditNode(ctx, name, change) })
 }
 
-func (m Migrator) agentReady(ctx context.Context, node string) error {
+func (m Migrator) checkAgentReady(ctx context.Context, node string) error {
 	agents, err := m.Agents(ctx)
 	if err != nil {
 		return err
@@ -134,7 +136,7 @@ func (m Migrator) agentReady(ctx context.Context, node string) error {
 
 // checkMeshHealthy returns the first error that `kith status` would report about the node, or an error if another node
 // has no tunnel to it.
-func (m Migrator) meshHealthy(ctx context.Context, node string) error {
+func (m Migrator) checkMeshHealthy(ctx context.Context, node string) error {
 	all, err := m.Status(ctx)
 	if err != nil {
 		return err
