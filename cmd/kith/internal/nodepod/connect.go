@@ -71,7 +71,7 @@ func (r *Runner) runEchoClient(ctx context.Context, pod string, q echo.Question)
 	in, requests := io.Pipe()
 	replies, out := io.Pipe()
 	defer func() { _, _ = requests.Close(), replies.Close() }()
-	// a failure here closes the stream, which the read below reports
+	// If this write fails, the stream has closed, and reading the reply below reports the error.
 	go func() { _ = json.NewEncoder(requests).Encode([]echo.Question{q}) }()
 	go func() {
 		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: containerName}

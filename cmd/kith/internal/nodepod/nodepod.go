@@ -1,8 +1,9 @@
 // Package nodepod runs short-lived pods of Kith's image on given nodes, for `kith preflight`, `migrate` and
 // `uninstall`.
 //
-// The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace, because deleting
-// one can hang while the pod network is down. Clear removes them, including those of a command that was killed.
+// The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace instead of a
+// temporary one, because deleting a namespace can hang while the pod network is down. Runner.Clear deletes the pods,
+// including any left over from a killed command.
 package nodepod
 
 import (
@@ -25,7 +26,7 @@ const (
 	// Label marks the temporary pods. Its value is the name of the task.
 	Label         = "kith.network/node-task"
 	containerName = "task"
-	// maxPodLifetime stops a pod that is left behind by a killed command.
+	// maxPodLifetime is the pods' activeDeadlineSeconds, which stops a pod that a killed command left behind.
 	maxPodLifetime = time.Hour
 	// deleteTimeout is how long Clear waits for the kubelets to stop the pods.
 	deleteTimeout = time.Minute
@@ -71,7 +72,8 @@ func (r *Runner) Clear(ctx context.Context) error {
 		for _, p := range left.Items {
 			options := metav1.DeleteOptions{}
 			if p.Status.StartTime == nil {
-				// the kubelet may be down, and would then never confirm the deletion
+				// The pod never started, so its kubelet may be down. Delete it immediately, because a graceful deletion
+				// waits for the kubelet.
 				options.GracePeriodSeconds = new(int64(0))
 			} else if p.DeletionTimestamp != nil {
 				continue
@@ -102,7 +104,7 @@ func (r *Runner) Run(ctx context.Context, node string, task nodetask.Task, reque
 	c.Env = []corev1.EnvVar{{Name: nodetask.RequestVariable, Value: strings.ReplaceAll(string(text), "$", "$$")}}
 	c.VolumeMounts = []corev1.VolumeMount{{Name: "host", MountPath: nodetask.HostRoot, MountPropagation: new(corev1.MountPropagationHostToContainer)}}
 	if task == nodetask.Inspect {
-		// Not privileged, so that it has the same access to /dev/net/tun as wireguard-go.
+		// The inspect pod is not privileged, so that it can access /dev/net/tun only if wireguard-go's container could.
 		c.VolumeMounts[0].ReadOnly = true
 		c.SecurityContext.Capabilities.Add = []corev1.Capability{"DAC_OVERRIDE", "NET_ADMIN", "SYS_CHROOT"}
 	} else {
@@ -123,7 +125,8 @@ func (r *Runner) Change(ctx context.Context, node string, task nodetask.Task, re
 	return result.Notes, nil
 }
 
-// Probe probes peers from a pod that runs nodetask.Inspect.
+// Probe tests whether the peers' ports are reachable from a node. pod is the name of that node's running
+// nodetask.Inspect pod.
 func (r *Runner) Probe(ctx context.Context, pod string, peers []nodetask.Peer) (paths []nodetask.Path, err error) {
 	in, err := json.Marshal(peers)
 	if err != nil {
