@@ -2,11 +2,11 @@ package output
 
 import "io"
 
-// sanitizingWriter replaces terminal control characters. Names, reasons and errors come from nodes and tenants, and
-// must not be able to inject escape sequences.
+// sanitizingWriter replaces terminal control characters. The CLI prints names and messages that come from nodes and
+// tenants, which must not be able to inject escape sequences into the user's terminal.
 type sanitizingWriter struct {
 	dest     io.Writer
-	lastByte byte // previous byte, because a UTF-8 character may be split across writes
+	lastByte byte // the last byte written, kept because a two-byte UTF-8 character may be split across writes
 }
 
 // Write replaces each control character, except for tab and newline, with a question mark.

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestPlainReplacesControlCharacters checks that text from a node or a tenant cannot send escape sequences to the
+// TestPlainWriterReplacesControlCharacters checks that text from a node or a tenant cannot send escape sequences to the
 // terminal.
 func TestPlainReplacesControlCharacters(t *testing.T) {
 	var got bytes.Buffer

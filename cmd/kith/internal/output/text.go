@@ -29,8 +29,7 @@ func (v Verdict) String() string {
 	return "deny"
 }
 
-// EndpointName returns NAMESPACE/WORKLOAD for a flow endpoint that is a pod, and the endpoint's own description
-// otherwise.
+// EndpointName returns NAMESPACE/WORKLOAD if the flow endpoint p is a pod, and p.String() otherwise.
 func EndpointName(p flow.Party) string {
 	if p.Who == nil || p.Pod == "" {
 		return p.String()
@@ -39,7 +38,7 @@ func EndpointName(p flow.Party) string {
 	return p.Namespace + "/" + cmp.Or(workload, p.Pod)
 }
 
-// Abbreviate joins names with commas. It lists at most twelve, and gives the number of the remaining ones.
+// Abbreviate joins names with commas. If there are more than twelve, it lists the first twelve and counts the rest.
 func Abbreviate(names []string) string {
 	const maxNames = 12
 	if len(names) <= maxNames {
