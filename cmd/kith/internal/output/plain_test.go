@@ -7,7 +7,7 @@ import (
 
 // TestPlainWriterReplacesControlCharacters checks that text from a node or a tenant cannot send escape sequences to the
 // terminal.
-func TestPlainReplacesControlCharacters(t *testing.T) {
+func TestPlainWriterReplacesControlCharacters(t *testing.T) {
 	var got bytes.Buffer
 	w := Plain(&got)
 	for _, part := range []string{"shop/web → api\t✓ ü\n", "\x1b]0;mine\x07", "\r\x7f", "\u009b2J \xc2", "\x9b2J"} {
