@@ -18,7 +18,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// minMTU is the smallest MTU of the node network that Kith supports, and the minimum of the setting underlay.mtu.
+// minMTU is the smallest MTU of the node network that Kith supports. It is also the lowest valid value of the setting
+// underlay.mtu.
 const minMTU = 1360
 
 func (c *clusterFacts) evaluate() Report {
@@ -62,7 +63,7 @@ func (c *clusterFacts) evaluate() Report {
 	return r
 }
 
-// versionBelow reports whether the version in text is lower than minimum. It returns false if text cannot be parsed.
+// isVersionBelow reports whether the version in text is lower than minimum. It returns false if text cannot be parsed.
 func versionBelow(text, minimum string) bool {
 	v, err := version.ParseGeneric(text)
 	return err == nil && v.LessThan(version.MustParseGeneric(minimum))

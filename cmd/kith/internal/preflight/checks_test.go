@@ -33,7 +33,8 @@ func cleanCluster() *clusterFacts {
 	return s
 }
 
-// withFlannel adds flannel's pods, CNI configuration and routes to every node, but not its DaemonSet.
+// addFlannel adds flannel's CNI configuration and routes, and a pod that uses them, to every node. It does not add
+// flannel's DaemonSet.
 func withFlannel(s *clusterFacts) {
 	for i, n := range s.nodes {
 		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}

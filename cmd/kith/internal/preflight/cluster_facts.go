@@ -22,8 +22,8 @@ import (
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 )
 
-// peersPerNode is the maximum number of peers that each node probes. It keeps the total number of probes linear in the
-// size of the cluster.
+// maxProbedPeersPerNode is the maximum number of peers that each node probes. It keeps the total number of probes
+// linear in the size of the cluster.
 const peersPerNode = 8
 
 // clusterFacts is the input of the checks, gathered from the API server and the nodes.
@@ -41,8 +41,8 @@ type node struct {
 	overlay.Node
 	info     corev1.NodeSystemInfo
 	hasAgent bool
-	// pods are the node's pods that have an IP on the pod network. foreignIPs counts those whose IP is outside the
-	// node's pod CIDRs.
+	// pods lists the node's pods that have an IP on the pod network. podsOutsideCIDR is the number of those pods whose
+	// IP is outside the node's pod CIDRs.
 	pods       []string
 	foreignIPs int
 
@@ -97,7 +97,7 @@ func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 	})
 }
 
-// ignoredPolicies returns the policy resources of other plugins, which Kith does not enforce.
+// ignoredPolicyResources returns the policy resources of other plugins, which Kith does not enforce.
 func ignoredPolicies() (all []cluster.Resource) {
 	for _, name := range []string{
 		"cilium.io/v2/ciliumnetworkpolicies", "cilium.io/v2/ciliumclusterwidenetworkpolicies",
@@ -167,8 +167,8 @@ func (c *clusterFacts) eachNode(do func(*node)) {
 	_ = group.Wait()
 }
 
-// probePeers returns the nodes that n should probe: the next ones in name order that are listening for probes. It skips
-// nodes of other sites, which may be behind NAT.
+// peersToProbe returns the nodes that n should probe: the next ones in name order that are listening for probes. It
+// skips nodes with a different site label, which may be behind NAT.
 func (c *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
 	if n.facts == nil || n.facts.UnderlayError != "" {
 		return nil

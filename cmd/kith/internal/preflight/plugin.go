@@ -44,7 +44,8 @@ func Daemons(ctx context.Context, k *cluster.Client) (all []Daemon, err error) {
 	return all, err
 }
 
-// checkOtherPlugin returns the plugin that provides the pod network, unless that is Kith or there is none.
+// checkOtherPlugin detects another CNI plugin that provides the pod network, and adds a finding that says how to
+// replace it. It returns that plugin, or nil if there is none.
 func (c *clusterFacts) checkOtherPlugin(f findings) *Plugin {
 	interfaces, unrouted := c.previousInterfaces()
 	p := &Plugin{Name: unknownPlugin}
@@ -84,8 +85,8 @@ func (n *node) builtInCNIDistro() string {
 	return ""
 }
 
-// previousInterfaces returns the interfaces through which nodes route each other's pod CIDRs. If such a route is
-// missing, unrouted describes it.
+// previousInterfaces returns the interfaces through which the current CNI plugin routes each node's traffic to the
+// other nodes' pod CIDRs. If a node lacks such a route, unrouted says which one.
 func (c *clusterFacts) previousInterfaces() (interfaces []string, unrouted string) {
 	found := map[string]bool{}
 	for _, n := range c.nodes {

@@ -28,7 +28,7 @@ type Options struct {
 	Timeout time.Duration
 }
 
-// Problem is the result of a failed check, with the nodes that it affects.
+// Problem is a failed check, together with the nodes on which it failed.
 type Problem struct {
 	agentapi.Problem
 	Nodes []string `json:"nodes,omitempty"`
