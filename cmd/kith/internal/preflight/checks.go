@@ -24,7 +24,7 @@ const minMTU = 1360
 
 func (c *clusterFacts) evaluate() Report {
 	f := findings{}
-	if versionBelow(c.version, "1.30") {
+	if isVersionBelow(c.version, "1.30") {
 		f.addError(problems.PreflightKubernetesVersion, "", "the API server runs Kubernetes "+c.version, "Upgrade to Kubernetes 1.30 or later.")
 	}
 	if len(c.nodes) == 0 {
@@ -38,14 +38,14 @@ func (c *clusterFacts) evaluate() Report {
 			f.addError(problems.PreflightNodeUnchecked, n.Name, "no kubelet has reported for this Node", "Start the kubelet, or delete the Node.")
 			continue
 		}
-		if !n.supported() {
+		if !n.hasSupportedPlatform() {
 			f.addWarning(problems.PreflightNodeUnsupported, n.Name, fmt.Sprintf("Kith does not run on %s/%s", n.info.OperatingSystem, n.info.Architecture),
 				"Pods on these nodes cannot reach pods that use Kith. Use Linux on amd64 or arm64.")
 			continue
 		}
 		checkVersions(f, n)
-		if n.err != nil {
-			f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+strings.ReplaceAll(n.err.Error(), "\n", ": "),
+		if n.inspectErr != nil {
+			f.addError(problems.PreflightNodeUnchecked, n.Name, "the node's checks could not run: "+strings.ReplaceAll(n.inspectErr.Error(), "\n", ": "),
 				"Check that the kubelet is running and reachable from the API server, and that the node can pull the image (--image).")
 		}
 		if n.facts == nil {
@@ -64,7 +64,7 @@ func (c *clusterFacts) evaluate() Report {
 }
 
 // isVersionBelow reports whether the version in text is lower than minimum. It returns false if text cannot be parsed.
-func versionBelow(text, minimum string) bool {
+func isVersionBelow(text, minimum string) bool {
 	v, err := version.ParseGeneric(text)
 	return err == nil && v.LessThan(version.MustParseGeneric(minimum))
 }
@@ -80,7 +80,7 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 	}
 	var nodes []overlay.Node
 	for _, n := range c.nodes {
-		if nodes = append(nodes, n.Node); len(n.Requested) == 0 && n.supported() {
+		if nodes = append(nodes, n.Node); len(n.Requested) == 0 && n.hasSupportedPlatform() {
 			f.addError(problems.PreflightPodCIDRMissing, n.Name, "the Node has no spec.podCIDR",
 				"Run kube-controller-manager with --allocate-node-cidrs=true and a --cluster-cidr that has room for all nodes.")
 		}
@@ -94,11 +94,11 @@ func (c *clusterFacts) checkPodCIDRs(f findings) {
 }
 
 func checkVersions(f findings, n *node) {
-	if versionBelow(n.info.KernelVersion, "5.10") {
+	if isVersionBelow(n.info.KernelVersion, "5.10") {
 		f.addError(problems.PreflightKernelVersion, n.Name, "the kernel is Linux "+n.info.KernelVersion, "Upgrade to Linux 5.10 or later.")
 	}
 	name, current, _ := strings.Cut(n.info.ContainerRuntimeVersion, "://")
-	if minimum, known := map[string]string{"containerd": "1.6", "cri-o": "1.24"}[name]; known && versionBelow(current, minimum) {
+	if minimum, known := map[string]string{"containerd": "1.6", "cri-o": "1.24"}[name]; known && isVersionBelow(current, minimum) {
 		f.addError(problems.PreflightRuntimeVersion, n.Name, fmt.Sprintf("%s %s does not support CNI 1.0.0", name, current), fmt.Sprintf("Upgrade to %s %s or later.", name, minimum))
 	}
 }
@@ -202,7 +202,7 @@ func (c *clusterFacts) checkLeftovers(f findings, n *node) {
 }
 
 func (c *clusterFacts) checkPolicies(f findings, previous *Plugin) {
-	for _, r := range ignoredPolicies() {
+	for _, r := range ignoredPolicyResources() {
 		if names := c.policies[r.String()]; len(names) > 0 {
 			remedy := "Convert them with kith policy convert, and apply the result."
 			if r.Group == "crd.antrea.io" {

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-func cleanCluster() *clusterFacts {
+func factsWithoutProblems() *clusterFacts {
 	s := &clusterFacts{cfg: config.Default(), version: "v1.30.0-eks-1", policies: map[string][]string{}}
 	for i := range 2 {
 		name, ip := fmt.Sprint("n", i), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
@@ -35,14 +35,14 @@ func cleanCluster() *clusterFacts {
 
 // addFlannel adds flannel's CNI configuration and routes, and a pod that uses them, to every node. It does not add
 // flannel's DaemonSet.
-func withFlannel(s *clusterFacts) {
+func addFlannel(s *clusterFacts) {
 	for i, n := range s.nodes {
 		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}
 		n.facts.Routes = []nodetask.Route{{To: s.nodes[1-i].Requested[0], Interface: "flannel.1"}}
 	}
 }
 
-func TestEvaluateReportsExpectedProblems(t *testing.T) {
+func TestPreflightReportsProblemForEachFault(t *testing.T) {
 	const policies = "networkpolicies.networking.k8s.io"
 	for _, tt := range []struct {
 		want, detail string
@@ -51,7 +51,7 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 		{"", "", func(*clusterFacts, *node) {}},
 		{"error KubernetesVersion", "v1.29.9", func(s *clusterFacts, _ *node) { s.version = "v1.29.9+k3s1" }},
 		{"error NodeUnchecked", "no Nodes", func(s *clusterFacts, _ *node) { s.nodes = nil }},
-		{"error NodeUnchecked", "ImagePullBackOff", func(_ *clusterFacts, n *node) { n.facts, n.err = nil, errors.New("ImagePullBackOff") }},
+		{"error NodeUnchecked", "ImagePullBackOff", func(_ *clusterFacts, n *node) { n.facts, n.inspectErr = nil, errors.New("ImagePullBackOff") }},
 		{"warning NodeUnsupported", "windows", func(_ *clusterFacts, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
 		{"error PodCIDRMissing", "", func(_ *clusterFacts, n *node) { n.Requested = nil }},
 		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.Requested = s.nodes[1].Requested }},
@@ -74,19 +74,19 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 			s.policies[policies] = []string{"default/deny"}
 		}},
 		{"error MigrationRequired, warning PoliciesWillBeEnforced", "flannel", func(s *clusterFacts, _ *node) {
-			withFlannel(s)
+			addFlannel(s)
 			s.policies[policies] = []string{"default/deny"}
 		}},
-		{"error OutageRequired", "k3s enables or disables", func(s *clusterFacts, n *node) { withFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
-		{"error OutageRequired", "n0 has no route", func(s *clusterFacts, n *node) { withFlannel(s); n.facts.Routes = nil }},
+		{"error OutageRequired", "k3s enables or disables", func(s *clusterFacts, n *node) { addFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
+		{"error OutageRequired", "n0 has no route", func(s *clusterFacts, n *node) { addFlannel(s); n.facts.Routes = nil }},
 		{"error OutageRequired", "single node", func(s *clusterFacts, _ *node) { s.nodes, s.pluginDaemonSets = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
 		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *clusterFacts, n *node) {
 			s.pluginDaemonSets = []Daemon{{Plugin: cilium}}
-			n.foreignIPs = 1
+			n.podsOutsideCIDR = 1
 			s.policies[policies] = []string{"default/deny"}
 		}},
 	} {
-		s := cleanCluster()
+		s := factsWithoutProblems()
 		tt.change(s, s.nodes[0])
 		r := s.evaluate()
 		var got []string
@@ -100,9 +100,9 @@ func TestEvaluateReportsExpectedProblems(t *testing.T) {
 	}
 }
 
-func TestFlannelCanBeMigrated(t *testing.T) {
-	s := cleanCluster()
-	withFlannel(s)
+func TestFlannelClusterQualifiesForLiveMigration(t *testing.T) {
+	s := factsWithoutProblems()
+	addFlannel(s)
 	if r := s.evaluate().Without(problems.PreflightMigrationRequired); !r.Passed || !slices.Equal(r.Previous.Interfaces, []string{"flannel.1"}) {
 		t.Errorf("got report %+v with plugin %+v, want it to pass with interface flannel.1", r, r.Previous)
 	}

@@ -24,7 +24,7 @@ import (
 
 // maxProbedPeersPerNode is the maximum number of peers that each node probes. It keeps the total number of probes
 // linear in the size of the cluster.
-const peersPerNode = 8
+const maxProbedPeersPerNode = 8
 
 // clusterFacts is the input of the checks, gathered from the API server and the nodes.
 type clusterFacts struct {
@@ -43,16 +43,16 @@ type node struct {
 	hasAgent bool
 	// pods lists the node's pods that have an IP on the pod network. podsOutsideCIDR is the number of those pods whose
 	// IP is outside the node's pod CIDRs.
-	pods       []string
-	foreignIPs int
+	pods            []string
+	podsOutsideCIDR int
 
 	inspectorPod string // name of the temporary pod that inspects the node
 	facts        *nodetask.Facts
 	probeResults []nodetask.Path
-	err          error
+	inspectErr   error
 }
 
-func (n *node) supported() bool {
+func (n *node) hasSupportedPlatform() bool {
 	return n.info.OperatingSystem == "linux" && (n.info.Architecture == "amd64" || n.info.Architecture == "arm64")
 }
 
@@ -91,14 +91,14 @@ func (c *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
 			ip, _ := netip.ParseAddr(p.Status.PodIP)
 			if !slices.ContainsFunc(n.Requested, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
-				n.foreignIPs++
+				n.podsOutsideCIDR++
 			}
 		}
 	})
 }
 
 // ignoredPolicyResources returns the policy resources of other plugins, which Kith does not enforce.
-func ignoredPolicies() (all []cluster.Resource) {
+func ignoredPolicyResources() (all []cluster.Resource) {
 	for _, name := range []string{
 		"cilium.io/v2/ciliumnetworkpolicies", "cilium.io/v2/ciliumclusterwidenetworkpolicies",
 		"crd.projectcalico.org/v1/networkpolicies", "crd.projectcalico.org/v1/globalnetworkpolicies",
@@ -114,7 +114,7 @@ func ignoredPolicies() (all []cluster.Resource) {
 }
 
 func (c *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
-	resources := append(ignoredPolicies(), cluster.NetworkPolicies)
+	resources := append(ignoredPolicyResources(), cluster.NetworkPolicies)
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
 		return err
 	} else if served {
@@ -138,16 +138,16 @@ func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Op
 	if err != nil {
 		return err
 	}
-	c.eachNode(func(n *node) {
+	c.forEachSupportedNode(func(n *node) {
 		request := nodetask.Request{Config: o.Config, InternalIPs: n.InternalIPs, APIServers: c.addresses.Servers, HasAgent: n.hasAgent}
 		var facts nodetask.Facts
-		if n.inspectorPod, n.err = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.err == nil {
+		if n.inspectorPod, n.inspectErr = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.inspectErr == nil {
 			n.facts = &facts
 		}
 	})
-	c.eachNode(func(n *node) {
-		if peers := c.probePeers(n); len(peers) > 0 {
-			n.probeResults, n.err = runner.Probe(ctx, n.inspectorPod, peers)
+	c.forEachSupportedNode(func(n *node) {
+		if peers := c.peersToProbe(n); len(peers) > 0 {
+			n.probeResults, n.inspectErr = runner.Probe(ctx, n.inspectorPod, peers)
 		}
 	})
 	if err := runner.Clear(ctx); err != nil || ctx.Err() == nil {
@@ -156,11 +156,11 @@ func (c *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Op
 	return cluster.ErrInterrupted
 }
 
-func (c *clusterFacts) eachNode(do func(*node)) {
+func (c *clusterFacts) forEachSupportedNode(do func(*node)) {
 	var group errgroup.Group
 	group.SetLimit(cluster.Concurrency)
 	for _, n := range c.nodes {
-		if n.supported() {
+		if n.hasSupportedPlatform() {
 			group.Go(func() error { do(n); return nil })
 		}
 	}
@@ -169,7 +169,7 @@ func (c *clusterFacts) eachNode(do func(*node)) {
 
 // peersToProbe returns the nodes that n should probe: the next ones in name order that are listening for probes. It
 // skips nodes with a different site label, which may be behind NAT.
-func (c *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
+func (c *clusterFacts) peersToProbe(n *node) (peers []nodetask.Peer) {
 	if n.facts == nil || n.facts.UnderlayError != "" {
 		return nil
 	}
@@ -178,7 +178,7 @@ func (c *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
 		if other.Labels[overlay.SiteLabel] != n.Labels[overlay.SiteLabel] {
 			continue
 		}
-		if f := other.facts; f != nil && f.UnderlayError == "" && len(f.Listening) > 0 && len(peers) < peersPerNode {
+		if f := other.facts; f != nil && f.UnderlayError == "" && len(f.Listening) > 0 && len(peers) < maxProbedPeersPerNode {
 			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(c.underlayMTU(n), c.underlayMTU(other))})
 		}
 	}

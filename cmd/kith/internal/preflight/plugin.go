@@ -116,7 +116,7 @@ func (c *clusterFacts) outageReason(plugin, unrouted string) string {
 		switch {
 		case n.builtInCNIDistro() != "":
 			return n.builtInCNIDistro() + " enables or disables its CNI plugin for the whole cluster at once"
-		case n.foreignIPs > 0:
+		case n.podsOutsideCIDR > 0:
 			return "it uses its own IPAM: pod IPs lie outside their Node's spec.podCIDR, which Kith routes, and may collide with Kith's"
 		}
 	}
