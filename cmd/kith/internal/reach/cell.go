@@ -21,10 +21,12 @@ type jsonCell struct {
 	Port     uint16 `json:"port"`
 	Protocol string `json:"protocol"`
 	Family   string `json:"family,omitempty"` // set only if IPv4 and IPv6 have different verdicts
-	// a pod reaching itself through a Service; set only if that verdict differs
-	Hairpin  bool          `json:"hairpin,omitempty"`
-	Verdict  string        `json:"verdict,omitempty"`
-	Expected string        `json:"expected,omitempty"` // set only on a mismatch with --expect: allow, deny or none
+	// Hairpin marks an extra cell for a pod that connects to itself through a Service. Such a cell appears only if its
+	// verdict differs from that of the direct connection.
+	Hairpin bool   `json:"hairpin,omitempty"`
+	Verdict string `json:"verdict,omitempty"`
+	// set only if the verdict differs from the --expect file: allow, deny, or none if no line matches
+	Expected string        `json:"expected,omitempty"`
 	Ingress  *jsonDecision `json:"ingress,omitempty"`
 	Egress   *jsonDecision `json:"egress,omitempty"`
 }

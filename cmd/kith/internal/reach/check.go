@@ -16,7 +16,7 @@ import (
 type Pair struct {
 	From, To string
 	Ports    Ports
-	// Namespace applies to pod names without one.
+	// Namespace is the default namespace for a pod name that does not include one.
 	Namespace string
 }
 

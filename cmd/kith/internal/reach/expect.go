@@ -17,12 +17,13 @@ import (
 
 // expectation is a parsed --expect file. The last line that matches a cell gives the cell's expected verdict.
 type expectation struct {
-	file         string
-	lines        []expectedLine
-	exactLines   map[[4]string]int // index of the last line without wildcards, by from, to, port and family
-	patternLines []int             // indexes of the lines that have a wildcard or a family
-	ports        Ports             // all ports that the lines name
-	lineUsed     []bool            // whether each line has matched a cell
+	file  string
+	lines []expectedLine
+	// maps from, to, port and family to the index of the last such line, for lines without wildcards
+	exactLines   map[[4]string]int
+	patternLines []int  // indexes of the lines that contain a wildcard or specify an IP family
+	ports        Ports  // all ports that appear in the file
+	lineUsed     []bool // whether each line has matched a cell
 }
 
 type expectedLine struct {
@@ -164,7 +165,8 @@ func (e *expectation) position(l expectedLine) string {
 	return fmt.Sprintf("%s:%d", e.file, l.number)
 }
 
-// lineFor returns the last line that matches c, or nil if none does. It marks every matching line as used.
+// lineFor returns the last line that matches c, or nil if none does. As a side effect, it marks every matching line in
+// e.lineUsed.
 func (e *expectation) lineFor(c matrix.Cell) *expectedLine {
 	p := matrix.Port{Protocol: c.Flow.Protocol, Number: c.Flow.Port}
 	where := [4]string{c.From.Name, c.To.Name, p.String(), c.Family}
@@ -192,8 +194,8 @@ func (l expectedLine) match(where [4]string) bool {
 	return true
 }
 
-// compare prints the cells whose verdict differs from the expectation, and reports whether there are any. A line that
-// matches no cell also counts as a difference, unless flags selected only part of the matrix.
+// printExpectationDiff prints the cells whose verdict differs from the expectation, and reports whether there are any.
+// A line of the file that matches no cell also counts as a difference, unless flags selected only part of the matrix.
 func (p Printer) compare(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
 	all, differ := 0, 0
 	differences := func(yield func(jsonCell, string) bool) {

@@ -27,8 +27,8 @@ func newGrid(q resolvedQuery, width int) grid {
 	return grid{matrix: q.matrix, from: q.matrix.Groups(q.from, q.to), to: q.matrix.Groups(q.to, q.from), width: width}
 }
 
-// printGrids prints a table for each port, followed by the reasons for the denials. Ports with identical tables share
-// one.
+// printGrids prints a table for each port, followed by the reasons for the denials. If several ports have identical
+// tables, that table is printed only once.
 func printGrids(w io.Writer, q resolvedQuery, width int) error {
 	g := newGrid(q, width)
 	if size := len(g.from) * len(g.to) * len(q.ports); size > maxGridCells {
@@ -72,8 +72,8 @@ func (g grid) symbolRows(p matrix.Port, r *denyReasons) [][]string {
 	return rows
 }
 
-// representativeCells evaluates one member of each group. If both groups start with the same pod, it uses two different
-// pods where possible.
+// representativeCells returns the verdicts for one member of each group, which stand for the whole groups. If possible
+// it picks two different pods, because a pod's connection to itself is a special case.
 func (g grid) representativeCells(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
 	src, dst := &from.Ends[0], &to.Ends[0]
 	if same := src.Name == dst.Name; same && len(to.Ends) > 1 {
@@ -159,8 +159,8 @@ func groupTitle(g matrix.Group) string {
 	return fmt.Sprintf("%s (%d)", g.Name, len(g.Ends))
 }
 
-// lastFittingColumn returns the end index (exclusive) of the columns from start that fit into width. It includes at
-// least one column.
+// endOfFittingColumns returns the exclusive end index of the columns, beginning at start, that fit into width. It
+// includes at least one column.
 func lastFittingColumn(heads []string, start, width int) int {
 	end := start
 	for end < len(heads) && width >= 2+utf8.RuneCountInString(heads[end]) {

@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestGridAgreesWithCellList checks, for random sources and destinations, that each symbol of the table equals the
-// listed verdict for every pair of pods in its row and column. A pod is compared with itself only if there is no other
-// pair.
+// TestGroupedTableAgreesWithPerPodVerdicts checks that the table, in which equivalent pods share a row or column,
+// agrees with the per-pod list. For random sources and destinations, each symbol must equal the listed verdict of every
+// pair of pods in its row and column. A pod's connection to itself counts only if there is no other pair.
 func TestGridAgreesWithCellList(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	onlyFrom, onlyTo := 0, 0

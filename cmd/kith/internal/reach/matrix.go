@@ -19,7 +19,8 @@ import (
 type Query struct {
 	From, To Selectors
 	Ports    Ports
-	// Namespace restricts both ends if no selector is given; empty for all namespaces.
+	// Namespace limits the sources and destinations to one namespace if From and To are empty. An empty Namespace
+	// selects all namespaces.
 	Namespace string
 	// Expect is a file of expected verdicts.
 	Expect string
@@ -40,7 +41,8 @@ type resolvedQuery struct {
 
 func (q resolvedQuery) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
 
-// Matrix prints the matrix or, with an expectation, the cells that differ from it.
+// Matrix prints the connectivity matrix. If f.Expect is set, it prints only the cells that differ from that file, and
+// reports whether there are any.
 func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
 	var expected *expectation
 	if f.Expect != "" {
@@ -62,8 +64,9 @@ func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 	return p.compare(f, q, expected)
 }
 
-// noPodsError returns the error for manifests that contain no pods. If the user passed only policies and no other
-// flags, it returns an onlyPoliciesError, because the user may just want to know that they are valid.
+// noPodsError returns the error for manifests that contain no pods. If they contain policies, and none of --from, --to
+// and --expect is set, it returns an onlyPoliciesError. The caller treats that as success, because the user may only
+// want to validate the policies.
 func (q *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
 	if policies == 0 || expected != nil || len(q.From)+len(q.To) > 0 {
@@ -113,7 +116,8 @@ func (q *Query) applyNamespace(found manifest.Manifests) error {
 	return nil
 }
 
-// defaultPorts returns the ports that the expectation names, or else those that the policies name, or else TCP port 80.
+// defaultPorts returns the ports to evaluate if --ports is not set: those in the --expect file, or else those in the
+// policies, or else TCP port 80. Unless they come from the file, it prints a note that lists them.
 func (p Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports

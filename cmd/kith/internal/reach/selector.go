@@ -113,8 +113,9 @@ func endpointForIP(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 	return matrix.End{Name: a.String(), Addresses: []netip.Addr{a}}, nil
 }
 
-// parseSelector parses NAMESPACE, NAMESPACE/POD or [NAMESPACE/]LABELSELECTOR. The forms are unambiguous, because a
-// namespace cannot contain the dot of a label key's prefix, and a pod name cannot contain a selector operator.
+// parseSelector parses NAMESPACE, NAMESPACE/POD or [NAMESPACE/]LABELSELECTOR. A label key can contain a slash too, as
+// in example.com/key=x, but its prefix is recognized by the dot, which a namespace cannot contain. A label selector is
+// recognized by its operator, which a pod name cannot contain.
 func parseSelector(text string) (func(matrix.End) bool, error) {
 	namespace, rest, slash := strings.Cut(text, "/")
 	if strings.ContainsAny(namespace, ".=!,() ") {
