@@ -196,7 +196,7 @@ func (l expectedLine) match(where [4]string) bool {
 
 // printExpectationDiff prints the cells whose verdict differs from the expectation, and reports whether there are any.
 // A line of the file that matches no cell also counts as a difference, unless flags selected only part of the matrix.
-func (p Printer) compare(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
+func (p Printer) printExpectationDiff(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
 	all, differ := 0, 0
 	differences := func(yield func(jsonCell, string) bool) {
 		for each := range q.cells() {

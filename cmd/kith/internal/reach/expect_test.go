@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestParseExpectationErrorsNameLineAndCause(t *testing.T) {
+func TestExpectFileParseErrorsIncludeLineAndCause(t *testing.T) {
 	for text, want := range map[string]string{
 		"a b 80/TCP\n":                     `t:1: "a b 80/TCP" is not FROM TO PORT allow|deny`,
 		"\n# c\na b 80 maybe\n":            `t:3: "maybe" is not allow or deny`,

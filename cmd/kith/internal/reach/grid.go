@@ -122,7 +122,7 @@ func (g grid) print(w io.Writer, body [][]string) {
 	}
 	names := g.rowNames(w, first)
 	for start := 0; start < len(heads); {
-		end := lastFittingColumn(heads, start, g.width-first)
+		end := endOfFittingColumns(heads, start, g.width-first)
 		printRow(w, first, corner, heads[start:end], heads[start:end])
 		for i := range g.from {
 			printRow(w, first, names[i], heads[start:end], body[i][start:end])
@@ -161,7 +161,7 @@ func groupTitle(g matrix.Group) string {
 
 // endOfFittingColumns returns the exclusive end index of the columns, beginning at start, that fit into width. It
 // includes at least one column.
-func lastFittingColumn(heads []string, start, width int) int {
+func endOfFittingColumns(heads []string, start, width int) int {
 	end := start
 	for end < len(heads) && width >= 2+utf8.RuneCountInString(heads[end]) {
 		width -= 2 + utf8.RuneCountInString(heads[end])

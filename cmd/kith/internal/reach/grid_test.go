@@ -16,7 +16,7 @@ import (
 // TestGroupedTableAgreesWithPerPodVerdicts checks that the table, in which equivalent pods share a row or column,
 // agrees with the per-pod list. For random sources and destinations, each symbol must equal the listed verdict of every
 // pair of pods in its row and column. A pod's connection to itself counts only if there is no other pair.
-func TestGridAgreesWithCellList(t *testing.T) {
+func TestGroupedTableAgreesWithPerPodVerdicts(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	onlyFrom, onlyTo := 0, 0
 	for seed := range uint64(150) {

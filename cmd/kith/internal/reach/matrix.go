@@ -61,7 +61,7 @@ func (p Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 	case expected == nil:
 		return false, p.printMatrix(q)
 	}
-	return p.compare(f, q, expected)
+	return p.printExpectationDiff(f, q, expected)
 }
 
 // noPodsError returns the error for manifests that contain no pods. If they contain policies, and none of --from, --to
