@@ -42,15 +42,15 @@ func TestChartUpgradesOnlyItsOwnOlderCRD(t *testing.T) {
 		values                  map[string]any
 		want                    bool
 	}{
-		{title: "none", want: true},
+		{title: "no CRD installed", want: true},
 		{title: "older", release: "kith", version: "v0.2.0", want: true},
-		{title: "the same", release: "kith", version: "v0.3.0", want: true},
+		{title: "same version", release: "kith", version: "v0.3.0", want: true},
 		{title: "newer", release: "kith", version: "v0.4.0-rc1"},
 		{title: "newer", release: "kith", version: "v1.0.0"},
-		{title: "another's, older", version: "v0.2.0"},
-		{title: "another release's", release: "calico", version: "v0.2.0"},
-		{title: "ours, of no version", release: "kith", want: true},
-		{title: "none, and unwanted", values: map[string]any{"clusterNetworkPolicies": map[string]any{"install": false}}},
+		{title: "older, not installed by Helm", version: "v0.2.0"},
+		{title: "installed by another Helm release", release: "calico", version: "v0.2.0"},
+		{title: "installed by this release, without a version", release: "kith", want: true},
+		{title: "no CRD installed, and installation disabled", values: map[string]any{"clusterNetworkPolicies": map[string]any{"install": false}}},
 	} {
 		client := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
 		if tt.release != "" || tt.version != "" {

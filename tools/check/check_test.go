@@ -27,7 +27,7 @@ func TestSkippedStageFailsOnlyInCIUnlessExcused(t *testing.T) {
 		{"passed", "true", []stageResult{good}, ""},
 		{"failed", "", []stageResult{good, bad}, "failed: unit"},
 		{"not run", "", []stageResult{good, absent}, ""},
-		{"a service away in CI", "true", []stageResult{good, offline}, ""},
+		{"external service unreachable in CI", "true", []stageResult{good, offline}, ""},
 		{"not run in CI", "true", []stageResult{good, absent}, "could not run here, and CI=true: kernel"},
 	}
 	for _, tt := range tests {

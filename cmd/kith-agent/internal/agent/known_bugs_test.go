@@ -222,7 +222,7 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 	r := newSimCluster(t, podManifests)
 	in := sim.Input(r.cluster, "node1")
-	for name, attachments := range map[string][]compile.Attachment{"attached": in.Attachments, "gone": nil} {
+	for name, attachments := range map[string][]compile.Attachment{"attached": in.Attachments, "attachment deleted": nil} {
 		t.Run(name, func(t *testing.T) {
 			in.Attachments = attachments
 			rules := compile.Compile(in)

@@ -35,7 +35,7 @@ var meshFaults = []struct {
 	{"device deleted", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkDel) }, true},
 	{"device set down", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkSetDown) }, true},
 	{"route deleted", func(t *tunnelLab, n *tunnelNode) error { return t.deleteMeshRoutes(n) }, true},
-	{"route turned to the underlay", func(t *tunnelLab, n *tunnelNode) error {
+	{"route redirected to the underlay", func(t *tunnelLab, n *tunnelNode) error {
 		return n.forEachPrefix(t.nodes[1].apiNode.PodCIDRs, func(to netip.Prefix) error { return netlink.RouteReplace(underlayRoute(to)) })
 	}, true},
 	{"more specific route to the underlay", func(t *tunnelLab, n *tunnelNode) error {
