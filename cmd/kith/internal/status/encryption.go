@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// printEncryption summarizes which traffic between the reporting nodes is encrypted, and which hubs relay it.
+// printEncryption summarizes which traffic between the reporting nodes is encrypted, and how many tunnels each hub (a
+// node that forwards traffic for nodes that cannot connect directly) relays.
 func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 	sum := sumTotals(nodes)
 	tunnels, covered, relayed := sum.Tunnels, sum.NodeTrafficEncrypted, sum.Relayed
@@ -26,7 +27,7 @@ func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 	}
 }
 
-// formatPath returns "direct", or names the hub via, which relays the tunnel.
+// formatPath returns "direct" if via is empty, and otherwise "via" followed by that name of the relaying node.
 func formatPath(via string) string {
 	if via == "" {
 		return "direct"

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// printEnforcementWindows lists the policies that are enforced only during a time window. If nodes disagree about a
-// policy, each line names the nodes that it applies to.
+// printEnforcementWindows lists the policies that are enforced only during a time window, with the state of that
+// window. If the nodes report different states for a policy, each line also lists the nodes that report it.
 func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	lines, responding := map[string][]string{}, 0
 	for _, n := range nodes {

@@ -23,7 +23,7 @@ type nodePair struct {
 	LastHandshake time.Time `json:"lastHandshake"`
 	// Probes holds the results of probing through the tunnel. It is nil if the tunnel is not probed.
 	Probes *agentapi.Way `json:"probes,omitempty"`
-	// Via is the hub that relays the tunnel; absent if the path is direct.
+	// Via is the name of the node (hub) that relays the tunnel. It is empty if the path is direct.
 	Via string `json:"via,omitempty"`
 }
 

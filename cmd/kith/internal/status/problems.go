@@ -17,12 +17,12 @@ import (
 const (
 	// joinGracePeriod is how long a new agent may take to join gossip and set up its tunnels.
 	joinGracePeriod = 30 * time.Second
-	// probeGracePeriod is how long probes may go unanswered before that is a problem, for example while an agent
-	// restarts.
+	// probeGracePeriod is how long probes through a tunnel may go unanswered before a problem is reported. It allows
+	// for an agent restart.
 	probeGracePeriod = 10 * time.Second
 )
 
-// Problem is a problem with all nodes that observe it.
+// Problem is a problem together with the names of all nodes that report it.
 type Problem struct {
 	agentapi.Problem
 	Nodes []string `json:"nodes"`
@@ -52,8 +52,8 @@ func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	return all
 }
 
-// nodeClock returns the node's own time, to which the timestamps in its report refer. It returns now for older agents,
-// which do not report their time.
+// nodeClock returns the node's clock reading at the time of its report. The report's timestamps must be compared with
+// that clock, which may differ from the CLI's. For older agents, which do not report their clock, it returns now.
 func nodeClock(r *agentapi.Report, now time.Time) time.Time {
 	if r.Audit.Clock.IsZero() {
 		return now
@@ -100,8 +100,8 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	return all
 }
 
-// kubeletProblems reports a container runtime that cannot use Kith although the agent is ready. The agent sees no
-// failure then, because no CNI request reaches it.
+// kubeletProblems returns a problem if the kubelet says that the network plugin is not ready although the node's agent
+// is. The agent cannot detect this itself, because no CNI request reaches it.
 func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Problem {
 	if n.NetworkError == "" || !joined[n.Node] {
 		return nil
@@ -111,8 +111,9 @@ func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Pr
 	})}
 }
 
-// peerProblems compares a node's view of its peers with their own reports, which also works for agents that send no
-// diagnostics. It skips the peers for which the agent has already reported an error.
+// peerProblems derives problems from a node's tunnels and gossip members, such as a missing tunnel to a peer whose
+// agent is ready. This also works for older agents, which send no diagnostics. It skips peers about which the agent has
+// already reported an error.
 func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (all []agentapi.Problem) {
 	if r == nil {
 		return nil

@@ -28,7 +28,8 @@ const (
 	faultRelayed
 )
 
-// meshStatus returns the status of a cluster of size nodes, built from full reports and from summaries.
+// meshStatus returns the status of a cluster with size nodes and the given faults between them, twice: once built from
+// the agents' full reports, and once from their summaries.
 func meshStatus(size int, now time.Time, faults func(from, to int) pathFault) (full, summary Cluster) {
 	var reports, summaries []cluster.NodeStatus
 	for from := range size {
@@ -74,8 +75,8 @@ func printToString(c Cluster, now time.Time) string {
 	return out.String()
 }
 
-// TestSummaryPrintsSameAsFullReport checks that, up to MaxSummaryPeers nodes, summaries give the same table and
-// problems as full reports.
+// TestSummarizedReportsPrintSameStatusAsFullReports checks that, for up to MaxSummaryPeers nodes, summaries give the
+// same table and problems as full reports.
 func TestSummaryPrintsSameAsFullReport(t *testing.T) {
 	now := time.Now()
 	for seed := range uint64(50) {
@@ -120,8 +121,8 @@ func TestSummarySizeIsBoundedDuringOutage(t *testing.T) {
 	}
 }
 
-// TestSummaryPrefersMeshFaults checks that nodes that are down, or do not run Kith, do not crowd a broken path out of
-// the summary.
+// TestSummaryKeepsBrokenPathDespiteManyDownNodes checks a summary, which lists only a limited number of peers. Nodes
+// that are down or do not run Kith must not displace a healthy node to which the path is broken.
 func TestSummaryPrefersMeshFaults(t *testing.T) {
 	now := time.Now()
 	for _, broken := range []pathFault{faultUnresponsive, faultNoTunnel, faultGossipDead} {

@@ -35,7 +35,8 @@ func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 			output.Row(t, n.Node, "?", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
-		// An idle tunnel makes no handshake, so PEERS counts handshakes of any age.
+		// WireGuard performs no handshakes on an idle tunnel, so the PEERS column counts every tunnel that has ever had
+		// one.
 		s := r.Totals()
 		members, peers := fmt.Sprintf("%d/%d", s.MembersAlive, s.Members), fmt.Sprintf("%d/%d", s.Handshakes, s.Tunnels)
 		output.Row(t, n.Node, formatReady(n), formatDevice(r.Device), r.Device.MTU, formatKeyGeneration(r.Keys), members, peers,
@@ -44,7 +45,7 @@ func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	_ = t.Flush()
 }
 
-// formatPolicyCount formats the number of policies, and the number of those in audit mode.
+// formatPolicyCount formats the number of policies, followed by how many of them are in audit mode, if any.
 func formatPolicyCount(r *agentapi.Report) string {
 	if r.Audit.Policies == 0 {
 		return strconv.Itoa(r.Policies)
@@ -113,8 +114,8 @@ func formatDevice(d agentapi.Device) string {
 	return fmt.Sprintf("%s (%s)", d.Name, d.Kind)
 }
 
-// formatKeyGeneration formats a node's WireGuard key generation. During a rotation it adds the settled generation,
-// which is the one that the node uses with all live peers.
+// formatKeyGeneration formats a node's WireGuard key generation, which increases with each key rotation. While a
+// rotation is in progress, it also shows the settled generation: the newest one that the node uses with all live peers.
 func formatKeyGeneration(k agentapi.Keys) string {
 	switch {
 	case k.Generation == 0:
