@@ -69,7 +69,7 @@ func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 	}
 }
 
-func TestRuntimeWithoutThePluginIsAnError(t *testing.T) {
+func TestKubeletNetworkErrorMakesClusterUnhealthyAfterGracePeriod(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for age, wantHealthy := range map[time.Duration]bool{time.Hour: false, time.Second: true} {
 		r := healthyReport("n1")

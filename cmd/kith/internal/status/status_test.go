@@ -22,7 +22,7 @@ func healthyReport(node string) agentapi.Report {
 		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
-func TestPrintMatrixMatchesGolden(t *testing.T) {
+func TestNodePairMatrixMatchesGolden(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	one, two := healthyReport("node-1"), healthyReport("node-2")
 	one.Members = append(one.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive}, agentapi.Member{Node: "node-3", State: agentapi.Alive}, agentapi.Member{Node: "node-4", State: agentapi.Dead})
@@ -50,7 +50,7 @@ func TestPrintMatrixMatchesGolden(t *testing.T) {
 	}
 }
 
-func TestPrintMatchesGolden(t *testing.T) {
+func TestStatusTableMatchesGolden(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	good, bad, fresh := healthyReport("node-1"), healthyReport("node-2"), healthyReport("node-3")
 	good.Apply.At = now.Add(-90 * time.Second)
@@ -90,7 +90,7 @@ func TestPrintMatchesGolden(t *testing.T) {
 	}
 }
 
-func TestAgeAndByteFormatting(t *testing.T) {
+func TestAgesAndByteCountsAreFormattedInReadableUnits(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for want, d := range map[string]time.Duration{"now": 0, "1s ago": time.Second, "119s ago": 119 * time.Second,
 		"2m ago": 2 * time.Minute, "119m ago": 119 * time.Minute, "2h ago": 2 * time.Hour, "2d ago": 50 * time.Hour} {

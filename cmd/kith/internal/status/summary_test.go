@@ -23,7 +23,7 @@ const (
 	faultGossipDead pathFault = 1 << iota
 	faultNoTunnel
 	faultUnresponsive
-	faultDiagnosed
+	faultReportedByAgent
 	faultPacketLoss
 	faultRelayed
 )
@@ -61,7 +61,7 @@ func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 		p.NodeTrafficEncrypted = true
 		w.MTU = 1360
 	}
-	if f&faultDiagnosed != 0 {
+	if f&faultReportedByAgent != 0 {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + to})
 	}
 	if r.Members = append(r.Members, m); f&faultNoTunnel == 0 {
@@ -77,7 +77,7 @@ func printToString(c Cluster, now time.Time) string {
 
 // TestSummarizedReportsPrintSameStatusAsFullReports checks that, for up to MaxSummaryPeers nodes, summaries give the
 // same table and problems as full reports.
-func TestSummaryPrintsSameAsFullReport(t *testing.T) {
+func TestSummarizedReportsPrintSameStatusAsFullReports(t *testing.T) {
 	now := time.Now()
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -109,7 +109,7 @@ func TestSummaryTableMatchesGolden(t *testing.T) {
 func TestSummarySizeIsBoundedDuringOutage(t *testing.T) {
 	now := time.Now()
 	perNode := func(size int) int {
-		_, summary := meshStatus(size, now, func(_, _ int) pathFault { return faultUnresponsive | faultDiagnosed })
+		_, summary := meshStatus(size, now, func(_, _ int) pathFault { return faultUnresponsive | faultReportedByAgent })
 		text, err := json.Marshal(summary)
 		if err != nil || summary.Healthy || !strings.Contains(printToString(summary, now), "warning ProblemsOmitted") {
 			t.Fatalf("%d nodes: error %v, healthy %t, or no warning", size, err, summary.Healthy)
@@ -123,7 +123,7 @@ func TestSummarySizeIsBoundedDuringOutage(t *testing.T) {
 
 // TestSummaryKeepsBrokenPathDespiteManyDownNodes checks a summary, which lists only a limited number of peers. Nodes
 // that are down or do not run Kith must not displace a healthy node to which the path is broken.
-func TestSummaryPrefersMeshFaults(t *testing.T) {
+func TestSummaryKeepsBrokenPathDespiteManyDownNodes(t *testing.T) {
 	now := time.Now()
 	for _, broken := range []pathFault{faultUnresponsive, faultNoTunnel, faultGossipDead} {
 		r := healthyReport("a")
