@@ -9,8 +9,8 @@ import (
 // jsonObject is an API object, or a part of one, in unstructured form.
 type jsonObject = map[string]any
 
-// toClusterNetworkPolicy converts p to a ClusterNetworkPolicy object. The rules of p must list their peers, and its IP
-// blocks must have no exceptions.
+// toClusterNetworkPolicy converts p to a ClusterNetworkPolicy object. That API can express neither "all peers" nor
+// ipBlock exceptions, so p must not use them.
 func toClusterNetworkPolicy(p policy.Policy) jsonObject {
 	spec := jsonObject{"tier": p.Tier.String(), "priority": p.Priority, "subject": clusterPeer(policy.Peer{Namespaces: p.Namespaces, Pods: p.Subject})}
 	if p.Ingress != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// ForConnection returns a NetworkPolicy that allows a connection at one of its ends, ingress or egress.
+// ForConnection returns a NetworkPolicy that allows one connection in the direction that s specifies: egress from its
+// source, or ingress to its destination.
 func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	name := s.Peer.Name
 	peer := policy.Peer{

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// TestYAMLKeepsStrings checks that label values that look like booleans, numbers or null remain strings for kubectl.
+// TestYAMLQuotesLabelValuesThatLookLikeOtherTypes checks that label values that look like booleans, numbers or null
+// remain strings for kubectl.
 func TestYAMLKeepsStrings(t *testing.T) {
 	for _, value := range []string{"yes", "on", "n", "true", "1", "1e3", "null", ""} {
 		text, err := YAML([]networkingv1.NetworkPolicy{ForConnection(why.Suggestion{Labels: map[string]string{"app": value}})})

@@ -53,7 +53,7 @@ func Manifests(all []policy.Policy, comment string) ([]byte, error) {
 	return yamlDocuments(objects, slices.Repeat([]least.Policy{{For: comment}}, len(all)))
 }
 
-// yamlDocuments renders API objects as YAML. The comments of objects[i] are taken from all[i].
+// yamlDocuments renders API objects as YAML documents. The YAML comments for objects[i] are generated from all[i].
 func yamlDocuments(objects []any, all []least.Policy) ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/least"
 )
 
-// Generate returns the suggested policies and their manifests. It parses the manifests again, and verifies with the
-// reference evaluator that they allow the recorded connections.
+// Generate returns the suggested policies and their manifests. As a safety check, it parses the generated manifests and
+// verifies that the parsed policies allow the recorded connections.
 func Generate(q least.Question, format output.Format) (least.Result, []byte, error) {
 	result, err := least.Suggest(q)
 	if err != nil {
@@ -34,8 +34,8 @@ func Generate(q least.Question, format output.Format) (least.Result, []byte, err
 	return result, text, result.Check(again.Cluster.Policies)
 }
 
-// CompleteRecords loads flows and fails if a node does not respond, because the policies would deny that node's
-// traffic.
+// CompleteRecords loads the flow records, and fails if any node does not respond. Policies generated without that
+// node's records would deny the traffic of its pods.
 func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.FlowSource) ([]flow.Record, error) {
 	records, missing, err := source.Records(ctx, k)
 	if err == nil && len(missing) > 0 {
