@@ -12,24 +12,24 @@ type jsonObject = map[string]any
 // toClusterNetworkPolicy converts p to a ClusterNetworkPolicy object. That API can express neither "all peers" nor
 // ipBlock exceptions, so p must not use them.
 func toClusterNetworkPolicy(p policy.Policy) jsonObject {
-	spec := jsonObject{"tier": p.Tier.String(), "priority": p.Priority, "subject": clusterPeer(policy.Peer{Namespaces: p.Namespaces, Pods: p.Subject})}
+	spec := jsonObject{"tier": p.Tier.String(), "priority": p.Priority, "subject": toClusterPolicyPeer(policy.Peer{Namespaces: p.Namespaces, Pods: p.Subject})}
 	if p.Ingress != nil {
-		spec["ingress"] = clusterRules(*p.Ingress, "from")
+		spec["ingress"] = toClusterPolicyRules(*p.Ingress, "from")
 	}
 	if p.Egress != nil {
-		spec["egress"] = clusterRules(*p.Egress, "to")
+		spec["egress"] = toClusterPolicyRules(*p.Egress, "to")
 	}
 	return jsonObject{"apiVersion": "policy.networking.k8s.io/v1beta1", "kind": "ClusterNetworkPolicy", "metadata": jsonObject{"name": p.Name}, "spec": spec}
 }
 
-func clusterRules(rules policy.Rules, peerKey string) (out []jsonObject) {
+func toClusterPolicyRules(rules policy.Rules, peerKey string) (out []jsonObject) {
 	for _, r := range rules {
 		var peers, protocols []jsonObject
 		for _, peer := range r.Peers {
-			peers = append(peers, clusterPeer(peer))
+			peers = append(peers, toClusterPolicyPeer(peer))
 		}
 		for _, port := range r.Ports {
-			protocols = append(protocols, clusterProtocol(port))
+			protocols = append(protocols, toClusterPolicyProtocol(port))
 		}
 		rule := jsonObject{"action": r.Action.String(), peerKey: peers}
 		if !r.AllPorts {
@@ -43,7 +43,7 @@ func clusterRules(rules policy.Rules, peerKey string) (out []jsonObject) {
 	return out
 }
 
-func clusterPeer(p policy.Peer) jsonObject {
+func toClusterPolicyPeer(p policy.Peer) jsonObject {
 	switch {
 	case len(p.Domains) > 0:
 		return jsonObject{"domainNames": p.Domains}
@@ -55,7 +55,7 @@ func clusterPeer(p policy.Peer) jsonObject {
 	return jsonObject{"pods": jsonObject{"namespaceSelector": toLabelSelector(p.Namespaces), "podSelector": toLabelSelector(p.Pods)}}
 }
 
-func clusterProtocol(port policy.Port) jsonObject {
+func toClusterPolicyProtocol(port policy.Port) jsonObject {
 	if port.Name != "" {
 		return jsonObject{"destinationNamedPort": port.Name}
 	}

@@ -13,7 +13,7 @@ import (
 
 // TestYAMLQuotesLabelValuesThatLookLikeOtherTypes checks that label values that look like booleans, numbers or null
 // remain strings for kubectl.
-func TestYAMLKeepsStrings(t *testing.T) {
+func TestYAMLQuotesLabelValuesThatLookLikeOtherTypes(t *testing.T) {
 	for _, value := range []string{"yes", "on", "n", "true", "1", "1e3", "null", ""} {
 		text, err := YAML([]networkingv1.NetworkPolicy{ForConnection(why.Suggestion{Labels: map[string]string{"app": value}})})
 		if err != nil {
