@@ -188,7 +188,7 @@ func isSafeFileName(name string) bool {
 // maxFlowRecords is the maximum number of flow records per node in an archive.
 const maxFlowRecords = 5000
 
-// addFlows adds the flow records of a node, which read supplies.
+// addFlows adds a node's flow records to the archive. read must call its argument once for each record.
 func (a *Archive) addFlows(node string, read func(func(flow.Record) error) error) {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)

@@ -113,8 +113,8 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 	return status
 }
 
-// standbyDaemonSet is the name and label of the optional DaemonSet that keeps wireguard-go running across agent
-// rollouts.
+// standbyDaemonSet is the name of the optional DaemonSet that keeps wireguard-go running while the agent is replaced.
+// It is also the value of its pods' app.kubernetes.io/name label.
 const standbyDaemonSet = "kith-wireguard"
 
 func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
@@ -135,7 +135,8 @@ func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
 	_ = group.Wait() // the goroutines always return nil
 }
 
-// containerLog identifies a log to collect. suffix distinguishes the files of containers that have the same name.
+// containerLog identifies a log to collect. suffix is appended to the file name, to distinguish containers that have
+// the same name in different pods.
 type containerLog struct {
 	pod               *corev1.Pod
 	container, suffix string
@@ -150,7 +151,8 @@ func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog)
 	}
 	text, err := k.API.CoreV1().Pods(k.Namespace).GetLogs(l.pod.Name, &o).DoRaw(ctx)
 	if o.Previous && apierrors.IsBadRequest(err) {
-		return // the kubelet has removed the previous container, as it does with init containers after a reboot
+		// Not an error: the kubelet has removed the previous container, as it does with init containers after a reboot.
+		return
 	}
 	if err != nil {
 		a.noteMissing(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))

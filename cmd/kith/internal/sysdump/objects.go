@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// resourceDump describes a resource to collect and the fields to keep. All other fields are dropped, because they may
-// contain secrets.
+// resourceDump describes a resource to collect, and lists the fields to keep. All other fields are dropped, because
+// they may contain secrets.
 type resourceDump struct {
 	file     string
 	resource cluster.Resource
@@ -147,5 +147,5 @@ func (t fieldTree) prune(value any) any {
 		}
 		return out
 	}
-	return nil // a scalar has none of the subfields that t selects
+	return nil // t selects subfields, but the value is a scalar
 }
