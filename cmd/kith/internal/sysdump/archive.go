@@ -50,18 +50,18 @@ CIDRs and domain names; and the logs of Kith's containers. You can edit or delet
 
 // Archive is a sysdump tarball that is being written. It is safe for concurrent use.
 type Archive struct {
-	rootDir  string
-	version  string // the CLI's version
-	now      time.Time
-	warnings io.Writer
+	rootDir   string
+	version   string // the CLI's version
+	createdAt time.Time
+	warnings  io.Writer
 
-	mu        sync.Mutex
-	file      *os.File
-	zip       *gzip.Writer
-	tar       *tar.Writer
-	fileCount int
-	missing   []string
-	writeErr  error
+	mu         sync.Mutex
+	file       *os.File
+	gzipWriter *gzip.Writer
+	tar        *tar.Writer
+	fileCount  int
+	missing    []string
+	writeErr   error
 }
 
 // Create creates an archive at path, by default kith-sysdump-TIME.tar.gz. Items that cannot be collected are reported
@@ -78,7 +78,7 @@ func Create(path, version string, warnings io.Writer) (*Archive, error) {
 		return nil, err
 	}
 	zip := gzip.NewWriter(file)
-	a := &Archive{rootDir: rootDir, version: version, now: now, warnings: warnings, file: file, zip: zip, tar: tar.NewWriter(zip)}
+	a := &Archive{rootDir: rootDir, version: version, createdAt: now, warnings: warnings, file: file, gzipWriter: zip, tar: tar.NewWriter(zip)}
 	a.writeFileLocked("README.txt", []byte(readme))
 	return a, nil
 }
@@ -98,7 +98,7 @@ func (a *Archive) writeFileLocked(name string, text []byte) {
 	if a.writeErr != nil {
 		return
 	}
-	a.writeErr = a.tar.WriteHeader(&tar.Header{Name: a.rootDir + "/" + name, Mode: 0o644, Size: int64(len(text)), ModTime: a.now})
+	a.writeErr = a.tar.WriteHeader(&tar.Header{Name: a.rootDir + "/" + name, Mode: 0o644, Size: int64(len(text)), ModTime: a.createdAt})
 	if a.writeErr == nil {
 		_, a.writeErr = a.tar.Write(text)
 	}
@@ -123,7 +123,7 @@ func (a *Archive) Close(ctx context.Context) error {
 		text = strings.Join(a.missing, "\n") + "\n"
 	}
 	a.writeFileLocked("missing.txt", []byte(text))
-	err := errors.Join(a.writeErr, a.tar.Close(), a.zip.Close(), a.file.Close())
+	err := errors.Join(a.writeErr, a.tar.Close(), a.gzipWriter.Close(), a.file.Close())
 	switch {
 	case ctx.Err() != nil:
 		err = errors.New("interrupted before the archive was complete")
@@ -143,11 +143,11 @@ func (a *Archive) addStatus(nodes []cluster.NodeStatus) {
 	if len(nodes) == 0 {
 		return
 	}
-	all := status.New(nodes, a.now)
+	all := status.New(nodes, a.createdAt)
 	v := status.Versions{Client: a.version, Agents: status.VersionsOf(nodes)}
 	for name, print := range map[string]func(io.Writer) error{
-		"status.txt":        func(w io.Writer) error { status.Print(w, all, a.now); return nil },
-		"status-matrix.txt": func(w io.Writer) error { status.PrintMatrix(w, all, a.now); return nil },
+		"status.txt":        func(w io.Writer) error { status.Print(w, all, a.createdAt); return nil },
+		"status-matrix.txt": func(w io.Writer) error { status.PrintMatrix(w, all, a.createdAt); return nil },
 		"status.json":       func(w io.Writer) error { return output.JSON.Write(w, all) },
 		"versions.txt":      v.Print,
 	} {

@@ -17,9 +17,9 @@ import (
 // resourceDump describes a resource to collect, and lists the fields to keep. All other fields are dropped, because
 // they may contain secrets.
 type resourceDump struct {
-	file     string
-	resource cluster.Resource
-	fields   []string
+	file       string
+	resource   cluster.Resource
+	keptFields []string
 	// namePattern selects objects by name, in the syntax of flow.Glob. If it is empty, all objects are collected.
 	namePattern string
 }
@@ -33,24 +33,24 @@ func resourcesToDump(k *cluster.Client) []resourceDump {
 		template = append(template, "spec.template.spec.containers."+field, "spec.template.spec.initContainers."+field)
 	}
 	return []resourceDump{
-		{file: "cluster/namespaces", resource: cluster.Namespaces, fields: []string{"status.phase"}},
-		{file: "cluster/nodes", resource: cluster.Nodes, fields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
+		{file: "cluster/namespaces", resource: cluster.Namespaces, keptFields: []string{"status.phase"}},
+		{file: "cluster/nodes", resource: cluster.Nodes, keptFields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
 			"status.addresses", "status.conditions", "status.nodeInfo", "status.capacity"}},
-		{file: "cluster/pods", resource: cluster.Pods, fields: []string{"spec.nodeName", "spec.hostNetwork", "spec.containers.name", "spec.containers.ports",
+		{file: "cluster/pods", resource: cluster.Pods, keptFields: []string{"spec.nodeName", "spec.hostNetwork", "spec.containers.name", "spec.containers.ports",
 			"spec.initContainers.name", "spec.initContainers.ports", "spec.initContainers.restartPolicy", "status.phase", "status.reason", "status.podIP", "status.podIPs", "status.hostIP",
 			"status.startTime", "status.conditions.type", "status.conditions.status", "status.conditions.reason"}},
-		{file: "cluster/networkpolicies", resource: cluster.NetworkPolicies, fields: []string{"spec"}},
-		{file: "cluster/services", resource: cluster.Services, fields: []string{"spec.type", "spec.clusterIP", "spec.clusterIPs", "spec.ports", "spec.selector",
+		{file: "cluster/networkpolicies", resource: cluster.NetworkPolicies, keptFields: []string{"spec"}},
+		{file: "cluster/services", resource: cluster.Services, keptFields: []string{"spec.type", "spec.clusterIP", "spec.clusterIPs", "spec.ports", "spec.selector",
 			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
-		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, fields: []string{"addressType", "endpoints", "ports"}},
-		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), fields: []string{"data"}, namePattern: "kith"},
-		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), fields: template, namePattern: cluster.DaemonSet},
-		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), fields: template, namePattern: standbyDaemonSet},
-		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), fields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
-		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
-		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), fields: []string{"spec", "status"}, namePattern: "kith-*"},
-		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), fields: []string{"spec"}, namePattern: "kith-*"},
+		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, keptFields: []string{"addressType", "endpoints", "ports"}},
+		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), keptFields: []string{"data"}, namePattern: "kith"},
+		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: cluster.DaemonSet},
+		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), keptFields: template, namePattern: standbyDaemonSet},
+		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), keptFields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
+		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), keptFields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
+		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), keptFields: []string{"spec", "status"}, namePattern: "kith-*"},
+		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), keptFields: []string{"spec"}, namePattern: "kith-*"},
 	}
 }
 
@@ -60,7 +60,7 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
 		a.noteMissing("cluster/clusternetworkpolicies", err)
 	} else if served {
-		all = append(all, resourceDump{file: "cluster/clusternetworkpolicies", resource: r, fields: []string{"spec", "status"}})
+		all = append(all, resourceDump{file: "cluster/clusternetworkpolicies", resource: r, keptFields: []string{"spec", "status"}})
 	}
 	var group errgroup.Group
 	for _, l := range all {
@@ -93,7 +93,7 @@ func (d resourceDump) redact(text []byte) ([]byte, error) {
 	}
 	wanted := fieldTree{}
 	for _, field := range append([]string{"apiVersion", "kind", "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
-		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, d.fields...) {
+		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, d.keptFields...) {
 		wanted.add(strings.Split(field, "."))
 	}
 	items, matches := []any{}, flow.Glob(cmp.Or(d.namePattern, "*"))
