@@ -2,13 +2,14 @@
 // Status. A Call is the container runtime's invocation, a Request is its parsed form, and an Attachment is the node's
 // record of one pod interface.
 //
-// Each operation acts through Deps: IP allocation, attachment records, veths, the policy gate and conntrack. It returns
-// a CNI result, or an error that ToError converts to a CNI error code. Damages compares the records with the kernel's
-// state of the host-side veths.
+// Each operation acts through Deps: IP allocation, attachment records, veths, conntrack, and the Gate, which blocks a
+// pod's traffic until its policies are applied. An operation returns a CNI result, or an error that ToError converts to
+// a CNI error code. The function Damages compares the records with the kernel's state of the host-side veths.
 //
 // Invariants:
-//   - An attachment and its IPs are recorded before the kernel is changed. The record is deleted only after its gate is
-//     closed and its veth and conntrack entries are deleted, so a crash leaks nothing that DEL or GC cannot find.
+//   - An attachment and its IPs are recorded before the kernel is changed. The record is deleted only after the pod's
+//     traffic is blocked and its veth and conntrack entries are deleted, so a crash leaks nothing that DEL or GC cannot
+//     find.
 //   - A failed Add rolls back all its changes, or leaves the record for DEL and GC to clean up.
 //   - An attachment's host interface name and MAC addresses are derived from its Key, until a chained plugin or the pod
 //     sets another MAC address.
@@ -89,8 +90,8 @@ func (k Key) String() string { return k.ContainerID + "/" + k.IfName }
 
 func (k Key) hash() [sha256.Size]byte { return sha256.Sum256([]byte(k.String())) }
 
-// podMAC derives a locally administered unicast MAC address from bytes of the hash that the interface name does not
-// use.
+// podMAC derives the pod's MAC address, which is locally administered and unicast, from the hash of k. It uses
+// different bytes of the hash than HostInterface does.
 func (k Key) podMAC() MAC {
 	sum := k.hash()
 	m := MAC(sum[8:14])

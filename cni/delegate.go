@@ -52,8 +52,8 @@ type runtimeConf struct {
 	Bandwidth    json.RawMessage `json:"bandwidth"`
 }
 
-// delegates returns the plugins that the pod needs, in ADD order. Malformed arguments count as needed, so that the
-// delegate rejects them.
+// delegates returns the plugins that the pod needs, in ADD order. A plugin whose arguments are malformed is included
+// too, so that the plugin itself reports the error.
 func (r runtimeConf) delegates() []Delegate {
 	var all []Delegate
 	if r.needsPortmap() {

@@ -13,23 +13,24 @@ import (
 type HostPort struct {
 	// Protocol is tcp, udp or sctp.
 	Protocol string
-	// HostIP is zero for all of the node's addresses.
+	// HostIP is the node IP on which the port is exposed. The zero value means all of the node's IPs.
 	HostIP              netip.Addr
 	Port, ContainerPort uint16
 }
 
-// String returns the node's port and the protocol: 8080/TCP.
+// String formats the host port and protocol, as in "8080/TCP".
 func (p HostPort) String() string { return fmt.Sprintf("%d/%s", p.Port, strings.ToUpper(p.Protocol)) }
 
 // ReservedPort is a port of the node on which Kith listens.
 type ReservedPort struct {
 	Protocol string
 	Port     uint16
-	// Setting is the configuration key that moves it.
+	// Setting is the key in Kith's configuration that changes this port.
 	Setting string
 }
 
-// ReservedPorts are the ports that pods may not use as host ports. Their NAT rules would capture Kith's own traffic.
+// ReservedPorts are the ports that pods may not use as host ports, because the hostPort's DNAT rule would capture
+// Kith's own traffic.
 type ReservedPorts []ReservedPort
 
 // Setting returns the configuration key that reserves a host port, or "" if pods may use it.
@@ -42,7 +43,7 @@ func (all ReservedPorts) Setting(p HostPort) string {
 	return ""
 }
 
-// checkHostPorts returns an error if the configuration maps a reserved port.
+// checkHostPorts returns an error if the pod's port mappings in conf use a reserved port as a hostPort.
 func (all ReservedPorts) checkHostPorts(conf NetConf) error {
 	for _, d := range conf.Delegates {
 		var mappings []struct {

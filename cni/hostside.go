@@ -73,8 +73,8 @@ type Damage struct {
 	Differences []string
 }
 
-// Damages compares attachments with the kernel's host-side veths, which are keyed by interface name. It skips
-// attachments whose ADD has not finished.
+// Damages returns the attachments whose host-side veth is missing or misconfigured. hostSides is the kernel's state,
+// keyed by interface name. Attachments whose ADD has not finished are skipped.
 func Damages(attachments []Attachment, hostSides map[string]HostSide) []Damage {
 	var all []Damage
 	for _, a := range attachments {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// healthyAttachment returns a complete attachment and its undamaged host side.
+// healthyAttachment returns an attachment whose ADD has finished, and the matching state of its host-side veth.
 func healthyAttachment() (Attachment, HostSide) {
 	a := NewAttachment(Request{Key: Key{ContainerID: "c", IfName: "eth0"}, Pod: Pod{Namespace: "ns", Name: "a"}}, 1420)
 	a.Complete = true
@@ -64,7 +64,8 @@ func TestDamagesReportsMissingVeth(t *testing.T) {
 	}
 }
 
-// TestIPv4OnlyPodNeedsNoIPv6Sysctls checks that a kernel without IPv6 is not reported as damage to an IPv4-only pod.
+// TestIPv4OnlyPodNeedsNoIPv6Sysctls checks that missing IPv6 sysctls, as on a kernel without IPv6, are not reported as
+// a fault of an IPv4-only pod.
 func TestIPv4OnlyPodNeedsNoIPv6Sysctls(t *testing.T) {
 	a, side := healthyAttachment()
 	a.Addresses = a.Addresses[:1]

@@ -30,9 +30,9 @@ type Records interface {
 
 // Links manages the veth pairs of attachments.
 type Links interface {
-	// Create sets up the veth pair with its IPs, routes and neighbor entries. It assigns the pod's IPs last, after open
-	// has returned, so that the pod is never reachable before its policies apply. If open fails, Create returns that
-	// error.
+	// Create sets up the veth pair with its IPs, routes and neighbor entries. It calls open, which waits for the pod's
+	// policies, and assigns the pod's IPs only after that, so that the pod is never reachable before its policies
+	// apply. If open fails, Create returns that error.
 	Create(ctx context.Context, a Attachment, open func() error) error
 	// Check compares the kernel with the attachment and returns every difference.
 	Check(context.Context, Attachment) error
@@ -46,12 +46,12 @@ type Links interface {
 
 // Gate blocks an attachment's traffic until the pod's network policies are applied.
 type Gate interface {
-	// Prepare starts to fetch the pod's current state in the background, so that the veth can be created meanwhile. The
-	// returned function unblocks the attachment. It returns once the pod's policies are in the kernel and its traffic
-	// can pass.
+	// Prepare starts fetching the pod from the API server in the background, so that the veth can be created meanwhile.
+	// The returned function, open, unblocks the attachment: it waits until the pod's policies are in the kernel and the
+	// pod's traffic can pass.
 	Prepare(context.Context, Pod) (open func(Attachment) error)
-	// Close blocks all traffic of the attachment before it returns. It succeeds if the gate was never opened. The
-	// attachment has no IPs if its record was lost.
+	// Close blocks all traffic of the attachment, and returns once the block is in effect. It succeeds even if the
+	// attachment was never unblocked. If the attachment's record was lost, the argument has no IPs.
 	Close(context.Context, Attachment) error
 	// Check returns the reason why the attachment's traffic is blocked, or nil.
 	Check(context.Context, Attachment) error
@@ -79,7 +79,8 @@ type Deps struct {
 	MTU func() int
 	// Passed, if not nil, is called after each successful step of Add.
 	Passed func(Step)
-	// AdoptMAC, if not nil, updates the record and the node to use the current MAC address of the pod's interface.
+	// AdoptMAC, if not nil, reads the current MAC address of the pod's interface, and updates the attachment's record
+	// and the node's configuration to match.
 	AdoptMAC func(context.Context, Attachment) error
 }
 
@@ -166,9 +167,9 @@ func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) err
 	return nil
 }
 
-// detach deletes an attachment. It keeps the record, and so the IPs, until the gate is closed and the veth and
-// conntrack entries are deleted, so that the next pod with those IPs inherits no state. Conntrack entries are deleted
-// after the veth, when no packet can create new ones.
+// detach deletes an attachment. It first blocks the pod's traffic, then deletes the veth, and then the conntrack
+// entries, which no packet can recreate by then. It deletes the record and frees the IPs only if all of that succeeds,
+// so that the next pod with those IPs inherits no state.
 func detach(ctx context.Context, d Deps, a Attachment) error {
 	var errs []error
 	if err := d.Gate.Close(ctx, a); err != nil {
@@ -231,8 +232,8 @@ func GC(ctx context.Context, d Deps, r Request) error {
 	return errors.Join(errs...)
 }
 
-// Status returns nil if the agent can serve ADD, and otherwise CNI error 50 with the reason. A CNI error from Ready is
-// returned unchanged (51 means that existing pods are affected too).
+// Status returns nil if the agent can serve ADD, and otherwise CNI error 50 (plugin not available) with the reason. If
+// d.Ready returns a CNI error, such as 51 (existing pods are affected too), Status returns it unchanged.
 //
 // Contrary to the specification, IP exhaustion fails only ADD. If STATUS failed, the kubelet would mark the node
 // NotReady, and Kubernetes would evict all its pods after five minutes.

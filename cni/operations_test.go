@@ -15,17 +15,18 @@ import (
 
 // fakeNode implements Deps in memory. It records calls, and can make them fail.
 type fakeNode struct {
-	records            map[Key]Attachment
-	links              map[string]bool
-	conntrackIPs       map[netip.Addr]bool // IPs that have conntrack entries
-	openGates          map[Key]bool
-	sandboxes          map[string]bool
-	calls              []string
+	records      map[Key]Attachment
+	links        map[string]bool
+	conntrackIPs map[netip.Addr]bool // IPs that have conntrack entries
+	openGates    map[Key]bool
+	sandboxes    map[string]bool
+	calls        []string
+	// 1-based positions in calls at which to return errInjected
 	failCallNumbers    map[int]bool
 	errorsByCall       map[string]error
 	readyErr           error
 	exhausted          bool
-	inheritedConntrack bool // an IP was allocated while it still had another pod's conntrack entries
+	inheritedConntrack bool // set if an IP was allocated while it still had a previous pod's conntrack entries
 }
 
 var errInjected = errors.New("injected")
@@ -161,6 +162,7 @@ func (c fakeConnections) End(_ context.Context, addresses []netip.Addr) error {
 	return nil
 }
 
+// fakeGate implements Gate by tracking which attachments have their traffic unblocked.
 type fakeGate struct{ node *fakeNode }
 
 func (g fakeGate) Prepare(ctx context.Context, _ Pod) func(Attachment) error {
@@ -437,7 +439,7 @@ func TestStatusCodeReflectsAgentReadiness(t *testing.T) {
 	}{
 		"ready":     {func(*fakeNode) {}, 0},
 		"not ready": {func(w *fakeNode) { w.readyErr = errInjected }, 50},
-		// a failure would make Kubernetes evict all pods of the node
+		// STATUS must succeed when IPs are exhausted, or Kubernetes would evict all pods of the node.
 		"full":     {func(w *fakeNode) { w.exhausted = true }, 0},
 		"degraded": {func(w *fakeNode) { w.readyErr = types.NewError(types.ErrLimitedConnectivity, "mesh down", "") }, 51},
 	}

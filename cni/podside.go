@@ -2,8 +2,9 @@ package cni
 
 // PodSide is the kernel's state of the pod's end of an attachment's veth.
 type PodSide struct {
-	// Unmanaged means that the pod's network stack does not use the interface: it is gone, renamed or bridged, or has
-	// none of the pod's IPs, as with KubeVirt and sandboxed runtimes. The other fields are then unset.
+	// Unmanaged means that the pod no longer uses the interface as Kith configured it, as with KubeVirt and sandboxed
+	// runtimes: the interface is deleted, renamed or bridged, or has none of the pod's IPs. The other fields are then
+	// unset.
 	Unmanaged bool
 	Up        bool
 	MAC       MAC

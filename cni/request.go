@@ -22,7 +22,7 @@ const PendingDir = "pending-del"
 // Command is a CNI operation that the agent serves.
 type Command string
 
-// The CNI operations. VERSION is missing because the plugin handles it without the agent.
+// The CNI operations. VERSION is omitted because the plugin handles it without the agent.
 const (
 	CommandAdd    Command = "ADD"
 	CommandDel    Command = "DEL"
@@ -40,7 +40,8 @@ type Call struct {
 	IfName      string          `json:"ifName,omitempty"`
 	Args        string          `json:"args,omitempty"`
 	Config      json.RawMessage `json:"config"`
-	// AddError is set in the DEL that rolls back an ADD which succeeded in the agent but then failed in the plugin.
+	// AddError is set only in a DEL that rolls back an ADD. It holds the error with which the ADD failed in the plugin,
+	// after it had succeeded in the agent.
 	AddError string `json:"addError,omitempty"`
 }
 
@@ -65,7 +66,8 @@ type NetConf struct {
 	Socket string
 	// PrevResult is the result of the previous plugin (ADD) or of the whole chain (CHECK, DEL).
 	PrevResult *types100.Result
-	// ValidAttachments lists the attachments that GC must keep. Listed distinguishes an empty list from an absent one.
+	// ValidAttachments lists the attachments that GC must keep. Listed is true if the configuration has that list, even
+	// if it is empty.
 	ValidAttachments []Key
 	Listed           bool
 	// Delegates lists the additional plugins that the pod needs, in ADD order.
@@ -80,7 +82,7 @@ type rawConf struct {
 	PrevResult json.RawMessage `json:"prevResult"`
 	Runtime    runtimeConf     `json:"runtimeConfig"`
 	Valid      json.RawMessage `json:"cni.dev/valid-attachments"`
-	// ValidOld is Valid under the key that the specification originally used by mistake.
+	// ValidOld is the same list as Valid, under the JSON key that the CNI specification originally used by mistake.
 	ValidOld json.RawMessage `json:"cni.dev/attachments"`
 }
 

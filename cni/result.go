@@ -55,14 +55,15 @@ func ipNet(p netip.Prefix) net.IPNet {
 	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// Check implements CNI CHECK. It compares the attachment's record with the request, the runtime's cached result, the
-// kernel and the gate, and returns an error that lists every mismatch.
+// Check implements CNI CHECK. It compares the attachment's record with the request, the runtime's cached result and the
+// kernel, and checks that the pod's traffic is not blocked. The error lists every mismatch.
 func Check(ctx context.Context, d Deps, r Request) error {
 	a, ok := d.Records.Get(r.Key)
 	if !ok || !a.Complete {
 		return types.NewError(types.ErrUnknownContainer, "unknown attachment", r.Key.String())
 	}
-	// CRI-O sends CHECK right after the ADD of the last plugin, which may have set the MAC address.
+	// A later plugin in the chain may have changed the pod's MAC address. CRI-O sends CHECK right after that plugin's
+	// ADD, so adopt the new address now instead of reporting a mismatch.
 	if d.AdoptMAC != nil && resultHasOtherMAC(r.Config.PrevResult, a) {
 		if err := d.AdoptMAC(ctx, a); err != nil {
 			return fmt.Errorf("check %s: %w", r.Key, err)
@@ -95,13 +96,14 @@ func resultHasOtherMAC(prev *types100.Result, a Attachment) bool {
 	})
 }
 
-// isExpectedMAC reports whether a result's MAC address is absent, the current one, or the one that ADD assigned.
+// isExpectedMAC reports whether mac, from a CNI result, is empty, is the pod's current MAC address, or is the address
+// that ADD originally assigned.
 func isExpectedMAC(mac string, a Attachment) bool {
 	return mac == "" || strings.EqualFold(mac, a.PodMAC.String()) || mac == a.Key.podMAC().String()
 }
 
-// prevResultMismatches lists the attachment's interface, MAC address and IPs that prev lacks. It ignores additions and
-// routes, which later plugins in the chain may have changed.
+// prevResultMismatches describes each of the attachment's interface, MAC address and IPs that is missing from or
+// different in prev. It ignores routes and extra entries, because later plugins in the chain may have changed them.
 func prevResultMismatches(prev *types100.Result, a Attachment) []string {
 	var mismatches []string
 	pod := -1
