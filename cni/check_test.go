@@ -16,7 +16,7 @@ import (
 
 func TestCheckDetectsChangesSinceAdd(t *testing.T) {
 	tests := map[string]struct {
-		change      func(*fakeNode, *Request)
+		modify      func(*fakeNode, *Request)
 		wantCode    uint
 		wantMessage string
 	}{
@@ -48,7 +48,7 @@ func TestCheckDetectsChangesSinceAdd(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Config.PrevResult = result
-			tt.change(w, &r)
+			tt.modify(w, &r)
 			err = Check(t.Context(), w.deps(), r)
 			expectError(t, err, tt.wantCode, tt.wantMessage)
 		})
@@ -140,7 +140,7 @@ func TestMACTextRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	}
 }
 
-func TestToErrorMapsErrorsToCNICodes(t *testing.T) {
+func TestGoErrorsAreMappedToCNIErrorCodes(t *testing.T) {
 	cniErr := types.NewError(types.ErrInvalidNetNS, "msg", "details")
 	tests := map[string]struct {
 		err  error

@@ -104,11 +104,11 @@ func (h HostSide) differences(a Attachment) []string {
 	}
 	for _, want := range a.HostSettings() {
 		path := want.Path(a.HostInterface)
-		switch now, exists := h.Settings[path]; {
+		switch actual, exists := h.Settings[path]; {
 		case !exists && !want.Optional:
 			add("net/%s is missing", path)
-		case exists && now != want.Value && (want.Or == "" || now != want.Or):
-			add("net/%s is %s, not %s", path, now, want.Value)
+		case exists && actual != want.Value && (want.Or == "" || actual != want.Or):
+			add("net/%s is %s, not %s", path, actual, want.Value)
 		}
 	}
 	for _, addr := range a.Addresses {

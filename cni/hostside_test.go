@@ -23,10 +23,10 @@ func healthyAttachment() (Attachment, HostSide) {
 	return a, side
 }
 
-func TestDamagesReportsEachHostSideDifference(t *testing.T) {
+func TestEachHostSideVethDifferenceIsReported(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")
 	tests := map[string]struct {
-		damage          func(a *Attachment, h *HostSide)
+		corrupt         func(a *Attachment, h *HostSide)
 		wantDifferences []string
 	}{
 		"nothing":        {func(*Attachment, *HostSide) {}, nil},
@@ -44,7 +44,7 @@ func TestDamagesReportsEachHostSideDifference(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			a, side := healthyAttachment()
-			tt.damage(&a, &side)
+			tt.corrupt(&a, &side)
 			damages := Damages([]Attachment{a}, map[string]HostSide{a.HostInterface: side})
 			var got []string
 			for _, d := range damages {
@@ -57,7 +57,7 @@ func TestDamagesReportsEachHostSideDifference(t *testing.T) {
 	}
 }
 
-func TestDamagesReportsMissingVeth(t *testing.T) {
+func TestMissingHostSideVethIsReported(t *testing.T) {
 	a, _ := healthyAttachment()
 	if got := Damages([]Attachment{a}, nil); len(got) != 1 || !got[0].Gone || len(got[0].Differences) != 0 {
 		t.Errorf("got %+v, want one damage with only Gone set", got)

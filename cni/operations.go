@@ -141,8 +141,8 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	d.reportStep(StepAllocate)
 	if err := attach(ctx, d, a, open); err != nil {
 		// Roll back even if the caller has canceled ctx.
-		undo := detach(context.WithoutCancel(ctx), d, a)
-		return nil, errors.Join(err, undo)
+		rollbackErr := detach(context.WithoutCancel(ctx), d, a)
+		return nil, errors.Join(err, rollbackErr)
 	}
 	return Result(a, r.Config.PrevResult), nil
 }

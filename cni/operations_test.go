@@ -15,18 +15,18 @@ import (
 
 // fakeNode implements Deps in memory. It records calls, and can make them fail.
 type fakeNode struct {
-	records      map[Key]Attachment
-	links        map[string]bool
-	conntrackIPs map[netip.Addr]bool // IPs that have conntrack entries
-	openGates    map[Key]bool
-	sandboxes    map[string]bool
-	calls        []string
+	records       map[Key]Attachment
+	hostVeths     map[string]bool
+	conntrackIPs  map[netip.Addr]bool // IPs that have conntrack entries
+	unblockedPods map[Key]bool
+	sandboxes     map[string]bool
+	calls         []string
 	// 1-based positions in calls at which to return errInjected
-	failCallNumbers    map[int]bool
-	errorsByCall       map[string]error
-	readyErr           error
-	exhausted          bool
-	inheritedConntrack bool // set if an IP was allocated while it still had a previous pod's conntrack entries
+	failCallNumbers            map[int]bool
+	errorsByCall               map[string]error
+	readyErr                   error
+	exhausted                  bool
+	reusedIPWithStaleConntrack bool // set if an IP was allocated while it still had a previous pod's conntrack entries
 }
 
 var errInjected = errors.New("injected")
@@ -34,9 +34,9 @@ var errInjected = errors.New("injected")
 func newFakeNode() *fakeNode {
 	return &fakeNode{
 		records:         map[Key]Attachment{},
-		links:           map[string]bool{},
+		hostVeths:       map[string]bool{},
 		conntrackIPs:    map[netip.Addr]bool{},
-		openGates:       map[Key]bool{},
+		unblockedPods:   map[Key]bool{},
 		sandboxes:       map[string]bool{"/run/netns/a": true},
 		failCallNumbers: map[int]bool{},
 		errorsByCall:    map[string]error{},
@@ -67,7 +67,7 @@ func (n *fakeNode) Allocate(a Attachment) (Attachment, error) {
 	a.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + len(n.records))}), netip.AddrFrom16([16]byte{0: 0xfd, 15: byte(2 + len(n.records))})}
 	n.records[a.Key] = a
 	for _, addr := range a.Addresses {
-		n.inheritedConntrack = n.inheritedConntrack || n.conntrackIPs[addr]
+		n.reusedIPWithStaleConntrack = n.reusedIPWithStaleConntrack || n.conntrackIPs[addr]
 		n.conntrackIPs[addr] = true
 	}
 	return a, nil
@@ -116,7 +116,7 @@ type fakeLinks struct{ node *fakeNode }
 
 func (l fakeLinks) Create(_ context.Context, a Attachment, open func() error) error {
 	// Like the real Create, leave the veth pair behind on failure.
-	l.node.links[a.HostInterface] = true
+	l.node.hostVeths[a.HostInterface] = true
 	if err := l.node.recordCall("create"); err != nil {
 		return err
 	}
@@ -132,13 +132,13 @@ func (l fakeLinks) Delete(_ context.Context, name string) error {
 	if err := l.node.recordCall("delete"); err != nil {
 		return err
 	}
-	delete(l.node.links, name)
+	delete(l.node.hostVeths, name)
 	return nil
 }
 
 func (l fakeLinks) List(context.Context) ([]string, error) {
 	var names []string
-	for name := range l.node.links {
+	for name := range l.node.hostVeths {
 		names = append(names, name)
 	}
 	slices.Sort(names)
@@ -150,7 +150,7 @@ func (l fakeLinks) SandboxExists(netns string) bool { return l.node.sandboxes[ne
 type fakeConnections struct{ node *fakeNode }
 
 func (c fakeConnections) End(_ context.Context, addresses []netip.Addr) error {
-	if len(c.node.links) > 0 && len(c.node.records) == 1 {
+	if len(c.node.hostVeths) > 0 && len(c.node.records) == 1 {
 		return errors.New("conntrack entries deleted before the veth")
 	}
 	if err := c.node.recordCall("end connections"); err != nil {
@@ -167,7 +167,7 @@ type fakeGate struct{ node *fakeNode }
 
 func (g fakeGate) Prepare(ctx context.Context, _ Pod) func(Attachment) error {
 	return func(a Attachment) error {
-		g.node.openGates[a.Key] = true
+		g.node.unblockedPods[a.Key] = true
 		return errors.Join(g.node.recordCall("open"), ctx.Err())
 	}
 }
@@ -176,7 +176,7 @@ func (g fakeGate) Close(ctx context.Context, a Attachment) error {
 	if err := errors.Join(g.node.recordCall("close"), ctx.Err()); err != nil {
 		return err
 	}
-	delete(g.node.openGates, a.Key)
+	delete(g.node.unblockedPods, a.Key)
 	return nil
 }
 
@@ -184,10 +184,10 @@ func (g fakeGate) Check(context.Context, Attachment) error { return g.node.recor
 
 func (n *fakeNode) expectEmpty(t *testing.T) {
 	t.Helper()
-	if len(n.records)+len(n.links)+len(n.openGates)+len(n.conntrackIPs) > 0 {
-		t.Errorf("got records %v, links %v, open gates %v and conntrack entries for %v, want none", n.records, n.links, n.openGates, n.conntrackIPs)
+	if len(n.records)+len(n.hostVeths)+len(n.unblockedPods)+len(n.conntrackIPs) > 0 {
+		t.Errorf("got records %v, links %v, open gates %v and conntrack entries for %v, want none", n.records, n.hostVeths, n.unblockedPods, n.conntrackIPs)
 	}
-	if n.inheritedConntrack {
+	if n.reusedIPWithStaleConntrack {
 		t.Error("an IP was reallocated before its conntrack entries were deleted")
 	}
 }
@@ -199,7 +199,7 @@ func addRequest(container string) Request {
 	}
 }
 
-func TestAddDoesStepsInOrder(t *testing.T) {
+func TestAddPerformsStepsInOrder(t *testing.T) {
 	w := newFakeNode()
 	d := w.deps()
 	d.Passed = func(s Step) { w.calls = append(w.calls, "passed "+string(s)) }
@@ -245,7 +245,7 @@ func TestFailedAddRollsBack(t *testing.T) {
 func TestFailedRollbackIsCompletedByLaterOperation(t *testing.T) {
 	finish := map[string]func(Deps, Request) error{
 		"DEL": func(d Deps, r Request) error { return Del(context.Background(), d, r.Key) },
-		"GC":  func(d Deps, r Request) error { return GC(context.Background(), d, gcAllRequest()) },
+		"GC":  func(d Deps, r Request) error { return GC(context.Background(), d, gcRequestKeepingNothing()) },
 		"ADD and DEL": func(d Deps, r Request) error {
 			if _, err := Add(context.Background(), d, r); err != nil {
 				return err
@@ -262,7 +262,7 @@ func TestFailedRollbackIsCompletedByLaterOperation(t *testing.T) {
 					if _, err := Add(t.Context(), w.deps(), addRequest("a")); err == nil {
 						t.Fatal("Add succeeded")
 					}
-					if len(w.links)+len(w.openGates) > 0 && len(w.records) == 0 {
+					if len(w.hostVeths)+len(w.unblockedPods) > 0 && len(w.records) == 0 {
 						t.Error("the record was deleted before the veth and the gate")
 					}
 					w.failCallNumbers = nil
@@ -296,7 +296,7 @@ func TestSecondAddFailsAndKeepsAttachment(t *testing.T) {
 	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err == nil {
 		t.Error("the second Add succeeded")
 	}
-	if diff := cmp.Diff(before, w.List(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" || !w.openGates[addRequest("a").Key] {
+	if diff := cmp.Diff(before, w.List(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" || !w.unblockedPods[addRequest("a").Key] {
 		t.Errorf("the second Add changed the first: %s", diff)
 	}
 }
@@ -304,7 +304,7 @@ func TestSecondAddFailsAndKeepsAttachment(t *testing.T) {
 func TestAddCleansUpUnfinishedAttachment(t *testing.T) {
 	w := newFakeNode()
 	a := NewAttachment(addRequest("a"), 1420)
-	w.records[a.Key], w.links[a.HostInterface] = a, true
+	w.records[a.Key], w.hostVeths[a.HostInterface] = a, true
 	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
@@ -365,9 +365,9 @@ func TestFailedDelCanBeRetried(t *testing.T) {
 	}
 }
 
-func TestDelWithoutRecordRemovesTheLink(t *testing.T) {
+func TestDelRemovesVethThatHasNoRecord(t *testing.T) {
 	w := newFakeNode()
-	w.links[addRequest("a").HostInterface()] = true
+	w.hostVeths[addRequest("a").HostInterface()] = true
 	if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
 		t.Fatal(err)
 	}
@@ -382,22 +382,24 @@ func nodeWithThreePodsAndStrayVeth(t *testing.T) *fakeNode {
 			t.Fatal(err)
 		}
 	}
-	w.links["kith-0123456789"] = true
+	w.hostVeths["kith-0123456789"] = true
 	w.calls = nil
 	return w
 }
 
-func gcAllRequest() Request { return Request{Command: CommandGC, Config: NetConf{Name: "kith"}} }
+func gcRequestKeepingNothing() Request {
+	return Request{Command: CommandGC, Config: NetConf{Name: "kith"}}
+}
 
-func TestGCKeepsOtherNetworks(t *testing.T) {
+func TestGCKeepsAttachmentsOfOtherNetworks(t *testing.T) {
 	w := nodeWithThreePodsAndStrayVeth(t)
-	r := gcAllRequest()
+	r := gcRequestKeepingNothing()
 	r.Config.Name = "other"
 	if err := GC(t.Context(), w.deps(), r); err != nil {
 		t.Fatal(err)
 	}
-	if len(w.records) != 3 || len(w.links) != 3 || len(w.openGates) != 3 {
-		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.links, w.openGates)
+	if len(w.records) != 3 || len(w.hostVeths) != 3 || len(w.unblockedPods) != 3 {
+		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.hostVeths, w.unblockedPods)
 	}
 }
 
@@ -408,8 +410,8 @@ func TestGCKeepsOnlyValidAttachments(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := addRequest("b").Key
-	if len(w.records) != 1 || len(w.links) != 1 || !w.links[b.HostInterface()] || !w.openGates[b] {
-		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.links, w.openGates)
+	if len(w.records) != 1 || len(w.hostVeths) != 1 || !w.hostVeths[b.HostInterface()] || !w.unblockedPods[b] {
+		t.Errorf("got unexpected records %v, links %v or open gates %v", w.records, w.hostVeths, w.unblockedPods)
 	}
 }
 
@@ -417,7 +419,7 @@ func TestGCContinuesAfterErrors(t *testing.T) {
 	for n := 1; n <= 11; n++ {
 		w := nodeWithThreePodsAndStrayVeth(t)
 		w.failCallNumbers[n] = true
-		err := GC(t.Context(), w.deps(), gcAllRequest())
+		err := GC(t.Context(), w.deps(), gcRequestKeepingNothing())
 		if !errors.Is(err, errInjected) {
 			t.Errorf("with call %d failing: got %v, want the injected error", n, err)
 		}
@@ -425,7 +427,7 @@ func TestGCContinuesAfterErrors(t *testing.T) {
 			t.Errorf("with call %d failing: got %d records, want at most 1", n, len(w.records))
 		}
 		w.failCallNumbers = nil
-		if err := GC(t.Context(), w.deps(), gcAllRequest()); err != nil {
+		if err := GC(t.Context(), w.deps(), gcRequestKeepingNothing()); err != nil {
 			t.Fatal(err)
 		}
 		w.expectEmpty(t)
@@ -461,7 +463,7 @@ func TestReconcileReleasesOnlyAttachmentsWithoutVethAndSandbox(t *testing.T) {
 	for _, a := range []Attachment{linked, sandboxed, dead} {
 		w.records[a.Key] = a
 	}
-	w.links[linked.HostInterface], w.links["kith-0123456789"] = true, true
+	w.hostVeths[linked.HostInterface], w.hostVeths["kith-0123456789"] = true, true
 	got, err := Reconcile(t.Context(), w.deps())
 	if err != nil {
 		t.Fatal(err)
@@ -470,7 +472,7 @@ func TestReconcileReleasesOnlyAttachmentsWithoutVethAndSandbox(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}
-	if len(w.records) != 2 || len(w.links) != 2 {
-		t.Errorf("got records %v and links %v, want two of each", w.records, w.links)
+	if len(w.records) != 2 || len(w.hostVeths) != 2 {
+		t.Errorf("got records %v and links %v, want two of each", w.records, w.hostVeths)
 	}
 }

@@ -94,16 +94,16 @@ func ParseConf(data []byte) (NetConf, error) {
 	}
 	conf := NetConf{CNIVersion: raw.CNIVersion, Name: raw.Name, Type: raw.Type, Socket: raw.Socket}
 	if conf.CNIVersion == "" {
-		return NetConf{}, invalidConf("cniVersion", "is missing")
+		return NetConf{}, invalidConfError("cniVersion", "is missing")
 	}
 	if err := utils.ValidateNetworkName(conf.Name); err != nil {
-		return NetConf{}, invalidConf("name", err.Error())
+		return NetConf{}, invalidConfError("name", err.Error())
 	}
 	if conf.Socket == "" {
 		conf.Socket = DefaultSocket
 	}
 	if !path.IsAbs(conf.Socket) {
-		return NetConf{}, invalidConf("socket", fmt.Sprintf("%q is not an absolute path", conf.Socket))
+		return NetConf{}, invalidConfError("socket", fmt.Sprintf("%q is not an absolute path", conf.Socket))
 	}
 	if err := conf.readPrevResult(raw.PrevResult); err != nil {
 		return NetConf{}, err
@@ -144,7 +144,7 @@ func (c *NetConf) readValidAttachments(raw json.RawMessage) error {
 	}
 	for i, k := range c.ValidAttachments {
 		if k.ContainerID == "" || k.IfName == "" {
-			return invalidConf(fmt.Sprintf("cni.dev/valid-attachments[%d]", i), "containerID or ifname is missing")
+			return invalidConfError(fmt.Sprintf("cni.dev/valid-attachments[%d]", i), "containerID or ifname is missing")
 		}
 	}
 	return nil
@@ -162,13 +162,13 @@ func (c Call) Parse() (Request, error) {
 		return c.parseAttachment(r)
 	case CommandGC:
 		if !conf.Listed {
-			return Request{}, invalidConf("cni.dev/valid-attachments", "is missing: GC without it would free every attachment")
+			return Request{}, invalidConfError("cni.dev/valid-attachments", "is missing: GC without it would free every attachment")
 		}
 		return r, nil
 	case CommandStatus:
 		return r, nil
 	default:
-		return Request{}, invalidEnv("CNI_COMMAND", fmt.Sprintf("%q is not an operation of the agent", c.Command))
+		return Request{}, invalidEnvError("CNI_COMMAND", fmt.Sprintf("%q is not an operation of the agent", c.Command))
 	}
 }
 
@@ -188,13 +188,13 @@ func (c Call) parseAttachment(r Request) (Request, error) {
 		return r, nil
 	}
 	if !path.IsAbs(r.Netns) {
-		return Request{}, invalidEnv("CNI_NETNS", fmt.Sprintf("%q is not an absolute path", r.Netns))
+		return Request{}, invalidEnvError("CNI_NETNS", fmt.Sprintf("%q is not an absolute path", r.Netns))
 	}
 	if c.Command == CommandAdd && (r.Pod.Namespace == "" || r.Pod.Name == "") {
-		return Request{}, invalidEnv("CNI_ARGS", "K8S_POD_NAMESPACE or K8S_POD_NAME is missing")
+		return Request{}, invalidEnvError("CNI_ARGS", "K8S_POD_NAMESPACE or K8S_POD_NAME is missing")
 	}
 	if c.Command == CommandCheck && r.Config.PrevResult == nil {
-		return Request{}, invalidConf("prevResult", "is missing: CHECK needs it")
+		return Request{}, invalidConfError("prevResult", "is missing: CHECK needs it")
 	}
 	return r, nil
 }
@@ -202,16 +202,16 @@ func (c Call) parseAttachment(r Request) (Request, error) {
 // Validate returns an error if the CNI specification does not allow the container ID or interface name.
 func (k Key) Validate() error {
 	if k.ContainerID == "" {
-		return invalidEnv("CNI_CONTAINERID", "is missing")
+		return invalidEnvError("CNI_CONTAINERID", "is missing")
 	}
 	if err := utils.ValidateContainerID(k.ContainerID); err != nil {
-		return invalidEnv("CNI_CONTAINERID", err.Error())
+		return invalidEnvError("CNI_CONTAINERID", err.Error())
 	}
 	if len(k.ContainerID) > maxContainerIDLen {
-		return invalidEnv("CNI_CONTAINERID", fmt.Sprintf("is longer than %d characters", maxContainerIDLen))
+		return invalidEnvError("CNI_CONTAINERID", fmt.Sprintf("is longer than %d characters", maxContainerIDLen))
 	}
 	if err := utils.ValidateInterfaceName(k.IfName); err != nil {
-		return invalidEnv("CNI_IFNAME", err.Error())
+		return invalidEnvError("CNI_IFNAME", err.Error())
 	}
 	return nil
 }
@@ -227,18 +227,18 @@ func parseArgs(s string) (map[string]string, error) {
 		}
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
-			return nil, invalidEnv("CNI_ARGS", fmt.Sprintf("%q is not KEY=VALUE", pair))
+			return nil, invalidEnvError("CNI_ARGS", fmt.Sprintf("%q is not KEY=VALUE", pair))
 		}
 		args[key] = value
 	}
 	return args, nil
 }
 
-func invalidEnv(name, reason string) error {
+func invalidEnvError(name, reason string) error {
 	return types.NewError(types.ErrInvalidEnvironmentVariables, name+": invalid", name+" "+reason)
 }
 
-func invalidConf(field, reason string) error {
+func invalidConfError(field, reason string) error {
 	return types.NewError(types.ErrInvalidNetworkConfig, field+": invalid", field+" "+reason)
 }
 

@@ -7,17 +7,17 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-const podArgs = "IgnoreUnknown=1;K8S_POD_NAMESPACE=ns;K8S_POD_NAME=web-1;K8S_POD_INFRA_CONTAINER_ID=abc;K8S_POD_UID=u-1"
+const sampleCNIArgs = "IgnoreUnknown=1;K8S_POD_NAMESPACE=ns;K8S_POD_NAME=web-1;K8S_POD_INFRA_CONTAINER_ID=abc;K8S_POD_UID=u-1"
 
 func validCall(command Command) Call {
 	return Call{
-		Command: command, ContainerID: "abc", Netns: "/run/netns/x", IfName: "eth0", Args: podArgs,
+		Command: command, ContainerID: "abc", Netns: "/run/netns/x", IfName: "eth0", Args: sampleCNIArgs,
 		Config: []byte(`{"cniVersion":"1.1.0","name":"kith","type":"kith-cni","prevResult":{"cniVersion":"1.1.0"},
 			"cni.dev/valid-attachments":[{"containerID":"abc","ifname":"eth0"}]}`),
 	}
 }
 
-func TestParseFillsRequestFromCall(t *testing.T) {
+func TestValidCallIsParsedIntoRequest(t *testing.T) {
 	got, err := validCall(CommandAdd).Parse()
 	if err != nil {
 		t.Fatal(err)

@@ -119,14 +119,14 @@ func prevResultMismatches(prev *types100.Result, a Attachment) []string {
 		mismatches = append(mismatches, fmt.Sprintf("prevResult has hardware address %s, the attachment's is %s", mac, a.PodMAC))
 	}
 	for _, addr := range a.Addresses {
-		if !hasAddress(prev, pod, addr) {
+		if !resultHasAddress(prev, pod, addr) {
 			mismatches = append(mismatches, fmt.Sprintf("prevResult has no address %s on %s", addr, a.IfName))
 		}
 	}
 	return mismatches
 }
 
-func hasAddress(prev *types100.Result, pod int, addr netip.Addr) bool {
+func resultHasAddress(prev *types100.Result, pod int, addr netip.Addr) bool {
 	for _, ip := range prev.IPs {
 		got, ok := netip.AddrFromSlice(ip.Address.IP)
 		if ok && got.Unmap() == addr && (ip.Interface == nil || *ip.Interface == pod) {

@@ -12,7 +12,7 @@ func vethRepairMutants() []mutant {
 		{
 			name: "an interface is repaired during its ADD", file: "cni/hostside.go",
 			right: "if !a.Complete {", wrong: "if false {",
-			pkg: "./cni", test: "TestDamagesReportsEachHostSideDifference/ADD_is_running",
+			pkg: "./cni", test: "TestEachHostSideVethDifferenceIsReported/ADD_is_running",
 		},
 		{
 			name: "an interface is repaired during a CNI operation", file: "cni/server/locks.go",
