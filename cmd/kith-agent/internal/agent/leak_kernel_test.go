@@ -97,7 +97,7 @@ func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
 			before = sent.Load()
 			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
 			if n := seen.String(); n != zeroPacketCountsText {
-				t.Errorf("got %s with pod addresses on the underlay without the guard: set onlyGuardPrevents", n)
+				t.Errorf("got %s with pod addresses on the underlay without the guard: set leaksWithoutGuard", n)
 			}
 		})
 	}
