@@ -27,7 +27,8 @@ import (
 
 const (
 	dialTimeout = 500 * time.Millisecond
-	// callTimeout exceeds the agent's own timeout, so that the runtime sees the agent's error message.
+	// callTimeout is longer than the agent's own timeout for an operation, so that the agent times out first and the
+	// runtime sees the agent's error message.
 	callTimeout         = 90 * time.Second
 	delAndStatusTimeout = 30 * time.Second
 	maxReplyBytes       = 4 << 20
@@ -87,12 +88,12 @@ func (a Agent) Del(ctx context.Context, c cni.Call) error {
 		return err
 	}
 	key := cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}
-	// If the disk is full and the agent is stopped, the record is not needed: the runtime deletes the sandbox and with
-	// it the veth, and the next agent releases such attachments at startup.
+	// Failing to record the DEL is acceptable if the disk is full and the agent is stopped. The runtime goes on to
+	// delete the sandbox, which removes the veth, and at startup the agent releases attachments that have neither.
 	if err := a.Pending.Put(key); err != nil && !(isDiskFull(err) && unavailable.agentStopped()) {
 		return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", err.Error())
 	}
-	// Retry once: an agent that started after the first call may have listed the pending DELs before this one was
+	// Retry once. An agent may have started since the first call, and read its list of pending DELs before this DEL was
 	// recorded.
 	if _, err := a.call(ctx, c, delAndStatusTimeout); err != nil {
 		if _, ok := err.(*unavailableError); ok {

@@ -60,7 +60,7 @@ func serveAgent(t *testing.T, a Agent, h http.HandlerFunc) {
 	t.Cleanup(func() { _ = srv.Close() })
 }
 
-// callForCode runs a CNI command and returns its error code, or 0 on success.
+// errorCodeOfCall runs a CNI command and returns its error code, or 0 on success.
 func callForCode(t *testing.T, a Agent, command cni.Command) uint {
 	t.Helper()
 	var err error
@@ -159,8 +159,8 @@ func TestAgentRepliesMapToCNIErrorCodes(t *testing.T) {
 	}
 }
 
-// TestDelReachesAnAgentThatStartsMeanwhile covers an agent that starts and lists the pending DELs just before the DEL
-// is recorded.
+// TestDelReachesAgentThatStartsDuringTheCall covers a race: the agent starts, and reads the pending DELs, just before
+// the client records its DEL.
 func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 	a, p := newAgent(t)
 	got := make(chan cni.Call, 1)
@@ -187,8 +187,8 @@ func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	}
 }
 
-// TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped checks that an unrecorded DEL fails if the agent only dropped the
-// connection. That agent may keep running, and would never learn of the DEL.
+// TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped checks a DEL that cannot be recorded as pending. It must fail if
+// the agent merely dropped the connection, because that agent may keep running and would never learn of the DEL.
 func TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = syscall.ENOSPC
