@@ -61,7 +61,7 @@ func serveAgent(t *testing.T, a Agent, h http.HandlerFunc) {
 }
 
 // errorCodeOfCall runs a CNI command and returns its error code, or 0 on success.
-func callForCode(t *testing.T, a Agent, command cni.Command) uint {
+func errorCodeOfCall(t *testing.T, a Agent, command cni.Command) uint {
 	t.Helper()
 	var err error
 	switch command {
@@ -110,7 +110,7 @@ func TestOnlyDelSucceedsWhileAgentIsDown(t *testing.T) {
 				quickest := time.Hour // use the fastest of several runs, because the machine may be busy
 				for range 4 {
 					start := time.Now()
-					if got := callForCode(t, a, command); got != want {
+					if got := errorCodeOfCall(t, a, command); got != want {
 						t.Errorf("%s: got code %d, want %d", command, got, want)
 					}
 					quickest = min(quickest, time.Since(start))
@@ -145,14 +145,14 @@ func TestAgentRepliesMapToCNIErrorCodes(t *testing.T) {
 				w.WriteHeader(tt.status)
 				_, _ = w.Write([]byte(tt.body))
 			})
-			if got := callForCode(t, a, cni.CommandAdd); got != tt.wantCode {
+			if got := errorCodeOfCall(t, a, cni.CommandAdd); got != tt.wantCode {
 				t.Errorf("ADD: got code %d, want %d", got, tt.wantCode)
 			}
 			want := tt.wantCode
 			if tt.status == 200 {
 				want = 0
 			}
-			if got := callForCode(t, a, cni.CommandDel); got != want || len(p.keys) != 0 {
+			if got := errorCodeOfCall(t, a, cni.CommandDel); got != want || len(p.keys) != 0 {
 				t.Errorf("DEL: got code %d and pending DELs %v, want %d and none", got, p.keys, want)
 			}
 		})
@@ -161,7 +161,7 @@ func TestAgentRepliesMapToCNIErrorCodes(t *testing.T) {
 
 // TestDelReachesAgentThatStartsDuringTheCall covers a race: the agent starts, and reads the pending DELs, just before
 // the client records its DEL.
-func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
+func TestDelReachesAgentThatStartsDuringTheCall(t *testing.T) {
 	a, p := newAgent(t)
 	got := make(chan cni.Call, 1)
 	p.onPut = func() {
@@ -182,7 +182,7 @@ func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = errors.New("no space")
-	if got := callForCode(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
+	if got := errorCodeOfCall(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
 		t.Errorf("got code %d, want %d", got, types.ErrTryAgainLater)
 	}
 }
@@ -196,7 +196,7 @@ func TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped(t *testing.T) {
 		t.Errorf("without an agent: got %v, want success", err)
 	}
 	serveAgent(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
-	if got := callForCode(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
+	if got := errorCodeOfCall(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
 		t.Errorf("with an agent that does not reply: got code %d, want %d", got, types.ErrTryAgainLater)
 	}
 }
@@ -207,7 +207,7 @@ func TestAddWaitsForSlowAgent(t *testing.T) {
 		time.Sleep(2 * dialTimeout)
 		_, _ = w.Write([]byte(`{"cniVersion":"1.1.0"}`))
 	})
-	if got := callForCode(t, a, cni.CommandAdd); got != 0 {
+	if got := errorCodeOfCall(t, a, cni.CommandAdd); got != 0 {
 		t.Errorf("got code %d, want success", got)
 	}
 }
