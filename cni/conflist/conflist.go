@@ -21,8 +21,8 @@ import (
 	"github.com/kithnet/kith/internal/atomicfile"
 )
 
-// FileName is the name of Kith's list. It sorts before those of other CNI plugins, because the runtime uses the first
-// file.
+// FileName is the name of Kith's network configuration list. The runtime uses the first file in name order, so the name
+// is chosen to sort before the files of other CNI plugins.
 const FileName = "05-kith.conflist"
 
 const pluginType = "kith-cni"
@@ -51,9 +51,9 @@ type pluginConfig struct {
 	Capabilities map[string]bool `json:"capabilities"`
 }
 
-// Render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which calls
-// portmap and bandwidth itself for the pods that need them. As list entries they would run for every pod, and their
-// failure during DEL would stop the runtime from calling kith-cni.
+// Render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which itself
+// calls portmap and bandwidth for the pods that need them. If those two plugins were listed, they would run for every
+// pod, and a failure of either during DEL would stop the runtime from calling kith-cni.
 func Render(socket string) ([]byte, error) {
 	kith := pluginConfig{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
@@ -79,7 +79,8 @@ func Write(dir, socket string) error {
 	return err
 }
 
-// updateList is like Write, but starts from fallback if the file is missing or invalid. It returns the file's content.
+// updateList is like Write, but if the existing file is missing or invalid, it merges Kith's entry into fallback
+// instead. It returns the file's new content and whether the file was rewritten.
 func updateList(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)
@@ -154,7 +155,7 @@ func InstallAll(dir string) error {
 	return InstallMissing(filepath.Join(from, "loopback"), dir, "loopback")
 }
 
-// replaceFile writes a file atomically, and adds the likely remedy to a permission error.
+// replaceFile writes a file atomically. If that fails with a permission error, the error also suggests a fix.
 func replaceFile(path string, data []byte, mode os.FileMode) error {
 	err := atomicfile.Write(path, data, mode)
 	if errors.Is(err, os.ErrPermission) {

@@ -32,8 +32,9 @@ func TestRenderMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-// TestListValidatesDespiteOldReferencePlugins checks that the list does not refer to a distribution's outdated portmap
-// and bandwidth. A runtime requires every listed plugin to support the list's CNI version.
+// TestConflistIsValidDespiteOutdatedReferencePlugins checks that the configuration list does not refer to a
+// distribution's outdated portmap and bandwidth binaries. A runtime requires every listed plugin to support the list's
+// CNI version.
 func TestListValidatesDespiteOldReferencePlugins(t *testing.T) {
 	src, dir := t.TempDir(), t.TempDir()
 	plugin := func(path, versions string) {

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	// settleDelay follows each inotify event. It lets another writer finish, and limits the rate of rewrites if another
-	// program keeps deleting the file.
+	// settleDelay is the wait after each inotify event. It gives another writer time to finish, and limits the rate of
+	// rewrites if another program keeps deleting the file.
 	settleDelay = 200 * time.Millisecond
 	// retryDelay is the wait after an error, and the polling interval while inotify is unavailable.
 	retryDelay = 5 * time.Second
 )
 
-// Keeper reconciles Kith's list in the runtime's configuration directory, and reports files that take precedence over
-// it.
+// Keeper keeps Kith's network configuration list up to date in the runtime's configuration directory, and reports other
+// files that take precedence over the list.
 type Keeper struct {
 	Log         *slog.Logger
 	Dir, Socket string
@@ -43,7 +43,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
-		// Busy nodes often exhaust fs.inotify.max_user_instances.
+		// Fall back to polling, because busy nodes often exhaust fs.inotify.max_user_instances.
 		if !warned {
 			k.Log.Warn("cannot watch the CNI configuration directory; polling it instead", "directory", k.Dir, "error", err)
 			warned = true
@@ -122,8 +122,8 @@ func (k *Keeper) reconcile() (ok bool) {
 	return err == nil
 }
 
-// saveIfInvalid backs up an invalid list before it is overwritten. The list cannot stay in place, because it would make
-// the Node NotReady.
+// backUpIfInvalid copies the list at path to path.invalid if it is not a JSON object. The caller then overwrites the
+// list, because an invalid list would make the Node NotReady.
 func (k *Keeper) saveIfInvalid(path string) {
 	data, err := readFile(path)
 	if err != nil || len(data) == 0 || decodeObject(data) != nil {

@@ -50,8 +50,9 @@ func decodeObject(data []byte) jsonObject {
 	return o
 }
 
-// merge returns the existing list with Kith's entry and settings replaced. It returns existing itself if only the
-// formatting would change, so that Kith and another installer do not trigger each other's watches forever.
+// merge returns the existing list with Kith's entry and settings replaced. If only the formatting would change, it
+// returns existing unmodified. Otherwise Kith and another installer could keep reformatting the file, each triggered by
+// the other's write.
 func merge(existing []byte, socket string) ([]byte, error) {
 	rendered, err := Render(socket)
 	if err != nil {
@@ -63,8 +64,8 @@ func merge(existing []byte, socket string) ([]byte, error) {
 	chain := replaceKithEntry(pluginEntries(old), pluginEntries(ours)[0])
 	merged["plugins"] = chain
 	if len(chain) > 1 {
-		// A runtime picks the newest of cniVersions without consulting the plugins, and many of them do not support
-		// 1.1.0.
+		// Other plugins are chained, and many plugins do not support CNI 1.1.0. Remove cniVersions, because a runtime
+		// would pick the newest version in it without asking the plugins.
 		delete(merged, "cniVersions")
 		if version := old["cniVersion"]; version == "0.3.1" || version == "0.4.0" {
 			merged["cniVersion"] = version
@@ -88,9 +89,9 @@ func pluginEntries(list jsonObject) []any {
 	return all
 }
 
-// replaceKithEntry puts Kith's entry in the position of the old one, or first. It drops kith-portmap and
-// kith-bandwidth, which the first release listed separately, and entries without a type, for which a runtime rejects
-// the whole list.
+// replaceKithEntry returns the plugin chain with Kith's old entry replaced by ours, or with ours first if there was
+// none. It also removes two kinds of entries: kith-portmap and kith-bandwidth, which the first release listed
+// separately, and entries without a type, which make a runtime reject the whole list.
 func replaceKithEntry(chain []any, ours any) []any {
 	var others []any
 	position := 0

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// shadowingFiles returns the configuration files that must be removed before the runtime will call Kith. A runtime uses
-// the first file in name order.
+// shadowingFiles returns the configuration files in dir that sort before Kith's file and do not call Kith. A runtime
+// uses only the first file in name order, so these files must be removed for Kith to run.
 func shadowingFiles(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	var paths []string
@@ -26,8 +26,9 @@ func shadowingFiles(dir string) ([]string, error) {
 	return paths, err
 }
 
-// callsKith reports whether a configuration contains Kith's entry at any depth, or may refer to it as Multus's
-// clusterNetwork. That is a file, a directory, or a name that only Multus can resolve.
+// callsKith reports whether a decoded configuration may invoke Kith: either it contains Kith's entry at any depth, or
+// its Multus clusterNetwork may refer to Kith. A clusterNetwork that is a file must be Kith's file. A directory or
+// network name, which only Multus can resolve, is assumed to be Kith.
 func callsKith(value any) bool {
 	switch v := value.(type) {
 	case []any:
