@@ -35,7 +35,7 @@ func TestRenderMatchesGoldenFiles(t *testing.T) {
 // TestConflistIsValidDespiteOutdatedReferencePlugins checks that the configuration list does not refer to a
 // distribution's outdated portmap and bandwidth binaries. A runtime requires every listed plugin to support the list's
 // CNI version.
-func TestListValidatesDespiteOldReferencePlugins(t *testing.T) {
+func TestConflistIsValidDespiteOutdatedReferencePlugins(t *testing.T) {
 	src, dir := t.TempDir(), t.TempDir()
 	plugin := func(path, versions string) {
 		script := fmt.Sprintf("#!/bin/sh\necho '{\"cniVersion\":\"1.0.0\",\"supportedVersions\":[%s]}'\n", versions)

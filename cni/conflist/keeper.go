@@ -88,7 +88,7 @@ func sleep(ctx context.Context, d time.Duration) {
 
 func (k *Keeper) reconcile() (ok bool) {
 	listPath := filepath.Join(k.Dir, FileName)
-	k.saveIfInvalid(listPath)
+	k.backUpIfInvalid(listPath)
 	list, changed, errWrite := updateList(k.Dir, k.Socket, k.lastValidList)
 	if errWrite == nil {
 		k.lastValidList = list
@@ -124,7 +124,7 @@ func (k *Keeper) reconcile() (ok bool) {
 
 // backUpIfInvalid copies the list at path to path.invalid if it is not a JSON object. The caller then overwrites the
 // list, because an invalid list would make the Node NotReady.
-func (k *Keeper) saveIfInvalid(path string) {
+func (k *Keeper) backUpIfInvalid(path string) {
 	data, err := readFile(path)
 	if err != nil || len(data) == 0 || decodeObject(data) != nil {
 		return

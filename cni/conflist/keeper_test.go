@@ -18,15 +18,15 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-const listWithMeshPlugin = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
+const listWithChainedPlugin = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
 
 // mergeCases maps the content of an existing file to the CNI version and plugin types that the merged list must have.
 var mergeCases = map[string]string{
 	``:                        "1.1.0 kith-cni",
 	`{"plugins":[null,3,{}]}`: "1.1.0 kith-cni",
 	`{"cniVersion":"0.4.0","plugins":[{"type":"kith-cni"}]}`: "1.1.0 kith-cni",
-	listWithMeshPlugin:                                            "1.0.0 kith-cni mesh",
-	"\ufeff" + listWithMeshPlugin:                                 "1.0.0 kith-cni mesh",
+	listWithChainedPlugin:                                         "1.0.0 kith-cni mesh",
+	"\ufeff" + listWithChainedPlugin:                              "1.0.0 kith-cni mesh",
 	`{"cniVersion":"0.4.0","plugins":[{"type":"old"}]}`:           "0.4.0 kith-cni old",
 	`{"plugins":[{"type":"a"},{"type":"kith-cni"},{"type":"b"}]}`: "1.0.0 a kith-cni b",
 	`{"cniVersion":"1.1.0","plugins":[{"type":"kith-cni"},{"type":"kith-portmap"},{"type":"kith-bandwidth"},{"type":"b"}]}`: "1.0.0 kith-cni b",
@@ -57,7 +57,7 @@ func writeAtomically(t *testing.T, path, text string) {
 func TestMergeKeepsChainedPluginsAndCompatibleVersion(t *testing.T) {
 	for existing, want := range mergeCases {
 		got, err := merge([]byte(existing), cni.DefaultSocket)
-		if err != nil || versionAndPlugins(got) != want || existing == listWithMeshPlugin && !bytes.Contains(got, []byte("9007199254740993")) {
+		if err != nil || versionAndPlugins(got) != want || existing == listWithChainedPlugin && !bytes.Contains(got, []byte("9007199254740993")) {
 			t.Errorf("%s became %s, want %s: %v", existing, got, want, err)
 		}
 	}
@@ -84,7 +84,7 @@ func FuzzMerge(f *testing.F) {
 	})
 }
 
-func TestUnreadableListIsReported(t *testing.T) {
+func TestUnreadableConflistIsReported(t *testing.T) {
 	large, fifo := t.TempDir(), t.TempDir()
 	writeAtomically(t, filepath.Join(large, FileName), strings.Repeat(" ", maxConfigBytes+1))
 	if err := syscall.Mkfifo(filepath.Join(fifo, FileName), 0o600); err != nil {
@@ -99,7 +99,7 @@ func TestUnreadableListIsReported(t *testing.T) {
 	}
 }
 
-func TestShadowingFilesListsEarlierConfigsThatBypassKith(t *testing.T) {
+func TestEarlierConfigFilesThatBypassKithAreDetected(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
 		want       int
@@ -108,7 +108,7 @@ func TestShadowingFilesListsEarlierConfigsThatBypassKith(t *testing.T) {
 		{"00-broken.json", `{`, 1},
 		{"05-cilium.conflist.bak", `{}`, 0},
 		{"10-flannel.conflist", `{}`, 0},
-		{"00-multus.conf", `{"type":"multus","delegates":[` + listWithMeshPlugin + `]}`, 0},
+		{"00-multus.conf", `{"type":"multus","delegates":[` + listWithChainedPlugin + `]}`, 0},
 		{"00-multus.conf", `{"type":"multus","delegates":[{"type":"calico"}]}`, 1},
 		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/05-kith.conflist"}`, 0},
 		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/10-calico.conflist"}`, 1},
@@ -122,7 +122,7 @@ func TestShadowingFilesListsEarlierConfigsThatBypassKith(t *testing.T) {
 	}
 }
 
-func TestKeeperRestoresListAndReportsShadowingFiles(t *testing.T) {
+func TestConflistIsRestoredAndShadowingFilesAreReported(t *testing.T) {
 	k := &Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket}
 	done := make(chan error)
 	go func() { done <- k.Run(t.Context()) }()
@@ -138,7 +138,7 @@ func TestKeeperRestoresListAndReportsShadowingFiles(t *testing.T) {
 		}
 	}
 	await("the list is written", "1.1.0 kith-cni")
-	writeAtomically(t, listPath, listWithMeshPlugin)
+	writeAtomically(t, listPath, listWithChainedPlugin)
 	await("the version is lowered", "1.0.0 kith-cni mesh")
 	remove(listPath)
 	await("the deleted list is restored", "1.0.0 kith-cni mesh")
