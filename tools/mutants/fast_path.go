@@ -21,7 +21,7 @@ func fastPathMutants() []mutant {
 		kernel("a restart forgets the generation", "policy/enforce/startup.go", "e.fastPath.mask.Current(have)", "fastpath.Suspended", "TestFastPathSurvivesRestartWithoutAdmittingDeniedConnections"),
 		kernel("an interrupted write keeps the stamps valid", "policy/internal/transition/copies.go",
 			"{true, c.deleteCopies}}", "{true, c.deleteCopies}, {Transaction: ruleset.Transaction{SetRules: c.prepare.SetRules[:3]}}}\n\tsteps[0].SetRules = c.prepare.SetRules[3:]",
-			"TestInterruptedWriteSuspendsTheFastPath"),
+			"TestInterruptedWriteLeavesFastPathOff"),
 		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
 		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),
 		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestOtherTablesMarksArePreservedAndDoNotBypassPolicy"),

@@ -69,7 +69,7 @@ func TestPodRemovalDropsPacketsInFlight(t *testing.T) {
 	})
 }
 
-func TestIPVSDropsPacketsInFlight(t *testing.T) {
+func TestIPVSPacketsInFlightAreDroppedOnPodRemoval(t *testing.T) {
 	requireIPVS(t)
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)

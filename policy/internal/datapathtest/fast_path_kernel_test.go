@@ -97,7 +97,7 @@ func TestFastPathStillBlocksSpoofingAndTunnelLeaks(t *testing.T) {
 
 // TestFastPathIsOffAfterInterruptedWrite checks that the fast path is already off when a transaction of several netlink
 // batches fails midway.
-func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
+func TestInterruptedWriteLeavesFastPathOff(t *testing.T) {
 	l := newLab(t, nft.BatchLimit(32<<10))
 	var tx ruleset.Transaction
 	for i := range 2000 {
