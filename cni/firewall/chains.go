@@ -30,8 +30,8 @@ func dropsUnconditionally(r *nftables.Rule) bool {
 	return false
 }
 
-// findCatchAllDrop returns the index of the chain's first unconditional drop, or len(rules) if only the chain's policy
-// drops. It returns false if the chain has neither.
+// findCatchAllDrop returns the index of the chain's first unconditional drop rule. If there is no such rule, it returns
+// len(rules), and reports whether the chain's default policy is drop.
 func findCatchAllDrop(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
 	if i := slices.IndexFunc(rules, dropsUnconditionally); i >= 0 {
 		return i, true
@@ -52,7 +52,8 @@ func acceptRules(prefix string) [][]expr.Any {
 	return out
 }
 
-// isAcceptRule reports whether r is the rule from acceptRules that matches on key (the input or output interface name).
+// isAcceptRule reports whether r is one of the two rules that acceptRules builds. key selects which: the rule for the
+// input or for the output interface name.
 func isAcceptRule(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 	if len(r.Exprs) < 3 {
 		return false
@@ -64,8 +65,8 @@ func isAcceptRule(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 		isVerdict && verdict.Kind == expr.VerdictAccept && !slices.ContainsFunc(r.Exprs[2:len(r.Exprs)-1], canRestrictRule)
 }
 
-// canRestrictRule reports whether e is anything but a counter or a comment. iptables-restore may turn a rule's comment
-// into a match of that name.
+// canRestrictRule reports whether the expression e may narrow the packets that a rule matches, which is true of
+// everything but counters and comments. iptables-restore may encode a rule's comment as a match named "comment".
 func canRestrictRule(e expr.Any) bool {
 	switch e := e.(type) {
 	case *expr.Counter:
@@ -76,7 +77,8 @@ func canRestrictRule(e expr.Any) bool {
 	return true
 }
 
-// missingAcceptRules returns the interface keys (input, output) for which rules has no rule from acceptRules.
+// missingAcceptRules reports which of the two rules built by acceptRules are absent from rules. It identifies each by
+// its meta key (input or output interface name).
 func missingAcceptRules(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 	var out []expr.MetaKey
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
@@ -87,8 +89,8 @@ func missingAcceptRules(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 	return out
 }
 
-// mentionsPodCIDR reports whether any rule compares against the leading bytes of one of the pod CIDRs. Such a rule is
-// taken as a sign that the firewall's administrator has allowed for pod traffic.
+// mentionsPodCIDR reports whether any rule compares a packet field with the leading bytes of a pod CIDR. Such a rule
+// suggests that the firewall's administrator has already configured it for pod traffic.
 func mentionsPodCIDR(rules []*nftables.Rule, networks []netip.Prefix) bool {
 	for _, r := range rules {
 		for _, e := range r.Exprs {

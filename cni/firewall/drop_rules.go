@@ -19,20 +19,22 @@ import (
 type podMatch int
 
 const (
-	matchUnknown podMatch = iota // has a condition that may exclude pod traffic
+	matchUnknown podMatch = iota // the rule has a condition that may or may not exclude pod traffic
 	matchNever
 	matchSome // some pod packets satisfy every condition
 )
 
 // ruleAnalyzer interprets the expressions of one rule in order, to decide whether the rule matches pod traffic.
 type ruleAnalyzer struct {
-	ifacePrefix  string // name prefix of Kith's interfaces
-	podCIDRs     []netip.Prefix
-	ipv6         bool
-	lastLoad     expr.Any
+	ifacePrefix string // name prefix of Kith's interfaces
+	podCIDRs    []netip.Prefix
+	ipv6        bool
+	// the expression that loaded the value for the next comparison
+	lastLoad expr.Any
+	// bitmask applied to the loaded value, or nil
 	mask         []byte
 	hasCondition bool // the rule matches on at least one packet field
-	namesPods    bool // the rule names a Kith interface or a pod IP
+	namesPods    bool // the rule matches on a Kith interface or a pod IP
 	conditions   []string
 }
 
@@ -41,7 +43,8 @@ func (r *ruleAnalyzer) addCondition(format string, args ...any) {
 	r.conditions = append(r.conditions, fmt.Sprintf(format, args...))
 }
 
-// matchRule returns the weakest result of matchExpr over the rule's expressions.
+// matchRule classifies a whole rule. The result is matchNever if any expression never matches pod traffic, else
+// matchUnknown if any expression is unknown, and else matchSomePodTraffic.
 func (r *ruleAnalyzer) matchRule(rule *nftables.Rule) podMatch {
 	out := matchSome
 	for _, e := range rule.Exprs {
@@ -229,9 +232,9 @@ func (k *Keeper) findDropRules(c *nftables.Chain) ([]string, error) {
 	return s.findings, err
 }
 
-// walkChain searches c and the chains to which it sends pod packets. It reports whether pod packets may continue in the
-// calling chain. A rule that explicitly accepts pod IPs or Kith's interfaces ends the search, because it shows that the
-// administrator has allowed for pods.
+// searchChain looks for drop rules in c, and in the chains to which c sends pod packets. It reports whether pod packets
+// may return to the calling chain. A rule that explicitly accepts pod IPs or Kith's interfaces ends the search, because
+// it shows that the administrator has configured the firewall for pods.
 func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error) {
 	if s.visitedChains[c.Name] || s.chainsLeft == 0 || strings.HasPrefix(c.Name, "KUBE-") {
 		return true, nil
@@ -249,7 +252,7 @@ func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error
 		}
 		if hasDropVerdict(rule) {
 			if !r.hasCondition {
-				return false, nil // a catch-all drop, which allowPodTraffic handles
+				return false, nil // a catch-all drop, which Keeper.allowPodTraffic handles separately
 			}
 			s.addFinding(c, rule, r.conditions)
 			continue

@@ -62,9 +62,9 @@ X`, ""},
 	}
 }
 
-// TestExpressionsUnknownToLibraryAreNotSkipped checks rules that google/nftables v0.3.0 reads incompletely or not at
-// all. It omits the rt expression, so that its comparison seems to be about the preceding port, and it fails on a ct
-// expression with a direction, which would hide the other rules of the chain.
+// TestExpressionsUnknownToLibraryAreNotSkipped checks two rules that google/nftables v0.3.0 misreads. The library omits
+// an rt expression, so the comparison after it seems to apply to the preceding port. It also fails on a ct expression
+// with a direction, which would hide all other rules of the chain.
 func TestExpressionsUnknownToLibraryAreNotSkipped(t *testing.T) {
 	for _, tt := range []struct{ name, rules, want string }{
 		{"omitted expression", "tcp dport 80 rt mtu 1400 drop", ""},

@@ -38,7 +38,8 @@ import (
 )
 
 const (
-	// minScanInterval is the shortest time between two scans, because firewalls change many rules in a burst.
+	// minScanInterval is the minimum time between two scans of the nftables chains. It batches changes, because
+	// firewalls change many rules in a burst.
 	minScanInterval = 300 * time.Millisecond
 	// retryDelay is the time until the next scan after an error, unless a notification arrives first.
 	retryDelay = 5 * time.Second
@@ -47,7 +48,8 @@ const (
 // ruleComment is the nftables comment on the inserted rules.
 const ruleComment = "kith: pods, whose policies are in table inet kith"
 
-// Keeper reconciles the forwarding chains of one network namespace.
+// Keeper keeps the other firewalls of one network namespace from dropping pod traffic, and reports the firewalls that
+// it cannot fix.
 type Keeper struct {
 	namespaceFD     int
 	ifacePrefix     string
@@ -98,7 +100,8 @@ func (k *Keeper) Diagnostics() []agentapi.Problem {
 	return slices.Clone(k.problems)
 }
 
-// Changed returns a channel that receives while Run runs, after another program may have changed its chains or rules.
+// Changed returns a channel that is signaled after another program may have changed its nftables chains or rules. It is
+// signaled only while Run is running.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
 // Run calls Keep after each firewall change until ctx is canceled. It calls report whenever the problems or the error

@@ -159,8 +159,8 @@ const (
 	rejectRules = `iptables -A FORWARD -i docker0 -j ACCEPT; iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited`
 )
 
-// TestKeeperAllowsPodTrafficInForwardChain checks that pods stay reachable however other programs rewrite the iptables
-// FORWARD chain, and that those programs' rules are preserved.
+// TestPodTrafficStaysAllowedInForwardChain checks that pods stay reachable no matter how other programs rewrite the
+// iptables FORWARD chain, and that those programs' rules are preserved.
 func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 	for name, commands := range map[string]string{"Docker": dockerRules, "ufw": ufwRules, "rules that reject": rejectRules} {
 		t.Run(name, func(t *testing.T) {
@@ -196,8 +196,8 @@ func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 	}
 }
 
-// TestNarrowerAcceptRulesAreNotKiths checks that an administrator's rules for Kith's interfaces, which accept only some
-// traffic, neither satisfy the Keeper nor are deleted by it.
+// TestAdminAcceptRulesAreNotMistakenForKithRules adds an administrator's rules that accept only ICMP on Kith's
+// interfaces. The Keeper must still insert its own rules, and must not delete the administrator's.
 func TestNarrowerAcceptRulesAreNotKiths(t *testing.T) {
 	l := newTestNode(t)
 	rules := []string{"-A FORWARD -i kith+ -p icmp -j ACCEPT", "-A FORWARD -o kith+ -p icmp -j ACCEPT"}
@@ -213,8 +213,8 @@ func TestNarrowerAcceptRulesAreNotKiths(t *testing.T) {
 	}
 }
 
-// TestKeepWritesNothingWhenPodTrafficIsAllowed checks that Keep does not modify a chain that accepts by default or
-// already has the accept rules.
+// TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed covers a chain that accepts by default, and a chain that already
+// has Kith's accept rules.
 func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
 	l := newTestNode(t)
 	dumpRules := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
@@ -234,8 +234,8 @@ func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
 	}
 }
 
-// TestBlockingNftablesChainIsReported checks that a default-drop chain outside iptables is reported with a remedy,
-// until its table has a rule for the pod CIDR.
+// TestBlockingNftablesChainIsReported checks that a native nftables chain that drops by default is reported with a
+// suggested fix. The report must clear once the chain's table has a rule for the pod CIDR.
 func TestBlockingNftablesChainIsReported(t *testing.T) {
 	l := newTestNode(t)
 	l.run(`nft -f - <<X

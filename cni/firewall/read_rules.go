@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
-// readRules returns the rules of a chain. An expression that this package does not analyze, or cannot decode, is nil.
-// The library's GetRules would omit the expressions that it does not know, so that a rule could seem to match packets
-// that it does not.
+// readRules returns the rules of a chain. An expression that this package does not analyze, or cannot decode, appears
+// as nil. It replaces GetRules of google/nftables, which silently omits unknown expressions and so makes a rule seem to
+// match more packets than it does.
 func (k *Keeper) readRules(c *nftables.Chain) ([]*nftables.Rule, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: k.namespaceFD})
 	if err != nil {
@@ -37,7 +37,8 @@ func (k *Keeper) readRules(c *nftables.Chain) ([]*nftables.Rule, error) {
 	return rules, nil
 }
 
-// emptyExprFor returns a value of the library's type for x, or nil if this package does not analyze such expressions.
+// emptyExprFor returns a zero google/nftables expression of the type that x can be decoded into, or nil if this package
+// does not analyze that type.
 func emptyExprFor(x nfnetlink.Expression) expr.Any {
 	switch x.Name {
 	case "meta":
@@ -52,7 +53,7 @@ func emptyExprFor(x nfnetlink.Expression) expr.Any {
 		return &expr.Cmp{}
 	case "lookup":
 		return &expr.Lookup{}
-	case "counter", "last": // both only keep statistics
+	case "counter", "last": // "last" is treated as a counter, because it also only records statistics
 		return &expr.Counter{}
 	case "log":
 		return &expr.Log{}
