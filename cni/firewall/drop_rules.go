@@ -21,20 +21,20 @@ type podMatch int
 const (
 	matchUnknown podMatch = iota // the rule has a condition that may or may not exclude pod traffic
 	matchNever
-	matchSome // some pod packets satisfy every condition
+	matchSomePodTraffic // some pod packets satisfy every condition
 )
 
 // ruleAnalyzer interprets the expressions of one rule in order, to decide whether the rule matches pod traffic.
 type ruleAnalyzer struct {
 	ifacePrefix string // name prefix of Kith's interfaces
 	podCIDRs    []netip.Prefix
-	ipv6        bool
+	isIPv6      bool
 	// the expression that loaded the value for the next comparison
 	lastLoad expr.Any
 	// bitmask applied to the loaded value, or nil
 	mask         []byte
 	hasCondition bool // the rule matches on at least one packet field
-	namesPods    bool // the rule matches on a Kith interface or a pod IP
+	mentionsPods bool // the rule matches on a Kith interface or a pod IP
 	conditions   []string
 }
 
@@ -46,7 +46,7 @@ func (r *ruleAnalyzer) addCondition(format string, args ...any) {
 // matchRule classifies a whole rule. The result is matchNever if any expression never matches pod traffic, else
 // matchUnknown if any expression is unknown, and else matchSomePodTraffic.
 func (r *ruleAnalyzer) matchRule(rule *nftables.Rule) podMatch {
-	out := matchSome
+	out := matchSomePodTraffic
 	for _, e := range rule.Exprs {
 		match := r.matchExpr(e)
 		if match == matchNever {
@@ -60,25 +60,25 @@ func (r *ruleAnalyzer) matchRule(rule *nftables.Rule) podMatch {
 func (r *ruleAnalyzer) matchExpr(e expr.Any) podMatch {
 	switch e := e.(type) {
 	case *expr.Counter, *expr.Log, *expr.Verdict, *expr.Reject, *expr.Target:
-		return matchSome
+		return matchSomePodTraffic
 	case *expr.Match: // older iptables versions match ports with xtables modules
 		if e.Name == "comment" {
-			return matchSome
+			return matchSomePodTraffic
 		}
 		r.hasCondition = true
 		tcp, isTCP := e.Info.(*xt.Tcp)
 		if e.Name == "udp" || isTCP && tcp.FlagsMask == 0 && tcp.Option == 0 {
 			r.addCondition("some ports")
-			return matchSome
+			return matchSomePodTraffic
 		}
 	case *expr.Meta, *expr.Payload, *expr.Ct:
 		r.hasCondition = true
 		r.lastLoad = e
 		r.mask = nil
-		return matchSome
+		return matchSomePodTraffic
 	case *expr.Bitwise:
 		r.mask = e.Mask
-		return matchSome
+		return matchSomePodTraffic
 	case *expr.Cmp:
 		if len(e.Data) > 0 {
 			return r.matchComparison(e)
@@ -86,7 +86,7 @@ func (r *ruleAnalyzer) matchExpr(e expr.Any) podMatch {
 	case *expr.Lookup:
 		if l, ok := r.lastLoad.(*expr.Payload); ok && isPortField(l) && !e.IsDestRegSet {
 			r.addCondition("some ports")
-			return matchSome
+			return matchSomePodTraffic
 		}
 	}
 	return matchUnknown
@@ -98,11 +98,11 @@ func (r *ruleAnalyzer) matchComparison(c *expr.Cmp) podMatch {
 	case *expr.Meta:
 		switch l.Key {
 		case expr.MetaKeyNFPROTO:
-			r.ipv6 = c.Data[0] == byte(nftables.TableFamilyIPv6)
-			return matchSome
+			r.isIPv6 = c.Data[0] == byte(nftables.TableFamilyIPv6)
+			return matchSomePodTraffic
 		case expr.MetaKeyL4PROTO:
 			r.addCondition("%s", protocolName(c.Data[0]))
-			return matchSome
+			return matchSomePodTraffic
 		case expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME:
 			return r.matchInterface(l.Key, c)
 		}
@@ -115,7 +115,7 @@ func (r *ruleAnalyzer) matchComparison(c *expr.Cmp) podMatch {
 		default:
 			r.addCondition("some ports")
 		}
-		return matchSome
+		return matchSomePodTraffic
 	case *expr.Ct:
 		// Dropping packets that are neither new nor established (invalid, for example) does not affect pod connections.
 		const connected = expr.CtStateBitNEW | expr.CtStateBitESTABLISHED
@@ -123,7 +123,7 @@ func (r *ruleAnalyzer) matchComparison(c *expr.Cmp) podMatch {
 			if binary.NativeEndian.Uint32(r.mask)&connected == 0 {
 				return matchNever
 			}
-			return matchSome
+			return matchSomePodTraffic
 		}
 	}
 	return matchUnknown
@@ -159,21 +159,21 @@ func (r *ruleAnalyzer) matchInterface(key expr.MetaKey, c *expr.Cmp) podMatch {
 	if key == expr.MetaKeyOIFNAME {
 		direction = "to"
 	}
-	r.namesPods = true
+	r.mentionsPods = true
 	r.addCondition("%s interface %s", direction, name)
-	return matchSome
+	return matchSomePodTraffic
 }
 
 // matchIPHeader classifies a comparison of the IP header's protocol, source or destination. An address matches pod
 // traffic if it overlaps a pod CIDR.
 func (r *ruleAnalyzer) matchIPHeader(l *expr.Payload, c *expr.Cmp) podMatch {
-	source, size, next := uint32(12), 4, uint32(9)
-	if r.ipv6 {
-		source, size, next = 8, 16, 6
+	sourceOffset, size, protocolOffset := uint32(12), 4, uint32(9)
+	if r.isIPv6 {
+		sourceOffset, size, protocolOffset = 8, 16, 6
 	}
-	if l.Base == expr.PayloadBaseNetworkHeader && l.Offset == next && l.Len == 1 && c.Op == expr.CmpOpEq {
+	if l.Base == expr.PayloadBaseNetworkHeader && l.Offset == protocolOffset && l.Len == 1 && c.Op == expr.CmpOpEq {
 		r.addCondition("%s", protocolName(c.Data[0]))
-		return matchSome
+		return matchSomePodTraffic
 	}
 	length := len(c.Data) * 8
 	if r.mask != nil {
@@ -183,7 +183,7 @@ func (r *ruleAnalyzer) matchIPHeader(l *expr.Payload, c *expr.Cmp) podMatch {
 		}
 	}
 	data := make([]byte, size)
-	from, to := l.Offset == source, l.Offset == source+uint32(size)
+	from, to := l.Offset == sourceOffset, l.Offset == sourceOffset+uint32(size)
 	if l.Base != expr.PayloadBaseNetworkHeader || !from && !to || copy(data, c.Data) < len(c.Data) || c.Op != expr.CmpOpEq {
 		return matchUnknown
 	}
@@ -196,9 +196,9 @@ func (r *ruleAnalyzer) matchIPHeader(l *expr.Payload, c *expr.Cmp) podMatch {
 	if to {
 		direction = "to"
 	}
-	r.namesPods = true
+	r.mentionsPods = true
 	r.addCondition("%s %s", direction, strings.TrimSuffix(named.String(), fmt.Sprintf("/%d", address.BitLen())))
-	return matchSome
+	return matchSomePodTraffic
 }
 
 // dropRuleSearch finds individual rules that drop pod traffic, in the chains that pod packets can reach.
@@ -211,8 +211,8 @@ type dropRuleSearch struct {
 }
 
 const (
-	maxChains   = 100
-	maxFindings = 10
+	maxChainsVisited = 100
+	maxFindings      = 10
 )
 
 // seesPodTraffic reports whether c is a firewall's base chain that forwarded pod packets traverse.
@@ -226,16 +226,16 @@ func seesPodTraffic(c *nftables.Chain) bool {
 // findDropRules describes the rules reachable from base chain c that drop part of the pod traffic.
 func (k *Keeper) findDropRules(c *nftables.Chain) ([]string, error) {
 	k.mu.Lock()
-	s := dropRuleSearch{Keeper: k, podCIDRs: k.podCIDRs, chainsLeft: maxChains, visitedChains: map[string]bool{}}
+	s := dropRuleSearch{Keeper: k, podCIDRs: k.podCIDRs, chainsLeft: maxChainsVisited, visitedChains: map[string]bool{}}
 	k.mu.Unlock()
-	_, err := s.walkChain(c)
+	_, err := s.searchChain(c)
 	return s.findings, err
 }
 
 // searchChain looks for drop rules in c, and in the chains to which c sends pod packets. It reports whether pod packets
 // may return to the calling chain. A rule that explicitly accepts pod IPs or Kith's interfaces ends the search, because
 // it shows that the administrator has configured the firewall for pods.
-func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error) {
+func (s *dropRuleSearch) searchChain(c *nftables.Chain) (continues bool, err error) {
 	if s.visitedChains[c.Name] || s.chainsLeft == 0 || strings.HasPrefix(c.Name, "KUBE-") {
 		return true, nil
 	}
@@ -246,8 +246,8 @@ func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error
 		return false, fmt.Errorf("list rules: %w", err)
 	}
 	for _, rule := range rules {
-		r := ruleAnalyzer{ifacePrefix: s.ifacePrefix, podCIDRs: s.podCIDRs, ipv6: c.Table.Family == nftables.TableFamilyIPv6}
-		if r.matchRule(rule) != matchSome || len(rule.Exprs) == 0 {
+		r := ruleAnalyzer{ifacePrefix: s.ifacePrefix, podCIDRs: s.podCIDRs, isIPv6: c.Table.Family == nftables.TableFamilyIPv6}
+		if r.matchRule(rule) != matchSomePodTraffic || len(rule.Exprs) == 0 {
 			continue
 		}
 		if hasDropVerdict(rule) {
@@ -260,12 +260,12 @@ func (s *dropRuleSearch) walkChain(c *nftables.Chain) (continues bool, err error
 		verdict, ok := rule.Exprs[len(rule.Exprs)-1].(*expr.Verdict)
 		switch {
 		case !ok:
-		case verdict.Kind == expr.VerdictAccept && (r.namesPods || !r.hasCondition):
+		case verdict.Kind == expr.VerdictAccept && (r.mentionsPods || !r.hasCondition):
 			return false, nil
 		case verdict.Kind == expr.VerdictReturn && !r.hasCondition:
 			return true, nil
 		case verdict.Kind == expr.VerdictJump || verdict.Kind == expr.VerdictGoto:
-			if on, err := s.walkChain(&nftables.Chain{Name: verdict.Chain, Table: c.Table}); !on || err != nil {
+			if on, err := s.searchChain(&nftables.Chain{Name: verdict.Chain, Table: c.Table}); !on || err != nil {
 				return false, err
 			}
 		}

@@ -161,7 +161,7 @@ const (
 
 // TestPodTrafficStaysAllowedInForwardChain checks that pods stay reachable no matter how other programs rewrite the
 // iptables FORWARD chain, and that those programs' rules are preserved.
-func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
+func TestPodTrafficStaysAllowedInForwardChain(t *testing.T) {
 	for name, commands := range map[string]string{"Docker": dockerRules, "ufw": ufwRules, "rules that reject": rejectRules} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestNode(t)
@@ -198,7 +198,7 @@ func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
 
 // TestAdminAcceptRulesAreNotMistakenForKithRules adds an administrator's rules that accept only ICMP on Kith's
 // interfaces. The Keeper must still insert its own rules, and must not delete the administrator's.
-func TestNarrowerAcceptRulesAreNotKiths(t *testing.T) {
+func TestAdminAcceptRulesAreNotMistakenForKithRules(t *testing.T) {
 	l := newTestNode(t)
 	rules := []string{"-A FORWARD -i kith+ -p icmp -j ACCEPT", "-A FORWARD -o kith+ -p icmp -j ACCEPT"}
 	l.run("iptables -P FORWARD DROP; iptables " + strings.Join(rules, "; iptables "))
@@ -215,7 +215,7 @@ func TestNarrowerAcceptRulesAreNotKiths(t *testing.T) {
 
 // TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed covers a chain that accepts by default, and a chain that already
 // has Kith's accept rules.
-func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
+func TestChainIsNotModifiedIfPodTrafficIsAlreadyAllowed(t *testing.T) {
 	l := newTestNode(t)
 	dumpRules := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
 	l.run("iptables -A FORWARD -s 192.0.2.1 -j DROP; ip6tables -P FORWARD ACCEPT")
