@@ -15,7 +15,8 @@ import (
 const (
 	journalFileName = "addresses"
 	lockFileName    = "lock"
-	// maxJournalBytes is far above the size that the journal of a full node reaches between compactions.
+	// maxJournalBytes limits the size of a journal that is read. A valid journal stays far below it, even on a full
+	// node just before compaction.
 	maxJournalBytes = 64 << 20
 )
 
@@ -37,7 +38,7 @@ func openJournal(dir string) (*journalFile, []byte, error) {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
 	}
-	_ = atomicfile.Sweep(dir) // leftovers from a crash only waste space
+	_ = atomicfile.Sweep(dir) // ignore errors: temporary files left by a crash only waste space
 	f := &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}
 	data, err := readBounded(f.path)
 	if err != nil {
@@ -72,8 +73,8 @@ func (f *journalFile) append(line []byte) error {
 	return unix.Fdatasync(int(f.handle.Fd()))
 }
 
-// rewrite atomically replaces the journal with data, and opens the new file for appending. After an error, handle may
-// refer to the replaced file, so the caller must not append until a rewrite has succeeded.
+// rewrite atomically replaces the journal with data, and opens the new file for appending. After an error, f.handle may
+// still refer to the old file, so the caller must not append until a later rewrite has succeeded.
 func (f *journalFile) rewrite(data []byte) error {
 	if err := atomicfile.Write(f.path, data, 0o600); err != nil {
 		return err

@@ -53,7 +53,7 @@ func parseJournal(data []byte) (*allocationState, error) {
 		line, rest, terminated := bytes.Cut(data, []byte("\n"))
 		e, err := decodeLine(line)
 		torn := !terminated || errors.Is(err, errChecksum) && len(rest) == 0
-		// The header cannot be torn, because it was written before the file was renamed into place.
+		// Line 1, the header, cannot be a torn write, because it was written before the file was renamed into place.
 		if torn && n > 1 {
 			return st, nil
 		}
@@ -82,7 +82,7 @@ func (st *allocationState) replayEntry(e journalEntry, n int) error {
 	return nil
 }
 
-// encode returns the shortest journal that replays to st.
+// encode returns a compacted journal: the fewest entries that reproduce st when replayed.
 func (st *allocationState) encode() ([]byte, error) {
 	entries := []journalEntry{{Op: opHeader, Version: formatVersion}}
 	for addrs := range slices.Chunk(st.freed.order, 256) {

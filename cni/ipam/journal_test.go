@@ -50,7 +50,8 @@ func expectEqualState(t *testing.T, want, got *allocationState) {
 	}
 }
 
-// TestTruncatedJournalKeepsCompleteLines checks that a crash at any byte of the last write loses no acknowledged entry.
+// TestTruncatedJournalKeepsCompleteLines simulates a crash at every byte offset, and checks that all fully written
+// entries are recovered.
 func TestTruncatedJournalKeepsCompleteLines(t *testing.T) {
 	data, ends, states := sampleJournal(t)
 	for n := ends[0]; n <= len(data); n++ {
@@ -91,8 +92,8 @@ func TestStoreWithTornLastLineOpensAndAcceptsWrites(t *testing.T) {
 
 func TestCorruptJournalIsRejected(t *testing.T) {
 	data, ends, _ := sampleJournal(t)
-	// Stop before the newline that precedes the last line. Corrupting it merges two lines into one, which looks like a
-	// torn write.
+	// Corrupt each byte up to, but excluding, the newline before the last line. Corrupting that newline would merge the
+	// last two lines, which is indistinguishable from a torn write.
 	for n := range ends[len(ends)-2] - 1 {
 		bad := bytes.Clone(data)
 		bad[n] ^= 0x04

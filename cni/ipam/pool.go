@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// maxFreed limits the queue of freed IPs per family. Beyond it, the oldest freed IP is reused before any never-used
-// one.
+// maxFreedIPs limits the queue of freed IPs per family. Never-used IPs are normally allocated first, but once the queue
+// exceeds this limit, its oldest IP is reused instead.
 const maxFreed = 1024
 
 // familyPool is the node's pod CIDRs of one IP family, in allocation order.
@@ -45,10 +45,12 @@ func newFamilyPools(cidrs []netip.Prefix) (v4, v6 familyPool, err error) {
 	return v4, v6, nil
 }
 
-// firstPodIP returns the lowest allocatable IP of p. It follows the network address and the node's mesh IP.
+// firstPodIP returns the lowest allocatable IP of p, which is the third. The first is the network address, and the
+// second is the node's own IP in the WireGuard mesh.
 func firstPodIP(p netip.Prefix) netip.Addr { return p.Addr().Next().Next() }
 
-// isAllocatable reports whether addr is in the range and is not the network, mesh or broadcast address.
+// isAllocatable reports whether addr is in the range and is not the network address, the node's own IP or the broadcast
+// address.
 func (r addressRange) isAllocatable(addr netip.Addr) bool {
 	if !addr.IsValid() || !r.cidr.Contains(addr) || addr.Less(firstPodIP(r.cidr)) {
 		return false
@@ -98,7 +100,8 @@ func (r *addressRange) nextNeverUsed(st *allocationState, skip []netip.Addr) (ne
 	for r.isAllocatable(r.cursor) && st.wasAllocated(r.cursor) {
 		r.cursor = r.cursor.Next()
 	}
-	// The cursor does not advance past skipped IPs, because they can become free without a Release.
+	// Search on without advancing the cursor. An IP in skip can become available at any time, so it must be examined
+	// again later.
 	for addr := r.cursor; r.isAllocatable(addr); addr = addr.Next() {
 		if !st.wasAllocated(addr) && !slices.Contains(skip, addr) {
 			return addr, true

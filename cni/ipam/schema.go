@@ -6,9 +6,9 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// The types in this file are version 1 of the journal. They are separate from those of package cni so that a change
-// there cannot change the file. A new field must be optional in both directions, because older agents drop it when they
-// compact the journal.
+// The types in this file define version 1 of the journal's on-disk format. They duplicate types of package cni, so that
+// a change in that package cannot change the format. Any new field must be optional, because an older agent ignores it
+// and drops it when compacting the journal.
 
 type entryV1 struct {
 	Op         string        `json:"op"`

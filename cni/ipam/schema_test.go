@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// writeHistory produces every kind of journal entry. Each directory in testdata/released holds the journal that this
-// sequence of calls wrote at that commit. Never regenerate those files.
+// writeSampleJournal performs a fixed sequence of calls that writes every kind of journal entry to dir. Each directory
+// in testdata/released holds the journal that the same sequence wrote in that release. Never regenerate those files.
 func writeHistory(t *testing.T, dir string) {
 	t.Helper()
 	key := func(id string) cni.Key { return cni.Key{ContainerID: id, IfName: "eth0"} }

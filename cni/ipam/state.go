@@ -23,7 +23,7 @@ type journalEntry struct {
 	Version    int
 	Attachment *cni.Attachment
 	Key        *cni.Key
-	// Addresses lists freed IPs for opQueue, least recently freed first.
+	// Addresses lists freed IPs for opQueueFreed, least recently freed first.
 	Addresses []netip.Addr
 }
 

@@ -4,12 +4,13 @@
 // for.
 //
 // Invariants:
-//   - A change is on disk when its method returns, and a crash never leaves it partly applied. Only Release and
-//     SetPodMAC succeed if the disk cannot be written, and no IP is allocated until they are saved.
-//   - An IP belongs to at most one attachment. The first IP of a CIDR (network), the second (the node's mesh IP) and
-//     the last IPv4 address (broadcast) are never allocated.
-//   - Never-used IPs are allocated first, and then the least recently freed one, even across restarts. To bound memory,
-//     freed IPs are reused earlier once there are more than maxFreed.
+//   - A change is on disk when its method returns, and a crash never leaves it partly applied. The exceptions are
+//     Release and SetPodMAC, which succeed even if the disk cannot be written. No IP is then allocated until those
+//     changes are saved.
+//   - An IP belongs to at most one attachment. The first IP of a CIDR (network), the second (the node's own IP in the
+//     WireGuard mesh) and the last IPv4 address (broadcast) are never allocated.
+//   - Never-used IPs are allocated first, and then the least recently freed IP, even across restarts. To bound memory,
+//     freed IPs are reused earlier once there are more than maxFreedIPs.
 //   - Memory use depends on the number of IPs in use, not on the size of the CIDRs.
 //   - Only one process at a time can open a store.
 //
@@ -45,7 +46,7 @@ type Store struct {
 	// writeErr is the error of the last failed write. A successful rewrite clears it.
 	writeErr       error
 	tombstones     Tombstones
-	tombstonedKeys []cni.Key // keys that currently have a tombstone
+	tombstonedKeys []cni.Key // released attachments that are recorded in tombstones, but not yet in the journal
 }
 
 // journalWriter writes the journal. A write that has returned without an error survives a crash.
@@ -76,9 +77,9 @@ func loadStore(journal journalWriter, data []byte) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{journal: journal, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}}
-	// Rewrite the journal to drop a torn last line before anything is appended. A full disk must not stop the agent
-	// from starting, so this may fail for an existing journal: its state is loaded, and the next change retries the
-	// rewrite.
+	// Rewrite the journal to drop a torn last line before anything is appended. If the journal already exists, ignore a
+	// failure, because a full disk must not stop the agent from starting. The state is already loaded, and the next
+	// change retries the rewrite.
 	if err := s.rewriteJournal(); err != nil && data == nil {
 		return nil, err
 	}
@@ -105,8 +106,8 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	return nil
 }
 
-// Skip sets a function that returns addresses which a pod must not get even if no attachment has them, such as those of
-// pods that another CNI plugin started. The function must not call the store.
+// Skip sets a function that returns IPs that must not be allocated to a pod even though they are free in the store,
+// such as the IPs of pods that another CNI plugin started. The function must not call the store.
 func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,8 +166,8 @@ func (s *Store) Commit(k cni.Key) error {
 	return s.appendEntry(journalEntry{Op: opCommit, Key: &k})
 }
 
-// Release deletes an attachment and frees its IPs. It succeeds even on a full disk, when the kubelet evicts pods to
-// free space.
+// Release deletes an attachment and frees its IPs. It succeeds even if the disk is full, because that is when the
+// kubelet evicts pods to free space.
 func (s *Store) Release(k cni.Key) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

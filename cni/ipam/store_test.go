@@ -254,7 +254,8 @@ func TestOpenFailsWhileStoreIsLocked(t *testing.T) {
 	}
 }
 
-// TestRandomOperationsMatchModel compares the store with a map after random allocations, releases and restarts.
+// TestStoreMatchesReferenceMapAfterRandomOperations compares the store with a plain map after random allocations,
+// releases and restarts.
 func TestRandomOperationsMatchModel(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))

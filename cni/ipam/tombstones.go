@@ -7,17 +7,18 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Tombstones stores the keys of released attachments that the journal still lists because it could not be written. It
-// should be on another file system, and need not survive a reboot: that ends every sandbox, so cni.Reconcile releases
-// the records again.
+// Tombstones stores the keys of attachments that were released while the journal could not be written, so that the
+// releases survive an agent restart. It should be on a different file system than the journal. It need not survive a
+// reboot, because a reboot deletes every sandbox, and cni.Reconcile then releases the attachments again.
 type Tombstones interface {
 	Put(cni.Key) error
 	List() ([]cni.Key, error)
 	Remove(cni.Key) error
 }
 
-// UseTombstones repeats the releases that an earlier process could not save, and records later ones in t. It must be
-// called before any other method. After an error the store is still usable.
+// UseTombstones applies the releases in t, which an earlier process could not write to the journal, and makes the store
+// record future unsaved releases in t. It must be called before any other method. The store remains usable after an
+// error.
 func (s *Store) UseTombstones(t Tombstones) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,13 +31,13 @@ func (s *Store) UseTombstones(t Tombstones) error {
 	}
 	if s.tombstonedKeys = keys; len(keys) > 0 {
 		s.needsRewrite = true
-		_ = s.rewriteJournal() // WriteError reports a failure
+		_ = s.rewriteJournal() // a failure is reported later, by WriteError
 	}
 	return err
 }
 
-// releaseInMemory frees an attachment whose release could not be written. This cannot give an IP to two pods: the
-// journal is stale, so it is rewritten before the next allocation is recorded.
+// releaseInMemory frees an attachment whose release could not be written to the journal. The journal can never show one
+// IP with two pods as a result, because it is rewritten before the next allocation is recorded.
 func (s *Store) releaseInMemory(k cni.Key) {
 	s.state.apply(journalEntry{Op: opFree, Key: &k})
 	// If the tombstone cannot be written either, a restarted agent keeps the record until the sandbox is deleted.
@@ -45,8 +46,8 @@ func (s *Store) releaseInMemory(k cni.Key) {
 	}
 }
 
-// removeTombstones must succeed before anything is allocated, or a tombstone could release a new attachment with the
-// same key.
+// removeTombstones deletes all tombstones, once the journal includes their releases. It must succeed before anything is
+// allocated. Otherwise, after a restart, a stale tombstone could release a new attachment with the same key.
 func (s *Store) removeTombstones() error {
 	var errs []error
 	for _, k := range s.tombstonedKeys {
@@ -70,8 +71,8 @@ func (s *Store) SetPodMAC(k cni.Key, mac cni.MAC) error {
 	}
 	a.PodMAC = mac
 	s.state.records[k] = a
-	// Version 1 of the journal has no entry that updates an attachment.
-	_ = s.rewriteJournal() // WriteError reports a failure
+	// Rewrite the whole journal, because version 1 of the format has no entry that updates an attachment.
+	_ = s.rewriteJournal() // a failure is reported later, by WriteError
 	return nil
 }
 

@@ -17,7 +17,7 @@ func (s tombstoneSet) Put(k cni.Key) error      { s[k] = true; return nil }
 func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
 func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
 
-// restartOn opens a store on a disk that may be full.
+// openStoreOnDisk opens a store from the current contents of the fake disk d, as an agent does after a restart.
 func restartOn(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
 	t.Helper()
 	s, err := loadStore(d, d.journalWriter.(*memoryJournal).data)
@@ -33,8 +33,9 @@ func restartOn(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
 	return s
 }
 
-// TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP uses fewer IPs than keys, and reuses keys, so that a lost release
-// or a stale tombstone makes the store differ from the model.
+// TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP compares the store with a plain map after random operations. It
+// uses more containers than IPs, and reuses container IDs, so that a lost release or a stale tombstone causes a
+// difference.
 func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 	for seed := range uint64(100) {
 		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
