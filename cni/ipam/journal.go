@@ -86,10 +86,10 @@ func (st *allocationState) replayEntry(e journalEntry, n int) error {
 func (st *allocationState) encode() ([]byte, error) {
 	entries := []journalEntry{{Op: opHeader, Version: formatVersion}}
 	for addrs := range slices.Chunk(st.freed.order, 256) {
-		entries = append(entries, journalEntry{Op: opQueue, Addresses: addrs})
+		entries = append(entries, journalEntry{Op: opQueueFreed, Addresses: addrs})
 	}
 	for _, a := range st.list() {
-		entries = append(entries, journalEntry{Op: opPut, Attachment: &a})
+		entries = append(entries, journalEntry{Op: opPutAttachment, Attachment: &a})
 	}
 	var data []byte
 	for _, e := range entries {

@@ -23,11 +23,11 @@ func sampleJournal(t testing.TB) (data []byte, ends []int, states []*allocationS
 	b.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.3")}
 	for i, e := range []journalEntry{
 		{Op: opHeader, Version: formatVersion},
-		{Op: opQueue, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
-		{Op: opPut, Attachment: &a},
-		{Op: opPut, Attachment: &b},
+		{Op: opQueueFreed, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
+		{Op: opPutAttachment, Attachment: &a},
+		{Op: opPutAttachment, Attachment: &b},
 		{Op: opCommit, Key: &a.Key},
-		{Op: opFree, Key: &b.Key},
+		{Op: opFreeAttachment, Key: &b.Key},
 	} {
 		line, err := encodeLine(e)
 		if err != nil {
@@ -126,17 +126,17 @@ func TestInconsistentJournalEntriesAreRejected(t *testing.T) {
 	for name, e := range map[string]journalEntry{
 		"unknown operation":     {Op: "move"},
 		"second header":         {Op: opHeader, Version: formatVersion},
-		"attachment twice":      {Op: opPut, Attachment: &a},
-		"address of another":    {Op: opPut, Attachment: &taken},
-		"interface of another":  {Op: opPut, Attachment: &link},
-		"address twice":         {Op: opPut, Attachment: &twice},
-		"put of nothing":        {Op: opPut},
-		"put without a key":     {Op: opPut, Attachment: &cni.Attachment{}},
-		"free of nothing":       {Op: opFree},
-		"free of the unknown":   {Op: opFree, Key: &twice.Key},
+		"attachment twice":      {Op: opPutAttachment, Attachment: &a},
+		"address of another":    {Op: opPutAttachment, Attachment: &taken},
+		"interface of another":  {Op: opPutAttachment, Attachment: &link},
+		"address twice":         {Op: opPutAttachment, Attachment: &twice},
+		"put of nothing":        {Op: opPutAttachment},
+		"put without a key":     {Op: opPutAttachment, Attachment: &cni.Attachment{}},
+		"free of nothing":       {Op: opFreeAttachment},
+		"free of the unknown":   {Op: opFreeAttachment, Key: &twice.Key},
 		"commit of the unknown": {Op: opCommit, Key: &twice.Key},
-		"used address is free":  {Op: opQueue, Addresses: taken.Addresses},
-		"free address is free":  {Op: opQueue, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
+		"used address is free":  {Op: opQueueFreed, Addresses: taken.Addresses},
+		"free address is free":  {Op: opQueueFreed, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
 	} {
 		line, err := encodeLine(e)
 		if err != nil {

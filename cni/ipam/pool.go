@@ -10,7 +10,7 @@ import (
 
 // maxFreedIPs limits the queue of freed IPs per family. Never-used IPs are normally allocated first, but once the queue
 // exceeds this limit, its oldest IP is reused instead.
-const maxFreed = 1024
+const maxFreedIPs = 1024
 
 // familyPool is the node's pod CIDRs of one IP family, in allocation order.
 type familyPool struct {
@@ -61,8 +61,8 @@ func (r addressRange) isAllocatable(addr netip.Addr) bool {
 
 // nextIP returns the next IP to allocate that is not in skip, or false if the pool is exhausted.
 func (f *familyPool) nextIP(st *allocationState, skip []netip.Addr) (netip.Addr, bool) {
-	freed, waiting := f.oldestFreed(st, skip)
-	if waiting > maxFreed {
+	freed, freedCount := f.oldestFreed(st, skip)
+	if freedCount > maxFreedIPs {
 		return freed, true
 	}
 	for i := range f.ranges {
@@ -70,21 +70,21 @@ func (f *familyPool) nextIP(st *allocationState, skip []netip.Addr) (netip.Addr,
 			return addr, true
 		}
 	}
-	return freed, waiting > 0
+	return freed, freedCount > 0
 }
 
 // oldestFreed returns the pool's least recently freed IP and the number of its freed IPs, ignoring those in skip.
-func (f *familyPool) oldestFreed(st *allocationState, skip []netip.Addr) (oldest netip.Addr, waiting int) {
+func (f *familyPool) oldestFreed(st *allocationState, skip []netip.Addr) (oldest netip.Addr, freedCount int) {
 	for _, addr := range st.freed.order {
 		if !f.isAllocatable(addr) || slices.Contains(skip, addr) {
 			continue
 		}
-		if waiting == 0 {
+		if freedCount == 0 {
 			oldest = addr
 		}
-		waiting++
+		freedCount++
 	}
-	return oldest, waiting
+	return oldest, freedCount
 }
 
 func (f *familyPool) isAllocatable(addr netip.Addr) bool {

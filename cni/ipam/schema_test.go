@@ -13,7 +13,7 @@ import (
 
 // writeSampleJournal performs a fixed sequence of calls that writes every kind of journal entry to dir. Each directory
 // in testdata/released holds the journal that the same sequence wrote in that release. Never regenerate those files.
-func writeHistory(t *testing.T, dir string) {
+func writeSampleJournal(t *testing.T, dir string) {
 	t.Helper()
 	key := func(id string) cni.Key { return cni.Key{ContainerID: id, IfName: "eth0"} }
 	for _, ids := range [][]string{{"a", "b", "c"}, {"d", "e", "f"}} {
@@ -36,7 +36,7 @@ func writeHistory(t *testing.T, dir string) {
 
 func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 	dir := t.TempDir()
-	writeHistory(t, dir)
+	writeSampleJournal(t, dir)
 	written, err := os.ReadFile(filepath.Join(dir, journalFileName))
 	if err != nil {
 		t.Fatal(err)

@@ -10,11 +10,11 @@ import (
 
 // The values of journalEntry.Op.
 const (
-	opHeader = "kith-ipam"
-	opPut    = "put"
-	opCommit = "commit"
-	opFree   = "free"
-	opQueue  = "queue"
+	opHeader         = "kith-ipam"
+	opPutAttachment  = "put"
+	opCommit         = "commit"
+	opFreeAttachment = "free"
+	opQueueFreed     = "queue"
 )
 
 // journalEntry is one line of the journal.
@@ -46,9 +46,9 @@ func newState() *allocationState {
 
 func (st *allocationState) validate(e journalEntry) error {
 	switch e.Op {
-	case opPut:
+	case opPutAttachment:
 		return st.validatePut(e.Attachment)
-	case opCommit, opFree:
+	case opCommit, opFreeAttachment:
 		if e.Key == nil {
 			return fmt.Errorf("%s without a key", e.Op)
 		}
@@ -56,7 +56,7 @@ func (st *allocationState) validate(e journalEntry) error {
 			return fmt.Errorf("%s of %s: no such attachment", e.Op, e.Key)
 		}
 		return nil
-	case opQueue:
+	case opQueueFreed:
 		for _, addr := range e.Addresses {
 			if err := st.validateFreedIP(addr); err != nil {
 				return err
@@ -102,13 +102,13 @@ func (st *allocationState) validateFreedIP(addr netip.Addr) error {
 // apply updates the state with an entry that has passed validate.
 func (st *allocationState) apply(e journalEntry) {
 	switch e.Op {
-	case opPut:
+	case opPutAttachment:
 		st.put(*e.Attachment)
 	case opCommit:
 		a := st.records[*e.Key]
 		a.Complete = true
 		st.records[*e.Key] = a
-	case opFree:
+	case opFreeAttachment:
 		a := st.records[*e.Key]
 		delete(st.records, *e.Key)
 		delete(st.keyByInterface, a.HostInterface)
@@ -116,7 +116,7 @@ func (st *allocationState) apply(e journalEntry) {
 			delete(st.keyByIP, addr)
 			st.freed.push(addr)
 		}
-	case opQueue:
+	case opQueueFreed:
 		for _, addr := range e.Addresses {
 			st.freed.push(addr)
 		}

@@ -40,9 +40,9 @@ type Store struct {
 	v4      familyPool
 	v6      familyPool
 	// needsRewrite means that the journal may not match state, and must be rewritten before the next append.
-	needsRewrite  bool
-	appendedLines int
-	skippedIPs    func(cni.Pod) []netip.Addr
+	needsRewrite         bool
+	linesSinceCompaction int
+	skippedIPs           func(cni.Pod) []netip.Addr
 	// writeErr is the error of the last failed write. A successful rewrite clears it.
 	writeErr       error
 	tombstones     Tombstones
@@ -123,7 +123,7 @@ func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 		return cni.Attachment{}, err
 	}
 	a.Addresses = addrs
-	if err := s.appendEntry(journalEntry{Op: opPut, Attachment: &a}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opPutAttachment, Attachment: &a}); err != nil {
 		return cni.Attachment{}, err
 	}
 	a.Addresses = slices.Clone(addrs)
@@ -174,7 +174,7 @@ func (s *Store) Release(k cni.Key) error {
 	if _, ok := s.state.records[k]; !ok {
 		return nil
 	}
-	if err := s.appendEntry(journalEntry{Op: opFree, Key: &k}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opFreeAttachment, Key: &k}); err != nil {
 		s.releaseInMemory(k)
 	}
 	return nil
@@ -235,8 +235,8 @@ func (s *Store) appendEntry(e journalEntry) error {
 		return s.writeErr
 	}
 	s.state.apply(e)
-	s.appendedLines++
-	if s.appendedLines > 1024+2*len(s.state.records) {
+	s.linesSinceCompaction++
+	if s.linesSinceCompaction > 1024+2*len(s.state.records) {
 		// The entry is already durable, so ignore a failed compaction. The next change retries it.
 		s.needsRewrite = true
 		_ = s.rewriteJournal()
@@ -258,7 +258,7 @@ func (s *Store) rewriteJournal() error {
 	}
 	s.needsRewrite = false
 	s.writeErr = nil
-	s.appendedLines = 0
+	s.linesSinceCompaction = 0
 	return nil
 }
 

@@ -150,18 +150,18 @@ func TestFreedQueueIsBoundedForHugeCIDR(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 3 * maxFreed {
+	for i := range 3 * maxFreedIPs {
 		addr, ok := f.nextIP(st, nil)
 		if !ok {
 			t.Fatal("the pool is exhausted")
 		}
 		a := newAttachment(fmt.Sprint("c", i))
 		a.Addresses = []netip.Addr{addr}
-		st.apply(journalEntry{Op: opPut, Attachment: &a})
-		st.apply(journalEntry{Op: opFree, Key: &a.Key})
+		st.apply(journalEntry{Op: opPutAttachment, Attachment: &a})
+		st.apply(journalEntry{Op: opFreeAttachment, Key: &a.Key})
 	}
-	if n := len(st.freed.order); n > maxFreed+1 || n != len(st.freed.members) {
-		t.Errorf("got %d freed IPs in the queue, want at most %d", n, maxFreed+1)
+	if n := len(st.freed.order); n > maxFreedIPs+1 || n != len(st.freed.members) {
+		t.Errorf("got %d freed IPs in the queue, want at most %d", n, maxFreedIPs+1)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestCommittedAttachmentSurvivesReopen(t *testing.T) {
 	}
 }
 
-func TestUsageCountsUsedAndFreeIPsPerFamily(t *testing.T) {
+func TestUsedAndFreeIPsAreCountedPerFamily(t *testing.T) {
 	s := openMemoryStore(t, &memoryJournal{}, "10.1.0.0/29", "10.2.0.0/30", "fd00::/64")
 	mustAllocate(t, s, "a")
 	mustAllocate(t, s, "b")
@@ -256,7 +256,7 @@ func TestOpenFailsWhileStoreIsLocked(t *testing.T) {
 
 // TestStoreMatchesReferenceMapAfterRandomOperations compares the store with a plain map after random allocations,
 // releases and restarts.
-func TestRandomOperationsMatchModel(t *testing.T) {
+func TestStoreMatchesReferenceMapAfterRandomOperations(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		disk := &memoryJournal{}
@@ -285,11 +285,11 @@ func TestRandomOperationsMatchModel(t *testing.T) {
 				}
 			}
 		}
-		compareWithModel(t, s, live)
+		expectStoreMatchesMap(t, s, live)
 	}
 }
 
-func compareWithModel(t *testing.T, s *Store, live map[string]string) {
+func expectStoreMatchesMap(t *testing.T, s *Store, live map[string]string) {
 	t.Helper()
 	got := map[string]string{}
 	owner := map[netip.Addr]string{}
@@ -351,11 +351,11 @@ func TestStoreStaysConsistentAfterWriteErrors(t *testing.T) {
 				live[id] = a.Addresses[0].String()
 			}
 		}
-		compareWithModel(t, s, live)
+		expectStoreMatchesMap(t, s, live)
 		s.journal.(*failingJournal).shouldFail = func() bool { return false }
 		live["z"] = mustAllocate(t, s, "z")
 		s = openMemoryStore(t, disk, "10.1.0.0/26")
-		compareWithModel(t, s, live)
+		expectStoreMatchesMap(t, s, live)
 	}
 }
 
@@ -425,7 +425,7 @@ func TestCompactionBoundsJournalSize(t *testing.T) {
 	}
 }
 
-func TestSkippedIPsAreAllocatedOnlyOnceUnskipped(t *testing.T) {
+func TestIPsOnSkipListAreNotAllocatedUntilRemoved(t *testing.T) {
 	s := openStore(t, t.TempDir(), "10.1.0.0/29")
 	mustAllocate(t, s, "freed")
 	mustRelease(t, s, "freed")

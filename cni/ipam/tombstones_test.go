@@ -18,7 +18,7 @@ func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
 func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
 
 // openStoreOnDisk opens a store from the current contents of the fake disk d, as an agent does after a restart.
-func restartOn(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
+func openStoreOnDisk(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
 	t.Helper()
 	s, err := loadStore(d, d.journalWriter.(*memoryJournal).data)
 	if err != nil {
@@ -40,14 +40,14 @@ func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 	for seed := range uint64(100) {
 		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
 		disk := &failingJournal{journalWriter: &memoryJournal{}, shouldFail: func() bool { return full }}
-		s, live := restartOn(t, disk, tombstones), map[string]string{}
+		s, live := openStoreOnDisk(t, disk, tombstones), map[string]string{}
 		for range 100 {
 			id := fmt.Sprint("c", rng.IntN(8))
 			switch step := rng.IntN(6); {
 			case step == 0:
 				full = !full
 			case step == 1:
-				s = restartOn(t, disk, tombstones)
+				s = openStoreOnDisk(t, disk, tombstones)
 			case live[id] != "":
 				mustRelease(t, s, id)
 				delete(live, id)
@@ -58,7 +58,7 @@ func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 					t.Fatalf("seed %d: got %v with a full disk or CIDR, want an error", seed, a.Addresses)
 				}
 			}
-			compareWithModel(t, s, live)
+			expectStoreMatchesMap(t, s, live)
 		}
 	}
 }
@@ -66,7 +66,7 @@ func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 func TestWriteErrorLastsUntilAFlushSucceeds(t *testing.T) {
 	full, tombstones := false, tombstoneSet{}
 	disk := &failingJournal{journalWriter: &memoryJournal{}, shouldFail: func() bool { return full }}
-	s := restartOn(t, disk, tombstones)
+	s := openStoreOnDisk(t, disk, tombstones)
 	mustAllocate(t, s, "a")
 	mustAllocate(t, s, "b")
 	full = true
@@ -79,7 +79,7 @@ func TestWriteErrorLastsUntilAFlushSucceeds(t *testing.T) {
 	if err := s.Flush(); err != nil || s.WriteError() != nil || len(tombstones) > 0 {
 		t.Fatalf("with free space: got %v, write error %v and tombstones %v, want none", err, s.WriteError(), tombstones)
 	}
-	if got := restartOn(t, disk, tombstoneSet{}).List(); len(got) != 1 || got[0].PodMAC != mac {
+	if got := openStoreOnDisk(t, disk, tombstoneSet{}).List(); len(got) != 1 || got[0].PodMAC != mac {
 		t.Errorf("got %v in the journal, want only b with MAC address %s", got, mac)
 	}
 }
