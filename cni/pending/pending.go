@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// maxFiles limits the number of pending DELs. It exceeds the number of pods on a node.
+	// maxFiles limits the number of pending DELs. It is larger than the number of pods that a node can run.
 	maxFiles     = 1024
 	maxFileBytes = 4096
 	fileSuffix   = ".json"

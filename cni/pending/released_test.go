@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// TestFileFormatIsCompatibleWithReleases compares with the file in testdata/v1, which commits 4c741f4, 81b3b15, 75ce8d8
-// and c242c0ec all wrote. Never regenerate it.
+// TestFileFormatIsCompatibleWithReleases compares the current format with the file in testdata/v1, which the releases
+// at commits 4c741f4, 81b3b15, 75ce8d8 and c242c0ec all wrote. Never regenerate that file.
 func TestFileFormatIsCompatibleWithReleases(t *testing.T) {
 	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Folder("testdata/v1"), Folder(t.TempDir())
 	if got, err := released.List(); err != nil || !slices.Equal(got, []cni.Key{key}) {
