@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// minPodPassInterval is the minimum time between two passes. It is shorter than the time from a pod's ADD to the
-	// start of its containers.
+	// minPodPassInterval is the minimum time between two inspections of the pods' interfaces. It is short, so that a
+	// change made during ADD is repaired before the pod's containers start.
 	minPodPassInterval = 100 * time.Millisecond
-	// podGracePeriod is how long a pod's interface may be unusable before it is reported, since reconfiguring it takes
-	// several steps.
+	// podGracePeriod is how long a pod's interface may be unusable before that is reported as a problem. A pod that
+	// reconfigures its interface briefly leaves it unusable.
 	podGracePeriod = 5 * time.Second
 )
 
-// PodLinks reads the pods' ends of veths, and restores both ends.
+// PodLinks reads the pod side of a veth pair, and restores the configuration of both sides.
 type PodLinks interface {
 	ReadPodSide(cni.Attachment) (cni.PodSide, error)
 	RestoreGateway(cni.Attachment) error
 	Restore(context.Context, cni.Attachment) error
 }
 
-// PodChanges signals changes of the pods' ends of veths.
+// PodChanges signals changes to the pod side of veth pairs.
 type PodChanges interface {
 	Changed() <-chan struct{}
 	TakeChanged() func(hostInterface string) bool
@@ -52,11 +52,12 @@ type PodRepairer struct {
 type podState struct {
 	repairs      repairHistory
 	needsRetry   bool
-	problem      string // why the pod has no network; empty if it has
+	problem      string // why the pod has no network; empty if the pod is healthy
 	problemSince time.Time
 }
 
-// Run inspects all attachments, and then those that change, until ctx is canceled. tryLock is as for Repairer.Run.
+// Run inspects all attachments once, and then each attachment that changes, until ctx is canceled. tryLock blocks CNI
+// operations on an attachment until release is called, and returns false if an operation is in progress.
 func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, tryLock func(cni.Key) (release func(), locked bool)) error {
 	for changed := func(string) bool { return true }; ; changed = changes.TakeChanged() {
 		start := time.Now()
@@ -83,7 +84,7 @@ func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, tryLock func(
 func (r *PodRepairer) inspectChanged(ctx context.Context, changed func(string) bool, tryLock func(cni.Key) (func(), bool)) (retry bool) {
 	pods := map[cni.Key]podState{}
 	for _, a := range r.Records.List() {
-		state := r.pods[a.Key] // only this goroutine writes the field
+		state := r.pods[a.Key] // no lock is needed, because only this goroutine writes r.pods
 		if a.Complete && (state.needsRetry || changed(a.HostInterface)) {
 			state.needsRetry = true
 			if release, locked := tryLock(a.Key); locked {
@@ -129,8 +130,8 @@ func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState)
 	return state
 }
 
-// AdoptMAC makes the node use the current MAC address of the pod's interface. The caller must exclude other CNI
-// operations on it.
+// AdoptMAC updates the node's record and configuration to match the current MAC address of the pod's interface. The
+// caller must ensure that no other CNI operation runs on the attachment.
 func (r *PodRepairer) AdoptMAC(ctx context.Context, a cni.Attachment) error {
 	side, err := r.Links.ReadPodSide(a)
 	if err != nil || !side.Up || side.MAC == a.PodMAC {

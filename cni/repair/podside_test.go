@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// fakePod is one attachment and its pod's interface.
+// fakePod simulates one attachment and the interface inside its pod. It implements PodLinks and Records.
 type fakePod struct {
 	*fakeNode
 	stateMu sync.Mutex // guards state, because the repairer's timers do not synchronize with the test goroutine
@@ -74,7 +74,7 @@ func withPodRepairer(t *testing.T, test func(*testing.T, *PodRepairer, *fakePod)
 	})
 }
 
-// subscribedPod returns the same channel from every call of Changed, as a watch does.
+// subscribedPod is a fakePod whose Changed method returns the same channel on every call, like the real PodChanges.
 type subscribedPod struct {
 	*fakePod
 	signal <-chan struct{}

@@ -32,16 +32,16 @@ import (
 )
 
 const (
-	// The delay between two passes is passDelayFactor times the duration of the last pass, clamped to this range. That
-	// batches changes, and limits CPU use on nodes with high pod churn.
+	// The delay between two repair passes is passDelayFactor times the duration of the last pass, clamped between
+	// minPassInterval and maxPassInterval. The delay batches changes, and limits CPU use on nodes with high pod churn.
 	minPassInterval, maxPassInterval = time.Second, 2 * time.Second
 	passDelayFactor                  = 10
-	// repairsBeforeBackoff is how many times an object is repaired immediately. After that, another process is assumed
-	// to be fighting the repairs.
+	// repairsBeforeBackoff is how many times a veth or sysctl is repaired without delay. After that, another process is
+	// assumed to be undoing the repairs, and backoff starts.
 	repairsBeforeBackoff = 10
 	// maxBackoff is the longest delay between two repairs of one object.
 	maxBackoff = 30 * time.Second
-	// historyTTL is how long an object's repair count is kept, and reported, after its last repair.
+	// historyTTL is how long the repair count of a veth or sysctl is kept and reported after its last repair.
 	historyTTL = 10 * time.Minute
 )
 
@@ -89,7 +89,7 @@ type repairHistory struct {
 	problem string
 }
 
-// nextAllowed returns the earliest time of the next repair, or the zero time if there is no backoff.
+// nextRepairTime returns the earliest time of the next repair, or the zero time if there is no backoff.
 func (r repairHistory) nextAllowed() time.Time {
 	if r.count < repairsBeforeBackoff {
 		return time.Time{}
@@ -102,7 +102,8 @@ func New(log *slog.Logger, links Links, records Records) *Repairer {
 	return &Repairer{log: log, links: links, records: records, history: map[string]repairHistory{}}
 }
 
-// Ended notifies r that a CNI operation has finished, so that repairs which it blocked are retried.
+// Ended notifies r that a CNI operation has finished, so that r retries any repair that it skipped because of the
+// operation.
 func (r *Repairer) Ended() { r.operationEnded.Notify() }
 
 // Forward enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
@@ -155,7 +156,8 @@ func (r *Repairer) repairAll(ctx context.Context, sides SidesReader) (retryAt ti
 	if r.hasIPv6Pods.Load() {
 		scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv6.conf.all.forwarding", ipv6, r.links.ForwardIPv6}, err))
 	}
-	records := r.records.List() // list first, so that every complete attachment had its veth before Read
+	// List the records before reading the kernel, so that a pod added in between does not seem to lack its veth.
+	records := r.records.List()
 	hostSides, err := sides.Read(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -219,8 +221,8 @@ func (r *Repairer) repairVeth(ctx context.Context, d cni.Damage) (retryAt time.T
 	return r.recordRepair(name, a.Key, strings.Join(d.Differences, "; "), err)
 }
 
-// recordMissingVeth reports that a pod's veth was deleted. It does nothing if the sandbox is gone too, because the
-// kernel then deletes the veth before the DEL arrives.
+// recordMissingVeth records the problem that a pod's veth was deleted. It does nothing if the sandbox was deleted too:
+// that is normal pod teardown, in which the kernel deletes the veth before the DEL arrives.
 func (r *Repairer) recordMissingVeth(name string, a cni.Attachment) {
 	if !r.links.SandboxExists(a.Netns) {
 		return
@@ -236,7 +238,7 @@ func (r *Repairer) recordMissingVeth(name string, a cni.Attachment) {
 	}
 }
 
-// clearProblem marks an object as healthy, but keeps its repair count.
+// clearProblem marks the named veth or sysctl as healthy, but keeps its repair count.
 func (r *Repairer) clearProblem(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -246,7 +248,7 @@ func (r *Repairer) clearProblem(name string) {
 	}
 }
 
-// recordRepair records and logs a repair attempt, and returns when to check the object again.
+// recordRepair records and logs an attempt to repair the named veth or sysctl, and returns when to check it again.
 func (r *Repairer) recordRepair(name string, key cni.Key, change string, err error) (retryAt time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -327,6 +329,7 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 // Problems returns Diagnostics as text.
 func (r *Repairer) Problems() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
 
+// objectName returns the name of an attachment's veth in logs, problems and Repairer.history.
 func objectName(a cni.Attachment) string {
 	return fmt.Sprintf("pod %s/%s (%s)", a.Pod.Namespace, a.Pod.Name, a.HostInterface)
 }

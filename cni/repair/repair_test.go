@@ -87,7 +87,7 @@ func (n *fakeNode) enableForwarding(ipv6 bool) error {
 	return withLock(n, func() error { n.forwardingOff[ipv6] = false; return n.repairErr })
 }
 
-// withLock returns the result of calling f with w.mu held.
+// withLock returns the result of calling f while holding w.mu.
 func withLock[T any](w *fakeNode, f func() T) T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
