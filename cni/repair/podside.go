@@ -118,7 +118,7 @@ func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState)
 	case !side.Up:
 		state.problem = "its interface " + a.IfName + " was set down inside the pod"
 	case side.MAC == a.PodMAC && !side.GatewayLost:
-	case now.Before(state.repairs.nextAllowed()):
+	case now.Before(state.repairs.nextRepairTime()):
 		state.problem, state.needsRetry = "its interface "+a.IfName+" keeps changing inside the pod, so the repair is delayed", true
 	default:
 		state.repairs.count, state.repairs.lastRepair = state.repairs.count+1, now

@@ -21,10 +21,10 @@ type fakePod struct {
 }
 
 type fakePodState struct {
-	record     cni.Attachment
-	side       cni.PodSide
-	restoreErr error
-	repairs    int
+	record      cni.Attachment
+	podSide     cni.PodSide
+	restoreErr  error
+	repairCount int
 }
 
 func (p *fakePod) update(change func(*fakePodState)) fakePodState {
@@ -38,12 +38,12 @@ func (p *fakePod) snapshot() fakePodState { return p.update(func(*fakePodState) 
 
 func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.snapshot().record, true }
 func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.snapshot().record} }
-func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.snapshot().side, nil }
+func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.snapshot().podSide, nil }
 func (p *fakePod) Restore(context.Context, cni.Attachment) error   { return nil }
 func (p *fakePod) TakeChanged() func(string) bool                  { return func(string) bool { return true } }
 
 func (p *fakePod) RestoreGateway(cni.Attachment) error {
-	return p.update(func(s *fakePodState) { s.repairs, s.side.GatewayLost = s.repairs+1, s.restoreErr != nil }).restoreErr
+	return p.update(func(s *fakePodState) { s.repairCount, s.podSide.GatewayLost = s.repairCount+1, s.restoreErr != nil }).restoreErr
 }
 
 func (p *fakePod) setMAC(a cni.Attachment) error {
@@ -53,7 +53,7 @@ func (p *fakePod) setMAC(a cni.Attachment) error {
 
 // changeAndWait sets the state of the pod's interface, waits for d, and returns the reported problems.
 func (p *fakePod) changeAndWait(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
-	p.update(func(s *fakePodState) { s.side = side })
+	p.update(func(s *fakePodState) { s.podSide = side })
 	p.changed.Notify()
 	advanceTime(d)
 	for _, problem := range r.Diagnostics() {
@@ -65,7 +65,7 @@ func (p *fakePod) changeAndWait(r *PodRepairer, side cni.PodSide, d time.Duratio
 func withPodRepairer(t *testing.T, test func(*testing.T, *PodRepairer, *fakePod)) {
 	synctest.Test(t, func(t *testing.T) {
 		a := testAttachment()
-		p := &fakePod{fakeNode: newFakeNode(a), state: fakePodState{record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}}
+		p := &fakePod{fakeNode: newFakeNode(a), state: fakePodState{record: a, podSide: cni.PodSide{Up: true, MAC: a.PodMAC}}}
 		r := &PodRepairer{Log: slog.New(slog.DiscardHandler), Links: p, Records: p, SetMAC: p.setMAC}
 		changes := subscribedPod{p, p.changed.Subscribe()}
 		go func() { _ = r.Run(t.Context(), changes, p.tryLock) }()
@@ -97,8 +97,8 @@ func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 		}
 		p.update(func(s *fakePodState) { s.restoreErr = nil })
 		advanceTime(2 * minPassInterval)
-		if got := r.Diagnostics(); len(got) > 0 || p.snapshot().record.PodMAC != mac || p.snapshot().side.GatewayLost {
-			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.snapshot().record.PodMAC, p.snapshot().side, mac)
+		if got := r.Diagnostics(); len(got) > 0 || p.snapshot().record.PodMAC != mac || p.snapshot().podSide.GatewayLost {
+			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.snapshot().record.PodMAC, p.snapshot().podSide, mac)
 		}
 	})
 }
@@ -108,11 +108,11 @@ func TestPodThatKeepsChangingItsMACAddressIsRateLimited(t *testing.T) {
 		for i := range byte(200) {
 			p.changeAndWait(r, cni.PodSide{Up: true, MAC: cni.MAC{2, 0, 0, 0, 0, i}, GatewayLost: true}, minPodPassInterval)
 		}
-		if p.snapshot().repairs > 2*repairsBeforeBackoff {
-			t.Errorf("got %d repairs, want at most %d", p.snapshot().repairs, 2*repairsBeforeBackoff)
+		if p.snapshot().repairCount > 2*repairsBeforeBackoff {
+			t.Errorf("got %d repairs, want at most %d", p.snapshot().repairCount, 2*repairsBeforeBackoff)
 		}
-		if advanceTime(2 * maxBackoff); p.snapshot().record.PodMAC != p.snapshot().side.MAC {
-			t.Errorf("got %s, want the last address %s", p.snapshot().record.PodMAC, p.snapshot().side.MAC)
+		if advanceTime(2 * maxBackoff); p.snapshot().record.PodMAC != p.snapshot().podSide.MAC {
+			t.Errorf("got %s, want the last address %s", p.snapshot().record.PodMAC, p.snapshot().podSide.MAC)
 		}
 	})
 }

@@ -90,7 +90,7 @@ type repairHistory struct {
 }
 
 // nextRepairTime returns the earliest time of the next repair, or the zero time if there is no backoff.
-func (r repairHistory) nextAllowed() time.Time {
+func (r repairHistory) nextRepairTime() time.Time {
 	if r.count < repairsBeforeBackoff {
 		return time.Time{}
 	}
@@ -188,7 +188,7 @@ func (r *Repairer) repairForwarding(f forwardingSysctl, err error) (retryAt time
 		r.clearProblem(f.name)
 		return time.Time{}
 	}
-	if due := r.historyOf(f.name).nextAllowed(); time.Now().Before(due) {
+	if due := r.historyOf(f.name).nextRepairTime(); time.Now().Before(due) {
 		return due
 	}
 	if err == nil {
@@ -201,7 +201,7 @@ func (r *Repairer) repairForwarding(f forwardingSysctl, err error) (retryAt time
 // attachment's lock, so that a route is never restored after the pod's DEL.
 func (r *Repairer) repairVeth(ctx context.Context, d cni.Damage) (retryAt time.Time) {
 	name := objectName(d.Attachment)
-	if due := r.historyOf(name).nextAllowed(); time.Now().Before(due) {
+	if due := r.historyOf(name).nextRepairTime(); time.Now().Before(due) {
 		return due
 	}
 	release, locked := r.tryLock(d.Attachment.Key)
@@ -265,7 +265,7 @@ func (r *Repairer) recordRepair(name string, key cni.Key, change string, err err
 	if retryAt = n.lastRepair.Add(minPassInterval); err != nil {
 		retryAt = n.lastRepair.Add(time.Second)
 	}
-	if due := n.nextAllowed(); retryAt.Before(due) {
+	if due := n.nextRepairTime(); retryAt.Before(due) {
 		retryAt = due
 	}
 	return retryAt

@@ -166,7 +166,7 @@ func withRepairer(t *testing.T, test func(t *testing.T, u *Repairer, w *fakeNode
 	})
 }
 
-func TestVethIsRestoredOnEventWithoutPolling(t *testing.T) {
+func TestVethIsRestoredOnChangeNotificationWithoutPolling(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		passes := func() int { return withLock(w, func() int { return w.readCount }) }
 		before := passes()
@@ -185,7 +185,7 @@ func TestVethIsRestoredOnEventWithoutPolling(t *testing.T) {
 	})
 }
 
-func TestForwardingIsReenabledOnlyForPodIPFamilies(t *testing.T) {
+func TestForwardingIsReEnabledOnlyForIPFamiliesThatPodsUse(t *testing.T) {
 	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, _ cni.Attachment) {
 		off := func(ipv6 bool) bool { return withLock(w, func() bool { return w.forwardingOff[ipv6] }) }
 		w.update(func() { w.forwardingOff[false], w.forwardingOff[true] = true, true })
