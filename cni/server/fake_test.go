@@ -21,15 +21,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// fakeNode holds the in-memory state behind the fake cni.Deps. Opening a container's gate calls its entry in gateHooks,
-// if any.
+// fakeNode holds the in-memory state behind the fake cni.Deps. When ADD waits for a container's policies, it runs that
+// container's entry in policyWaitHooks, if any.
 type fakeNode struct {
 	mu        sync.Mutex
 	records   map[cni.Key]cni.Attachment
 	links     map[string]bool
 	pending   map[cni.Key]bool
 	gateHooks map[string]func(context.Context) error
-	// running counts the operations in progress per container, to detect overlaps.
+	// runningByContainer counts the operations in progress for each container, to detect overlapping operations.
 	running  map[string]int
 	overlaps int
 	closeErr error
@@ -78,6 +78,7 @@ func (n *fakeNode) List() []cni.Attachment {
 
 func (n *fakeNode) Commit(cni.Key) error { return nil }
 
+// leftoverCount returns the number of records, veths and pending DELs that still exist.
 func (n *fakeNode) leftoverCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -109,6 +110,7 @@ type fakeConnections struct{}
 
 func (fakeConnections) End(context.Context, []netip.Addr) error { return nil }
 
+// fakeGate implements cni.Gate, which blocks a pod's traffic until its policies are applied.
 type fakeGate struct{ *fakeNode }
 
 func (g fakeGate) Prepare(ctx context.Context, _ cni.Pod) func(cni.Attachment) error {

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// TestTryHoldExcludesOperations checks that TryHold blocks a container's operations, fails while one is running or a
-// DEL is pending, and that Ended is called after each operation.
+// TestExternalContainerLockExcludesCNIOperations checks that TryHold blocks a container's CNI operations, and fails
+// while an operation is running or a DEL is pending. It also checks that Options.Ended is called after each operation.
 func TestTryHoldExcludesOperations(t *testing.T) {
 	n := newFakeNode()
 	ended := make(chan struct{}, 10)

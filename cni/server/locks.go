@@ -44,8 +44,8 @@ func (l *operationLocks) lockContainer(ctx context.Context, id string) (unlock f
 	return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil
 }
 
-// tryLockContainer is a non-blocking lockContainer. Its unlock does not call onUnlock, because the caller is not a CNI
-// operation.
+// tryLockContainer is like lockContainer, but returns false instead of waiting. The unlock function that it returns
+// does not call onUnlock, because the caller is not a CNI operation.
 func (l *operationLocks) tryLockContainer(id string) (unlock func(), free bool) {
 	if !l.global.TryAcquire(1) {
 		return nil, false

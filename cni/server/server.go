@@ -60,11 +60,12 @@ type Options struct {
 	Done func(cni.Command, time.Duration, error)
 	// Stepped, if not nil, is called after each step of an ADD with the step's duration.
 	Stepped func(cni.Step, time.Duration)
-	// Adding, if not nil, is called when an ADD starts. The function that it returns is called with the ADD's error. An
-	// ADD that then fails in the plugin is reported a second time, with that error.
+	// Adding, if not nil, is called when an ADD starts, and returns a function that is called with the ADD's result. If
+	// an ADD succeeds in the agent but then fails in the plugin, both functions are called a second time, with the
+	// plugin's error.
 	Adding func(cni.Pod) (finished func(error))
-	// Started, if not nil, delays every ADD until it is closed. Rejecting the ADD instead would be slower, because the
-	// kubelet retries only after 10 to 15 seconds.
+	// Started, if not nil, is closed when the agent has started. Every ADD waits for it. Rejecting an early ADD instead
+	// would be slower, because the kubelet retries only after 10 to 15 seconds.
 	Started <-chan struct{}
 }
 
@@ -143,8 +144,8 @@ func Listen(path string) (net.Listener, error) {
 
 // Serve completes pending DELs, and then serves requests until ctx is canceled. It closes the listener.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	// The listener is already open, so no DEL is missed: a plugin that failed to connect has recorded its DEL by now,
-	// and later connections wait in the backlog.
+	// No DEL can be missed here, because the listener is already open. A plugin that failed to connect earlier has
+	// recorded its DEL on disk by now, and later connections wait in the listen backlog.
 	s.finishPendingDels(ctx)
 	srv := &http.Server{
 		Handler:           s.mux,
@@ -166,7 +167,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
-// shutDown gives running operations, whose contexts are already canceled, time to roll back.
+// shutDown stops srv. It waits up to shutdownTimeout for running operations, whose contexts are already canceled, to
+// roll back.
 func shutDown(srv *http.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()

@@ -237,8 +237,8 @@ func TestInterruptedAddRollsBack(t *testing.T) {
 	}
 }
 
-// TestTimedOutAddRollsBack uses a fake clock and no socket, because on a busy machine the timeout could expire before
-// the ADD reaches the gate.
+// TestTimedOutAddRollsBack checks that an ADD that times out while waiting for policies leaves nothing behind. It uses
+// a fake clock and no socket, because on a busy machine a real timeout could expire before the ADD starts waiting.
 func TestTimedOutAddRollsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode()
@@ -308,7 +308,7 @@ func TestPendingDelsAreFinishedFirst(t *testing.T) {
 	n.links[a.HostInterface] = true
 	n.pending[a.Key] = true
 	socket := startServer(t, n.newServer(0))
-	// Any reply implies that the pending DELs are complete.
+	// The server completes pending DELs before it serves requests, so any reply shows that they are done.
 	if _, err := post(t.Context(), socket, "/cni/del", newCall(cni.CommandDel, "other")); err != nil {
 		t.Fatal(err)
 	}
