@@ -24,22 +24,22 @@ import (
 // fakeNode holds the in-memory state behind the fake cni.Deps. When ADD waits for a container's policies, it runs that
 // container's entry in policyWaitHooks, if any.
 type fakeNode struct {
-	mu        sync.Mutex
-	records   map[cni.Key]cni.Attachment
-	links     map[string]bool
-	pending   map[cni.Key]bool
-	gateHooks map[string]func(context.Context) error
+	mu              sync.Mutex
+	records         map[cni.Key]cni.Attachment
+	links           map[string]bool
+	pendingDels     map[cni.Key]bool
+	policyWaitHooks map[string]func(context.Context) error
 	// runningByContainer counts the operations in progress for each container, to detect overlapping operations.
-	running  map[string]int
-	overlaps int
-	closeErr error
-	readyErr error
+	runningByContainer map[string]int
+	overlapCount       int
+	gateCloseErr       error
+	readyErr           error
 }
 
 func newFakeNode() *fakeNode {
 	return &fakeNode{
-		records: map[cni.Key]cni.Attachment{}, links: map[string]bool{}, pending: map[cni.Key]bool{},
-		gateHooks: map[string]func(context.Context) error{}, running: map[string]int{},
+		records: map[cni.Key]cni.Attachment{}, links: map[string]bool{}, pendingDels: map[cni.Key]bool{},
+		policyWaitHooks: map[string]func(context.Context) error{}, runningByContainer: map[string]int{},
 	}
 }
 
@@ -82,7 +82,7 @@ func (n *fakeNode) Commit(cni.Key) error { return nil }
 func (n *fakeNode) leftoverCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.records) + len(n.links) + len(n.pending)
+	return len(n.records) + len(n.links) + len(n.pendingDels)
 }
 
 type fakeLinks struct{ *fakeNode }
@@ -120,7 +120,7 @@ func (g fakeGate) Prepare(ctx context.Context, _ cni.Pod) func(cni.Attachment) e
 func (g fakeGate) open(ctx context.Context, a cni.Attachment) error {
 	defer g.trackOperation(a.ContainerID)()
 	g.mu.Lock()
-	hook := g.gateHooks[a.ContainerID]
+	hook := g.policyWaitHooks[a.ContainerID]
 	g.mu.Unlock()
 	if hook != nil {
 		return hook(ctx)
@@ -130,22 +130,22 @@ func (g fakeGate) open(ctx context.Context, a cni.Attachment) error {
 
 func (g fakeGate) Close(_ context.Context, a cni.Attachment) error {
 	defer g.trackOperation(a.ContainerID)()
-	return g.closeErr
+	return g.gateCloseErr
 }
 
 func (g fakeGate) Check(context.Context, cni.Attachment) error { return nil }
 
 func (g fakeGate) trackOperation(id string) (leave func()) {
 	g.mu.Lock()
-	g.running[id]++
-	if g.running[id] > 1 {
-		g.overlaps++
+	g.runningByContainer[id]++
+	if g.runningByContainer[id] > 1 {
+		g.overlapCount++
 	}
 	g.mu.Unlock()
 	time.Sleep(time.Millisecond)
 	return func() {
 		g.mu.Lock()
-		g.running[id]--
+		g.runningByContainer[id]--
 		g.mu.Unlock()
 	}
 }
@@ -156,7 +156,7 @@ func (p fakePending) List() ([]cni.Key, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var keys []cni.Key
-	for k := range p.pending {
+	for k := range p.pendingDels {
 		keys = append(keys, k)
 	}
 	return keys, errors.New("one more is damaged")
@@ -165,13 +165,13 @@ func (p fakePending) List() ([]cni.Key, error) {
 func (p fakePending) Has(k cni.Key) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.pending[k]
+	return p.pendingDels[k]
 }
 
 func (p fakePending) Remove(k cni.Key) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.pending, k)
+	delete(p.pendingDels, k)
 	return nil
 }
 

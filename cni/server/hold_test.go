@@ -10,7 +10,7 @@ import (
 
 // TestExternalContainerLockExcludesCNIOperations checks that TryHold blocks a container's CNI operations, and fails
 // while an operation is running or a DEL is pending. It also checks that Options.Ended is called after each operation.
-func TestTryHoldExcludesOperations(t *testing.T) {
+func TestExternalContainerLockExcludesCNIOperations(t *testing.T) {
 	n := newFakeNode()
 	ended := make(chan struct{}, 10)
 	s := n.newServer(0)
@@ -26,7 +26,7 @@ func TestTryHoldExcludesOperations(t *testing.T) {
 	socket := startServer(t, s)
 	key := cni.Key{ContainerID: "a", IfName: "eth0"}
 	gateReached, proceed := make(chan struct{}), make(chan struct{})
-	n.gateHooks["a"] = func(context.Context) error { close(gateReached); <-proceed; return nil }
+	n.policyWaitHooks["a"] = func(context.Context) error { close(gateReached); <-proceed; return nil }
 	added := make(chan error, 1)
 	go func() {
 		_, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a"))
@@ -52,7 +52,7 @@ func TestTryHoldExcludesOperations(t *testing.T) {
 	}
 	release()
 	n.mu.Lock()
-	n.pending[key] = true
+	n.pendingDels[key] = true
 	n.mu.Unlock()
 	if _, free := s.TryHold(key); free {
 		t.Fatal("TryHold succeeded while a DEL is pending")

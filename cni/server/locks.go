@@ -20,8 +20,8 @@ type operationLocks struct {
 }
 
 type containerLock struct {
-	held     chan struct{}
-	refCount int
+	semaphore chan struct{}
+	refCount  int
 }
 
 func newOperationLocks(onUnlock func()) *operationLocks {
@@ -35,7 +35,7 @@ func (l *operationLocks) lockContainer(ctx context.Context, id string) (unlock f
 	}
 	lock := l.acquireRef(id)
 	select {
-	case lock.held <- struct{}{}:
+	case lock.semaphore <- struct{}{}:
 	case <-ctx.Done():
 		l.releaseRef(id, lock)
 		l.global.Release(1)
@@ -52,7 +52,7 @@ func (l *operationLocks) tryLockContainer(id string) (unlock func(), free bool) 
 	}
 	lock := l.acquireRef(id)
 	select {
-	case lock.held <- struct{}{}:
+	case lock.semaphore <- struct{}{}:
 	default:
 		l.releaseRef(id, lock)
 		l.global.Release(1)
@@ -62,7 +62,7 @@ func (l *operationLocks) tryLockContainer(id string) (unlock func(), free bool) 
 }
 
 func (l *operationLocks) unlockContainer(id string, lock *containerLock) {
-	<-lock.held
+	<-lock.semaphore
 	l.releaseRef(id, lock)
 	l.global.Release(1)
 }
@@ -80,7 +80,7 @@ func (l *operationLocks) acquireRef(id string) *containerLock {
 	defer l.mu.Unlock()
 	lock, ok := l.byContainer[id]
 	if !ok {
-		lock = &containerLock{held: make(chan struct{}, 1)}
+		lock = &containerLock{semaphore: make(chan struct{}, 1)}
 		l.byContainer[id] = lock
 	}
 	lock.refCount++

@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestListenIsRootOnlyAndReplacesOnlyStaleSocket(t *testing.T) {
+func TestSocketIsRootOnlyAndReplacedOnlyIfStale(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")
 	l, err := Listen(path)
 	if err != nil {
@@ -76,7 +76,7 @@ func TestDelAndGCRemoveAddedAttachment(t *testing.T) {
 	}
 }
 
-func TestAddResultsAreReportedIncludingFailuresInThePlugin(t *testing.T) {
+func TestAddCallbackReceivesAgentAndPluginErrors(t *testing.T) {
 	s, results := newFakeNode().newServer(0), make(chan string, 10)
 	s.Deps.Ready = func(context.Context) error {
 		if len(s.Deps.Records.List()) > 0 {
@@ -167,7 +167,7 @@ func TestFailedRequestsReturnCNIErrorCodes(t *testing.T) {
 	}
 }
 
-func TestHandleServesExtraRouteOnSocket(t *testing.T) {
+func TestAdditionalHandlerIsServedOnSameSocket(t *testing.T) {
 	s := newFakeNode().newServer(0)
 	s.Handle("POST /status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("fine")) }))
 	if got, err := post(t.Context(), startServer(t, s), "/status", nil); string(got) != "fine" {
@@ -179,7 +179,7 @@ func TestHandleServesExtraRouteOnSocket(t *testing.T) {
 // blocks.
 func (n *fakeNode) blockAdd(id string) (waiting chan struct{}) {
 	waiting = make(chan struct{}, 1)
-	n.gateHooks[id] = func(ctx context.Context) error {
+	n.policyWaitHooks[id] = func(ctx context.Context) error {
 		waiting <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
@@ -278,8 +278,8 @@ func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
 		})
 	}
 	group.Wait()
-	if n.overlaps > 0 {
-		t.Errorf("got %d overlapping operations, want 0", n.overlaps)
+	if n.overlapCount > 0 {
+		t.Errorf("got %d overlapping operations, want 0", n.overlapCount)
 	}
 }
 
@@ -301,12 +301,12 @@ func TestSlowAddDoesNotBlockOtherContainers(t *testing.T) {
 	<-done
 }
 
-func TestPendingDelsAreFinishedFirst(t *testing.T) {
+func TestPendingDelsCompleteBeforeRequestsAreServed(t *testing.T) {
 	n := newFakeNode()
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "a", IfName: "eth0"}}, 1420)
 	n.records[a.Key] = a
 	n.links[a.HostInterface] = true
-	n.pending[a.Key] = true
+	n.pendingDels[a.Key] = true
 	socket := startServer(t, n.newServer(0))
 	// The server completes pending DELs before it serves requests, so any reply shows that they are done.
 	if _, err := post(t.Context(), socket, "/cni/del", newCall(cni.CommandDel, "other")); err != nil {
@@ -320,13 +320,13 @@ func TestPendingDelsAreFinishedFirst(t *testing.T) {
 func TestPendingDelThatFailsIsKept(t *testing.T) {
 	n := newFakeNode()
 	k := cni.Key{ContainerID: "a", IfName: "eth0"}
-	n.pending[k], n.closeErr = true, errors.New("injected")
+	n.pendingDels[k], n.gateCloseErr = true, errors.New("injected")
 	s := n.newServer(0)
 	s.finishPendingDels(t.Context())
 	if n.leftoverCount() != 1 {
 		t.Error("a failed pending DEL was discarded")
 	}
-	n.closeErr = nil
+	n.gateCloseErr = nil
 	s.finishPendingDels(t.Context())
 	if n.leftoverCount() != 0 {
 		t.Error("the pending DEL was not completed on retry")
@@ -344,7 +344,7 @@ func TestPendingDelDoesNotDeleteNewerAttachment(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.mu.Lock()
-	n.pending[k] = true
+	n.pendingDels[k] = true
 	n.mu.Unlock()
 	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); err != nil {
 		t.Fatal(err)

@@ -16,18 +16,18 @@ func vethRepairMutants() []mutant {
 		},
 		{
 			name: "an interface is repaired during a CNI operation", file: "cni/server/locks.go",
-			right: "case lock.held <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "TryHold succeeded during ADD",
+			right: "case lock.semaphore <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.semaphore <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
+			pkg: "./cni/server", test: "TestExternalContainerLockExcludesCNIOperations", says: "TryHold succeeded during ADD",
 		},
 		{
 			name: "an interface is repaired while its DEL is pending", file: "cni/server/server.go",
 			right: "if free && s.Pending.Has(k) {", wrong: "if false {",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "a DEL is pending",
+			pkg: "./cni/server", test: "TestExternalContainerLockExcludesCNIOperations", says: "a DEL is pending",
 		},
 		{
 			name: "the end of a CNI operation triggers no repair check", file: "cni/server/locks.go",
 			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
-			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", failsByTimeout: true, says: "Ended was not called",
+			pkg: "./cni/server", test: "TestExternalContainerLockExcludesCNIOperations", failsByTimeout: true, says: "Ended was not called",
 		},
 		{
 			name: "repeated repairs do not back off", file: file,
