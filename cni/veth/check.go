@@ -44,10 +44,11 @@ func (l *Links) Check(_ context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// checkPeer compares the peer's namespace as well as its index, because an index is unique only within a namespace.
+// checkPeer checks that the host-side and pod-side interfaces are two ends of the same veth pair. It compares the
+// peer's network namespace as well as its index, because an index is unique only within a namespace.
 func checkPeer(diff *differences, host, pod *netlink.LinkAttrs, sandbox ns.NetNS) {
-	// Reading the host side assigned an ID to its peer's namespace. Any other namespace may have none, which is
-	// reported as -1.
+	// The kernel gave the peer's namespace an ID when the host side was read. So if the sandbox has no ID (-1), it is
+	// not the peer's namespace.
 	id, err := netlink.GetNetNsIdByFd(int(sandbox.Fd()))
 	if err != nil {
 		diff.add("namespace ID of the sandbox: %v", err)

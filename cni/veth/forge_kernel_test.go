@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for its own IP, another pod's,
-// its gateway's and the node's. No neighbor entry of the node or the other pod may change.
+// TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for four kinds of IP: its own,
+// another pod's, the gateway's and the node's. The neighbor entries of the node and of the other pod must not change.
 func TestForgedARPAndNDPDoNotChangeNeighborEntries(t *testing.T) {
 	l := setUpNode(t)
 	forger := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")

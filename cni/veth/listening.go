@@ -12,9 +12,10 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Sizes, field offsets and values of struct inet_diag_req_v2 (request) and struct inet_diag_msg (reply), from
-// include/uapi/linux/inet_diag.h. Both start with the address family. Their socket ID, at offset 8 and 4 respectively,
-// starts with the local port, the remote port and the local address.
+// Sizes, field offsets and values for sock_diag, from include/uapi/linux/inet_diag.h. The request is struct
+// inet_diag_req_v2, and the reply is struct inet_diag_msg. Both start with the address family. Both contain a socket ID
+// (at offset 8 in the request and 4 in the reply), which starts with the local port, the remote port and the local
+// address.
 const (
 	diagRequestSize      = 56
 	requestStatesOffset  = 4
@@ -65,8 +66,8 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 	return false, unknown
 }
 
-// errBoundToInterface means that the result depends on the interface on which the packet arrives, which node encryption
-// changes.
+// errBoundToInterface means that it is unknown whether the socket would receive the packet. That depends on the
+// packet's ingress interface, which differs if traffic between nodes is encrypted.
 var errBoundToInterface = errors.New("the only listening socket is bound to one of the node's interfaces")
 
 func boundToInterface(socket []byte) bool {

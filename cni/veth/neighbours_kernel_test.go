@@ -20,15 +20,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// spoofedIPCount is the number of unused IPs in a flood. It stays well below 1,024, the default size of the neighbor
-// table, which all network namespaces share.
+// spoofedIPCount is the number of distinct unused IPs that each test sends packets from or to. It stays well below
+// 1,024, the default size of the neighbor table, because all network namespaces share that table.
 const spoofedIPCount = 200
 
 // TestPodCannotFillNodeNeighborTable makes a pod send, from unused IPs, every ARP and NDP message that can create a
 // neighbor entry. The node must create none.
 func TestPodCannotFillNodeNeighborTable(t *testing.T) {
 	l := setUpNode(t)
-	// This must hold even if the node accepts unsolicited ARP replies.
+	// The node must create no entries even if it accepts unsolicited ARP replies.
 	run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=1")
 	defer run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=0")
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
@@ -39,8 +39,8 @@ func TestPodCannotFillNodeNeighborTable(t *testing.T) {
 	}
 }
 
-// TestIgnoreARPProtectsNeighborTableFromLegacyVeths covers veths that an older agent created without NOARP. IgnoreARP
-// must stop them from creating neighbor entries, and keep their permanent entries.
+// TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored covers veths that an older agent created without NOARP. After
+// IgnoreARP, ARP from the pod must create no neighbor entries, and the permanent entries must remain.
 func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2")
@@ -55,13 +55,14 @@ func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
 	if after := run(t, "ip", "neigh"); after != before {
 		t.Errorf("neighbor entries changed from\n%sto\n%s", before, after)
 	}
-	// Send only ARP. The nftables guard, which this test lacks, drops NDP from all pods.
+	// Send only ARP. On a real node, Kith's nftables rules drop NDP from all pods, but this test does not install them.
 	arp := neighborMessages(a)
 	maps.DeleteFunc(arp, func(name string, _ func(int) []byte) bool { return !strings.Contains(name, "ARP") })
 	expectFloodIgnored(t, a, arp)
 }
 
-// neighborMessages returns, by message type, a builder of the nth spoofed frame that could create a neighbor entry.
+// spoofedFrameBuilders returns a function for each ARP and NDP message type that could create a neighbor entry. Each
+// function builds a frame from the nth unused IP.
 func neighborMessages(a cni.Attachment) map[string]func(n int) []byte {
 	mac := net.HardwareAddr(a.PodMAC[:])
 	return map[string]func(n int) []byte{
@@ -114,8 +115,9 @@ func countDynamicNeighbors(t *testing.T, name string) int {
 	}))
 }
 
-// TestUnprivilegedPodCannotFillNeighborTable sends to unused on-link IPs, which needs no capability. Without NOARP, the
-// kernel would try to resolve each of them, and add entries to the table that all namespaces share.
+// TestUnprivilegedPodCannotFillNeighborTable makes a pod send UDP to unused on-link IPs, which needs no capability.
+// Without NOARP, the kernel would try to resolve each IP, and add entries to the neighbor table that all namespaces
+// share.
 func TestUnprivilegedPodCannotFillNeighborTable(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")

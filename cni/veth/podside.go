@@ -34,9 +34,9 @@ func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
 	return side, err
 }
 
-// RestoreGateway sets the pod's neighbor entries for its gateway. It adds the default route only if the route to the
-// gateway is missing too, as after the interface was down, because a VPN pod may have deleted its default route on
-// purpose.
+// RestoreGateway restores the pod's neighbor entries and routes for its gateway. It adds the default route only if the
+// route to the gateway is missing too, which shows that the interface was down. If only the default route is missing,
+// the pod (a VPN client, for example) may have deleted it on purpose.
 func (l *Links) RestoreGateway(a cni.Attachment) error {
 	return l.withPodLink(a, func(link netlink.Link, addresses []netip.Addr) error {
 		for _, addr := range addresses {
@@ -57,8 +57,9 @@ func (l *Links) RestoreGateway(a cni.Attachment) error {
 	})
 }
 
-// withPodLink calls do in the sandbox, with the pod's interface and the attachment's IPs that are on it. It does
-// nothing if the interface is unmanaged (see cni.PodSide).
+// withPodLink calls do inside the pod's network namespace, passing the pod's interface and those of the attachment's
+// IPs that are assigned to it. It does nothing if the pod has deleted, renamed or bridged the interface, or removed all
+// its IPs.
 func (l *Links) withPodLink(a cni.Attachment, do func(netlink.Link, []netip.Addr) error) error {
 	host, err := netlink.LinkByName(a.HostInterface)
 	if err == nil {

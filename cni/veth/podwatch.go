@@ -15,20 +15,23 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 )
 
-// notificationInterval limits the CPU time that a pod with NET_ADMIN can take by changing its interfaces in a loop.
+// delayPerNotification is the pause after each notification. It limits the agent CPU time that a pod with NET_ADMIN can
+// consume by changing its interfaces in a loop.
 const notificationInterval = time.Millisecond
 
-// PodWatch signals changes of the pods' ends of veths, of which the host side gets no notification. It uses one socket
-// on the host, because a socket inside a sandbox would keep its network namespace alive.
+// PodWatch signals changes to the pod side of veth pairs, which cause no notification for the host side. It uses a
+// single socket in the host namespace, because a socket inside a pod's network namespace would keep that namespace
+// alive.
 type PodWatch struct {
 	events *linkwatch.Watcher
 
 	mu        sync.Mutex
-	changed   map[int]bool // by interface index of the host side
+	changed   map[int]bool // host-side interface indexes of the veth pairs whose pod side has changed
 	overflows uint64       // the watcher's overflow count at the last TakeChanged
 }
 
-// WatchPods starts to queue changes, which are signaled once Run runs. It needs CAP_NET_BROADCAST.
+// WatchPods subscribes to changes of the pods' interfaces. Changes are queued until Run is called. It needs
+// CAP_NET_BROADCAST.
 func (l *Links) WatchPods() (*PodWatch, error) {
 	events, err := linkwatch.Open(unix.RTNLGRP_LINK)
 	if err != nil {
@@ -62,7 +65,8 @@ func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 	return true
 }
 
-// TakeChanged returns a function that reports whether the peer of a host side may have changed since the previous call.
+// TakeChanged returns and resets the set of changes since the previous call. The result is a function that takes a
+// host-side veth name, and reports whether the pod side of that pair may have changed.
 func (w *PodWatch) TakeChanged() func(hostInterface string) bool {
 	w.mu.Lock()
 	indexes, overflows := w.changed, w.events.Overflows()

@@ -36,8 +36,8 @@ func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// restoreHostSide sets routes and neighbor entries last, because the kernel flushes routes when a link goes down, and
-// neighbor entries when its MAC address or ARP flag changes.
+// restoreHostSide reapplies all settings of a host-side veth. It sets routes and neighbor entries last, because the
+// kernel flushes routes when a link goes down, and flushes neighbor entries when the MAC address or ARP flag changes.
 func (l *Links) restoreHostSide(link netlink.Link, a cni.Attachment) error {
 	if err := l.sysctls.configureHostSide(a); err != nil {
 		return err
@@ -102,8 +102,8 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 			sides[name] = w.readLinkState(link)
 		}
 	}
-	// Publish the interface indexes before reading routes and neighbors, or a change between the two steps would be
-	// missed.
+	// Store the interface indexes before reading routes and neighbors. Notifications are filtered by these indexes, so
+	// a change to a new veth during the read would otherwise be missed.
 	watched := maps.Clone(names)
 	w.namesByIndex.Store(&watched)
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {

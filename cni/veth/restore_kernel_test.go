@@ -48,7 +48,7 @@ func startWatch(t *testing.T, l *Links, only ...uint) watchFixture {
 	return watchFixture{t, l, w}
 }
 
-// readDamages reads the host-side veths and compares them with the attachments.
+// readDamages reads the host-side veths, and returns how they differ from the given attachments.
 func (w watchFixture) readDamages(all ...cni.Attachment) []cni.Damage {
 	w.Helper()
 	sides, err := w.watch.Read(w.Context())
@@ -76,7 +76,8 @@ func (w watchFixture) drainEvents(a cni.Attachment) {
 	}
 }
 
-// awaitDamage waits until a signaled change shows up as damage, and returns it.
+// awaitDamage waits until, after a change signal, the host-side veth differs from the attachment. It returns the
+// differences.
 func (w watchFixture) awaitDamage(a cni.Attachment) []cni.Damage {
 	w.Helper()
 	end := time.After(eventTimeout)
@@ -223,8 +224,8 @@ func TestRenamedVethIsRestoredWhenRenamedBack(t *testing.T) {
 	}
 }
 
-// TestPodSideFlapsDoNotSignalHostWatch checks that a pod cannot trigger reads of the host sides by setting its own
-// interface down and up.
+// TestPodInterfaceFlapsDoNotTriggerHostSideReads checks that a pod cannot make the agent reread all host-side veths by
+// setting its own interface down and up.
 func TestPodSideFlapsDoNotSignalHostWatch(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")

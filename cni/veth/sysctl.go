@@ -48,7 +48,8 @@ func (s sysctls) configurePodSide(a cni.Attachment) error {
 		sysctlSetting{"ipv6/conf/all/disable_ipv6", "0"},
 		sysctlSetting{"ipv6/conf/default/disable_ipv6", "0"},
 		sysctlSetting{v6 + "/disable_ipv6", "0"},
-		// match IPv4, because some tools set the interface down to change its MAC address
+		// Keep IPv6 addresses while the interface is down, as the kernel does for IPv4. Some tools set the interface
+		// down to change its MAC address.
 		sysctlSetting{v6 + "/keep_addr_on_down", "1"}))
 }
 
@@ -107,8 +108,8 @@ func (l *Links) ForwardIPv6() error {
 	return l.sysctls.set([]sysctlSetting{{forwarding, "1"}})
 }
 
-// get returns a sysctl's value. It runs several times per pod whenever any pod is added or deleted, so it uses raw
-// system calls: package os needs three times as many, and wakes the network poller.
+// get returns a sysctl's value. It uses raw system calls because it is hot: it runs several times per pod whenever any
+// pod is added or deleted. Package os would make three times as many system calls, and wake the network poller.
 func (s sysctls) get(path string) (string, error) {
 	fd, err := unix.Open(filepath.Join(s.root, "net", path), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -41,8 +41,9 @@ type Links struct {
 // New returns a Links that writes sysctls under procSys, which is /proc/sys or a writable mount of it.
 func New(procSys string) *Links { return &Links{sysctls: sysctls{root: procSys}} }
 
-// Create sets up the attachment's veth pair and returns once it can carry packets. It calls open after configuring the
-// host side and before configuring the pod side. After an error, the caller must call Delete to clean up.
+// Create sets up the attachment's veth pair and returns once it can carry packets. After configuring the host side, and
+// before giving the pod its IPs, it calls open, in which the caller applies the pod's policies. After an error, the
+// caller must call Delete to clean up.
 func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error) error {
 	sandbox, err := openSandbox(a.Netns)
 	if err != nil {
@@ -74,8 +75,8 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 	return nil
 }
 
-// pollUntil calls ready every millisecond until it returns true or an error. The kernel brings a link up, and makes an
-// IPv6 address usable, asynchronously.
+// pollUntil calls ready every millisecond until it returns true or an error. Polling is needed because the kernel
+// brings a link up, and makes an IPv6 address usable, asynchronously.
 func pollUntil(ctx context.Context, ready func() (bool, error)) error {
 	for {
 		if done, err := ready(); done || err != nil {
@@ -223,7 +224,8 @@ func isHostSide(link netlink.Link) bool {
 	return link.Type() == "veth" && strings.HasPrefix(name, cni.HostPrefix) && len(name) == len(cni.HostPrefix)+10
 }
 
-// SandboxExists reports whether there is a network namespace at the path. It returns true if it cannot tell.
+// SandboxExists reports whether there is a network namespace at the path. If an error prevents the check, it returns
+// true.
 func (l *Links) SandboxExists(netns string) bool {
 	err := ns.IsNSorErr(netns)
 	var notFound ns.NSPathNotExistErr

@@ -27,10 +27,11 @@ func newAttachment(id, netns string, addrs ...string) cni.Attachment {
 	return a
 }
 
-// noGate is an open callback for Create that succeeds immediately.
+// skipPolicyWait is a callback for Links.Create that succeeds immediately, instead of waiting for the pod's policies.
 func noGate() error { return nil }
 
-// TestPodGetsNoIPsUntilGateOpens checks that a pod is not reachable before its policies are applied.
+// TestPodGetsNoIPsUntilPoliciesAreApplied checks that Create assigns no IPs while its callback runs, or after the
+// callback fails.
 func TestPodGetsNoIPsUntilGateOpens(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
@@ -87,8 +88,8 @@ func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	}
 }
 
-// TestPodIsReachableWhenCreateReturns repeats its check, because it tests for a race with the kernel's asynchronous
-// link setup.
+// TestPodIsReachableWhenCreateReturns pings a pod right after Create. It repeats this 20 times to expose a race with
+// the kernel's asynchronous link setup.
 func TestPodIsReachableWhenCreateReturns(t *testing.T) {
 	l := setUpNode(t)
 	var durations []time.Duration
@@ -204,7 +205,7 @@ func TestCheckDetectsReplacedPodInterface(t *testing.T) {
 	}
 }
 
-// TestCheckFindsAnotherPairWithTheSameIndexes checks that Check compares the peer's namespace, because interface
+// TestCheckRejectsUnrelatedVethWithMatchingIndexes checks that Check compares the peer's namespace, because interface
 // indexes are unique only within a namespace.
 func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
 	l := setUpNode(t)

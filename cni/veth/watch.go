@@ -62,9 +62,10 @@ func (w *Watch) Close() error {
 // Run reads rtnetlink notifications until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.isRelevant) }
 
-// isRelevant reports whether a notification may concern a host-side veth. The kernel sends no notification for routes
-// that are flushed when a link goes down. For a replaced route it reports only the new one, which may use any
-// interface.
+// isRelevant reports whether a notification may concern a host-side veth. Two kinds of lost route are only visible
+// indirectly. When a link goes down, the kernel flushes its routes without route notifications, so link changes are
+// relevant. When a route is replaced, the kernel reports only the new route, so any replaced /32 or /128 route is
+// relevant, whatever its interface.
 func (w *Watch) isRelevant(m linkwatch.Message) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
