@@ -82,7 +82,7 @@ func checkPod(diff *differences, a cni.Attachment) netlink.Link {
 	}
 	checkLink(diff, link, a.PodMAC)
 	for _, addr := range a.Addresses {
-		checkAddress(diff, link, addr)
+		checkHasAddress(diff, link, addr)
 		checkNeighbour(diff, link, permanentNeighbor(link, cni.Gateway(addr), a.HostMAC))
 		for _, route := range podRoutes(link, addr) {
 			checkRoute(diff, link, route)
@@ -104,7 +104,7 @@ func checkLink(diff *differences, link netlink.Link, mac cni.MAC) {
 	}
 }
 
-func checkAddress(diff *differences, link netlink.Link, addr netip.Addr) {
+func checkHasAddress(diff *differences, link netlink.Link, addr netip.Addr) {
 	addrs, err := netlink.AddrList(link, familyOf(addr))
 	if err != nil {
 		diff.add("addresses of %s: %v", link.Attrs().Name, err)

@@ -23,8 +23,8 @@ const (
 	replyPortOffset      = 4
 	replyAddressOffset   = 8
 	replyInterfaceOffset = 40      // idiag_if: the interface to which the socket is bound, or 0
-	stateListen          = 1 << 10 // bit of TCP_LISTEN
-	stateUnconnected     = 1 << 7  // bit of TCP_CLOSE, the state of an unconnected UDP socket
+	stateMaskListen      = 1 << 10 // bit of TCP_LISTEN
+	stateMaskUnconnected = 1 << 7  // bit of TCP_CLOSE, the state of an unconnected UDP socket
 	sockDiagByFamily     = 20      // netlink message type SOCK_DIAG_BY_FAMILY
 )
 
@@ -45,7 +45,7 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 		return false, fmt.Errorf("open sock_diag in %s: %w", a.Netns, err)
 	}
 	defer func() { _ = conn.Close() }()
-	var unknown error
+	var inconclusiveErr error
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		replies, err := conn.Execute(netlink.Message{
 			Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: newDiagRequest(family, protocol, to.Port()),
@@ -57,13 +57,13 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 			switch {
 			case !listensOn(reply.Data, to):
 			case onNode && boundToInterface(reply.Data):
-				unknown = errBoundToInterface
+				inconclusiveErr = errBoundToInterface
 			default:
 				return true, nil
 			}
 		}
 	}
-	return false, unknown
+	return false, inconclusiveErr
 }
 
 // errBoundToInterface means that it is unknown whether the socket would receive the packet. That depends on the
@@ -77,9 +77,9 @@ func boundToInterface(socket []byte) bool {
 func newDiagRequest(family, protocol uint8, port uint16) []byte {
 	b := make([]byte, diagRequestSize)
 	b[0], b[1] = family, protocol
-	states := uint32(stateListen)
+	states := uint32(stateMaskListen)
 	if protocol == unix.IPPROTO_UDP {
-		states = stateUnconnected
+		states = stateMaskUnconnected
 	}
 	binary.NativeEndian.PutUint32(b[requestStatesOffset:], states)
 	binary.BigEndian.PutUint16(b[requestPortOffset:], port)

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestListeningMatchesPortProtocolAndBoundAddress(t *testing.T) {
+func TestListenerIsFoundByPortProtocolAndBoundAddress(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 	mustCreate(t, l, a)
@@ -64,7 +64,7 @@ func TestListeningMatchesPortProtocolAndBoundAddress(t *testing.T) {
 	}
 }
 
-func TestListenerBoundToANodeInterfaceIsUnknown(t *testing.T) {
+func TestListenerLookupFailsForSocketBoundToNodeInterface(t *testing.T) {
 	l := setUpNode(t)
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -33,7 +33,7 @@ func TestPodCannotFillNodeNeighborTable(t *testing.T) {
 	defer run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=0")
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 	mustCreate(t, l, a)
-	expectFloodIgnored(t, a, neighborMessages(a))
+	expectFloodIgnored(t, a, spoofedFrameBuilders(a))
 	for _, addr := range a.Addresses {
 		run(t, "ping", "-c1", "-W20", addr.String())
 	}
@@ -41,7 +41,7 @@ func TestPodCannotFillNodeNeighborTable(t *testing.T) {
 
 // TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored covers veths that an older agent created without NOARP. After
 // IgnoreARP, ARP from the pod must create no neighbor entries, and the permanent entries must remain.
-func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
+func TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2")
 	mustCreate(t, l, a)
@@ -56,14 +56,14 @@ func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
 		t.Errorf("neighbor entries changed from\n%sto\n%s", before, after)
 	}
 	// Send only ARP. On a real node, Kith's nftables rules drop NDP from all pods, but this test does not install them.
-	arp := neighborMessages(a)
+	arp := spoofedFrameBuilders(a)
 	maps.DeleteFunc(arp, func(name string, _ func(int) []byte) bool { return !strings.Contains(name, "ARP") })
 	expectFloodIgnored(t, a, arp)
 }
 
 // spoofedFrameBuilders returns a function for each ARP and NDP message type that could create a neighbor entry. Each
 // function builds a frame from the nth unused IP.
-func neighborMessages(a cni.Attachment) map[string]func(n int) []byte {
+func spoofedFrameBuilders(a cni.Attachment) map[string]func(n int) []byte {
 	mac := net.HardwareAddr(a.PodMAC[:])
 	return map[string]func(n int) []byte{
 		"ARP requests":             func(n int) []byte { return arpFrame(1, mac, unusedIPv4(n), netip.MustParseAddr("192.0.2.1")) },

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestReadPodSideIgnoresInterfacesThatAVMTookOver(t *testing.T) {
+func TestPodInterfaceTakenOverByVMIsReportedAsUnmanaged(t *testing.T) {
 	l, mac := setUpNode(t), cni.MAC{2, 0, 0, 0, 0, 9}
 	for script, want := range map[string]cni.PodSide{
 		"true":                  {Up: true, MAC: mac, GatewayLost: true},
@@ -29,7 +29,7 @@ func TestReadPodSideIgnoresInterfacesThatAVMTookOver(t *testing.T) {
 	}
 }
 
-func TestRestoreGatewayLeavesADeletedDefaultRouteDeleted(t *testing.T) {
+func TestGatewayRepairDoesNotRecreateDeletedDefaultRoute(t *testing.T) {
 	l, a := setUpNode(t), newAttachment("vpn", newSandbox(t), "10.1.0.2")
 	mustCreate(t, l, a)
 	runInNetns(t, a.Netns, "sh", "-ec", "ip route del default; ip link set eth0 address 02:00:00:00:00:09")

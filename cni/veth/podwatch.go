@@ -17,7 +17,7 @@ import (
 
 // delayPerNotification is the pause after each notification. It limits the agent CPU time that a pod with NET_ADMIN can
 // consume by changing its interfaces in a loop.
-const notificationInterval = time.Millisecond
+const delayPerNotification = time.Millisecond
 
 // PodWatch signals changes to the pod side of veth pairs, which cause no notification for the host side. It uses a
 // single socket in the host namespace, because a socket inside a pod's network namespace would keep that namespace
@@ -25,9 +25,9 @@ const notificationInterval = time.Millisecond
 type PodWatch struct {
 	events *linkwatch.Watcher
 
-	mu        sync.Mutex
-	changed   map[int]bool // host-side interface indexes of the veth pairs whose pod side has changed
-	overflows uint64       // the watcher's overflow count at the last TakeChanged
+	mu                 sync.Mutex
+	changedHostIndexes map[int]bool // host-side interface indexes of the veth pairs whose pod side has changed
+	lastOverflowCount  uint64       // the watcher's overflow count at the last TakeChanged
 }
 
 // WatchPods subscribes to changes of the pods' interfaces. Changes are queued until Run is called. It needs
@@ -41,7 +41,7 @@ func (l *Links) WatchPods() (*PodWatch, error) {
 		_ = events.Close()
 		return nil, fmt.Errorf("watch pod interfaces: %w", err)
 	}
-	return &PodWatch{events: events, changed: map[int]bool{}}, nil
+	return &PodWatch{events: events, changedHostIndexes: map[int]bool{}}, nil
 }
 
 // Run reads notifications until ctx is canceled, and then closes the watch.
@@ -51,7 +51,7 @@ func (w *PodWatch) Run(ctx context.Context) error { return w.events.Run(ctx, w.r
 func (w *PodWatch) Changed() <-chan struct{} { return w.events.Changed() }
 
 func (w *PodWatch) recordChange(m linkwatch.Message) bool {
-	time.Sleep(notificationInterval)
+	time.Sleep(delayPerNotification)
 	if m.Header.Type != unix.RTM_NEWLINK || m.Attribute(unix.IFLA_LINK_NETNSID) == nil || strings.HasPrefix(m.LinkName(), cni.HostPrefix) {
 		return false
 	}
@@ -61,7 +61,7 @@ func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.changed[int(binary.NativeEndian.Uint32(peer))] = true
+	w.changedHostIndexes[int(binary.NativeEndian.Uint32(peer))] = true
 	return true
 }
 
@@ -69,9 +69,9 @@ func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 // host-side veth name, and reports whether the pod side of that pair may have changed.
 func (w *PodWatch) TakeChanged() func(hostInterface string) bool {
 	w.mu.Lock()
-	indexes, overflows := w.changed, w.events.Overflows()
-	lost := overflows != w.overflows
-	w.changed, w.overflows = map[int]bool{}, overflows
+	indexes, overflows := w.changedHostIndexes, w.events.Overflows()
+	lost := overflows != w.lastOverflowCount
+	w.changedHostIndexes, w.lastOverflowCount = map[int]bool{}, overflows
 	w.mu.Unlock()
 	names := map[string]bool{}
 	for index := range indexes {

@@ -148,7 +148,7 @@ func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 	}
 }
 
-func TestDisablingForwardingSignalsWatch(t *testing.T) {
+func TestDisablingForwardingTriggersChangeNotification(t *testing.T) {
 	for _, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		t.Run(name, func(t *testing.T) {
 			l := setUpNode(t)
@@ -226,7 +226,7 @@ func TestRenamedVethIsRestoredWhenRenamedBack(t *testing.T) {
 
 // TestPodInterfaceFlapsDoNotTriggerHostSideReads checks that a pod cannot make the agent reread all host-side veths by
 // setting its own interface down and up.
-func TestPodSideFlapsDoNotSignalHostWatch(t *testing.T) {
+func TestPodInterfaceFlapsDoNotTriggerHostSideReads(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 	mustCreate(t, l, a)

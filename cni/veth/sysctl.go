@@ -86,7 +86,7 @@ func (l *Links) ForwardIPv4() error {
 // forwarding node would otherwise ignore the router advertisements that provide its addresses and routes.
 func (l *Links) ForwardIPv6() error {
 	const forwarding = "ipv6/conf/all/forwarding"
-	if now, err := l.sysctls.get(forwarding); err != nil || now == "1" {
+	if current, err := l.sysctls.get(forwarding); err != nil || current == "1" {
 		return err
 	}
 	interfaces, err := os.ReadDir(filepath.Join(l.sysctls.root, "net/ipv6/conf"))
@@ -98,7 +98,7 @@ func (l *Links) ForwardIPv6() error {
 		if dir.Name() == "all" || dir.Name() == "default" {
 			continue
 		}
-		if now, err := l.sysctls.get(ra); err != nil || now != "1" {
+		if current, err := l.sysctls.get(ra); err != nil || current != "1" {
 			continue
 		}
 		if err := l.sysctls.setIfExists([]sysctlSetting{{ra, "2"}}); err != nil {
@@ -128,7 +128,7 @@ func (s sysctls) get(path string) (string, error) {
 // correct.
 func (s sysctls) set(settings []sysctlSetting) error {
 	for _, want := range settings {
-		if now, err := s.get(want.path); err == nil && now == want.value {
+		if current, err := s.get(want.path); err == nil && current == want.value {
 			continue
 		}
 		path := filepath.Join(s.root, "net", want.path)

@@ -28,20 +28,20 @@ func newAttachment(id, netns string, addrs ...string) cni.Attachment {
 }
 
 // skipPolicyWait is a callback for Links.Create that succeeds immediately, instead of waiting for the pod's policies.
-func noGate() error { return nil }
+func skipPolicyWait() error { return nil }
 
 // TestPodGetsNoIPsUntilPoliciesAreApplied checks that Create assigns no IPs while its callback runs, or after the
 // callback fails.
-func TestPodGetsNoIPsUntilGateOpens(t *testing.T) {
+func TestPodGetsNoIPsUntilPoliciesAreApplied(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 	err := l.Create(t.Context(), a, func() error {
 		if out := runInNetns(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") || strings.Contains(out, "fd00::2") {
 			t.Errorf("the pod has addresses while its gate is closed: %s", out)
 		}
-		return errGateClosed
+		return errPoliciesNotApplied
 	})
-	if !errors.Is(err, errGateClosed) {
+	if !errors.Is(err, errPoliciesNotApplied) {
 		t.Errorf("Create returned %v, want the gate's error", err)
 	}
 	if out := runInNetns(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") {
@@ -49,11 +49,11 @@ func TestPodGetsNoIPsUntilGateOpens(t *testing.T) {
 	}
 }
 
-var errGateClosed = errors.New("closed")
+var errPoliciesNotApplied = errors.New("closed")
 
 func mustCreate(t *testing.T, l *Links, a cni.Attachment) {
 	t.Helper()
-	if err := l.Create(t.Context(), a, noGate); err != nil {
+	if err := l.Create(t.Context(), a, skipPolicyWait); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Delete(context.Background(), a.HostInterface) })
@@ -148,7 +148,7 @@ func TestIPv4OnlyPodWorksWithIPv6Disabled(t *testing.T) {
 	}
 }
 
-func TestCheckFindsEachChange(t *testing.T) {
+func TestCheckReportsEachModificationOfVethPair(t *testing.T) {
 	host, pod := "host", "pod"
 	tests := []struct{ side, command, wantErr string }{
 		{pod, "ip addr del 10.1.0.2/32 dev eth0", "no address 10.1.0.2/32"},
@@ -207,7 +207,7 @@ func TestCheckDetectsReplacedPodInterface(t *testing.T) {
 
 // TestCheckRejectsUnrelatedVethWithMatchingIndexes checks that Check compares the peer's namespace, because interface
 // indexes are unique only within a namespace.
-func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
+func TestCheckRejectsUnrelatedVethWithMatchingIndexes(t *testing.T) {
 	l := setUpNode(t)
 	a := newAttachment("a", newSandbox(t), "10.1.0.2")
 	const podIndex = 1000
@@ -223,7 +223,7 @@ func TestCreateFailsIfPodInterfaceExists(t *testing.T) {
 	a := newAttachment("a", newSandbox(t), "10.1.0.2")
 	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "type", "veth", "peer", "other")
 	before := runInNetns(t, a.Netns, "ip", "link")
-	if err := l.Create(t.Context(), a, noGate); err == nil {
+	if err := l.Create(t.Context(), a, skipPolicyWait); err == nil {
 		t.Error("Create succeeded, want an error")
 	}
 	if after := runInNetns(t, a.Netns, "ip", "link"); after != before {
@@ -232,7 +232,7 @@ func TestCreateFailsIfPodInterfaceExists(t *testing.T) {
 	if names, _ := l.List(t.Context()); len(names) != 0 {
 		t.Errorf("got leftover veths %v, want none", names)
 	}
-	if err := l.Create(t.Context(), newAttachment("b", "/nowhere", "10.1.0.3"), noGate); err == nil {
+	if err := l.Create(t.Context(), newAttachment("b", "/nowhere", "10.1.0.3"), skipPolicyWait); err == nil {
 		t.Error("Create succeeded in a missing namespace")
 	}
 }
@@ -287,7 +287,7 @@ func TestSandboxExistsOnlyForNetworkNamespacePaths(t *testing.T) {
 	}
 }
 
-func TestForwardingKeepsRouterAdvertisements(t *testing.T) {
+func TestEnablingForwardingStillAcceptsRouterAdvertisements(t *testing.T) {
 	setUpNode(t)
 	run(t, "sysctl", "-qw", "net.ipv6.conf.all.forwarding=0")
 	run(t, "ip", "link", "add", "uplink", "type", "veth", "peer", "uplink-peer")

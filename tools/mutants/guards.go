@@ -203,7 +203,7 @@ func nodeHardeningMutants() []mutant {
 		{
 			name: "a pod with a legacy veth can fill the node's neighbor table", file: "cni/veth/sysctl.go", tags: kernelTag,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
-			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "got 200 neighbor entries on the node",
+			pkg: "./cni/veth", test: "TestLegacyVethsCannotFillNeighborTableOnceARPIsIgnored", says: "got 200 neighbor entries on the node",
 		},
 		{
 			name: "a pod can fill the neighbor table from its own namespace", file: "cni/veth/veth.go", tags: kernelTag,

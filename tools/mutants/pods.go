@@ -64,7 +64,7 @@ func podMACMutants() []mutant {
 		{
 			name: "the node adopts the MAC address of a VM's bridge port", file: "cni/veth/podside.go", tags: kernelTag,
 			right: " || link.Attrs().MasterIndex != 0", wrong: "",
-			pkg: "./cni/veth", test: "TestReadPodSideIgnoresInterfacesThatAVMTookOver",
+			pkg: "./cni/veth", test: "TestPodInterfaceTakenOverByVMIsReportedAsUnmanaged",
 		},
 	}
 }

@@ -49,7 +49,7 @@ func driftWatchMutants() []mutant {
 		{
 			name: "a pod can trigger reads of all host-side veths at will", file: kernel, tags: kernelTag,
 			right: "return m.Header.Type == unix.RTM_DELLINK ||", wrong: "return true ||",
-			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "triggers a read of all host sides",
+			pkg: veth, test: "TestPodInterfaceFlapsDoNotTriggerHostSideReads", says: "triggers a read of all host sides",
 		},
 		{
 			name: "a route that is replaced is not noticed", file: kernel, tags: kernelTag,
@@ -59,7 +59,7 @@ func driftWatchMutants() []mutant {
 		{
 			name: "disabled IPv4 forwarding is not noticed", file: kernel, tags: kernelTag,
 			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
-			pkg: veth, test: "TestDisablingForwardingSignalsWatch", failsByTimeout: true, says: "no change was signaled",
+			pkg: veth, test: "TestDisablingForwardingTriggersChangeNotification", failsByTimeout: true, says: "no change was signaled",
 		},
 		{
 			name: "a foreign interface with a pod veth's name is restored", file: "cni/veth/restore.go", tags: kernelTag,
