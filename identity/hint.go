@@ -7,9 +7,9 @@ import (
 	"unique"
 )
 
-// Hint is a node's announcement that it has assigned IPs from its pod CIDRs to the pod in Pin. It arrives before the
-// API server reports the IPs. A zero Pin means that the IPs were released. Among one node's hints for an IP, the
-// highest Sequence wins.
+// Hint is a node's announcement that it has assigned IPs from its pod CIDRs to a pod. It arrives before the API server
+// reports the IPs. The embedded Pin identifies the pod; if it is zero, the hint announces that the IPs were released.
+// Among one node's hints for an IP, the highest Sequence wins.
 type Hint struct {
 	Pin
 	Node      string
@@ -18,10 +18,10 @@ type Hint struct {
 	Until     time.Time
 }
 
-// maxHintsPerNode limits the number of IPs for which one node's hints are stored.
+// maxHintsPerNode limits the number of IPs for which hints (pod IP announcements) from one node are stored.
 const maxHintsPerNode = 1024
 
-// addressHint is the latest hint for one IP.
+// addressHint is the latest hint (pod IP announcement) for one IP.
 type addressHint struct {
 	pin      Pin
 	node     unique.Handle[string]
@@ -29,9 +29,11 @@ type addressHint struct {
 	expires  time.Time
 }
 
-// Hint assigns IPs to a pod until its status lists IPs, the pod terminates or is deleted, a later hint reassigns them,
-// or the hint expires. It applies only if the API server shows the pod on that node with that UID. A hint that arrives
-// before its pod is stored, up to a limit per node. As with IPs from a pod's status, the newest pod wins a conflict.
+// Hint applies a node's announcement, which assigns IPs to a pod. The assignment lasts until the pod's status lists
+// IPs, the pod terminates or is deleted, a later hint reassigns the IPs, or the hint expires.
+//
+// A hint takes effect only if the API server shows the pod on the announcing node with the same UID. A hint that
+// arrives before its pod is stored for later, up to a limit per node. If two pods have the same IP, the newer pod wins.
 func (t *Table) Hint(h Hint) {
 	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
 		return
@@ -89,8 +91,8 @@ func (t *Table) deleteHint(a netip.Addr) {
 	}
 }
 
-// clearHints turns all hints for a pod into releases. They stay stored, so that a delayed hint with a lower sequence is
-// still rejected.
+// clearHints detaches all stored hints from the pod p, as if the IPs had been released. The hints are not deleted, so
+// that a delayed hint with a lower sequence number is still rejected.
 func (t *Table) clearHints(p Pin) {
 	for _, a := range t.hintedByPod[p] {
 		w := t.hintByAddress[a]

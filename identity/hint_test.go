@@ -23,7 +23,7 @@ func newHint(node, pod string, sequence uint64, addresses ...int) Hint {
 	return h
 }
 
-// podOnN1 returns a pod on node n1 whose status has the given IPs, if any.
+// podOnNodeN1 returns a pod on node n1 whose status has the given IPs, if any.
 func podOnN1(name string, created int64, addresses ...int) Pod {
 	p := Pod{Namespace: "a", Name: name, UID: "uid-" + name, Created: time.Unix(created, 0), Labels: map[string]string{"app": name}, Node: "n1"}
 	for _, i := range addresses {
@@ -32,8 +32,8 @@ func podOnN1(name string, created int64, addresses ...int) Pod {
 	return p
 }
 
-// TestHintAssignsIPUntilSuperseded checks that a node's hint applies only to its own pod, and only until the pod's
-// status, a later hint, deletion or expiry overrides it.
+// TestAnnouncedIPBelongsToPodUntilSuperseded checks that a hint (a node's announcement of a pod IP) applies only to a
+// pod on that node. The pod's status, a later hint, the pod's deletion or the hint's expiry must override it.
 func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 	type do = func(*Table)
 	announce := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
@@ -45,7 +45,7 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 	tests := []struct {
 		name  string
 		steps []do
-		want  string // app label of the pod that owns addr(1), or "" for none
+		want  string // app label of the pod that owns testIP(1), or "" for none
 	}{
 		{"hint after the pod", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
 		{"hint before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
@@ -94,7 +94,8 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 	}
 }
 
-// TestHintsDoNotDependOnOrder interleaves hints and API events at random. The events of each pod keep their order.
+// TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves hints (pod IP announcements) and API events, and
+// expects the same final table. Only the API events of each pod stay in order.
 func TestHintsDoNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -158,7 +159,8 @@ func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) ma
 	return v
 }
 
-// TestHintLimitIsPerNode checks that a node that floods hints cannot displace those of other nodes.
+// TestAnnouncementFloodFromOneNodeDoesNotAffectOthers checks that the limit on stored hints (pod IP announcements)
+// applies to each node separately.
 func TestHintLimitIsPerNode(t *testing.T) {
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "a"})

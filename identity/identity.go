@@ -71,15 +71,16 @@ type Pod struct {
 	Labels          map[string]string
 	Ports           []NamedPort
 	Addresses       []netip.Addr
-	// Node is the pod's node, whose hints apply while Addresses is empty. It is empty if the pod cannot have a pod IP.
+	// Node is the name of the pod's node. While Addresses is empty, IPs that this node announces (see Hint) are used
+	// instead. Node is empty if the pod cannot have a pod IP.
 	Node string
 }
 
 // Key returns the pod's namespace and name.
 func (p Pod) Key() PodKey { return PodKey{p.Namespace, p.Name} }
 
-// Newer reports whether p was created after q. The newer pod owns an IP that both list, because the IP was reallocated
-// before the older pod's last event arrived.
+// Newer reports whether p was created after q. If two pods list the same IP, the newer pod owns it: the IP was
+// reallocated, and the event for the older pod's deletion has not arrived yet.
 func (p Pod) Newer(q Pod) bool {
 	return podAge{p.Created.UnixNano(), p.UID, p.Key()}.newerThan(podAge{q.Created.UnixNano(), q.UID, q.Key()})
 }
@@ -96,8 +97,8 @@ type Namespace struct {
 // NetworkPolicies in it.
 const ModeKey = "kith.network/mode"
 
-// maxModeBytes limits how much of the mode annotation is kept. An annotation can have 256 KiB, and an unknown mode is
-// quoted in status and logs.
+// maxModeBytes limits how much of the mode annotation is kept. An annotation can be 256 KiB long, and an invalid mode
+// is quoted in status reports and logs.
 const maxModeBytes = 32
 
 // ModeOf returns the value of the ModeKey annotation, truncated to 32 bytes, and whether the annotation exists.
@@ -225,7 +226,7 @@ func comparePorts(a, b NamedPort) int {
 	return int(a.Number) - int(b.Number)
 }
 
-// podAge orders pods that list the same IP: by creation time, then UID, then name.
+// podOrderKey determines which of two pods is newer: by creation time, then UID, then name.
 type podAge struct {
 	created int64
 	uid     string

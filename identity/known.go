@@ -47,8 +47,8 @@ func (t *Table) Imagine(p Pod) *Identity {
 	return newIdentity(p.Namespace, s.labels, MakeLabels(p.Labels), canonicalPorts(p.Ports))
 }
 
-// SameNamespace reports whether putting n would leave every pod's identity unchanged, because the namespace already has
-// those labels or has no pods.
+// SameNamespace reports whether PutNamespace(n) would leave every pod's identity unchanged, because the namespace
+// already has n's labels or has no pods.
 func (t *Table) SameNamespace(n Namespace) bool {
 	s := t.namespaces[n.Name]
 	return s == nil || s.known && slices.Equal(s.labels, n.LabelSet()) || len(s.entries) == 0

@@ -14,7 +14,8 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 	return t.ownerByAddress[a].identity()
 }
 
-// Claimed reports whether any pod other than but has the IP in its status or through a hint. Pins are ignored.
+// Claimed reports whether a pod other than except has the IP a, according to the pod's status or its node's
+// announcement (Hint). Local allocations recorded with Table.Pin are ignored.
 func (t *Table) Claimed(a netip.Addr, but PodKey) bool {
 	other := func(r *podRecord) bool { return r.key() != but }
 	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.contenders[a], other)
@@ -94,8 +95,8 @@ func (t *Table) pruneNamespace(s *namespaceState) {
 	}
 }
 
-// ensureEntry returns the entry for an identity, creating it if needed. While the namespace is unknown, the entry is
-// stored but has no number and is not reported.
+// ensureEntry returns the entry for an identity, creating it if needed. While the Namespace object is unknown, the
+// entry gets no identity number and is not included in Changes.
 func (t *Table) ensureEntry(s *namespaceState, labels Labels, ports []NamedPort) *identityEntry {
 	id := newIdentity(s.name, s.labels, labels, ports)
 	if e := t.entries[id.key]; e != nil {
@@ -133,11 +134,13 @@ func (t *Table) removeFromEntry(r *podRecord) {
 	t.pruneNamespace(e.namespace)
 }
 
+// publishIdentity gives an identity its number, and records it as new in t.changes.
 func (t *Table) publishIdentity(e *identityEntry) {
 	t.changes.Appeared[e.id] = struct{}{}
 	t.markRenumbered(t.numbers.Add(e.id.key))
 }
 
+// retractIdentity frees an identity's number, and records it as removed in t.changes.
 func (t *Table) retractIdentity(e *identityEntry) {
 	moved := t.numbers.Remove(e.id.key)
 	delete(t.changes.Renumbered, e.id)
@@ -158,6 +161,8 @@ func (t *Table) markRenumbered(keys []Key) {
 	}
 }
 
+// assignAddresses makes r the owner of each of its IPs, unless a newer pod owns the IP. The older pod of a conflict is
+// kept in t.olderPodsByAddress.
 func (t *Table) claimAddresses(r *podRecord) {
 	for _, a := range r.addresses {
 		held := t.ownerByAddress[a]
@@ -201,7 +206,7 @@ func compareAge(a, b *podRecord) int {
 	return -1
 }
 
-// markPodChanged records a change of a pod and of the IPs pinned to it.
+// markPodChanged records in t.changes that a pod has changed, along with the IPs that this node allocated to it.
 func (t *Table) markPodChanged(k PodKey) {
 	t.changes.Pods[k] = struct{}{}
 	t.markAddressesChanged(t.pinnedByPod[k])

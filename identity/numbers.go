@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Unknown is the reserved number for pods whose identity is unknown. No key gets it.
+// Unknown is the number that is reserved for pods whose identity is unknown. It is never assigned to a key.
 const Unknown uint32 = 0xffffffff
 
 // Numbers assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
@@ -14,11 +14,12 @@ const Unknown uint32 = 0xffffffff
 // on the set of keys, not on the order of insertion.
 type Numbers struct {
 	owner     map[uint32]keyAttempt
-	displaced map[uint32][]keyAttempt // keys that lost a collision for a number, and may take it once it is free
+	displaced map[uint32][]keyAttempt // keys that lost a collision for the number, and may take it once it is free
 	byKey     map[Key]uint32
 }
 
-// keyAttempt is a key with the index of one of its candidate numbers (see candidateNumber).
+// keyAttempt is a key together with an attempt index, which selects one of the key's candidate numbers (see
+// candidateNumber).
 type keyAttempt struct {
 	key     Key
 	attempt int
@@ -101,7 +102,8 @@ func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
 	return slices.MinFunc(w, func(a, b keyAttempt) int { return a.key.Compare(b.key) }), true
 }
 
-// forgetCollisions removes a key from the displaced lists of all its earlier candidate numbers.
+// removeFromDisplacedLists removes a key from displacedByNumber for every candidate number that the key tried before
+// c.attempt.
 func (n *Numbers) forgetCollisions(c keyAttempt) {
 	for a := range c.attempt {
 		n.removeDisplaced(candidateNumber(c.key, a), c.key)

@@ -12,11 +12,12 @@ import (
 // status. Accepted IPs stay accepted when the node is deleted, because its pods may outlive it. A Screen is not safe
 // for concurrent use.
 type Screen struct {
-	podCIDRs     map[string][]netip.Prefix // keyed by node name
-	rejectedPods map[PodKey]Pod            // unfiltered pods that have at least one rejected IP
+	podCIDRs map[string][]netip.Prefix // keyed by node name
+	// pods that have at least one rejected IP, stored with all their original IPs
+	rejectedPods map[PodKey]Pod
 }
 
-// NewScreen returns a Screen that rejects all IPs until SetHomes is called.
+// NewScreen returns a Screen that rejects all IPs until SetHomes provides the nodes' pod CIDRs.
 func NewScreen() *Screen { return &Screen{rejectedPods: map[PodKey]Pod{}} }
 
 // Pod returns p with only its accepted IPs.
@@ -33,7 +34,7 @@ func (s *Screen) Pod(p Pod) Pod {
 	return p
 }
 
-// Pods filters the complete list of pods, and discards the state of all other pods.
+// Pods is like Pod for the complete list of pods. It discards the state of any pod that is not in the list.
 func (s *Screen) Pods(all []Pod) []Pod {
 	clear(s.rejectedPods)
 	out := make([]Pod, len(all))
@@ -60,8 +61,8 @@ func (s *Screen) SetHomes(podCIDRs map[string][]netip.Prefix) []Pod {
 	return out
 }
 
-// Doubted returns the unfiltered pods that have a rejected IP, sorted by namespace and name. It omits pods whose node
-// has no known pod CIDRs yet.
+// Doubted returns the pods that have a rejected IP, with all their original IPs, sorted by namespace and name. It omits
+// pods whose node has no known pod CIDRs yet.
 func (s *Screen) Doubted() []Pod {
 	var out []Pod
 	for _, p := range s.rejectedPods {

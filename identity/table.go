@@ -10,15 +10,16 @@ import (
 // Table stores pods and namespaces, and maps each pod and IP to its identity. Its state does not depend on the order of
 // events. It is not safe for concurrent use.
 type Table struct {
-	pods            map[PodKey]*podRecord
-	namespaces      map[string]*namespaceState
-	entries         map[Key]*identityEntry
-	ownerByAddress  map[netip.Addr]*podRecord
-	contenders      map[netip.Addr][]*podRecord // older pods that also list the IP
+	pods           map[PodKey]*podRecord
+	namespaces     map[string]*namespaceState
+	entries        map[Key]*identityEntry
+	ownerByAddress map[netip.Addr]*podRecord
+	contenders     map[netip.Addr][]*podRecord // pods that list the IP, but lost it to a newer pod
+	// IPs that this node allocated; see Table.Pin
 	pins            map[netip.Addr]Pin
 	pinnedByPod     map[PodKey][]netip.Addr
 	hintByAddress   map[netip.Addr]addressHint
-	hintedByPod     map[Pin][]netip.Addr          // IPs whose latest hint names the pod
+	hintedByPod     map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
 	hintCountByNode map[unique.Handle[string]]int // number of entries in hintByAddress per node
 	numbers         *Numbers
 	changes         Changes
@@ -34,7 +35,7 @@ type podRecord struct {
 	node         unique.Handle[string]
 	entry        *identityEntry
 	index        int32 // position in entry.pods
-	hasStatusIPs bool  // addresses come from the pod's status, not from hints
+	hasStatusIPs bool  // true if addresses is from the pod's status, false if it is from node announcements (hints)
 }
 
 func (r *podRecord) key() PodKey { return PodKey{r.entry.namespace.name, r.name} }
@@ -62,8 +63,8 @@ type identityEntry struct {
 	pods      []*podRecord
 }
 
-// namespaceState holds a namespace's identities. It also exists, with known unset, while pods refer to a namespace
-// whose object has not been seen.
+// namespaceState holds a namespace's labels and identities. If pods refer to a namespace whose Namespace object has not
+// been seen, the state exists with known set to false.
 type namespaceState struct {
 	name    string
 	known   bool
@@ -130,8 +131,8 @@ func (t *Table) PutPod(p Pod) {
 	t.markPodChanged(r.key())
 }
 
-// newPodRecord returns the record for p. It takes the IPs from the pod's status if that has any, and from hints
-// otherwise.
+// newPodRecord returns the record for p. It takes the IPs from the pod's status if the status has any, and then
+// discards the pod's hints (IPs announced by its node). Otherwise it takes the IPs from those hints.
 func (t *Table) newPodRecord(p Pod) *podRecord {
 	r := &podRecord{name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: unique.Make(p.Node), hasStatusIPs: len(p.Addresses) > 0}
 	pin := Pin{p.Key(), p.UID}
@@ -204,8 +205,8 @@ func (t *Table) ReplaceNamespaces(all []Namespace) {
 	}
 }
 
-// relabelNamespace recomputes the identities of all pods in a namespace. Empty labels mark the namespace as unknown,
-// since a known one always has NameLabel.
+// relabelNamespace sets a namespace's labels, and recomputes the identities of all its pods. Empty labels mark the
+// namespace as unknown, because a known namespace always has at least NameLabel.
 func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 	old := s.entries
 	if s.known {
@@ -230,8 +231,8 @@ func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 	}
 }
 
-// Pin records that this node allocated an IP to a pod. The pin overrides pod statuses and hints. While that pod is
-// unknown, or known with another UID, the IP has no identity.
+// Pin records that this node allocated an IP to a pod. The record takes precedence over pod statuses and over other
+// nodes' announcements. The IP has no identity while the table lacks that pod, or has it with a different UID.
 func (t *Table) Pin(a netip.Addr, p Pin) {
 	if t.pins[a] == p {
 		return
@@ -242,7 +243,7 @@ func (t *Table) Pin(a netip.Addr, p Pin) {
 	t.changes.Addresses[a] = struct{}{}
 }
 
-// Unpin removes the pin of an IP, if there is one.
+// Unpin deletes the record that Pin made for an IP, if there is one.
 func (t *Table) Unpin(a netip.Addr) {
 	p, ok := t.pins[a]
 	if !ok {

@@ -93,7 +93,8 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 	}
 }
 
-// expectChangesMatchTable updates seen from TakeChanges alone, and checks that it agrees with the table.
+// expectChangesMatchTable checks that TakeChanges reports every change. It updates seen only for the IPs that
+// TakeChanges lists, and then compares seen with the table.
 func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
 	t.Helper()
 	c := table.TakeChanges()
@@ -117,7 +118,7 @@ func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Id
 	}
 }
 
-// expectNoLeaks deletes all pods, namespaces and pins, and checks that the table has no state left.
+// expectNoLeaks deletes all pods, namespaces and local IP allocations, and checks that the table has no state left.
 func expectNoLeaks(t *testing.T, table *Table) {
 	t.Helper()
 	table.ReplacePods(nil)
@@ -187,7 +188,8 @@ func TestDifferentIdentitiesHaveDifferentKeys(t *testing.T) {
 	}
 }
 
-// TestMemoryPerPodIsWithinBudget checks the table's share of the agent's budget of 1 KiB per remote pod.
+// TestMemoryPerPodIsWithinBudget checks that the table uses at most 700 bytes per pod, out of the agent's total budget
+// of 1 KiB per remote pod.
 func TestMemoryPerPodIsWithinBudget(t *testing.T) {
 	const pods, limit = 10_000, 700
 	before := liveHeapBytes()
@@ -220,7 +222,7 @@ func liveHeapBytes() uint64 {
 	return m.HeapAlloc
 }
 
-// TestModeOfTruncatesLongAnnotation checks that a huge annotation cannot flood status or logs, and that truncation does
+// TestLongModeAnnotationIsTruncated checks that a huge annotation cannot flood status or logs, and that truncation does
 // not turn it into a valid mode.
 func TestModeOfTruncatesLongAnnotation(t *testing.T) {
 	for text, want := range map[string]string{"audit": "audit", "": "", strings.Repeat("audit", 50000): "auditauditauditauditauditauditau"} {
