@@ -23,7 +23,7 @@ const maxHintsPerNode = 1024
 
 // addressHint is the latest hint (pod IP announcement) for one IP.
 type addressHint struct {
-	pin      Pin
+	pod      Pin
 	node     unique.Handle[string]
 	sequence uint64
 	expires  time.Time
@@ -40,7 +40,7 @@ func (t *Table) Hint(h Hint) {
 	}
 	w := addressHint{h.Pin, unique.Make(h.Node), h.Sequence, h.Until}
 	if r := t.pods[h.Pod]; r != nil && r.hasStatusIPs && r.uid == h.UID {
-		w.pin = Pin{}
+		w.pod = Pin{}
 	}
 	for _, a := range h.Addresses {
 		old, known := t.hintByAddress[a]
@@ -51,12 +51,12 @@ func (t *Table) Hint(h Hint) {
 		t.deleteHint(a)
 		t.hintByAddress[a] = w
 		t.hintCountByNode[w.node]++
-		if w.pin != (Pin{}) {
-			t.hintedByPod[w.pin] = append(t.hintedByPod[w.pin], a)
+		if w.pod != (Pin{}) {
+			t.hintedByPod[w.pod] = append(t.hintedByPod[w.pod], a)
 		}
-		t.applyHints(old.pin)
+		t.applyHints(old.pod)
 	}
-	t.applyHints(w.pin)
+	t.applyHints(w.pod)
 }
 
 // DropHints deletes the hints that have expired by now.
@@ -64,7 +64,7 @@ func (t *Table) DropHints(now time.Time) {
 	for a, w := range t.hintByAddress {
 		if !w.expires.After(now) {
 			t.deleteHint(a)
-			t.applyHints(w.pin)
+			t.applyHints(w.pod)
 		}
 	}
 }
@@ -85,9 +85,9 @@ func (t *Table) deleteHint(a netip.Addr) {
 	if t.hintCountByNode[w.node]--; t.hintCountByNode[w.node] == 0 {
 		delete(t.hintCountByNode, w.node)
 	}
-	t.hintedByPod[w.pin] = slices.DeleteFunc(t.hintedByPod[w.pin], func(x netip.Addr) bool { return x == a })
-	if len(t.hintedByPod[w.pin]) == 0 {
-		delete(t.hintedByPod, w.pin)
+	t.hintedByPod[w.pod] = slices.DeleteFunc(t.hintedByPod[w.pod], func(x netip.Addr) bool { return x == a })
+	if len(t.hintedByPod[w.pod]) == 0 {
+		delete(t.hintedByPod, w.pod)
 	}
 }
 
@@ -96,7 +96,7 @@ func (t *Table) deleteHint(a netip.Addr) {
 func (t *Table) clearHints(p Pin) {
 	for _, a := range t.hintedByPod[p] {
 		w := t.hintByAddress[a]
-		w.pin = Pin{}
+		w.pod = Pin{}
 		t.hintByAddress[a] = w
 	}
 	delete(t.hintedByPod, p)
@@ -123,6 +123,6 @@ func (t *Table) applyHints(p Pin) {
 	if addresses := t.hintedAddresses(p, r.node); !slices.Equal(r.addresses, addresses) {
 		t.releaseAddresses(r)
 		r.addresses = addresses
-		t.claimAddresses(r)
+		t.assignAddresses(r)
 	}
 }

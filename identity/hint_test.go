@@ -18,27 +18,27 @@ func newHint(node, pod string, sequence uint64, addresses ...int) Hint {
 		h.Pin = Pin{PodKey{"a", pod}, "uid-" + pod}
 	}
 	for _, i := range addresses {
-		h.Addresses = append(h.Addresses, addr(i))
+		h.Addresses = append(h.Addresses, testIP(i))
 	}
 	return h
 }
 
 // podOnNodeN1 returns a pod on node n1 whose status has the given IPs, if any.
-func podOnN1(name string, created int64, addresses ...int) Pod {
+func podOnNodeN1(name string, created int64, addresses ...int) Pod {
 	p := Pod{Namespace: "a", Name: name, UID: "uid-" + name, Created: time.Unix(created, 0), Labels: map[string]string{"app": name}, Node: "n1"}
 	for _, i := range addresses {
-		p.Addresses = append(p.Addresses, addr(i))
+		p.Addresses = append(p.Addresses, testIP(i))
 	}
 	return p
 }
 
 // TestAnnouncedIPBelongsToPodUntilSuperseded checks that a hint (a node's announcement of a pod IP) applies only to a
 // pod on that node. The pod's status, a later hint, the pod's deletion or the hint's expiry must override it.
-func TestHintAssignsIPUntilSuperseded(t *testing.T) {
+func TestAnnouncedIPBelongsToPodUntilSuperseded(t *testing.T) {
 	type do = func(*Table)
 	announce := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
 	put := func(p Pod) do { return func(t *Table) { t.PutPod(p) } }
-	ended, other, moved := podOnN1("x", 1), podOnN1("x", 1), podOnN1("x", 1)
+	ended, other, moved := podOnNodeN1("x", 1), podOnNodeN1("x", 1), podOnNodeN1("x", 1)
 	ended.Node = ""
 	other.UID = "uid-other"
 	moved.Node = "n2"
@@ -47,32 +47,32 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 		steps []do
 		want  string // app label of the pod that owns testIP(1), or "" for none
 	}{
-		{"hint after the pod", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
-		{"hint before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
-		{"hint before the pod is scheduled", []do{put(ended), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
+		{"hint after the pod", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"hint before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1))}, "x"},
+		{"hint before the pod is scheduled", []do{put(ended), announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1))}, "x"},
 		{"labels change", []do{announce(newHint("n1", "x", 1, 1)), put(Pod{Namespace: "a", Name: "x", UID: "uid-x", Labels: map[string]string{"app": "y"}, Node: "n1"})}, "y"},
-		{"hint for another node's pod", []do{put(podOnN1("x", 1)), announce(newHint("n2", "x", 1, 1))}, ""},
-		{"hints from two nodes", []do{announce(newHint("n1", "x", 1, 1)), announce(newHint("n2", "x", 9, 2)), put(podOnN1("x", 1))}, "x"},
+		{"hint for another node's pod", []do{put(podOnNodeN1("x", 1)), announce(newHint("n2", "x", 1, 1))}, ""},
+		{"hints from two nodes", []do{announce(newHint("n1", "x", 1, 1)), announce(newHint("n2", "x", 9, 2)), put(podOnNodeN1("x", 1))}, "x"},
 		{"pod has another UID", []do{put(other), announce(newHint("n1", "x", 1, 1))}, ""},
 		{"pod arrives later with another UID", []do{announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
-		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{addr(1)}, Until: hintExpiry})}, ""},
-		{"status later lists another IP", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1)), put(podOnN1("x", 1, 2))}, ""},
-		{"status already lists another IP", []do{put(podOnN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
-		{"status no longer lists the IP", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1, 1)), put(podOnN1("x", 1))}, ""},
-		{"pod terminated", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
-		{"pod deleted", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
-		{"pod replaced under the same name", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
-		{"pod moved to another node", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
-		{"hint expired", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
-		{"hint not yet expired", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
-		{"withdrawn", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
-		{"withdrawn, then a delayed older hint", []do{put(podOnN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
-		{"IP reused", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
-		{"IP reused, then a delayed older hint", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
-		{"IP reused, then withdrawn", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
-		{"IP reused, then listed in the status", []do{put(podOnN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnN1("y", 1, 1))}, "y"},
-		{"an older pod's status still lists the IP", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
-		{"a newer pod's status lists the IP", []do{put(podOnN1("x", 1)), put(podOnN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
+		{"hint without a UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{testIP(1)}, Until: hintExpiry})}, ""},
+		{"status later lists another IP", []do{announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1)), put(podOnNodeN1("x", 1, 2))}, ""},
+		{"status already lists another IP", []do{put(podOnNodeN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"status no longer lists the IP", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnNodeN1("x", 1, 1)), put(podOnNodeN1("x", 1))}, ""},
+		{"pod terminated", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
+		{"pod deleted", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
+		{"pod replaced under the same name", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
+		{"pod moved to another node", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
+		{"hint expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
+		{"hint not yet expired", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
+		{"withdrawn", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
+		{"withdrawn, then a delayed older hint", []do{put(podOnNodeN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"IP reused", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
+		{"IP reused, then a delayed older hint", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
+		{"IP reused, then withdrawn", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
+		{"IP reused, then listed in the status", []do{put(podOnNodeN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnNodeN1("y", 1, 1))}, "y"},
+		{"an older pod's status still lists the IP", []do{put(podOnNodeN1("x", 2)), put(podOnNodeN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"a newer pod's status lists the IP", []do{put(podOnNodeN1("x", 1)), put(podOnNodeN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
 	}
 	for _, tt := range tests {
 		table := NewTable()
@@ -83,7 +83,7 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 			expectChangesMatchTable(t, table, seen)
 		}
 		got := ""
-		if id := table.Lookup(addr(1)); id != nil {
+		if id := table.Lookup(testIP(1)); id != nil {
 			got = id.Labels().Get("app")
 		}
 		if got != tt.want {
@@ -96,7 +96,7 @@ func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 
 // TestIPOwnershipIsIndependentOfAnnouncementOrder randomly interleaves hints (pod IP announcements) and API events, and
 // expects the same final table. Only the API events of each pod stay in order.
-func TestHintsDoNotDependOnOrder(t *testing.T) {
+func TestIPOwnershipIsIndependentOfAnnouncementOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var sequences [][]func(*Table)
@@ -109,7 +109,7 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 			for range r.IntN(3) {
 				p.Node = fmt.Sprint("n", r.IntN(2))
 				if r.IntN(3) == 0 {
-					p.Addresses = []netip.Addr{addr(r.IntN(4))}
+					p.Addresses = []netip.Addr{testIP(r.IntN(4))}
 				}
 				last := p
 				events = append(events, func(t *Table) { t.PutPod(last) })
@@ -118,7 +118,7 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 		}
 		for i := range 8 {
 			node := r.IntN(2) // each node owns two of the four IPs
-			h := Hint{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{addr(2*node + r.IntN(2))}, Until: hintExpiry}
+			h := Hint{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{testIP(2*node + r.IntN(2))}, Until: hintExpiry}
 			if k := r.IntN(6); k < 5 {
 				h.Pin = Pin{PodKey{fmt.Sprint("ns", r.IntN(3)), fmt.Sprint("pod", k)}, fmt.Sprint(k)}
 			}
@@ -161,7 +161,7 @@ func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) ma
 
 // TestAnnouncementFloodFromOneNodeDoesNotAffectOthers checks that the limit on stored hints (pod IP announcements)
 // applies to each node separately.
-func TestHintLimitIsPerNode(t *testing.T) {
+func TestAnnouncementFloodFromOneNodeDoesNotAffectOthers(t *testing.T) {
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "a"})
 	for i := range 5 * maxHintsPerNode {
@@ -170,13 +170,13 @@ func TestHintLimitIsPerNode(t *testing.T) {
 	if got := len(table.hintByAddress); got != maxHintsPerNode {
 		t.Errorf("got %d stored hints from one node, want %d", got, maxHintsPerNode)
 	}
-	table.PutPod(podOnN1("x", 1))
+	table.PutPod(podOnNodeN1("x", 1))
 	table.Hint(newHint("n1", "x", 1, 5*maxHintsPerNode))
-	if table.Lookup(addr(5*maxHintsPerNode)) == nil {
+	if table.Lookup(testIP(5*maxHintsPerNode)) == nil {
 		t.Error("another node's hint was ignored")
 	}
 	table.Hint(newHint("n2", "", 5*maxHintsPerNode, 0))
-	if w := table.hintByAddress[addr(0)]; w.pin != (Pin{}) {
-		t.Errorf("%v still has an IP that its node withdrew", w.pin)
+	if w := table.hintByAddress[testIP(0)]; w.pod != (Pin{}) {
+		t.Errorf("%v still has an IP that its node withdrew", w.pod)
 	}
 }

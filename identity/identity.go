@@ -82,7 +82,7 @@ func (p Pod) Key() PodKey { return PodKey{p.Namespace, p.Name} }
 // Newer reports whether p was created after q. If two pods list the same IP, the newer pod owns it: the IP was
 // reallocated, and the event for the older pod's deletion has not arrived yet.
 func (p Pod) Newer(q Pod) bool {
-	return podAge{p.Created.UnixNano(), p.UID, p.Key()}.newerThan(podAge{q.Created.UnixNano(), q.UID, q.Key()})
+	return podOrderKey{p.Created.UnixNano(), p.UID, p.Key()}.newerThan(podOrderKey{q.Created.UnixNano(), q.UID, q.Key()})
 }
 
 // Namespace holds the fields of a Kubernetes Namespace that Kith needs.
@@ -227,13 +227,13 @@ func comparePorts(a, b NamedPort) int {
 }
 
 // podOrderKey determines which of two pods is newer: by creation time, then UID, then name.
-type podAge struct {
+type podOrderKey struct {
 	created int64
 	uid     string
 	key     PodKey
 }
 
-func (a podAge) newerThan(b podAge) bool {
+func (a podOrderKey) newerThan(b podOrderKey) bool {
 	if a.created != b.created {
 		return a.created > b.created
 	}

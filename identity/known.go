@@ -19,8 +19,8 @@ func (t *Table) Known(k PodKey) (Pod, bool) {
 
 // At returns the pod that owns an IP, with only that IP in Addresses. It returns false if the IP has no identity.
 func (t *Table) At(a netip.Addr) (Pod, bool) {
-	k := t.pins[a].Pod
-	if _, pinned := t.pins[a]; !pinned {
+	k := t.localAllocations[a].Pod
+	if _, pinned := t.localAllocations[a]; !pinned {
 		if t.ownerByAddress[a] == nil {
 			return Pod{}, false
 		}

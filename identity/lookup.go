@@ -8,7 +8,7 @@ import (
 
 // Lookup returns the identity of the pod that owns an IP, or nil.
 func (t *Table) Lookup(a netip.Addr) *Identity {
-	if p, ok := t.pins[a]; ok {
+	if p, ok := t.localAllocations[a]; ok {
 		return t.Match(p.Pod, p.UID)
 	}
 	return t.ownerByAddress[a].identity()
@@ -16,9 +16,9 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 
 // Claimed reports whether a pod other than except has the IP a, according to the pod's status or its node's
 // announcement (Hint). Local allocations recorded with Table.Pin are ignored.
-func (t *Table) Claimed(a netip.Addr, but PodKey) bool {
-	other := func(r *podRecord) bool { return r.key() != but }
-	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.contenders[a], other)
+func (t *Table) Claimed(a netip.Addr, except PodKey) bool {
+	other := func(r *podRecord) bool { return r.key() != except }
+	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.olderPodsByAddress[a], other)
 }
 
 // Pod returns a pod's identity, or nil while the pod or its namespace is unknown.
@@ -60,7 +60,7 @@ func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 					return
 				}
 			}
-			for _, a := range t.pinnedByPod[r.key()] {
+			for _, a := range t.localIPsByPod[r.key()] {
 				if !slices.Contains(r.addresses, a) && t.Lookup(a) == i && !yield(a) {
 					return
 				}
@@ -76,7 +76,7 @@ func (t *Table) Counts() (pods, namespaces, identities int) {
 			namespaces++
 		}
 	}
-	return len(t.pods), namespaces, len(t.numbers.byKey)
+	return len(t.pods), namespaces, len(t.numbers.numberByKey)
 }
 
 func (t *Table) ensureNamespace(name string) *namespaceState {
@@ -112,7 +112,7 @@ func (t *Table) ensureEntry(s *namespaceState, labels Labels, ports []NamedPort)
 }
 
 func (t *Table) addToEntry(r *podRecord, e *identityEntry) {
-	r.entry, r.index = e, int32(len(e.pods))
+	r.entry, r.indexInEntry = e, int32(len(e.pods))
 	e.pods = append(e.pods, r)
 }
 
@@ -120,7 +120,7 @@ func (t *Table) addToEntry(r *podRecord, e *identityEntry) {
 func (t *Table) removeFromEntry(r *podRecord) {
 	e := r.entry
 	last := e.pods[len(e.pods)-1]
-	e.pods[r.index], last.index = last, r.index
+	e.pods[r.indexInEntry], last.indexInEntry = last, r.indexInEntry
 	e.pods[len(e.pods)-1] = nil
 	e.pods = e.pods[:len(e.pods)-1]
 	if len(e.pods) > 0 {
@@ -163,17 +163,17 @@ func (t *Table) markRenumbered(keys []Key) {
 
 // assignAddresses makes r the owner of each of its IPs, unless a newer pod owns the IP. The older pod of a conflict is
 // kept in t.olderPodsByAddress.
-func (t *Table) claimAddresses(r *podRecord) {
+func (t *Table) assignAddresses(r *podRecord) {
 	for _, a := range r.addresses {
-		held := t.ownerByAddress[a]
+		currentOwner := t.ownerByAddress[a]
 		switch {
-		case held == nil:
+		case currentOwner == nil:
 			t.ownerByAddress[a] = r
-		case r.newerThan(held):
+		case r.newerThan(currentOwner):
 			t.ownerByAddress[a] = r
-			t.contenders[a] = append(t.contenders[a], held)
+			t.olderPodsByAddress[a] = append(t.olderPodsByAddress[a], currentOwner)
 		default:
-			t.contenders[a] = append(t.contenders[a], r)
+			t.olderPodsByAddress[a] = append(t.olderPodsByAddress[a], r)
 		}
 	}
 	t.markAddressesChanged(r.addresses)
@@ -182,24 +182,24 @@ func (t *Table) claimAddresses(r *podRecord) {
 func (t *Table) releaseAddresses(r *podRecord) {
 	t.markAddressesChanged(r.addresses)
 	for _, a := range r.addresses {
-		rest := slices.DeleteFunc(t.contenders[a], func(c *podRecord) bool { return c == r })
+		rest := slices.DeleteFunc(t.olderPodsByAddress[a], func(c *podRecord) bool { return c == r })
 		if t.ownerByAddress[a] == r {
 			delete(t.ownerByAddress, a)
 			if len(rest) > 0 {
-				next := slices.MaxFunc(rest, compareAge)
+				next := slices.MaxFunc(rest, compareOldestFirst)
 				t.ownerByAddress[a] = next
 				rest = slices.DeleteFunc(rest, func(c *podRecord) bool { return c == next })
 			}
 		}
 		if len(rest) == 0 {
-			delete(t.contenders, a)
+			delete(t.olderPodsByAddress, a)
 		} else {
-			t.contenders[a] = rest
+			t.olderPodsByAddress[a] = rest
 		}
 	}
 }
 
-func compareAge(a, b *podRecord) int {
+func compareOldestFirst(a, b *podRecord) int {
 	if a.newerThan(b) {
 		return 1
 	}
@@ -209,7 +209,7 @@ func compareAge(a, b *podRecord) int {
 // markPodChanged records in t.changes that a pod has changed, along with the IPs that this node allocated to it.
 func (t *Table) markPodChanged(k PodKey) {
 	t.changes.Pods[k] = struct{}{}
-	t.markAddressesChanged(t.pinnedByPod[k])
+	t.markAddressesChanged(t.localIPsByPod[k])
 }
 
 func (t *Table) markAddressesChanged(as []netip.Addr) {

@@ -13,9 +13,10 @@ const Unknown uint32 = 0xffffffff
 // collision, the smaller key keeps the number and the other moves to its next hash. The numbers therefore depend only
 // on the set of keys, not on the order of insertion.
 type Numbers struct {
-	owner     map[uint32]keyAttempt
-	displaced map[uint32][]keyAttempt // keys that lost a collision for the number, and may take it once it is free
-	byKey     map[Key]uint32
+	ownerByNumber map[uint32]keyAttempt
+	// keys that lost a collision for the number, and may take it once it is free
+	displacedByNumber map[uint32][]keyAttempt
+	numberByKey       map[Key]uint32
 }
 
 // keyAttempt is a key together with an attempt index, which selects one of the key's candidate numbers (see
@@ -27,35 +28,35 @@ type keyAttempt struct {
 
 // NewNumbers returns an empty Numbers.
 func NewNumbers() *Numbers {
-	return &Numbers{owner: map[uint32]keyAttempt{}, displaced: map[uint32][]keyAttempt{}, byKey: map[Key]uint32{}}
+	return &Numbers{ownerByNumber: map[uint32]keyAttempt{}, displacedByNumber: map[uint32][]keyAttempt{}, numberByKey: map[Key]uint32{}}
 }
 
 // Of returns the key's number, or 0 if it has none.
-func (n *Numbers) Of(k Key) uint32 { return n.byKey[k] }
+func (n *Numbers) Of(k Key) uint32 { return n.numberByKey[k] }
 
 // Add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
 // has a number.
 func (n *Numbers) Add(k Key) []Key {
-	if _, ok := n.byKey[k]; ok {
+	if _, ok := n.numberByKey[k]; ok {
 		return nil
 	}
 	var changed []Key
 	c := keyAttempt{key: k}
 	for {
 		num := candidateNumber(c.key, c.attempt)
-		held, taken := n.owner[num]
+		currentOwner, taken := n.ownerByNumber[num]
 		switch {
 		case !isAssignable(num):
 		case !taken:
 			n.assign(num, c)
 			return append(changed, c.key)
-		case c.key.Compare(held.key) < 0:
+		case c.key.Compare(currentOwner.key) < 0:
 			n.assign(num, c)
 			changed = append(changed, c.key)
-			n.displaced[num] = append(n.displaced[num], held)
-			c = held
+			n.displacedByNumber[num] = append(n.displacedByNumber[num], currentOwner)
+			c = currentOwner
 		default:
-			n.displaced[num] = append(n.displaced[num], c)
+			n.displacedByNumber[num] = append(n.displacedByNumber[num], c)
 		}
 		c.attempt++
 	}
@@ -63,22 +64,22 @@ func (n *Numbers) Add(k Key) []Key {
 
 // Remove frees k's number. It returns the keys that get another number as a result.
 func (n *Numbers) Remove(k Key) []Key {
-	num, ok := n.byKey[k]
+	num, ok := n.numberByKey[k]
 	if !ok {
 		return nil
 	}
-	c := n.owner[num]
-	delete(n.byKey, k)
-	n.forgetCollisions(c)
+	c := n.ownerByNumber[num]
+	delete(n.numberByKey, k)
+	n.removeFromDisplacedLists(c)
 	var changed []Key
 	for {
-		delete(n.owner, num)
+		delete(n.ownerByNumber, num)
 		next, ok := n.smallestDisplaced(num)
 		if !ok {
 			return changed
 		}
-		old := n.owner[n.byKey[next.key]]
-		free := n.byKey[next.key]
+		old := n.ownerByNumber[n.numberByKey[next.key]]
+		free := n.numberByKey[next.key]
 		for a := next.attempt; a < old.attempt; a++ {
 			n.removeDisplaced(candidateNumber(next.key, a), next.key)
 		}
@@ -89,13 +90,13 @@ func (n *Numbers) Remove(k Key) []Key {
 }
 
 func (n *Numbers) assign(num uint32, c keyAttempt) {
-	n.owner[num] = c
-	n.byKey[c.key] = num
+	n.ownerByNumber[num] = c
+	n.numberByKey[c.key] = num
 }
 
 // smallestDisplaced returns the smallest key that was displaced from num.
 func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
-	w := n.displaced[num]
+	w := n.displacedByNumber[num]
 	if len(w) == 0 {
 		return keyAttempt{}, false
 	}
@@ -104,19 +105,19 @@ func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
 
 // removeFromDisplacedLists removes a key from displacedByNumber for every candidate number that the key tried before
 // c.attempt.
-func (n *Numbers) forgetCollisions(c keyAttempt) {
+func (n *Numbers) removeFromDisplacedLists(c keyAttempt) {
 	for a := range c.attempt {
 		n.removeDisplaced(candidateNumber(c.key, a), c.key)
 	}
 }
 
 func (n *Numbers) removeDisplaced(num uint32, k Key) {
-	w := slices.DeleteFunc(n.displaced[num], func(c keyAttempt) bool { return c.key == k })
+	w := slices.DeleteFunc(n.displacedByNumber[num], func(c keyAttempt) bool { return c.key == k })
 	if len(w) == 0 {
-		delete(n.displaced, num)
+		delete(n.displacedByNumber, num)
 		return
 	}
-	n.displaced[num] = w
+	n.displacedByNumber[num] = w
 }
 
 func isAssignable(num uint32) bool { return num != 0 && num != Unknown }

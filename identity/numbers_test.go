@@ -20,7 +20,7 @@ func collidingKey(r *rand.Rand) Key {
 	return k
 }
 
-func TestNumbersDoNotDependOnOrder(t *testing.T) {
+func TestIdentityNumbersAreIndependentOfInsertionOrder(t *testing.T) {
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		keys := map[Key]struct{}{}
@@ -41,7 +41,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 				got.Remove(toggled)
 			}
 		}
-		for k := range maps.Clone(got.byKey) {
+		for k := range maps.Clone(got.numberByKey) {
 			if _, ok := keys[k]; !ok {
 				got.Remove(k)
 			}
@@ -49,14 +49,14 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 		for k := range keys {
 			got.Add(k)
 		}
-		if d := cmp.Diff(want.byKey, got.byKey); d != "" {
+		if d := cmp.Diff(want.numberByKey, got.numberByKey); d != "" {
 			t.Fatalf("seed %d: (-added once +after others)\n%s", seed, d)
 		}
 		expectUniqueNumbers(t, got)
 		for k := range keys {
 			got.Remove(k)
 		}
-		if len(got.byKey)+len(got.owner)+len(got.displaced) > 0 {
+		if len(got.numberByKey)+len(got.ownerByNumber)+len(got.displacedByNumber) > 0 {
 			t.Fatalf("seed %d: state is left after all keys were removed: %+v", seed, got)
 		}
 	}
@@ -65,7 +65,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 func expectUniqueNumbers(t *testing.T, n *Numbers) {
 	t.Helper()
 	seen := map[uint32]Key{}
-	for k, num := range n.byKey {
+	for k, num := range n.numberByKey {
 		if num == 0 || num == 0xffffffff {
 			t.Fatalf("key %s has number %#x", k, num)
 		}
@@ -92,13 +92,13 @@ func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 		for _, m := range moved {
 			reported[m] = n.Of(m)
 		}
-		if d := cmp.Diff(n.byKey, reported); d != "" {
+		if d := cmp.Diff(n.numberByKey, reported); d != "" {
 			t.Fatalf("(-numbers +as Add and Remove reported them)\n%s", d)
 		}
 	}
 }
 
-func TestNumbersSmallestKeyKeepsItsHash(t *testing.T) {
+func TestSmallerKeyWinsNumberCollision(t *testing.T) {
 	low, high := Key{0, 0, 0, 9, 0, 0, 0, 5}, Key{0, 0, 0, 9, 0, 0, 0, 6}
 	n := NewNumbers()
 	n.Add(high)

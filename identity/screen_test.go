@@ -28,7 +28,7 @@ func podOnNode(name, node string, addresses ...string) identity.Pod {
 
 // TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs checks which IPs from a pod's status pass the filter (Screen). The
 // result must be the same whether the node or the pod arrives first.
-func TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode(t *testing.T) {
+func TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs(t *testing.T) {
 	for name, tt := range map[string]struct{ inStatus, want identity.Pod }{
 		"its node's":              {podOnNode("p", "n1", "10.244.1.5", "fd00:1::5"), podOnNode("p", "n1", "10.244.1.5", "fd00:1::5")},
 		"another node's":          {podOnNode("p", "n1", "10.244.2.5"), podOnNode("p", "n1")},
@@ -64,7 +64,7 @@ func TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode(t *testing.T) {
 
 // TestPodsWithRejectedIPsAreReported checks that Doubted returns a pod only once its node's pod CIDRs are known, and
 // only until the pod is corrected or deleted.
-func TestDoubtedListsPodsWithRejectedIPs(t *testing.T) {
+func TestPodsWithRejectedIPsAreReported(t *testing.T) {
 	s := identity.NewScreen()
 	s.Pods([]identity.Pod{podOnNode("early", "n9", "10.244.9.5"), podOnNode("honest", "n1", "10.244.1.5"), podOnNode("liar", "n1", "10.244.2.5"), podOnNode("nowhere", "", "10.244.1.6")})
 	s.SetHomes(podCIDRsByNode())
@@ -89,7 +89,7 @@ func TestDoubtedListsPodsWithRejectedIPs(t *testing.T) {
 
 // TestFilteredIPOwnershipIsIndependentOfEventOrder feeds nodes and pods in random orders through the pod IP filter
 // (Screen) into a Table, and expects the same owner for each IP.
-func TestScreenedTableDoesNotDependOnOrder(t *testing.T) {
+func TestFilteredIPOwnershipIsIndependentOfEventOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 9))
 	pods := []identity.Pod{
 		podOnNode("honest", "n2", "10.244.2.5"), podOnNode("liar", "n1", "10.244.2.5", "10.244.1.9"), podOnNode("nowhere", "", "10.244.1.9"),

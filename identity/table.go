@@ -10,19 +10,19 @@ import (
 // Table stores pods and namespaces, and maps each pod and IP to its identity. Its state does not depend on the order of
 // events. It is not safe for concurrent use.
 type Table struct {
-	pods           map[PodKey]*podRecord
-	namespaces     map[string]*namespaceState
-	entries        map[Key]*identityEntry
-	ownerByAddress map[netip.Addr]*podRecord
-	contenders     map[netip.Addr][]*podRecord // pods that list the IP, but lost it to a newer pod
+	pods               map[PodKey]*podRecord
+	namespaces         map[string]*namespaceState
+	entries            map[Key]*identityEntry
+	ownerByAddress     map[netip.Addr]*podRecord
+	olderPodsByAddress map[netip.Addr][]*podRecord // pods that list the IP, but lost it to a newer pod
 	// IPs that this node allocated; see Table.Pin
-	pins            map[netip.Addr]Pin
-	pinnedByPod     map[PodKey][]netip.Addr
-	hintByAddress   map[netip.Addr]addressHint
-	hintedByPod     map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
-	hintCountByNode map[unique.Handle[string]]int // number of entries in hintByAddress per node
-	numbers         *Numbers
-	changes         Changes
+	localAllocations map[netip.Addr]Pin
+	localIPsByPod    map[PodKey][]netip.Addr
+	hintByAddress    map[netip.Addr]addressHint
+	hintedByPod      map[Pin][]netip.Addr          // IPs whose latest hint (announcement by a node) names the pod
+	hintCountByNode  map[unique.Handle[string]]int // number of entries in hintByAddress per node
+	numbers          *Numbers
+	changes          Changes
 }
 
 // podRecord is the stored form of a pod. It is kept small, because a cluster has thousands: the namespace and labels
@@ -34,14 +34,14 @@ type podRecord struct {
 	addresses    []netip.Addr
 	node         unique.Handle[string]
 	entry        *identityEntry
-	index        int32 // position in entry.pods
+	indexInEntry int32 // position in entry.pods
 	hasStatusIPs bool  // true if addresses is from the pod's status, false if it is from node announcements (hints)
 }
 
 func (r *podRecord) key() PodKey { return PodKey{r.entry.namespace.name, r.name} }
 
 func (r *podRecord) newerThan(o *podRecord) bool {
-	return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})
+	return podOrderKey{r.created, r.uid, r.key()}.newerThan(podOrderKey{o.created, o.uid, o.key()})
 }
 
 func (r *podRecord) equal(o *podRecord) bool {
@@ -92,8 +92,8 @@ type Changes struct {
 func NewTable() *Table {
 	return &Table{
 		pods: map[PodKey]*podRecord{}, namespaces: map[string]*namespaceState{}, entries: map[Key]*identityEntry{},
-		ownerByAddress: map[netip.Addr]*podRecord{}, contenders: map[netip.Addr][]*podRecord{},
-		pins: map[netip.Addr]Pin{}, pinnedByPod: map[PodKey][]netip.Addr{},
+		ownerByAddress: map[netip.Addr]*podRecord{}, olderPodsByAddress: map[netip.Addr][]*podRecord{},
+		localAllocations: map[netip.Addr]Pin{}, localIPsByPod: map[PodKey][]netip.Addr{},
 		hintByAddress: map[netip.Addr]addressHint{}, hintedByPod: map[Pin][]netip.Addr{}, hintCountByNode: map[unique.Handle[string]]int{},
 		numbers: NewNumbers(), changes: newChanges(),
 	}
@@ -127,7 +127,7 @@ func (t *Table) PutPod(p Pod) {
 		t.removeFromEntry(old)
 	}
 	t.pods[r.key()] = r
-	t.claimAddresses(r)
+	t.assignAddresses(r)
 	t.markPodChanged(r.key())
 }
 
@@ -234,25 +234,25 @@ func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 // Pin records that this node allocated an IP to a pod. The record takes precedence over pod statuses and over other
 // nodes' announcements. The IP has no identity while the table lacks that pod, or has it with a different UID.
 func (t *Table) Pin(a netip.Addr, p Pin) {
-	if t.pins[a] == p {
+	if t.localAllocations[a] == p {
 		return
 	}
 	t.Unpin(a)
-	t.pins[a] = p
-	t.pinnedByPod[p.Pod] = append(t.pinnedByPod[p.Pod], a)
+	t.localAllocations[a] = p
+	t.localIPsByPod[p.Pod] = append(t.localIPsByPod[p.Pod], a)
 	t.changes.Addresses[a] = struct{}{}
 }
 
 // Unpin deletes the record that Pin made for an IP, if there is one.
 func (t *Table) Unpin(a netip.Addr) {
-	p, ok := t.pins[a]
+	p, ok := t.localAllocations[a]
 	if !ok {
 		return
 	}
-	delete(t.pins, a)
-	t.pinnedByPod[p.Pod] = slices.DeleteFunc(t.pinnedByPod[p.Pod], func(x netip.Addr) bool { return x == a })
-	if len(t.pinnedByPod[p.Pod]) == 0 {
-		delete(t.pinnedByPod, p.Pod)
+	delete(t.localAllocations, a)
+	t.localIPsByPod[p.Pod] = slices.DeleteFunc(t.localIPsByPod[p.Pod], func(x netip.Addr) bool { return x == a })
+	if len(t.localIPsByPod[p.Pod]) == 0 {
+		delete(t.localIPsByPod, p.Pod)
 	}
 	t.changes.Addresses[a] = struct{}{}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func addr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
+func testIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
 
 func samplePod(r *rand.Rand) Pod {
 	p := Pod{
@@ -22,7 +22,7 @@ func samplePod(r *rand.Rand) Pod {
 		Created: time.Unix(int64(r.IntN(3)), 0), Labels: map[string]string{"app": fmt.Sprint(r.IntN(3))},
 	}
 	for range r.IntN(3) {
-		p.Addresses = append(p.Addresses, addr(r.IntN(4)))
+		p.Addresses = append(p.Addresses, testIP(r.IntN(4)))
 	}
 	slices.SortFunc(p.Addresses, netip.Addr.Compare)
 	p.Addresses = slices.Compact(p.Addresses)
@@ -39,7 +39,7 @@ func snapshotTable(t *Table) map[string]string {
 		return fmt.Sprintf("%s %s number %x", i, i.NamespaceLabels(), t.Number(i))
 	}
 	for i := range 4 {
-		v[addr(i).String()] = name(t.Lookup(addr(i)))
+		v[testIP(i).String()] = name(t.Lookup(testIP(i)))
 	}
 	for k := range t.pods {
 		v[k.String()] = name(t.Pod(k))
@@ -51,7 +51,7 @@ func snapshotTable(t *Table) map[string]string {
 	return v
 }
 
-func TestTableDoesNotDependOnOrder(t *testing.T) {
+func TestIdentityTableIsIndependentOfEventOrder(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		pods, namespaces := map[PodKey]Pod{}, map[string]Namespace{}
@@ -70,7 +70,7 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 				got.DeleteNamespace(p.Namespace)
 				delete(namespaces, p.Namespace)
 			case 3:
-				got.Pin(addr(r.IntN(4)), Pin{p.Key(), p.UID})
+				got.Pin(testIP(r.IntN(4)), Pin{p.Key(), p.UID})
 			default:
 				got.PutPod(p)
 				pods[p.Key()] = p
@@ -83,7 +83,7 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 		want := NewTable()
 		want.ReplacePods(slices.Collect(maps.Values(pods)))
 		want.ReplaceNamespaces(slices.Collect(maps.Values(namespaces)))
-		for a, p := range got.pins {
+		for a, p := range got.localAllocations {
 			want.Pin(a, p)
 		}
 		if d := cmp.Diff(snapshotTable(want), snapshotTable(got)); d != "" {
@@ -102,8 +102,8 @@ func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Id
 		seen[a] = table.Lookup(a)
 	}
 	for i := range 4 {
-		if got, want := seen[addr(i)], table.Lookup(addr(i)); got != want {
-			t.Fatalf("changes left %s with %v, the table says %v", addr(i), got, want)
+		if got, want := seen[testIP(i)], table.Lookup(testIP(i)); got != want {
+			t.Fatalf("changes left %s with %v, the table says %v", testIP(i), got, want)
 		}
 	}
 	for id := range c.Gone {
@@ -123,30 +123,30 @@ func expectNoLeaks(t *testing.T, table *Table) {
 	t.Helper()
 	table.ReplacePods(nil)
 	table.ReplaceNamespaces(nil)
-	for a := range maps.Clone(table.pins) {
+	for a := range maps.Clone(table.localAllocations) {
 		table.Unpin(a)
 	}
-	left := len(table.pods) + len(table.namespaces) + len(table.entries) + len(table.ownerByAddress) + len(table.contenders) +
-		len(table.pins) + len(table.pinnedByPod) + len(table.hintByAddress) + len(table.hintedByPod) + len(table.hintCountByNode) + len(table.numbers.byKey)
+	left := len(table.pods) + len(table.namespaces) + len(table.entries) + len(table.ownerByAddress) + len(table.olderPodsByAddress) +
+		len(table.localAllocations) + len(table.localIPsByPod) + len(table.hintByAddress) + len(table.hintedByPod) + len(table.hintCountByNode) + len(table.numbers.numberByKey)
 	if left > 0 {
 		t.Fatalf("%d entries are left in an emptied table: %+v", left, table)
 	}
 }
 
 func TestNewerPodOwnsReusedIP(t *testing.T) {
-	old := Pod{Namespace: "a", Name: "old", Created: time.Unix(1, 0), Labels: map[string]string{"app": "old"}, Addresses: []netip.Addr{addr(1)}}
-	young := Pod{Namespace: "a", Name: "new", Created: time.Unix(2, 0), Labels: map[string]string{"app": "new"}, Addresses: []netip.Addr{addr(1)}}
+	old := Pod{Namespace: "a", Name: "old", Created: time.Unix(1, 0), Labels: map[string]string{"app": "old"}, Addresses: []netip.Addr{testIP(1)}}
+	young := Pod{Namespace: "a", Name: "new", Created: time.Unix(2, 0), Labels: map[string]string{"app": "new"}, Addresses: []netip.Addr{testIP(1)}}
 	for _, order := range [][]Pod{{old, young}, {young, old}} {
 		table := NewTable()
 		table.PutNamespace(Namespace{Name: "a"})
 		for _, p := range order {
 			table.PutPod(p)
 		}
-		if got := table.Lookup(addr(1)).Labels().Get("app"); got != "new" {
+		if got := table.Lookup(testIP(1)).Labels().Get("app"); got != "new" {
 			t.Errorf("with both pods: got owner %q, want the newer pod", got)
 		}
 		table.DeletePod(young.Key())
-		if got := table.Lookup(addr(1)).Labels().Get("app"); got != "old" {
+		if got := table.Lookup(testIP(1)).Labels().Get("app"); got != "old" {
 			t.Errorf("after deleting the newer pod: got owner %q, want the older pod", got)
 		}
 	}
@@ -202,7 +202,7 @@ func TestMemoryPerPodIsWithinBudget(t *testing.T) {
 		}
 		table.PutPod(Pod{
 			Namespace: "a", Name: fmt.Sprintf("application-5d4f8c7b9-%05d", i), UID: fmt.Sprintf("e0a1c5f2-0000-4000-8000-%012x", i),
-			Labels: labels, Addresses: []netip.Addr{addr(i)}, Ports: []NamedPort{{"http", TCP, 8080}},
+			Labels: labels, Addresses: []netip.Addr{testIP(i)}, Ports: []NamedPort{{"http", TCP, 8080}},
 		})
 	}
 	table.TakeChanges()
@@ -224,7 +224,7 @@ func liveHeapBytes() uint64 {
 
 // TestLongModeAnnotationIsTruncated checks that a huge annotation cannot flood status or logs, and that truncation does
 // not turn it into a valid mode.
-func TestModeOfTruncatesLongAnnotation(t *testing.T) {
+func TestLongModeAnnotationIsTruncated(t *testing.T) {
 	for text, want := range map[string]string{"audit": "audit", "": "", strings.Repeat("audit", 50000): "auditauditauditauditauditauditau"} {
 		if got, found := ModeOf(map[string]string{ModeKey: text}); got != want || !found {
 			t.Errorf("annotation of %d bytes: got %q, %t, want %q, true", len(text), got, found, want)

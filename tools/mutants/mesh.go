@@ -96,7 +96,7 @@ func reservedRangeMutants() []mutant {
 		{
 			name: "a pod IP outside its node's pod CIDRs is accepted", file: "identity/screen.go",
 			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node]", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node]",
-			pkg: "./identity", test: "TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode",
+			pkg: "./identity", test: "TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs",
 		},
 		{
 			name: "a restarted agent forgets released pod CIDRs", file: "policy/enforce/input.go",

@@ -63,7 +63,7 @@ func policySemanticsMutants() []mutant {
 		},
 		{
 			name: "a reused pod IP keeps the old pod's identity", file: "identity/table.go",
-			right: "return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})", wrong: "return false",
+			right: "return podOrderKey{r.created, r.uid, r.key()}.newerThan(podOrderKey{o.created, o.uid, o.key()})", wrong: "return false",
 			pkg: knownBugsPkg, test: "TestReusedPodIPDoesNotInheritOldIdentity",
 		},
 	}
