@@ -54,8 +54,8 @@ func isPolicyChain(name string) bool {
 	return ok && !strings.Contains(name, "_isolated")
 }
 
-// isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection
-// rate limits and of confirmed path MTUs.
+// isIndependentChain reports whether a chain's rules may always be replaced in place, whatever else changes. That is
+// true for the chains of the fast path, of connection rate limits and of confirmed path MTUs.
 func isIndependentChain(name string) bool {
 	return isFastPathChain(name) || isPathMTUObject(name) || strings.HasPrefix(name, "limit_")
 }

@@ -6,16 +6,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// phasedUpdate is a transaction divided into the phases of an in-place update: prepare, activate and retire.
+// phasedUpdate is a transaction divided into the phases of an in-place update: prepare (create objects that nothing
+// uses yet), activate (make the visible change), and retire (delete what is no longer used).
 type phasedUpdate struct {
 	prepare, activate ruleset.Transaction
 	retire            ruleset.Transaction // deletions that wait until packets in flight have drained
-	revived           ruleset.Transaction // additions of retired objects, which are still in the kernel
+	revived           ruleset.Transaction // additions of objects that await deletion, and so are still in the kernel
 
 	visible            visibleChanges
-	preparesIdentities bool // prepare adds IPs to the identity maps
-	needsDrain         bool // the transaction conflicts with a retired object, or with a packet that may be in flight
-	needsCopies        bool // the transaction cannot be applied in place
+	preparesIdentities bool // the prepare phase adds IPs to the identity maps
+	needsDrain         bool // packets in flight must drain first, because tx conflicts with an earlier update
+	needsCopies        bool // tx cannot be applied in place, and must go through temporary copies
 }
 
 // updateSplitter divides one transaction into phases. It does not modify the Planner.
@@ -23,7 +24,7 @@ type updateSplitter struct {
 	*Planner
 	phasedUpdate
 	tx      ruleset.Transaction
-	newSets map[string]ruleset.SetSpec // sets that tx adds, including retired ones that it revives
+	newSets map[string]ruleset.SetSpec // sets that tx adds, including sets that await deletion and are reused
 }
 
 func (p *Planner) splitIntoPhases(tx ruleset.Transaction) phasedUpdate {
@@ -77,7 +78,7 @@ func (s *updateSplitter) splitChains() {
 }
 
 func (s *updateSplitter) splitSets() {
-	missing := map[string]int{} // for each revived set, how many of its old elements tx does not add again
+	missing := map[string]int{} // for each reused set, the number of its old elements that tx does not add again
 	for _, spec := range s.tx.AddSets {
 		s.newSets[spec.Name] = spec
 		if _, retired := s.retired.sets[spec.Name]; !retired {
@@ -86,7 +87,8 @@ func (s *updateSplitter) splitSets() {
 		}
 		s.revived.AddSets = append(s.revived.AddSets, spec)
 		missing[spec.Name] = len(s.table.Sets[spec.Name].Elements)
-		// The mirror does not know the elements of a dynamic set, and the caller expects a new set to be empty.
+		// A set that awaits deletion can be reused only if its type is the same and it is not dynamic. The caller
+		// expects a new dynamic set to be empty, and the mirror does not know what the old one contains.
 		s.needsDrain = s.needsDrain || spec.Learned || !reflect.DeepEqual(s.table.Sets[spec.Name].SetSpec, spec)
 	}
 	for _, e := range s.tx.AddElements {
@@ -103,8 +105,8 @@ func (s *updateSplitter) splitSets() {
 	s.retire.DeleteSets = s.tx.DeleteSets
 }
 
-// splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it
-// returns.
+// splitElements assigns element changes to phases. Changes in existing identity maps and identity sets are returned
+// instead, for splitIdentities.
 func (s *updateSplitter) splitElements() (changes identityChanges) {
 	toggled := s.toggledAddresses()
 	s.visible.attachmentsChanged = len(toggled) > 0
@@ -143,16 +145,16 @@ func (s *updateSplitter) splitElements() (changes identityChanges) {
 	return changes
 }
 
-// isRetired reports whether an element's key or its set is retired.
+// isRetired reports whether the element, or its whole set, is still in the kernel awaiting deletion.
 func (s *updateSplitter) isRetired(e ruleset.ElementChange) bool {
 	_, set := s.retired.sets[e.Set]
 	_, element := s.retired.elements[elementIDOf(e)]
 	return set || element
 }
 
-// toggledAddresses returns a nonzero value for each pod IP that the transaction attaches or detaches. Changes to the
-// entry chains of such IPs need no ordering, because rules check that the interface is open both before and after they
-// evaluate its policies.
+// attachedOrDetachedIPs returns a nonzero value for each pod IP that the transaction attaches or detaches. Such an IP's
+// policy chains can change in any order, because the rules check that the pod's interface is unblocked both before and
+// after they evaluate its policies.
 func (s *updateSplitter) toggledAddresses() map[string]int {
 	toggled := map[string]int{}
 	for delta, elements := range map[int][]ruleset.ElementChange{1: s.tx.AddElements, -1: s.tx.DeleteElements} {

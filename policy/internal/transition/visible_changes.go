@@ -11,7 +11,7 @@ import (
 // visibleChanges records the kinds of change in an update that a packet in flight can observe.
 type visibleChanges struct {
 	attachmentsChanged bool              // a pod is attached or detached
-	entryChainsChanged bool              // a running pod is mapped to another entry chain
+	entryChainsChanged bool              // a running pod is switched to another entry chain, and so to other policies
 	identitiesChanged  bool              // an IP gets an identity that changes its verdicts
 	editedObjects      map[objectID]bool // policy chains and their sets that are modified in place
 }
@@ -43,8 +43,8 @@ func (c visibleChanges) union(other visibleChanges) visibleChanges {
 	return all
 }
 
-// atomic reports whether a packet reads at most one of the changed objects in each direction. That single read then
-// decides whether it sees the old or the new ruleset.
+// isAtomicForPackets reports whether a packet reads at most one of the changed objects in each direction. If so, that
+// single read decides whether the packet sees the old or the new ruleset.
 func (c visibleChanges) atomic() bool {
 	if len(c.editedObjects) == 0 {
 		return !c.entryChainsChanged || !c.identitiesChanged
@@ -52,14 +52,16 @@ func (c visibleChanges) atomic() bool {
 	if c.attachmentsChanged || c.entryChainsChanged || c.identitiesChanged {
 		return false
 	}
-	// A packet passes one Admin chain, and then one NetworkPolicy or Baseline chain.
+	// A packet passes one Admin chain, and then one NetworkPolicy or Baseline chain. So the edits must all be on the
+	// same one of these two levels, and must touch at most one object per policy chain.
 	isAdmin, edited := map[bool]bool{}, map[string]objectID{}
 	for o := range c.editedObjects {
 		tier, direction, _ := ruleset.DeciderOf(o.name)
 		isAdmin[tier == policy.Admin] = true
 		prefix := ruleset.ChainName(tier, direction, "")
 		hash, _, _ := strings.Cut(strings.TrimPrefix(o.name, prefix), "_")
-		o.name = strings.TrimSuffix(o.name, "_untracked") // a packet passes either a chain or its untracked variant
+		// count a chain and its untracked variant as one: a packet passes only one of them
+		o.name = strings.TrimSuffix(o.name, "_untracked")
 		if other, seen := edited[prefix+hash]; seen && other != o {
 			return false
 		}
@@ -68,9 +70,10 @@ func (c visibleChanges) atomic() bool {
 	return len(isAdmin) == 1
 }
 
-// mayFollow reports whether a packet that sees some of the earlier changes and some of c still gets the verdict of a
-// ruleset that was in effect. A packet reads its entry chain before the identity, so one that sees a later entry chain
-// also sees earlier identities.
+// isSafeAfter reports whether c can be applied while packets from before the earlier changes are still in flight: a
+// packet that sees part of each must still get the verdict of a ruleset that was in effect. Switching only entry chains
+// after identity changes is safe, because a packet reads its entry chain before the identity, so a packet that sees the
+// new entry chain also sees the new identities.
 func (c visibleChanges) mayFollow(earlier visibleChanges) bool {
 	if !c.identitiesChanged && len(c.editedObjects)+len(earlier.editedObjects) == 0 {
 		return true
