@@ -85,7 +85,7 @@ func (s *updateSplitter) splitMapChanges(c identityChanges, touched map[uint32]b
 	for _, e := range c.mapAdds {
 		if invisible(e, e.Value.Priority, nil) {
 			s.prepare.AddElements = append(s.prepare.AddElements, e)
-			s.preparesIdentities = true
+			s.prepareAddsIdentities = true
 			continue
 		}
 		s.activate.AddElements = append(s.activate.AddElements, e)

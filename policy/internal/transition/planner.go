@@ -77,7 +77,7 @@ func (p *Planner) planInPlace(u phasedUpdate) []Step {
 	p.retired.add(u.retire, p.epoch)
 	// Drain between the two commits if the first adds identity mappings and the second changes rules. Otherwise a slow
 	// packet could look up its identity before the first commit, and evaluate it against the rules after the second.
-	drain := u.preparesIdentities && u.visible.editsRules()
+	drain := u.prepareAddsIdentities && u.visible.editsRules()
 	return p.recordSteps(Step{Transaction: u.prepare}, Step{drain, u.activate})
 }
 

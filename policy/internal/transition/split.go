@@ -13,10 +13,10 @@ type phasedUpdate struct {
 	retire            ruleset.Transaction // deletions that wait until packets in flight have drained
 	revived           ruleset.Transaction // additions of objects that await deletion, and so are still in the kernel
 
-	visible            visibleChanges
-	preparesIdentities bool // the prepare phase adds IPs to the identity maps
-	needsDrain         bool // packets in flight must drain first, because tx conflicts with an earlier update
-	needsCopies        bool // tx cannot be applied in place, and must go through temporary copies
+	visible               visibleChanges
+	prepareAddsIdentities bool // the prepare phase adds IPs to the identity maps
+	needsDrain            bool // packets in flight must drain first, because tx conflicts with an earlier update
+	needsCopies           bool // tx cannot be applied in place, and must go through temporary copies
 }
 
 // updateSplitter divides one transaction into phases. It does not modify the Planner.
@@ -36,8 +36,8 @@ func (p *Planner) splitIntoPhases(tx ruleset.Transaction) phasedUpdate {
 	for _, e := range p.undrainedUpdates {
 		earlier = earlier.union(e)
 	}
-	s.needsDrain = s.needsDrain || !s.visible.mayFollow(earlier)
-	s.needsCopies = s.needsCopies || !s.visible.atomic() || !p.fitsOneCommit(s.activate)
+	s.needsDrain = s.needsDrain || !s.visible.isSafeAfter(earlier)
+	s.needsCopies = s.needsCopies || !s.visible.isAtomicForPackets() || !p.fitsOneCommit(s.activate)
 	return s.phasedUpdate
 }
 
@@ -108,7 +108,7 @@ func (s *updateSplitter) splitSets() {
 // splitElements assigns element changes to phases. Changes in existing identity maps and identity sets are returned
 // instead, for splitIdentities.
 func (s *updateSplitter) splitElements() (changes identityChanges) {
-	toggled := s.toggledAddresses()
+	toggled := s.attachedOrDetachedIPs()
 	s.visible.attachmentsChanged = len(toggled) > 0
 	assign := func(e ruleset.ElementChange, direct, toMaps, toSets *[]ruleset.ElementChange) {
 		role := roleOther
@@ -155,7 +155,7 @@ func (s *updateSplitter) isRetired(e ruleset.ElementChange) bool {
 // attachedOrDetachedIPs returns a nonzero value for each pod IP that the transaction attaches or detaches. Such an IP's
 // policy chains can change in any order, because the rules check that the pod's interface is unblocked both before and
 // after they evaluate its policies.
-func (s *updateSplitter) toggledAddresses() map[string]int {
+func (s *updateSplitter) attachedOrDetachedIPs() map[string]int {
 	toggled := map[string]int{}
 	for delta, elements := range map[int][]ruleset.ElementChange{1: s.tx.AddElements, -1: s.tx.DeleteElements} {
 		for _, e := range elements {

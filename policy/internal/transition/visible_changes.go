@@ -45,7 +45,7 @@ func (c visibleChanges) union(other visibleChanges) visibleChanges {
 
 // isAtomicForPackets reports whether a packet reads at most one of the changed objects in each direction. If so, that
 // single read decides whether the packet sees the old or the new ruleset.
-func (c visibleChanges) atomic() bool {
+func (c visibleChanges) isAtomicForPackets() bool {
 	if len(c.editedObjects) == 0 {
 		return !c.entryChainsChanged || !c.identitiesChanged
 	}
@@ -74,9 +74,9 @@ func (c visibleChanges) atomic() bool {
 // packet that sees part of each must still get the verdict of a ruleset that was in effect. Switching only entry chains
 // after identity changes is safe, because a packet reads its entry chain before the identity, so a packet that sees the
 // new entry chain also sees the new identities.
-func (c visibleChanges) mayFollow(earlier visibleChanges) bool {
+func (c visibleChanges) isSafeAfter(earlier visibleChanges) bool {
 	if !c.identitiesChanged && len(c.editedObjects)+len(earlier.editedObjects) == 0 {
 		return true
 	}
-	return c.empty() || c.union(earlier).atomic()
+	return c.empty() || c.union(earlier).isAtomicForPackets()
 }
