@@ -108,7 +108,7 @@ type whyComparison struct {
 // TestWhyVerdictsMatchRealConnections picks random sources, destinations, policies and faults. `kith why` must never
 // contradict a real connection, and may be unsure about at most 5% of the connections. KITH_WHY_CASES sets the number
 // of cases (200 for a full run), and KITH_WHY_SEED the seed.
-func TestWhyAgreesWithConnections(t *testing.T) {
+func TestWhyAgreesWithRealConnections(t *testing.T) {
 	number := func(name, otherwise string) int {
 		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), otherwise))
 		if err != nil {

@@ -63,7 +63,7 @@ func standardPlan() []stageRound {
 			{"node", "a cluster with a node on Debian's kernel", e2eStage("", "./internal/distribution")},
 		},
 		stageQueue{
-			{"cluster", "every feature and invariant on a three-node cluster", e2eStage("", "-skip", "Upstream$|TestNoOpenWindowForDeniedTraffic/Upgrade", ".")},
+			{"cluster", "every feature and invariant on a three-node cluster", e2eStage("", "-skip", "Upstream$|TestDeniedTrafficHasNoOpenWindowDuringClusterChanges/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", e2eStage("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyConformsToUpstream$", ".")},
 			{"faults", "seeded random faults on a flat cluster", e2eStage("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
 		},
@@ -72,7 +72,7 @@ func standardPlan() []stageRound {
 
 // soakTestPattern matches the cluster tests that run longer when KITH_SOAK is set, or that are skipped without it.
 const soakTestPattern = "^(" +
-	"TestNoOpenWindowForDeniedTraffic|" +
+	"TestDeniedTrafficHasNoOpenWindowDuringClusterChanges|" +
 	"TestPolicyStaysEnforcedDuringOutages|" +
 	"TestAgentKillKeepsConnectionsAndPolicy|" +
 	"TestConnectionsSurviveKillingWireGuard|" +
