@@ -1,9 +1,9 @@
-// Package announce exchanges pod IP hints between nodes, over UDP inside the tunnel. It tells all other nodes which IPs
-// this node has assigned to a pod, before the API server does, and receives their hints. It also carries notes, which
-// are opaque messages to a single node.
+// Package announce exchanges hints between nodes, over UDP inside the WireGuard tunnel. A hint announces that a node
+// has assigned an IP to a pod, and reaches the other nodes sooner than the API server's update does. The package also
+// carries notes, which are opaque messages to a single node.
 //
-// The input is this node's mesh IPs, and the mesh IPs and pod CIDRs of the other nodes. The output is identity.Hint
-// values, labeled with the sending node.
+// The input is this node's mesh IPs (its addresses inside the tunnel), and the mesh IPs and pod CIDRs of the other
+// nodes. The output is identity.Hint values, labeled with the sending node.
 //
 // Invariants:
 //   - A hint is accepted only from another node's mesh IP, through a WireGuard device (which authenticates the source),
@@ -50,9 +50,11 @@ type Announcer struct {
 	onHint  func(identity.Hint)
 	queue   chan outgoingHint
 	started time.Time
-	// Note is called for each note from another node. It must be set before Follow, and must not retain the slice.
+	// Note is called for each note (opaque message) from another node, and must not retain the slice. It must be set
+	// before Follow is called.
 	Note func(sender Node, note []byte)
-	// Skip returns the names of the nodes that get no hints now. It is set before Run, and may be nil.
+	// Skip, if not nil, returns the names of the nodes to which hints should currently not be sent. It must be set
+	// before Run is called.
 	Skip func() map[string]bool
 
 	mu            sync.Mutex
@@ -69,7 +71,7 @@ type Announcer struct {
 type outgoingHint struct {
 	packet         []byte
 	queuedAt       time.Time
-	remainingSends []time.Duration // offsets from queuedAt
+	remainingSends []time.Duration // times of the remaining transmissions, as offsets from queuedAt
 }
 
 // New returns an Announcer for a UDP port, which must be the same on all nodes. It accepts packets only from the named
@@ -146,13 +148,14 @@ func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
 	return a.enqueue(p, addresses)
 }
 
-// Withdraw tells the other nodes that the IPs are free. It sends nothing if no earlier hint for them can still be
-// valid.
+// Withdraw tells the other nodes that the IPs are free. It sends nothing if all earlier hints for the IPs have already
+// expired.
 func (a *Announcer) Withdraw(addresses []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	recent := func(addr netip.Addr) bool { return time.Since(a.announcedAt[addr]) < Lifetime }
-	// Shortly after startup, the previous agent's hints may still be valid.
+	// During the first Lifetime after startup, always send, because hints from the previous agent process may still be
+	// valid.
 	if time.Since(a.started) > Lifetime && !slices.ContainsFunc(addresses, recent) {
 		return nil
 	}

@@ -39,7 +39,8 @@ func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node
 	return a, hints
 }
 
-// awaitHint returns the next hint with a sequence above after, skipping retransmissions.
+// awaitHint returns the next hint whose sequence number is greater than afterSeq. Earlier hints, such as
+// retransmissions, are skipped.
 func awaitHint(t *testing.T, hints <-chan identity.Hint, after uint64) identity.Hint {
 	t.Helper()
 	for end := time.After(receiveTimeout); ; {
@@ -66,7 +67,8 @@ func expectNoHint(t *testing.T, hints <-chan identity.Hint) {
 func TestSkippedNodesGetNoHints(t *testing.T) {
 	lo, sender := []string{"lo"}, testNode("a", "127.41.0.1", "10.1.0.0/24")
 	a, _ := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"), testNode("c", "127.41.0.3", "10.3.0.0/24"))
-	a.Skip = func() map[string]bool { return map[string]bool{"b": true} } // Run reads it only after Announce
+	// no data race: Run reads Skip only after Announce is called
+	a.Skip = func() map[string]bool { return map[string]bool{"b": true} }
 	_, b := startAnnouncer(t, "127.41.0.2", lo, sender)
 	_, c := startAnnouncer(t, "127.41.0.3", lo, sender)
 	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
@@ -98,8 +100,8 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	}
 }
 
-// TestHintsFromUnauthorizedSourcesAreIgnored checks that a hint must come from a known node's mesh IP and port, through
-// a mesh device, and name only IPs in that node's pod CIDRs.
+// TestAnnouncementsFromUnauthorizedSourcesAreIgnored checks that a hint (pod IP announcement) must come from a known
+// node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod CIDRs.
 func TestHintsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	lo := []string{"lo"}
 	_, hints := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
@@ -139,7 +141,8 @@ func sendUDP(t *testing.T, from, to string, packet []byte) {
 	}
 }
 
-// TestHintIsDeliveredOverIPv6 checks that the device filter also works on IPv6 sockets.
+// TestAnnouncementIsDeliveredOverIPv6 checks that the socket filter on the ingress interface also lets IPv6 packets
+// through.
 func TestHintIsDeliveredOverIPv6(t *testing.T) {
 	self := testNode("self", "::1", "fd00::/64")
 	a, hints := startAnnouncer(t, "::1", []string{"lo"}, self)
@@ -176,7 +179,8 @@ func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 	}
 }
 
-// TestWithdrawSendsOnlyIfHintMayBeValid checks that deleting a long-running pod sends nothing.
+// TestWithdrawalIsSentOnlyForRecentlyAnnouncedIPs checks that nothing is sent when a long-running pod is deleted,
+// except shortly after the agent has started.
 func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 	a := New(testPort, nil, nil)
 	sendsWithdrawal := func(addr string) bool {
@@ -202,7 +206,8 @@ func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 	}
 }
 
-// TestNoteReachesOnlyNodeThatOwnsPodIP also checks that the note is attributed to its sender.
+// TestDirectMessageReachesOnlyNodeThatOwnsPodIP checks that Tell delivers a message only to the node that hosts the pod
+// IP, and that the receiver learns the sender's name.
 func TestNoteReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 	lo, notes := []string{"lo"}, make(chan string, 10)
 	a, _ := startAnnouncer(t, "127.42.0.1", lo, testNode("b", "127.42.0.2", "10.2.0.0/24"), testNode("c", "127.42.0.3", "10.3.0.0/24"))

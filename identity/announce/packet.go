@@ -20,8 +20,8 @@ const (
 
 var errNotHint = errors.New("not a pod IP announcement")
 
-// encodeHint returns the packet for a hint. After the header come the pod's namespace, name and UID and then the IPs,
-// each with a one-byte length prefix.
+// encodeHint returns the packet for a hint (pod IP announcement). After the header come the pod's namespace, name and
+// UID and then the IPs, each with a one-byte length prefix.
 func encodeHint(h identity.Hint) ([]byte, error) {
 	if len(h.Addresses) == 0 || len(h.Addresses) > maxAddresses {
 		return nil, fmt.Errorf("%d addresses: want 1 to %d", len(h.Addresses), maxAddresses)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Run sends queued hints until ctx is canceled, and then closes the sockets.
+// Run sends queued hints (pod IP announcements) until ctx is canceled, and then closes the sockets.
 func (a *Announcer) Run(ctx context.Context) error {
 	var waiting []outgoingHint
 	for {
@@ -35,12 +35,12 @@ func (a *Announcer) Run(ctx context.Context) error {
 
 func (h outgoingHint) nextSendTime() time.Time { return h.queuedAt.Add(h.remainingSends[0]) }
 
-// earliestSendTime returns when the next of the hints is due.
+// earliestSendTime returns the earliest time at which any hint in waiting is due to be sent.
 func earliestSendTime(waiting []outgoingHint) time.Time {
 	return slices.MinFunc(waiting, func(s, o outgoingHint) int { return s.nextSendTime().Compare(o.nextSendTime()) }).nextSendTime()
 }
 
-// sendDue sends the hints that are due, and returns those with transmissions left.
+// sendDue sends the hints that are due, and returns the hints that still have retransmissions left.
 func (a *Announcer) sendDue(waiting []outgoingHint) []outgoingHint {
 	now := time.Now()
 	var packets [][]byte
@@ -78,7 +78,8 @@ func (a *Announcer) sendToAllNodes(packets [][]byte) {
 	}
 }
 
-// pickSocket returns the first mesh IP of n for which there is a socket of the same IP family, and that socket.
+// pickSocket chooses how to reach node n. It returns a local socket, and the first of n's tunnel IPs that is in the
+// same IP family as a socket.
 func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	for _, to := range n.Addresses {
 		for _, s := range sockets {
@@ -90,8 +91,8 @@ func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	return nil, netip.Addr{}, false
 }
 
-// handlePacket dispatches a note or hint from a known node. It drops a hint that names IPs outside the sender's pod
-// CIDRs.
+// handlePacket passes a packet from a known node to the callback for notes (opaque messages) or for hints (pod IP
+// announcements). It drops a hint that names IPs outside the sender's pod CIDRs.
 func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
 	sender, known := a.nodeByMeshIP[from.Addr()]
@@ -111,7 +112,7 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.onHint(h)
 }
 
-// ownsAll reports whether all addresses are in the node's pod CIDRs.
+// podCIDRsContainAll reports whether all addresses are in the node's pod CIDRs.
 func (n Node) ownsAll(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
 		return !slices.ContainsFunc(n.CIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })

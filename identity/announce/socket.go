@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socket is a UDP socket that is bound to one mesh IP.
+// socket is a UDP socket that is bound to one of this node's IPs inside the WireGuard tunnel.
 type socket struct {
 	conn    *net.UDPConn
 	address netip.Addr
@@ -40,8 +40,9 @@ func enableFreebind(fd int, address netip.Addr) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1)
 }
 
-// restrictToDevices attaches a BPF filter that drops packets from all other interfaces, because a local process could
-// forge any source IP. IP_PKTINFO would not reveal that: it reports the interface that has the destination IP.
+// restrictToDevices attaches a BPF filter that accepts only packets that arrive on the given interfaces. Checking the
+// source IP is not enough, because a local process can forge it. IP_PKTINFO cannot replace the filter: for a locally
+// sent packet, it reports the interface that has the destination IP.
 func (s *socket) restrictToDevices(devices []int) error {
 	program := []bpf.Instruction{bpf.LoadExtension{Num: bpf.ExtInterfaceIndex}}
 	for _, index := range devices {
@@ -57,7 +58,8 @@ func (s *socket) restrictToDevices(devices []int) error {
 	return nil
 }
 
-// send ignores errors, because hints are retransmitted and the API server later reports the same IPs.
+// send sends a packet and ignores errors. A lost announcement is harmless, because it is retransmitted and the API
+// server later reports the same IPs.
 func (s *socket) send(packet []byte, to netip.AddrPort) {
 	_, _ = s.conn.WriteToUDPAddrPort(packet, to)
 }
