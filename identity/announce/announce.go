@@ -45,11 +45,11 @@ type Node struct {
 
 // Announcer sends and receives hints.
 type Announcer struct {
-	port    uint16
-	devices []string
-	onHint  func(identity.Hint)
-	queue   chan outgoingHint
-	started time.Time
+	port      uint16
+	devices   []string
+	onHint    func(identity.Hint)
+	queue     chan outgoingHint
+	startTime time.Time
 	// Note is called for each note (opaque message) from another node, and must not retain the slice. It must be set
 	// before Follow is called.
 	Note func(sender Node, note []byte)
@@ -78,7 +78,7 @@ type outgoingHint struct {
 // devices. onHint is called for each valid hint, possibly from several goroutines.
 func New(port uint16, devices []string, onHint func(identity.Hint)) *Announcer {
 	return &Announcer{
-		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued), started: time.Now(),
+		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued), startTime: time.Now(),
 		nodeByMeshIP: map[netip.Addr]Node{}, announcedAt: map[netip.Addr]time.Time{},
 	}
 }
@@ -156,7 +156,7 @@ func (a *Announcer) Withdraw(addresses []netip.Addr) error {
 	recent := func(addr netip.Addr) bool { return time.Since(a.announcedAt[addr]) < Lifetime }
 	// During the first Lifetime after startup, always send, because hints from the previous agent process may still be
 	// valid.
-	if time.Since(a.started) > Lifetime && !slices.ContainsFunc(addresses, recent) {
+	if time.Since(a.startTime) > Lifetime && !slices.ContainsFunc(addresses, recent) {
 		return nil
 	}
 	return a.enqueue(identity.Pin{}, addresses)

@@ -41,12 +41,12 @@ func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node
 
 // awaitHint returns the next hint whose sequence number is greater than afterSeq. Earlier hints, such as
 // retransmissions, are skipped.
-func awaitHint(t *testing.T, hints <-chan identity.Hint, after uint64) identity.Hint {
+func awaitHint(t *testing.T, hints <-chan identity.Hint, afterSeq uint64) identity.Hint {
 	t.Helper()
 	for end := time.After(receiveTimeout); ; {
 		select {
 		case h := <-hints:
-			if h.Sequence > after {
+			if h.Sequence > afterSeq {
 				return h
 			}
 		case <-end:
@@ -64,7 +64,7 @@ func expectNoHint(t *testing.T, hints <-chan identity.Hint) {
 	}
 }
 
-func TestSkippedNodesGetNoHints(t *testing.T) {
+func TestSkippedNodesGetNoAnnouncements(t *testing.T) {
 	lo, sender := []string{"lo"}, testNode("a", "127.41.0.1", "10.1.0.0/24")
 	a, _ := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"), testNode("c", "127.41.0.3", "10.3.0.0/24"))
 	// no data race: Run reads Skip only after Announce is called
@@ -102,7 +102,7 @@ func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 
 // TestAnnouncementsFromUnauthorizedSourcesAreIgnored checks that a hint (pod IP announcement) must come from a known
 // node's tunnel IP and port, arrive on a WireGuard device, and name only IPs in that node's pod CIDRs.
-func TestHintsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
+func TestAnnouncementsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	lo := []string{"lo"}
 	_, hints := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
 	_, outside := startAnnouncer(t, "127.41.0.9", []string{"kith0"}, testNode("b", "127.41.0.2", "10.2.0.0/24"))
@@ -143,7 +143,7 @@ func sendUDP(t *testing.T, from, to string, packet []byte) {
 
 // TestAnnouncementIsDeliveredOverIPv6 checks that the socket filter on the ingress interface also lets IPv6 packets
 // through.
-func TestHintIsDeliveredOverIPv6(t *testing.T) {
+func TestAnnouncementIsDeliveredOverIPv6(t *testing.T) {
 	self := testNode("self", "::1", "fd00::/64")
 	a, hints := startAnnouncer(t, "::1", []string{"lo"}, self)
 	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("fd00::5")}); err != nil {
@@ -181,7 +181,7 @@ func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 
 // TestWithdrawalIsSentOnlyForRecentlyAnnouncedIPs checks that nothing is sent when a long-running pod is deleted,
 // except shortly after the agent has started.
-func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
+func TestWithdrawalIsSentOnlyForRecentlyAnnouncedIPs(t *testing.T) {
 	a := New(testPort, nil, nil)
 	sendsWithdrawal := func(addr string) bool {
 		t.Helper()
@@ -194,7 +194,7 @@ func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 	if !sendsWithdrawal("10.1.0.5") {
 		t.Error("no withdrawal shortly after startup, when the previous agent's hint may be valid")
 	}
-	a.started = time.Now().Add(-2 * Lifetime)
+	a.startTime = time.Now().Add(-2 * Lifetime)
 	if sendsWithdrawal("10.1.0.5") {
 		t.Error("withdrew an IP that was never announced")
 	}
@@ -208,7 +208,7 @@ func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 
 // TestDirectMessageReachesOnlyNodeThatOwnsPodIP checks that Tell delivers a message only to the node that hosts the pod
 // IP, and that the receiver learns the sender's name.
-func TestNoteReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
+func TestDirectMessageReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 	lo, notes := []string{"lo"}, make(chan string, 10)
 	a, _ := startAnnouncer(t, "127.42.0.1", lo, testNode("b", "127.42.0.2", "10.2.0.0/24"), testNode("c", "127.42.0.3", "10.3.0.0/24"))
 	for _, at := range []string{"b", "c"} {

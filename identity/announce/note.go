@@ -20,7 +20,7 @@ func (a *Announcer) Tell(pod netip.Addr, note []byte) error {
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
 	a.mu.Unlock()
-	i := slices.IndexFunc(nodes, func(n Node) bool { return n.ownsAll([]netip.Addr{pod}) })
+	i := slices.IndexFunc(nodes, func(n Node) bool { return n.podCIDRsContainAll([]netip.Addr{pod}) })
 	if i < 0 {
 		return errors.New("no node has the address")
 	}

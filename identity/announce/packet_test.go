@@ -28,7 +28,7 @@ func mustEncode(t testing.TB, h identity.Hint) []byte {
 	return b
 }
 
-func TestHintPacketRoundTripsAndRejectsMalformedInput(t *testing.T) {
+func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	long := sampleHint()
 	long.Pod.Name = strings.Repeat("x", maxStringLength)
 	for _, h := range []identity.Hint{sampleHint(), long, {Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}} {

@@ -105,7 +105,7 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 		return
 	}
 	h, err := parseHint(b)
-	if err != nil || !sender.ownsAll(h.Addresses) {
+	if err != nil || !sender.podCIDRsContainAll(h.Addresses) {
 		return
 	}
 	h.Node, h.Until = sender.Name, time.Now().Add(Lifetime)
@@ -113,7 +113,7 @@ func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 }
 
 // podCIDRsContainAll reports whether all addresses are in the node's pod CIDRs.
-func (n Node) ownsAll(addresses []netip.Addr) bool {
+func (n Node) podCIDRsContainAll(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
 		return !slices.ContainsFunc(n.CIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })
 	}

@@ -163,17 +163,17 @@ func untrustedInputMutants() []mutant {
 		{
 			name: "pod IP hints from unknown sources are accepted", file: "identity/announce/run.go",
 			right: "if !known || from.Port() != a.port {", wrong: "if !known && false {",
-			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
+			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "hints about another node's pod IPs are accepted", file: "identity/announce/run.go",
-			right: "|| !sender.ownsAll(h.Addresses)", wrong: "",
-			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
+			right: "|| !sender.podCIDRsContainAll(h.Addresses)", wrong: "",
+			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "hints from outside the tunnel are accepted", file: "identity/announce/socket.go",
 			right: "bpf.RetConstant{Val: 0}", wrong: "bpf.RetConstant{Val: 1 << 16}",
-			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
+			pkg: "./identity/announce", test: "TestAnnouncementsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "probes from unknown sources are accepted", file: "overlay/probe/probe.go",
