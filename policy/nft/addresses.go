@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Addresses returns the elements of sets of single IP addresses. For a learned set, the value is the time since a rule
-// last updated the element. A set that does not exist is empty.
+// Addresses returns the IPs in the named sets, whose keys must be single IP addresses. For a dynamic set, each IP maps
+// to the time since a rule last refreshed its element. A set that does not exist is treated as empty.
 func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
 	var o options
 	for _, opt := range opts {

@@ -15,9 +15,9 @@ import (
 // errMustReadFirst is returned by Apply while the state of the kernel's table is unknown.
 var errMustReadFirst = errors.New("the table must be read first")
 
-// Apply writes a transaction, and returns when it is in effect. Objects that it deletes may stay in the kernel, unused,
-// until the packets in flight have drained; Read and Close wait for that. After an error, the old or the new ruleset is
-// in effect, and the caller must Read before the next Apply.
+// Apply writes a transaction, and returns when it is in effect. Deleted chains, sets and elements may stay in the
+// kernel, unused, until the packets in flight have left the netfilter hooks; Read and Close wait for that cleanup.
+// After an error, either the old or the new ruleset is in effect, and the caller must Read before the next Apply.
 func (t *Table) Apply(ctx context.Context, tx ruleset.Transaction) error {
 	if tx.Empty() {
 		return nil
@@ -53,9 +53,9 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	return nil
 }
 
-// deleteRetiredInBackground deletes retired objects once the packets in flight have drained, so that the wait delays no
-// write. A failure means that another process changed the table; the Read that follows its notification finds the
-// remaining objects.
+// deleteRetiredInBackground deletes the retired objects (those that the ruleset no longer uses) once the packets in
+// flight have drained. It runs in its own goroutine, so that the wait delays no write. A failure means that another
+// process changed the table. That triggers a new Read, which finds the leftover objects.
 func (t *Table) deleteRetiredInBackground() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +77,8 @@ func (t *Table) deleteRetiredInBackground() {
 	t.cleanupRunning = false
 }
 
-// deleteRetiredNow waits for a drain, deletes the retired objects, and discards the planner. Objects that it fails to
-// delete are unused, and show up as a difference after the next Read.
+// deleteRetiredNow waits for the packets in flight, deletes the objects that the ruleset no longer uses, and discards
+// the planner. Errors are ignored: leftover objects are harmless, and the diff after the next Read removes them.
 func (t *Table) deleteRetiredNow() {
 	if t.planner == nil {
 		return
@@ -89,8 +89,8 @@ func (t *Table) deleteRetiredNow() {
 	t.planner = nil
 }
 
-// drainPackets waits for the packets that predate the last write. It joins the background drain if that started after
-// the write.
+// drainPackets waits until the packets from before the last write have left the netfilter hooks. If the background
+// cleanup started such a wait after that write, it shares that wait instead of starting another.
 func (t *Table) drainPackets() error {
 	if t.sharedDrain != nil {
 		return t.sharedDrain()

@@ -45,7 +45,7 @@ type elementOp struct {
 // batchWriter encodes a transaction into netlink batches that stay below the table's size limit.
 type batchWriter struct {
 	*Table
-	batchSize int // estimated bytes in the current batch
+	batchSize int // estimated size of the current batch, in bytes
 	// pendingElements are consecutive additions to, or deletions from, one set. They are sent in one message, so that
 	// the kernel looks the set up only once.
 	pendingElements []nftables.SetElement
@@ -83,8 +83,8 @@ func (w *batchWriter) writeTransaction(ctx context.Context, tx ruleset.Transacti
 	return w.flush(ctx)
 }
 
-// sortByChangeFrequency returns the sets with the most frequently changed ones first. The kernel finds a set by walking
-// the table's sets in the order of their creation.
+// sortByChangeFrequency returns the sets with the most frequently changed ones first. Creating them in that order
+// speeds up later updates, because the kernel finds a set by searching the table's sets in order of creation.
 func sortByChangeFrequency(sets []ruleset.SetSpec) []ruleset.SetSpec {
 	rank := func(s ruleset.SetSpec) int {
 		if s.Data != ruleset.TypeNone || s.Key[0] == ruleset.TypeIfName {
@@ -200,7 +200,8 @@ func (w *batchWriter) deleteSetsAndChains(ctx context.Context, tx ruleset.Transa
 	return nil
 }
 
-// reserve accounts for size more bytes, and first sends the current batch if they would not fit.
+// reserveBatchSpace adds size bytes to the current batch's size. If that would exceed the limit, it first sends the
+// batch and starts a new one.
 func (w *batchWriter) reserve(ctx context.Context, size int) error {
 	if w.batchSize > 0 && w.batchSize+size > w.maxBatchBytes {
 		if err := w.flush(ctx); err != nil {

@@ -37,8 +37,8 @@ func podIPKey(i int) ruleset.Key {
 	return ruleset.Key{Low: string([]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})}
 }
 
-// BenchmarkElement measures adding and deleting one identity map element, which is the cost of a remote pod with known
-// labels.
+// BenchmarkElement measures adding and deleting one identity map element. That is all that is written for a remote pod
+// whose labels match an existing identity.
 func BenchmarkElement(b *testing.B) {
 	const pods, policies = 10000, 1000
 	table := openTable(b, kithtest.NewNamespace(b))

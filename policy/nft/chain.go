@@ -54,7 +54,8 @@ func encodeRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]rules
 }
 
 // parseChain parses the attributes of a chain message. Package ruleset cannot express a drop policy or an unknown hook,
-// so such a chain gets a hook that differs from every hook of the compiler.
+// so such a chain gets a Hook value that the compiler never produces, which makes the next diff replace or delete the
+// chain.
 func parseChain(a nfnetlink.Attributes) (table string, c ruleset.ChainSpec) {
 	c.Name = a.Text(unix.NFTA_CHAIN_NAME)
 	if hook := a.Nested(unix.NFTA_CHAIN_HOOK); hook != nil {

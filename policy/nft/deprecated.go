@@ -12,7 +12,7 @@ type Pupil = SetWriter
 // Deprecated: Use SetWriter.
 func (t *Table) Pupil() *SetWriter { return t.SetWriter() }
 
-// CanOffload reports that connections cannot be offloaded to a flowtable.
+// CanOffload always returns an error, because connections are no longer offloaded to a flowtable.
 //
 // Deprecated: Use CanMark and enforce.FastPath.
 func CanOffload() error {

@@ -12,7 +12,7 @@ import (
 )
 
 // appendElement appends one element in its google/nftables representation. An interval of a single field becomes two
-// elements: its first key, and the first key after it.
+// elements, as the kernel requires: the interval's first key, and the first key after the interval.
 func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c elementOp) []nftables.SetElement {
 	e := nftables.SetElement{Key: []byte(convertKeyByteOrder(spec, c.Key.Low))}
 	switch {
@@ -119,8 +119,8 @@ func padKey(spec ruleset.SetSpec, key string) string {
 	return key
 }
 
-// mergeElements converts dumped elements to those of package ruleset. The kernel stores an interval of a single field
-// as two entries, which it merges.
+// mergeElements converts dumped elements to their representation in package ruleset. The kernel stores an interval of a
+// single field as separate start and end entries, which are merged into one element.
 func mergeElements(spec ruleset.SetSpec, in []rawElement) map[ruleset.Key]ruleset.Value {
 	out := make(map[ruleset.Key]ruleset.Value, len(in))
 	if !isPlainInterval(spec) {

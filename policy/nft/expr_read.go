@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/internal/nfnetlink"
 )
 
-// parseExprs parses the expression list of a dumped rule. An unknown expression becomes nil. A byte order conversion of
-// a single byte, which the nft tool emits, has no effect and is omitted.
+// parseExprs parses the expression list of a dumped rule. An unknown expression becomes nil. Byte order conversions of
+// a single byte are left out: the nft tool emits them, but they have no effect.
 func parseExprs(all []nfnetlink.Expression) []expr.Any {
 	var out []expr.Any
 	for _, x := range all {
@@ -67,8 +67,8 @@ func unmarshalExpr(e expr.Any, b []byte) expr.Any {
 	return e
 }
 
-// parseConntrackExpr decodes a ct expression. The library's decoder expects four bytes for the direction, which has
-// one.
+// parseConntrackExpr decodes a ct expression. It replaces the decoder of google/nftables, which expects a four-byte
+// direction, whereas the kernel sends one byte.
 func parseConntrackExpr(a nfnetlink.Attributes) expr.Any {
 	e := expr.Ct{Key: expr.CtKey(a.Uint32(unix.NFTA_CT_KEY)), Register: a.Uint32(unix.NFTA_CT_DREG)}
 	if a.Has(unix.NFTA_CT_SREG) {
@@ -78,7 +78,7 @@ func parseConntrackExpr(a nfnetlink.Attributes) expr.Any {
 	return &e
 }
 
-// parseByteorderExpr decodes a byteorder expression, which the library cannot.
+// parseByteorderExpr decodes a byteorder expression, for which google/nftables has no decoder.
 func parseByteorderExpr(a nfnetlink.Attributes) expr.Any {
 	return &expr.Byteorder{
 		SourceRegister: a.Uint32(unix.NFTA_BYTEORDER_SREG), DestRegister: a.Uint32(unix.NFTA_BYTEORDER_DREG),
@@ -87,13 +87,13 @@ func parseByteorderExpr(a nfnetlink.Attributes) expr.Any {
 	}
 }
 
-// parseRouteExpr decodes an rt expression, which the library cannot.
+// parseRouteExpr decodes an rt expression, for which google/nftables has no decoder.
 func parseRouteExpr(a nfnetlink.Attributes) expr.Any {
 	return &expr.Rt{Register: a.Uint32(unix.NFTA_RT_DREG), Key: expr.RtKey(a.Uint32(unix.NFTA_RT_KEY))}
 }
 
-// parseImmediateExpr decodes an immediate expression. It shares parseVerdict with map elements, whose verdicts the
-// library does not decode.
+// parseImmediateExpr decodes an immediate expression, which holds either data or a verdict. Verdicts are decoded by
+// parseVerdict, which map elements need anyway because google/nftables does not decode their verdicts.
 func parseImmediateExpr(a nfnetlink.Attributes) expr.Any {
 	if register := a.Uint32(unix.NFTA_IMMEDIATE_DREG); register != unix.NFT_REG_VERDICT {
 		return &expr.Immediate{Register: register, Data: a.DataValue(unix.NFTA_IMMEDIATE_DATA)}
@@ -101,7 +101,8 @@ func parseImmediateExpr(a nfnetlink.Attributes) expr.Any {
 	return parseVerdict(a.Nested(unix.NFTA_IMMEDIATE_DATA))
 }
 
-// parseVerdict decodes the verdict in nftables data. Data without one yields VerdictBreak, which no rule of Kith has.
+// parseVerdict decodes the verdict in an nftables data attribute. If the data holds no verdict, it returns
+// VerdictBreak, which Kith never writes, so the rule or element is treated as foreign.
 func parseVerdict(data nfnetlink.Attributes) *expr.Verdict {
 	v := data.Nested(unix.NFTA_DATA_VERDICT)
 	if !v.Has(unix.NFTA_VERDICT_CODE) {

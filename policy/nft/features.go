@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// A featureProbe adds objects that need a kernel feature to a table that is never committed.
+// A featureProbe tests a kernel feature by adding objects that need the feature to a scratch table, which is never
+// committed.
 type featureProbe func(*nftables.Conn, *nftables.Table) error
 
 // kernelRequirement is a kernel feature without which the table cannot be loaded.
@@ -65,7 +66,8 @@ func (s *socket) checkRequirements(all []kernelRequirement) error {
 	for _, r := range all {
 		probes = append(probes, r.probe)
 	}
-	if s.runProbes(probes...) == nil { // all at once first: each rollback waits for an RCU grace period
+	// try all probes in one dry run first, because each dry run waits for an RCU grace period
+	if s.runProbes(probes...) == nil {
 		return nil
 	}
 	switch err := s.runProbes(); {

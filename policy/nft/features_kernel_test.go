@@ -18,7 +18,8 @@ import (
 )
 
 // TestLargeTableLoadsInUserNamespace checks that batches fit the send buffer in a user namespace (rootless kind, LXC),
-// where the kernel refuses forced buffer sizes. It also checks that no expression is unsupported outside of one.
+// where the buffer cannot be enlarged beyond net.core.wmem_max. Outside a user namespace, it checks that the kernel
+// supports all optional expressions.
 func TestLargeTableLoadsInUserNamespace(t *testing.T) {
 	if !nfttest.InUserNamespace(t) {
 		if refused := openTable(t, kithtest.NewNamespace(t)).Unsupported(); len(refused) > 0 {
@@ -27,7 +28,7 @@ func TestLargeTableLoadsInUserNamespace(t *testing.T) {
 		return
 	}
 	table := openTable(t, kithtest.NewNamespace(t))
-	const commonWmemMax = 212992 // this host's net.core.wmem_max may be larger
+	const commonWmemMax = 212992 // the usual default of net.core.wmem_max; this host's value may be larger
 	if table.maxBatchBytes > commonWmemMax {
 		must(t, "shrink the send buffer", table.socket.conn.SetWriteBuffer(commonWmemMax))
 		must(t, "fit batches", table.limitBatchToSendBuffer())
@@ -39,8 +40,8 @@ func TestLargeTableLoadsInUserNamespace(t *testing.T) {
 	}
 }
 
-// rulesetWithManyRules returns more rules than fit in a small send buffer, of a kind whose encoded size is
-// underestimated.
+// rulesetWithManyRules returns more rules than fit in a small send buffer. They are of a kind whose encoded size
+// sizeOfRules underestimates, which tests the safety margin of the batch limit.
 func rulesetWithManyRules() ruleset.Ruleset {
 	r := ruleset.Ruleset{Sets: compile.NewCompiler().Ruleset().Sets, Chains: map[string]*ruleset.Chain{}}
 	lookup := ruleset.Lookup{Fields: []ruleset.Field{ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource}, Set: ruleset.SetPods4}

@@ -74,9 +74,9 @@ func patchRuleMessage(a nfnetlink.Attributes) {
 	}
 }
 
-// patchConntrackExpr restores the key of a ct expression in place, and shortens its direction to one byte. An
-// expression with a direction has three attributes of eight bytes each: key, register and direction. Others are left
-// unchanged.
+// patchConntrackExpr edits an encoded ct expression in place: it replaces a placeholder key with the real key, and
+// shortens the direction from four bytes to one. Only expressions with a direction are changed. They are recognized by
+// their length: three attributes (key, register, direction) of eight bytes each.
 func patchConntrackExpr(b []byte) {
 	const key, direction, length = 4, 16, 24
 	if len(b) != length {

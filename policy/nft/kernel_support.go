@@ -36,8 +36,8 @@ func CanReport() error {
 	return nil
 }
 
-// probeExpr returns an error if the kernel rejects a rule with the expression e. Callers check first because one
-// unsupported expression would fail a whole transaction, including its policies.
+// probeExpr returns an error if the kernel rejects a rule with the expression e. Optional expressions are probed before
+// use, because one unsupported expression would fail a whole transaction, including the policies in it.
 func probeExpr(e expr.Any) error {
 	s, err := dial(0)
 	if err != nil {

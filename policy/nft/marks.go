@@ -27,8 +27,9 @@ func labelBitmap(bit uint8) string {
 	return string(bitmap[:])
 }
 
-// labelFromBitmap returns the bit that is set in a conntrack label bitmap. Unless exactly one is set, it returns a
-// label that encodes differently, so decodeRule treats the rule as foreign.
+// labelFromBitmap returns the number of the bit that is set in a conntrack label bitmap. If not exactly one bit is set,
+// it returns 0. That does not encode back to the same bitmap, so decodeRule then treats the rule as written by another
+// process.
 func labelFromBitmap(bitmap []byte) uint8 {
 	for bit := range uint8(labelBits) {
 		if labelBitmap(bit) == string(bitmap) {

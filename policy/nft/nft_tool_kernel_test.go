@@ -17,7 +17,7 @@ func TestNftToolListsAndReloadsTable(t *testing.T) {
 	want := fullRuleset()
 	nfttest.Reconcile(t, table, want)
 	printed := nfttest.RunNft(t, ns, "", "--stateless", "list", "ruleset")
-	// the host's nft must be able to list it too, whatever KITH_NFT selects
+	// Also list the table with the host's own nft binary, even if KITH_NFT selects another one.
 	nfttest.RunNftBinary(t, "nft", ns, "", "list", "ruleset")
 	nfttest.RunNft(t, other, printed, "-f", "-")
 	if diff := cmp.Diff(printed, nfttest.RunNft(t, other, "", "--stateless", "list", "ruleset")); diff != "" {

@@ -31,14 +31,14 @@ const (
 // ErrOwned is returned when another process owns the table.
 var ErrOwned = errors.New("the table is owned by another process, such as a previous agent that is still running: stop that process")
 
-// ownership holds the table flags that a socket must send.
+// tableOwnership holds the table flags (owner and persist) that a socket must send in its NEWTABLE messages.
 type ownership struct {
-	createFlags  uint32 // for a table that the socket creates: owner and persist, or 0 if the kernel lacks them
-	currentFlags uint32 // for the existing table; equal to createFlags if there is none
+	createFlags  uint32 // flags for creating the table: owner and persist, or 0 if the kernel does not support them
+	currentFlags uint32 // flags of the existing table; equal to createFlags if no table exists
 }
 
-// patchFlags writes the flags into a batch's NEWTABLE messages. The library always encodes the flags as zero, in the
-// last attribute.
+// patchFlags writes the table flags into a batch's NEWTABLE messages. google/nftables always encodes the flags as zero,
+// as the message's last attribute, so they are overwritten there.
 func (o *ownership) patchFlags(batch []netlink.Message) {
 	flags := o.currentFlags
 	for _, m := range batch {

@@ -50,7 +50,8 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 	}
 }
 
-// matchECT1 matches an IPv4 packet with the ECN codepoint ECT(1), which marks a packet that must not be fragmented.
+// matchECT1 matches IPv4 packets with the ECN codepoint ECT(1). Kith uses that codepoint to mark its path MTU probes,
+// which must not be fragmented.
 func (w *ruleWriter) matchECT1() {
 	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, maskExpr(ecnBits), compareExpr(ruleset.Equal, ect1))
 }
@@ -90,8 +91,8 @@ func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
 	return nil, false
 }
 
-// Constants for a set's "typeof" user data. The nft tool can show a set of raw bytes only if that gives their position
-// in the packet, as in "typeof @th,192,32".
+// Constants for a set's "typeof" user data. The nft tool can print a set whose keys are raw packet bytes only if the
+// user data gives their position in the packet, as in "typeof @th,192,32".
 const (
 	nftTypeInteger         = 4 // the nft tool's number for the datatype integer
 	typeofUserDataLen      = 40
@@ -99,8 +100,9 @@ const (
 	nftBaseTransportHeader = 3
 )
 
-// typeofUserData returns the "typeof" user data of a set whose keys are quoted destination addresses of the given
-// length in bytes. It never describes a map's data: nft 0.9.8 crashes on "typeof … : verdict" in any table.
+// typeofUserData returns the "typeof" user data for a set that is keyed by the destination address quoted in an ICMP
+// error. length is the address length in bytes. The result describes only the key, because nft 0.9.8 crashes on "typeof
+// … : verdict" in any table.
 func typeofUserData(length uint32) []byte {
 	offset := uint32(24 * 8)
 	if length == 16 {

@@ -30,8 +30,8 @@ func OpenReader(opts ...Option) (*Reader, error) {
 // Close closes the netlink socket.
 func (r *Reader) Close() error { return r.socket.conn.Close() }
 
-// Look calls look with a View of the table, and calls it again if a transaction was committed meanwhile, so that the
-// last call sees one consistent generation. A missing or dormant table has no chains.
+// Look calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
+// call sees one consistent version of the table. A missing or dormant table appears to have no chains.
 func (r *Reader) Look(look func(*View) error) error {
 	for range maxDumpAttempts {
 		before, err := r.generation()
@@ -160,6 +160,6 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full always returns false. Whether a learned set is full changes no verdict, and counting its elements would be
+// Full always returns false. Whether a dynamic set is full changes no verdict, and counting its elements would be
 // expensive.
 func (v *View) Full(string) bool { return false }

@@ -26,8 +26,8 @@ func openReader(t testing.TB, ns int) *Reader {
 	return r
 }
 
-// TestSimulationOnViewMatchesWrittenRuleset checks that simulating a flow against a View of the kernel's table gives
-// the same verdict as simulating it against the ruleset that was written.
+// TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset checks that simulating a flow against a View of the
+// kernel's table gives the same verdict as simulating it against the ruleset that was written.
 func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
 	for seed := range uint64(12) {
 		ns := kithtest.NewNamespace(t)
@@ -59,8 +59,8 @@ func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
 	}
 }
 
-// TestLookRetriesAfterConcurrentCommit checks that Look starts again when the table changes during the callback, and
-// that a missing table has no chains.
+// TestReaderRetriesAfterConcurrentCommit checks that Reader.Look calls its callback again if the table changes during
+// the callback, and that a missing table has no chains.
 func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))
@@ -83,8 +83,8 @@ func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 	}
 }
 
-// TestViewRejectsForeignRules checks that a rule that cannot be decoded is an error, instead of being treated as one
-// that passes everything.
+// TestReadingUndecodableRuleReturnsError checks that View.Rules returns an error for a rule that it cannot decode,
+// instead of treating the rule as one that lets every packet pass.
 func TestViewRejectsForeignRules(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))

@@ -25,8 +25,8 @@ func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 	return nfttest.MustRead(t, openTable(t, ns, withoutOwner()))
 }
 
-// TestUpgradeAndRollbackDoNotReplaceTable checks that an upgrade from each release keeps the table, and thus its filter
-// hooks and the IPs learned from DNS. A rollback keeps the table too.
+// TestUpgradeAndRollbackDoNotReplaceTable checks that upgrading from each release, and rolling back to it, updates the
+// table in place. Replacing the table would briefly remove its filter hooks, and would lose the IPs learned from DNS.
 func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	current := loadRulesetFile(t, "../compile/testdata/domains.nft")
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
@@ -45,8 +45,8 @@ func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
 	}
 }
 
-// TestNftToolShowsCauseOfEveryDropRule upgrades the table of the previous release, whose guards have no comments.
-// The nft tool must then list a cause for every drop and reject.
+// TestNftToolShowsCauseOfEveryDropRule upgrades the table of the previous release, whose drop rules have no comments.
+// Afterward, the nft tool must show a comment with the cause on every drop and reject rule.
 func TestNftToolShowsCauseOfEveryDropRule(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	nfttest.RunNft(t, ns, "", "-f", "testdata/release-c242c0ec.nft")

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// firstRegister receives the first field of a lookup key, and any single value that is compared.
+// firstRegister is the nftables register into which rules load a value to compare, or the first field of a lookup key.
 const firstRegister = unix.NFT_REG_1
 
 const (
@@ -66,8 +66,9 @@ var kernelVerdictKinds = [...]expr.VerdictKind{
 	ruleset.Jump: expr.VerdictJump, ruleset.Goto: expr.VerdictGoto,
 }
 
-// ruleWriter encodes a rule's expressions as kernel expressions. In a table of family inet, the nft tool emits and
-// expects a family check before a family-specific field, so the writer tracks which checks it has already added.
+// ruleWriter encodes a rule's expressions as kernel expressions. In a table of family inet, a field of one IP family
+// must be preceded by a check of the packet's family, as the nft tool emits and expects. The writer tracks which checks
+// it has already added.
 type ruleWriter struct {
 	setSpecs        map[string]ruleset.SetSpec
 	out             []expr.Any
@@ -260,8 +261,8 @@ func (w *ruleWriter) loadKey(fields []ruleset.Field, set string) error {
 	return nil
 }
 
-// requireFamily adds a check of the packet's IP family, unless the rule already has it. After a check for Ethernet it
-// matches the EtherType, and otherwise meta nfproto.
+// requireFamily adds a check of the packet's IP family, unless the rule already has that check. It matches the
+// EtherType if the rule has already checked for an Ethernet interface, and meta nfproto otherwise.
 func (w *ruleWriter) requireFamily(family byte) {
 	if w.checkedFamily == family {
 		return
@@ -303,8 +304,9 @@ func loadField(f ruleset.Field, register uint32) expr.Any {
 	}
 }
 
-// toNetworkOrder converts a 32-bit register to network byte order, which range comparisons in a concatenated set need.
-// Some nft versions also emit a conversion for the single byte of l4proto, but some kernels reject that.
+// toNetworkOrderExpr returns an expression that converts a 32-bit register to network byte order, which range
+// comparisons in a concatenated set need. Unlike some nft versions, Kith emits no conversion for the single byte of
+// l4proto, because some kernels reject it.
 func toNetworkOrder(register uint32) expr.Any {
 	return &expr.Byteorder{SourceRegister: register, DestRegister: register, Op: expr.ByteorderHton, Len: 4, Size: 4}
 }
@@ -373,8 +375,8 @@ func encodeInterfaceName(name string) string {
 	return name + strings.Repeat("\x00", unix.IFNAMSIZ-len(name))
 }
 
-// registerAt returns the number of the register that starts at a 32-bit word of the register file. Like the kernel's
-// dumps, it prefers the numbers of the 128-bit registers.
+// registerAt returns the number of the nftables register that starts at the given offset, in 32-bit words. Where a
+// 128-bit and a 32-bit register start at the same offset, it returns the 128-bit one, as the kernel does in its dumps.
 func registerAt(offsetWords int) uint32 {
 	if offsetWords%4 == 0 {
 		return unix.NFT_REG_1 + uint32(offsetWords/4)

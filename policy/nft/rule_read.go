@@ -14,11 +14,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// foreignRuleComment marks a rule that package ruleset cannot express. No compiled rule has this comment.
+// foreignRuleComment is the comment given to a decoded rule that package ruleset cannot express. No compiled rule has
+// this comment, so the next diff replaces such a rule.
 const foreignRuleComment = "not ours"
 
-// decodeRule converts kernel expressions to a rule. It encodes the result again, and returns a foreign rule unless that
-// reproduces the input exactly, so the decoding methods need not validate every operand.
+// decodeRule converts kernel expressions to a rule. To verify the result, it encodes the rule again and compares that
+// with the input, so the decoding methods need not validate every operand. On a mismatch it returns an empty rule with
+// foreignRuleComment.
 func decodeRule(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) ruleset.Rule {
 	r := ruleReader{remaining: in}
 	rule := ruleset.Rule{Exprs: r.readAll(), Comment: comment}
@@ -236,7 +238,8 @@ func (r *ruleReader) readConnState() ruleset.Expr {
 	return ruleset.State{States: ruleset.CTState(parseNativeEndian32(string(mask.Mask)))}
 }
 
-// readKeyUse decodes the loads of a key, and the lookup, set update or NAT that uses it.
+// readKeyedExpr decodes a sequence of field loads, together with the set lookup, set update or NAT expression that uses
+// the loaded fields.
 func (r *ruleReader) readKeyUse() ruleset.Expr {
 	fields := r.readFields()
 	in, ok := r.peek(0).(*expr.Lookup)
@@ -322,8 +325,8 @@ func firstComparedByte(e expr.Any) byte {
 	return 0
 }
 
-// parseComment returns the comment in a rule's user data, which is a sequence of type, length and value. The parser in
-// package userdata would panic on truncated data.
+// parseComment returns the comment in a rule's user data, which is a sequence of type-length-value entries. It does not
+// use the parser in package userdata, which panics on truncated data.
 func parseComment(data []byte) string {
 	for len(data) >= 2 {
 		typ, n := userdata.Type(data[0]), int(data[1])

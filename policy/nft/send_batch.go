@@ -20,9 +20,9 @@ const (
 	extAckOffset  = 2 // NLMSGERR_ATTR_OFFS
 )
 
-// resetEncoder replaces the google/nftables connection, which discards the messages queued for a failed transaction.
-// The library only encodes messages, and t.socket sends them. WithTestDial is the only hook that v0.3.0 offers for
-// this; see the package documentation.
+// resetEncoder replaces the google/nftables connection, in order to discard the messages queued for a failed
+// transaction. That connection only encodes messages, and hands them to t.writeSocket through WithTestDial, the only
+// such hook in v0.3.0; see the package documentation.
 func (t *Table) resetEncoder() (err error) {
 	t.conn, err = newEncoder(t.socket)
 	return err
@@ -62,7 +62,7 @@ func (s *socket) sendForLibrary(batch []netlink.Message) ([]netlink.Message, err
 	if err == nil && len(refused) == 0 {
 		return nil, nil
 	}
-	// returning a message makes the library report the error only once
+	// Return one message along with the error, because the library then reports the error only once.
 	return batch[:1], &batchError{batch, refused, err}
 }
 
@@ -78,7 +78,8 @@ func (s *socket) transact(batch []netlink.Message) ([]messageError, error) {
 		patchMessage(batch[i])
 		batch[i].Header.Flags &^= netlink.Echo | netlink.Acknowledge
 	}
-	// one ACK suffices: the kernel reports errors without the flag
+	// Request an ACK only for the last message before the batch end. The kernel reports errors even for messages
+	// without the flag.
 	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge
 	if err := s.send(batch); err != nil {
 		return nil, fmt.Errorf("send %d messages to the kernel: %w", len(batch), err)
@@ -90,8 +91,8 @@ func (s *socket) transact(batch []netlink.Message) ([]messageError, error) {
 	return refused, err
 }
 
-// readMessageErrors collects the kernel's errors for a batch whose sequence numbers start at first. It stops at the
-// response to the message with the index last, or when the socket is empty.
+// readMessageErrors collects the kernel's errors for a batch. firstSeq is the sequence number of the batch's first
+// message. It stops at the response to the message at lastIndex, or when the socket is empty.
 func (s *socket) readMessageErrors(first uint32, last int) ([]messageError, error) {
 	var refused []messageError
 	for answered := false; ; {
@@ -167,8 +168,9 @@ func (t *Table) describeFlushError(err error) error {
 	return fmt.Errorf("%s: %w%s", t.describeMessage(m, first.offset), first.errno, more)
 }
 
-// describeSendError returns the cause of f, with a remedy if the batch was too large. Batches are split everywhere
-// except within a chain, so one chain must have too many rules, and only domain names produce that many.
+// describeSendError returns the cause of f, and adds a remedy if the batch was too large for the socket. Batches can be
+// split anywhere except within a chain, so in that case one chain has too many rules, which only policies with many
+// domain names cause.
 func (t *Table) describeSendError(f *batchError) error {
 	if !errors.Is(f.cause, unix.EMSGSIZE) {
 		return f.cause
@@ -196,7 +198,7 @@ func (t *Table) describeMessage(m netlink.Message, offset int) string {
 		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.sets)
 		return fmt.Sprintf("add rule to chain %s: %s", chain, rule)
 	}
-	const attrObjectName = 2 // in every message type; attribute 1 is the table's name
+	const attrObjectName = 2 // the attribute with the chain's or set's name, in every message type
 	name := ruleset.Table
 	if object := nfnetlink.Attributes(m.Data[nfnetlink.HeaderLen:]).Text(attrObjectName); object != "" {
 		name = object

@@ -90,7 +90,8 @@ func encodeSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 		set.KeyByteOrder = binaryutil.BigEndian
 	}
 	if s.Key[0] == ruleset.TypeQuoted4 || s.Key[0] == ruleset.TypeQuoted6 {
-		set.Comment = strings.Repeat("?", typeofUserDataLen-3) // placeholder for "typeof"; see fixup.go
+		// placeholder that patchSetMessage overwrites with the "typeof" user data
+		set.Comment = strings.Repeat("?", typeofUserDataLen-3)
 	}
 	return set, nil
 }
@@ -133,8 +134,8 @@ type rawSet struct {
 	anonymous bool
 }
 
-// parseSet parses the attributes of a set message. A set that package ruleset cannot express gets a spec without key
-// types.
+// parseSet parses the attributes of a set message. If package ruleset cannot express the set's type or flags, the
+// returned spec has only a name.
 func parseSet(a nfnetlink.Attributes) rawSet {
 	s := rawSet{table: a.Text(unix.NFTA_SET_TABLE), spec: ruleset.SetSpec{Name: a.Text(unix.NFTA_SET_NAME)}}
 	flags, length := a.Uint32(unix.NFTA_SET_FLAGS), a.Uint32(unix.NFTA_SET_KEY_LEN)

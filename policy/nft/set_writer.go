@@ -25,8 +25,8 @@ type SetWriter struct {
 // maxElementsPerMessage limits the number of set elements in one netlink message.
 const maxElementsPerMessage = 256
 
-// Learn adds elements with the given timeouts, and restarts the timeouts of those that exist. If it returns an error,
-// elements may be missing from the sets that the error names; all other sets are complete.
+// Learn adds elements with the given timeouts, and restarts the timeouts of elements that already exist. A failure
+// affects only the sets that the error names: they may lack some elements, whereas all other sets are fully written.
 func (w *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -85,7 +85,8 @@ func (w *SetWriter) queueRefresh(set *nftables.Set, elements []nftables.SetEleme
 	return errors.Join(w.queueDelete(set, elements), w.conn.SetAddElements(set, elements))
 }
 
-// queueDelete queues messages that add and then delete the elements, because deleting a missing element fails.
+// queueDelete queues messages that delete the elements. It adds them first, because deleting a missing element would
+// fail the batch.
 func (w *SetWriter) queueDelete(set *nftables.Set, elements []nftables.SetElement) error {
 	return errors.Join(w.conn.SetAddElements(set, elements), w.conn.SetDeleteElements(set, elements))
 }

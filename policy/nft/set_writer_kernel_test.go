@@ -25,7 +25,7 @@ func TestFullSetDoesNotBlockOtherSets(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	pod, rest := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	full, others := compile.AnswerElement("full.example", pod, rest), []ruleset.ElementChange{}
-	for i := range 20 { // enough sets that some are written after the full one, in any map order
+	for i := range 20 { // use many sets, so that random map order almost surely writes some of them after the full set
 		others = append(others, compile.AnswerElement(policy.Domain(fmt.Sprintf("x%d.example", i)), pod, rest))
 	}
 	want := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}

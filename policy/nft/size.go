@@ -2,9 +2,9 @@ package nft
 
 import "github.com/kithnet/kith/policy/ruleset"
 
-// Estimated sizes of encoded objects, in bytes. Batches are limited to half of the socket's buffer, so these may be
-// inexact. An element list, however, must fit in an attribute's 16-bit length, which the library does not check, so
-// sizeOfElement must never underestimate.
+// Estimated sizes of encoded objects, in bytes. The estimates may be inexact, because batches are limited to half of
+// the socket's buffer. Only sizeOfElement must never underestimate: an element list must fit in a netlink attribute's
+// 16-bit length, which google/nftables does not check.
 const (
 	sizeOfSet           = 400
 	sizeOfChain         = 200

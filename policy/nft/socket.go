@@ -15,8 +15,8 @@ import (
 
 const (
 	socketBufferBytes = 8 << 20
-	// maxDumpAttempts is how often a dump is attempted when concurrent transactions, in any table, keep interrupting
-	// it.
+	// maxDumpAttempts limits the retries of a dump. The kernel interrupts a dump whenever a transaction is committed in
+	// any table.
 	maxDumpAttempts = 50
 )
 
@@ -67,8 +67,8 @@ func (s *socket) setUp() error {
 	return nil
 }
 
-// batchLimit returns the largest batch to attempt. A batch must fit the send buffer, which net.core.wmem_max caps in a
-// user namespace. Half of the buffer is a margin, because the sizes of messages are estimates.
+// batchLimit returns the maximum size of a batch in bytes: half of the socket's send buffer, which net.core.wmem_max
+// caps in a user namespace. The other half is a safety margin, because message sizes are only estimated.
 func (s *socket) batchLimit() (int, error) {
 	var size int
 	var err error

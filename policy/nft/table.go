@@ -15,27 +15,30 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// defaultBatchBytes is the size limit of one atomic batch: about 50,000 addresses, or the rules of 250 chains.
+// defaultBatchBytes is the size limit of one atomic netlink batch. It is enough for about 50,000 set elements with an
+// IP each, or for the rules of 250 chains.
 const defaultBatchBytes = 2 << 20
 
 // Table is the table inet kith of one network namespace. Only one goroutine may use it at a time, apart from the one
 // that Watch starts.
 type Table struct {
-	conn          *nftables.Conn // encodes the messages that socket sends
+	conn          *nftables.Conn // only encodes messages; writeSocket sends them
 	nftTable      *nftables.Table
-	socket        *socket // owns the table, so all writes go through it
+	socket        *socket // the socket that owns the table; the kernel accepts writes only from the owner
 	readSocket    *socket
 	eventSocket   *socket
 	setWriter     *SetWriter
 	maxBatchBytes int
 
-	// mu guards conn and the fields below against the goroutine that deletes retired objects.
+	// mu guards conn and the fields below, which the background goroutine that deletes unused objects also accesses.
 	mu sync.Mutex
 	// planner is nil while the kernel's table is unknown: before the first Read, and after an error.
 	planner        *transition.Planner
-	cleanupRunning bool         // the goroutine that deletes retired objects is running
-	sharedDrain    func() error // that goroutine's current drain, or nil if there has been a write since it started
-	// sets holds the specs of the sets in the kernel, by name.
+	cleanupRunning bool // the background goroutine that deletes unused objects is running
+	// sharedDrain waits for the drain (RCU grace period) that the background goroutine started. It is nil if there has
+	// been a write since then, which that drain does not cover.
+	sharedDrain func() error
+	// setSpecs holds the specs of the sets in the kernel, by name.
 	sets map[string]ruleset.SetSpec
 	// mustReplace is set when the table is dormant, so the next Apply must delete and recreate it.
 	mustReplace bool
@@ -105,8 +108,8 @@ func (t *Table) limitBatchToSendBuffer() error {
 	return nil
 }
 
-// SetWriter returns the writer for sets of IPs learned from DNS. It may be used concurrently with the Table, until that
-// is closed.
+// SetWriter returns the writer for the sets of IPs learned from DNS. The writer may be used concurrently with the
+// Table, until the Table is closed.
 func (t *Table) SetWriter() *SetWriter { return t.setWriter }
 
 // Close closes the sockets and stops Watch. The table stays in the kernel.
@@ -158,7 +161,8 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	return have, nil
 }
 
-// readTable reports whether the table exists and is not dormant.
+// readTableState reports whether the table exists and is not dormant. As a side effect, it takes ownership of a table
+// whose owner has exited.
 func (t *Table) readTable() (bool, error) {
 	tables, err := t.readSocket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
@@ -190,7 +194,8 @@ func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]
 			return nil, fmt.Errorf("list elements of %s: %w", set.spec.Name, err)
 		}
 		if slices.ContainsFunc(elements, func(e rawElement) bool { return e.isCatchAll }) {
-			// package ruleset can neither express nor delete a catch-all
+			// Package ruleset can neither express nor delete a catch-all element, so report the set's type as unknown,
+			// which makes the next diff recreate it.
 			set.spec, elements = ruleset.SetSpec{Name: set.spec.Name}, nil
 		}
 		specs[set.spec.Name] = set.spec

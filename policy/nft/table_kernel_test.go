@@ -124,8 +124,8 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 	}
 }
 
-// TestOversizedChainErrorNamesChainAndRemedy checks the error for a chain that does not fit in one batch, and that the
-// rules in effect stay unchanged.
+// TestOversizedChainErrorIncludesChainNameAndRemedy checks the error for a chain that does not fit in one batch, and
+// that the rules in effect stay unchanged.
 func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	nfttest.Reconcile(t, table, fullRuleset())
@@ -140,7 +140,7 @@ func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	left := ruleset.Diff(nfttest.MustRead(t, table), fullRuleset())
-	left.DeleteChains, left.DeleteSets = nil, nil // objects prepared for the failed update are unused
+	left.DeleteChains, left.DeleteSets = nil, nil // ignore the unused objects that the failed update left behind
 	if !left.Empty() {
 		t.Errorf("the failed update changed the rules in effect:\n%s", left)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Tally reads the increments of the table's rule counters between calls. A rewritten rule restarts at zero, and no
-// packet is counted twice. Tally only reads, and may be used concurrently with a Table.
+// Tally reads how much the table's rule counters have grown between calls. No packet is counted twice, even though a
+// rewritten rule's counter restarts at zero. Tally only reads, and may be used concurrently with a Table.
 type Tally struct {
 	namespace int
 
@@ -22,7 +22,7 @@ type Tally struct {
 	lastCounts map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
 }
 
-// ruleID identifies a rule until it is rewritten.
+// ruleID identifies a rule in the kernel. A rule gets a new handle when its chain is rewritten.
 type ruleID struct {
 	chain  string
 	handle uint64

@@ -18,9 +18,9 @@ import (
 // the change.
 const portIDOffset = 12
 
-// subscribe joins the nftables multicast group. A BPF filter drops the notifications caused by the socket ownPortID,
-// because a large transaction would overflow the buffer. Checking a datagram's first message suffices, since all its
-// messages have the same sender.
+// subscribeToChanges joins the nftables multicast group. A BPF filter drops the notifications of changes made by the
+// socket with ownPortID, because those of a large transaction would overflow the receive buffer. The filter checks only
+// a datagram's first message, since all its messages have the same sender.
 func subscribe(s *socket, ownPortID uint32) error {
 	filter, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: portIDOffset, Size: 4},
