@@ -18,20 +18,20 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 	}
 	t.sharedDrain = nil
 	if tx.Replace {
-		clear(t.sets)
+		clear(t.setSpecs)
 		t.conn.AddTable(t.nftTable)
 		t.conn.DelTable(t.nftTable)
 		t.conn.AddTable(t.nftTable)
 	}
 	for _, s := range tx.AddSets {
-		t.sets[s.Name] = s
+		t.setSpecs[s.Name] = s
 	}
 	w := batchWriter{Table: t}
 	if err := w.writeTransaction(ctx, tx); err != nil {
 		return errors.Join(err, t.resetEncoder())
 	}
 	for _, name := range tx.DeleteSets {
-		delete(t.sets, name)
+		delete(t.setSpecs, name)
 	}
 	return nil
 }
@@ -45,11 +45,11 @@ type elementOp struct {
 // batchWriter encodes a transaction into netlink batches that stay below the table's size limit.
 type batchWriter struct {
 	*Table
-	batchSize int // estimated size of the current batch, in bytes
+	batchBytes int // estimated size of the current batch, in bytes
 	// pendingElements are consecutive additions to, or deletions from, one set. They are sent in one message, so that
 	// the kernel looks the set up only once.
 	pendingElements []nftables.SetElement
-	pendingSize     int
+	pendingBytes    int
 	pendingOp       elementOp
 }
 
@@ -102,7 +102,7 @@ func (w *batchWriter) addSetsAndChains(ctx context.Context, tx ruleset.Transacti
 		w.conn.AddTable(w.nftTable)
 	}
 	for _, spec := range sortByChangeFrequency(tx.AddSets) {
-		if err := w.reserve(ctx, sizeOfSet); err != nil {
+		if err := w.reserveBatchSpace(ctx, sizeOfSet); err != nil {
 			return err
 		}
 		set, err := encodeSet(w.nftTable, spec)
@@ -114,7 +114,7 @@ func (w *batchWriter) addSetsAndChains(ctx context.Context, tx ruleset.Transacti
 		}
 	}
 	for _, spec := range tx.AddChains {
-		if err := w.reserve(ctx, sizeOfChain); err != nil {
+		if err := w.reserveBatchSpace(ctx, sizeOfChain); err != nil {
 			return err
 		}
 		chain, err := encodeChain(w.nftTable, spec)
@@ -128,23 +128,23 @@ func (w *batchWriter) addSetsAndChains(ctx context.Context, tx ruleset.Transacti
 
 func (w *batchWriter) queueElement(ctx context.Context, c elementOp) error {
 	size := sizeOfElement(c.ElementChange)
-	if err := w.reserve(ctx, size); err != nil {
+	if err := w.reserveBatchSpace(ctx, size); err != nil {
 		return err
 	}
-	spec, ok := w.sets[c.Set]
+	spec, ok := w.setSpecs[c.Set]
 	if !ok {
 		return fmt.Errorf("there is no set %s", c.Set)
 	}
 	if n := keyLen(spec.Key); len(c.Key.Low) != n || spec.Interval && len(c.Key.High) != n {
 		return fmt.Errorf("set %s: a key has %d and %d bytes, not %d", c.Set, len(c.Key.Low), len(c.Key.High), n)
 	}
-	if w.pendingOp.Set != c.Set || w.pendingOp.delete != c.delete || w.pendingSize+size > maxElementListBytes {
+	if w.pendingOp.Set != c.Set || w.pendingOp.delete != c.delete || w.pendingBytes+size > maxElementListBytes {
 		if err := w.flushElements(); err != nil {
 			return err
 		}
 	}
 	w.pendingElements, w.pendingOp = appendElement(w.pendingElements, spec, c), c
-	w.pendingSize += size
+	w.pendingBytes += size
 	return nil
 }
 
@@ -159,19 +159,19 @@ func (w *batchWriter) flushElements() error {
 		write = w.conn.SetDeleteElements
 	}
 	err := write(set, w.pendingElements)
-	w.pendingElements, w.pendingSize = w.pendingElements[:0], 0
+	w.pendingElements, w.pendingBytes = w.pendingElements[:0], 0
 	return err
 }
 
 // replaceRules replaces all rules of a chain. It never splits a chain across batches.
 func (w *batchWriter) replaceRules(ctx context.Context, c ruleset.Chain) error {
-	if err := w.reserve(ctx, sizeOfRules(c)); err != nil {
+	if err := w.reserveBatchSpace(ctx, sizeOfRules(c)); err != nil {
 		return err
 	}
 	chain := &nftables.Chain{Table: w.nftTable, Name: c.Name}
 	w.conn.FlushChain(chain)
 	for _, r := range c.Rules {
-		rule, err := encodeRule(chain, r, w.sets)
+		rule, err := encodeRule(chain, r, w.setSpecs)
 		if err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func (w *batchWriter) deleteSetsAndChains(ctx context.Context, tx ruleset.Transa
 		do    func(string)
 	}{{tx.DeleteChains, flushChain}, {tx.DeleteSets, deleteSet}, {tx.DeleteChains, deleteChain}} {
 		for _, name := range step.names {
-			if err := w.reserve(ctx, sizeOfDeletion); err != nil {
+			if err := w.reserveBatchSpace(ctx, sizeOfDeletion); err != nil {
 				return err
 			}
 			step.do(name)
@@ -202,19 +202,19 @@ func (w *batchWriter) deleteSetsAndChains(ctx context.Context, tx ruleset.Transa
 
 // reserveBatchSpace adds size bytes to the current batch's size. If that would exceed the limit, it first sends the
 // batch and starts a new one.
-func (w *batchWriter) reserve(ctx context.Context, size int) error {
-	if w.batchSize > 0 && w.batchSize+size > w.maxBatchBytes {
+func (w *batchWriter) reserveBatchSpace(ctx context.Context, size int) error {
+	if w.batchBytes > 0 && w.batchBytes+size > w.maxBatchBytes {
 		if err := w.flush(ctx); err != nil {
 			return err
 		}
 	}
-	w.batchSize += size
+	w.batchBytes += size
 	return nil
 }
 
 // flush sends the current batch to the kernel.
 func (w *batchWriter) flush(ctx context.Context) error {
-	w.batchSize = 0
+	w.batchBytes = 0
 	if err := errors.Join(ctx.Err(), w.flushElements()); err != nil {
 		return err
 	}

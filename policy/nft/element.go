@@ -26,7 +26,7 @@ func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c elementOp
 		e.KeyEnd = []byte(convertKeyByteOrder(spec, c.Key.High))
 	}
 	list = append(list, e)
-	if end, ok := nextKey(c.Key.High); ok && isPlainInterval(spec) {
+	if end, ok := nextKey(c.Key.High); ok && isSingleFieldInterval(spec) {
 		list = append(list, nftables.SetElement{Key: []byte(end), IntervalEnd: true})
 	}
 	return list
@@ -123,7 +123,7 @@ func padKey(spec ruleset.SetSpec, key string) string {
 // single field as separate start and end entries, which are merged into one element.
 func mergeElements(spec ruleset.SetSpec, in []rawElement) map[ruleset.Key]ruleset.Value {
 	out := make(map[ruleset.Key]ruleset.Value, len(in))
-	if !isPlainInterval(spec) {
+	if !isSingleFieldInterval(spec) {
 		for _, e := range in {
 			out[e.key] = e.value
 		}

@@ -30,7 +30,7 @@ func TestLargeTableLoadsInUserNamespace(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	const commonWmemMax = 212992 // the usual default of net.core.wmem_max; this host's value may be larger
 	if table.maxBatchBytes > commonWmemMax {
-		must(t, "shrink the send buffer", table.socket.conn.SetWriteBuffer(commonWmemMax))
+		must(t, "shrink the send buffer", table.writeSocket.conn.SetWriteBuffer(commonWmemMax))
 		must(t, "fit batches", table.limitBatchToSendBuffer())
 	}
 	large, _ := rulesetWithElements(20000)
@@ -51,9 +51,9 @@ func rulesetWithManyRules() ruleset.Ruleset {
 	return r
 }
 
-// TestErrorNamesAllMissingFeatures checks that one error names every rejected feature and no other. A lookup in a
-// nonexistent set stands in for a missing module: the kernel returns ENOENT for both.
-func TestErrorNamesAllMissingFeatures(t *testing.T) {
+// TestAllMissingKernelFeaturesAreReportedInOneError checks that one error names every rejected feature and no other. A
+// lookup in a nonexistent set stands in for a missing module: the kernel returns ENOENT for both.
+func TestAllMissingKernelFeaturesAreReportedInOneError(t *testing.T) {
 	refused := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
 	err := openTable(t, kithtest.NewNamespace(t)).readSocket.checkRequirements(append(kernelRequirements(), kernelRequirement{"CONFIG_A", refused}, kernelRequirement{"CONFIG_B", refused}))
 	if err == nil || !strings.HasPrefix(err.Error(), "the kernel lacks CONFIG_A, CONFIG_B; ") {

@@ -26,9 +26,9 @@ func withoutOwner() Option { return func(o *options) { o.unowned = true } }
 
 // isOwner reports whether this process owned the table at its last read or write.
 func (t *Table) isOwner() bool {
-	t.socket.mu.Lock()
-	defer t.socket.mu.Unlock()
-	return t.socket.ownership.createFlags != 0 && t.socket.ownership.currentFlags == t.socket.ownership.createFlags
+	t.writeSocket.mu.Lock()
+	defer t.writeSocket.mu.Unlock()
+	return t.writeSocket.ownership.createFlags != 0 && t.writeSocket.ownership.currentFlags == t.writeSocket.ownership.createFlags
 }
 
 func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// labelBits is the size of the kernel's bitmap of conntrack labels (NF_CT_LABELS_MAX_SIZE).
-const labelBits = 128
+// connLabelBitmapBits is the size of the kernel's bitmap of conntrack labels (NF_CT_LABELS_MAX_SIZE).
+const connLabelBitmapBits = 128
 
 // CanLabel returns an error if the kernel does not support conntrack labels in nftables rules.
 func CanLabel() error {
@@ -22,8 +22,8 @@ func CanLabel() error {
 
 // labelBitmap returns the conntrack label bitmap with one bit set, as an array of 64-bit words in native byte order.
 func labelBitmap(bit uint8) string {
-	var bitmap [labelBits / 8]byte
-	binary.NativeEndian.PutUint64(bitmap[bit%labelBits/64*8:], 1<<(bit%64))
+	var bitmap [connLabelBitmapBits / 8]byte
+	binary.NativeEndian.PutUint64(bitmap[bit%connLabelBitmapBits/64*8:], 1<<(bit%64))
 	return string(bitmap[:])
 }
 
@@ -31,7 +31,7 @@ func labelBitmap(bit uint8) string {
 // it returns 0. That does not encode back to the same bitmap, so decodeRule then treats the rule as written by another
 // process.
 func labelFromBitmap(bitmap []byte) uint8 {
-	for bit := range uint8(labelBits) {
+	for bit := range uint8(connLabelBitmapBits) {
 		if labelBitmap(bit) == string(bitmap) {
 			return bit
 		}
@@ -54,7 +54,7 @@ func (w *ruleWriter) addMarkExpr(e ruleset.Expr) {
 		replace.Xor = []byte(nativeEndian32(e.Value))
 		w.add(mark, replace, &expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: firstRegister})
 	case ruleset.ConnLabel:
-		w.add(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}, maskExpr(labelBitmap(e.Bit)), compareExpr(ruleset.NotEqual, string(make([]byte, labelBits/8))))
+		w.add(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}, maskExpr(labelBitmap(e.Bit)), compareExpr(ruleset.NotEqual, string(make([]byte, connLabelBitmapBits/8))))
 	case ruleset.AddConnLabel:
 		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(labelBitmap(e.Bit))}, &expr.Ct{Key: expr.CtKeyLABELS, SourceRegister: true, Register: firstRegister})
 	}

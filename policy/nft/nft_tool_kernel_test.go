@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfttest"
 )
 
-func TestNftToolListsAndReloadsTable(t *testing.T) {
+func TestNftToolCanListAndReloadTable(t *testing.T) {
 	ns, other := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
 	table, copied := openTable(t, ns, withoutOwner()), openTable(t, other, withoutOwner())
 	want := fullRuleset()

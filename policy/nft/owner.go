@@ -17,10 +17,10 @@ import (
 // "nft flush ruleset" skips it. With NFT_TABLE_F_PERSIST (Linux 6.9), the table outlives its owner instead of being
 // deleted; another socket may then adopt it, and until then any process may change it.
 const (
-	flagDormant     = 1
-	flagOwner       = 2
-	flagPersist     = 4
-	ownedTableFlags = flagOwner | flagPersist
+	tableFlagDormant = 1
+	tableFlagOwner   = 2
+	tableFlagPersist = 4
+	ownedTableFlags  = tableFlagOwner | tableFlagPersist
 
 	attrTableOwner = 7 // NFTA_TABLE_OWNER
 	msgNewTable    = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE
@@ -32,14 +32,14 @@ const (
 var ErrOwned = errors.New("the table is owned by another process, such as a previous agent that is still running: stop that process")
 
 // tableOwnership holds the table flags (owner and persist) that a socket must send in its NEWTABLE messages.
-type ownership struct {
+type tableOwnership struct {
 	createFlags  uint32 // flags for creating the table: owner and persist, or 0 if the kernel does not support them
 	currentFlags uint32 // flags of the existing table; equal to createFlags if no table exists
 }
 
 // patchFlags writes the table flags into a batch's NEWTABLE messages. google/nftables always encodes the flags as zero,
 // as the message's last attribute, so they are overwritten there.
-func (o *ownership) patchFlags(batch []netlink.Message) {
+func (o *tableOwnership) patchFlags(batch []netlink.Message) {
 	flags := o.currentFlags
 	for _, m := range batch {
 		switch m.Header.Type {
@@ -52,7 +52,7 @@ func (o *ownership) patchFlags(batch []netlink.Message) {
 }
 
 // recordCommit updates the flags after the kernel has committed a batch that may have recreated the table.
-func (o *ownership) recordCommit(batch []netlink.Message) {
+func (o *tableOwnership) recordCommit(batch []netlink.Message) {
 	for _, m := range batch {
 		if m.Header.Type == msgDelTable {
 			o.currentFlags = o.createFlags
@@ -62,13 +62,13 @@ func (o *ownership) recordCommit(batch []netlink.Message) {
 
 // probeOwnership enables the owner and persist flags if the kernel supports them.
 func (s *socket) probeOwnership() error {
-	s.ownership = ownership{ownedTableFlags, ownedTableFlags}
+	s.ownership = tableOwnership{ownedTableFlags, ownedTableFlags}
 	err := s.dryRun(func(conn *nftables.Conn) {
 		conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
 	})
 	var errno unix.Errno
 	if errors.As(err, &errno) {
-		s.ownership = ownership{}
+		s.ownership = tableOwnership{}
 		return nil
 	}
 	return err
@@ -86,7 +86,7 @@ func (s *socket) recordNoTable() {
 func (s *socket) recordTableFlags(flags uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	orphan := s.ownership.createFlags != 0 && flags == flagPersist
+	orphan := s.ownership.createFlags != 0 && flags == tableFlagPersist
 	if s.ownership.currentFlags = flags; orphan {
 		s.ownership.currentFlags = s.ownership.createFlags
 	}
@@ -97,11 +97,11 @@ func (s *socket) recordTableFlags(flags uint32) bool {
 // and returns ErrOwned if another process still owns the table.
 func (t *Table) adoptIfOrphaned(attrs nfnetlink.Attributes) error {
 	flags, owner := attrs.Uint32(unix.NFTA_TABLE_FLAGS), attrs.Uint32(attrTableOwner)
-	t.mustReplace = flags&flagDormant != 0
-	if owner != 0 && owner != t.socket.portID {
+	t.mustReplace = flags&tableFlagDormant != 0
+	if owner != 0 && owner != t.writeSocket.portID {
 		return fmt.Errorf("%w (its netlink port, usually its PID, is %d)", ErrOwned, owner)
 	}
-	if !t.socket.recordTableFlags(flags & ownedTableFlags) {
+	if !t.writeSocket.recordTableFlags(flags & ownedTableFlags) {
 		return nil
 	}
 	t.conn.AddTable(t.nftTable)

@@ -34,7 +34,7 @@ func TestTableOwnedByAnotherProcessReturnsErrOwned(t *testing.T) {
 	if _, err := second.Read(t.Context()); !errors.Is(err, ErrOwned) {
 		t.Errorf("Read: got %v, want ErrOwned", err)
 	}
-	second.sets, second.planner = map[string]ruleset.SetSpec{}, transition.New(ruleset.Ruleset{}, func(ruleset.Transaction) bool { return true })
+	second.setSpecs, second.planner = map[string]ruleset.SetSpec{}, transition.New(ruleset.Ruleset{}, func(ruleset.Transaction) bool { return true })
 	if err := second.Apply(t.Context(), ruleset.Transaction{DeleteChains: []string{"allowed"}}); err == nil {
 		t.Error("a chain of another process's table was deleted")
 	}

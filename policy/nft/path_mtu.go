@@ -12,13 +12,13 @@ import (
 
 // Header values and offsets for the rules that filter ICMP packet-too-big errors and keep path MTU probes unfragmented.
 const (
-	fragmentationNeeded = "\x03\x04"     // ICMP type and code
-	ecnBits, ect1       = "\x03", "\x01" // mask and value in the second byte of the IPv4 header
-	dontFragment        = "\x40\x00"     // IPv4 flags and fragment offset: DF
-	firstFragment       = "\x20\x00"     // IPv4 flags and fragment offset: MF, offset 0
-	offsetOfECN         = 1
-	offsetOfFlags       = 6
-	offsetOfChecksum    = 10
+	icmpFragmentationNeeded = "\x03\x04"     // ICMP type and code
+	ecnBits, ect1           = "\x03", "\x01" // mask and value in the second byte of the IPv4 header
+	ipv4DontFragment        = "\x40\x00"     // IPv4 flags and fragment offset: DF
+	ipv4FirstFragment       = "\x20\x00"     // IPv4 flags and fragment offset: MF, offset 0
+	ipv4ECNOffset           = 1
+	ipv4FlagsOffset         = 6
+	ipv4ChecksumOffset      = 10
 )
 
 func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
@@ -26,7 +26,7 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 	case ruleset.FragmentationNeeded:
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchProtocol(unix.IPPROTO_ICMP)
-		w.add(&expr.Payload{Base: expr.PayloadBaseTransportHeader, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, fragmentationNeeded))
+		w.add(&expr.Payload{Base: expr.PayloadBaseTransportHeader, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, icmpFragmentationNeeded))
 	case ruleset.Claims:
 		load, size := loadReportedMTU(e.Protocol), binary.BigEndian.AppendUint16(nil, e.Size)
 		if load.Len == 4 {
@@ -35,16 +35,16 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
 	case ruleset.NotWhole:
 		w.requireFamily(unix.NFPROTO_IPV4)
-		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, firstFragment))
+		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: ipv4FlagsOffset, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, ipv4FirstFragment))
 		w.matchECT1()
 	case ruleset.KeepWhole:
 		w.requireFamily(unix.NFPROTO_IPV4)
 		w.matchECT1()
 		w.add(
-			&expr.Immediate{Register: firstRegister, Data: []byte(dontFragment)},
+			&expr.Immediate{Register: firstRegister, Data: []byte(ipv4DontFragment)},
 			&expr.Payload{
-				OperationType: expr.PayloadWrite, SourceRegister: firstRegister, Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags,
-				Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: offsetOfChecksum,
+				OperationType: expr.PayloadWrite, SourceRegister: firstRegister, Base: expr.PayloadBaseNetworkHeader, Offset: ipv4FlagsOffset,
+				Len: 2, CsumType: expr.CsumTypeInet, CsumOffset: ipv4ChecksumOffset,
 			},
 		)
 	}
@@ -53,7 +53,7 @@ func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 // matchECT1 matches IPv4 packets with the ECN codepoint ECT(1). Kith uses that codepoint to mark its path MTU probes,
 // which must not be fragmented.
 func (w *ruleWriter) matchECT1() {
-	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, maskExpr(ecnBits), compareExpr(ruleset.Equal, ect1))
+	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: ipv4ECNOffset, Len: 1, DestRegister: firstRegister}, maskExpr(ecnBits), compareExpr(ruleset.Equal, ect1))
 }
 
 // loadReportedMTU returns an expression that loads the MTU field of an ICMP or ICMPv6 packet-too-big error.
@@ -80,11 +80,11 @@ func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
 		r.skip(2)
 		return e, true
 	}
-	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfECN {
+	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == ipv4ECNOffset {
 		r.skip(5)
 		return ruleset.KeepWhole{}, true
 	}
-	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfFlags {
+	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == ipv4FlagsOffset {
 		r.skip(5)
 		return ruleset.NotWhole{}, true
 	}

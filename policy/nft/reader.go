@@ -32,7 +32,7 @@ func (r *Reader) Close() error { return r.socket.conn.Close() }
 
 // Look calls fn with a View of the table. If a transaction was committed meanwhile, it calls fn again, so that the last
 // call sees one consistent version of the table. A missing or dormant table appears to have no chains.
-func (r *Reader) Look(look func(*View) error) error {
+func (r *Reader) Look(fn func(*View) error) error {
 	for range maxDumpAttempts {
 		before, err := r.generation()
 		if err != nil {
@@ -40,7 +40,7 @@ func (r *Reader) Look(look func(*View) error) error {
 		}
 		v, err := r.newView()
 		if err == nil {
-			err = look(v)
+			err = fn(v)
 		}
 		after, gerr := r.generation()
 		if before == after || gerr != nil {
@@ -79,7 +79,7 @@ func (r *Reader) newView() (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("inspect table %s: %w", ruleset.Table, err)
 	}
-	if tables[0].Uint32(unix.NFTA_TABLE_FLAGS)&flagDormant != 0 {
+	if tables[0].Uint32(unix.NFTA_TABLE_FLAGS)&tableFlagDormant != 0 {
 		return v, nil
 	}
 	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))

@@ -28,7 +28,7 @@ func openReader(t testing.TB, ns int) *Reader {
 
 // TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset checks that simulating a flow against a View of the
 // kernel's table gives the same verdict as simulating it against the ruleset that was written.
-func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
+func TestKernelTableGivesSameSimulatedVerdictsAsWrittenRuleset(t *testing.T) {
 	for seed := range uint64(12) {
 		ns := kithtest.NewNamespace(t)
 		table, reader := openTable(t, ns), openReader(t, int(ns))
@@ -61,7 +61,7 @@ func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
 
 // TestReaderRetriesAfterConcurrentCommit checks that Reader.Look calls its callback again if the table changes during
 // the callback, and that a missing table has no chains.
-func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
+func TestReaderRetriesAfterConcurrentCommit(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))
 	if err := reader.Look(func(v *View) error {
@@ -85,7 +85,7 @@ func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 
 // TestReadingUndecodableRuleReturnsError checks that View.Rules returns an error for a rule that it cannot decode,
 // instead of treating the rule as one that lets every packet pass.
-func TestViewRejectsForeignRules(t *testing.T) {
+func TestReadingUndecodableRuleReturnsError(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))
 	nfttest.Reconcile(t, table, compile.Compile(compile.Input{}))

@@ -64,9 +64,9 @@ func TestNftToolShowsCauseOfEveryDropRule(t *testing.T) {
 	}
 }
 
-// TestOldNftToolListsTable checks that Kith's sets do not crash nft 0.9.8 (Debian 11), which parses the sets of all
-// tables for every command.
-func TestOldNftToolListsTable(t *testing.T) {
+// TestOldNftToolDoesNotCrashOnTable checks that Kith's sets do not crash nft 0.9.8 (Debian 11), which parses the sets
+// of all tables for every command.
+func TestOldNftToolDoesNotCrashOnTable(t *testing.T) {
 	old := os.Getenv("KITH_OLD_NFT")
 	if old == "" {
 		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")

@@ -34,12 +34,13 @@ const (
 
 // The conntrack status bits that rules test: IPS_CONFIRMED and IPS_DST_NAT.
 const (
-	statusConfirmed = 1 << 3
-	statusDNAT      = 1 << 5
+	ctStatusConfirmed = 1 << 3
+	ctStatusDNAT      = 1 << 5
 )
 
-// fieldLoads maps each field to the expression that loads it, without the destination register, which loadField sets.
-var fieldLoads = [...]any{
+// loadExprByField maps each field to the expression that loads it, without the destination register, which loadField
+// sets.
+var loadExprByField = [...]any{
 	ruleset.InInterface:        expr.Meta{Key: expr.MetaKeyIIFNAME},
 	ruleset.OutInterface:       expr.Meta{Key: expr.MetaKeyOIFNAME},
 	ruleset.EtherSource:        expr.Payload{Base: expr.PayloadBaseLLHeader, Offset: 6, Len: 6},
@@ -98,9 +99,9 @@ func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 	case ruleset.State:
 		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
 	case ruleset.Translated:
-		w.matchConnStatus(statusDNAT, ruleset.NotEqual)
+		w.matchConnStatus(ctStatusDNAT, ruleset.NotEqual)
 	case ruleset.Unconfirmed:
-		w.matchConnStatus(statusConfirmed, ruleset.Equal)
+		w.matchConnStatus(ctStatusConfirmed, ruleset.Equal)
 	case ruleset.Direction:
 		w.add(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: firstRegister}, compareExpr(ruleset.Equal, string([]byte{byte(e.Of)})))
 	case ruleset.Protocol:
@@ -254,7 +255,7 @@ func (w *ruleWriter) loadKey(fields []ruleset.Field, set string) error {
 		}
 		w.add(loadField(f, registerAt(offsetWords)))
 		if f.Type() == ruleset.TypeClassID && isConcatOfIntervals(spec) {
-			w.add(toNetworkOrder(registerAt(offsetWords)))
+			w.add(toNetworkOrderExpr(registerAt(offsetWords)))
 		}
 		offsetWords += sizeInWords(f.Type())
 	}
@@ -290,7 +291,7 @@ func familyOfField(f ruleset.Field) byte {
 }
 
 func loadField(f ruleset.Field, register uint32) expr.Any {
-	switch l := fieldLoads[f].(type) {
+	switch l := loadExprByField[f].(type) {
 	case expr.Payload:
 		l.DestRegister = register
 		return &l
@@ -307,7 +308,7 @@ func loadField(f ruleset.Field, register uint32) expr.Any {
 // toNetworkOrderExpr returns an expression that converts a 32-bit register to network byte order, which range
 // comparisons in a concatenated set need. Unlike some nft versions, Kith emits no conversion for the single byte of
 // l4proto, because some kernels reject it.
-func toNetworkOrder(register uint32) expr.Any {
+func toNetworkOrderExpr(register uint32) expr.Any {
 	return &expr.Byteorder{SourceRegister: register, DestRegister: register, Op: expr.ByteorderHton, Len: 4, Size: 4}
 }
 

@@ -23,7 +23,7 @@ const foreignRuleComment = "not ours"
 // foreignRuleComment.
 func decodeRule(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) ruleset.Rule {
 	r := ruleReader{remaining: in}
-	rule := ruleset.Rule{Exprs: r.readAll(), Comment: comment}
+	rule := ruleset.Rule{Exprs: r.readAllExprs(), Comment: comment}
 	again, err := encodeExprs(rule, specs)
 	if r.failed || err != nil || !reflect.DeepEqual(again, in) {
 		return ruleset.Rule{Comment: foreignRuleComment}
@@ -37,7 +37,7 @@ type ruleReader struct {
 	failed    bool
 }
 
-func (r *ruleReader) readAll() []ruleset.Expr {
+func (r *ruleReader) readAllExprs() []ruleset.Expr {
 	var out []ruleset.Expr
 	for len(r.remaining) > 0 && !r.failed {
 		if r.skipFamilyCheck() {
@@ -121,7 +121,7 @@ func (r *ruleReader) readExpr() ruleset.Expr {
 	if cmp, ok := r.peek(1).(*expr.Cmp); ok {
 		return r.readComparison(cmp)
 	}
-	return r.readKeyUse()
+	return r.readKeyedExpr()
 }
 
 // readLimit decodes a rate limit, and the log expression that may follow it.
@@ -185,13 +185,13 @@ func (r *ruleReader) readComparison(cmp *expr.Cmp) ruleset.Expr {
 
 // readProtocolMatch decodes a protocol match, and the TCP flags, MSS clamp or ICMP type that may follow it.
 func (r *ruleReader) readProtocolMatch(number byte) ruleset.Expr {
-	controlMTU, ok := r.peek(2).(*expr.Payload)
+	load, ok := r.peek(2).(*expr.Payload)
 	code, compared := r.peek(3).(*expr.Cmp)
 	switch {
-	case ok && controlMTU.Offset == tcpFlagsOffset && r.isMSSClamp():
+	case ok && load.Offset == tcpFlagsOffset && r.isMSSClamp():
 		r.skip(8)
 		return ruleset.ClampMSS{}
-	case ok && controlMTU.Offset == tcpFlagsOffset:
+	case ok && load.Offset == tcpFlagsOffset:
 		bits, _ := r.peek(3).(*expr.Bitwise)
 		flags := firstComparedByte(r.peek(4))
 		r.skip(5)
@@ -202,10 +202,10 @@ func (r *ruleReader) readProtocolMatch(number byte) ruleset.Expr {
 			return ruleset.SYNACK{}
 		}
 		return ruleset.NotSYN{}
-	case ok && compared && string(code.Data) == fragmentationNeeded:
+	case ok && compared && string(code.Data) == icmpFragmentationNeeded:
 		r.skip(4)
 		return ruleset.FragmentationNeeded{}
-	case ok && controlMTU.Len == 1:
+	case ok && load.Len == 1:
 		e := ruleset.ICMPType{Protocol: number, Type: firstComparedByte(r.peek(3))}
 		r.skip(4)
 		return e
@@ -223,7 +223,7 @@ func (r *ruleReader) isMSSClamp() bool {
 func (r *ruleReader) readConnStatus() ruleset.Expr {
 	bit, ok := r.peek(1).(*expr.Bitwise)
 	r.skip(3)
-	if ok && string(bit.Mask) == nativeEndian32(statusConfirmed) {
+	if ok && string(bit.Mask) == nativeEndian32(ctStatusConfirmed) {
 		return ruleset.Unconfirmed{}
 	}
 	return ruleset.Translated{}
@@ -240,7 +240,7 @@ func (r *ruleReader) readConnState() ruleset.Expr {
 
 // readKeyedExpr decodes a sequence of field loads, together with the set lookup, set update or NAT expression that uses
 // the loaded fields.
-func (r *ruleReader) readKeyUse() ruleset.Expr {
+func (r *ruleReader) readKeyedExpr() ruleset.Expr {
 	fields := r.readFields()
 	in, ok := r.peek(0).(*expr.Lookup)
 	update, updates := r.peek(0).(*expr.Dynset)
@@ -291,7 +291,7 @@ func fieldLoadedBy(e expr.Any) (ruleset.Field, bool) {
 		p.DestRegister = 0
 		load = p
 	}
-	f := slices.Index(fieldLoads[:], load)
+	f := slices.Index(loadExprByField[:], load)
 	return ruleset.Field(f), f >= 0
 }
 

@@ -40,7 +40,7 @@ func TestRulesRoundTripThroughKernelExprs(t *testing.T) {
 	}
 }
 
-func TestUnknownExprSequencesDecodeAsForeign(t *testing.T) {
+func TestUnknownExpressionSequencesDecodeAsForeignRule(t *testing.T) {
 	specs := setSpecsByName(fullRuleset())
 	drop := &expr.Verdict{Kind: expr.VerdictDrop}
 	lookup := func(set string) expr.Any { return &expr.Lookup{SourceRegister: 1, SetName: set} }
@@ -94,7 +94,7 @@ func encodeMessages(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 		tb.Fatal(err)
 	}
 	kernel := &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}
-	w := batchWriter{Table: &Table{conn: conn, nftTable: kernel, maxBatchBytes: defaultBatchBytes, sets: setSpecsByName(r)}}
+	w := batchWriter{Table: &Table{conn: conn, nftTable: kernel, maxBatchBytes: defaultBatchBytes, setSpecs: setSpecsByName(r)}}
 	if err := w.writeTransaction(tb.Context(), ruleset.Diff(ruleset.Ruleset{}, r)); err != nil {
 		tb.Fatal(err)
 	}

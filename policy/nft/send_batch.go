@@ -24,12 +24,12 @@ const (
 // transaction. That connection only encodes messages, and hands them to t.writeSocket through WithTestDial, the only
 // such hook in v0.3.0; see the package documentation.
 func (t *Table) resetEncoder() (err error) {
-	t.conn, err = newEncoder(t.socket)
+	t.conn, err = newEncoder(t.writeSocket)
 	return err
 }
 
 func newEncoder(s *socket) (*nftables.Conn, error) {
-	return nftables.New(nftables.AsLasting(), nftables.WithTestDial(s.sendForLibrary))
+	return nftables.New(nftables.AsLasting(), nftables.WithTestDial(s.sendEncodedBatch))
 }
 
 // messageError is the kernel's response to one message of a batch.
@@ -52,13 +52,13 @@ func (e *batchError) Error() string {
 	return fmt.Sprintf("refused: %v; not sent: %v", e.rejected, e.cause)
 }
 
-// sendForLibrary is the transport of google/nftables: it sends a batch that the library encoded. The library then calls
-// it again with an empty batch for each acknowledgment that it expects, and treats the empty result as success.
-func (s *socket) sendForLibrary(batch []netlink.Message) ([]netlink.Message, error) {
+// sendEncodedBatch is the transport of google/nftables: it sends a batch that the library encoded. The library then
+// calls it again with an empty batch for each acknowledgment that it expects, and treats the empty result as success.
+func (s *socket) sendEncodedBatch(batch []netlink.Message) ([]netlink.Message, error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
-	refused, err := s.transact(batch)
+	refused, err := s.transactBatch(batch)
 	if err == nil && len(refused) == 0 {
 		return nil, nil
 	}
@@ -66,11 +66,11 @@ func (s *socket) sendForLibrary(batch []netlink.Message) ([]netlink.Message, err
 	return batch[:1], &batchError{batch, refused, err}
 }
 
-// transact sends a batch, including its begin and end messages, and returns the messages that the kernel rejected.
-func (s *socket) transact(batch []netlink.Message) ([]messageError, error) {
+// transactBatch sends a batch, including its begin and end messages, and returns the messages that the kernel rejected.
+func (s *socket) transactBatch(batch []netlink.Message) ([]messageError, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.discardPending(); err != nil {
+	if err := s.discardStaleResponses(); err != nil {
 		return nil, err
 	}
 	s.ownership.patchFlags(batch)
@@ -93,7 +93,7 @@ func (s *socket) transact(batch []netlink.Message) ([]messageError, error) {
 
 // readMessageErrors collects the kernel's errors for a batch. firstSeq is the sequence number of the batch's first
 // message. It stops at the response to the message at lastIndex, or when the socket is empty.
-func (s *socket) readMessageErrors(first uint32, last int) ([]messageError, error) {
+func (s *socket) readMessageErrors(firstSeq uint32, lastIndex int) ([]messageError, error) {
 	var refused []messageError
 	for answered := false; ; {
 		b, err := s.receive()
@@ -107,12 +107,12 @@ func (s *socket) readMessageErrors(first uint32, last int) ([]messageError, erro
 			return refused, nil
 		}
 		for _, r := range splitMessages(b) {
-			f, ok := parseMessageError(r, first)
+			f, ok := parseMessageError(r, firstSeq)
 			answered = answered || ok
 			if ok && f.errno != 0 {
 				refused = append(refused, f)
 			}
-			if ok && f.index == last {
+			if ok && f.index == lastIndex {
 				return refused, nil
 			}
 		}
@@ -180,7 +180,7 @@ func (t *Table) describeSendError(f *batchError) error {
 		if m.Header.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
 			continue
 		}
-		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.sets)
+		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.setSpecs)
 		if rules[chain]++; rules[chain] > rules[longest] {
 			longest, policies = chain, ""
 		}
@@ -195,7 +195,7 @@ func (t *Table) describeSendError(f *batchError) error {
 // offset.
 func (t *Table) describeMessage(m netlink.Message, offset int) string {
 	if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
-		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.sets)
+		chain, rule := parseRule(m.Data[nfnetlink.HeaderLen:], t.setSpecs)
 		return fmt.Sprintf("add rule to chain %s: %s", chain, rule)
 	}
 	const attrObjectName = 2 // the attribute with the chain's or set's name, in every message type
@@ -210,7 +210,7 @@ func (t *Table) describeMessage(m netlink.Message, offset int) string {
 func (t *Table) describeElementAt(m netlink.Message, set string, offset int) string {
 	at := offset - unix.SizeofNlMsghdr
 	kind := m.Header.Type & 0xff
-	spec, ok := t.sets[set]
+	spec, ok := t.setSpecs[set]
 	if !ok || kind != unix.NFT_MSG_NEWSETELEM && kind != unix.NFT_MSG_DELSETELEM || at < nfnetlink.HeaderLen || at >= len(m.Data) {
 		return ""
 	}

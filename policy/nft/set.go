@@ -164,5 +164,5 @@ func nativeEndian32(v uint32) string { return string(binary.NativeEndian.AppendU
 
 func parseNativeEndian32(s string) uint32 { return binary.NativeEndian.Uint32([]byte(s)) }
 
-// isPlainInterval reports whether a set holds ranges of a single field.
-func isPlainInterval(s ruleset.SetSpec) bool { return s.Interval && len(s.Key) == 1 }
+// isSingleFieldInterval reports whether a set holds ranges of a single field.
+func isSingleFieldInterval(s ruleset.SetSpec) bool { return s.Interval && len(s.Key) == 1 }

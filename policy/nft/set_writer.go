@@ -36,9 +36,9 @@ func (w *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, lifetime))
 	}
 	var failed []error
-	for name, some := range bySet {
-		if err := w.writeInChunks(name, some, w.queueRefresh); err != nil {
-			failed = append(failed, fmt.Errorf("add %d elements to set %s: %w", len(some), name, err))
+	for name, chunk := range bySet {
+		if err := w.writeInChunks(name, chunk, w.queueRefresh); err != nil {
+			failed = append(failed, fmt.Errorf("add %d elements to set %s: %w", len(chunk), name, err))
 		}
 	}
 	return errors.Join(failed...)
@@ -51,9 +51,9 @@ func (w *SetWriter) Forget(elements []ruleset.ElementChange) error {
 		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, ruleset.ActiveFor))
 	}
 	var failed []error
-	for name, some := range bySet {
-		if err := w.writeInChunks(name, some, w.queueDelete); err != nil && !errors.Is(err, unix.ENOENT) {
-			failed = append(failed, fmt.Errorf("delete %d elements of set %s: %w", len(some), name, err))
+	for name, chunk := range bySet {
+		if err := w.writeInChunks(name, chunk, w.queueDelete); err != nil && !errors.Is(err, unix.ENOENT) {
+			failed = append(failed, fmt.Errorf("delete %d elements of set %s: %w", len(chunk), name, err))
 		}
 	}
 	return errors.Join(failed...)
@@ -66,8 +66,8 @@ func expiringElement(e ruleset.ElementChange, lifetime time.Duration) nftables.S
 // writeInChunks calls do for chunks of one set's elements, and commits each chunk. It stops at the first error.
 func (w *SetWriter) writeInChunks(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
 	set := &nftables.Set{Table: w.table, Name: name, HasTimeout: true}
-	for some := range slices.Chunk(elements, maxElementsPerMessage) {
-		err := do(set, some)
+	for chunk := range slices.Chunk(elements, maxElementsPerMessage) {
+		err := do(set, chunk)
 		if err == nil {
 			err = w.flush()
 		}

@@ -19,9 +19,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestFullSetDoesNotBlockOtherSets checks that Learn still writes the other domains' sets when one domain's set is
-// full.
-func TestFullSetDoesNotBlockOtherSets(t *testing.T) {
+// TestFullDNSSetDoesNotBlockWritesToOtherSets checks that Learn still writes the other domains' sets when one domain's
+// set is full.
+func TestFullDNSSetDoesNotBlockWritesToOtherSets(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	pod, rest := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	full, others := compile.AnswerElement("full.example", pod, rest), []ruleset.ElementChange{}

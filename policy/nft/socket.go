@@ -31,7 +31,7 @@ type socket struct {
 	mu        sync.Mutex // serializes batches
 	seq       uint32
 	sendBuf   []byte
-	ownership ownership
+	ownership tableOwnership
 }
 
 func dial(ns int) (*socket, error) {
@@ -134,8 +134,8 @@ func splitMessages(b []byte) []kernelMessage {
 	return out
 }
 
-// discardPending discards responses that are left over from an earlier request.
-func (s *socket) discardPending() error {
+// discardStaleResponses discards responses that are left over from an earlier request.
+func (s *socket) discardStaleResponses() error {
 	for {
 		b, err := s.receive()
 		if err != nil && !errors.Is(err, unix.ENOBUFS) {
@@ -162,7 +162,7 @@ func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([]nfnetlink.Attr
 }
 
 func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlink.Attribute) ([]nfnetlink.Attributes, error) {
-	if err := s.discardPending(); err != nil {
+	if err := s.discardStaleResponses(); err != nil {
 		return nil, err
 	}
 	data, err := netlink.MarshalAttributes(filter)

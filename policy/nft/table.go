@@ -24,7 +24,7 @@ const defaultBatchBytes = 2 << 20
 type Table struct {
 	conn          *nftables.Conn // only encodes messages; writeSocket sends them
 	nftTable      *nftables.Table
-	socket        *socket // the socket that owns the table; the kernel accepts writes only from the owner
+	writeSocket   *socket // the socket that owns the table; the kernel accepts writes only from the owner
 	readSocket    *socket
 	eventSocket   *socket
 	setWriter     *SetWriter
@@ -39,7 +39,7 @@ type Table struct {
 	// been a write since then, which that drain does not cover.
 	sharedDrain func() error
 	// setSpecs holds the specs of the sets in the kernel, by name.
-	sets map[string]ruleset.SetSpec
+	setSpecs map[string]ruleset.SetSpec
 	// mustReplace is set when the table is dormant, so the next Apply must delete and recreate it.
 	mustReplace bool
 }
@@ -74,7 +74,7 @@ func Open(opts ...Option) (*Table, error) {
 }
 
 func (t *Table) open(o options) (err error) {
-	for _, s := range []**socket{&t.socket, &t.readSocket, &t.eventSocket} {
+	for _, s := range []**socket{&t.writeSocket, &t.readSocket, &t.eventSocket} {
 		if *s, err = dial(o.namespaceFD); err != nil {
 			return err
 		}
@@ -85,22 +85,22 @@ func (t *Table) open(o options) (err error) {
 	if err := t.limitBatchToSendBuffer(); err != nil {
 		return err
 	}
-	if err := subscribe(t.eventSocket, t.socket.portID); err != nil {
+	if err := subscribeToChanges(t.eventSocket, t.writeSocket.portID); err != nil {
 		return fmt.Errorf("subscribe to nftables events: %w", err)
 	}
 	if !o.unowned {
-		if err := t.socket.probeOwnership(); err != nil {
+		if err := t.writeSocket.probeOwnership(); err != nil {
 			return fmt.Errorf("probe support for owned tables: %w", err)
 		}
 	}
-	t.setWriter = &SetWriter{socket: t.socket, table: t.nftTable}
-	t.setWriter.conn, err = newEncoder(t.socket)
+	t.setWriter = &SetWriter{socket: t.writeSocket, table: t.nftTable}
+	t.setWriter.conn, err = newEncoder(t.writeSocket)
 	return errors.Join(err, t.resetEncoder())
 }
 
 // limitBatchToSendBuffer lowers the batch size limit to what the socket can send.
 func (t *Table) limitBatchToSendBuffer() error {
-	limit, err := t.socket.batchLimit()
+	limit, err := t.writeSocket.batchLimit()
 	if err != nil {
 		return fmt.Errorf("read the size of the netfilter socket's send buffer: %w", err)
 	}
@@ -118,7 +118,7 @@ func (t *Table) Close() error {
 	defer t.mu.Unlock()
 	t.deleteRetiredNow()
 	var errs []error
-	for _, s := range []*socket{t.socket, t.readSocket, t.eventSocket} {
+	for _, s := range []*socket{t.writeSocket, t.readSocket, t.eventSocket} {
 		if s != nil {
 			errs = append(errs, s.conn.Close())
 		}
@@ -142,12 +142,12 @@ func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	t.mustReplace, t.sharedDrain = false, nil
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
-	enforced, err := t.readTable()
+	enforced, err := t.readTableState()
 	if err != nil {
 		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", ruleset.Table, err)
 	}
 	if !enforced {
-		t.sets = map[string]ruleset.SetSpec{}
+		t.setSpecs = map[string]ruleset.SetSpec{}
 		return have, nil
 	}
 	specs, err := t.readSets(ctx, have)
@@ -157,16 +157,16 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	if err := t.readChains(have, specs); err != nil {
 		return ruleset.Ruleset{}, fmt.Errorf("read table %s: %w", ruleset.Table, err)
 	}
-	t.sets = specs
+	t.setSpecs = specs
 	return have, nil
 }
 
 // readTableState reports whether the table exists and is not dormant. As a side effect, it takes ownership of a table
 // whose owner has exited.
-func (t *Table) readTable() (bool, error) {
+func (t *Table) readTableState() (bool, error) {
 	tables, err := t.readSocket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
-		t.socket.recordNoTable()
+		t.writeSocket.recordNoTable()
 		return false, nil
 	}
 	if err == nil {

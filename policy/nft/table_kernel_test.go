@@ -126,7 +126,7 @@ func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 
 // TestOversizedChainErrorIncludesChainNameAndRemedy checks the error for a chain that does not fit in one batch, and
 // that the rules in effect stay unchanged.
-func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
+func TestOversizedChainErrorIncludesChainNameAndRemedy(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	nfttest.Reconcile(t, table, fullRuleset())
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: "names"}}

@@ -16,7 +16,7 @@ import (
 // Tally reads how much the table's rule counters have grown between calls. No packet is counted twice, even though a
 // rewritten rule's counter restarts at zero. Tally only reads, and may be used concurrently with a Table.
 type Tally struct {
-	namespace int
+	namespaceFD int
 
 	mu         sync.Mutex
 	lastCounts map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
@@ -34,7 +34,7 @@ func NewTally(opts ...Option) *Tally {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	return &Tally{namespace: o.namespaceFD}
+	return &Tally{namespaceFD: o.namespaceFD}
 }
 
 // Read returns the packets counted since the previous call; the first call returns the totals. Packets that a rule
@@ -67,7 +67,7 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 }
 
 func (t *Tally) dumpRules() (rules []nfnetlink.Attributes, err error) {
-	s, err := dial(t.namespace)
+	s, err := dial(t.namespaceFD)
 	if err != nil {
 		return nil, err
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestTimedRuleExpiresWithoutWrite checks that a rule with a deadline stops matching by the kernel's clock, without
-// another transaction.
-func TestTimedRuleExpiresWithoutWrite(t *testing.T) {
+// TestRuleWithDeadlineExpiresWithoutTableUpdate checks that a rule with a deadline stops matching by the kernel's
+// clock, without another transaction.
+func TestRuleWithDeadlineExpiresWithoutTableUpdate(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)
 	var from, to *net.UDPConn

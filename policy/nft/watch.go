@@ -21,7 +21,7 @@ const portIDOffset = 12
 // subscribeToChanges joins the nftables multicast group. A BPF filter drops the notifications of changes made by the
 // socket with ownPortID, because those of a large transaction would overflow the receive buffer. The filter checks only
 // a datagram's first message, since all its messages have the same sender.
-func subscribe(s *socket, ownPortID uint32) error {
+func subscribeToChanges(s *socket, ownPortID uint32) error {
 	filter, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: portIDOffset, Size: 4},
 		bpf.JumpIf{Cond: bpf.JumpEqual, Val: binary.BigEndian.Uint32([]byte(nativeEndian32(ownPortID))), SkipFalse: 1},
