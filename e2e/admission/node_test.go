@@ -91,7 +91,7 @@ func TestAgentMayOnlyClearItsTaintAndCondition(t *testing.T) {
 		{"remove all conditions", status, func(n *corev1.Node) { n.Status.Conditions = nil }, condition},
 		{"address", status, func(n *corev1.Node) { n.Status.Addresses[0].Address = "192.0.2.9" }, nothing},
 		{"remove all addresses", status, func(n *corev1.Node) { n.Status.Addresses = nil }, nothing},
-		// empty before and after, so not a change
+		// the capacity is empty both before and after, so this is not a change
 		{"capacity", status, func(n *corev1.Node) { n.Status.Capacity = corev1.ResourceList{} }, ""},
 		{"kubelet's version", status, func(n *corev1.Node) { n.Status.NodeInfo.KubeletVersion = "v0" }, nothing},
 		{"a volume", status, func(n *corev1.Node) { n.Status.VolumesInUse = []corev1.UniqueVolumeName{"x"} }, nothing},
@@ -124,8 +124,8 @@ func newUnreadyNode() *corev1.Node {
 	}
 }
 
-// compilePolicy compiles a shipped admission policy. The returned function evaluates a change by the agent of node n1,
-// and returns the reasons for denying it.
+// compilePolicy compiles an admission policy from deploy/kith.yaml. The returned function evaluates a Node update as if
+// the agent of node n1 made it, and returns the reasons for denying the update.
 func compilePolicy(t *testing.T, name string) func(before, after *corev1.Node, subresource string) []string {
 	t.Helper()
 	p := readShippedPolicy(t, name)
