@@ -31,8 +31,8 @@ func Namespace(obj any) (identity.Namespace, error) {
 	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: mode, Ends: n.DeletionTimestamp != nil}, nil
 }
 
-// runtimeUID returns the UID by which the container runtime knows the pod. For a static pod, that differs from the UID
-// of its mirror pod.
+// runtimeUID returns the UID by which the container runtime knows the pod. For a static pod, the API server has only a
+// mirror pod with a different UID, and the runtime's UID is in an annotation.
 func runtimeUID(p *corev1.Pod) string {
 	if static := p.Annotations[corev1.MirrorPodAnnotationKey]; static != "" {
 		return static
@@ -46,7 +46,8 @@ func ownsAddresses(p *corev1.Pod) bool {
 	return !p.Spec.HostNetwork && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed
 }
 
-// hintingNode returns the node that may announce the pod's IPs, or "" if the pod cannot have any.
+// announcingNode returns the name of the node that may announce the pod's IPs, or "" if the pod cannot have its own
+// IPs.
 func hintingNode(p *corev1.Pod) string {
 	if !ownsAddresses(p) {
 		return ""

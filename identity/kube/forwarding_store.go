@@ -57,8 +57,8 @@ func (f *forwardingStore[T, K]) Delete(obj any) error {
 	return f.markDelivered(obj)
 }
 
-// markDelivered records obj's resource version as delivered. It must run after emit, so that a goroutine waiting for
-// the version sees the change.
+// markDelivered records obj's resource version as delivered. The caller must call emit first, so that a goroutine that
+// waits for the version sees the change.
 func (f *forwardingStore[T, K]) markDelivered(obj any) error {
 	object, err := meta.Accessor(obj)
 	if err != nil {
@@ -87,7 +87,8 @@ func (f *forwardingStore[T, K]) Replace(objs []any, version string) error {
 // Resync does nothing, because the store caches nothing.
 func (f *forwardingStore[T, K]) Resync() error { return nil }
 
-// Transformer returns a function that compacts the objects that the reflector buffers during its initial list.
+// Transformer returns a function that shrinks each object to its converted form, to save memory while the reflector
+// buffers its initial list.
 func (f *forwardingStore[T, K]) Transformer() cache.TransformFunc { return f.compact }
 
 func (f *forwardingStore[T, K]) compact(obj any) (any, error) {
@@ -102,7 +103,8 @@ func (f *forwardingStore[T, K]) compact(obj any) (any, error) {
 	return paging.NewCompact(object, t), nil
 }
 
-// convertOrUnwrap converts an API object, or unwraps a compacted one.
+// convertOrUnwrap converts an API object to T. If compact has already converted the object, it returns the stored
+// result.
 func (f *forwardingStore[T, K]) convertOrUnwrap(obj any) (T, error) {
 	if c, ok := obj.(*paging.Compact[T]); ok {
 		return c.Value, nil

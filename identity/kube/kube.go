@@ -25,11 +25,12 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// unfinishedPodSelector selects the pods to watch. A finished pod has no IP, so the API server reports it as deleted
-// and sends no more events.
+// unfinishedPodSelector is the field selector of the pod watch. It excludes finished pods, which have no IP. When a pod
+// finishes, the API server therefore reports it as deleted, and sends no more events for it.
 const unfinishedPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 
-// Sink receives the changes. Each function is called from one goroutine, but the two may run concurrently.
+// Sink receives pod and namespace changes. Each function is called from a single goroutine, but Pods and Namespaces may
+// run concurrently with each other.
 type Sink struct {
 	Pods       func(identity.PodChange)
 	Namespaces func(identity.NamespaceChange)
@@ -81,7 +82,8 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		options := listByName(k.Name)
-		options.FieldSelector += "," + unfinishedPodSelector // the watch never delivers the version of a finished pod
+		// skip a finished pod: the watch excludes it, so waiting for it would block forever
+		options.FieldSelector += "," + unfinishedPodSelector
 		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
 		if err != nil {
 			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)

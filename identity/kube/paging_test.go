@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// TestPodsAreListedInPages covers API servers without WatchList.
+// TestPodsAreListedInPages checks that the initial list is paginated on API servers that lack the WatchList (streaming
+// list) feature.
 func TestPodsAreListedInPages(t *testing.T) {
 	client := fake.NewClientset()
 	var requests []metav1.ListOptions

@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 )
 
-// deliveredVersion is the latest resource version of one kind that the sink has received. A watch delivers events in
-// resource version order, so one version covers all objects.
+// deliveredVersion tracks the latest resource version, for pods or for namespaces, that has been passed to the Sink. A
+// watch delivers events in resource version order, so all changes up to that version have been delivered too.
 type deliveredVersion struct {
 	mu      sync.Mutex
 	version string
