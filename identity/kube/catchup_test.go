@@ -23,22 +23,22 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 	namespace := corev1.Namespace{}
 	namespace.Name, namespace.ResourceVersion = "a", "9"
 	for name, steps := range map[string][]func(*Watch) error{
-		"pod first":       {updateStep(pod, "pods"), updateStep(&namespace, "namespaces")},
-		"namespace first": {updateStep(&namespace, "namespaces"), updateStep(pod, "pods")},
+		"pod first":       {deliverUpdateStep(pod, "pods"), deliverUpdateStep(&namespace, "namespaces")},
+		"namespace first": {deliverUpdateStep(&namespace, "namespaces"), deliverUpdateStep(pod, "pods")},
 		"by lists": {
 			func(w *Watch) error { return w.pods.Replace(nil, "18") }, func(w *Watch) error { return w.namespaces.Replace(nil, "10") },
 		},
 		"by deletions": {
 			func(w *Watch) error { return w.namespaces.Delete(withVersion(&namespace, "100")) }, func(w *Watch) error { return w.pods.Delete(withVersion(pod, "100")) },
 		},
-		"by those of others": {updateStep(withVersion(&namespace, "10"), "namespaces"), updateStep(withVersion(pod, "18"), "pods")},
+		"by those of others": {deliverUpdateStep(withVersion(&namespace, "10"), "namespaces"), deliverUpdateStep(withVersion(pod, "18"), "pods")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := New(fakeAPIServer(pod, &namespace, nil), Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
 				done := make(chan error, 1)
 				go func() { done <- w.CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}) }()
-				for _, step := range append([]func(*Watch) error{updateStep(withVersion(pod, "16"), "pods"), updateStep(withVersion(&namespace, "8"), "namespaces")}, steps...) {
+				for _, step := range append([]func(*Watch) error{deliverUpdateStep(withVersion(pod, "16"), "pods"), deliverUpdateStep(withVersion(&namespace, "8"), "namespaces")}, steps...) {
 					synctest.Wait()
 					select {
 					case err := <-done:
@@ -57,7 +57,7 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 	}
 }
 
-func updateStep(o runtime.Object, kind string) func(*Watch) error {
+func deliverUpdateStep(o runtime.Object, kind string) func(*Watch) error {
 	return func(w *Watch) error {
 		if kind == "pods" {
 			return w.pods.Update(o)

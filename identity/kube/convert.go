@@ -17,7 +17,7 @@ func Pod(obj any) (identity.Pod, error) {
 	}
 	return identity.Pod{
 		Namespace: p.Namespace, Name: p.Name, UID: runtimeUID(p), Created: p.CreationTimestamp.Time,
-		Labels: p.Labels, Ports: namedPorts(p), Addresses: podIPs(p), Node: hintingNode(p),
+		Labels: p.Labels, Ports: namedPorts(p), Addresses: podIPs(p), Node: announcingNode(p),
 	}, nil
 }
 
@@ -48,7 +48,7 @@ func ownsAddresses(p *corev1.Pod) bool {
 
 // announcingNode returns the name of the node that may announce the pod's IPs, or "" if the pod cannot have its own
 // IPs.
-func hintingNode(p *corev1.Pod) string {
+func announcingNode(p *corev1.Pod) string {
 	if !ownsAddresses(p) {
 		return ""
 	}

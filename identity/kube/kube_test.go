@@ -24,7 +24,7 @@ func parsePod(t *testing.T, text string) *corev1.Pod {
 	return p
 }
 
-func TestPodConvertsIPsNodeUIDAndNamedPorts(t *testing.T) {
+func TestPodConversionExtractsIPsNodeUIDAndNamedPorts(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")
 	tests := []struct {
 		name, pod string
@@ -117,7 +117,7 @@ func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 	}
 }
 
-func TestStaysIsTrueOnlyForExistingNonTerminatingNamespaces(t *testing.T) {
+func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
 	w := New(nil, Sink{Namespaces: func(identity.NamespaceChange) {}})
 	namespace := func(name string, ends *metav1.Time) any {
 		slimmed, err := w.namespaces.compact(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
