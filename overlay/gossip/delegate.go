@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// delegate implements memberlist.Delegate. It provides this node's record as node metadata, and receives direct
-// messages. It uses no user broadcasts, because they starve in large clusters: everything that a member tells all
-// others is in its record.
+// delegate implements memberlist.Delegate. It provides this node's record (its signed key advertisement) as memberlist
+// node metadata, and receives direct messages. It does not use memberlist's user broadcasts, because large clusters
+// leave no room in the packets to send them. Everything that a member must tell all others is in its record instead.
 type delegate struct {
 	outbox *outbox
 

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// dialTracker records the IPs to which the last TCP connection failed. Membership does not reveal this, because
-// indirect probes and inbound connections keep a member alive even if its port is blocked.
+// dialTracker records the IPs to which the last TCP connection attempt failed. The member list does not reveal those
+// failures, because indirect probes and inbound connections keep a member alive even if its gossip port is blocked.
 type dialTracker struct {
 	mu     sync.Mutex
 	failed map[netip.Addr]overlay.DialFailure
@@ -38,7 +38,8 @@ func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
 	return maps.Clone(g.dials.failed)
 }
 
-// undialableMembers returns the addresses of the live members among DialFailures, as one slice per member.
+// undialableMembers returns the addresses of the live members to which the last TCP connection failed, as one slice per
+// member.
 func (g *Gossip) undialableMembers() [][]netip.AddrPort {
 	failures := g.DialFailures()
 	if len(failures) == 0 {

@@ -21,8 +21,8 @@ func TestDialFailureIsClearedBySuccess(t *testing.T) {
 	kithtest.Eventually(t, "the record is cleared", func() bool { return len(b.DialFailures()) == 0 })
 }
 
-// TestSlowMemberIsNotUnauthenticated checks that a stream that times out is not counted as undecryptable, because that
-// says nothing about the sender's key.
+// TestStreamTimeoutIsNotCountedAsUndecryptable checks that a TCP stream that times out is not counted as undecryptable,
+// because a timeout says nothing about the sender's key.
 func TestSlowMemberIsNotUnauthenticated(t *testing.T) {
 	t.Parallel()
 	a := newTestCluster(t, 91).start("a", 1)

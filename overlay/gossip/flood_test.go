@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// encryptPacket encrypts a message as memberlist does. Floods can reuse the result, because a duplicate costs the
-// receiver as much as a new packet.
+// encryptPacket encrypts a message as memberlist does. A flood can send the same result repeatedly, because a duplicate
+// costs the receiver as much work as a new packet.
 func encryptPacket(t *testing.T, key, message []byte) []byte {
 	t.Helper()
 	block, err := aes.NewCipher(key)
@@ -78,8 +78,8 @@ func encodeAliveMessage(name string, address netip.Addr, port uint16, record []b
 	return b
 }
 
-// droppedCount returns the number of drops for any of the causes from one IP. The zero IP selects unknown senders and
-// drops without a sender.
+// droppedCount returns how many packets and streams from one IP were dropped for any of the given causes. The zero IP
+// selects the drops from unknown senders and the drops that have no sender.
 func (m *testMember) droppedCount(from netip.Addr, causes ...Cause) (n uint64) {
 	for _, u := range m.Dropped() {
 		for _, cause := range causes {
@@ -91,8 +91,8 @@ func (m *testMember) droppedCount(from netip.Addr, causes ...Cause) (n uint64) {
 	return n
 }
 
-// TestPacketFloodIsCountedAndIsolated checks that every packet of a member's flood is counted, that few are verified,
-// and that other members are not rate-limited.
+// TestPacketFloodIsCountedAndDoesNotAffectOtherMembers checks that every packet of a member's flood is counted, that
+// few reach signature verification, and that other members are not rate-limited.
 func TestPacketFloodIsCountedAndIsolated(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 40)
@@ -142,7 +142,8 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 	a := c.start("a", 1)
 	b := c.start("b", 2)
 	c.awaitAllViews("ab")
-	// in encryption version 0, the last byte is the padding length
+	// Forge memberlist's encryption version 0, which takes the last plaintext byte as the padding length. Here that
+	// length is too large.
 	padded := encryptPacket(t, testKey('s'), bytes.Repeat([]byte{0xff}, 20))
 	padded[0] = 0
 	for _, packet := range [][]byte{padded, nil, make([]byte, maxPacketBytes+1), []byte("hello")} {
@@ -178,8 +179,8 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
 }
 
-// TestOversizedRecordsAreDropped checks that very long records and names, including ones about the receiver itself, are
-// counted and do not flood the log.
+// TestOversizedRecordsAreDropped checks that very long member names and records (node metadata) are dropped and
+// counted, and do not flood the log. That includes records about the receiver itself.
 func TestOversizedRecordsAreDropped(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 48)
@@ -297,8 +298,8 @@ func dialMember(t *testing.T, to *testMember) net.Conn {
 	return conn
 }
 
-// TestUnknownHostStreamsAreBounded checks that streams from unknown hosts are limited in number, duration and size, and
-// do not keep members out.
+// TestUnknownHostStreamsAreBounded checks that TCP streams from unknown hosts are limited in number, duration and size,
+// and do not prevent real members from joining.
 func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 42)
@@ -324,8 +325,8 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	}
 	kithtest.Eventually(t, "all streams are closed", func() bool { return a.unknownHostStreamUsage() == 0 })
 
-	// A stream that announces the maximum length is closed when it exceeds its quota. Retry, because on a busy machine
-	// it may time out first.
+	// A stream that announces the maximum length is closed when it exceeds its byte quota. Retry, because on a busy
+	// machine the stream may time out before it reaches the quota.
 	length := binary.BigEndian.AppendUint32([]byte{encryptMsg}, maxStreamBytes)
 	chunk := make([]byte, 64<<10)
 	kithtest.Eventually(t, "the oversized stream is counted", func() bool {

@@ -108,7 +108,7 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 	c.awaitView(a, "abc")
 }
 
-// maliciousMember is a plain memberlist instance that has the cluster's key and advertises an arbitrary record.
+// maliciousMember is a plain memberlist instance that has the cluster's key and advertises arbitrary node metadata.
 type maliciousMember struct {
 	*memberlist.Memberlist
 	record *delegate
@@ -134,8 +134,8 @@ func (c *testCluster) startMaliciousMember(name string, number int, record []byt
 	return l
 }
 
-// TestForgedRecordsAreRejectedAndCounted checks that a member with valid credentials of its own cannot change another's
-// claim, and that each attempt is counted.
+// TestForgedRecordsAreRejectedAndCounted checks that a member with valid credentials of its own cannot change another
+// member's claim (signed key advertisement), and that each attempt is counted.
 func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 	t.Parallel()
 	for i, test := range []struct {
@@ -238,7 +238,7 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 	}{{"b", 2}, {"c", 3}} {
 		address := netip.MustParseAddr(c.addr(who.number))
 		forged := encodeAliveMessage(who.name, address, testPort, newTestSigner(who.name).signedRecord(1, address.String()))
-		// Use the highest incarnation, which the victim cannot refute.
+		// Use memberlist's highest incarnation number, so that the victim cannot refute the message with a higher one.
 		forged = bytes.Replace(forged, []byte{0xce, 0, 0, 0, 9}, []byte{0xce, 0xff, 0xff, 0xff, 0xff}, 1)
 		forged = bytes.Replace(forged, []byte{1, 5, 2, 0, 0, 0}, []byte{200, 200, 200, 0, 0, 0}, 1)
 		packet := encryptPacket(t, testKey('s'), forged)
@@ -254,8 +254,8 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 	c.awaitAllViews("abd")
 }
 
-// TestRecordFloodChangesNoClaim checks that 100,000 invalid records change no claim and do not block the next valid
-// one.
+// TestInvalidRecordFloodDoesNotChangeStoredClaims checks that 100,000 invalid member records change no node's stored
+// claim (signed key advertisement), and do not block the next valid record.
 func TestRecordFloodChangesNoClaim(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 19)

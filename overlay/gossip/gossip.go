@@ -35,8 +35,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Verifier decides which member records are valid. It is called with memberlist's lock held, and must not call back
-// into Gossip.
+// Verifier decides which member records (signed key advertisements) are valid. It is called with memberlist's lock
+// held, and must not call back into Gossip.
 type Verifier interface {
 	// Verify returns an error if the record must be rejected.
 	Verify(claim.Heard) error
@@ -44,8 +44,8 @@ type Verifier interface {
 	Conflict(name string)
 }
 
-// Config configures [Start]. Each of Keys has 32 bytes. The first encrypts, and all are tried for decryption. Zero
-// fields of Intervals select the defaults.
+// Config configures [Start]. Keys are the 32-byte encryption keys: the first key encrypts, and all keys are tried for
+// decryption. Zero fields of Intervals select the defaults.
 type Config struct {
 	Name      string
 	Bind      netip.AddrPort
@@ -67,7 +67,7 @@ type Intervals struct {
 	Probe    time.Duration
 	Gossip   time.Duration
 	Rejoin   time.Duration
-	Exchange time.Duration // between full state exchanges (push/pull); memberlist lengthens it in large clusters
+	Exchange time.Duration // time between full state exchanges (push/pull); memberlist lengthens it in large clusters
 }
 
 func (i Intervals) withDefaults() Intervals {
@@ -91,9 +91,9 @@ const (
 	streamTimeout  = 5 * time.Second
 	updateTimeout  = 5 * time.Second
 	reclaimTimeout = time.Millisecond
-	// gossipNodes is the number of members that each gossip round sends to. It is higher than memberlist's default of 3
-	// to make up for the longer interval: on an idle node, waking five times a second would cost more than all other
-	// gossip work.
+	// gossipFanout is the number of members that each gossip round sends to. It is higher than memberlist's default of
+	// 3, because Kith gossips once a second instead of five times. On an idle node, waking up five times a second would
+	// cost more than all other gossip work.
 	gossipNodes = 12
 )
 
@@ -149,7 +149,8 @@ func (g *Gossip) startMemberlist() error {
 	if g.memberlist, err = memberlist.Create(c); err != nil {
 		return errors.Join(err, t.Shutdown())
 	}
-	// only after Create has registered the local node, or memberlist would accept others' reports about it
+	// Start receiving only after Create has registered the local node. Otherwise memberlist would accept other members'
+	// reports about this node.
 	t.startReaders()
 	return nil
 }
@@ -161,7 +162,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.BindPort = int(g.config.Bind.Port())
 	c.AdvertisePort = int(g.config.Bind.Port())
 	c.Keyring = g.keys
-	c.ProtocolVersion = memberlist.ProtocolVersion2Compatible // the roster rejects other versions
+	// roster.NotifyAlive rejects members that use another version
+	c.ProtocolVersion = memberlist.ProtocolVersion2Compatible
 	c.TCPTimeout = streamTimeout
 	c.ProbeInterval = g.config.Intervals.Probe
 	c.ProbeTimeout = g.config.Intervals.Probe / 2
@@ -186,10 +188,10 @@ func (g *Gossip) Members() []overlay.Member { return g.roster.members() }
 // Changed returns a channel that fires when the member list changes. It supports only one receiver.
 func (g *Gossip) Changed() <-chan struct{} { return g.roster.changed }
 
-// BadMessage counts a direct message that is malformed or fails authentication.
+// BadMessage counts a direct (member-to-member) message that is malformed or fails authentication.
 func (g *Gossip) BadMessage() { g.limiter.countDrop(BadMessage) }
 
-// InboxFull counts a direct message that the consumer dropped for lack of capacity.
+// InboxFull counts a direct (member-to-member) message that the consumer of Received dropped for lack of capacity.
 func (g *Gossip) InboxFull() { g.limiter.countDrop(InboxFull) }
 
 // Undecryptable returns the number of packets and streams that none of the cluster's keys could decrypt.
@@ -207,7 +209,7 @@ func (g *Gossip) SetSeeds(seeds map[string][]netip.AddrPort) { g.roster.setSeeds
 // Addr returns this member's advertised address.
 func (g *Gossip) Addr() netip.AddrPort { return addrPort(g.memberlist.LocalNode()) }
 
-// SetRecord replaces this node's record and broadcasts it.
+// SetRecord replaces this node's record (its signed key advertisement) and broadcasts it.
 func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 	if err := g.delegate.setRecord(record); err != nil {
 		return fmt.Errorf("set gossip record: %w", err)
@@ -226,7 +228,7 @@ func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 }
 
 // Run sends queued messages and rejoins lost members until ctx is canceled, then shuts down. It sends no leave message,
-// so that the other nodes keep this node's peer while it restarts.
+// so that the other nodes keep their WireGuard peers for this node while its agent restarts.
 func (g *Gossip) Run(ctx context.Context) error {
 	var delivering sync.WaitGroup
 	delivering.Go(func() { g.runSenders(ctx) })

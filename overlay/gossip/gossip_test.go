@@ -58,7 +58,8 @@ func (c *testCluster) config(name string, number int) Config {
 	}
 }
 
-// start adds a member whose only seed is the address of member 1.
+// start starts a member at the cluster's address with the given number. Its only seed is the cluster's address number
+// 1.
 func (c *testCluster) start(name string, number int) *testMember {
 	c.t.Helper()
 	return c.startWith(c.config(name, number))
@@ -92,7 +93,8 @@ func (c *testCluster) startWith(config Config) *testMember {
 	return m
 }
 
-// awaitView waits until m's member list, as formatted by formatMembers, equals want. Dead members are in parentheses.
+// awaitMemberList waits until m's member list, as formatted by formatMembers, equals want. Dead members are in
+// parentheses.
 func (c *testCluster) awaitView(m *testMember, want string) {
 	c.t.Helper()
 	var got string
@@ -222,7 +224,8 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	c.network.assignSide(1, c.addr(3), c.addr(4))
 	c.awaitView(c.members["a"], "ab(c)(d)")
 	c.awaitView(c.members["d"], "(a)(b)cd")
-	// memberlist drops dead members, so without seeds only the roster can find them again.
+	// memberlist forgets dead members, so without seeds only Kith's own member list (the roster) still has their
+	// addresses.
 	for _, name := range names {
 		c.members[name].SetSeeds(nil)
 	}

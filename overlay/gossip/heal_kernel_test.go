@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestHundredMembersConvergeAfterMassJoin is TestMembersConvergeAfterMassJoin at the cluster size that the time limit
-// was set for.
+// TestHundredMembersConvergeAfterMassJoin runs the scenario of TestMembersConvergeAfterMassJoin with 100 members, the
+// cluster size that its five-second limit was chosen for.
 func TestHundredMembersConvergeAfterMassJoin(t *testing.T) { runMassJoin(t, 100) }
 
 // TestPartitionsOfAnyShapeHeal partitions the members in several ways until each side declares the others dead, and
@@ -41,8 +41,8 @@ func TestPartitionsOfAnyShapeHeal(t *testing.T) {
 	}
 }
 
-// awaitPartitioned waits until every member considers all members on other sides dead. It gives up after a few minutes,
-// because an isolated member is slow to time out many others.
+// awaitPartitioned waits until every member considers all members on other sides of the partition dead. It gives up
+// after a few minutes without failing the test, because an isolated member takes long to declare many others dead.
 func (c *testCluster) awaitPartitioned(side func(int) int) {
 	c.t.Helper()
 	sizes := map[int]int{}

@@ -26,8 +26,8 @@ func clusterSizeFromEnv(t *testing.T, defaultCount int) (members int, strict boo
 	return n, true
 }
 
-// startAll starts count members with the given intervals, where zero selects the production defaults. Each has all seed
-// addresses and signing keys, as if from the Node list.
+// startAll starts count members with the given intervals, where zero selects the production defaults. Each member knows
+// all seed addresses and signing keys, as a real agent does from the Node list.
 func (c *testCluster) startAll(count int, intervals Intervals) {
 	c.t.Helper()
 	seeds := map[string][]netip.AddrPort{}
@@ -86,8 +86,9 @@ func runMassJoin(t *testing.T, defaultCount int) {
 	checkDuration(t, fmt.Sprintf("full view of %d members", count), c.awaitConvergence(), 5*time.Second, strict)
 }
 
-// TestLiveMemberChangesAddress restarts a member at a new address before it is declared dead. Its new claim must be
-// accepted so that the tunnel can move, and gossip must eventually report it alive there.
+// TestLiveMemberIsFoundAtNewAddress restarts a member at a new address before it is declared dead. Its new claim
+// (signed endpoint advertisement) must be accepted so that the tunnel can move, and gossip must eventually report the
+// member alive at the new address.
 func TestLiveMemberChangesAddress(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 62)

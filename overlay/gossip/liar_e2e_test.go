@@ -28,8 +28,9 @@ type attackPlan struct {
 	Flood int
 }
 
-// TestLiarInACluster is a helper that an end-to-end test runs on a node of a real cluster. It acts as a malicious
-// member with valid credentials, and sends every kind of forged record.
+// TestMaliciousMemberSendsForgedRecordsToCluster is a helper that an end-to-end test runs on a node of a real cluster.
+// It acts as a malicious gossip member with valid credentials, and sends every kind of forged record (signed key
+// advertisement).
 func TestLiarInACluster(t *testing.T) {
 	var job attackPlan
 	if err := json.Unmarshal([]byte(os.Getenv("KITH_LIAR")), &job); err != nil {
@@ -41,7 +42,8 @@ func TestLiarInACluster(t *testing.T) {
 	if sealed, err := claim.Parse(job.Victim.Claim); err != nil || sealed.Epoch() == 0 {
 		t.Fatalf("the victim's claim: %v", err)
 	}
-	// A claim's first key follows 17 bytes of version, epoch, generation and settled generation.
+	// In an encoded claim, the first 32-byte key follows 17 bytes: version (1), epoch (8), generation (4) and settled
+	// generation (4).
 	stolen[0] = claim.Key(job.Victim.Claim[17:49])
 	victim, own := job.Victim, job.Own
 	for _, forged := range []struct {
@@ -49,13 +51,16 @@ func TestLiarInACluster(t *testing.T) {
 		address netip.Addr
 		record  []byte
 	}{
-		{victim.Name, own.Address, job.signClaim(job.claim(1<<40, job.wireGuardKeys()))}, // the victim's name
+		// the attacker's claim under the victim's name
+		{victim.Name, own.Address, job.signClaim(job.claim(1<<40, job.wireGuardKeys()))},
 		// the victim's claim at the attacker's address
 		{victim.Name, own.Address, victim.Claim},
 		// the victim's claim under the attacker's name
 		{own.Name, own.Address, victim.Claim},
-		{own.Name, own.Address, job.signClaim(job.claim(1<<40, stolen))},          // the victim's WireGuard key
-		{own.Name, own.Address, job.signClaim(job.claim(1, job.wireGuardKeys()))}, // an old epoch
+		// a claim with the victim's WireGuard key
+		{own.Name, own.Address, job.signClaim(job.claim(1<<40, stolen))},
+		// a claim with an outdated sequence number (epoch)
+		{own.Name, own.Address, job.signClaim(job.claim(1, job.wireGuardKeys()))},
 		{own.Name, own.Address, tampered},
 		{own.Name, own.Address, []byte("nonsense")},
 		{"nobody", own.Address, victim.Claim},

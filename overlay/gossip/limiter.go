@@ -14,7 +14,8 @@ import (
 // Cause identifies why incoming traffic was dropped before memberlist or the Verifier processed it.
 type Cause string
 
-// The causes of drops. The packet and stream limits are counted per source IP, and the others in total.
+// The causes of drops. The first four, which concern packet and stream limits, are counted per source IP. The others
+// are counted only in total.
 const (
 	PacketRate  Cause = "packet-rate"  // the source exceeded its packet rate
 	PacketSize  Cause = "packet-size"  // a packet is empty or larger than any that members send
@@ -22,10 +23,10 @@ const (
 	StreamSize  Cause = "stream-size"  // the source's streams exceeded their byte limit
 	SocketFull  Cause = "socket-full"  // the socket's receive buffer was full
 	QueueFull   Cause = "queue-full"   // memberlist's handler queue was full
-	InboxFull   Cause = "inbox-full"   // direct messages arrived faster than they were consumed
+	InboxFull   Cause = "inbox-full"   // direct (member-to-member) messages arrived faster than they were consumed
 	MessageSize Cause = "message-size" // a name, record or direct message is too long
 	BadMessage  Cause = "bad-message"  // a direct message is malformed or fails authentication
-	Unreadable  Cause = "unreadable"   // it decrypts with the cluster's key, but is not a valid message
+	Unreadable  Cause = "unreadable"   // the traffic decrypts with the cluster's key, but is not a valid message
 )
 
 // Dropped is the number of drops for one source IP and cause. From is zero for unknown hosts, and for causes that are
@@ -36,8 +37,8 @@ type Dropped struct {
 	Count uint64
 }
 
-// Limits on incoming traffic. The limits per source, here and below, are about ten times what a member of a large
-// cluster sends.
+// Limits on incoming traffic. The per-source limits, including the rates in newSourceState, are about ten times what a
+// member of a large cluster sends.
 const (
 	maxPacketBytes   = 2048
 	maxStreamBytes   = 8 << 20
@@ -151,7 +152,8 @@ func (l *limiter) countSourceDrop(s *sourceState, from netip.Addr, cause Cause) 
 	}
 }
 
-// countDrop counts a drop that happened after the rate limits, and so is not attributed to a source.
+// countDrop counts a drop that happened after the traffic passed the rate limits. Such drops are not attributed to a
+// source IP.
 func (l *limiter) countDrop(cause Cause) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,7 +213,7 @@ func (q *streamQuota) reserveBytes(n int) bool {
 	return true
 }
 
-// release returns the stream's slot and bytes to its source. It is idempotent.
+// release returns the stream's slot and buffered bytes to its source's limits. It is idempotent.
 func (q *streamQuota) release() {
 	q.once.Do(func() {
 		q.limiter.mu.Lock()

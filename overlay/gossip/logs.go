@@ -10,8 +10,8 @@ import (
 )
 
 // logWriter converts memberlist's log lines ("[WARN] memberlist: text") to slog records, without letting remote hosts
-// flood the log. It only counts undecryptable and dropped traffic, skips rejections that the Verifier logs itself, and
-// rate-limits the rest.
+// flood the log. Lines about undecryptable or dropped traffic are counted instead of logged. Lines about rejected
+// members are skipped, because the Verifier logs those itself. All other lines are rate-limited.
 type logWriter struct {
 	log       *slog.Logger
 	now       func() time.Time
@@ -96,8 +96,8 @@ func (w *logWriter) undecryptableCount() uint64 {
 	return w.undecryptable
 }
 
-// parseLogLine returns the text of a memberlist log line and its slog level. It lowers the levels, because failed
-// members and stray connections are routine in a mesh.
+// parseLogLine returns the slog level and the text of a memberlist log line. It maps errors to warnings and warnings to
+// info, because failed members and stray connections are routine in a mesh.
 func parseLogLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	tag, text, found := strings.Cut(line, "] ")

@@ -38,7 +38,8 @@ const (
 	minMemberStateSize = 20 // the minimum size of one member's state in a push/pull message
 )
 
-// decryptMessage decrypts a message with the first key that authenticates it and header.
+// decryptMessage decrypts a message with the first key that authenticates both the message and header, the AES-GCM
+// additional data. It returns false if no key does.
 func decryptMessage(keys [][]byte, message, header []byte) ([]byte, bool) {
 	if len(message) <= encryptionOverhead || message[0] != encryptionVersion {
 		return nil, false
@@ -60,8 +61,9 @@ func decryptMessage(keys [][]byte, message, header []byte) ([]byte, bool) {
 	return nil, false
 }
 
-// isSafePacket reports whether a decrypted packet is a single message of a type that members send, or a compound of
-// such messages. It rejects nested compounds, which memberlist would unpack without a depth limit.
+// isSafePacket reports whether a decrypted packet is a single message of a type that members send, or a memberlist
+// compound message that bundles only such messages. It rejects nested compound messages, which memberlist would unpack
+// without a depth limit.
 func isSafePacket(text []byte) bool {
 	if text[0] == hasCrcMsg && len(text) > 1+checksumLength {
 		text = text[1+checksumLength:]
@@ -90,8 +92,9 @@ func isSimpleMessage(text []byte) bool {
 	}, text[0])
 }
 
-// isSafeStream reports whether a decrypted stream message has a type that members send, and declares no more data than
-// it contains. memberlist allocates as much as the header declares. Members send no user state in a push/pull message.
+// isSafeStream reports whether a decrypted stream message has a type that members send, and whether its header declares
+// no more data than the message contains. The size check is needed because memberlist allocates as much memory as the
+// header declares. A push/pull message must also have no user state, since members send none.
 func isSafeStream(text []byte) bool {
 	switch text[0] {
 	case pushPullMsg:

@@ -2,8 +2,8 @@ package gossip
 
 import "testing"
 
-// TestStreamHeaderCannotOverstateSize checks that a stream is rejected if its header declares more data than it
-// contains, because memberlist would allocate that much.
+// TestStreamDeclaringMoreDataThanItHasIsRejected checks that a stream is rejected if its header declares more data than
+// it contains, because memberlist would allocate the declared amount.
 func TestStreamHeaderCannotOverstateSize(t *testing.T) {
 	for _, test := range []struct {
 		kind byte

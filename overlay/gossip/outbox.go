@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// outbox queues outgoing and incoming direct messages between members. Each is sent over its own TCP stream. Messages
-// are dropped when a queue is full, so a sender that needs a response must retry.
+// directMessageQueues queues the outgoing and incoming messages that members send directly to each other. Each message
+// is sent over its own TCP stream. Messages are dropped when a queue is full, so a sender that needs a response must
+// retry.
 type outbox struct {
 	received   chan []byte
 	queue      chan outgoingMessage
@@ -74,8 +75,8 @@ func (g *Gossip) runSenders(ctx context.Context) {
 	all.Wait()
 }
 
-// send delivers a message, even to a member that gossip reports dead, because liveness is not signed. Only one such
-// attempt runs at a time, because it may block until it times out.
+// send delivers a message, even to a member that gossip reports dead, because such reports are unsigned and could be
+// forged. Only one send to a dead member runs at a time, because it may block until it times out.
 func (g *Gossip) send(p outgoingMessage) {
 	to := g.findLiveMember(p.to)
 	if to == nil {

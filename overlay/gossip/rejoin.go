@@ -10,10 +10,11 @@ import (
 )
 
 const (
-	// One successful join reconnects both sides of a partition, so a round needs only a few attempts.
+	// attemptsPerRound is the number of lost nodes that one rejoin round contacts. A few are enough, because one
+	// successful join reconnects both sides of a partition.
 	attemptsPerRound = 3
-	// At startup and after each new member, fastRoundCount rounds run fastRoundFactor times as often. Nodes that start
-	// together then find each other within a few rounds, much sooner than through gossip.
+	// At startup, and whenever a new member appears, the next fastRoundCount rejoin rounds run fastRoundFactor times as
+	// often as usual. Nodes that start together then find each other much sooner than through gossip alone.
 	fastRoundFactor = 10
 	fastRoundCount  = 20
 )
@@ -54,8 +55,8 @@ func sampleAddresses(lost [][]netip.AddrPort) []netip.AddrPort {
 	return out
 }
 
-// joinAll joins the addresses concurrently, so that an unresponsive one does not delay the others. It returns early if
-// ctx is canceled.
+// joinAll joins the addresses concurrently, so that an unresponsive address does not delay the others. It returns early
+// if ctx is canceled.
 func (g *Gossip) joinAll(ctx context.Context, addrs []netip.AddrPort) {
 	var attempts sync.WaitGroup
 	for _, addr := range addrs {

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// roster tracks members and seeds, including the dead members that memberlist drops. memberlist calls it with its own
-// lock held, so it must not call back into memberlist.
+// roster tracks the gossip members and seed addresses, including the dead members that memberlist forgets. memberlist
+// calls the roster while holding its own lock, so the roster must not call back into memberlist.
 type roster struct {
 	self         string
 	verifier     Verifier
@@ -55,8 +55,8 @@ var (
 	errProtocol = errors.New("incompatible protocol version")
 )
 
-// NotifyAlive implements memberlist.AliveDelegate. It rejects a member whose record fails verification. Messages about
-// the local node are let through, because memberlist must see them to refute them.
+// NotifyAlive implements memberlist.AliveDelegate. It rejects a member whose record (signed key advertisement) fails
+// verification. Messages about the local node are let through, because memberlist must see them to refute them.
 func (r *roster) NotifyAlive(n *memberlist.Node) error {
 	if len(n.Name) > maxNodeNameLength || len(n.Meta) > memberlist.MetaMaxSize {
 		r.countDrop(MessageSize)
@@ -72,8 +72,9 @@ func (r *roster) NotifyAlive(n *memberlist.Node) error {
 	return r.verifier.Verify(claim.Heard{Name: n.Name, Address: addrPort(n), Record: n.Meta})
 }
 
-// hasCompatibleProtocol reports whether a member advertises the protocol version that Kith uses. The versions are not
-// signed, and a single incompatible live member would make memberlist reject every push/pull exchange.
+// hasCompatibleProtocol reports whether a member advertises the memberlist protocol version that Kith uses. The check
+// is needed because an attacker can forge the unsigned version fields, and a single incompatible live member would make
+// memberlist reject every push/pull exchange.
 func hasCompatibleProtocol(n *memberlist.Node) bool {
 	const spoken = memberlist.ProtocolVersion2Compatible
 	return n.PMin <= spoken && spoken <= n.PMax && n.PCur == spoken && n.DMin == 0 && n.DCur == 0
@@ -86,7 +87,7 @@ func (r *roster) NotifyJoin(n *memberlist.Node)   { r.updateMember(n, memberEntr
 func (r *roster) NotifyUpdate(n *memberlist.Node) { r.updateMember(n, memberEntry{alive: true}) }
 func (r *roster) NotifyLeave(n *memberlist.Node)  { r.updateMember(n, memberEntry{alive: false}) }
 
-// updateMember stores e for the member, with the member's current address.
+// updateMember stores e as the entry for member n, after setting its address to n's current address.
 func (r *roster) updateMember(n *memberlist.Node, e memberEntry) {
 	e.addr = addrPort(n)
 	r.mu.Lock()

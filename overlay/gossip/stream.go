@@ -17,8 +17,8 @@ var (
 	errUnreadable    = errors.New("malformed gossip message")
 )
 
-// checkedStream is a gossip TCP connection. It passes the remote side's first message to memberlist only after all of
-// it has arrived, been decrypted and been found safe to parse.
+// checkedStream is a gossip TCP connection. It passes the remote side's first message to memberlist only after the
+// whole message has arrived, has been decrypted, and has been found safe to parse.
 type checkedStream struct {
 	net.Conn
 	keys    func() [][]byte

@@ -17,9 +17,13 @@ import (
 )
 
 // transport implements memberlist.NodeAwareTransport with one UDP and one TCP socket, both bound to the member's
-// address. Incoming traffic must pass the limiter and be well-formed, because even with the cluster's key, some
-// malformed messages would crash memberlist or cost it unbounded time or memory. Packets are read into a shared buffer
-// and copied, so a queued packet uses only its own length, not 64 KiB as in memberlist's transport.
+// address.
+//
+// Incoming traffic reaches memberlist only if it passes the rate limiter and is well-formed. Even when encrypted with
+// the cluster's key, some malformed messages would crash memberlist or cost it unbounded time or memory.
+//
+// Packets are read into a shared buffer and then copied, so a queued packet uses only its own length, not 64 KiB as in
+// memberlist's own transport.
 type transport struct {
 	bind    netip.AddrPort
 	limiter *limiter
@@ -72,8 +76,8 @@ func withSocketFD(c syscall.RawConn, set func(fd int) error) error {
 	return err
 }
 
-// configureUDPSocket enlarges the receive buffer for bursts, and enables the kernel's drop counter. Exceeding the
-// system's buffer limit needs CAP_NET_ADMIN, so it falls back to SO_RCVBUF.
+// configureUDPSocket enlarges the receive buffer for bursts, and enables the kernel's drop counter. It first tries
+// SO_RCVBUFFORCE, which can exceed the system's buffer limit but needs CAP_NET_ADMIN, and falls back to SO_RCVBUF.
 func configureUDPSocket(fd int) error {
 	if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBufferBytes) != nil {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBufferBytes); err != nil {
@@ -113,7 +117,7 @@ func (t *transport) readPackets() {
 	}
 }
 
-// acceptsPacket reports whether a packet decrypts and is safe for memberlist to parse, and counts it if not.
+// acceptsPacket reports whether a packet decrypts and is safe for memberlist to parse. A rejected packet is counted.
 func (t *transport) acceptsPacket(packet []byte, from netip.AddrPort) bool {
 	text, ok := decryptMessage(t.keys(), packet, nil)
 	if !ok {
@@ -127,8 +131,8 @@ func (t *transport) acceptsPacket(packet []byte, from netip.AddrPort) bool {
 	return true
 }
 
-// recordSocketDrops reads the kernel's drop counter (SO_RXQ_OVFL) from a packet's control messages. It is present only
-// after the first drop.
+// recordSocketDrops reads the kernel's drop counter (SO_RXQ_OVFL) from a packet's control messages. The kernel includes
+// the counter only after the first drop.
 func (t *transport) recordSocketDrops(oob []byte) {
 	if len(oob) == 0 {
 		return
@@ -196,8 +200,8 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialTimeout implements memberlist.Transport. It connects from the bound IP, by which other members recognize this
-// one.
+// DialTimeout implements memberlist.Transport. It connects from the bound IP, because other members recognize this
+// member by its source IP.
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// testSigner is a node with the private keys to sign claims.
+// testSigner is a node with the private keys to sign its claims (key advertisements).
 type testSigner struct {
 	name                     string
 	signingKey, wireGuardKey ed25519.PrivateKey
@@ -26,7 +26,7 @@ func newTestSigner(name string) testSigner {
 	return testSigner{name: name, signingKey: private("sign "), wireGuardKey: private("lane ")}
 }
 
-// claim returns a valid claim for the node.
+// claim returns a valid, unsigned claim for the node, with the given epoch (sequence number) and endpoint IP.
 func (s testSigner) claim(epoch uint64, addr string) claim.Claim {
 	_, public := claim.WireGuardKeys(s.wireGuardKey)
 	return claim.Claim{
