@@ -199,7 +199,7 @@ func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string
 		t.Fatalf("build the attacker: %v: %s", err, out)
 	}
 	// Run in the node's network namespace, because receivers attribute records by source IP.
-	run := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+maliciousNode, program, "-test.run", "^TestLiarInACluster$", "-test.v")
+	run := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+maliciousNode, program, "-test.run", "^TestMaliciousMemberSendsForgedRecordsToCluster$", "-test.v")
 	run.Env = append(os.Environ(), "KITH_LIAR="+string(job))
 	if out, err := run.CombinedOutput(); err != nil {
 		t.Fatalf("run the attacker: %v: %s", err, out)

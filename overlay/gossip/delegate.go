@@ -11,7 +11,7 @@ import (
 // node metadata, and receives direct messages. It does not use memberlist's user broadcasts, because large clusters
 // leave no room in the packets to send them. Everything that a member must tell all others is in its record instead.
 type delegate struct {
-	outbox *outbox
+	outbox *directMessageQueues
 
 	mu   sync.Mutex
 	meta []byte

@@ -23,7 +23,7 @@ func TestDialFailureIsClearedBySuccess(t *testing.T) {
 
 // TestStreamTimeoutIsNotCountedAsUndecryptable checks that a TCP stream that times out is not counted as undecryptable,
 // because a timeout says nothing about the sender's key.
-func TestSlowMemberIsNotUnauthenticated(t *testing.T) {
+func TestStreamTimeoutIsNotCountedAsUndecryptable(t *testing.T) {
 	t.Parallel()
 	a := newTestCluster(t, 91).start("a", 1)
 	conn, err := net.Dial("tcp", a.Gossip.Addr().String())

@@ -93,12 +93,12 @@ func (m *testMember) droppedCount(from netip.Addr, causes ...Cause) (n uint64) {
 
 // TestPacketFloodIsCountedAndDoesNotAffectOtherMembers checks that every packet of a member's flood is counted, that
 // few reach signature verification, and that other members are not rate-limited.
-func TestPacketFloodIsCountedAndIsolated(t *testing.T) {
+func TestPacketFloodIsCountedAndDoesNotAffectOtherMembers(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 40)
 	a := c.start("a", 1)
 	c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	attacker := netip.AddrPortFrom(netip.MustParseAddr(c.addr(3)), testPort)
 	a.SetSeeds(map[string][]netip.AddrPort{"b": {c.members["b"].Gossip.Addr()}, "c": {attacker}})
 	tampered := newTestSigner("c").signedRecord(9, c.addr(3))
@@ -130,7 +130,7 @@ func TestPacketFloodIsCountedAndIsolated(t *testing.T) {
 	if from := netip.MustParseAddr(c.addr(2)); a.droppedCount(from, PacketRate) > 0 {
 		t.Errorf("another member was rate-limited: %v", a.Dropped())
 	}
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	t.Logf("%d sent; refused %v; dropped %v", sent, a.store.Rejected(), a.Dropped())
 }
 
@@ -141,7 +141,7 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 	c := newTestCluster(t, 41)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	// Forge memberlist's encryption version 0, which takes the last plaintext byte as the padding length. Here that
 	// length is too large.
 	padded := encryptPacket(t, testKey('s'), bytes.Repeat([]byte{0xff}, 20))
@@ -176,7 +176,7 @@ func TestMalformedMessagesNeverReachMemberlist(t *testing.T) {
 		return a.Undecryptable() >= undecryptable+4 && a.droppedCount(netip.Addr{}, Unreadable) >= refused+3
 	})
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
-	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
+	kithtest.Eventually(t, "gossip goes on", func() bool { return a.storedClaimEpoch("b") == 7 })
 }
 
 // TestOversizedRecordsAreDropped checks that very long member names and records (node metadata) are dropped and
@@ -189,7 +189,7 @@ func TestOversizedRecordsAreDropped(t *testing.T) {
 	config.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	a := c.startWith(config)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	long := strings.Repeat("x", 1<<20)
 	forged := uint64(0)
 	for _, who := range []struct{ name, record string }{{"a", long}, {"nobody", long}, {long, "record"}} {
@@ -215,7 +215,7 @@ func TestOversizedRecordsAreDropped(t *testing.T) {
 		t.Errorf("got %d bytes of log, want at most 100 KiB", n)
 	}
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(7, b.addr))
-	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 7 })
+	kithtest.Eventually(t, "gossip goes on", func() bool { return a.storedClaimEpoch("b") == 7 })
 }
 
 type byteCountingWriter struct{ bytes atomic.Int64 }
@@ -305,9 +305,9 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	c := newTestCluster(t, 42)
 	a := c.start("a", 1)
 	a.SetSeeds(singleSeed("b", netip.AddrPortFrom(netip.MustParseAddr(c.addr(2)), testPort)))
-	const knocks = 200
+	const connectionAttempts = 200
 	var open []net.Conn
-	for range knocks {
+	for range connectionAttempts {
 		// an error means that the connection was reset immediately
 		if conn, err := net.Dial("tcp", a.Gossip.Addr().String()); err == nil {
 			t.Cleanup(func() { conn.Close() })
@@ -316,10 +316,10 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 		}
 	}
 	kithtest.Eventually(t, "the excess streams are rejected", func() bool {
-		return a.droppedCount(netip.Addr{}, StreamRate) >= knocks-uint64(a.limiter.unknownHosts.maxOpenStreams)
+		return a.droppedCount(netip.Addr{}, StreamRate) >= connectionAttempts-uint64(a.limiter.unknownHosts.maxOpenStreams)
 	})
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	for _, conn := range open {
 		conn.Read(make([]byte, 1)) // wait until the member closes the connection
 	}
@@ -339,7 +339,7 @@ func TestUnknownHostStreamsAreBounded(t *testing.T) {
 	})
 	kithtest.Eventually(t, "the oversized stream is closed", func() bool { return a.unknownHostStreamUsage() == 0 })
 	b.SetRecord(t.Context(), newTestSigner("b").signedRecord(3, b.addr))
-	kithtest.Eventually(t, "gossip goes on", func() bool { return a.epoch("b") == 3 })
+	kithtest.Eventually(t, "gossip goes on", func() bool { return a.storedClaimEpoch("b") == 3 })
 }
 
 func (m *testMember) unknownHostStreamUsage() int {

@@ -78,7 +78,7 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 	for i, name := range names {
 		c.start(name, i+1)
 	}
-	c.awaitAllViews("abc")
+	c.awaitAllMemberLists("abc")
 	for step, keys := range [][][]byte{{testKey('s'), testKey('n')}, {testKey('n'), testKey('s')}, {testKey('n')}} {
 		for _, name := range names {
 			if err := c.members[name].SetKeys(keys); err != nil {
@@ -94,10 +94,10 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 			}
 			for _, from := range names {
 				for _, to := range names {
-					kithtest.Eventually(t, from+" hears "+to, func() bool { return from == to || c.members[from].epoch(to) == epoch })
+					kithtest.Eventually(t, from+" hears "+to, func() bool { return from == to || c.members[from].storedClaimEpoch(to) == epoch })
 				}
 			}
-			c.awaitAllViews("abc")
+			c.awaitAllMemberLists("abc")
 		}
 	}
 	a := c.members["a"]
@@ -105,7 +105,7 @@ func TestGossipKeyRotationKeepsMembers(t *testing.T) {
 	late := c.config("d", 4)
 	c.startWith(late)
 	kithtest.Eventually(t, "a member with the old key is counted or joins", func() bool { return a.Undecryptable() > before || len(a.Members()) != len(names) })
-	c.awaitView(a, "abc")
+	c.awaitMemberList(a, "abc")
 }
 
 // maliciousMember is a plain memberlist instance that has the cluster's key and advertises arbitrary node metadata.
@@ -175,14 +175,14 @@ func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 			v.Record = victim.signedRecord(5, c.addr(2))
 			honest := c.startWith(a)
 			c.startWith(v)
-			c.awaitView(honest, "av")
+			c.awaitMemberList(honest, "av")
 			before := fmt.Sprint(honest.store.Claims())
 			l := c.startMaliciousMember(test.memberName, 3, test.record(c, victim, own))
 			kithtest.Eventually(t, string(test.cause)+" is counted", func() bool {
 				l.Join([]string{honest.Addr().String()})
 				return honest.rejectedCount(test.memberName, test.cause) > 0
 			})
-			c.awaitView(honest, "av")
+			c.awaitMemberList(honest, "av")
 			if after := fmt.Sprint(honest.store.Claims()); after != before {
 				t.Errorf("claims were %s, are %s", before, after)
 			}
@@ -231,7 +231,7 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 	c := newTestCluster(t, 47)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	for _, who := range []struct {
 		name   string
 		number int
@@ -251,17 +251,17 @@ func TestForgedProtocolVersionIsIgnored(t *testing.T) {
 		}
 	}
 	c.start("d", 4)
-	c.awaitAllViews("abd")
+	c.awaitAllMemberLists("abd")
 }
 
 // TestInvalidRecordFloodDoesNotChangeStoredClaims checks that 100,000 invalid member records change no node's stored
 // claim (signed key advertisement), and do not block the next valid record.
-func TestRecordFloodChangesNoClaim(t *testing.T) {
+func TestInvalidRecordFloodDoesNotChangeStoredClaims(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 19)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	conn, err := net.Dial("udp", a.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -284,9 +284,9 @@ func TestRecordFloodChangesNoClaim(t *testing.T) {
 	}
 	kithtest.Eventually(t, "the next valid record gets through", func() bool {
 		b.SetRecord(t.Context(), newTestSigner("b").signedRecord(2, b.addr))
-		return a.epoch("b") == 2
+		return a.storedClaimEpoch("b") == 2
 	})
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	if names := len(a.store.Claims()); names != 1 {
 		t.Errorf("got %d claims, want 1", names)
 	}
@@ -302,15 +302,15 @@ func TestMemberJoinsOnceItsNodeIsKnown(t *testing.T) {
 	late.Verifier = newTestVerifier("a", "z")
 	c.startWith(late)
 	kithtest.Eventually(t, "z is refused", func() bool { return a.rejectedCount("", claim.UnknownNode) > 0 })
-	c.awaitView(a, "a")
+	c.awaitMemberList(a, "a")
 	a.mu.Lock()
 	a.store.SetNodes(overlay.Claimants([]overlay.Node{newTestSigner("a").node(), newTestSigner("z").node()}))
 	a.mu.Unlock()
-	if a.epoch("z") != 1 {
+	if a.storedClaimEpoch("z") != 1 {
 		t.Error("the early record was not kept until its Node arrived")
 	}
 	a.SetSeeds(singleSeed("z", c.members["z"].Addr()))
-	c.awaitAllViews("az")
+	c.awaitAllMemberLists("az")
 	if slices.ContainsFunc(a.Members(), func(m overlay.Member) bool { return !m.Alive }) {
 		t.Errorf("got members %v, want all alive", a.Members())
 	}

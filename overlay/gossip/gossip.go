@@ -87,14 +87,14 @@ func (i Intervals) withDefaults() Intervals {
 }
 
 const (
-	keyLength      = 32
-	streamTimeout  = 5 * time.Second
-	updateTimeout  = 5 * time.Second
-	reclaimTimeout = time.Millisecond
+	keyLength           = 32
+	streamTimeout       = 5 * time.Second
+	updateTimeout       = 5 * time.Second
+	deadNodeReclaimTime = time.Millisecond
 	// gossipFanout is the number of members that each gossip round sends to. It is higher than memberlist's default of
 	// 3, because Kith gossips once a second instead of five times. On an idle node, waking up five times a second would
 	// cost more than all other gossip work.
-	gossipNodes = 12
+	gossipFanout = 12
 )
 
 // Gossip is this node's membership in the cluster.
@@ -105,7 +105,7 @@ type Gossip struct {
 	roster     *roster
 	limiter    *limiter
 	delegate   *delegate
-	outbox     *outbox
+	outbox     *directMessageQueues
 	logWriter  *logWriter
 	dials      *dialTracker
 	log        *slog.Logger
@@ -168,12 +168,12 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.ProbeInterval = g.config.Intervals.Probe
 	c.ProbeTimeout = g.config.Intervals.Probe / 2
 	c.GossipInterval = g.config.Intervals.Gossip
-	c.GossipNodes = gossipNodes
+	c.GossipNodes = gossipFanout
 	c.PushPullInterval = g.config.Intervals.Exchange
 	// Messages consist mostly of keys and signatures, which do not compress.
 	c.EnableCompression = false
 	// Let a node rejoin with a new address as soon as it is known to be dead.
-	c.DeadNodeReclaimTime = reclaimTimeout
+	c.DeadNodeReclaimTime = deadNodeReclaimTime
 	c.Delegate = g.delegate
 	c.Events = g.roster
 	c.Alive = g.roster
@@ -234,8 +234,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	delivering.Go(func() { g.runSenders(ctx) })
 	err := g.runRejoinLoop(ctx)
 	delivering.Wait()
-	if shutdown := g.memberlist.Shutdown(); shutdown != nil {
-		return errors.Join(err, fmt.Errorf("stop gossip: %w", shutdown))
+	if shutdownErr := g.memberlist.Shutdown(); shutdownErr != nil {
+		return errors.Join(err, fmt.Errorf("stop gossip: %w", shutdownErr))
 	}
 	return err
 }

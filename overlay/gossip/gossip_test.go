@@ -95,7 +95,7 @@ func (c *testCluster) startWith(config Config) *testMember {
 
 // awaitMemberList waits until m's member list, as formatted by formatMembers, equals want. Dead members are in
 // parentheses.
-func (c *testCluster) awaitView(m *testMember, want string) {
+func (c *testCluster) awaitMemberList(m *testMember, want string) {
 	c.t.Helper()
 	var got string
 	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
@@ -106,10 +106,10 @@ func (c *testCluster) awaitView(m *testMember, want string) {
 	c.t.Fatalf("%s sees %q, want %q", m.addr, got, want)
 }
 
-func (c *testCluster) awaitAllViews(want string) {
+func (c *testCluster) awaitAllMemberLists(want string) {
 	c.t.Helper()
 	for _, m := range c.members {
-		c.awaitView(m, want)
+		c.awaitMemberList(m, want)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestMembersFindEachOther(t *testing.T) {
 	a := c.start("a", 1)
 	c.start("b", 2)
 	c.start("c", 3)
-	c.awaitAllViews("abc")
+	c.awaitAllMemberLists("abc")
 	for _, m := range a.Members() {
 		if want := c.members[m.Name].Addr(); m.Address != want || !want.IsValid() {
 			t.Errorf("a knows %s as %+v", m.Name, m)
@@ -151,22 +151,22 @@ func TestMembersFindEachOtherOverALossyNetwork(t *testing.T) {
 	for i, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
 		c.start(name, i+1)
 	}
-	c.awaitAllViews("abcdefgh")
+	c.awaitAllMemberLists("abcdefgh")
 }
 
-func TestDeadMemberStaysUntilForgotten(t *testing.T) {
+func TestDeadMemberStaysListedUntilRemoved(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 12)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitView(a, "ab")
+	c.awaitMemberList(a, "ab")
 	a.Forget("b")
-	c.awaitView(a, "ab")
+	c.awaitMemberList(a, "ab")
 	b.stop()
 	delete(c.members, "b")
-	c.awaitView(a, "a(b)")
+	c.awaitMemberList(a, "a(b)")
 	a.Forget("b")
-	c.awaitView(a, "a")
+	c.awaitMemberList(a, "a")
 }
 
 func TestRestartedMemberRejoins(t *testing.T) {
@@ -174,34 +174,34 @@ func TestRestartedMemberRejoins(t *testing.T) {
 	c := newTestCluster(t, 13)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	b.stop()
 	b = c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	if got := a.Members(); len(got) != 2 {
 		t.Errorf("a sees %v, want two members", got)
 	}
 	b.stop()
-	c.awaitView(a, "a(b)")
+	c.awaitMemberList(a, "a(b)")
 	moved := c.config("b", 3)
 	moved.Record = newTestSigner("b").signedRecord(2, c.addr(3))
 	c.startWith(moved)
-	c.awaitAllViews("ab")
-	if m := a.Members()[1]; m.Address.Addr().String() != c.addr(3) || a.epoch("b") != 2 {
+	c.awaitAllMemberLists("ab")
+	if m := a.Members()[1]; m.Address.Addr().String() != c.addr(3) || a.storedClaimEpoch("b") != 2 {
 		t.Errorf("a did not learn the new record: %+v", m)
 	}
 }
 
-func TestSetRecordReachesOtherMembers(t *testing.T) {
+func TestUpdatedRecordPropagatesToOtherMembers(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 14)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	if err := b.SetRecord(context.Background(), newTestSigner("b").signedRecord(2, b.addr)); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(testTimeout); a.epoch("b") != 2; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); a.storedClaimEpoch("b") != 2; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("a did not receive the new record")
 		}
@@ -220,10 +220,10 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	for i, name := range names {
 		c.start(name, i+1)
 	}
-	c.awaitAllViews("abcd")
+	c.awaitAllMemberLists("abcd")
 	c.network.assignSide(1, c.addr(3), c.addr(4))
-	c.awaitView(c.members["a"], "ab(c)(d)")
-	c.awaitView(c.members["d"], "(a)(b)cd")
+	c.awaitMemberList(c.members["a"], "ab(c)(d)")
+	c.awaitMemberList(c.members["d"], "(a)(b)cd")
 	// memberlist forgets dead members, so without seeds only Kith's own member list (the roster) still has their
 	// addresses.
 	for _, name := range names {
@@ -231,6 +231,6 @@ func TestMembersRejoinAfterPartition(t *testing.T) {
 	}
 	c.network.assignSide(0, c.addr(3), c.addr(4))
 	start := time.Now()
-	c.awaitAllViews("abcd")
+	c.awaitAllMemberLists("abcd")
 	t.Logf("converged %s after the partition ended", time.Since(start).Round(time.Millisecond))
 }

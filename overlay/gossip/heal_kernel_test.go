@@ -50,15 +50,15 @@ func (c *testCluster) awaitPartitioned(side func(int) int) {
 		sizes[side(n)]++
 	}
 	for end := time.Now().Add(2 * testTimeout); ; time.Sleep(50 * time.Millisecond) {
-		left := 0
+		stillAlive := 0
 		for n := range len(c.members) {
-			left += c.members[fmt.Sprintf("m%03d", n)].roster.aliveCount() - sizes[side(n)]
+			stillAlive += c.members[fmt.Sprintf("m%03d", n)].roster.aliveCount() - sizes[side(n)]
 		}
-		if left == 0 {
+		if stillAlive == 0 {
 			return
 		}
 		if time.Now().After(end) {
-			c.t.Logf("%d views across the partition are left", left)
+			c.t.Logf("%d views across the partition are left", stillAlive)
 			return
 		}
 	}

@@ -89,17 +89,17 @@ func runMassJoin(t *testing.T, defaultCount int) {
 // TestLiveMemberIsFoundAtNewAddress restarts a member at a new address before it is declared dead. Its new claim
 // (signed endpoint advertisement) must be accepted so that the tunnel can move, and gossip must eventually report the
 // member alive at the new address.
-func TestLiveMemberChangesAddress(t *testing.T) {
+func TestLiveMemberIsFoundAtNewAddress(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, 62)
 	a := c.start("a", 1)
 	b := c.start("b", 2)
-	c.awaitAllViews("ab")
+	c.awaitAllMemberLists("ab")
 	b.stop()
 	moved := c.config("b", 3)
 	moved.Record = newTestSigner("b").signedRecord(2, c.addr(3))
 	c.startWith(moved)
-	kithtest.Eventually(t, "a knows b's new claim", func() bool { return a.epoch("b") == 2 })
+	kithtest.Eventually(t, "a knows b's new claim", func() bool { return a.storedClaimEpoch("b") == 2 })
 	kithtest.Eventually(t, "a sees b alive at its new address", func() bool {
 		for _, m := range a.Members() {
 			if m.Name == "b" {

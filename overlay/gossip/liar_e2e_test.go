@@ -31,7 +31,7 @@ type attackPlan struct {
 // TestMaliciousMemberSendsForgedRecordsToCluster is a helper that an end-to-end test runs on a node of a real cluster.
 // It acts as a malicious gossip member with valid credentials, and sends every kind of forged record (signed key
 // advertisement).
-func TestLiarInACluster(t *testing.T) {
+func TestMaliciousMemberSendsForgedRecordsToCluster(t *testing.T) {
 	var job attackPlan
 	if err := json.Unmarshal([]byte(os.Getenv("KITH_LIAR")), &job); err != nil {
 		t.Fatalf("KITH_LIAR: %v", err)

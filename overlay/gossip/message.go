@@ -69,7 +69,7 @@ func isSafePacket(text []byte) bool {
 		text = text[1+checksumLength:]
 	}
 	if text[0] != compoundMsg {
-		return isSimpleMessage(text)
+		return isAllowedSingleMessage(text)
 	}
 	if len(text) < 2 || len(text) < 2+2*int(text[1]) {
 		return false
@@ -78,7 +78,7 @@ func isSafePacket(text []byte) bool {
 	lengths, parts := text[2:2+2*count], text[2+2*count:]
 	for i := range count {
 		length := int(binary.BigEndian.Uint16(lengths[2*i:]))
-		if length > len(parts) || length == 0 || !isSimpleMessage(parts[:length]) {
+		if length > len(parts) || length == 0 || !isAllowedSingleMessage(parts[:length]) {
 			return false
 		}
 		parts = parts[length:]
@@ -86,7 +86,7 @@ func isSafePacket(text []byte) bool {
 	return true
 }
 
-func isSimpleMessage(text []byte) bool {
+func isAllowedSingleMessage(text []byte) bool {
 	return slices.Contains([]byte{
 		pingMsg, indirectPingMsg, ackRespMsg, suspectMsg, aliveMsg, deadMsg, userMsg, nackRespMsg,
 	}, text[0])

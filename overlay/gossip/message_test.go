@@ -4,7 +4,7 @@ import "testing"
 
 // TestStreamDeclaringMoreDataThanItHasIsRejected checks that a stream is rejected if its header declares more data than
 // it contains, because memberlist would allocate the declared amount.
-func TestStreamHeaderCannotOverstateSize(t *testing.T) {
+func TestStreamDeclaringMoreDataThanItHasIsRejected(t *testing.T) {
 	for _, test := range []struct {
 		kind byte
 		text string

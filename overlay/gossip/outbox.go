@@ -12,9 +12,9 @@ import (
 // directMessageQueues queues the outgoing and incoming messages that members send directly to each other. Each message
 // is sent over its own TCP stream. Messages are dropped when a queue is full, so a sender that needs a response must
 // retry.
-type outbox struct {
+type directMessageQueues struct {
 	received   chan []byte
-	queue      chan outgoingMessage
+	outgoing   chan outgoingMessage
 	countDrop  func(Cause)
 	deadSendMu sync.Mutex // held while sending to a member that may be dead
 }
@@ -25,16 +25,16 @@ type outgoingMessage struct {
 }
 
 const (
-	queueLength     = 256
-	senderCount     = 4
-	maxMessageBytes = 4096 // more than twice the longest message that members send
+	queueLength      = 256
+	senderGoroutines = 4
+	maxMessageBytes  = 4096 // more than twice the longest message that members send
 )
 
-func newOutbox(lost func(Cause)) *outbox {
-	return &outbox{received: make(chan []byte, queueLength), queue: make(chan outgoingMessage, queueLength), countDrop: lost}
+func newOutbox(lost func(Cause)) *directMessageQueues {
+	return &directMessageQueues{received: make(chan []byte, queueLength), outgoing: make(chan outgoingMessage, queueLength), countDrop: lost}
 }
 
-func (o *outbox) receive(message []byte) {
+func (o *directMessageQueues) receive(message []byte) {
 	if len(message) > maxMessageBytes {
 		o.countDrop(MessageSize)
 		return
@@ -49,7 +49,7 @@ func (o *outbox) receive(message []byte) {
 // Send queues a message for the named member, or drops it if the queue is full.
 func (g *Gossip) Send(to string, message []byte) {
 	select {
-	case g.outbox.queue <- outgoingMessage{to, message}:
+	case g.outbox.outgoing <- outgoingMessage{to, message}:
 	default:
 	}
 }
@@ -60,13 +60,13 @@ func (g *Gossip) Received() <-chan []byte { return g.outbox.received }
 // runSenders sends queued messages until ctx is canceled.
 func (g *Gossip) runSenders(ctx context.Context) {
 	var all sync.WaitGroup
-	for range senderCount {
+	for range senderGoroutines {
 		all.Go(func() {
 			for {
 				select {
 				case <-ctx.Done():
 					return
-				case p := <-g.outbox.queue:
+				case p := <-g.outbox.outgoing:
 					g.send(p)
 				}
 			}

@@ -21,15 +21,15 @@ var (
 // whole message has arrived, has been decrypted, and has been found safe to parse.
 type checkedStream struct {
 	net.Conn
-	keys    func() [][]byte
-	quota   *streamQuota // the remote side's quota for an inbound stream; nil for an outbound one
-	message bytes.Buffer
-	started bool
+	keys             func() [][]byte
+	quota            *streamQuota // the remote side's quota for an inbound stream; nil for an outbound one
+	message          bytes.Buffer
+	firstMessageRead bool
 }
 
 func (s *checkedStream) Read(b []byte) (int, error) {
-	if !s.started {
-		s.started = true
+	if !s.firstMessageRead {
+		s.firstMessageRead = true
 		if err := s.readFirstMessage(); err != nil {
 			return 0, err
 		}

@@ -25,17 +25,17 @@ import (
 // Packets are read into a shared buffer and then copied, so a queued packet uses only its own length, not 64 KiB as in
 // memberlist's own transport.
 type transport struct {
-	bind    netip.AddrPort
-	limiter *limiter
-	dials   *dialTracker
-	udp     *net.UDPConn
-	tcp     *net.TCPListener
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	closed  chan struct{}
-	readers sync.WaitGroup
-	once    sync.Once
-	keys    func() [][]byte
+	bindAddr netip.AddrPort
+	limiter  *limiter
+	dials    *dialTracker
+	udp      *net.UDPConn
+	tcp      *net.TCPListener
+	packets  chan *memberlist.Packet
+	streams  chan net.Conn
+	closed   chan struct{}
+	readers  sync.WaitGroup
+	once     sync.Once
+	keys     func() [][]byte
 	// onUndecryptable is called for a packet that none of the cluster's keys decrypts.
 	onUndecryptable func(text string)
 }
@@ -56,7 +56,7 @@ func newTransport(bind netip.AddrPort, l *limiter, keys func() [][]byte, onUndec
 		return nil, errors.Join(err, udp.Close())
 	}
 	t := &transport{
-		bind: bind, limiter: l, keys: keys, onUndecryptable: onUndecryptable, udp: udp.(*net.UDPConn), tcp: tcp,
+		bindAddr: bind, limiter: l, keys: keys, onUndecryptable: onUndecryptable, udp: udp.(*net.UDPConn), tcp: tcp,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	return t, nil
@@ -182,7 +182,7 @@ func (t *transport) waitToRetry(err error) bool {
 
 // FinalAdvertiseAddr implements memberlist.Transport.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return t.bind.Addr().AsSlice(), int(t.bind.Port()), nil
+	return t.bindAddr.Addr().AsSlice(), int(t.bindAddr.Port()), nil
 }
 
 // WriteTo implements memberlist.Transport.
@@ -207,7 +207,7 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	if err != nil {
 		return nil, err
 	}
-	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(t.bind.Addr(), 0))}
+	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(t.bindAddr.Addr(), 0))}
 	start := time.Now()
 	c, err := d.Dial("tcp", addr)
 	t.dials.record(to.Addr().Unmap(), start, err)

@@ -84,7 +84,7 @@ func (v *testVerifier) Conflict(name string) {
 	v.store.Reject(claim.Rejection{Node: name, Cause: claim.AddressConflict})
 }
 
-func (v *testVerifier) epoch(name string) uint64 {
+func (v *testVerifier) storedClaimEpoch(name string) uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, c := range v.store.Claims() {

@@ -147,7 +147,7 @@ func untrustedInputMutants() []mutant {
 		{
 			name: "gossip packets are not rate limited per source", file: "overlay/gossip/limiter.go",
 			right: "case !s.packetBudget.Take(l.now()):", wrong: "case false:",
-			pkg: "./overlay/gossip", test: "TestPacketFloodIsCountedAndIsolated",
+			pkg: "./overlay/gossip", test: "TestPacketFloodIsCountedAndDoesNotAffectOtherMembers",
 		},
 		{
 			name: "a gossip member with a rejected claim is admitted", file: "overlay/gossip/roster.go",
