@@ -35,7 +35,8 @@ type Builder struct {
 	Module   string // directory of the e2e module
 	Progress io.Writer
 	start    time.Time
-	released *released.Source // if set, downloads are tried before building a program
+	// source of upstream release binaries; if set, a download is tried before building a program
+	released *released.Source
 }
 
 // New returns a Builder for the checkout that contains the working directory. The cache is $KITH_CACHE, or
@@ -155,7 +156,7 @@ func hashTree(dir string) (string, error) {
 // runCommand runs a command and returns its standard output. On failure, the error includes all its output.
 func runCommand(ctx context.Context, dir string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	// Less frequent garbage collection saves the Go compiler a tenth of its CPU time.
+	// Raise GOGC, because less frequent garbage collection saves the Go compiler a tenth of its CPU time.
 	cmd.Dir, cmd.Env = dir, slices.Concat([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ(), env)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

@@ -44,8 +44,8 @@ func TestChecksumMismatchFallsBackToBuild(t *testing.T) {
 	}
 }
 
-// TestDownloadedKubernetesNeedsNoBuild checks that nothing is built when the release has a binary for each Kubernetes
-// command.
+// TestKubernetesIsNotBuiltWhenDownloadable checks that nothing is built when the upstream release has a binary for each
+// Kubernetes command.
 func TestDownloadedKubernetesNeedsNoBuild(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))
 	defer server.Close()

@@ -90,7 +90,8 @@ func (b *Builder) netpolImage(ctx context.Context) (image.Image, error) {
 		Files: []image.File{{Path: "/bin/netpol", Source: netpol}}}, err
 }
 
-// kubeRouterImage contains only kube-router. Its container mounts the node's /usr, for iptables and ipset.
+// kubeRouterImage describes an image that contains only kube-router. The container must mount the node's /usr to get
+// iptables and ipset.
 func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	if err := b.EnsurePackages(ctx, "ipset"); err != nil {
 		return image.Image{}, err
@@ -99,7 +100,8 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: programWithUsrMount("/kube-router", router)}, err
 }
 
-// flannelImage contains only flanneld. Its container mounts the node's /usr, for iptables and the C library.
+// flannelImage describes an image that contains only flanneld. The container must mount the node's /usr to get iptables
+// and the C library.
 func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
 	flanneld, err := b.programLocked(ctx, "flanneld")
 	return image.Image{Names: []string{FlannelImage}, Files: programWithUsrMount("/opt/bin/flanneld", flanneld)}, err
@@ -115,8 +117,8 @@ func programWithUsrMount(path, source string) []image.File {
 	return files
 }
 
-// agnhostImage has the name and contents of upstream's image, because the upstream specs depend on both. cmd/agnhost
-// wraps upstream's program.
+// agnhostImage describes an image with the name and files of Kubernetes' agnhost image, because the upstream test
+// suites depend on both. /agnhost is the faster front end from cmd/agnhost, which wraps upstream's program.
 func (b *Builder) agnhostImage(ctx context.Context) (image.Image, error) {
 	agnhost, err := b.programLocked(ctx, "agnhost")
 	if err != nil {
@@ -157,8 +159,9 @@ func (b *Builder) conformanceImage(ctx context.Context) (image.Image, error) {
 	return img, err
 }
 
-// userlandFiles returns the files of a small userland with the given programs. /bin/sh is dash, because busybox's shell
-// prefers its applets to programs in PATH, and its nc applet lacks UDP.
+// userlandFiles returns the files of a small userland: a shell, some busybox applets, and the given host programs with
+// their libraries. /bin/sh is dash, because busybox's shell would run its own nc applet, which lacks UDP, instead of
+// the nc in PATH.
 func (b *Builder) userlandFiles(ctx context.Context, programs ...string) ([]image.File, error) {
 	if err := b.EnsurePackages(ctx, NodePackages()...); err != nil {
 		return nil, err

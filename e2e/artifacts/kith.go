@@ -20,13 +20,13 @@ const KithVersion = "v0.3.0"
 // KithRepository is the image's name without a tag.
 const KithRepository = "docker.io/kithnet/kith"
 
-// KithImage is the image that deploy/kith.yaml names. It is an alias in the archive that is imported directly into
-// nodes, where each import retags it. The archive for registries omits it, because nodes would keep the build that they
-// pulled first.
+// KithImage is the image name that deploy/kith.yaml uses. The archive that is imported directly into nodes has this
+// name as a second tag, which each import moves to the new build. The archive for registries does not have this tag,
+// because nodes would never pull a newer build with the same tag.
 const KithImage = KithRepository + ":" + KithVersion
 
 // Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. It also
-// writes kith.yaml, pre-upgrade.yaml and values.yaml to that directory, which name the build's tag.
+// writes kith.yaml, pre-upgrade.yaml and values.yaml to the build directory, each set to this build's image tag.
 func (b *Builder) Kith(ctx context.Context) (string, error) {
 	b.Say("building the Kith image")
 	root := filepath.Dir(b.Module)
@@ -71,7 +71,8 @@ func (b *Builder) KithIndex(ctx context.Context) (string, error) {
 	return archive, pinManifests(root, tag)
 }
 
-// VersionedIndex writes the index of a release, whose programs report the version, to an archive.
+// VersionedIndex builds a multi-architecture image for a release, and writes it to the file archive as
+// repository:version. The programs in the image report that version.
 func (b *Builder) VersionedIndex(ctx context.Context, archive, repository, version string) error {
 	unlock, err := b.lockBuild(filepath.Dir(b.Module))
 	if err != nil {
@@ -107,8 +108,8 @@ func (b *Builder) lockBuild(root string) (func(), error) {
 	return local.lock()
 }
 
-// buildTag hashes the Go version, go.mod and the programs' source files. Unlike a commit ID, it also covers uncommitted
-// changes.
+// buildTag returns the image tag for the checkout: KithVersion plus a hash of the Go version, go.mod and the programs'
+// source files. Unlike a commit ID, the hash also covers uncommitted changes.
 func buildTag(ctx context.Context, root string) (string, error) {
 	format := "{{if and .Module .Module.Main}}"
 	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
@@ -133,7 +134,8 @@ func buildTag(ctx context.Context, root string) (string, error) {
 	return fmt.Sprintf("%s-%x", KithVersion, sum.Sum(nil)[:6]), nil
 }
 
-// pinManifests writes manifests and Helm values that name the tag to the build directory.
+// pinManifests writes copies of the manifests, and a Helm values file, to the build directory, with the image tag set
+// to tag.
 func pinManifests(root, tag string) error {
 	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml"} {
 		manifest, err := os.ReadFile(filepath.Join(root, "deploy", name))

@@ -13,24 +13,25 @@ import (
 // Release is an earlier release of Kith.
 type Release struct {
 	Commit string
-	// Version is the image tag in its manifest and chart.
+	// Version is the image tag in the release's manifest and chart.
 	Version string
-	// Modules is the commit whose go.mod and go.sum it is built with.
+	// Modules is the commit whose go.mod and go.sum are used to build the release.
 	Modules string
 }
 
 // Releases returns the releases from which upgrades are supported, oldest first.
 func Releases() []Release {
 	return []Release{
-		// This release is built with the next one's go.mod, which differs only in the version of golang.org/x/oauth2
-		// among the modules that it uses. That difference would recompile all of client-go.
+		// Build this release with the next release's go.mod, so that both share the Go build cache. Of the modules that
+		// this release uses, only golang.org/x/oauth2 differs, but that would recompile all of client-go.
 		{Commit: "81b3b15", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "75ce8d8", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "c242c0ec", Version: "v0.2.0", Modules: "c242c0ec"},
 	}
 }
 
-// NeedsPreUpgrade reports whether the release's CNI plugin makes a Node NotReady while its agent is replaced.
+// NeedsPreUpgrade reports whether upgrading from the release needs deploy/pre-upgrade.yaml, because the release's CNI
+// plugin makes a Node NotReady while its agent is replaced.
 func (r Release) NeedsPreUpgrade() bool { return r.Version == "v0.1.0" }
 
 // Export writes the given paths of a commit, or all of its files, to a directory.

@@ -16,9 +16,9 @@ import (
 	"testing"
 )
 
-// TestProgramsTypeCheckOnOtherPlatforms type-checks the programs, and the declarations of their imports, for platforms
-// that the other tests do not run on. It works from source, because compiling and linking would take minutes per
-// platform.
+// TestProgramsPassTypeCheckingForOtherPlatforms type-checks Kith's programs for platforms that the other tests do not
+// run on. For dependencies it checks only declarations. It uses go/types, because compiling and linking would take
+// minutes per platform.
 func TestProgramsTypeCheckOnOtherPlatforms(t *testing.T) {
 	root, err := RepoRoot()
 	if err != nil {

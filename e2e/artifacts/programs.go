@@ -14,11 +14,12 @@ import (
 
 // programSpec describes how to build one binary with the go command.
 type programSpec struct {
-	module         string // module@version to build in its own directory; empty to build in localDir
+	// module@version of an upstream module to build in the module cache; if empty, localDir is used
+	module         string
 	localDir       string // directory under e2e, if module is empty
 	pkg            string // package to build, relative to the module or to localDir
 	tags           string
-	ldflags        string   // in addition to -s -w
+	ldflags        string   // linker flags in addition to -s -w
 	test           bool     // build a test binary
 	cgo            bool     // needs the C toolchain
 	inputDirs      []string // additional directories under e2e that are part of the cache key
@@ -27,8 +28,8 @@ type programSpec struct {
 	debianPackages []string // Debian packages that the build needs
 }
 
-// clampingRunc is runc with runc-clamp compiled in. It replaces both programs when runc is built rather than
-// downloaded.
+// clampingRunc is the name of the artifact that is runc with e2e/cmd/runc-clamp compiled in. When runc is built rather
+// than downloaded, this one binary serves as both runc and runc-clamp.
 const clampingRunc = "clamping-runc"
 
 // KubernetesCommands returns the names of the Kubernetes programs. A local build is one multi-call binary, whereas a
@@ -84,7 +85,7 @@ func programSpecs() map[string]programSpec {
 		"loopback":                {module: plugins, pkg: "./plugins/main/loopback"},
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
 		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
-		// these backends need cgo and a cloud SDK
+		// omit flannel's UDP and Tencent backends, which need cgo and a cloud SDK
 		"flanneld":   {module: FlannelModule, pkg: ".", omitImports: []string{"backend/udp", "backend/tencentvpc"}},
 		"host-local": {module: plugins, pkg: "./plugins/ipam/host-local"},
 		"portmap":    {module: plugins, pkg: "./plugins/meta/portmap"},
@@ -113,7 +114,8 @@ func (b *Builder) programLocked(ctx context.Context, name string) (string, error
 		return b.buildPause(ctx)
 	}
 	part := name
-	// Tests run kubectl thousands of times, and it starts much faster without the servers' packages.
+	// Build kubectl separately from the multi-call binary: tests run it thousands of times, and it starts much faster
+	// without the servers' packages.
 	if slices.Contains(KubernetesCommands(), name) && name != "kubectl" {
 		part = "kubernetes"
 	}
@@ -195,9 +197,9 @@ func (b *Builder) compile(ctx context.Context, p programSpec, out string) error 
 	return err
 }
 
-// patchModule copies a module to a directory and modifies it there, because the go command's overlays cannot add files
+// patchModule copies a module to a directory and modifies the copy, because the go command's overlays cannot add files
 // to a module. It removes p.omitImports and adds p.extraFiles. One of the added files defines main, so the module's own
-// main is renamed to upstream.
+// function main is renamed to "upstream".
 func (b *Builder) patchModule(to, module string, p programSpec) error {
 	if err := os.CopyFS(to, os.DirFS(module)); err != nil {
 		return err

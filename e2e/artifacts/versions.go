@@ -13,7 +13,7 @@ const (
 	pauseVersion      = "3.10.2"
 	agnhostVersion    = "2.63.0"
 
-	// FlannelModule is the plugin that the migration tests start from.
+	// FlannelModule is the Go module of flannel, the CNI plugin that the migration tests migrate from.
 	FlannelModule = "github.com/flannel-io/flannel@v0.28.11"
 
 	// Versions of the policy engines that package peers compares with Kith.
