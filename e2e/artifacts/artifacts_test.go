@@ -46,7 +46,7 @@ func TestChecksumMismatchFallsBackToBuild(t *testing.T) {
 
 // TestKubernetesIsNotBuiltWhenDownloadable checks that nothing is built when the upstream release has a binary for each
 // Kubernetes command.
-func TestDownloadedKubernetesNeedsNoBuild(t *testing.T) {
+func TestKubernetesIsNotBuiltWhenDownloadable(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.URL.Path)) }))
 	defer server.Close()
 	var progress strings.Builder

@@ -6,7 +6,7 @@ import (
 	"testing/fstest"
 )
 
-func TestBuildTagFollowsSources(t *testing.T) {
+func TestBuildTagChangesOnlyWithProgramSources(t *testing.T) {
 	tag := func(changed string) string {
 		files := fstest.MapFS{}
 		for name, text := range map[string]string{
@@ -43,7 +43,7 @@ func TestBuildTagFollowsSources(t *testing.T) {
 	}
 }
 
-func TestVersionIsUnreleased(t *testing.T) {
+func TestCurrentVersionDiffersFromAllReleases(t *testing.T) {
 	for _, r := range Releases() {
 		if r.Version == KithVersion {
 			t.Errorf("release %s already uses the tag %s, so nodes would keep its image: raise KithVersion", r.Commit, r.Version)

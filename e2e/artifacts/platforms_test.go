@@ -19,7 +19,7 @@ import (
 // TestProgramsPassTypeCheckingForOtherPlatforms type-checks Kith's programs for platforms that the other tests do not
 // run on. For dependencies it checks only declarations. It uses go/types, because compiling and linking would take
 // minutes per platform.
-func TestProgramsTypeCheckOnOtherPlatforms(t *testing.T) {
+func TestProgramsPassTypeCheckingForOtherPlatforms(t *testing.T) {
 	root, err := RepoRoot()
 	if err != nil {
 		t.Fatal(err)
