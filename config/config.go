@@ -31,7 +31,8 @@ type Config struct {
 	Health    Health
 	Metrics   Metrics
 	Policy    Policy
-	// HoldSigningKeys pins the signing key with which a node was first seen until its Node object is deleted.
+	// HoldSigningKeys makes the agent trust only the first signing key that it sees for a node, until that Node object
+	// is deleted.
 	HoldSigningKeys bool
 	// Connections limits each pod's use of the node's conntrack table.
 	Connections Connections
@@ -44,7 +45,8 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// NonMasqueradeCIDRs are destinations outside the cluster that are exempt from masquerading.
 	NonMasqueradeCIDRs []netip.Prefix
-	// EncryptNodes sends traffic to the addresses of nodes in the same site through the mesh.
+	// EncryptNodes sends traffic to the IPs of other nodes through the WireGuard tunnel even within one site (a group
+	// of nodes on the same network).
 	EncryptNodes bool
 	NodeTraffic  NodeTraffic
 	Migration    Migration
@@ -63,8 +65,8 @@ type Underlay struct {
 	Interface string
 	// CIDRs are networks, one of which must contain the IP. Empty matches any.
 	CIDRs []netip.Prefix
-	// Reaches selects the source IP of the node's route to this destination, which is an IP or ReachesAPIServer. Empty
-	// matches any.
+	// Reaches is a destination, either an IP or ReachesAPIServer. If it is set, the node's IP must be the source IP of
+	// the node's route to that destination.
 	Reaches string
 	// MTU is the underlay's MTU. Zero means the MTU of the interface.
 	MTU int
@@ -119,16 +121,17 @@ type Policy struct {
 	NameServers []netip.Addr
 	// Offload lets established connections skip policy evaluation while the rules stay unchanged.
 	Offload bool
-	// ConntrackMarkMask is the range of bits in the conntrack mark that Offload uses.
+	// ConntrackMarkMask is the range of bits in the conntrack mark that Kith uses if Offload is enabled.
 	ConntrackMarkMask uint32
-	// DirectDigests reports the digest of the applied ClusterNetworkPolicies through the tunnel instead of in a Node
-	// annotation.
+	// DirectDigests makes each node report which ClusterNetworkPolicies it has applied (as a digest) directly to the
+	// other nodes, through the tunnel, instead of in a Node annotation.
 	DirectDigests bool
 }
 
 // Connections limits each pod's use of the node's conntrack table.
 type Connections struct {
-	// NewPerSecond limits the new connections per second of one pod. Zero means no limit while the table has capacity.
+	// NewPerSecond limits the new connections per second of one pod. Zero means that pods are not limited unless the
+	// conntrack table runs short of space.
 	NewPerSecond uint32
 }
 

@@ -265,7 +265,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestShippedFileEqualsDefaultsAndDocumentsEveryKey checks the kith.yaml that the Helm chart installs.
+// TestHelmConfigFileMatchesDefaultsAndContainsEveryKey checks the kith.yaml that the Helm chart installs, both as
+// shipped and with its commented-out keys enabled.
 func TestShippedFileEqualsDefaultsAndDocumentsEveryKey(t *testing.T) {
 	const path = "../deploy/helm/kith/files/kith.yaml"
 	text, err := os.ReadFile(path)

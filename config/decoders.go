@@ -137,8 +137,8 @@ func listenAddressDecoder(to *netip.AddrPort) valueDecoder {
 	})
 }
 
-// The range of policy.elementLimitDecoder. The minimum ensures that small policies are enforced, and the maximum that a
-// large policy cannot overload an agent.
+// The range of policy.maxElements. The minimum ensures that small policies are always enforced. The maximum keeps a
+// large policy from overloading an agent.
 const (
 	minElementLimit = 8192
 	maxElementLimit = 1 << 20
@@ -151,8 +151,8 @@ func elementLimitDecoder(to *int) valueDecoder {
 	})
 }
 
-// The range of connections.connectionRateDecoder. A starting pod needs at least the minimum, and a rate above the
-// maximum limits nothing.
+// The range of connections.newPerSecond. A pod needs at least the minimum rate to start up, and a rate above the
+// maximum would have no effect.
 const (
 	minNewPerSecond = 10
 	maxNewPerSecond = 1_000_000
@@ -169,7 +169,8 @@ func connectionRateDecoder(to *uint32) valueDecoder {
 	})
 }
 
-// The range of flows.flowMemoryDecoder. Less than the minimum cannot hold the records that are still being assembled.
+// The range of flows.memoryMiB. A smaller buffer would not even fit the repeated flows that are being merged into
+// records.
 const (
 	minMemoryMiB = 8
 	maxMemoryMiB = 1024
@@ -193,7 +194,8 @@ func wireguardPortDecoder(to *uint16) valueDecoder {
 	})
 }
 
-// minRotation gives each key rotation enough time to reach all nodes.
+// minRotationInterval is the minimum of wireguard.rotation. It gives each new WireGuard key enough time to reach all
+// nodes.
 const minRotation = 10 * time.Minute
 
 func rotationIntervalDecoder(to *time.Duration) valueDecoder {

@@ -7,8 +7,9 @@ import (
 
 const (
 	minMarkBits = 4
-	// reservedMarkBits are in use in the packet mark, into which other software may copy the conntrack mark: bit 24 by
-	// Kith, bit 13 by portmap, and bits 14 and 15 by kube-proxy.
+	// reservedMarkBits are the bits of the packet mark that are already in use: bit 24 by Kith, bit 13 by portmap, and
+	// bits 14 and 15 by kube-proxy. Kith avoids them in the conntrack mark too, because other software may copy the
+	// conntrack mark to the packet mark.
 	reservedMarkBits = 0x0100e000
 )
 

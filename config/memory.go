@@ -10,8 +10,9 @@ import (
 // MemoryVariable is the environment variable that holds the container's memory limit in bytes.
 const MemoryVariable = "KITH_MEMORY_LIMIT"
 
-// HeapLimit returns the Go runtime's soft memory limit for a container memory limit in bytes, or 0 if there is none. It
-// leaves a quarter for kernel memory that is charged to the container, such as socket buffers and nftables rules.
+// HeapLimit converts a container memory limit, given as a decimal number of bytes, to a soft memory limit for the Go
+// runtime. It returns 0 if there is no container limit. It leaves a quarter for kernel memory that is charged to the
+// container, such as socket buffers and nftables rules.
 func HeapLimit(container string) (int64, error) {
 	if container == "" {
 		return 0, nil

@@ -9,9 +9,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// NodeTraffic configures which traffic to node addresses uses the mesh, between sites and with EncryptNodes.
+// NodeTraffic configures which traffic to node IPs goes through the WireGuard tunnel. It applies between sites
+// (separate networks), and also within a site if Config.EncryptNodes is set.
 type NodeTraffic struct {
-	// ExemptPorts are TCP ports that stay outside the tunnel, so that a node can always rejoin.
+	// ExemptPorts are TCP ports whose traffic stays outside the tunnel, so that a node with a broken tunnel can still
+	// reach the cluster.
 	ExemptPorts []uint16
 	// CIDRs contain the IPs of all nodes. It is empty if they are unknown.
 	CIDRs []netip.Prefix
@@ -27,7 +29,8 @@ type Migration struct {
 	Nodes []string
 }
 
-// maxExemptPorts limits the routing rules that every forwarded packet is compared with.
+// maxExemptPorts limits the length of ExemptPorts. Each port adds policy routing rules, which the kernel evaluates for
+// every forwarded packet.
 const maxExemptPorts = 32
 
 // listDecoder returns a decoder for a YAML sequence, given the decoder for one item.

@@ -52,7 +52,7 @@ func Load(path string) (Config, error) {
 	if info, err := f.Stat(); err == nil && info.Size() > maxFileBytes {
 		return Config{}, fileTooLargeError(name, strconv.FormatInt(info.Size(), 10))
 	}
-	// Pipes and devices report no size.
+	// Limit the read as well, because Stat reports no size for pipes and devices.
 	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
@@ -67,7 +67,8 @@ func fileTooLargeError(file, size string) error {
 	return &Error{File: file, Line: 1, Problem: "the file has " + size + " bytes", Fix: fmt.Sprintf("the limit is %d bytes", maxFileBytes)}
 }
 
-// Parse parses and validates a configuration. The error joins one *Error per problem, each with file as its file name.
+// Parse parses and validates the configuration in data. file is the name to use in error messages. The returned error
+// joins one *Error per problem.
 func Parse(file string, data []byte) (Config, error) {
 	if len(data) > maxFileBytes {
 		return Config{}, fileTooLargeError(file, strconv.Itoa(len(data)))

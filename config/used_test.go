@@ -13,8 +13,8 @@ import (
 
 const configImportPath = "github.com/kithnet/kith/config"
 
-// stubImporter is a types.Importer that returns the packages it has checked, and an empty package for any other import.
-// That is enough to resolve the fields of Config.
+// stubImporter is a types.Importer that returns the packages that typeCheck has already loaded, and an empty package
+// for any other import. That is enough to resolve the fields of Config.
 type stubImporter map[string]*types.Package
 
 func (i stubImporter) Import(name string) (*types.Package, error) {
@@ -51,7 +51,8 @@ func (i stubImporter) typeCheck(t *testing.T, name, dir string) map[*ast.Selecto
 	return info.Selections
 }
 
-// TestAgentReadsEveryConfigField checks that no configuration key is accepted but has no effect.
+// TestAgentReadsEveryConfigField checks that the agent's code uses every field of Config, so that no configuration key
+// is silently ignored.
 func TestAgentReadsEveryConfigField(t *testing.T) {
 	all := stubImporter{}
 	all.typeCheck(t, configImportPath, ".")
