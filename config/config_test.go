@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-var equateNetip = cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{}, netip.AddrPort{})
+var cmpNetipByValue = cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{}, netip.AddrPort{})
 
 const configWithEveryKey = `
 logLevel: debug
@@ -112,14 +112,14 @@ func TestParseAppliesValuesOverDefaults(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(tt.want, got, equateNetip); diff != "" {
+			if diff := cmp.Diff(tt.want, got, cmpNetipByValue); diff != "" {
 				t.Errorf("config (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestInvalidConfigErrorsNameLineAndKey(t *testing.T) {
+func TestInvalidConfigErrorIncludesLineAndKey(t *testing.T) {
 	tests := []struct {
 		name, text string
 		want       []string
@@ -214,7 +214,7 @@ func TestBooleansAcceptYAMLCapitalizations(t *testing.T) {
 	}
 }
 
-func TestLoadRejectsLargeFilesUnread(t *testing.T) {
+func TestOversizedFileIsRejectedWithoutBeingReadInFull(t *testing.T) {
 	sparse := filepath.Join(t.TempDir(), "big.yaml")
 	if err := errors.Join(os.WriteFile(sparse, nil, 0o600), os.Truncate(sparse, 4<<30)); err != nil {
 		t.Fatal(err)
@@ -267,7 +267,7 @@ func FuzzParse(f *testing.F) {
 
 // TestHelmConfigFileMatchesDefaultsAndContainsEveryKey checks the kith.yaml that the Helm chart installs, both as
 // shipped and with its commented-out keys enabled.
-func TestShippedFileEqualsDefaultsAndDocumentsEveryKey(t *testing.T) {
+func TestHelmConfigFileMatchesDefaultsAndContainsEveryKey(t *testing.T) {
 	const path = "../deploy/helm/kith/files/kith.yaml"
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -279,7 +279,7 @@ func TestShippedFileEqualsDefaultsAndDocumentsEveryKey(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if diff := cmp.Diff(Default(), got, equateNetip, cmpopts.EquateEmpty()); diff != "" {
+		if diff := cmp.Diff(Default(), got, cmpNetipByValue, cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-default +got):\n%s", name, diff)
 		}
 	}

@@ -25,8 +25,8 @@ const maxRunDirLen = 80
 
 // valueError describes an invalid value and how to fix it.
 type valueError struct {
-	line      int
-	text, fix string
+	line         int
+	problem, fix string
 }
 
 // valueDecoder validates a YAML value and stores it in one field of a Config.
@@ -154,35 +154,35 @@ func elementLimitDecoder(to *int) valueDecoder {
 // The range of connections.newPerSecond. A pod needs at least the minimum rate to start up, and a rate above the
 // maximum would have no effect.
 const (
-	minNewPerSecond = 10
-	maxNewPerSecond = 1_000_000
+	minNewConnsPerSecond = 10
+	maxNewConnsPerSecond = 1_000_000
 )
 
 func connectionRateDecoder(to *uint32) valueDecoder {
-	fix := fmt.Sprintf("use off, or a number from %d to %d", minNewPerSecond, maxNewPerSecond)
+	fix := fmt.Sprintf("use off, or a number from %d to %d", minNewConnsPerSecond, maxNewConnsPerSecond)
 	return scalarDecoder(to, fix, func(s string) (uint32, bool) {
 		if s == "off" {
 			return 0, true
 		}
 		n, err := strconv.ParseUint(s, 10, 32)
-		return uint32(n), err == nil && minNewPerSecond <= n && n <= maxNewPerSecond
+		return uint32(n), err == nil && minNewConnsPerSecond <= n && n <= maxNewConnsPerSecond
 	})
 }
 
 // The range of flows.memoryMiB. A smaller buffer would not even fit the repeated flows that are being merged into
 // records.
 const (
-	minMemoryMiB = 8
-	maxMemoryMiB = 1024
+	minFlowMemoryMiB = 8
+	maxFlowMemoryMiB = 1024
 )
 
 func flowMemoryDecoder(to *int) valueDecoder {
-	return scalarDecoder(to, fmt.Sprintf("use off, or a number from %d to %d", minMemoryMiB, maxMemoryMiB), func(s string) (int, bool) {
+	return scalarDecoder(to, fmt.Sprintf("use off, or a number from %d to %d", minFlowMemoryMiB, maxFlowMemoryMiB), func(s string) (int, bool) {
 		if s == "off" {
 			return 0, true
 		}
 		n, err := strconv.Atoi(s)
-		return n, err == nil && n >= minMemoryMiB && n <= maxMemoryMiB
+		return n, err == nil && n >= minFlowMemoryMiB && n <= maxFlowMemoryMiB
 	})
 }
 
@@ -196,7 +196,7 @@ func wireguardPortDecoder(to *uint16) valueDecoder {
 
 // minRotationInterval is the minimum of wireguard.rotation. It gives each new WireGuard key enough time to reach all
 // nodes.
-const minRotation = 10 * time.Minute
+const minRotationInterval = 10 * time.Minute
 
 func rotationIntervalDecoder(to *time.Duration) valueDecoder {
 	return scalarDecoder(to, "use off, or a duration of at least 10m, such as 168h", func(s string) (time.Duration, bool) {
@@ -204,7 +204,7 @@ func rotationIntervalDecoder(to *time.Duration) valueDecoder {
 			return 0, true
 		}
 		d, err := time.ParseDuration(s)
-		return d, err == nil && d >= minRotation
+		return d, err == nil && d >= minRotationInterval
 	})
 }
 

@@ -177,7 +177,7 @@ func (p *parser) parseValue(name string, node *yaml.Node) {
 		p.addError(node.Line, name, "has no value", "set a value, or remove the line to use the default")
 	default:
 		if problem := read(node); problem != nil {
-			p.addError(problem.line, name, problem.text, problem.fix)
+			p.addError(problem.line, name, problem.problem, problem.fix)
 		}
 	}
 }
@@ -203,7 +203,7 @@ func (p *parser) validKeys(section string) []string {
 // checkConflicts reports values that are valid individually but conflict with each other.
 func (p *parser) checkConflicts() {
 	c := p.config
-	p.checkPorts()
+	p.checkPortConflicts()
 	p.checkMigration()
 	if c.StateDir == c.RunDir {
 		p.addSameValueError("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
@@ -213,7 +213,7 @@ func (p *parser) checkConflicts() {
 	}
 }
 
-func (p *parser) checkPorts() {
+func (p *parser) checkPortConflicts() {
 	c := p.config
 	for key, port := range map[string]uint16{"health.port": c.Health.Port, "gossip.port": c.Gossip.Port} {
 		if c.Metrics.Address.Port() == port {
