@@ -16,9 +16,10 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// AdmissionCheck verifies that admission control restricts each agent to its own Node, on which all trust in the mesh
-// depends. It tries to annotate another Node in a dry run, which must be denied. It cannot test restrictions on other
-// clients that way, so it also compares the installed admission policies with the shipped ones.
+// AdmissionCheck verifies that admission control restricts each agent to its own Node, because all trust in the mesh
+// depends on that restriction. It tries to annotate another Node in a dry run, which must be denied. A dry run cannot
+// test the restrictions on other clients, so it also compares the installed admission policies with the policies that
+// Kith ships.
 type AdmissionCheck struct {
 	nodes           *Nodes
 	shippedPolicies []admissionPolicy
@@ -32,13 +33,13 @@ const (
 	admissionCheckInterval    = time.Hour
 	unrestrictedAgentsProblem = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
-	// admissionPatch is sent only as a dry run. Nothing reads the annotation, so it would be harmless even if it were
-	// stored.
+	// dryRunAnnotationPatch is sent only as a dry run. Nothing reads the annotation, so the patch would be harmless
+	// even if it were stored.
 	admissionPatch = `{"metadata":{"annotations":{"kith.network/admission-check":"1"}}}`
 )
 
-// NewAdmissionCheck returns a check that starts with Run. shipped contains the expected admission policies and their
-// bindings as YAML documents.
+// NewAdmissionCheck returns a check that does nothing until Run is called. shipped contains the expected admission
+// policies and their bindings as YAML documents.
 func NewAdmissionCheck(nodes *Nodes, shipped string) (*AdmissionCheck, error) {
 	policies, err := parseAdmissionPolicies(shipped)
 	if err != nil {

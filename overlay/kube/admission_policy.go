@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// admissionPolicy is a shipped ValidatingAdmissionPolicy and its binding.
+// admissionPolicy is a ValidatingAdmissionPolicy and its binding, as Kith ships them.
 type admissionPolicy struct {
 	policy  admission1.ValidatingAdmissionPolicy
 	binding admission1.ValidatingAdmissionPolicyBinding
@@ -61,8 +61,8 @@ func parseAdmissionPolicies(text string) ([]admissionPolicy, error) {
 	return all, nil
 }
 
-// checkInstalled describes how the installed policy is missing, unreadable or weaker than a. It returns "" if there is
-// no problem.
+// checkInstalled compares the policy installed in the cluster with the shipped policy. It returns a message if the
+// installed policy is missing, unreadable or weaker, and "" otherwise.
 func (a admissionPolicy) checkInstalled(ctx context.Context, client kubernetes.Interface) (string, error) {
 	name, api := a.policy.Name, client.AdmissionregistrationV1()
 	var weak []string
@@ -115,7 +115,8 @@ func weakenedBindingFields(name string, got admission1.ValidatingAdmissionPolicy
 	return nil
 }
 
-// excludesNothing reports whether m matches every object that its resource rules name, in every API version.
+// excludesNothing reports whether m adds no selector or exclusion, so that it matches every object covered by its
+// resource rules, in every API version.
 func excludesNothing(m *admission1.MatchResources) bool {
 	everything := func(s *metav1.LabelSelector) bool {
 		return s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/deploy"
 )
 
-// TestAllowedDryRunIsReported checks that being allowed to annotate another Node is logged and reported as a problem,
-// that a denial clears the problem, and that other errors keep the previous result.
+// TestPermissionToAnnotateOtherNodeIsReported checks that being allowed to annotate another Node is logged and reported
+// as a problem, that a denial clears the problem, and that other errors keep the previous result.
 func TestAllowedDryRunIsReported(t *testing.T) {
 	client := fake.NewClientset()
 	var apiErr error

@@ -25,8 +25,8 @@ networking:
   serviceSubnet: 10.96.0.0/16,fd00:10:96::/112
 `
 
-// TestReadClusterMergesAddressSources checks that ranges come from ServiceCIDRs and kubeadm without duplicates, and API
-// server IPs from the EndpointSlice of the kubernetes Service.
+// TestClusterRangesAreMergedFromServiceCIDRsAndKubeadm checks that ranges come from ServiceCIDRs and kubeadm without
+// duplicates, and that API server IPs come from the EndpointSlice of the kubernetes Service.
 func TestReadClusterMergesAddressSources(t *testing.T) {
 	config := &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kubeadm-config"},

@@ -31,9 +31,9 @@ const (
 	maxGossipKeys   = 8
 )
 
-// acceptedKeyPrefix, followed by a node name, names a Secret entry in which an administrator accepts that node's new
-// signing key. The entries are in the Secret and not on Nodes, so that permission to patch Nodes is not enough to write
-// them.
+// acceptedKeyPrefix, followed by a node name, is the name of a Secret entry in which an administrator approves that
+// node's new signing key. The approvals are kept in the Secret and not on Nodes, so that permission to patch Nodes is
+// not enough to write them.
 const acceptedKeyPrefix = "node."
 
 // GossipKeys watches the Secret that holds the gossip encryption keys. A node encrypts with the first key and decrypts
@@ -50,8 +50,9 @@ type GossipKeys struct {
 	problem string
 }
 
-// NewGossipKeys returns a watcher that starts with Run. It serves the cached keys until it has read the Secret. Each
-// time it reads the Secret, it calls accept with the signing keys that administrators have accepted, by node name.
+// NewGossipKeys returns a watcher that does nothing until Run is called. It serves the cached keys until it has read
+// the Secret. Each time it reads the Secret, it calls accept with the node signing keys that administrators have
+// approved, by node name.
 func NewGossipKeys(log *slog.Logger, client kubernetes.Interface, namespace string, cached [][]byte, accept func(map[string]claim.Acceptance)) *GossipKeys {
 	return &GossipKeys{log: log, client: client, namespace: namespace, keys: cached, onAcceptedKeys: accept}
 }
@@ -103,8 +104,8 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 	return task.IgnoreCanceled(ctx, err)
 }
 
-// createSecret creates the Secret with a random key. If another agent wins the race, the watch delivers its key
-// instead.
+// createSecret creates the Secret with a random key. If another agent creates the Secret first, that is not an error,
+// and the watch delivers that agent's key.
 func (g *GossipKeys) createSecret(ctx context.Context) error {
 	fresh := make([]byte, gossipKeyLength)
 	rand.Read(fresh)
@@ -163,8 +164,8 @@ func parseGossipKeys(secret *corev1.Secret) ([][]byte, error) {
 	return keys, nil
 }
 
-// parseAcceptedKeys returns the accepted signing keys by node name. It skips malformed entries and lists them in the
-// error.
+// parseAcceptedKeys returns the node signing keys that administrators have approved, by node name. It skips malformed
+// entries and lists them in the error.
 func parseAcceptedKeys(secret *corev1.Secret) (map[string]claim.Acceptance, error) {
 	out := map[string]claim.Acceptance{}
 	var invalid []string

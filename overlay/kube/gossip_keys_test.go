@@ -64,8 +64,8 @@ func TestConcurrentAgentsShareOneGossipKey(t *testing.T) {
 	}
 }
 
-// TestGossipKeysTrackSecretUpdates checks that changes to the Secret take effect, and that a malformed one keeps the
-// previous keys.
+// TestGossipKeysFollowSecretUpdates checks that changes to the Secret take effect, and that the previous keys stay in
+// use if the Secret is malformed.
 func TestGossipKeysTrackSecretUpdates(t *testing.T) {
 	client := fake.NewClientset(secretWithKeys(keyLine("a")))
 	g := startGossipKeys(t, client)
@@ -89,8 +89,8 @@ func TestGossipKeysTrackSecretUpdates(t *testing.T) {
 	kithtest.Eventually(t, "one key", func() bool { return encodedKeys(g) == strings.Fields(both)[0] && g.Problem() == "" })
 }
 
-// TestAcceptedKeysSkipMalformedEntries checks that a malformed accepted-key entry is reported with the expected format,
-// and affects neither the other entries nor the gossip keys.
+// TestMalformedSigningKeyApprovalsAreSkipped checks that a malformed approval entry in the Secret is reported along
+// with the expected format, and affects neither the other approvals nor the gossip keys.
 func TestAcceptedKeysSkipMalformedEntries(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	secret := secretWithKeys(keyLine("a"))
@@ -125,8 +125,8 @@ func TestParseGossipKeysRejectsMalformedKeys(t *testing.T) {
 	}
 }
 
-// TestReleasedGossipSecretsAreReadable parses a Secret created by each release. The keys in testdata are throwaway
-// keys.
+// TestGossipSecretsOfEveryReleaseAreReadable parses a Secret created by each release. The keys in testdata are
+// throwaway keys.
 func TestReleasedGossipSecretsAreReadable(t *testing.T) {
 	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1, "c242c0ec": 1} {
 		text, err := os.ReadFile("testdata/gossip-" + release + ".json")

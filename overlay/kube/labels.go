@@ -2,9 +2,9 @@ package kube
 
 import "sync"
 
-// UseLabels adds keys to the set of Node labels that List returns and whose changes trigger Changed, and reports
-// whether any key is new. Before the first call, all labels are used. The cache keeps every label, so List returns the
-// values of a new key immediately.
+// UseLabels adds keys to the set of Node label keys in use, and reports whether any key is new. List returns only the
+// labels in use, and only changes to those labels trigger Changed. Before the first call, all labels are in use. The
+// informer cache keeps every label, so List returns the values of a new key immediately.
 func (n *Nodes) UseLabels(keys ...string) bool {
 	added := n.labels.add(keys)
 	if added {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// newCachedNodes returns a Nodes with count cached Nodes that uses only the site label, and a function that delivers an
-// update as the informer would.
+// newCachedNodes returns a Nodes whose cache holds count Node objects and which uses only the site label. It also
+// returns a function that delivers a Node update as the informer would.
 func newCachedNodes(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
 	n, err := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -18,10 +18,10 @@ import (
 // nodes.
 const NotReadyTaint = "kith.network/agent-not-ready"
 
-// KeepUsable marks the local Node's network as ready whenever reasons returns no reason to wait: it sets the
-// NetworkUnavailable condition to False and removes NotReadyTaint. It repeats this if another controller reverts it, as
-// cloud route controllers do, or if the Node is recreated. The caller signals on changed when the result of reasons may
-// have changed.
+// KeepUsable marks the local Node's network as ready whenever reasons returns no reason to wait. It sets the
+// NetworkUnavailable condition to False and removes NotReadyTaint. It marks the Node again if the Node is recreated, or
+// if another controller reverts the change, as cloud route controllers do. The caller signals on changed when the
+// result of reasons may have changed.
 func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
 	selfChanged := n.selfChanged.Subscribe()
 	backoff, lastErr := task.Backoff{First: 2 * minRetryDelay, Last: maxRetryDelay}, ""
@@ -71,8 +71,8 @@ func networkAvailable(node *corev1.Node) bool {
 	})
 }
 
-// markReady fetches the local Node, sets its condition and removes its taint as needed. The condition goes first, so
-// that a client that sees the taint disappear finds the network available.
+// markReady fetches the local Node, and as needed sets NetworkUnavailable to False and removes NotReadyTaint. It sets
+// the condition first, so that a client that sees the taint disappear finds the network available.
 func (n *Nodes) markReady(ctx context.Context) error {
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.self, metav1.GetOptions{})
 	if err != nil {
@@ -92,8 +92,8 @@ func (n *Nodes) markReady(ctx context.Context) error {
 	if !slices.ContainsFunc(node.Spec.Taints, isNotReadyTaint) {
 		return nil
 	}
-	// Taints can be patched only as a whole list, so test that the list is unchanged: another client may add a taint
-	// concurrently.
+	// Taints can be patched only as a whole list. The "test" operation makes the patch fail if another client has
+	// changed the list in the meantime, so that a concurrently added taint is not lost.
 	patch := []map[string]any{
 		{"op": "test", "path": "/spec/taints", "value": node.Spec.Taints},
 		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReadyTaint)},

@@ -47,8 +47,8 @@ func awaitMarkedReady(t *testing.T, client *fake.Clientset) {
 	t.Fatalf("the Node was not marked ready: got taints %v, conditions %v", n.Spec.Taints, n.Status.Conditions)
 }
 
-// TestKeepUsableMarksNodeOnlyWhenReady checks that the Node is not marked ready while there is a reason to wait, and
-// that it is marked again after another client reverts the condition or recreates the Node.
+// TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady checks that the Node is not marked ready while there is a reason
+// to wait, and that it is marked again after another client reverts the condition or recreates the Node.
 func TestKeepUsableMarksNodeOnlyWhenReady(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(taintedNode())

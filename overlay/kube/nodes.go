@@ -41,11 +41,11 @@ type Nodes struct {
 	changed  task.Signal
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
 	selfChanged task.Signal
-	// enforcedChanged fires when the result of Enforced may have changed.
+	// policyDigestChanged fires when the result of Enforced may have changed.
 	enforcedChanged task.Signal
 }
 
-// New returns a Node watcher that starts with Run. self is the local node's name.
+// New returns a Node watcher that does nothing until Run is called. self is the local node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
 	n := &Nodes{client: client, self: self, log: log}
 	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.stripNode), &corev1.Node{}, 0, nil)
@@ -87,7 +87,8 @@ func (n *Nodes) notifyIfSelf(object any) {
 	}
 }
 
-// Touch triggers Changed although no Node changed, for callers whose interpretation of the Nodes has changed.
+// Touch triggers Changed although no Node changed. Callers use it when the Nodes must be validated again, for example
+// against new address ranges.
 func (n *Nodes) Touch() { n.changed.Notify() }
 
 // Run watches Nodes until ctx is canceled.
@@ -120,8 +121,8 @@ func (n *Nodes) List() []overlay.Node {
 	return nodes
 }
 
-// Enforced returns the policy digest that each node has published, by node name. Digests do not affect the mesh, so a
-// change triggers EnforcedChanged and not Changed.
+// Enforced returns, by node name, the digest of the cluster policies that each node reports as applied. Digests do not
+// affect the mesh, so a change triggers EnforcedChanged and not Changed.
 func (n *Nodes) Enforced() map[string]string {
 	out := map[string]string{}
 	for _, object := range n.informer.GetStore().List() {

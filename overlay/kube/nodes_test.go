@@ -130,8 +130,8 @@ func TestChangedFiresOnlyForMeshFields(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Events arrive in order, so a spurious notification for the heartbeat would be received here, before the address
-	// changes.
+	// Events arrive in order. If the heartbeat caused a spurious notification, it would be received here while the
+	// address is still the old one.
 	n.awaitChange(t)
 	if got := n.List()[0].InternalIPs[0].String(); got != "172.18.0.77" {
 		t.Errorf("Changed fired for the heartbeat; the address is still %s", got)
@@ -187,7 +187,7 @@ func TestPolicyDigestDoesNotTriggerChanged(t *testing.T) {
 	client := fake.NewClientset(sampleNode())
 	n := startNodes(t, client)
 	n.awaitChange(t)
-	// Create b only now: as part of the initial list, it would not cause a separate notification.
+	// Create Node b only now, because a Node in the initial list would not cause a separate notification.
 	if _, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "b"}}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -236,8 +236,8 @@ func TestPublishRetriesUntilContextExpires(t *testing.T) {
 	}
 }
 
-// TestEnforcedChangedIgnoresHeartbeats checks that EnforcedChanged fires for a new digest, but not for other Node
-// updates.
+// TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that EnforcedChanged fires for a new policy digest, but
+// not for other Node updates.
 func TestEnforcedChangedIgnoresHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
 	changed, handler := n.EnforcedChanged(), n.eventHandler()

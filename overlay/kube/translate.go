@@ -113,7 +113,8 @@ func podCIDRs(spec corev1.NodeSpec) []string {
 	return spec.PodCIDRs
 }
 
-// toMeshNode converts a cached object to an overlay.Node that has only the labels in use.
+// toMeshNode converts an object from the informer cache to an overlay.Node that has only the labels selected by
+// UseLabels.
 func (n *Nodes) toMeshNode(object any) overlay.Node {
 	node, ok := object.(*corev1.Node)
 	if !ok {
