@@ -35,7 +35,7 @@ const (
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
 	// dryRunAnnotationPatch is sent only as a dry run. Nothing reads the annotation, so the patch would be harmless
 	// even if it were stored.
-	admissionPatch = `{"metadata":{"annotations":{"kith.network/admission-check":"1"}}}`
+	dryRunAnnotationPatch = `{"metadata":{"annotations":{"kith.network/admission-check":"1"}}}`
 )
 
 // NewAdmissionCheck returns a check that does nothing until Run is called. shipped contains the expected admission
@@ -117,7 +117,7 @@ func (c *AdmissionCheck) tryAnnotateOtherNode(ctx context.Context) error {
 	if i < 0 {
 		return errors.New("there is no other Node yet that could be annotated")
 	}
-	_, err := c.nodes.client.CoreV1().Nodes().Patch(ctx, nodes[i].Name, types.MergePatchType, []byte(admissionPatch),
+	_, err := c.nodes.client.CoreV1().Nodes().Patch(ctx, nodes[i].Name, types.MergePatchType, []byte(dryRunAnnotationPatch),
 		metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
 	problem := ""
 	switch {

@@ -22,7 +22,7 @@ import (
 
 // TestPermissionToAnnotateOtherNodeIsReported checks that being allowed to annotate another Node is logged and reported
 // as a problem, that a denial clears the problem, and that other errors keep the previous result.
-func TestAllowedDryRunIsReported(t *testing.T) {
+func TestPermissionToAnnotateOtherNodeIsReported(t *testing.T) {
 	client := fake.NewClientset()
 	var apiErr error
 	client.PrependReactor("patch", "nodes", func(action ktesting.Action) (bool, runtime.Object, error) {
@@ -97,7 +97,7 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 		binding = admission1.ValidatingAdmissionPolicyBinding
 	)
 	ignore, exact := admission1.Ignore, admission1.Exact
-	some := &metav1.LabelSelector{MatchLabels: map[string]string{"a": "b"}}
+	selector := &metav1.LabelSelector{MatchLabels: map[string]string{"a": "b"}}
 	for name, test := range map[string]struct {
 		change    func(*policy, *binding)
 		wantField string
@@ -117,7 +117,7 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 			p.Spec.MatchConstraints.ResourceRules[0].Operations = []admission1.OperationType{"UPDATE"}
 		}, "(matchConstraints)"},
 		"exact versions": {func(p *policy, _ *binding) { p.Spec.MatchConstraints.MatchPolicy = &exact }, "(matchConstraints)"},
-		"some objects":   {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ObjectSelector = some }, "(matchConstraints)"},
+		"some objects":   {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ObjectSelector = selector }, "(matchConstraints)"},
 		"some left out": {func(p *policy, _ *binding) {
 			p.Spec.MatchConstraints.ExcludeResourceRules = p.Spec.MatchConstraints.ResourceRules
 		}, "(matchConstraints)"},
@@ -130,7 +130,7 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 		"only warns":        {func(_ *policy, b *binding) { b.Spec.ValidationActions = []admission1.ValidationAction{admission1.Warn} }, "(binding)"},
 		"binds another":     {func(_ *policy, b *binding) { b.Spec.PolicyName = "kith-node" }, "(binding)"},
 		"binds some": {func(_ *policy, b *binding) {
-			b.Spec.MatchResources = &admission1.MatchResources{NamespaceSelector: some}
+			b.Spec.MatchResources = &admission1.MatchResources{NamespaceSelector: selector}
 		}, "(binding)"},
 		"binds parameters": {func(_ *policy, b *binding) { b.Spec.ParamRef = &admission1.ParamRef{} }, "(binding)"},
 	} {
@@ -138,12 +138,12 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 			policies, bindings, shipped := shippedObjects(t)
 			test.change(policies[about], bindings[about])
 			client := fake.NewClientset()
-			for of, p := range policies {
-				if p.Name == of {
+			for policyName, p := range policies {
+				if p.Name == policyName {
 					_ = client.Tracker().Add(p)
 				}
-				if bindings[of].Name == of {
-					_ = client.Tracker().Add(bindings[of])
+				if bindings[policyName].Name == policyName {
+					_ = client.Tracker().Add(bindings[policyName])
 				}
 			}
 			c := newPolicyCheck(client, shipped)

@@ -27,7 +27,7 @@ networking:
 
 // TestClusterRangesAreMergedFromServiceCIDRsAndKubeadm checks that ranges come from ServiceCIDRs and kubeadm without
 // duplicates, and that API server IPs come from the EndpointSlice of the kubernetes Service.
-func TestReadClusterMergesAddressSources(t *testing.T) {
+func TestClusterRangesAreMergedFromServiceCIDRsAndKubeadm(t *testing.T) {
 	config := &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kubeadm-config"},
 		Data:       map[string]string{"ClusterConfiguration": clusterConfiguration},

@@ -66,7 +66,7 @@ func TestConcurrentAgentsShareOneGossipKey(t *testing.T) {
 
 // TestGossipKeysFollowSecretUpdates checks that changes to the Secret take effect, and that the previous keys stay in
 // use if the Secret is malformed.
-func TestGossipKeysTrackSecretUpdates(t *testing.T) {
+func TestGossipKeysFollowSecretUpdates(t *testing.T) {
 	client := fake.NewClientset(secretWithKeys(keyLine("a")))
 	g := startGossipKeys(t, client)
 	kithtest.Eventually(t, "the first key", func() bool { return encodedKeys(g) != "" })
@@ -91,7 +91,7 @@ func TestGossipKeysTrackSecretUpdates(t *testing.T) {
 
 // TestMalformedSigningKeyApprovalsAreSkipped checks that a malformed approval entry in the Secret is reported along
 // with the expected format, and affects neither the other approvals nor the gossip keys.
-func TestAcceptedKeysSkipMalformedEntries(t *testing.T) {
+func TestMalformedSigningKeyApprovalsAreSkipped(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	secret := secretWithKeys(keyLine("a"))
 	secret.Data["node.n2"] = []byte("u2 " + key + "\n")
@@ -127,7 +127,7 @@ func TestParseGossipKeysRejectsMalformedKeys(t *testing.T) {
 
 // TestGossipSecretsOfEveryReleaseAreReadable parses a Secret created by each release. The keys in testdata are
 // throwaway keys.
-func TestReleasedGossipSecretsAreReadable(t *testing.T) {
+func TestGossipSecretsOfEveryReleaseAreReadable(t *testing.T) {
 	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1, "c242c0ec": 1} {
 		text, err := os.ReadFile("testdata/gossip-" + release + ".json")
 		var secret corev1.Secret

@@ -38,7 +38,7 @@ func newCachedNodes(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
 	return n, update
 }
 
-func TestChangedIgnoresUnusedLabels(t *testing.T) {
+func TestUnusedLabelChangeDoesNotNotifySubscribers(t *testing.T) {
 	for name, tt := range map[string]struct {
 		edit    func(*corev1.Node)
 		changed bool
@@ -64,7 +64,7 @@ func TestChangedIgnoresUnusedLabels(t *testing.T) {
 	}
 }
 
-func TestUseLabelsExposesCurrentValues(t *testing.T) {
+func TestNewlyUsedLabelIsListedImmediately(t *testing.T) {
 	n, update := newCachedNodes(t, 1)
 	node := sampleNode()
 	node.Labels = map[string]string{"role": "db", "other": "x"}

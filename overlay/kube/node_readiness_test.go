@@ -49,7 +49,7 @@ func awaitMarkedReady(t *testing.T, client *fake.Clientset) {
 
 // TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady checks that the Node is not marked ready while there is a reason
 // to wait, and that it is marked again after another client reverts the condition or recreates the Node.
-func TestKeepUsableMarksNodeOnlyWhenReady(t *testing.T) {
+func TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(taintedNode())
 	refusals := atomic.Int32{}

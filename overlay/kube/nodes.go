@@ -42,7 +42,7 @@ type Nodes struct {
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
 	selfChanged task.Signal
 	// policyDigestChanged fires when the result of Enforced may have changed.
-	enforcedChanged task.Signal
+	policyDigestChanged task.Signal
 }
 
 // New returns a Node watcher that does nothing until Run is called. self is the local node's name.
@@ -63,16 +63,16 @@ func (n *Nodes) eventHandler() cache.ResourceEventHandler {
 		AddFunc: func(object any) {
 			n.notifyIfSelf(object)
 			n.changed.Notify()
-			n.enforcedChanged.Notify()
+			n.policyDigestChanged.Notify()
 		},
 		DeleteFunc: func(any) {
 			n.changed.Notify()
-			n.enforcedChanged.Notify()
+			n.policyDigestChanged.Notify()
 		},
 		UpdateFunc: func(before, after any) {
 			n.notifyIfSelf(after)
 			if policyDigest(before) != policyDigest(after) {
-				n.enforcedChanged.Notify()
+				n.policyDigestChanged.Notify()
 			}
 			if !reflect.DeepEqual(n.toMeshNode(before), n.toMeshNode(after)) {
 				n.changed.Notify()
@@ -134,7 +134,7 @@ func (n *Nodes) Enforced() map[string]string {
 }
 
 // EnforcedChanged returns a new subscription to changes in the result of Enforced.
-func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.enforcedChanged.Subscribe() }
+func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.policyDigestChanged.Subscribe() }
 
 func policyDigest(object any) string {
 	if node, ok := object.(*corev1.Node); ok {

@@ -65,7 +65,7 @@ func TestStrippedNodeConvertsToOverlayNode(t *testing.T) {
 	}
 }
 
-func TestNodeUsesLegacyPodCIDRAndSkipsInvalidIP(t *testing.T) {
+func TestNodeConversionUsesLegacyPodCIDRAndSkipsInvalidIP(t *testing.T) {
 	n := sampleNode()
 	n.Spec.PodCIDRs = nil
 	n.Status.Addresses[1].Address = "nonsense"
@@ -112,7 +112,7 @@ func (n watchedNodes) awaitChange(t *testing.T) {
 	}
 }
 
-func TestChangedFiresOnlyForMeshFields(t *testing.T) {
+func TestSubscribersAreNotifiedOnlyOfMeshRelevantNodeChanges(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(sampleNode())
 	n := startNodes(t, client)
@@ -159,7 +159,7 @@ func recordedPatches(client *fake.Clientset) (out []string) {
 	return out
 }
 
-func TestPublishWritesThreeAnnotationsOnce(t *testing.T) {
+func TestUnchangedAnnotationsArePublishedOnlyOnce(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(sampleNode())
 	n := startNodes(t, client)
@@ -182,7 +182,7 @@ func TestPublishWritesThreeAnnotationsOnce(t *testing.T) {
 	}
 }
 
-func TestPolicyDigestDoesNotTriggerChanged(t *testing.T) {
+func TestPolicyDigestUpdateDoesNotNotifyMeshSubscribers(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(sampleNode())
 	n := startNodes(t, client)
@@ -238,7 +238,7 @@ func TestPublishRetriesUntilContextExpires(t *testing.T) {
 
 // TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats checks that EnforcedChanged fires for a new policy digest, but
 // not for other Node updates.
-func TestEnforcedChangedIgnoresHeartbeats(t *testing.T) {
+func TestPolicyDigestSubscribersAreNotNotifiedOfHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
 	changed, handler := n.EnforcedChanged(), n.eventHandler()
 	before, after := sampleNode(), sampleNode()

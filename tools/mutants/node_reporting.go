@@ -8,7 +8,7 @@ func nodeReportingMutants() []mutant {
 		{
 			name: "a node is marked usable before its agent is ready", file: nodes,
 			right: "len(reasons()) > 0", wrong: "len(reasons()) > 9",
-			pkg: "./overlay/kube", test: "TestKeepUsableMarksNodeOnlyWhenReady",
+			pkg: "./overlay/kube", test: "TestNodeNetworkIsMarkedAvailableOnlyWhenAgentIsReady",
 		},
 		{
 			name: "removing the startup taint overwrites concurrent taint changes", file: nodes,

@@ -9,7 +9,7 @@ func scaleMutants() []mutant {
 		},
 		{
 			name: "a change of an unused Node label counts as a change", file: "overlay/kube/labels.go",
-			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestChangedIgnoresUnusedLabels",
+			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestUnusedLabelChangeDoesNotNotifySubscribers",
 		},
 		{
 			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/internal/agent/policy_node_labels.go",
