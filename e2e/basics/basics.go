@@ -50,7 +50,7 @@ type suite struct {
 	kithPath        string                  // path of the kith CLI
 	nodeIPs         map[string][]netip.Addr // InternalIPs by node name
 	webPods         []podInfo               // one per node
-	singlePod       podInfo                 // the only backend of its Service
+	singlePod       podInfo                 // the pod of the one-replica Deployment "single"
 	hostNetworkPods []podInfo               // one per node
 	clusterIPs      map[string][]netip.Addr
 }
@@ -64,7 +64,8 @@ func Services(t *testing.T, c Cluster, kith string) {
 	(&suite{Cluster: c, kithPath: kith}).run(t, "KithTestServices NodePort HostPort DNS NodeAndPod")
 }
 
-// run runs the checks named in the space-separated list only, or all of them if it is empty.
+// run runs the checks whose names are in the space-separated list only. If the list is empty, it runs all checks except
+// KithTestServices, which KithTest includes.
 func (s *suite) run(t *testing.T, only string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
@@ -131,8 +132,8 @@ func (s *suite) deployPods(ctx context.Context) error {
 	return s.readNodesAndServices(ctx)
 }
 
-// makeNamespace creates the namespace and waits for its default service account. Without it, the API server rejects
-// pods, and no controller recreates a bare pod.
+// makeNamespace creates the test namespace and waits for its default service account. Until that account exists, the
+// API server rejects new pods, and nothing retries the creation of a pod that has no controller.
 func (s *suite) makeNamespace(ctx context.Context) error {
 	if err := s.Apply(ctx, namespaceManifest); err != nil {
 		return err

@@ -49,8 +49,8 @@ func (s *suite) checkIPFamilies(_ context.Context, t *testing.T) {
 	}
 }
 
-// checkProbes checks that a pod that fails its liveness probe is restarted. The other pods are ready, so their probes
-// have passed.
+// checkProbes checks that a pod that fails its liveness probe is restarted. Successful probes need no check, because
+// deployPods has already waited for the other pods to be ready.
 func (s *suite) checkProbes(ctx context.Context, t *testing.T) {
 	var restarts string
 	for range 150 {

@@ -23,14 +23,15 @@ type Found struct {
 	}
 }
 
-// RequestTimeout replaces the CLI's default of 10 s, which an exec can exceed when several clusters share two CPUs.
+// RequestTimeout is a flag that raises the CLI's default request timeout of 10 s, which a pod exec can exceed when
+// several clusters share two CPUs.
 const RequestTimeout = "--request-timeout=60s"
 
 // KithTest runs `kith test`, and returns its exit code and results.
 func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (code int, found Found, err error) {
 	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"test", "-o", "json", RequestTimeout}, args)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig)
-	// on SIGTERM, it deletes its pods
+	// Cancel with SIGTERM, so that kith test deletes its pods.
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, time.Minute
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
@@ -41,7 +42,8 @@ func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (
 	return cmd.ProcessState.ExitCode(), found, nil
 }
 
-// checkKithTest checks that `kith test` passes, and that it runs every check for which the cluster has IPs.
+// checkKithTest checks that `kith test` passes, and that it skips no check except that of an IP family that the cluster
+// lacks.
 func (s *suite) checkKithTest(ctx context.Context, t *testing.T) { s.requireKithTestPasses(ctx, t, 15) }
 
 func (s *suite) checkKithTestServices(ctx context.Context, t *testing.T) {
