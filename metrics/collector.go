@@ -65,8 +65,8 @@ func newDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
 
-// maxPeersWithSeries is the largest number of peers for which per-peer series are exported. Across a cluster, their
-// number grows with the square of its size.
+// maxPeersWithSeries is the largest number of peers for which per-peer series are exported. The limit is needed because
+// the number of such series in a cluster grows with the square of the node count.
 const maxPeersWithSeries = 100
 
 // agentSnapshot is the agent's state at the time of one scrape.
@@ -175,8 +175,8 @@ func (s metricSink) emitDiagnostics(all []agentapi.Problem) {
 	}
 }
 
-// emitRejectedClaims exports rejected claims by cause. The node name is not a label, because the sender of a claim
-// controls it.
+// emitRejectedClaims exports the number of rejected claims (signed key advertisements from other nodes), by cause. The
+// node name is not a label, because the sender chooses that name and could create unlimited series.
 func (s metricSink) emitRejectedClaims(all []agentapi.Refused) {
 	sums := map[string]uint64{}
 	for _, cause := range claim.Causes() {

@@ -40,7 +40,7 @@ func labelsByMetric(t *testing.T) map[string][]string {
 		maps.DeleteFunc(labels, func(_ string, ours bool) bool { return !ours })
 		all[m[1]] = slices.Sorted(maps.Keys(labels))
 	}
-	// scrape omits this metric, because the Go version varies
+	// Add this metric by hand. The scrape helper filters it out, because its Go version label varies.
 	all["kith_build_info"] = []string{"go_version", "version"}
 	if len(all) < 30 {
 		t.Fatalf("only %d metrics found", len(all))
@@ -107,8 +107,8 @@ func TestEveryAlertHasSummaryDescriptionAndRunbook(t *testing.T) {
 	}
 }
 
-// TestRejectedClaimsAlertIgnoresStaleClaims checks that the alert excludes the causes that also occur without an
-// attacker.
+// TestRejectedKeyAlertExcludesStaleAdvertisements checks that the alert on rejected claims (signed key advertisements)
+// excludes the causes that only mean "out of date", because those also occur without an attacker.
 func TestRejectedClaimsAlertIgnoresStaleClaims(t *testing.T) {
 	var stale []string
 	for _, cause := range claim.Causes() {

@@ -16,7 +16,8 @@ var (
 type dropCounts struct {
 	byGuardCause map[compile.Cause]uint64
 	byPolicyTier map[tierDirection]uint64
-	// cleartext counts unencrypted packets from peers, which are not dropped.
+	// cleartextPackets counts packets from peers that arrived outside the tunnel. These packets are only counted, not
+	// dropped.
 	cleartext uint64
 }
 

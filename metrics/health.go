@@ -19,8 +19,10 @@ import (
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 // ServeLocal serves the kubelet's probes and the metrics on the loopback address until ctx is canceled. notReady
-// returns the reasons why the node is not ready, or none. An exec probe would need no port, but starting it costs more
-// CPU time than an idle agent uses.
+// returns the reasons why the node is not ready, or nothing if it is ready.
+//
+// The probes use HTTP, although an exec probe would need no port, because starting a process for each probe would cost
+// more CPU time than an idle agent uses.
 func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() []string) error {
 	at := netip.AddrPortFrom(loopback, port)
 	listener, err := task.Retry(ctx, m.options.Log, "port for the kubelet's probes, health.port", func() (net.Listener, error) {
@@ -42,8 +44,8 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 }
 
 // probeHandler serves /readyz and /livez. /readyz succeeds if the node enforces every known policy and can start pods,
-// and otherwise returns 503 with the reasons. /livez succeeds whenever notReady returns, so it detects a deadlocked
-// agent.
+// and otherwise returns 503 with the reasons. /livez calls notReady but ignores its result, so it fails only if the
+// call hangs because the agent is deadlocked.
 func probeHandler(notReady func() []string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {

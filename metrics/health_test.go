@@ -48,8 +48,8 @@ func TestLivenessProbeFailsWhenAgentIsDeadlocked(t *testing.T) {
 	}
 }
 
-// TestServeLocalRetriesUntilPortIsFree checks that a port in use does not stop the agent, and that the port is released
-// on shutdown.
+// TestHealthServerRetriesUntilPortIsFree checks that a port in use does not stop the agent, and that the port is
+// released on shutdown.
 func TestServeLocalRetriesUntilPortIsFree(t *testing.T) {
 	at := kithtest.ReservePort(t)
 	taken, err := net.Listen("tcp", at.String())

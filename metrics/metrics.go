@@ -86,8 +86,9 @@ func New(o Options) *Metrics {
 	return m
 }
 
-// Guard returns, by cause, the packets that guard rules have dropped since the agent started. Options.Report must not
-// call it, because a scrape holds the same lock while it calls Report.
+// Guard returns, by cause, the number of packets that Kith's built-in rules (such as anti-spoofing) have dropped since
+// the agent started. Calling it from Options.Report would deadlock, because a scrape holds the same lock while it calls
+// Report.
 func (m *Metrics) Guard() []agentapi.Dropped {
 	m.collector.mu.Lock()
 	defer m.collector.mu.Unlock()

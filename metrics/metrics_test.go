@@ -111,12 +111,13 @@ func TestScrapeMatchesGoldenFileAndPassesLint(t *testing.T) {
 	}
 }
 
-// TestGuardSharesDropCountsWithScrapes checks that Guard and scrapes add to the same totals, so that no packet is lost
-// or counted twice.
+// TestStatusAndScrapesShareDropCounters checks that Metrics.Guard, which reports drops for the agent's status, and
+// scrapes add to the same totals, so that no packet is lost or counted twice.
 func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
 	m := populatedMetrics()
 	scrape(t, m)
-	// doubled, because the fake returns the same increase for the scrape and for Guard
+	// The counts are twice those in populatedMetrics, because the fake returns the same increase for the scrape and for
+	// Guard.
 	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0}
 	for _, d := range m.Guard() {
 		if n, listed := want[d.Cause]; listed && n != d.Count {
@@ -129,7 +130,7 @@ func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
 	}
 }
 
-// TestAlertSeriesStartAtZero checks that counters exist before their first event, because Prometheus computes no
+// TestSeriesUsedByAlertsStartAtZero checks that counters exist before their first event, because Prometheus computes no
 // increase from an absent series.
 func TestAlertSeriesStartAtZero(t *testing.T) {
 	got := scrape(t, New(testOptions(func() agentapi.Report { return agentapi.Report{} })))
@@ -143,8 +144,8 @@ func TestAlertSeriesStartAtZero(t *testing.T) {
 	}
 }
 
-// TestSeriesCountIsBoundedInLargeClusters checks that neither peers nor rejected claims add series beyond
-// maxPeersWithSeries.
+// TestSeriesCountIsBoundedInLargeClusters checks that the number of series stops growing once a node has more than
+// maxPeersWithSeries peers, even if every peer causes rejected or dropped gossip messages.
 func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
 	linesFor := func(nodes int) int {
 		r := sampleReport()
@@ -166,7 +167,8 @@ func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
 	}
 }
 
-// TestScrapesWithinOneSecondShareASnapshot also checks that no dropped packet is counted twice.
+// TestScrapesWithinOneSecondShareASnapshot checks that the agent's state is read once per second however often it is
+// scraped, and that no dropped packet is counted twice.
 func TestScrapesWithinOneSecondShareASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := 0

@@ -34,8 +34,8 @@ func TestLocalHandlerServesProfilesOnlyIfEnabled(t *testing.T) {
 	}
 }
 
-// TestServeExposesOnlyMetrics checks that the remote address serves neither probes nor profiles, and is closed on
-// shutdown.
+// TestRemoteServerExposesOnlyMetrics checks that the remote address serves neither probes nor profiles, and is closed
+// on shutdown.
 func TestServeExposesOnlyMetrics(t *testing.T) {
 	o := testOptions(sampleReport)
 	o.Pprof = true
@@ -64,7 +64,7 @@ func TestServeExposesOnlyMetrics(t *testing.T) {
 	}
 }
 
-// TestServeLimitsConcurrentConnections checks that idle connections cannot exhaust the agent's memory.
+// TestRemoteServerLimitsConcurrentConnections checks that idle connections cannot exhaust the agent's memory.
 func TestServeLimitsConcurrentConnections(t *testing.T) {
 	m, at := New(testOptions(sampleReport)), kithtest.ReservePort(t)
 	go func() { _ = m.Serve(t.Context(), at) }()
@@ -81,7 +81,7 @@ func TestServeLimitsConcurrentConnections(t *testing.T) {
 	}
 	answered := 0
 	for _, c := range all {
-		// Each connection stays open after its response, so it keeps its slot.
+		// Each connection stays open after its response, so it continues to count toward maxConnections.
 		_, _ = io.WriteString(c, "GET /nothing HTTP/1.1\r\nHost: a\r\n\r\n")
 		_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 		if n, _ := c.Read(make([]byte, 1)); n > 0 {
