@@ -27,7 +27,7 @@ var (
 
 	membersDesc              = newDesc("kith_members", "Gossip members by state, including this node.", "state")
 	peersDesc                = newDesc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
-	silentPeersDesc          = newDesc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
+	unresponsivePeersDesc    = newDesc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
 	relayedPeersDesc         = newDesc("kith_peers_relayed", "Peers that are reached through a hub.", "hub")
 	nodeTrafficEncryptedDesc = newDesc("kith_peers_node_traffic_encrypted", "Peers whose node IPs are routed through the tunnel.")
 	lastHandshakeDesc        = newDesc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
@@ -37,23 +37,23 @@ var (
 	lossRatioDesc            = newDesc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
 	pathMTUDesc              = newDesc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
 	keyGenerationDesc        = newDesc("kith_keys_generation", "Generation of the node's WireGuard keys.")
-	settledGenerationDesc    = newDesc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
+	keyGenerationInUseDesc   = newDesc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
 
-	claimsRejectedDesc      = newDesc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
+	rejectedKeyClaimsDesc   = newDesc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
 	gossipUndecryptableDesc = newDesc("kith_gossip_undecryptable_total", "Gossip packets and streams that no gossip key could decrypt.")
 	gossipDroppedDesc       = newDesc("kith_gossip_dropped_total", "Gossip packets, streams and messages dropped before processing.", "cause")
 
-	identitiesDesc      = newDesc("kith_identities", "Identities of all pods in the cluster.")
-	policiesDesc        = newDesc("kith_policies", "Policies that the agent knows.")
-	auditedPoliciesDesc = newDesc("kith_policies_audited", "Policies that are not enforced now: in audit mode, or outside their enforcement period.")
-	subjectsDesc        = newDesc("kith_subjects", "Pods of the node that a policy selects.")
-	attachmentsDesc     = newDesc("kith_attachments", "Interfaces of the node's pods.")
-	tableElementsDesc   = newDesc("kith_table_elements", "Set and map elements in Kith's nftables table.")
+	identitiesDesc         = newDesc("kith_identities", "Identities of all pods in the cluster.")
+	policiesDesc           = newDesc("kith_policies", "Policies that the agent knows.")
+	auditedPoliciesDesc    = newDesc("kith_policies_audited", "Policies that are not enforced now: in audit mode, or outside their enforcement period.")
+	policySelectedPodsDesc = newDesc("kith_subjects", "Pods of the node that a policy selects.")
+	attachmentsDesc        = newDesc("kith_attachments", "Interfaces of the node's pods.")
+	tableElementsDesc      = newDesc("kith_table_elements", "Set and map elements in Kith's nftables table.")
 
-	policyAuditsDesc  = newDesc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
-	flowsSampledDesc  = newDesc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
-	disagreementsDesc = newDesc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
-	tableRepairsDesc  = newDesc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
+	auditVerdictChangesDesc = newDesc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
+	flowsSampledDesc        = newDesc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
+	verdictMismatchesDesc   = newDesc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
+	tableRepairsDesc        = newDesc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
 
 	podIPsUsedDesc       = newDesc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
 	podIPsFreeDesc       = newDesc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
@@ -185,7 +185,7 @@ func (s metricSink) emitRejectedClaims(all []agentapi.Refused) {
 	for _, r := range all {
 		sums[r.Cause] += r.Count
 	}
-	s.emitCountersByCause(claimsRejectedDesc, sums)
+	s.emitCountersByCause(rejectedKeyClaimsDesc, sums)
 }
 
 func (s metricSink) emitGossipDrops(g agentapi.Gossip) {
@@ -216,13 +216,13 @@ func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 	s.gauge(identitiesDesc, float64(r.Identities))
 	s.gauge(policiesDesc, float64(r.Policies))
 	s.gauge(auditedPoliciesDesc, float64(r.Audit.Policies))
-	s.counter(policyAuditsDesc, float64(r.Audit.Denied), "denied")
-	s.counter(policyAuditsDesc, float64(r.Audit.Allowed), "allowed")
+	s.counter(auditVerdictChangesDesc, float64(r.Audit.Denied), "denied")
+	s.counter(auditVerdictChangesDesc, float64(r.Audit.Allowed), "allowed")
 	s.counter(flowsSampledDesc, float64(r.Sampled))
-	s.gauge(subjectsDesc, float64(r.Subjects))
+	s.gauge(policySelectedPodsDesc, float64(r.Subjects))
 	s.gauge(attachmentsDesc, float64(r.Attachments))
 	s.gauge(tableElementsDesc, float64(r.Elements))
-	s.counter(disagreementsDesc, float64(r.SelfCheck.Disagreements))
+	s.counter(verdictMismatchesDesc, float64(r.SelfCheck.Disagreements))
 	s.counter(tableRepairsDesc, float64(r.SelfCheck.Undone))
 	for _, a := range v.podIPUsage {
 		s.gauge(podIPsUsedDesc, a.Used, a.Family)
@@ -258,9 +258,9 @@ func (s metricSink) emitMeshTotals(r agentapi.Report) {
 			unresponsive++
 		}
 	}
-	s.gauge(silentPeersDesc, float64(unresponsive))
+	s.gauge(unresponsivePeersDesc, float64(unresponsive))
 	s.gauge(keyGenerationDesc, float64(r.Keys.Generation))
-	s.gauge(settledGenerationDesc, float64(r.Keys.Settled))
+	s.gauge(keyGenerationInUseDesc, float64(r.Keys.Settled))
 }
 
 func (s metricSink) emitPeerRouting(all []agentapi.Peer) {

@@ -109,7 +109,7 @@ func TestEveryAlertHasSummaryDescriptionAndRunbook(t *testing.T) {
 
 // TestRejectedKeyAlertExcludesStaleAdvertisements checks that the alert on rejected claims (signed key advertisements)
 // excludes the causes that only mean "out of date", because those also occur without an attacker.
-func TestRejectedClaimsAlertIgnoresStaleClaims(t *testing.T) {
+func TestRejectedKeyAlertExcludesStaleAdvertisements(t *testing.T) {
 	var stale []string
 	for _, cause := range claim.Causes() {
 		if cause.Stale() {

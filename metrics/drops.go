@@ -7,18 +7,18 @@ import (
 )
 
 var (
-	guardDroppedDesc      = newDesc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
+	builtinRuleDropsDesc  = newDesc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
 	policyDroppedDesc     = newDesc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
 	cleartextReceivedDesc = newDesc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
 )
 
 // dropCounts accumulates the packets that Kith's nftables table has dropped since the agent started.
 type dropCounts struct {
-	byGuardCause map[compile.Cause]uint64
-	byPolicyTier map[tierDirection]uint64
+	byBuiltinRuleCause map[compile.Cause]uint64
+	byPolicyTier       map[tierDirection]uint64
 	// cleartextPackets counts packets from peers that arrived outside the tunnel. These packets are only counted, not
 	// dropped.
-	cleartext uint64
+	cleartextPackets uint64
 }
 
 // tierDirection holds the labels of a policy drop counter.
@@ -28,9 +28,9 @@ type tierDirection struct {
 }
 
 func newDropCounts() dropCounts {
-	d := dropCounts{byGuardCause: map[compile.Cause]uint64{}, byPolicyTier: map[tierDirection]uint64{}}
+	d := dropCounts{byBuiltinRuleCause: map[compile.Cause]uint64{}, byPolicyTier: map[tierDirection]uint64{}}
 	for _, cause := range compile.Causes() {
-		d.byGuardCause[cause] = 0
+		d.byBuiltinRuleCause[cause] = 0
 	}
 	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
 		d.byPolicyTier[tierDirection{tier, policy.Ingress}], d.byPolicyTier[tierDirection{tier, policy.Egress}] = 0, 0
@@ -41,21 +41,21 @@ func newDropCounts() dropCounts {
 func (d *dropCounts) add(all []ruleset.Counted) {
 	for _, c := range all {
 		if compile.CountsCleartext(c.Chain) {
-			d.cleartext += c.Packets
+			d.cleartextPackets += c.Packets
 			continue
 		}
 		if tier, direction, ok := ruleset.DeciderOf(c.Chain); ok {
 			d.byPolicyTier[tierDirection{tier, direction}] += c.Packets
 			continue
 		}
-		d.byGuardCause[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+		d.byBuiltinRuleCause[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
 	}
 }
 
 func (d *dropCounts) collect(s metricSink) {
-	s.counter(cleartextReceivedDesc, float64(d.cleartext))
-	for cause, n := range d.byGuardCause {
-		s.counter(guardDroppedDesc, float64(n), string(cause))
+	s.counter(cleartextReceivedDesc, float64(d.cleartextPackets))
+	for cause, n := range d.byBuiltinRuleCause {
+		s.counter(builtinRuleDropsDesc, float64(n), string(cause))
 	}
 	for by, n := range d.byPolicyTier {
 		s.counter(policyDroppedDesc, float64(n), by.tier.String(), by.direction.String())

@@ -50,7 +50,7 @@ func TestLivenessProbeFailsWhenAgentIsDeadlocked(t *testing.T) {
 
 // TestHealthServerRetriesUntilPortIsFree checks that a port in use does not stop the agent, and that the port is
 // released on shutdown.
-func TestServeLocalRetriesUntilPortIsFree(t *testing.T) {
+func TestHealthServerRetriesUntilPortIsFree(t *testing.T) {
 	at := kithtest.ReservePort(t)
 	taken, err := net.Listen("tcp", at.String())
 	if err != nil {

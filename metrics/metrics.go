@@ -95,7 +95,7 @@ func (m *Metrics) Guard() []agentapi.Dropped {
 	m.collector.updateDropCounts()
 	var all []agentapi.Dropped
 	for _, cause := range compile.Causes() {
-		all = append(all, agentapi.Dropped{Cause: string(cause), Count: m.collector.drops.byGuardCause[cause]})
+		all = append(all, agentapi.Dropped{Cause: string(cause), Count: m.collector.drops.byBuiltinRuleCause[cause]})
 	}
 	return all
 }

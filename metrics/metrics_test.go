@@ -113,7 +113,7 @@ func TestScrapeMatchesGoldenFileAndPassesLint(t *testing.T) {
 
 // TestStatusAndScrapesShareDropCounters checks that Metrics.Guard, which reports drops for the agent's status, and
 // scrapes add to the same totals, so that no packet is lost or counted twice.
-func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
+func TestStatusAndScrapesShareDropCounters(t *testing.T) {
 	m := populatedMetrics()
 	scrape(t, m)
 	// The counts are twice those in populatedMetrics, because the fake returns the same increase for the scrape and for
@@ -132,7 +132,7 @@ func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
 
 // TestSeriesUsedByAlertsStartAtZero checks that counters exist before their first event, because Prometheus computes no
 // increase from an absent series.
-func TestAlertSeriesStartAtZero(t *testing.T) {
+func TestSeriesUsedByAlertsStartAtZero(t *testing.T) {
 	got := scrape(t, New(testOptions(func() agentapi.Report { return agentapi.Report{} })))
 	for _, line := range []string{
 		`kith_ready 0`, `kith_claims_rejected_total{cause="bad-signature"} 0`, `kith_guard_dropped_packets_total{cause="leaves-in-clear"} 0`,

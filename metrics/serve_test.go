@@ -36,7 +36,7 @@ func TestLocalHandlerServesProfilesOnlyIfEnabled(t *testing.T) {
 
 // TestRemoteServerExposesOnlyMetrics checks that the remote address serves neither probes nor profiles, and is closed
 // on shutdown.
-func TestServeExposesOnlyMetrics(t *testing.T) {
+func TestRemoteServerExposesOnlyMetrics(t *testing.T) {
 	o := testOptions(sampleReport)
 	o.Pprof = true
 	m := New(o)
@@ -65,7 +65,7 @@ func TestServeExposesOnlyMetrics(t *testing.T) {
 }
 
 // TestRemoteServerLimitsConcurrentConnections checks that idle connections cannot exhaust the agent's memory.
-func TestServeLimitsConcurrentConnections(t *testing.T) {
+func TestRemoteServerLimitsConcurrentConnections(t *testing.T) {
 	m, at := New(testOptions(sampleReport)), kithtest.ReservePort(t)
 	go func() { _ = m.Serve(t.Context(), at) }()
 	getWithRetry(t, at, "/metrics")
