@@ -12,7 +12,8 @@ func (s *simNetwork) confirmedMTU() (int, time.Duration) {
 	return p.Proved, s.now.Sub(p.ProvedAt)
 }
 
-// TestConfirmationIsRenewedDespiteLoss checks that the MTU confirmation stays recent on a path with 5% loss.
+// TestPathMTUStaysConfirmedUnderPacketLoss checks that probes keep confirming the full MTU often enough on a path with
+// 5% loss.
 func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.lossRate = 0.05
@@ -29,8 +30,8 @@ func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
 	}
 }
 
-// TestFragmentableProbesConfirmNothing checks that probes above the hint, which the local kernel may fragment, count
-// toward the MTU but not toward the confirmed MTU.
+// TestFragmentableProbesDoNotConfirmPathMTU checks the probes that are larger than the kernel's cached path MTU
+// (Target.Hint), which the local kernel may fragment. They count toward Path.MTU, but not toward the confirmed MTU.
 func TestFragmentableProbesConfirmNothing(t *testing.T) {
 	for _, hint := range []int{0, 576, 1300, 1439} {
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: hint})
@@ -52,8 +53,8 @@ func TestFragmentableProbesConfirmNothing(t *testing.T) {
 	}
 }
 
-// TestConfirmedMTUFollowsShrinkingPath checks that after the path MTU drops, the old confirmation soon ends and the new
-// MTU is confirmed, even if the hint stays high.
+// TestConfirmedMTUFollowsShrinkingPath checks that after the path MTU drops, the old MTU soon stops being confirmed and
+// the new MTU is confirmed, even if the kernel's cached path MTU (Target.Hint) stays high.
 func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 	for n := range 50 {
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
@@ -71,7 +72,8 @@ func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 	}
 }
 
-// TestConfirmationAgesWithoutResponses checks that the confirmation is not renewed while the peer is unresponsive.
+// TestPathMTUIsNotReconfirmedWithoutResponses checks that the time of the last MTU confirmation does not advance while
+// the peer is unresponsive.
 func TestConfirmationAgesWithoutResponses(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.runFor(time.Minute)
@@ -82,8 +84,8 @@ func TestConfirmationAgesWithoutResponses(t *testing.T) {
 	}
 }
 
-// TestDoubtedTargetIsProbedImmediately checks that setting Doubted lets a reduced path MTU be found after a few lost
-// probes.
+// TestICMPErrorTriggersImmediateMTUProbe checks that a reduced path MTU is found within a few lost probes once an ICMP
+// error contradicts the confirmed MTU (Target.Doubted).
 func TestDoubtedTargetIsProbedImmediately(t *testing.T) {
 	for n := range 20 {
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// runWithHint advances the simulation by d, and updates the first target's MTU hint every two seconds as an agent
-// would.
+// runWithHint advances the simulation by d. Every two seconds, as an agent would, it sets the first target's MTU hint
+// (the kernel's cached path MTU) to the next value of hintAt.
 func (s *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
 	s.Helper()
 	for n, end := 0, s.now.Add(d); s.now.Before(end); n++ {
@@ -16,8 +16,8 @@ func (s *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
 	}
 }
 
-// TestFalseHintDoesNotLowerMTU checks that forged hints about a healthy path leave its MTU unchanged and cost only a
-// few probes.
+// TestForgedKernelPathMTUDoesNotLowerMTU checks that false MTU hints (the kernel's cached path MTU) about a healthy
+// path leave its MTU unchanged and cost only a few probes.
 func TestFalseHintDoesNotLowerMTU(t *testing.T) {
 	for name, hintAt := range map[string]func(n int) int{
 		"the least":       func(int) int { return 576 },
@@ -38,15 +38,15 @@ func TestFalseHintDoesNotLowerMTU(t *testing.T) {
 				t.Fatalf("%s: got MTU %d, want 1440", name, got)
 			}
 		}
-		// Each interval allows one small probe and two sized ones.
+		// In each interval, a hint may cause one small probe and two MTU probes.
 		if extra, limit := w.probesSent-quiet.probesSent, 3*int(10*time.Minute/w.table.config.Interval); extra > limit {
 			t.Errorf("%s: costs %d probes, at most %d expected", name, extra, limit)
 		}
 	}
 }
 
-// TestHintSpeedsUpMTUDetection checks that a hint lets a reduced path MTU be found after a few lost probes, even if the
-// hint is inaccurate.
+// TestKernelPathMTUSpeedsUpMTUDetection checks that an MTU hint (the kernel's cached path MTU) lets a reduced path MTU
+// be found after a few lost probes, even if the hint is inaccurate.
 func TestHintSpeedsUpMTUDetection(t *testing.T) {
 	for _, c := range []struct {
 		pathMTU, hint, withinSeconds int
@@ -68,7 +68,8 @@ func TestHintSpeedsUpMTUDetection(t *testing.T) {
 	}
 }
 
-// TestHintsDoNotDelayMTUIncrease checks that an increased path MTU is found despite continuing hints of a lower one.
+// TestLowKernelPathMTUDoesNotDelayMTUIncrease checks that an increased path MTU is found although the kernel's cached
+// path MTU keeps suggesting a lower one.
 func TestHintsDoNotDelayMTUIncrease(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	w.pathMTUs["n"] = 1300
@@ -80,7 +81,8 @@ func TestHintsDoNotDelayMTUIncrease(t *testing.T) {
 	}
 }
 
-// TestHintsAreIgnoredWhileUnresponsive checks that hints do not lower the MTU of a path on which no probes return.
+// TestKernelPathMTUIsIgnoredWhilePeerIsUnresponsive checks that the kernel's cached path MTU does not lower the MTU of
+// a path on which no probes are answered.
 func TestHintsAreIgnoredWhileUnresponsive(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	w.runFor(time.Minute)

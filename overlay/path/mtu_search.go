@@ -11,30 +11,33 @@ const (
 	sizesPerRound = 4   // the number of sizes probed at once
 )
 
-// mtuSearch finds the largest packet that a path carries. Each round of a search probes a few sizes between one that
-// works and one that does not. Between searches, it periodically checks that the known MTU still works.
+// mtuSearch finds the largest packet that a path carries. Each round of a search probes a few sizes between the largest
+// size known to work and the smallest size known to fail. Between searches, it periodically checks that the known MTU
+// still works.
 type mtuSearch struct {
 	config      *Config
 	limit       int
 	mtu         int       // the last result; 0 if there is none yet
 	nextCheck   time.Time // when to verify the known MTU, or to continue the search
 	nextRaise   time.Time // when to search for a higher MTU
-	attempts    int       // consecutive attempts without a response of the probed size
-	gotResponse bool      // some probe, of any size, was answered since the first of those attempts
+	attempts    int       // consecutive attempts in which the probed size got no response
+	gotResponse bool      // true if a probe of any size was answered since failedAttempts was last zero
 
-	lastHint         int       // the last hint that was handled
-	recheckAllowedAt time.Time // earliest time for the next unscheduled recheck
+	lastHint         int       // the last MTU hint (the kernel's cached path MTU) that was handled
+	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
 
-	searching       bool
-	isRecheck       bool      // the search was triggered by a hint or an ICMP error
-	earlyAcceptSize int       // in a recheck, a working size of at least this is adopted before the search finishes
+	searching bool
+	// the search was triggered by a lower cached path MTU or an ICMP error, and not by the schedule
+	isRecheck bool
+	// during a recheck, a working size of at least this value is adopted before the search finishes
+	earlyAcceptSize int
 	savedNextCheck  time.Time // the value of nextCheck before the recheck started
-	low, high       int       // the largest size that worked, and the smallest that did not
+	low, high       int       // the largest size that worked, and the smallest size that failed
 	pendingSizes    []int
 }
 
-// handleHint immediately probes both the known MTU and a lower hinted one. The hint comes from unauthenticated ICMP
-// errors, so it is never adopted without a probe.
+// handleHint immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
+// comes from unauthenticated ICMP errors, so it is never adopted without a probe.
 func (s *mtuSearch) handleHint(now time.Time, hint int) {
 	if hint == 0 || hint >= s.mtu {
 		s.lastHint = hint
@@ -60,7 +63,8 @@ func (s *mtuSearch) recheckMTU(now time.Time) {
 	s.pendingSizes = s.candidateSizes()
 }
 
-// startRecheck starts an unscheduled search that first probes the known MTU. Further rechecks wait for one interval.
+// startRecheck starts an unscheduled search that first probes the known MTU. A working size of at least floor is
+// adopted early. No further recheck starts for one probe interval.
 func (s *mtuSearch) startRecheck(now time.Time, floor int) {
 	planned := s.nextCheck
 	s.startSearch(minMTU, s.mtu+1)
@@ -72,8 +76,8 @@ func (s *mtuSearch) startRecheck(now time.Time, floor int) {
 	s.pendingSizes = []int{s.mtu}
 }
 
-// setLimit sets the largest size to probe. It restarts a running search, and starts one if the known MTU was at the old
-// limit.
+// setLimit sets the largest size to probe. If the limit changes, it restarts a running search. It also starts a search
+// if the known MTU was equal to the old limit, because the path may carry more.
 func (s *mtuSearch) setLimit(now time.Time, limit int) {
 	if limit == s.limit {
 		return
@@ -97,7 +101,7 @@ func (s *mtuSearch) restartSearch(now time.Time) {
 	}
 }
 
-// onSmallResponse records that the path returns small probes.
+// onSmallResponse records that a minimum-size probe was answered, which shows that the path is up.
 func (s *mtuSearch) onSmallResponse() { s.gotResponse = true }
 
 // onResponse records that a probe of the given size was answered, even if late.
@@ -144,7 +148,8 @@ func (s *mtuSearch) dueSizes(now time.Time) []int {
 	return s.nextAttempt(now)
 }
 
-// nextAttempt returns the search's unanswered sizes or, outside a search, the known MTU, and starts the timeout.
+// nextAttempt returns the sizes to probe, and starts the timeout for their responses. During a search those are the
+// sizes that are still unanswered. Otherwise it is the known MTU.
 func (s *mtuSearch) nextAttempt(now time.Time) []int {
 	if s.attempts == 0 {
 		s.gotResponse = false
@@ -165,8 +170,8 @@ func (s *mtuSearch) startSearch(low, high int) {
 	s.pendingSizes = s.candidateSizes()
 }
 
-// advanceSearch keeps retrying the unanswered sizes until they have failed, and then narrows the range or finishes the
-// search.
+// advanceSearch moves a running search forward. Unanswered sizes are retried until lostProbeThreshold attempts have
+// failed. It then narrows the range of sizes, or finishes the search.
 func (s *mtuSearch) advanceSearch(now time.Time) {
 	switch {
 	case len(s.pendingSizes) > 0 && s.attempts < lostProbeThreshold:
@@ -188,8 +193,8 @@ func (s *mtuSearch) advanceSearch(now time.Time) {
 	}
 }
 
-// finishSearch adopts the result of a search. A recheck that changed nothing restores the previous schedule, so that
-// hints cannot postpone regular checks.
+// finishSearch adopts the result of a search. If an unscheduled recheck changed nothing, it restores the previous
+// schedule, so that forged ICMP errors cannot postpone the regular checks.
 func (s *mtuSearch) finishSearch(now time.Time) {
 	before := s.mtu
 	s.searching, s.mtu = false, min(s.low, s.limit)
@@ -201,12 +206,13 @@ func (s *mtuSearch) finishSearch(now time.Time) {
 	s.nextRaise = now.Add(s.config.Raise)
 }
 
-// scheduleCheck resets the attempts and schedules the next periodic check.
+// scheduleCheck resets failedAttempts and schedules the next periodic check.
 func (s *mtuSearch) scheduleCheck(now time.Time) {
 	s.attempts, s.nextCheck = 0, now.Add(s.config.Check)
 }
 
-// candidateSizes returns evenly spaced sizes between low and high, always including the largest possible one.
+// candidateSizes returns evenly spaced probe sizes between largestWorking and smallestFailing, always including the
+// largest size that may still work.
 func (s *mtuSearch) candidateSizes() []int {
 	top := s.high - 1
 	if top != s.limit {

@@ -31,7 +31,7 @@ import (
 
 // Config holds the probe timing. A probe without a response within Timeout counts as lost.
 type Config struct {
-	Interval time.Duration // time between small liveness probes to a node
+	Interval time.Duration // time between the minimum-size probes that check whether a node responds
 	Timeout  time.Duration
 	Check    time.Duration // time between checks that the known MTU still works
 	Raise    time.Duration // time until a search for a higher MTU, if the current one is below the limit
@@ -54,7 +54,7 @@ type Target struct {
 	Doubted   bool  // since the last update, an ICMP error has reported less than the confirmed MTU
 	Received  int64 // the receive counter of the node's WireGuard peer, in bytes
 	Alive     bool  // gossip reports the node as alive
-	NoSession bool  // neither lane has a usable WireGuard session
+	NoSession bool  // neither of the two WireGuard devices has a usable session with the node
 }
 
 // Destination is a Target and the mesh IP that its probes are sent to.
@@ -64,7 +64,7 @@ type Destination struct {
 }
 
 // Probe is a packet to send. The response echoes Number. Size is the length of the IP packet inside the tunnel, or 0
-// for the smallest possible. If Whole is set, the probe must not be fragmented on the underlay, so its response
+// for a minimum-size probe. If Whole is set, the probe must not be fragmented on the underlay, so a response to it
 // confirms the path MTU.
 type Probe struct {
 	Node   string
@@ -75,21 +75,25 @@ type Probe struct {
 
 // Path is the measured state of the path to a node.
 type Path struct {
-	Node      string
-	MTU       int           // 0 if not known yet
-	Proved    int           // the confirmed MTU: the largest probe that arrived unfragmented, at most MTU; 0 if none
-	ProvedAt  time.Time     // when the last probe that confirmed Proved was sent
+	Node string
+	MTU  int // 0 if not known yet
+	// the confirmed MTU: the size of the largest probe that arrived unfragmented, at most MTU; 0 if none
+	Proved    int
+	ProvedAt  time.Time     // when the last probe that confirmed the size in Proved was sent
 	RoundTrip time.Duration // smoothed; 0 until the first response
-	Loss      float64       // the fraction of recent small probes that were lost
+	Loss      float64       // the fraction of recent minimum-size probes that were lost
 	Silent    time.Time     // when the node stopped responding; zero while it responds
-	Remade    time.Time     // when Remake last returned the node; zero if never
-	// Responsive is when the current run of responses without a lost probe started, or zero if the last probe was lost.
+	// when Table.Remake last requested that the node's WireGuard peer be recreated; zero if never
+	Remade time.Time
+	// Responsive is the time since which every probe has been answered, or zero if the last probe was lost.
 	Responsive time.Time
 	// Probed is when the last probe from the node arrived, or zero if none has.
 	Probed time.Time
-	// Unreachable means that the node has been alive in gossip, but unresponsive, for longer than a restart explains.
+	// Unreachable means that the node has been alive in gossip, but unresponsive to probes, for longer than an agent
+	// restart takes.
 	Unreachable bool
-	// Withheld means that the node has no session and has been unresponsive for so long that no probes are sent to it.
+	// Withheld means that no probes are being sent to the node, because it has no WireGuard session and has been
+	// unresponsive for a long time.
 	Withheld bool
 }
 
@@ -124,7 +128,8 @@ func (t *Table) Follow(now time.Time, targets []Target) {
 	t.names = slices.Sorted(maps.Keys(t.paths))
 }
 
-// startOffset returns a per-node delay that spreads the probes over the interval.
+// startOffset returns a delay, derived from the node's name, that spreads the probes to different nodes over the probe
+// interval.
 func (t *Table) startOffset(name string) time.Duration {
 	h := fnv.New64a()
 	h.Write([]byte(name))
@@ -187,7 +192,8 @@ func (t *Table) Remake(now time.Time) []string {
 	return out
 }
 
-// Stalled reports whether the reason to recreate a node's peer still applies.
+// Stalled reports whether a node is still unresponsive and no bytes arrive from it, so that its WireGuard peer should
+// still be recreated.
 func (t *Table) Stalled(node string) bool {
 	w := t.paths[node]
 	return w != nil && !w.unresponsiveSince.IsZero() && w.idleTime() > 0

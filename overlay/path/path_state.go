@@ -3,9 +3,9 @@ package path
 import "time"
 
 const (
-	lossWindow           = 20 // the number of small probes that loss is measured over
+	lossWindow           = 20 // the number of minimum-size ("small") probes over which loss is measured
 	lostProbeThreshold   = 3  // consecutive lost probes that count as a failure
-	lateResponseTimeouts = 5  // a late response is accepted for this many timeouts
+	lateResponseTimeouts = 5  // a late response is accepted for this many multiples of Config.Timeout
 )
 
 // probeOutcome records whether a probe was answered or lost.
@@ -33,8 +33,8 @@ type pathState struct {
 
 	nextSmallProbe    time.Time      // when the next small probe is due
 	recentOutcomes    []probeOutcome // outcomes of the most recent small probes
-	consecutiveLosses int            // small probes lost in a row
-	firstLossSentAt   time.Time      // when the first of those lost probes was sent
+	consecutiveLosses int            // the number of consecutive small probes that were lost
+	firstLossSentAt   time.Time      // when the first probe in the current series of losses was sent
 	unresponsiveSince time.Time
 	roundTrip         time.Duration
 	lastTraffic       time.Time // when the peer's receive counter last changed
@@ -42,7 +42,7 @@ type pathState struct {
 	confirmedProbe    sentProbe // the largest answered probe that could not have been fragmented
 
 	lastUpdate        time.Time // when the target was last updated
-	idleUpdates       int       // target updates since lastTraffic
+	idleUpdates       int       // the number of target updates since the receive counter last changed
 	aliveSince        time.Time // when gossip last started to report the node alive
 	responsiveSince   time.Time
 	lastProbeReceived time.Time
@@ -69,21 +69,23 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	}
 }
 
-// dueSizes returns the sizes of the probes to send now, with 0 for a small probe.
+// dueSizes returns the sizes of the probes to send now. Size 0 stands for a minimum-size ("small") probe.
 func (ps *pathState) dueSizes(now time.Time) []int {
 	ps.expireProbes(now)
 	sizes := ps.search.dueSizes(now)
 	if len(sizes) == 0 && now.Before(ps.nextSmallProbe) {
 		return nil
 	}
-	// Send a small probe along with the large ones. Its response distinguishes an MTU black hole from an outage.
+	// Send a small probe along with the large ones. If only the small probe is answered, the path has an MTU black hole
+	// rather than an outage.
 	ps.nextSmallProbe = now.Add(ps.config.Interval)
 	return append([]int{0}, sizes...)
 }
 
-// shouldWithhold reports whether a probe should count as lost without being sent. WireGuard queues the packets for a
-// peer without a session, and wireguard-go uses 64 KiB for each. The keepalive keeps requesting a handshake. Small
-// probes continue at first, because target.NoSession may predate a handshake that has just completed.
+// shouldWithhold reports whether a probe should count as lost without being sent. Probes to an unresponsive peer
+// without a session are withheld to save memory: WireGuard queues them, and wireguard-go uses 64 KiB for each. They are
+// not needed to trigger a handshake, because the keepalive does that. Small probes are still sent early in the outage,
+// because a handshake may have completed since target.NoSession was read.
 func (ps *pathState) shouldWithhold(s sentProbe) bool {
 	return ps.target.NoSession && !ps.unresponsiveSince.IsZero() && (s.size > 0 || s.sentAt.Sub(ps.unresponsiveSince) >= 2*ps.config.Patience)
 }
@@ -152,11 +154,12 @@ func (ps *pathState) onResponse(now time.Time, number uint64) {
 }
 
 // sendsUnfragmented reports whether this node sends a probe of the given size without fragmenting it. The kernel may
-// fragment one above its cached path MTU (the hint), and such a probe confirms nothing.
+// fragment a probe that exceeds its cached path MTU (target.Hint), and a fragmented probe does not confirm the path
+// MTU.
 func (ps *pathState) sendsUnfragmented(size int) bool { return size > 0 && size <= ps.target.Hint }
 
-// recordConfirmation records an answered probe that was not fragmented. A smaller one replaces the current confirmation
-// only after that has become stale.
+// recordConfirmation records an answered, unfragmented probe as the confirmed MTU. A smaller probe replaces the current
+// confirmation only after that confirmation has become stale.
 func (ps *pathState) recordConfirmation(s sentProbe) {
 	if s.unfragmented && (s.size >= ps.confirmedProbe.size || s.sentAt.Sub(ps.confirmedProbe.sentAt) > 2*ps.config.Check) {
 		ps.confirmedProbe = s
@@ -185,8 +188,9 @@ func (ps *pathState) nextDeadline() time.Time {
 	return wake
 }
 
-// idleTime returns how long the peer's receive counter was observed not to change. Time without a reading does not
-// count, and neither does a single reading, which a CPU-starved agent may have taken long before it was delivered.
+// idleTime returns how long the peer's receive counter has been seen not to change. The time since the last reading
+// does not count. It returns 0 until there are two unchanged readings, because on a CPU-starved agent a single reading
+// may be much older than the update that delivered it.
 func (ps *pathState) idleTime() time.Duration {
 	if ps.idleUpdates < 2 {
 		return 0
@@ -194,8 +198,9 @@ func (ps *pathState) idleTime() time.Duration {
 	return ps.lastUpdate.Sub(ps.lastTraffic)
 }
 
-// isUnreachable reports whether a live node has been unresponsive for longer than a restart explains. It waits longer
-// while data still arrives from the peer, because then only its agent may be slow.
+// isUnreachable reports whether a node that is alive in gossip has been unresponsive for longer than an agent restart
+// takes. It waits longer while data still arrives from the peer, because the tunnel then works and the peer's agent may
+// merely be slow.
 func (ps *pathState) isUnreachable() bool {
 	if !ps.target.Alive || ps.unresponsiveSince.IsZero() {
 		return false
@@ -204,12 +209,14 @@ func (ps *pathState) isUnreachable() bool {
 	return unresponsiveFor >= timeout && ps.idleTime() >= 2*timeout || unresponsiveFor >= 6*timeout
 }
 
+// tryMarkForRecreation reports whether the node's WireGuard peer should be recreated now, and if so records the time,
+// so that it returns true only once per outage.
 func (ps *pathState) tryMarkForRecreation(now time.Time) bool {
 	timeout := ps.config.Patience
 	if ps.unresponsiveSince.IsZero() || now.Sub(ps.unresponsiveSince) < timeout {
 		return false
 	}
-	// Allow one Timeout of tolerance, because the readings are not exactly periodic.
+	// Allow one Config.Timeout of tolerance, because the receive counter is not read at exact intervals.
 	if ps.idleTime() < timeout-ps.config.Timeout || now.Sub(ps.lastUpdate) > ps.config.Interval {
 		return false
 	}

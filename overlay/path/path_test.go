@@ -85,7 +85,7 @@ func (s *simNetwork) pathTo(node string) Path {
 	return Path{}
 }
 
-// expectedMTU returns the result that a search should have for a path with the given limit and real MTU.
+// expectedMTU returns the MTU that a search should find on a path with the given probe size limit and real MTU.
 func expectedMTU(limit, pathMTU int) int {
 	if pathMTU >= limit {
 		return limit
@@ -264,7 +264,8 @@ func TestUnresponsivePeerIsRecreatedWithin20Seconds(t *testing.T) {
 	}
 }
 
-// TestProbeRateIsBounded counts the probes in the steady state, and when all paths become MTU black holes at once.
+// TestProbeRateIsBounded checks the number of probes in the steady state, and when all paths become MTU black holes at
+// once.
 func TestProbeRateIsBounded(t *testing.T) {
 	const nodes = 300
 	var targets []Target

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestStarvedAgentKeepsItsPeer checks that a peer is not recreated when the local agent gets too little CPU time to
-// read probe responses and WireGuard's counters.
+// TestCPUStarvedAgentDoesNotRecreatePeer checks that a WireGuard peer is not recreated when the local agent gets too
+// little CPU time to read probe responses and WireGuard's counters.
 func TestStarvedAgentKeepsItsPeer(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
 	w.runFor(time.Minute)
