@@ -14,7 +14,7 @@ func (s *simNetwork) confirmedMTU() (int, time.Duration) {
 
 // TestPathMTUStaysConfirmedUnderPacketLoss checks that probes keep confirming the full MTU often enough on a path with
 // 5% loss.
-func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
+func TestPathMTUStaysConfirmedUnderPacketLoss(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.lossRate = 0.05
 	w.runFor(time.Minute)
@@ -32,7 +32,7 @@ func TestConfirmationIsRenewedDespiteLoss(t *testing.T) {
 
 // TestFragmentableProbesDoNotConfirmPathMTU checks the probes that are larger than the kernel's cached path MTU
 // (Target.Hint), which the local kernel may fragment. They count toward Path.MTU, but not toward the confirmed MTU.
-func TestFragmentableProbesConfirmNothing(t *testing.T) {
+func TestFragmentableProbesDoNotConfirmPathMTU(t *testing.T) {
 	for _, hint := range []int{0, 576, 1300, 1439} {
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: hint})
 		for range 120 {
@@ -74,7 +74,7 @@ func TestConfirmedMTUFollowsShrinkingPath(t *testing.T) {
 
 // TestPathMTUIsNotReconfirmedWithoutResponses checks that the time of the last MTU confirmation does not advance while
 // the peer is unresponsive.
-func TestConfirmationAgesWithoutResponses(t *testing.T) {
+func TestPathMTUIsNotReconfirmedWithoutResponses(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 0
@@ -86,7 +86,7 @@ func TestConfirmationAgesWithoutResponses(t *testing.T) {
 
 // TestICMPErrorTriggersImmediateMTUProbe checks that a reduced path MTU is found within a few lost probes once an ICMP
 // error contradicts the confirmed MTU (Target.Doubted).
-func TestDoubtedTargetIsProbedImmediately(t *testing.T) {
+func TestICMPErrorTriggersImmediateMTUProbe(t *testing.T) {
 	for n := range 20 {
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Hint: 1440})
 		w.runFor(time.Minute + time.Duration(n)*500*time.Millisecond)

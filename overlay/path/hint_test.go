@@ -18,7 +18,7 @@ func (s *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
 
 // TestForgedKernelPathMTUDoesNotLowerMTU checks that false MTU hints (the kernel's cached path MTU) about a healthy
 // path leave its MTU unchanged and cost only a few probes.
-func TestFalseHintDoesNotLowerMTU(t *testing.T) {
+func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
 	for name, hintAt := range map[string]func(n int) int{
 		"the least":       func(int) int { return 576 },
 		"less and less":   func(n int) int { return 1400 - n },
@@ -47,7 +47,7 @@ func TestFalseHintDoesNotLowerMTU(t *testing.T) {
 
 // TestKernelPathMTUSpeedsUpMTUDetection checks that an MTU hint (the kernel's cached path MTU) lets a reduced path MTU
 // be found after a few lost probes, even if the hint is inaccurate.
-func TestHintSpeedsUpMTUDetection(t *testing.T) {
+func TestKernelPathMTUSpeedsUpMTUDetection(t *testing.T) {
 	for _, c := range []struct {
 		pathMTU, hint, withinSeconds int
 		want                         int // the final MTU
@@ -70,7 +70,7 @@ func TestHintSpeedsUpMTUDetection(t *testing.T) {
 
 // TestLowKernelPathMTUDoesNotDelayMTUIncrease checks that an increased path MTU is found although the kernel's cached
 // path MTU keeps suggesting a lower one.
-func TestHintsDoNotDelayMTUIncrease(t *testing.T) {
+func TestLowKernelPathMTUDoesNotDelayMTUIncrease(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	w.pathMTUs["n"] = 1300
 	w.runFor(time.Minute)
@@ -83,7 +83,7 @@ func TestHintsDoNotDelayMTUIncrease(t *testing.T) {
 
 // TestKernelPathMTUIsIgnoredWhilePeerIsUnresponsive checks that the kernel's cached path MTU does not lower the MTU of
 // a path on which no probes are answered.
-func TestHintsAreIgnoredWhileUnresponsive(t *testing.T) {
+func TestKernelPathMTUIsIgnoredWhilePeerIsUnresponsive(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	w.runFor(time.Minute)
 	w.pathMTUs["n"] = 0

@@ -15,13 +15,13 @@ const (
 // size known to work and the smallest size known to fail. Between searches, it periodically checks that the known MTU
 // still works.
 type mtuSearch struct {
-	config      *Config
-	limit       int
-	mtu         int       // the last result; 0 if there is none yet
-	nextCheck   time.Time // when to verify the known MTU, or to continue the search
-	nextRaise   time.Time // when to search for a higher MTU
-	attempts    int       // consecutive attempts in which the probed size got no response
-	gotResponse bool      // true if a probe of any size was answered since failedAttempts was last zero
+	config             *Config
+	limit              int
+	mtu                int       // the last result; 0 if there is none yet
+	nextCheck          time.Time // when to verify the known MTU, or to continue the search
+	nextIncreaseSearch time.Time // when to search for a higher MTU
+	failedAttempts     int       // consecutive attempts in which the probed size got no response
+	gotResponse        bool      // true if a probe of any size was answered since failedAttempts was last zero
 
 	lastHint         int       // the last MTU hint (the kernel's cached path MTU) that was handled
 	recheckAllowedAt time.Time // earliest time at which a hint or an ICMP error may trigger another search
@@ -30,10 +30,10 @@ type mtuSearch struct {
 	// the search was triggered by a lower cached path MTU or an ICMP error, and not by the schedule
 	isRecheck bool
 	// during a recheck, a working size of at least this value is adopted before the search finishes
-	earlyAcceptSize int
-	savedNextCheck  time.Time // the value of nextCheck before the recheck started
-	low, high       int       // the largest size that worked, and the smallest size that failed
-	pendingSizes    []int
+	earlyAcceptSize                 int
+	savedNextCheck                  time.Time // the value of nextCheck before the recheck started
+	largestWorking, smallestFailing int       // the largest size that worked, and the smallest size that failed
+	pendingSizes                    []int
 }
 
 // handleHint immediately probes both the known MTU and hint, the kernel's cached path MTU, if hint is lower. The hint
@@ -43,7 +43,7 @@ func (s *mtuSearch) handleHint(now time.Time, hint int) {
 		s.lastHint = hint
 		return
 	}
-	if hint == s.lastHint || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {
+	if hint == s.lastHint || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {
 		return
 	}
 	s.lastHint = hint
@@ -56,7 +56,7 @@ func (s *mtuSearch) handleHint(now time.Time, hint int) {
 // recheckMTU immediately probes the known MTU and several lower sizes, unless a search is running or one ran too
 // recently.
 func (s *mtuSearch) recheckMTU(now time.Time) {
-	if s.mtu == 0 || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {
+	if s.mtu == 0 || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {
 		return
 	}
 	s.startRecheck(now, minMTU)
@@ -94,8 +94,8 @@ func (s *mtuSearch) setLimit(now time.Time, limit int) {
 // too low.
 func (s *mtuSearch) restartSearch(now time.Time) {
 	s.searching = false
-	s.attempts = 0
-	s.nextRaise = now
+	s.failedAttempts = 0
+	s.nextIncreaseSearch = now
 	if s.mtu > 0 {
 		s.nextCheck = now
 	}
@@ -111,7 +111,7 @@ func (s *mtuSearch) onResponse(now time.Time, size int) {
 		return
 	}
 	if s.searching {
-		s.low = max(s.low, size)
+		s.largestWorking = max(s.largestWorking, size)
 		s.pendingSizes = slices.DeleteFunc(s.pendingSizes, func(n int) bool { return n <= size })
 		if len(s.pendingSizes) == 0 {
 			s.nextCheck = now
@@ -120,7 +120,7 @@ func (s *mtuSearch) onResponse(now time.Time, size int) {
 	}
 	s.mtu = max(s.mtu, size)
 	if size == s.mtu {
-		s.attempts, s.nextCheck = 0, now.Add(s.config.Check)
+		s.failedAttempts, s.nextCheck = 0, now.Add(s.config.Check)
 	}
 }
 
@@ -134,12 +134,12 @@ func (s *mtuSearch) dueSizes(now time.Time) []int {
 		s.advanceSearch(now)
 	case s.mtu == 0:
 		s.startSearch(minMTU, s.limit+1)
-	case s.attempts == lostProbeThreshold && !s.gotResponse:
+	case s.failedAttempts == lostProbeThreshold && !s.gotResponse:
 		s.scheduleCheck(now)
 		return nil
-	case s.attempts == lostProbeThreshold:
+	case s.failedAttempts == lostProbeThreshold:
 		s.startSearch(minMTU, s.mtu+1)
-	case s.attempts == 0 && s.mtu < s.limit && !now.Before(s.nextRaise):
+	case s.failedAttempts == 0 && s.mtu < s.limit && !now.Before(s.nextIncreaseSearch):
 		s.startSearch(s.mtu, s.limit+1)
 	}
 	if !s.searching && s.nextCheck.After(now) {
@@ -151,10 +151,10 @@ func (s *mtuSearch) dueSizes(now time.Time) []int {
 // nextAttempt returns the sizes to probe, and starts the timeout for their responses. During a search those are the
 // sizes that are still unanswered. Otherwise it is the known MTU.
 func (s *mtuSearch) nextAttempt(now time.Time) []int {
-	if s.attempts == 0 {
+	if s.failedAttempts == 0 {
 		s.gotResponse = false
 	}
-	s.attempts++
+	s.failedAttempts++
 	s.nextCheck = now.Add(s.config.Timeout)
 	if s.searching {
 		return slices.Clone(s.pendingSizes)
@@ -165,8 +165,8 @@ func (s *mtuSearch) nextAttempt(now time.Time) []int {
 func (s *mtuSearch) startSearch(low, high int) {
 	s.searching = true
 	s.isRecheck = false
-	s.attempts = 0
-	s.low, s.high = low, high
+	s.failedAttempts = 0
+	s.largestWorking, s.smallestFailing = low, high
 	s.pendingSizes = s.candidateSizes()
 }
 
@@ -174,20 +174,20 @@ func (s *mtuSearch) startSearch(low, high int) {
 // failed. It then narrows the range of sizes, or finishes the search.
 func (s *mtuSearch) advanceSearch(now time.Time) {
 	switch {
-	case len(s.pendingSizes) > 0 && s.attempts < lostProbeThreshold:
+	case len(s.pendingSizes) > 0 && s.failedAttempts < lostProbeThreshold:
 		return
 	case len(s.pendingSizes) > 0 && !s.gotResponse:
 		s.searching = false
 		s.scheduleCheck(now)
 		return
 	case len(s.pendingSizes) > 0:
-		s.high = s.pendingSizes[0]
-		if s.isRecheck && s.low > minMTU && s.low >= s.earlyAcceptSize {
+		s.smallestFailing = s.pendingSizes[0]
+		if s.isRecheck && s.largestWorking > minMTU && s.largestWorking >= s.earlyAcceptSize {
 			// Use the working size right away, while the search continues for a larger one.
-			s.mtu, s.nextRaise = min(s.mtu, s.low), now.Add(s.config.Raise)
+			s.mtu, s.nextIncreaseSearch = min(s.mtu, s.largestWorking), now.Add(s.config.Raise)
 		}
 	}
-	s.attempts, s.pendingSizes = 0, s.candidateSizes()
+	s.failedAttempts, s.pendingSizes = 0, s.candidateSizes()
 	if len(s.pendingSizes) == 0 {
 		s.finishSearch(now)
 	}
@@ -197,34 +197,34 @@ func (s *mtuSearch) advanceSearch(now time.Time) {
 // schedule, so that forged ICMP errors cannot postpone the regular checks.
 func (s *mtuSearch) finishSearch(now time.Time) {
 	before := s.mtu
-	s.searching, s.mtu = false, min(s.low, s.limit)
+	s.searching, s.mtu = false, min(s.largestWorking, s.limit)
 	s.scheduleCheck(now)
 	if s.isRecheck && s.mtu == before {
 		s.nextCheck = s.savedNextCheck
 		return
 	}
-	s.nextRaise = now.Add(s.config.Raise)
+	s.nextIncreaseSearch = now.Add(s.config.Raise)
 }
 
 // scheduleCheck resets failedAttempts and schedules the next periodic check.
 func (s *mtuSearch) scheduleCheck(now time.Time) {
-	s.attempts, s.nextCheck = 0, now.Add(s.config.Check)
+	s.failedAttempts, s.nextCheck = 0, now.Add(s.config.Check)
 }
 
 // candidateSizes returns evenly spaced probe sizes between largestWorking and smallestFailing, always including the
 // largest size that may still work.
 func (s *mtuSearch) candidateSizes() []int {
-	top := s.high - 1
+	top := s.smallestFailing - 1
 	if top != s.limit {
 		top -= top % sizeStep
 	}
 	var out []int
 	for i := 1; i <= sizesPerRound; i++ {
-		size := s.low + (top-s.low)*i/sizesPerRound
+		size := s.largestWorking + (top-s.largestWorking)*i/sizesPerRound
 		if i < sizesPerRound {
 			size -= size % sizeStep
 		}
-		if size > s.low && !slices.Contains(out, size) {
+		if size > s.largestWorking && !slices.Contains(out, size) {
 			out = append(out, size)
 		}
 	}

@@ -142,7 +142,7 @@ func TestIncreasedPathMTUIsDetected(t *testing.T) {
 	}
 }
 
-func TestMTUNeverExceedsLimit(t *testing.T) {
+func TestPathMTUNeverExceedsLocalLimit(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 8940})
 	w.runFor(time.Minute)
 	for _, limit := range []int{1440, 8940, 1420} {
@@ -291,7 +291,7 @@ func TestProbeRateIsBounded(t *testing.T) {
 	}
 }
 
-func TestOrderOfTargetsDoesNotMatter(t *testing.T) {
+func TestProbeResultsDoNotDependOnTargetOrder(t *testing.T) {
 	var targets []Target
 	for n := range 20 {
 		targets = append(targets, Target{Name: fmt.Sprintf("n%d", n), Limit: 1440})

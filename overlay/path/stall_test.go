@@ -7,7 +7,7 @@ import (
 
 // TestCPUStarvedAgentDoesNotRecreatePeer checks that a WireGuard peer is not recreated when the local agent gets too
 // little CPU time to read probe responses and WireGuard's counters.
-func TestStarvedAgentKeepsItsPeer(t *testing.T) {
+func TestCPUStarvedAgentDoesNotRecreatePeer(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440, Alive: true})
 	w.runFor(time.Minute)
 	w.targets[0].Received++
@@ -24,7 +24,7 @@ func TestStarvedAgentKeepsItsPeer(t *testing.T) {
 	}
 }
 
-func TestUnreachableRequiresAliveInGossip(t *testing.T) {
+func TestNodeIsReportedUnreachableOnlyIfAliveInGossip(t *testing.T) {
 	w := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 	expect := func(seconds int, unreachable, responsive bool, when string) {
 		for range seconds {

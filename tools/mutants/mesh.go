@@ -171,17 +171,17 @@ func forgedICMPMTUMutants() []mutant {
 		{
 			name: "an unconfirmed MTU hint lowers the path MTU", file: "overlay/path/path_state.go",
 			right: "ps.search.setLimit(now, target.Limit)", wrong: "ps.search.setLimit(now, min(target.Limit, max(minMTU, target.Hint)))",
-			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU",
+			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU",
 		},
 		{
 			name: "probes triggered by MTU hints are not rate limited", file: "overlay/path/mtu_search.go",
-			right: "if hint == s.lastHint || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.searching || s.attempts > 0 {",
-			pkg: "./overlay/path", test: "TestFalseHintDoesNotLowerMTU", says: "probes, at most",
+			right: "if hint == s.lastHint || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if hint == s.lastHint || s.searching || s.failedAttempts > 0 {",
+			pkg: "./overlay/path", test: "TestForgedKernelPathMTUDoesNotLowerMTU", says: "probes, at most",
 		},
 		{
 			name: "MTU hints postpone the periodic check for a larger MTU", file: "overlay/path/mtu_search.go",
 			right: "if s.isRecheck && s.mtu == before {", wrong: "if false && s.isRecheck && s.mtu == before {",
-			pkg: "./overlay/path", test: "TestHintsDoNotDelayMTUIncrease",
+			pkg: "./overlay/path", test: "TestLowKernelPathMTUDoesNotDelayMTUIncrease",
 		},
 	}
 }
@@ -223,7 +223,7 @@ func meshPlanMutants() []mutant {
 		},
 		{
 			name: "MTU black holes are not detected", file: path,
-			right: "case s.attempts == lostProbeThreshold:\n\t\ts.startSearch(minMTU, s.mtu+1)", wrong: "case s.attempts == lostProbeThreshold:\n\t\ts.scheduleCheck(now)\n\t\treturn nil",
+			right: "case s.failedAttempts == lostProbeThreshold:\n\t\ts.startSearch(minMTU, s.mtu+1)", wrong: "case s.failedAttempts == lostProbeThreshold:\n\t\ts.scheduleCheck(now)\n\t\treturn nil",
 			pkg: "./overlay/path", test: "TestMTUBlackHoleIsDetectedInTime",
 		},
 		{

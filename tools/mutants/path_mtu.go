@@ -47,7 +47,7 @@ func mtuConfirmationMutants() []mutant {
 		{
 			name: "a probe that may be fragmented confirms its size", file: pathState,
 			right: "return size > 0 && size <= ps.target.Hint", wrong: "return size > 0",
-			pkg: "./overlay/path", test: "TestFragmentableProbesConfirmNothing",
+			pkg: "./overlay/path", test: "TestFragmentableProbesDoNotConfirmPathMTU",
 		},
 		{
 			name: "a confirmed MTU stays after the path shrinks", file: pathState,
@@ -66,13 +66,13 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "probes triggered by ICMP errors are not rate limited", file: "overlay/path/mtu_search.go",
-			right: "if s.mtu == 0 || s.searching || s.attempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.searching || s.attempts > 0 {",
+			right: "if s.mtu == 0 || s.searching || s.failedAttempts > 0 || now.Before(s.recheckAllowedAt) {", wrong: "if s.mtu == 0 || s.searching || s.failedAttempts > 0 {",
 			pkg: "./overlay/path", test: "TestForgedICMPErrorsDoNotLowerMTU", says: "probes, at most",
 		},
 		{
 			name: "a disputed path MTU is not probed again", file: pathState,
 			right: "ps.search.recheckMTU(now)", wrong: "",
-			pkg: "./overlay/path", test: "TestDoubtedTargetIsProbedImmediately",
+			pkg: "./overlay/path", test: "TestICMPErrorTriggersImmediateMTUProbe",
 		},
 		{
 			name: "the first reading of the ICMP drop counter disputes the path MTU", file: "overlay/engine/pmtu_evidence.go",
