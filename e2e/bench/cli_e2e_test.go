@@ -21,7 +21,8 @@ const (
 	cliRuns      = 11
 )
 
-// BenchmarkAsk reports the median wall time of kith why, and of kith flows for the last 100 records.
+// BenchmarkAsk measures the latency of CLI queries. It reports the median wall time of `kith why`, and of `kith flows
+// --last 100`.
 func BenchmarkAsk(b *testing.B) {
 	c := &benchCluster{B: b, Cluster: openCluster(b)}
 	builder, err := artifacts.New(os.Stderr)

@@ -156,8 +156,8 @@ spec:
 `, name, policyNamespace, node, artifacts.PauseImage)
 }
 
-// numberedPolicy returns the i-th policy. Every tenth one selects the receiver, so that they contribute to its rules.
-// Policy 0 allows the measured flows.
+// numberedPolicy returns the i-th policy. Every tenth policy selects the receiver pod, so that the receiver's rules
+// come from many policies. Policy 0 allows the measured flows.
 func numberedPolicy(i int) *networkingv1.NetworkPolicy {
 	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("p%d", i)}}
 	p.Spec.PodSelector.MatchLabels = map[string]string{"role": fmt.Sprintf("app%d", i)}
