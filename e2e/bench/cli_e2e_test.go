@@ -42,7 +42,7 @@ func BenchmarkAsk(b *testing.B) {
 	})
 	pods := "apiVersion: v1\nkind: Namespace\nmetadata: {name: " + cliNamespace + "}\n---"
 	for i, name := range []string{"client", "server"} {
-		pods += fmt.Sprintf(recordsPod, name, cliNamespace, c.Members[i].Name, artifacts.FlowsImage)
+		pods += fmt.Sprintf(serverPodTemplate, name, cliNamespace, c.Members[i].Name, artifacts.FlowsImage)
 	}
 	fixture.MustDo(b, "make pods", c.Apply(b.Context(), pods))
 	c.kubectl("-n", cliNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")

@@ -17,8 +17,8 @@ import (
 
 const (
 	recordsNamespace = "records"
-	recordsRounds    = 5
-	recordsSeconds   = 5
+	comparisonRounds = 5
+	loadSeconds      = 5
 	// clockTicksPerSecond is the unit of CPU times in /proc (USER_HZ).
 	clockTicksPerSecond = 100
 )
@@ -47,7 +47,7 @@ func BenchmarkRecords(b *testing.B) {
 	modes := map[string]string{"off": "\nflows: {memoryMiB: off}\n", "on": "\nflows: {record: all}\n"}
 	for b.Loop() {
 		connections, packets, floods, memory := map[string][]loadResult{}, map[string][]loadResult{}, map[string][]loadResult{}, map[string][]loadResult{}
-		for range recordsRounds {
+		for range comparisonRounds {
 			for mode, setting := range modes {
 				r.reconfigureAgents(r.config + setting)
 				connections[mode] = append(connections[mode], r.runLoad("dial", "server"))
@@ -109,13 +109,13 @@ func (r *recordsBench) deployPods() {
 	})
 	var pods strings.Builder
 	for _, name := range []string{"client", "server", "closed"} {
-		fmt.Fprintf(&pods, recordsPod, name, recordsNamespace, r.node, artifacts.FlowsImage)
+		fmt.Fprintf(&pods, serverPodTemplate, name, recordsNamespace, r.node, artifacts.FlowsImage)
 	}
 	fixture.MustDo(r.B, "make pods", r.Apply(r.Context(), "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+recordsNamespace+"}\n---"+pods.String()+recordsPolicy))
 	r.kubectl("-n", recordsNamespace, "wait", "--for=condition=Ready", "pod", "--all", "--timeout=180s")
 }
 
-const recordsPod = `
+const serverPodTemplate = `
 apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s, namespace: %[2]s, labels: {app: %[1]s}}
@@ -160,12 +160,12 @@ func (r *recordsBench) runLoad(mode, pod string) loadResult {
 	address, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
 	fixture.MustDo(r.B, "find "+pod, err)
 	before := r.agentCPUTicks()
-	out, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "exec", "client", "--", "/flows", mode, fmt.Sprint(recordsSeconds), address+":8080")
+	out, err := r.Kubectl(r.Context(), "-n", recordsNamespace, "exec", "client", "--", "/flows", mode, fmt.Sprint(loadSeconds), address+":8080")
 	fixture.MustDo(r.B, mode, err)
 	after := r.agentCPUTicks()
 	var result struct{ PerSecond float64 }
 	fixture.MustDo(r.B, "read "+out, json.Unmarshal([]byte(out), &result))
-	return loadResult{result.PerSecond, float64(after-before) / clockTicksPerSecond / recordsSeconds}
+	return loadResult{result.PerSecond, float64(after-before) / clockTicksPerSecond / loadSeconds}
 }
 
 // agentCPUTicks returns the CPU time that the agent has used so far.
