@@ -44,8 +44,8 @@ const (
 // Event describes a problem with an object. An Event with an empty Note is ignored.
 type Event struct {
 	Object corev1.ObjectReference
-	// Reason is a machine-readable code. Note is a sentence that includes the fix. It must stay the same while the
-	// problem lasts, so it cannot contain counters.
+	// Reason is a machine-readable code. Note is a sentence that describes the problem and its fix. A different Note
+	// counts as a new Event, so Note must not contain counters or other values that change while the problem lasts.
 	Reason, Note string
 }
 
@@ -64,7 +64,7 @@ func OnPolicy(namespace, name, uid, reason, note string) Event {
 	return Event{o, reason, note}
 }
 
-// Writer polls Look for current problems, and creates Events for them.
+// Writer periodically calls its Look function to get the current problems, and creates Kubernetes Events for them.
 type Writer struct {
 	Log    *slog.Logger
 	Client kubernetes.Interface
@@ -97,8 +97,8 @@ func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow 
 				return // the API server is unreachable; retry on a later poll
 			}
 		}
-		// Count a rejected Event (in a terminating namespace, for example) as written, so that it does not block the
-		// others.
+		// Treat an Event that the API server rejected (in a terminating namespace, for example) as written, so that
+		// retrying it does not use up the rate limit.
 		m.writtenAt[e], m.lastWriteByNamespace[e.Object.Namespace] = now, now
 	}
 }
@@ -122,7 +122,7 @@ func (w Writer) createEvent(ctx context.Context, e Event, now time.Time) error {
 type eventHistory struct {
 	previousPoll         map[Event]bool
 	writtenAt            map[Event]time.Time
-	lastWriteByNamespace map[string]time.Time // keyed by namespace
+	lastWriteByNamespace map[string]time.Time // when an Event was last written in each namespace
 }
 
 // pickFairly returns the index of the Event whose namespace has waited longest, so that one tenant with many problems
@@ -137,8 +137,8 @@ func (h *eventHistory) pickFairly(due []Event) int {
 	return first
 }
 
-// dueEvents returns the Events in all that were also present at the previous poll and were not written in the last
-// hour. It records all for the next poll.
+// dueEvents returns the Events in current that were also present at the previous poll and were not written in the last
+// hour. As a side effect, it saves current as h.previousPoll, and expires old history.
 func (h *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
 	written, last := map[Event]time.Time{}, map[Event]bool{}
 	if h.lastWriteByNamespace == nil {

@@ -16,8 +16,8 @@ import (
 	ktesting "k8s.io/client-go/testing"
 )
 
-// TestOnlyLastingProblemsAreWrittenOncePerHour also checks that an Event is retried after the API server was
-// unreachable.
+// TestPersistentProblemCreatesOneEventPerHour checks that a problem creates an Event only if it lasts for two polls,
+// and then once per hour. It also checks that an Event is retried after the API server was unreachable.
 func TestOnlyLastingProblemsAreWrittenOncePerHour(t *testing.T) {
 	client := fake.NewClientset()
 	var apiErr error
@@ -91,8 +91,8 @@ func TestOneNamespaceCannotStarveOthers(t *testing.T) {
 	}
 }
 
-// TestEventHasRightNamespaceAndTruncatedNote checks that Events are where `kubectl describe` looks for them, and fit
-// the API server's size limit.
+// TestEventIsCreatedInObjectNamespaceWithTruncatedNote checks that Events are created where `kubectl describe` looks
+// for them, and fit the API server's size limit.
 func TestEventHasRightNamespaceAndTruncatedNote(t *testing.T) {
 	for i, e := range []Event{OnNode("n1", "A", strings.Repeat("ä", 600)+"a"), OnPolicy("shop", "p", "1", "R", "b"), OnPolicy("", "p", "2", "R", "c")} {
 		client := fake.NewClientset()

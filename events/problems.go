@@ -16,8 +16,9 @@ type problemKey struct {
 	object string
 }
 
-// OnNode returns an Event for the first problem of each code. Its note stays the same for as long as that problem
-// lasts, because details contain counters and a Writer treats a different note as a new Event.
+// OnNode returns one Event per problem code, describing the first problem with that code. While that problem lasts, the
+// Event keeps its original note even if the problem's details (such as counters) change, because a Writer would treat a
+// different note as a new Event.
 func (s *Summary) OnNode(node string, problems []agentapi.Problem) []Event {
 	counts := map[agentapi.Code]int{}
 	var firsts []agentapi.Problem
