@@ -93,7 +93,7 @@ func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow 
 		due = slices.Delete(due, i, i+1)
 		if err := w.createEvent(ctx, e, now); err != nil {
 			w.Log.Debug("failed to create Event", "about", e.Object.Name, "reason", e.Reason, "error", err)
-			if refused := apierrors.APIStatus(nil); !errors.As(err, &refused) {
+			if statusErr := apierrors.APIStatus(nil); !errors.As(err, &statusErr) {
 				return // the API server is unreachable; retry on a later poll
 			}
 		}
@@ -139,7 +139,7 @@ func (h *eventHistory) pickFairly(due []Event) int {
 
 // dueEvents returns the Events in current that were also present at the previous poll and were not written in the last
 // hour. As a side effect, it saves current as h.previousPoll, and expires old history.
-func (h *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
+func (h *eventHistory) dueEvents(current []Event, now time.Time) (out []Event) {
 	written, last := map[Event]time.Time{}, map[Event]bool{}
 	if h.lastWriteByNamespace == nil {
 		h.lastWriteByNamespace = map[string]time.Time{}
@@ -150,7 +150,7 @@ func (h *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
 			written[e] = at
 		}
 	}
-	for _, e := range all {
+	for _, e := range current {
 		if e.Note == "" {
 			continue
 		}

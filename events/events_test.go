@@ -18,7 +18,7 @@ import (
 
 // TestPersistentProblemCreatesOneEventPerHour checks that a problem creates an Event only if it lasts for two polls,
 // and then once per hour. It also checks that an Event is retried after the API server was unreachable.
-func TestOnlyLastingProblemsAreWrittenOncePerHour(t *testing.T) {
+func TestPersistentProblemCreatesOneEventPerHour(t *testing.T) {
 	client := fake.NewClientset()
 	var apiErr error
 	tries := 0
@@ -93,7 +93,7 @@ func TestOneNamespaceCannotStarveOthers(t *testing.T) {
 
 // TestEventIsCreatedInObjectNamespaceWithTruncatedNote checks that Events are created where `kubectl describe` looks
 // for them, and fit the API server's size limit.
-func TestEventHasRightNamespaceAndTruncatedNote(t *testing.T) {
+func TestEventIsCreatedInObjectNamespaceWithTruncatedNote(t *testing.T) {
 	for i, e := range []Event{OnNode("n1", "A", strings.Repeat("ä", 600)+"a"), OnPolicy("shop", "p", "1", "R", "b"), OnPolicy("", "p", "2", "R", "c")} {
 		client := fake.NewClientset()
 		if err := (Writer{Client: client, Node: "n1"}).createEvent(t.Context(), e, time.Unix(1, 0)); err != nil {

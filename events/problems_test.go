@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-func TestSummaryKeepsOneStableNotePerCode(t *testing.T) {
+func TestEachProblemCodeYieldsOneEventWithStableText(t *testing.T) {
 	var s Summary
 	problems := []agentapi.Problem{
 		{Code: "A", Object: "pod a/b", Detail: "is broken", Effect: "It fails.", Remedy: "Fix it."}, {Code: "B", Detail: "1 drop"}, {Code: "A"},

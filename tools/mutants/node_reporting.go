@@ -28,7 +28,7 @@ func nodeReportingMutants() []mutant {
 		{
 			name: "an Event is written on every poll", file: "events/events.go",
 			right: "!recent && h.previousPoll[e]", wrong: "(!recent || recent) && h.previousPoll[e]",
-			pkg: "./events", test: "TestOnlyLastingProblemsAreWrittenOncePerHour",
+			pkg: "./events", test: "TestPersistentProblemCreatesOneEventPerHour",
 		},
 	}
 }
