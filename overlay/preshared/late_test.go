@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// TestCrossedRequestsConvergeOnOneKey checks that both nodes end up with the same key if one's request is delayed until
-// the other's earlier request has been answered.
+// TestCrossedRequestsConvergeOnOneKey checks that both nodes end up with the same key if both send a request, and the
+// later request is delivered only after the earlier request has been answered.
 func TestCrossedRequestsConvergeOnOneKey(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	fromA, late := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime.Add(time.Millisecond))
@@ -16,8 +16,8 @@ func TestCrossedRequestsConvergeOnOneKey(t *testing.T) {
 	checkSharedKey(t, a, b, 0)
 }
 
-// TestAbandonedRequestDoesNotBlockThePeer checks that the node with the lower name, whose pending request has priority,
-// responds to its peer once that request has timed out.
+// TestTimedOutRequestDoesNotBlockPeersRequest checks that the node with the lower name responds to its peer's request
+// once its own request, which would otherwise have priority, has timed out.
 func TestAbandonedRequestDoesNotBlockThePeer(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	a.mustRequest(t, b, 0, testTime.Add(-responseTimeout))

@@ -22,15 +22,15 @@ const (
 	signatureSize   = len(claim.Signature{})
 )
 
-// message is a key negotiation message. The payload of a request is an ML-KEM encapsulation key. That of a response is
-// the request's hash and a ciphertext, and that of a decline is only the hash.
+// message is a preshared key negotiation message. A request's payload is an ML-KEM encapsulation key. A response's
+// payload is the request's hash and a ciphertext. A decline's payload is only the request's hash.
 type message struct {
 	kind        byte
 	lane        byte
-	sequence    uint64 // sequence number of the request; increases with each new one
+	sequence    uint64 // sequence number of the request; increases with each new request
 	from, to    string
-	senderKey   claim.Key // the sender's WireGuard public key on the lane
-	receiverKey claim.Key // the receiver's WireGuard public key on the lane
+	senderKey   claim.Key // the sender's public key on the WireGuard device (lane) being negotiated
+	receiverKey claim.Key // the receiver's public key on the WireGuard device (lane) being negotiated
 	payload     []byte
 
 	body []byte // the encoded message without the signature
@@ -50,8 +50,8 @@ func payloadSize(kind byte) int {
 	return sha256.Size
 }
 
-// encodeAndSign returns the message's canonical encoding: version, kind, lane, sequence number, both names
-// (length-prefixed), both keys, payload and signature.
+// encodeAndSign returns the message's canonical encoding: version, kind, WireGuard device index, sequence number, both
+// node names (length-prefixed), both public keys, payload and signature. It also stores the body and signature in m.
 func (m *message) encodeAndSign(self Self, to Other) []byte {
 	m.body = append([]byte{protocolVersion, m.kind, m.lane}, binary.BigEndian.AppendUint64(nil, m.sequence)...)
 	for _, name := range []string{m.from, m.to} {
@@ -103,7 +103,8 @@ func parse(b []byte) (*message, error) {
 	return m, nil
 }
 
-// verify checks that the message is addressed to the node with this name and UID, and was sent and signed by from.
+// verify checks that the message is addressed to the node with this name and UID, and that the node described by from
+// sent and signed it.
 func (m *message) verify(name, uid string, from Other) error {
 	if m.to != name || m.from != from.Name || m.from == name {
 		return ErrStranger

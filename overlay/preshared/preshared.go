@@ -42,8 +42,8 @@ type Self struct {
 	Willing   bool
 }
 
-// Other describes a peer. Own and Keys are the local node's and the peer's WireGuard public keys, by lane. InUse marks
-// the lanes whose preshared key must not change.
+// Other describes a peer. Own has the local node's WireGuard public keys and Keys has the peer's, indexed by lane
+// (WireGuard device). InUse marks the lanes whose preshared key must not change now.
 type Other struct {
 	Name, UID string
 	Signing   claim.SigningKey
@@ -51,7 +51,7 @@ type Other struct {
 	InUse     [claim.Lanes]bool
 }
 
-// Pair holds the local node's and a peer's WireGuard public keys on one lane.
+// Pair holds the local node's and a peer's public keys on one lane (WireGuard device).
 type Pair struct{ Own, Other claim.Key }
 
 // Secret is the preshared key negotiated for a Pair.
@@ -81,7 +81,8 @@ type Agreements struct {
 	deferredRequests map[Pair]deferredRequest
 }
 
-// deferredRequest is a peer's latest request that was rejected because the lane was in use.
+// deferredRequest is a peer's latest key request that was rejected because its lane (WireGuard device) was carrying
+// traffic.
 type deferredRequest struct {
 	sequence uint64
 	sentAt   time.Time
@@ -114,7 +115,7 @@ func (a *Agreements) SetUID(uid string) { a.self.UID = uid }
 
 func (o Other) keyPair(lane int) Pair { return Pair{o.Own[lane], o.Keys[lane]} }
 
-// Key returns the preshared key for a lane to o, or the zero key if there is none.
+// Key returns the preshared key shared with peer o on a lane (WireGuard device), or the zero key if there is none.
 func (a *Agreements) Key(o Other, lane int) overlay.Preshared { return a.secrets[o.keyPair(lane)].Key }
 
 // Settled reports whether a lane needs no negotiation: it has a key, or either node has preshared keys disabled.
@@ -135,7 +136,8 @@ func (a *Agreements) Secrets() []Secret {
 	return out
 }
 
-// Retain deletes the state for all key pairs except the current ones of the given peers.
+// Retain deletes all keys and pending negotiations, except those that belong to the current WireGuard keys of the given
+// peers.
 func (a *Agreements) Retain(others []Other) {
 	keep := make(map[Pair]bool, len(others)*claim.Lanes)
 	for _, o := range others {
@@ -157,13 +159,14 @@ func deleteExcept[T any](from map[Pair]T, keep map[Pair]bool) {
 	}
 }
 
-// Wanted returns when the peer last requested a key for a lane that was in use, or zero if it has not. The peer had no
-// key at that time. The time is by the peer's clock, but no later than the request's arrival.
+// Wanted returns when the peer last requested a key for a lane while that lane was in use, or zero if it has not. The
+// request shows that the peer had no key at that time. The time comes from the peer's clock, but is capped at the
+// request's arrival.
 func (a *Agreements) Wanted(o Other, lane int) time.Time {
 	return a.deferredRequests[o.keyPair(lane)].sentAt
 }
 
-// Asked reports whether a request for a lane's key is pending and has not timed out.
+// Asked reports whether this node's request for a lane's key is pending and has not timed out.
 func (a *Agreements) Asked(o Other, lane int, now time.Time) bool {
 	q, ok := a.pendingRequests[o.keyPair(lane)]
 	return ok && now.Sub(q.sentAt) < responseTimeout
@@ -202,15 +205,16 @@ func Sender(b []byte) (string, error) {
 	return m.from, nil
 }
 
-// Heading identifies a message's sender, kind and lane. Of two messages with the same Heading, the one with the higher
-// sequence number supersedes the other.
+// Heading identifies a message's sender, kind and lane (WireGuard device). Of two messages with the same Heading, the
+// message with the higher sequence number supersedes the other.
 type Heading struct {
 	From       string
 	Kind, Lane byte
 }
 
-// Verify checks that b is a message signed by from for the node with this name and UID, and returns its Heading and
-// sequence number. Unlike Hear it is stateless, so a queue can call it for every incoming message.
+// Verify checks that b is a message that peer from has signed for the node with this name and UID, and returns the
+// message's Heading and sequence number. Unlike [Agreements.Hear] it is stateless, so a queue can call it for every
+// incoming message.
 func Verify(b []byte, name, uid string, from Other) (about Heading, number uint64, err error) {
 	m, err := parse(b)
 	if err == nil {
@@ -222,7 +226,7 @@ func Verify(b []byte, name, uid string, from Other) (about Heading, number uint6
 	return Heading{From: m.from, Kind: m.kind, Lane: m.lane}, m.sequence, nil
 }
 
-// Hear processes a message from o, and returns the reply to send, or nil if there is none.
+// Hear processes a message received from peer o, and returns the reply to send, or nil if there is none.
 func (a *Agreements) Hear(b []byte, o Other, now time.Time) ([]byte, error) {
 	m, err := parse(b)
 	if err != nil {
@@ -251,7 +255,7 @@ func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, 
 		a.recordDeferredRequest(pair, m.sequence, now)
 		return nil, ErrBusy
 	}
-	// If both nodes send a request at the same time, that of the lower name wins.
+	// If both nodes send a request at the same time, the request from the node with the lower name wins.
 	if a.Asked(o, int(m.lane), now) && a.self.Name < o.Name {
 		return nil, ErrBusy
 	}
@@ -265,8 +269,8 @@ func (a *Agreements) handleRequest(m *message, o Other, now time.Time) ([]byte, 
 	return sealed, a.deriveKey(pair, shared, m, reply)
 }
 
-// recordDeferredRequest records a request for a lane in use, unless it is a replay. The sequence number is the sender's
-// Unix time in nanoseconds.
+// recordDeferredRequest records a request for a lane in use, unless the request is a replay. It derives the sending
+// time from the sequence number, which is the sender's Unix time in nanoseconds.
 func (a *Agreements) recordDeferredRequest(pair Pair, number uint64, now time.Time) {
 	if number > a.deferredRequests[pair].sequence {
 		a.deferredRequests[pair] = deferredRequest{sequence: number, sentAt: time.Unix(0, int64(min(number, uint64(now.UnixNano()))))}
@@ -282,7 +286,8 @@ func (a *Agreements) handleResponse(m *message, o Other) error {
 	if m.kind == kindDecline {
 		delete(a.pendingRequests, pair)
 		a.declined[pair] = true
-		a.Drop(o, int(m.lane)) // a replacement is requested only for a key that completes no handshake
+		// any old key is useless: this node asks to replace a key only if it completes no handshake
+		a.Drop(o, int(m.lane))
 		return nil
 	}
 	shared, err := q.decapsulationKey.Decapsulate(m.payload[sha256.Size:])
@@ -300,8 +305,8 @@ func (a *Agreements) deriveKey(pair Pair, shared []byte, request, response *mess
 	if err != nil {
 		return fmt.Errorf("derive preshared key with %s: %w", response.from, err)
 	}
-	// Keep a newer pending request: the peer may still respond to it and switch to that key, because the highest number
-	// wins.
+	// Keep this node's pending request if it is newer. The peer may still respond to that request and switch to the
+	// resulting key, because the request with the highest sequence number wins.
 	if q, ok := a.pendingRequests[pair]; ok && q.message.sequence <= request.sequence {
 		delete(a.pendingRequests, pair)
 	}

@@ -37,7 +37,7 @@ func (n *testNode) newSelf(name string) Self {
 	return Self{Name: name, UID: "uid-" + name, Sign: sign, Willing: true}
 }
 
-// viewOf returns o as n's peer.
+// peerInfoFor returns the description of node o that n uses for negotiating with it.
 func (n *testNode) viewOf(o *testNode) Other {
 	return Other{
 		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),
@@ -182,8 +182,9 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 	checkSharedKey(t, a, b, 0)
 }
 
-// TestRequestForBusyLaneSetsWanted checks that a request for a lane in use is rejected but sets Wanted to its time, and
-// that older, repeated and forged requests do not.
+// TestRequestForDeviceInUseIsRejectedButItsTimeRecorded checks that a key request for a WireGuard device that is in use
+// is rejected, but that Wanted then returns the request's time. Older, repeated and forged requests must not change
+// that time.
 func TestRequestForBusyLaneSetsWanted(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	b.inUse[0] = true
@@ -260,7 +261,8 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 	}
 }
 
-// FuzzHear checks that Hear rejects any message without a valid signature, and that the encoding is canonical.
+// FuzzHear checks that Agreements.Hear, which processes received messages, rejects any message without a valid
+// signature, and that the encoding is canonical.
 func FuzzHear(f *testing.F) {
 	a, b := newTestNode("a"), newTestNode("b")
 	m, err := a.Ask(a.viewOf(b), 1, testTime)
