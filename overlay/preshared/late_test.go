@@ -18,21 +18,21 @@ func TestCrossedRequestsConvergeOnOneKey(t *testing.T) {
 
 // TestTimedOutRequestDoesNotBlockPeersRequest checks that the node with the lower name responds to its peer's request
 // once its own request, which would otherwise have priority, has timed out.
-func TestAbandonedRequestDoesNotBlockThePeer(t *testing.T) {
+func TestTimedOutRequestDoesNotBlockPeersRequest(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	a.mustRequest(t, b, 0, testTime.Add(-responseTimeout))
 	b.mustReceive(t, a, a.mustReceive(t, b, b.mustRequest(t, a, 0, testTime)))
 	checkSharedKey(t, a, b, 0)
 }
 
-func TestDeclinedReplacementDropsTheSecret(t *testing.T) {
+func TestOldKeyIsDiscardedIfPeerDeclinesToReplaceIt(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
 	unwilling := b.newSelf("b")
 	unwilling.Willing = false
 	b.Agreements = New(unwilling, nil)
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(time.Minute))))
-	if !a.Key(a.viewOf(b), 0).IsZero() || !a.Declined(a.viewOf(b), 0) {
+	if !a.Key(a.peerInfoFor(b), 0).IsZero() || !a.Declined(a.peerInfoFor(b), 0) {
 		t.Error("got a secret that the peer lacks and will not replace, want none")
 	}
 }

@@ -38,7 +38,7 @@ func (n *testNode) newSelf(name string) Self {
 }
 
 // peerInfoFor returns the description of node o that n uses for negotiating with it.
-func (n *testNode) viewOf(o *testNode) Other {
+func (n *testNode) peerInfoFor(o *testNode) Other {
 	return Other{
 		Name: o.Agreements.self.Name, UID: o.Agreements.self.UID, Signing: claim.SigningKey(o.signingKey.Public().(ed25519.PublicKey)),
 		Own: n.keys, Keys: o.keys, InUse: n.inUse,
@@ -47,7 +47,7 @@ func (n *testNode) viewOf(o *testNode) Other {
 
 func (n *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time) []byte {
 	t.Helper()
-	m, err := n.Ask(n.viewOf(o), lane, at)
+	m, err := n.Ask(n.peerInfoFor(o), lane, at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func (n *testNode) mustRequest(t *testing.T, o *testNode, lane int, at time.Time
 
 func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 	t.Helper()
-	reply, err := n.Hear(m, n.viewOf(o), testTime)
+	reply, err := n.Hear(m, n.peerInfoFor(o), testTime)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,8 +65,8 @@ func (n *testNode) mustReceive(t *testing.T, o *testNode, m []byte) []byte {
 
 func checkSharedKey(t *testing.T, a, b *testNode, lane int) {
 	t.Helper()
-	mine, theirs := a.Key(a.viewOf(b), lane), b.Key(b.viewOf(a), lane)
-	if mine.IsZero() || mine != theirs || !a.Settled(a.viewOf(b), lane) || !b.Settled(b.viewOf(a), lane) {
+	mine, theirs := a.Key(a.peerInfoFor(b), lane), b.Key(b.peerInfoFor(a), lane)
+	if mine.IsZero() || mine != theirs || !a.Settled(a.peerInfoFor(b), lane) || !b.Settled(b.peerInfoFor(a), lane) {
 		t.Errorf("lane %d: the nodes' keys differ or are missing", lane)
 	}
 }
@@ -75,7 +75,7 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	seen := map[overlay.Preshared]bool{}
 	for lane := range claim.Lanes {
-		if a.Settled(a.viewOf(b), lane) {
+		if a.Settled(a.peerInfoFor(b), lane) {
 			t.Errorf("lane %d is settled before any negotiation", lane)
 		}
 		b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime)) // the response is lost
@@ -86,29 +86,29 @@ func TestNegotiationYieldsSameKeyOnBothNodes(t *testing.T) {
 		checkSharedKey(t, a, b, lane)
 		a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, lane, testTime.Add(2*responseTimeout))))
 		checkSharedKey(t, a, b, lane)
-		seen[a.Key(a.viewOf(b), lane)] = true
+		seen[a.Key(a.peerInfoFor(b), lane)] = true
 	}
 	if len(seen) != claim.Lanes {
 		t.Error("both lanes have the same key")
 	}
 	again := New(a.newSelf("a"), a.Secrets())
-	if again.Key(a.viewOf(b), 1) != a.Key(a.viewOf(b), 1) {
+	if again.Key(a.peerInfoFor(b), 1) != a.Key(a.peerInfoFor(b), 1) {
 		t.Error("the key was not restored from Secrets")
 	}
 	b.keys[1] = claim.Key{'n'}
-	if a.Settled(a.viewOf(b), 1) || !a.Settled(a.viewOf(b), 0) {
+	if a.Settled(a.peerInfoFor(b), 1) || !a.Settled(a.peerInfoFor(b), 0) {
 		t.Error("changing a WireGuard key must invalidate only that lane's preshared key")
 	}
-	a.Retain([]Other{a.viewOf(b)})
+	a.Retain([]Other{a.peerInfoFor(b)})
 	if got := len(a.Secrets()); got != 1 {
 		t.Errorf("%d secrets kept, want 1", got)
 	}
 }
 
-func TestSimultaneousRequestsFavorLowerName(t *testing.T) {
+func TestLowerNamedNodeWinsSimultaneousRequests(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	fromA, fromB := a.mustRequest(t, b, 0, testTime), b.mustRequest(t, a, 0, testTime)
-	if _, err := a.Hear(fromB, a.viewOf(b), testTime); !errors.Is(err, ErrBusy) {
+	if _, err := a.Hear(fromB, a.peerInfoFor(b), testTime); !errors.Is(err, ErrBusy) {
 		t.Errorf("the node with the lower name: got %v, want ErrBusy", err)
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, fromA))
@@ -120,17 +120,17 @@ func TestReorderedOlderRequestIsRejected(t *testing.T) {
 	first := a.mustRequest(t, b, 0, testTime)
 	second := a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
 	reply := b.mustReceive(t, a, second)
-	if _, err := b.Hear(first, b.viewOf(a), testTime); !errors.Is(err, ErrReplay) {
+	if _, err := b.Hear(first, b.peerInfoFor(a), testTime); !errors.Is(err, ErrReplay) {
 		t.Errorf("the older request: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
 	checkSharedKey(t, a, b, 0)
 }
 
-func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
+func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	good := a.mustRequest(t, b, 0, testTime)
-	other := b.viewOf(a)
+	other := b.peerInfoFor(a)
 	with := func(change func(o *Other)) Other {
 		o := other
 		change(&o)
@@ -142,12 +142,12 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 		from    Other
 		want    error
 	}{
-		"sent back to the sender":      {good, a, a.viewOf(b), ErrStranger},
-		"for another node":             {good, c, c.viewOf(a), ErrStranger},
-		"from another node":            {good, b, b.viewOf(c), ErrStranger},
+		"sent back to the sender":      {good, a, a.peerInfoFor(b), ErrStranger},
+		"for another node":             {good, c, c.peerInfoFor(a), ErrStranger},
+		"from another node":            {good, b, b.peerInfoFor(c), ErrStranger},
 		"of another key of the sender": {good, b, with(func(o *Other) { o.Keys[0] = claim.Key{'x'} }), ErrKeys},
 		"for another own key":          {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
-		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.viewOf(b).Signing }), ErrSignature},
+		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.peerInfoFor(b).Signing }), ErrSignature},
 		"another UID":                  {good, b, with(func(o *Other) { o.UID = "reborn" }), ErrSignature},
 		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
 		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
@@ -172,11 +172,11 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 		t.Errorf("a repeated request after a restart: got %v, want ErrReplay", err)
 	}
 	a.mustReceive(t, b, reply)
-	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.Hear(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("a repeated response: got %v, want ErrUnasked", err)
 	}
 	a.mustRequest(t, b, 0, testTime.Add(responseTimeout))
-	if _, err := a.Hear(reply, a.viewOf(b), testTime); !errors.Is(err, ErrUnasked) {
+	if _, err := a.Hear(reply, a.peerInfoFor(b), testTime); !errors.Is(err, ErrUnasked) {
 		t.Errorf("a response to another request: got %v, want ErrUnasked", err)
 	}
 	checkSharedKey(t, a, b, 0)
@@ -185,7 +185,7 @@ func TestHearRejectsInvalidAndReplayedMessages(t *testing.T) {
 // TestRequestForDeviceInUseIsRejectedButItsTimeRecorded checks that a key request for a WireGuard device that is in use
 // is rejected, but that Wanted then returns the request's time. Older, repeated and forged requests must not change
 // that time.
-func TestRequestForBusyLaneSetsWanted(t *testing.T) {
+func TestRequestForDeviceInUseIsRejectedButItsTimeRecorded(t *testing.T) {
 	a, b, c := newTestNode("a"), newTestNode("b"), newTestNode("c")
 	b.inUse[0] = true
 	checkRejected := func(message []byte, from Other, at time.Time, want error) {
@@ -196,22 +196,22 @@ func TestRequestForBusyLaneSetsWanted(t *testing.T) {
 	}
 	checkWanted := func(want time.Time) {
 		t.Helper()
-		if got := b.Wanted(b.viewOf(a), 0); !got.Equal(want) {
+		if got := b.Wanted(b.peerInfoFor(a), 0); !got.Equal(want) {
 			t.Errorf("Wanted returned %s, want %s", got, want)
 		}
 	}
 	old := a.mustRequest(t, b, 0, testTime)
 	ahead := a.mustRequest(t, b, 0, testTime.Add(time.Hour)) // the sender's clock is an hour ahead
-	forged := b.viewOf(a)
-	forged.Signing = b.viewOf(c).Signing
+	forged := b.peerInfoFor(a)
+	forged.Signing = b.peerInfoFor(c).Signing
 	checkRejected(ahead, forged, testTime, ErrSignature)
 	checkWanted(time.Time{})
 	later := testTime.Add(10 * time.Minute)
-	checkRejected(old, b.viewOf(a), later, ErrBusy)
+	checkRejected(old, b.peerInfoFor(a), later, ErrBusy)
 	checkWanted(testTime)
-	checkRejected(ahead, b.viewOf(a), later, ErrBusy)
+	checkRejected(ahead, b.peerInfoFor(a), later, ErrBusy)
 	for _, message := range [][]byte{old, ahead} {
-		checkRejected(message, b.viewOf(a), later.Add(time.Minute), ErrBusy)
+		checkRejected(message, b.peerInfoFor(a), later.Add(time.Minute), ErrBusy)
 		checkWanted(later)
 	}
 	b.inUse[0] = false
@@ -220,26 +220,26 @@ func TestRequestForBusyLaneSetsWanted(t *testing.T) {
 	checkSharedKey(t, a, b, 0)
 	b.inUse[0] = true
 	for _, message := range [][]byte{old, ahead, last} {
-		checkRejected(message, b.viewOf(a), later, ErrReplay)
+		checkRejected(message, b.peerInfoFor(a), later, ErrReplay)
 	}
 	checkWanted(time.Time{})
 }
 
-func TestDeclinedRequestSettlesWithoutKey(t *testing.T) {
+func TestDeclinedRequestEndsNegotiationWithoutKey(t *testing.T) {
 	a, b := newTestNode("a"), newTestNode("b")
 	b.Agreements.self.Willing = false
-	if !b.Settled(b.viewOf(a), 0) {
+	if !b.Settled(b.peerInfoFor(a), 0) {
 		t.Error("a node with preshared keys disabled is not settled")
 	}
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime)))
-	if o := a.viewOf(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
+	if o := a.peerInfoFor(b); !a.Declined(o, 0) || !a.Settled(o, 0) || !a.Key(o, 0).IsZero() || a.Settled(o, 1) {
 		t.Error("the decline did not settle exactly that lane without a key")
 	}
 	b.Agreements.self.Willing = true
 	a.mustReceive(t, b, b.mustReceive(t, a, a.mustRequest(t, b, 0, testTime.Add(responseTimeout))))
 	checkSharedKey(t, a, b, 0)
-	a.Drop(a.viewOf(b), 0)
-	if a.Settled(a.viewOf(b), 0) || len(a.Secrets()) != 1 {
+	a.Drop(a.peerInfoFor(b), 0)
+	if a.Settled(a.peerInfoFor(b), 0) || len(a.Secrets()) != 1 {
 		t.Error("Drop must unsettle the lane and keep its sequence number")
 	}
 }
@@ -265,11 +265,11 @@ func TestSecretIsRedactedInLogs(t *testing.T) {
 // signature, and that the encoding is canonical.
 func FuzzHear(f *testing.F) {
 	a, b := newTestNode("a"), newTestNode("b")
-	m, err := a.Ask(a.viewOf(b), 1, testTime)
+	m, err := a.Ask(a.peerInfoFor(b), 1, testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
-	reply, err := b.Hear(m, b.viewOf(a), testTime)
+	reply, err := b.Hear(m, b.peerInfoFor(a), testTime)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -282,7 +282,7 @@ func FuzzHear(f *testing.F) {
 				t.Error("the message has a second encoding")
 			}
 		}
-		o := c.viewOf(a)
+		o := c.peerInfoFor(a)
 		o.Signing = claim.SigningKey{}
 		if _, err := c.Hear(data, o, testTime); err == nil {
 			t.Error("Hear accepted a message without a valid signature")

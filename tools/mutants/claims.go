@@ -190,27 +190,27 @@ func presharedKeyMutants() []mutant {
 		{
 			name: "preshared key messages are accepted without a valid signature", file: "overlay/preshared/message.go",
 			right: "if !from.Signing.Verify(", wrong: "if false && !from.Signing.Verify(",
-			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
+			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a replayed preshared key request is accepted", file: file,
 			right: "case m.sequence <= a.secrets[pair].Number:", wrong: "case false:",
-			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
+			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "the preshared key of a lane in use is replaced", file: file,
 			right: "case o.InUse[m.lane]:", wrong: "case false:",
-			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
+			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "an unsolicited preshared key response is not rejected", file: file,
 			right: "if !ok || q.message.sequence", wrong: "if ok && q.message.sequence",
-			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
+			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a preshared key request for other WireGuard keys is accepted", file: file,
 			right: "if m.senderKey != o.Keys[m.lane] || m.receiverKey != o.Own[m.lane] {", wrong: "if false {",
-			pkg: pkg, test: "TestHearRejectsInvalidAndReplayedMessages",
+			pkg: pkg, test: "TestInvalidAndReplayedNegotiationMessagesAreRejected",
 		},
 		{
 			name: "a new peer gets no preshared key", file: "overlay/diff.go",
