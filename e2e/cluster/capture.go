@@ -18,9 +18,9 @@ import (
 // snapLen is the number of bytes captured per packet, enough for the outer headers and the ports.
 const snapLen = 160
 
-// Capture monitors every port of the underlay bridge. One socket receives all packets and counts them by class. A
-// second socket has a BPF filter for packets with a pod IP in the outer header, so that heavy traffic cannot hide a
-// leak.
+// Capture monitors every port of the underlay bridge, the network between the nodes. One socket receives all packets
+// and counts them by class. A second socket receives only leaks, which are packets with a pod IP in the outer header,
+// so that heavy traffic cannot overflow its buffer and hide a leak.
 type Capture struct {
 	allPackets, podPackets *packetSocket
 	links                  *netlink.Handle
@@ -34,12 +34,13 @@ type Capture struct {
 
 // Report is the result of a Capture.
 type Report struct {
-	Links    map[string]int // packets by link, both directions
-	Classes  map[string]int // packets by class, each counted once, where it enters the bridge
-	Exposed  []string       // descriptions of the first 100 packets with a pod IP in the outer header
-	Leaks    int            // total number of packets with a pod IP in the outer header
-	Missed   int            // packets dropped by the counting socket
-	MissedAt int            // packets dropped by the leak socket; Leaks is reliable only if this is 0
+	Links   map[string]int // packets by link, both directions
+	Classes map[string]int // packets by protocol or service; each packet is counted once, where it enters the bridge
+	Exposed []string       // descriptions of the first 100 packets with a pod IP in the outer header
+	Leaks   int            // total number of packets with a pod IP in the outer header
+	// packets that the socket for all traffic dropped, and that Links and Classes therefore lack
+	Missed   int
+	MissedAt int // packets that the socket for leaks dropped; Leaks is reliable only if this is 0
 }
 
 // String formats the report as human-readable tables.
@@ -131,8 +132,8 @@ func (c *Capture) recordLeak(packet []byte, from *unix.SockaddrLinklayer) {
 	}
 }
 
-// linkName returns the name of the veth with the given index, or "" for other links. It looks links up lazily, because
-// a restarted node has a new one.
+// linkName returns the name of the veth with the given index, or "" for other links. It looks up each index on first
+// use, because a node that restarts during the capture gets a new link.
 func (c *Capture) linkName(index int) string {
 	name, known := c.linkNames[index]
 	if !known {

@@ -36,7 +36,7 @@ type Stack string
 type Proxy string
 
 const (
-	Kith CNI = "kith" // installed with kubectl apply, as an operator would
+	Kith CNI = "kith" // the nodes start without a CNI plugin, ready for Install
 	None CNI = "none" // no plugin is configured; the reference plugins are in /opt/cni/bin
 
 	IPv4     Stack = "ipv4"
@@ -56,7 +56,7 @@ type Spec struct {
 	Stack    Stack
 	Proxy    Proxy    // defaults to NFTables
 	Topology Topology // defaults to Flat
-	Owner    Process  // the cluster is abandoned when this process exits; zero keeps it until Down
+	Owner    Process  // once this process exits, the next Up may remove the cluster; zero keeps the cluster until Down
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
 }
@@ -67,7 +67,7 @@ type Cluster struct {
 	Index   int           // selects the underlay subnet, 10.89.Index.0/24
 	Set     artifacts.Set // the binaries and images that the nodes run
 	Members []Node        // the nodes; the first also runs the control plane
-	Host    Process       // the server process on the external host
+	Host    Process       // the HTTP server process on the external host
 
 	dir       string
 	progress  io.Writer

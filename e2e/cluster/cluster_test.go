@@ -43,8 +43,8 @@ func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
 	}
 }
 
-// TestRemoveAbandonedWithoutStateFile checks the case in which an interrupted Down deleted state.json but not the other
-// files.
+// TestClusterDirWithoutStateFileIsRemoved checks the case in which an interrupted Down deleted state.json but not the
+// other files.
 func TestRemoveAbandonedWithoutStateFile(t *testing.T) {
 	c := &Cluster{Spec: Spec{Name: "zzroom"}, dir: t.TempDir() + "/zzroom", progress: io.Discard}
 	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {

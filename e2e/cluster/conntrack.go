@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Filler entries occupy the conntrack table. They carry fillerMark, use documentation addresses, and expire soon.
+// These constants describe the dummy entries with which FillConnections fills a conntrack table. The entries carry
+// fillerMark, use IP ranges reserved for documentation, and expire soon.
 const (
 	fillerMark           = 0x6b697468
 	fillerTimeoutSeconds = 60
@@ -24,11 +25,12 @@ const (
 	ctaTupleOrig, ctaTupleReply, ctaStatus, ctaTimeout, ctaMark = 1, 2, 3, 7, 8
 	ctaMarkMask                                                 = 21
 	ctaTupleIP, ctaTupleProto                                   = 1, 2
-	// IPS_SEEN_REPLY, IPS_ASSURED, IPS_CONFIRMED
+	// statusAssured is IPS_SEEN_REPLY | IPS_ASSURED | IPS_CONFIRMED.
 	statusAssured = 2 | 4 | 8
 )
 
-// FillConnections adds assured entries to a node's conntrack table until it is full.
+// FillConnections fills a node's conntrack table with dummy entries. The entries are marked as assured, so that the
+// kernel does not evict them to make room.
 func (c *Cluster) FillConnections(node string) error {
 	return c.withConntrackSocket(node, func(socket int) error {
 		for created := uint32(0); ; {

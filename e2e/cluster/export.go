@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Export returns the shell command that points a user's shell at the cluster. It adds only kubectl and the given kith
-// to PATH: the cluster's other programs would shadow the user's node, runc and containerd.
+// Export returns a shell command that points a user's shell at the cluster. It adds only kubectl and the binary at the
+// path kith to PATH, because the cluster's other programs (node, runc, containerd) would shadow the user's own.
 func (c *Cluster) Export(kith string) (string, error) {
 	bin := filepath.Join(c.dir, "bin")
 	err := errors.Join(os.RemoveAll(bin), os.Mkdir(bin, 0o755),

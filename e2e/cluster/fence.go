@@ -2,9 +2,9 @@ package cluster
 
 import "fmt"
 
-// FenceHost drops IPv4 packets that a node routes through this machine, which is its default gateway. Tests that remove
-// or override Kith's routes use it, so that such packets stay in the cluster even if this machine forwards. Captures
-// still see them.
+// FenceHost keeps the nodes' IPv4 packets from leaving the cluster through this machine, which is the nodes' default
+// gateway. Tests that remove or override Kith's routes call it, because pod packets then follow the default route, and
+// this machine might forward them. Captures still see the dropped packets.
 func (c *Cluster) FenceHost() error {
 	v4, _ := underlaySubnets(c.Index)
 	return runScript(c.underlayNetns(), fmt.Sprintf(`nft 'table bridge fence {

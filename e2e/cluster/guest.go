@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/e2e/guest"
 )
 
-// MoveToGuest power-cycles a worker into a QEMU guest, where it runs the same services on the given kernel.
-// Load its images first: afterwards only the Kubernetes API, Cut, Heal and Down reach the node.
+// MoveToGuest restarts a worker node inside a QEMU guest, where it runs the same services on the given kernel. Load the
+// node's images first: afterwards, only the Kubernetes API, Cut, Heal and Down work on the node.
 func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Kernel) error {
 	n, err := c.nodeByName(name)
 	if err != nil {
@@ -23,7 +23,7 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 		return fmt.Errorf("%s runs the control plane: move a worker", name)
 	}
 	config := c.nodeConfig(*n)
-	config.Images = nil // already imported, and an import takes minutes under emulation
+	config.Images = nil // the images are already imported, and importing them again takes minutes under emulation
 	if err := errors.Join(c.stopNode(*n), os.Remove(config.PIDFile()), config.Save(filepath.Join(config.Dir, "node.json"))); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 	if err := errors.Join(err, c.save()); err != nil {
 		return err
 	}
-	// QEMU creates the tap device.
+	// Retry until QEMU has created the tap device.
 	if err := poll(ctx, time.Minute, func(context.Context) error { return c.setPort(name, portAttached) }); err != nil {
 		return fmt.Errorf("attach the guest of %s (see %s): %w", name, console, err)
 	}
@@ -65,7 +65,7 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 		ip("route add default via %s", gateway)
 	}
 	script = append(script,
-		// At its default weight the kubelet starves the pods on an emulated CPU.
+		// Lower the CPU weight of system.slice. At the default weight, the kubelet starves the pods on an emulated CPU.
 		fmt.Sprintf("(until echo 40 >/sys/fs/cgroup/%s/system.slice/cpu.weight; do sleep 5; done 2>/dev/null) &", n.Name),
 		shellQuote(c.Set.Bin("node"))+" start "+shellQuote(filepath.Join(c.NodeDir(n.Name), "node.json")))
 	return guest.System{

@@ -36,7 +36,7 @@ func (c *Cluster) Processes(node, program string) ([]int, error) {
 		if strings.TrimSpace(string(name)) != program {
 			continue
 		}
-		// Containers have separate cgroup namespaces, but they are all under the node's cgroup.
+		// Match by cgroup path too: a container has its own cgroup namespace, but its cgroup is under the node's.
 		groups, _ := os.ReadFile(filepath.Join(dir, "cgroup"))
 		ns, _ := os.Readlink(filepath.Join(dir, "ns", "cgroup"))
 		if ns == nodeCgroupNS || strings.Contains(string(groups), ":/"+node+"/") {
@@ -65,7 +65,7 @@ func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 	return errors.Join(failed...)
 }
 
-// LoseAPI resets all new and established connections to the API server until ReturnAPI is called.
+// LoseAPI makes the API server unreachable until ReturnAPI is called. New and established connections get a TCP reset.
 func (c *Cluster) LoseAPI() error {
 	return c.runNftOnControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
 		fmt.Sprintf("add rule inet away input tcp dport %d reject with tcp reset", apiPort))

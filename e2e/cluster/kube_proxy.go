@@ -31,7 +31,7 @@ func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 		if err := os.WriteFile(filepath.Join(c.NodeDir(n.Name), "etc", proxyConfigFile), []byte(b.String()), 0o644); err != nil {
 			return err
 		}
-		// kube-proxy watches its configuration file, so it may have exited already.
+		// Finding no process is fine: kube-proxy watches its configuration file, so it may have exited already.
 		pids, err := c.Processes(n.Name, "kube-proxy")
 		if err != nil {
 			return err

@@ -207,8 +207,9 @@ func (c *Cluster) stopNode(n Node) error {
 
 // Down kills the cluster's processes and removes everything that Up created. It continues after errors.
 func (c *Cluster) Down() error {
-	// Once the host's link is gone, requests to the API server follow the host's default route. An interrupted test is
-	// still making them, so the kubeconfig goes first, and the link only after the slow removal of the nodes' files.
+	// Order matters. An interrupted test may still be sending requests to the API server, which would follow the host's
+	// default route once the host's link to the cluster is gone. So delete the kubeconfig first, and the link last,
+	// after the slow removal of the nodes' files.
 	failed := []error{os.RemoveAll(c.Kubeconfig())}
 	for _, n := range c.Members {
 		err := c.stopNode(n)

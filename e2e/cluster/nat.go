@@ -18,8 +18,9 @@ type NAT string
 
 const (
 	Flat Topology = "flat"
-	// Sites makes the underlay the public network. The first and the fourth node are hubs on it. Every other node is a
-	// site behind its own router: the third behind Symmetric NAT, the rest behind PortPreserving NAT.
+	// Sites simulates nodes behind NAT, with the underlay as the public network. The first and the fourth node are
+	// directly on the underlay, and act as relay hubs. Every other node is a site behind its own router: the third node
+	// behind Symmetric NAT, the rest behind PortPreserving NAT.
 	Sites Topology = "nat"
 
 	PortPreserving NAT = "port-preserving"
@@ -53,11 +54,11 @@ func (c *Cluster) newNode(i int) Node {
 
 func (n Node) routerNetns() string { return n.Name + "-nat" }
 
-// routerHost is the host number of a site's router on the underlay.
+// routerHost returns the last byte of the underlay IP of the node's NAT router.
 func (n Node) routerHost() byte { return n.Addresses[0].As4()[2] }
 
-// attachNode connects a node to the underlay, directly or through a NAT router. It ensures that packets for a site's
-// private address do not follow the default route to this machine.
+// attachNode connects a node to the underlay, directly or through a NAT router. In the Sites topology, it also makes
+// sure that packets for another site's private address fail, instead of following the default route to this machine.
 func (c *Cluster) attachNode(n Node) error {
 	if n.NAT == "" {
 		err := c.attachNetns(n.Name, n.Name, n.Addresses)
@@ -117,7 +118,8 @@ func (c *Cluster) RenumberNAT(node string) error {
 	if err != nil {
 		return err
 	}
-	const offset = 120 // above the nodes' addresses, and below the external host's for the first 69 nodes
+	// added to the last byte of the router's IP; avoids the other nodes and, for up to 69 nodes, the external host
+	const offset = 120
 	public := c.withPrefixLengths(c.underlayAddrs(n.routerHost() + offset))[0]
 	return runScript(n.routerNetns(), "ip -4 address flush dev eth0", fmt.Sprintf("ip address add %s dev eth0", public), "conntrack -F")
 }

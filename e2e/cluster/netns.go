@@ -48,8 +48,8 @@ func newNetns(name string) error {
 	return h.LinkSetUp(lo)
 }
 
-// shareNetnsDir makes /run/netns a shared mount. Otherwise the first `ip netns add` on the machine would do so, by
-// mounting over the existing namespace files, which then cannot be removed.
+// shareNetnsDir makes /run/netns a shared mount. Otherwise the first `ip netns add` on the machine would do that by
+// mounting over the directory, after which the existing namespace files could not be removed.
 func shareNetnsDir() error {
 	share := func() error { return unix.Mount("", netnsDir, "none", unix.MS_SHARED|unix.MS_REC, "") }
 	err := os.MkdirAll(netnsDir, 0o755)
@@ -93,7 +93,7 @@ func removeLinks(name string) error {
 	}
 	for _, l := range links {
 		if !slices.Contains([]string{"veth", "tuntap", "wireguard"}, l.Type()) {
-			continue // created by the kernel, such as lo
+			continue // skip links that the kernel creates itself, such as lo
 		}
 		if err := removeLink(h, l.Attrs().Name); err != nil {
 			return err

@@ -36,7 +36,7 @@ func (c *Cluster) underlayPrefixes() []netip.Prefix {
 	return c.selectFamilies(v4, v6)
 }
 
-// underlayAddrs returns the IPs on the node network that have the given host number.
+// underlayAddrs returns the IP of each family on the node network whose last byte is host.
 func (c *Cluster) underlayAddrs(host byte) []netip.Addr {
 	var out []netip.Addr
 	for _, p := range c.underlayPrefixes() {
@@ -48,7 +48,7 @@ func (c *Cluster) underlayAddrs(host byte) []netip.Addr {
 	return out
 }
 
-// Host numbers on the node network.
+// These are the last bytes of IPs on the node network: of this machine, the first node, and the external host.
 const (
 	rootHost      = 1
 	firstNodeHost = 11
@@ -59,7 +59,8 @@ const (
 func (c *Cluster) OutsideAddresses() []netip.Addr { return c.underlayAddrs(outsideHost) }
 
 func (c *Cluster) makeNetwork(ctx context.Context) error {
-	// A subnet counts as used only once its route exists, so clusters that start concurrently must be serialized.
+	// Serialize clusters that start concurrently: freeSubnetIndex sees a subnet as used only once its route exists, so
+	// two clusters could pick the same one.
 	lock, err := os.Open(filepath.Dir(c.dir))
 	if err != nil {
 		return err
@@ -97,7 +98,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 	return c.serveOutside()
 }
 
-// freeSubnetIndex returns the index of the first reserved subnet to which this machine has no route.
+// freeSubnetIndex returns the first index for which this machine has no route to underlaySubnets(index).
 func freeSubnetIndex() (int, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 	if err != nil {
@@ -145,7 +146,8 @@ func (c *Cluster) makeBridge() error {
 	})
 }
 
-// attachRoot gives this machine an address on the node network, for kubectl.
+// attachRoot connects this machine's root network namespace to the node network, so that kubectl reaches the API
+// server.
 func (c *Cluster) attachRoot() error {
 	lan, err := netns.GetFromName(c.underlayNetns())
 	if err != nil {

@@ -112,8 +112,8 @@ func (p packetHeader) class() string {
 
 func acceptAll() []bpf.Instruction { return []bpf.Instruction{bpf.RetConstant{Val: snapLen}} }
 
-// acceptPods returns a BPF filter for frames whose outer IPv4, IPv6 or ARP header has a source or destination in one of
-// the prefixes.
+// podIPFilter returns a BPF filter for frames whose outer IPv4, IPv6 or ARP header has a source or destination in one
+// of the prefixes.
 func acceptPods(prefixes []netip.Prefix) []bpf.Instruction {
 	var program []bpf.Instruction
 	for _, p := range prefixes {

@@ -14,8 +14,8 @@ import (
 // maxPacketLen is the maximum number of bytes read per packet.
 const maxPacketLen = 1 << 16
 
-// Search captures all packets in a network namespace, and collects the line of text that follows a marker in their
-// payload.
+// Search looks for a marker string in the payload of all packets in a network namespace. For each match, it collects
+// the rest of the line after the marker.
 type Search struct {
 	socket     *packetSocket
 	done       chan struct{}
@@ -53,8 +53,8 @@ func startSearch(namespace, marker string) (*Search, error) {
 	return s, nil
 }
 
-// Stop returns the number of packets for each line that followed the marker. It fails if it saw no packet, or missed
-// any.
+// Stop ends the search, and returns each line that followed the marker with the number of packets that contained it. It
+// fails if the search saw no packet at all, or missed any.
 func (s *Search) Stop() (map[string]int, error) {
 	var err error
 	for queued := 1; queued > 0 && err == nil; queued, err = unix.IoctlGetInt(s.socket.fd, unix.SIOCINQ) {
