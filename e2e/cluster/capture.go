@@ -77,10 +77,10 @@ func (c *Cluster) Capture() (*Capture, error) {
 		return nil, err
 	}
 	err = inNetns(c.underlayNetns(), func() error {
-		if k.allPackets, err = openPacketSocket(acceptAll()); err != nil {
+		if k.allPackets, err = openPacketSocket(acceptAllFilter()); err != nil {
 			return err
 		}
-		k.podPackets, err = openPacketSocket(acceptPods(k.podCIDRs))
+		k.podPackets, err = openPacketSocket(podIPFilter(k.podCIDRs))
 		return err
 	})
 	if err != nil {

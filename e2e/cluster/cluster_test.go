@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
+func TestOldClusterIsRemovedOnlyIfOwnerExited(t *testing.T) {
 	exited := exec.Command("true")
 	if err := exited.Run(); err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
 
 // TestClusterDirWithoutStateFileIsRemoved checks the case in which an interrupted Down deleted state.json but not the
 // other files.
-func TestRemoveAbandonedWithoutStateFile(t *testing.T) {
+func TestClusterDirWithoutStateFileIsRemoved(t *testing.T) {
 	c := &Cluster{Spec: Spec{Name: "zzroom"}, dir: t.TempDir() + "/zzroom", progress: io.Discard}
 	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {
 		t.Fatal(err)

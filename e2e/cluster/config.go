@@ -17,7 +17,7 @@ import (
 //go:embed files
 var templateFiles embed.FS
 
-const nodePath = node.BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+const nodeSearchPath = node.BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // templateValues are the values for the templates in the files directory.
 type templateValues struct {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestExportAddsOnlyKubectlAndKith(t *testing.T) {
+func TestShellExportAddsOnlyKubectlAndKithToPath(t *testing.T) {
 	c := &Cluster{dir: filepath.Join(t.TempDir(), "a user's cache")}
 	if err := os.Mkdir(c.dir, 0o755); err != nil {
 		t.Fatal(err)

@@ -61,7 +61,7 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 			ip("address add %s dev eth0", p)
 		}
 	}
-	for _, gateway := range c.underlayAddrs(rootHost) {
+	for _, gateway := range c.underlayAddrs(machineHostNumber) {
 		ip("route add default via %s", gateway)
 	}
 	script = append(script,

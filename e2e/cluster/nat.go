@@ -41,11 +41,11 @@ func (t Topology) validate(stack Stack) error {
 }
 
 func (c *Cluster) newNode(i int) Node {
-	n := Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.underlayAddrs(firstNodeHost + byte(i))}
+	n := Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.underlayAddrs(firstNodeHostNumber + byte(i))}
 	if c.Topology != Sites || i == 0 || i == 3 {
 		return n
 	}
-	n.Addresses, n.NAT = []netip.Addr{netip.AddrFrom4([4]byte{192, 168, firstNodeHost + byte(i), 2})}, PortPreserving
+	n.Addresses, n.NAT = []netip.Addr{netip.AddrFrom4([4]byte{192, 168, firstNodeHostNumber + byte(i), 2})}, PortPreserving
 	if i == 2 {
 		n.NAT = Symmetric
 	}

@@ -50,13 +50,13 @@ func (c *Cluster) underlayAddrs(host byte) []netip.Addr {
 
 // These are the last bytes of IPs on the node network: of this machine, the first node, and the external host.
 const (
-	rootHost      = 1
-	firstNodeHost = 11
-	outsideHost   = 200
+	machineHostNumber   = 1
+	firstNodeHostNumber = 11
+	outsideHostNumber   = 200
 )
 
 // OutsideAddresses returns the IPs of the external host, which has no route to any pod.
-func (c *Cluster) OutsideAddresses() []netip.Addr { return c.underlayAddrs(outsideHost) }
+func (c *Cluster) OutsideAddresses() []netip.Addr { return c.underlayAddrs(outsideHostNumber) }
 
 func (c *Cluster) makeNetwork(ctx context.Context) error {
 	// Serialize clusters that start concurrently: freeSubnetIndex sees a subnet as used only once its route exists, so
@@ -92,7 +92,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 			return fmt.Errorf("link of node %s: %w", n.Name, err)
 		}
 	}
-	if err := c.attachNetns(c.outsideNetns(), "out", c.underlayAddrs(outsideHost)); err != nil {
+	if err := c.attachNetns(c.outsideNetns(), "out", c.underlayAddrs(outsideHostNumber)); err != nil {
 		return fmt.Errorf("link of the outside host: %w", err)
 	}
 	return c.serveOutside()
@@ -166,7 +166,7 @@ func (c *Cluster) attachRoot() error {
 		return err
 	}
 	root := &netlink.Handle{}
-	return configureLink(root, link, c.withPrefixLengths(c.underlayAddrs(rootHost)))
+	return configureLink(root, link, c.withPrefixLengths(c.underlayAddrs(machineHostNumber)))
 }
 
 // attachNetns creates a network namespace whose eth0 is connected to the bridge.
@@ -207,7 +207,7 @@ func (c *Cluster) attachNetns(namespace, port string, addresses []netip.Addr) er
 }
 
 func (c *Cluster) addDefaultRoutes(h *netlink.Handle, link netlink.Link) error {
-	for _, gw := range c.underlayAddrs(rootHost) {
+	for _, gw := range c.underlayAddrs(machineHostNumber) {
 		bits := gw.BitLen()
 		route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gw.AsSlice(),
 			Dst: &net.IPNet{IP: make(net.IP, bits/8), Mask: net.CIDRMask(0, bits)}}

@@ -110,11 +110,11 @@ func (p packetHeader) class() string {
 	return name
 }
 
-func acceptAll() []bpf.Instruction { return []bpf.Instruction{bpf.RetConstant{Val: snapLen}} }
+func acceptAllFilter() []bpf.Instruction { return []bpf.Instruction{bpf.RetConstant{Val: snapLen}} }
 
 // podIPFilter returns a BPF filter for frames whose outer IPv4, IPv6 or ARP header has a source or destination in one
 // of the prefixes.
-func acceptPods(prefixes []netip.Prefix) []bpf.Instruction {
+func podIPFilter(prefixes []netip.Prefix) []bpf.Instruction {
 	var program []bpf.Instruction
 	for _, p := range prefixes {
 		if p.Addr().Is4() {

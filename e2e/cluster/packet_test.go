@@ -27,7 +27,7 @@ func buildFrame(kind uint16, protocol byte, from, to string) []byte {
 }
 
 func TestFramesAreClassifiedAndPodIPsDetected(t *testing.T) {
-	vm, err := bpf.NewVM(acceptPods([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56")}))
+	vm, err := bpf.NewVM(podIPFilter([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56")}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -150,7 +150,7 @@ func (c *Cluster) Exec(node string, args ...string) (*exec.Cmd, error) {
 		return nil, err
 	}
 	// nsenter keeps the caller's environment, so set the node's PATH.
-	enter := append([]string{"--target", strconv.Itoa(initProcess.PID), "--all", "--", "env", "PATH=" + nodePath}, args...)
+	enter := append([]string{"--target", strconv.Itoa(initProcess.PID), "--all", "--", "env", "PATH=" + nodeSearchPath}, args...)
 	return exec.Command("nsenter", enter...), nil
 }
 

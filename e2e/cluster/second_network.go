@@ -30,7 +30,7 @@ func (c *Cluster) AddNetwork() ([]netip.Addr, error) {
 	}
 	var out []netip.Addr
 	for i, n := range c.Members {
-		address := netip.AddrFrom4([4]byte{10, 90, byte(c.Index), firstNodeHost + byte(i)})
+		address := netip.AddrFrom4([4]byte{10, 90, byte(c.Index), firstNodeHostNumber + byte(i)})
 		if err := joinBridge(lan, bridge, n.Name, netip.PrefixFrom(address, 24)); err != nil {
 			return out, fmt.Errorf("second link of node %s: %w", n.Name, err)
 		}
@@ -47,7 +47,7 @@ func joinBridge(lan *netlink.Handle, bridge *netlink.Bridge, node string, addres
 	}
 	defer ns.Close()
 	port := &netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: secondPort(node), MasterIndex: bridge.Attrs().Index},
+		LinkAttrs: netlink.LinkAttrs{Name: secondBridgePort(node), MasterIndex: bridge.Attrs().Index},
 		PeerName:  SecondInterface, PeerNamespace: netlink.NsFd(int(ns)),
 	}
 	if err := lan.LinkAdd(port); err != nil {
@@ -68,12 +68,12 @@ func joinBridge(lan *netlink.Handle, bridge *netlink.Bridge, node string, addres
 	return configureLink(h, link, []netip.Prefix{address})
 }
 
-func secondPort(node string) string { return node + "-2" }
+func secondBridgePort(node string) string { return node + "-2" }
 
 // RemoveNetwork removes the network that AddNetwork created.
 func (c *Cluster) RemoveNetwork() error {
 	for _, n := range c.Members {
-		if err := c.removePort(secondPort(n.Name)); err != nil {
+		if err := c.removePort(secondBridgePort(n.Name)); err != nil {
 			return fmt.Errorf("second link of node %s: %w", n.Name, err)
 		}
 	}
