@@ -26,7 +26,8 @@ import (
 )
 
 const (
-	// partTimeout and maxPartBytes limit each part. maxTotalBytes is below the client's response size limit.
+	// partTimeout and maxPartBytes limit the time and size of each part (one file of the inventory). maxTotalBytes
+	// limits all parts together, and is below the client's limit on response size.
 	partTimeout   = 5 * time.Second
 	maxPartBytes  = 4 << 20
 	maxTotalBytes = 12 << 20

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// TestCollectTruncatesPartsAndReportsErrors checks that each part keeps its output up to the size limit or error, and
-// explains what is missing. The total size is limited too.
+// TestOversizedOrFailingSourcesYieldPartialFiles checks that each file of the inventory keeps the output written before
+// the size limit or an error, and explains what is missing. It also checks the limit on the total size.
 func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
 	oversized := strings.Repeat("x", maxPartBytes+1)
 	got := collect(t.Context(), []Source{
@@ -49,7 +49,8 @@ func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
 	}
 }
 
-// TestHandlerReturnsEveryKernelPart checks that each part has content or an explanation. It does not require root.
+// TestInventoryIncludesEveryBuiltInFile checks that each file has either content or an explanation of why it is
+// missing. The test does not require root.
 func TestHandlerReturnsEveryKernelPart(t *testing.T) {
 	response := httptest.NewRecorder()
 	Handler(slog.New(slog.DiscardHandler), Source{"more", func(context.Context, io.Writer) error { return errors.New("no") }}).
