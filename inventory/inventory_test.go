@@ -16,7 +16,7 @@ import (
 
 // TestOversizedOrFailingSourcesYieldPartialFiles checks that each file of the inventory keeps the output written before
 // the size limit or an error, and explains what is missing. It also checks the limit on the total size.
-func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
+func TestOversizedOrFailingSourcesYieldPartialFiles(t *testing.T) {
 	oversized := strings.Repeat("x", maxPartBytes+1)
 	got := collect(t.Context(), []Source{
 		{"good", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, "all\n"); return err }},
@@ -51,7 +51,7 @@ func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
 
 // TestInventoryIncludesEveryBuiltInFile checks that each file has either content or an explanation of why it is
 // missing. The test does not require root.
-func TestHandlerReturnsEveryKernelPart(t *testing.T) {
+func TestInventoryIncludesEveryBuiltInFile(t *testing.T) {
 	response := httptest.NewRecorder()
 	Handler(slog.New(slog.DiscardHandler), Source{"more", func(context.Context, io.Writer) error { return errors.New("no") }}).
 		ServeHTTP(response, httptest.NewRequest("GET", agentapi.InventoryPath, nil))
