@@ -23,7 +23,7 @@ type packet struct {
 const (
 	magic           = "kith"
 	protocolVersion = 1
-	headerLength    = 16 // magic, version, kind, two zero bytes, number
+	headerLength    = 16 // magic (4 bytes), version (1), kind (1), zeros (2), probe number (8)
 )
 
 var errNotProbe = errors.New("not a probe")

@@ -112,7 +112,7 @@ func (p *Prober) Run(ctx context.Context) error {
 func (p *Prober) sendDueProbes() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Rate-limit the work: every response wakes the loop in Run, and each pass visits every peer.
+	// Rate-limit the work, because every response wakes the loop in Run, and each pass visits every peer.
 	if rested := p.table.RestsUntil(); time.Now().Before(rested) {
 		return rested
 	}
@@ -189,7 +189,7 @@ func (p *Prober) Paths() []path.Path {
 func (p *Prober) Remake() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// The tunnel may have recovered while the caller was busy.
+	// Drop the nodes whose tunnel has recovered since they were queued.
 	stuck := slices.DeleteFunc(p.stalledPeers, func(node string) bool { return !p.table.Stalled(node) })
 	p.stalledPeers = nil
 	return stuck

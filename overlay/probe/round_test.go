@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// BenchmarkRoundAfterResponse measures the work that each probe response causes with 1,000 peers, which together send
-// about 400 per second.
+// BenchmarkRoundAfterResponse measures the work that each probe response causes in a cluster with 1,000 peers, which
+// together send about 400 responses per second.
 func BenchmarkRoundAfterResponse(b *testing.B) {
 	var targets []path.Destination
 	for i := range 1000 {

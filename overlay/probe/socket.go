@@ -26,8 +26,8 @@ type socket struct {
 	trafficClass int // the current IPv4 TOS or IPv6 traffic class, which contains the ECN bits
 }
 
-// ect1 is the ECN codepoint ECT(1), which marks a probe that must not be fragmented. Other traffic rarely uses it,
-// apart from L4S.
+// ect1 is the ECN codepoint ECT(1). Kith uses it to mark a probe that must not be fragmented, because other traffic,
+// apart from L4S, rarely uses this codepoint.
 const ect1 = 1
 
 // listen returns a socket bound to address, which need not be assigned to an interface yet.
