@@ -83,7 +83,7 @@ func TestProbesFromUnknownSourcesAreIgnored(t *testing.T) {
 	}
 }
 
-func TestFollowRebindsToNewMeshIP(t *testing.T) {
+func TestProberRebindsWhenMeshIPChanges(t *testing.T) {
 	a := startProber(t, mustParseAddr("127.32.0.1"), newDestination("b", "127.32.0.2"))
 	startProber(t, mustParseAddr("127.32.0.2"), newDestination("a", "127.32.0.4"))
 	if err := a.Follow([]netip.Addr{mustParseAddr("127.32.0.4")}, []path.Destination{newDestination("b", "127.32.0.2")}); err != nil {

@@ -15,8 +15,8 @@ import (
 
 // The combined sizes of the IP and UDP headers, which count toward a probe's size.
 const (
-	headerBytes4 = 20 + 8
-	headerBytes6 = 40 + 8
+	ipv4UDPHeaderBytes = 20 + 8
+	ipv6UDPHeaderBytes = 40 + 8
 )
 
 // socket is a UDP socket for probes, bound to one mesh IP.
@@ -41,9 +41,9 @@ func listen(address netip.AddrPort) (*socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for probes on %s: %w", address, err)
 	}
-	s := &socket{conn: conn.(*net.UDPConn), headerBytes: headerBytes4}
+	s := &socket{conn: conn.(*net.UDPConn), headerBytes: ipv4UDPHeaderBytes}
 	if address.Addr().Is6() {
-		s.headerBytes = headerBytes6
+		s.headerBytes = ipv6UDPHeaderBytes
 	}
 	return s, nil
 }
@@ -82,7 +82,7 @@ func (s *socket) setTrafficClass(class int) error {
 		return fmt.Errorf("mark probes: %w", err)
 	}
 	level, option := unix.IPPROTO_IP, unix.IP_TOS
-	if s.headerBytes == headerBytes6 {
+	if s.headerBytes == ipv6UDPHeaderBytes {
 		level, option = unix.IPPROTO_IPV6, unix.IPV6_TCLASS
 	}
 	var failed error
