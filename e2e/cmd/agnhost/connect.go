@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// connect opens a TCP connection, or sends a UDP datagram and waits for a reply. The error starts with upstream's
-// keyword for the cause: TIMEOUT, DNS, REFUSED or OTHER.
+// connect opens a TCP connection, or sends a UDP datagram and waits for a reply. As in Kubernetes' agnhost, the error
+// starts with a keyword for the cause: TIMEOUT, DNS, REFUSED or OTHER.
 func connect(protocol, to string, timeout time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -45,8 +45,8 @@ func connect(protocol, to string, timeout time.Duration) error {
 	}
 }
 
-// sleepInSteps sleeps for d in short steps. On an overloaded machine every step overruns, which extends the timeout
-// just when servers also respond late.
+// sleepInSteps sleeps for at least d, in many short steps. On an overloaded machine each step takes longer than
+// requested, so the timeout grows with the load, which also delays the servers' responses.
 func sleepInSteps(d time.Duration) {
 	const step = 10 * time.Millisecond
 	for range d / step {

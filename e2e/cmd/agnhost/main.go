@@ -43,7 +43,7 @@ func run(args []string) error {
 		flags.SetOutput(io.Discard)
 		protocol := flags.String("protocol", "tcp", "")
 		timeout := flags.Duration("timeout", 0, "")
-		// Upstream also accepts flags after the address.
+		// Parse twice, because Kubernetes' agnhost also accepts flags after the address.
 		var to string
 		err := flags.Parse(args[1:])
 		if err == nil && flags.NArg() > 0 {

@@ -18,8 +18,8 @@ type servedPort struct {
 	response string // response body
 }
 
-// parseServedPorts returns the ports that the SERVE_* variables in environ request. It returns nil if any of them must
-// be served by the upstream binary.
+// parseServedPorts returns the ports that the SERVE_* variables in environ request. It returns nil if any variable
+// requests something that only Kubernetes' full agnhost binary supports.
 func parseServedPorts(environ []string) []servedPort {
 	var all []servedPort
 	for _, e := range environ {
@@ -81,8 +81,8 @@ func (p servedPort) serve() error {
 	}
 }
 
-// respond replies to one HTTP request, as upstream does. It avoids net/http, whose initialization would slow down every
-// "agnhost connect".
+// respond replies to one HTTP request with p.response, as Kubernetes' agnhost does. It avoids net/http, whose package
+// initialization would slow down every run of "agnhost connect".
 func (p servedPort) respond(conn net.Conn) {
 	defer conn.Close()
 	for request := bufio.NewReader(conn); ; {
