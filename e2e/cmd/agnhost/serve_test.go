@@ -11,7 +11,7 @@ import (
 
 // TestUnsupportedServeVariableYieldsNoPorts checks that a single unsupported SERVE_* variable makes parseServedPorts
 // return nil, so that Kubernetes' full agnhost binary serves all ports.
-func TestParseServedPortsRejectsUnsupportedVariables(t *testing.T) {
+func TestUnsupportedServeVariableYieldsNoPorts(t *testing.T) {
 	got := parseServedPorts([]string{"HOME=/", "SERVE_TCP_PORT_80=foo", "SERVE_UDP_PORT_81=a=b"})
 	if want := []servedPort{{"TCP", 80, "foo"}, {"UDP", 81, "a=b"}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
