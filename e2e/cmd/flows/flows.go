@@ -17,7 +17,7 @@ type connStats struct {
 	Broken    int      `json:"broken"`    // connections that failed after they were established
 	LongestMS int64    `json:"longestMS"` // longest echo round trip
 	Attempts  int      `json:"attempts"`  // TCP connection attempts of the probe subcommand
-	Reached   int      `json:"reached"`   // attempts that succeeded
+	Reached   int      `json:"reached"`   // connection attempts of the probe subcommand that succeeded
 	Errors    []string `json:"errors,omitempty"`
 }
 
