@@ -1,5 +1,5 @@
-// Command packages installs those of the given Debian packages that are missing. With -unpack, it extracts them into a
-// directory instead of installing them.
+// Command packages installs the given Debian packages, unless they are already installed. With -unpack, it extracts
+// them into a directory instead of installing them.
 package main
 
 import (
