@@ -34,8 +34,8 @@ func run(ctx context.Context, runs int, limit time.Duration, without []string) (
 	if os.Geteuid() != 0 {
 		return errors.New("namespaces and mounts need root")
 	}
-	// The load generators block in system calls. With enough Ps, the Go scheduler does not take a blocked thread's P
-	// away.
+	// Raise GOMAXPROCS, because the load generators block in system calls. With spare processors (Ps), the Go scheduler
+	// does not take the P of a blocked thread away.
 	runtime.GOMAXPROCS(32)
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {
