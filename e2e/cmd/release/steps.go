@@ -164,7 +164,7 @@ func (r release) publish(ctx context.Context) error {
 	}
 	push := []string{"push", filepath.Join(r.dir, "kith-"+r.version[1:]+".tgz"), "oci://" + r.registry + "/charts"}
 	if regexp.MustCompile(`^(localhost|127\.0\.0\.1)(:|/|$)`).MatchString(r.registry) {
-		push = append(push, "--plain-http") // crane and containerd also use HTTP for loopback registries
+		push = append(push, "--plain-http") // use HTTP for a loopback registry, as crane and containerd do by default
 	}
 	if err := r.runTool(ctx, nil, "helm", push...); err != nil {
 		return err
