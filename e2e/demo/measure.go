@@ -16,7 +16,8 @@ type target struct {
 	address        netip.AddrPort
 }
 
-// A connectivityMatrix records for each targetPair whether the source reached the destination.
+// A targetPair is a source and a destination, by name. A connectivityMatrix records for each pair whether the source
+// reached the destination.
 type (
 	targetPair         struct{ from, to string }
 	connectivityMatrix map[targetPair]bool
