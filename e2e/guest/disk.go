@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// System describes a guest with a root disk and one network interface. Unlike a Job, it can run a container runtime,
-// which cannot pivot away from an initramfs.
+// System describes a QEMU guest with a root disk and one network interface. Unlike a Job, which runs from an initramfs,
+// a System can run containers, because pivot_root does not work on an initramfs.
 type System struct {
 	Dir      string   // Dir receives the disk image and the initramfs. It must be on the same file system as Trees.
 	Script   string   // run by sh as PID 1, after /proc, /sys, /dev, /run and the cgroups are mounted
@@ -48,7 +48,8 @@ func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
 	if err := writeDiskLoader(ctx, kernel, initramfs); err != nil {
 		return nil, fmt.Errorf("write the guest's initramfs: %w", err)
 	}
-	// With a second CPU, the emulator sometimes executes kernel text while it is being patched, and the guest panics.
+	// Use one CPU. With two, one emulated CPU sometimes executes kernel code while the other is patching it, and the
+	// guest panics.
 	return []string{"qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-M", "q35", "-smp", "1", "-m", "3072",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
 		"-kernel", kernel.imagePath(), "-initrd", initramfs, "-drive", "file=" + s.diskPath() + ",format=raw,if=virtio,cache=unsafe",

@@ -111,8 +111,8 @@ func bootQEMU(ctx context.Context, kernel Kernel, j Job, m vmRun) error {
 	)
 	var stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = m.out, &stderr
-	// A test binary that panics does not stop its children, so QEMU gets a parent-death signal. That signal is tied to
-	// the thread that starts QEMU, which must therefore stay locked.
+	// Give QEMU a parent-death signal, because a test binary that panics does not stop its children. The kernel sends
+	// that signal when the thread that started QEMU exits, so the goroutine must stay locked to its thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -22,8 +22,9 @@ const packageTimeout = 20 * time.Minute
 // repoRoot is the root module's directory, relative to this package.
 const repoRoot = "../.."
 
-// TestMeshKernelTestsPassInGuest runs the kernel tests of overlay/wireguard, which use wireguard-go on the host,
-// against in-kernel WireGuard. KITH_WIREGUARD=kernel makes them fail instead of falling back to wireguard-go.
+// TestMeshKernelTestsPassInGuest runs the kernel tests of overlay/wireguard in a QEMU guest, against in-kernel
+// WireGuard. On the host, those tests use wireguard-go. KITH_WIREGUARD=kernel makes them fail instead of falling back
+// to wireguard-go.
 func TestMeshKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "overlay/wireguard", guest.Job{Env: []string{"KITH_WIREGUARD=kernel"}})
 }
@@ -49,7 +50,7 @@ func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	})
 }
 
-// nodeGuardTests is a -test.run pattern for the agent's node encryption tests.
+// nodeEncryptionTests is a -test.run pattern for the agent's node encryption tests.
 const nodeGuardTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestIPVSToNodeAddressUsesTheTunnel|" +
 	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
@@ -57,9 +58,10 @@ const nodeGuardTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestForgedCleartextPacketCannotDivertConnectionFromTunnel|" +
 	"TestMasqueradingKeepsPrivilegedSourcePortsBelow1024"
 
-// runWithRetry runs the job, and retries up to twice after an emulator fault: while the kernel patches its text on one
-// virtual CPU, the other can execute the temporary int3 breakpoint, which does not happen on real hardware. The guest's
-// init process prevents the most frequent patches (see pinNetfilterHooks and pinWireGuardSocket).
+// runWithRetry runs the job, and retries up to twice after a known emulator fault. While the kernel patches its own
+// code on one virtual CPU, the other CPU can hit the temporary int3 breakpoint, which does not happen on real hardware.
+// The guest's init process prevents the most frequent patches (see pinNetfilterHooks and pinWireGuardSocket in package
+// init).
 func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
 	t.Helper()
 	for try := 1; ; try++ {
@@ -73,8 +75,8 @@ func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error)
 	}
 }
 
-// repeatFailures logs the last console lines of each failed test again, because they are buried in thousands of lines
-// of output.
+// relogFailures logs the last console lines of each failed test again, because they are buried in thousands of lines of
+// output.
 func repeatFailures(t *testing.T, console string) {
 	t.Helper()
 	lines := strings.Split(console, "\n")
