@@ -46,12 +46,12 @@ func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent/internal/agent", guest.Job{
-		Args: []string{"-test.run=TestForgedICMPDoesNotLowerConfirmedPathMTU|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
+		Args: []string{"-test.run=TestForgedICMPDoesNotLowerConfirmedPathMTU|" + nodeEncryptionTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }
 
 // nodeEncryptionTests is a -test.run pattern for the agent's node encryption tests.
-const nodeGuardTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
+const nodeEncryptionTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestIPVSToNodeAddressUsesTheTunnel|" +
 	"TestRebootedNodeReachesPeerBeforeItsAgentStarts|" +
 	"TestAddressesMissingFromNodeStatusStayReachable|" +
@@ -68,7 +68,7 @@ func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error)
 		var console bytes.Buffer
 		code, err := guest.Run(t.Context(), kernel, job, io.MultiWriter(t.Output(), &console))
 		if err == nil || try == 3 || !strings.Contains(console.String(), "Oops: int3") {
-			repeatFailures(t, console.String())
+			relogFailures(t, console.String())
 			return code, err
 		}
 		t.Logf("THE EMULATOR FAILED, running all tests again: %v", err)
@@ -77,7 +77,7 @@ func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error)
 
 // relogFailures logs the last console lines of each failed test again, because they are buried in thousands of lines of
 // output.
-func repeatFailures(t *testing.T, console string) {
+func relogFailures(t *testing.T, console string) {
 	t.Helper()
 	lines := strings.Split(console, "\n")
 	for i, line := range lines {

@@ -57,7 +57,7 @@ func fakeModuleSet(t *testing.T, modules map[string]string) *moduleSet {
 	return set
 }
 
-func TestResolveOrdersDependenciesFirst(t *testing.T) {
+func TestModulesAreOrderedAfterTheirDependencies(t *testing.T) {
 	set := fakeModuleSet(t, map[string]string{
 		"wireguard": "udp_tunnel,libchacha", "udp-tunnel": "", "libchacha": "chacha-x86_64", "chacha-x86_64": "", "veth": "",
 		"broken": "missing",
