@@ -87,9 +87,9 @@ func loopbackUp() error {
 }
 
 // pinNetfilterHooks keeps every IPv4 and IPv6 netfilter hook, and the netdev ingress hook, registered until the guest
-// powers off. When a hook gains its first or loses its last user in any namespace, the kernel patches its text
-// (nf_hooks_needed in net/netfilter/core.c). Unlike real hardware, a second emulated CPU can then hit the temporary
-// breakpoint, and the kernel panics.
+// powers off. This avoids a panic under emulation. When a hook gains its first or loses its last user in any namespace,
+// the kernel patches its own code (nf_hooks_needed in net/netfilter/core.c), and a second emulated CPU can hit the
+// patch's temporary breakpoint.
 func pinNetfilterHooks() error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -114,9 +114,9 @@ func pinNetfilterHooks() error {
 	return nil
 }
 
-// pinWireGuardSocket keeps a WireGuard socket open to avoid kernel text patching, which can panic an emulated guest.
-// Opening the first and closing the last such socket patches packet allocation (memalloc_socks_key in net/core/sock.c)
-// and UDP reception (udp_encap_needed_key).
+// pinWireGuardSocket keeps a WireGuard socket open, so that the kernel does not patch its own code later, which can
+// panic an emulated guest. Opening the first and closing the last WireGuard socket patches packet allocation
+// (memalloc_socks_key in net/core/sock.c) and UDP reception (udp_encap_needed_key).
 func pinWireGuardSocket() error {
 	device := &netlink.Wireguard{LinkAttrs: netlink.NewLinkAttrs()}
 	device.Name = "guest"
