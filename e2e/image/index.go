@@ -44,7 +44,8 @@ func WriteIndex(out, name string, images map[string]Image) error {
 	return os.Rename(tmp, out)
 }
 
-// buildArchImage builds the image for one architecture. It writes the layer to file, which the result refers to.
+// buildArchImage builds the image for one architecture. It writes the image's layer to file, which must exist for as
+// long as the returned image is used.
 func buildArchImage(file, architecture string, img Image) (v1.Image, error) {
 	if err := checkELFArchitecture(img.Files, architecture); err != nil {
 		return nil, err
