@@ -14,7 +14,8 @@ type configOverrides struct {
 	apiServerAddress string
 	// proxyMode is the kube-proxy mode. Empty keeps kind's default.
 	proxyMode string
-	// patches are YAML patches for the kubeadm and kubelet configurations. Each names the kind that it patches.
+	// patches are YAML patches for the kubeadm and kubelet configurations. The "kind:" field of each patch selects the
+	// configuration that it applies to.
 	patches []string
 }
 

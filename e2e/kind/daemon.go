@@ -26,8 +26,8 @@ const (
 	logFile      = runDir + "/engine.log"
 	// engineCgroup is the parent cgroup of all the engine's containers.
 	engineCgroup = "kith-kind"
-	// uplink is the veth pair into the engine's network namespace. Its IPs are in 198.18.0.0/15, which is reserved for
-	// benchmarks and so does not collide with real networks.
+	// uplinkName is the name of both ends of the veth pair between the host and the Docker engine's network namespace.
+	// The pair's IPs are in 198.18.0.0/15, which is reserved for benchmarks and so does not collide with real networks.
 	uplink       = "kindup0"
 	hostSideIP   = "198.19.254.1"
 	engineSideIP = "198.19.254.2"
@@ -36,7 +36,7 @@ const (
 // daemonTimeout limits the start or stop of a daemon on a busy machine. It normally takes seconds.
 const daemonTimeout = 2 * time.Minute
 
-// dockerDaemon is a Docker engine that this package started. It is saved in recordFile, so that Down can find it.
+// dockerDaemon is a Docker engine that this package started. It is saved in daemonStateFile, so that Down can find it.
 type dockerDaemon struct {
 	PID int `json:"pid"`
 	// Start is the process's start time in clock ticks, which distinguishes it from a later process with the same PID.
@@ -91,7 +91,7 @@ func (d dockerDaemon) alive() bool {
 	return err == nil && start == d.Start
 }
 
-// startTime returns field 22 of /proc/PID/stat. It treats a zombie as exited.
+// startTime returns a process's start time, which is field 22 of /proc/PID/stat. It returns an error for a zombie.
 func startTime(pid int) (string, error) {
 	data, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
@@ -126,9 +126,9 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 	return d, nil
 }
 
-// setCgroupWeight gives the engine's cgroup the CPU weight of three nodes. Each node of another test cluster has a
-// top-level cgroup with the default weight, so on a busy machine a whole kind cluster would otherwise get as much CPU
-// time as one of them.
+// setCgroupWeight gives the Docker engine's cgroup three times the default CPU weight. In Kith's other test clusters,
+// each node has a top-level cgroup with the default weight. Without this, a whole kind cluster on a busy machine would
+// get only as much CPU time as one of those nodes.
 func setCgroupWeight() error {
 	for _, h := range []struct{ root, marker, file, weight string }{
 		{"/sys/fs/cgroup/cpu", "cpu.shares", "cpu.shares", "3072"},
@@ -141,7 +141,8 @@ func setCgroupWeight() error {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
-		if _, err := os.Stat(filepath.Join(dir, h.file)); err == nil { // otherwise the CPU controller is not enabled
+		// the file exists only if the CPU controller is enabled
+		if _, err := os.Stat(filepath.Join(dir, h.file)); err == nil {
 			return os.WriteFile(filepath.Join(dir, h.file), []byte(h.weight), 0o644)
 		}
 	}
@@ -161,8 +162,8 @@ func (d dockerDaemon) removeStaleContainers(ctx context.Context) error {
 	return err
 }
 
-// engineTools unpacks Docker's packages into the cache. Installing them would start the engine as a service in the
-// host's network namespace.
+// unpackEngineTools unpacks the Docker and debootstrap packages into the cache, and returns their directory. Installing
+// the packages would start Docker as a service in the host's network namespace.
 func engineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
 	if err := b.EnsurePackages(ctx, artifacts.NodePackages()...); err != nil {
 		return "", err
@@ -182,8 +183,8 @@ func engineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
 	return tree, os.Rename(work, tree)
 }
 
-// enterScript mounts a sysfs for the new network namespace, keeps the host's cgroups under it, and then execs the
-// engine.
+// enterScript runs in the engine's new namespaces. It mounts a new sysfs, which shows the new network namespace, mounts
+// the host's cgroups back under it, and then execs the engine.
 const enterScript = `set -e
 mkdir -p "$1"
 mount --rbind /sys/fs/cgroup "$1"
@@ -194,8 +195,8 @@ shift
 exec "$@"`
 
 func launchDockerd(tools, data, runtime string) (dockerDaemon, error) {
-	// Clean up after a killed engine. Its PID may have been reused, and its veth lives as long as anything is in its
-	// network namespace.
+	// Clean up after an engine that was killed. The PID in its PID file may have been reused, and its veth pair remains
+	// as long as any process is in its network namespace.
 	pidFile := runDir + "/docker.pid"
 	_ = os.Remove(pidFile)
 	removeUplink()

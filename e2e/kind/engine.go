@@ -20,7 +20,8 @@ type dockerEngine struct {
 	env []string
 	// toolDirs are searched for programs before PATH.
 	toolDirs []string
-	// kindPrefix is prepended to kind's command line, to run kind in the network namespace of the engine's ports.
+	// kindPrefix is prepended to kind's command line, to run kind in the network namespace where the engine publishes
+	// container ports.
 	kindPrefix []string
 	// apiServerAddress and proxyMode go into kind's configuration.
 	apiServerAddress string
@@ -57,7 +58,8 @@ func (e dockerEngine) runDocker(ctx context.Context, args ...string) (string, er
 	return runCommand(e.command(ctx, e.lookPath("docker"), args...))
 }
 
-// runKind runs kind, which runs docker and probes for free ports.
+// runKind runs the kind binary at the path program. It uses kindPrefix, because kind looks for free ports in its own
+// network namespace.
 func (e dockerEngine) runKind(ctx context.Context, program string, args ...string) (string, error) {
 	line := slices.Concat(e.kindPrefix, []string{program}, args)
 	return runCommand(e.command(ctx, line[0], line[1:]...))
@@ -95,7 +97,8 @@ timeouts:
 	return []string{
 		"kind: InitConfiguration" + timeouts,
 		"kind: JoinConfiguration" + timeouts,
-		// A controller that is too slow to renew its lease exits, and no EndpointSlice is written until it is back.
+		// Disable leader election. On a busy machine, a controller that renews its lease too late exits, and no
+		// EndpointSlice is written until it has restarted.
 		`kind: ClusterConfiguration
 etcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: 'true'}]}}
 controllerManager: {extraArgs: [{name: leader-elect, value: 'false'}]}

@@ -96,7 +96,8 @@ func (c *Cluster) create(ctx context.Context, configFile, image string) error {
 	return err
 }
 
-// Down deletes the named cluster if it exists. It stops the engine that Up started once that has no clusters.
+// Down deletes the named cluster if it exists. If Up started a Docker engine, and that engine has no clusters left,
+// Down stops it too.
 func Down(ctx context.Context, b *artifacts.Builder, name string) error {
 	unlock, err := lockRunDir()
 	if err != nil {

@@ -156,7 +156,7 @@ func (n nodeTree) writeConfig(ctx context.Context) error {
 	return n.replaceFile("etc/containerd/cri-base.json", hooked)
 }
 
-// protectHost keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
+// protectHostSysctls keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
 func (n nodeTree) protectHost(context.Context) error {
 	unit := "[Service]\n"
 	for _, path := range node.KubeletSysctls() {
@@ -202,8 +202,8 @@ func containerSpec(data []byte) ([]byte, error) {
 	return json.Marshal(spec)
 }
 
-// replaceFile replaces a file in the tree. It must not write in place, because the file may be a hard link into the
-// base.
+// replaceFile replaces a file in the tree. It must not write in place, because the file may be a hard link to a file in
+// baseDir.
 func (n nodeTree) replaceFile(path string, data []byte) error {
 	path = filepath.Join(n.dir, path)
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {

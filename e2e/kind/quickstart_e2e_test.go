@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/e2e/kind"
 )
 
-// runQuickStart runs the README's quick start on an existing cluster, and asserts the results that its comments state.
+// runQuickStart runs the commands of the README's quick start on an existing cluster. Where a shell comment in the
+// README gives a command's expected result, it checks that result.
 func runQuickStart(t *testing.T, cluster *kind.Cluster, root string) {
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	if err != nil {
@@ -36,7 +37,8 @@ func runQuickStart(t *testing.T, cluster *kind.Cluster, root string) {
 				fmt.Fprintf(&script, "test \"$(%s)\" = \"%s\n", command, text)
 			case comment == "times out":
 				promises++
-				// 143 means that timeout sent SIGTERM. A crash or a refused connection gives another code.
+				// Exit code 143 means that timeout(1) ended the command with SIGTERM. A crash or a refused connection
+				// gives another code.
 				fmt.Fprintf(&script, "code=0; %s || code=$?; test $code = 143\n", command)
 			case strings.HasSuffix(command, "kith test"):
 				// Raise the timeouts of kith test, whose defaults assume that the cluster does not share two CPUs with

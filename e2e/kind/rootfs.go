@@ -22,8 +22,8 @@ func basePackages() []string {
 	}
 }
 
-// trimScript prepares a fresh Debian tree as kind's base image does. It copies kind's files and restores their modes,
-// which the module cache does not keep, and disables all services except the node's.
+// trimScript prepares a fresh Debian tree in the same way as kind's base image. It copies kind's files and restores
+// their permissions, which the Go module cache does not keep, and disables all services that a node does not need.
 const trimScript = `set -e
 umask 022
 cd "$1"
