@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-func TestApplyOverridesKeepsOtherSettings(t *testing.T) {
+func TestConfigOverridesPreserveOtherSettings(t *testing.T) {
 	const file = `
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4

@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	dockerSocket = runDir + "/docker.sock"
-	recordFile   = runDir + "/engine.json"
-	logFile      = runDir + "/engine.log"
+	dockerSocket    = runDir + "/docker.sock"
+	daemonStateFile = runDir + "/engine.json"
+	logFile         = runDir + "/engine.log"
 	// engineCgroup is the parent cgroup of all the engine's containers.
 	engineCgroup = "kith-kind"
 	// uplinkName is the name of both ends of the veth pair between the host and the Docker engine's network namespace.
 	// The pair's IPs are in 198.18.0.0/15, which is reserved for benchmarks and so does not collide with real networks.
-	uplink       = "kindup0"
+	uplinkName   = "kindup0"
 	hostSideIP   = "198.19.254.1"
 	engineSideIP = "198.19.254.2"
 )
@@ -75,7 +75,7 @@ func searchPath(tools []string) string {
 
 // runningDaemon returns the engine that an earlier Up started, and whether it is still running.
 func runningDaemon() (dockerDaemon, bool) {
-	data, err := os.ReadFile(recordFile)
+	data, err := os.ReadFile(daemonStateFile)
 	if err != nil {
 		return dockerDaemon{}, false
 	}
@@ -108,7 +108,7 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 	if d, ok := runningDaemon(); ok {
 		return d, nil
 	}
-	tools, err := engineTools(ctx, b)
+	tools, err := unpackEngineTools(ctx, b)
 	if err != nil {
 		return dockerDaemon{}, fmt.Errorf("container engine: %w", err)
 	}
@@ -164,7 +164,7 @@ func (d dockerDaemon) removeStaleContainers(ctx context.Context) error {
 
 // unpackEngineTools unpacks the Docker and debootstrap packages into the cache, and returns their directory. Installing
 // the packages would start Docker as a service in the host's network namespace.
-func engineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
+func unpackEngineTools(ctx context.Context, b *artifacts.Builder) (string, error) {
 	if err := b.EnsurePackages(ctx, artifacts.NodePackages()...); err != nil {
 		return "", err
 	}
@@ -226,7 +226,7 @@ func launchDockerd(tools, data, runtime string) (dockerDaemon, error) {
 	if err != nil {
 		return dockerDaemon{}, err
 	}
-	return d, os.WriteFile(recordFile, record, 0o600)
+	return d, os.WriteFile(daemonStateFile, record, 0o600)
 }
 
 // libraryPath returns the environment that lets the unpacked programs find their unpacked libraries.
@@ -253,11 +253,11 @@ func (d dockerDaemon) awaitAndConnect(ctx context.Context) error {
 	pid := strconv.Itoa(d.PID)
 	inside := append(d.nsenterPrefix(), "ip")
 	for _, args := range [][]string{
-		{"ip", "link", "add", uplink, "type", "veth", "peer", "name", uplink, "netns", pid},
-		{"ip", "address", "add", hostSideIP + "/30", "dev", uplink},
-		{"ip", "link", "set", uplink, "up"},
-		append(inside, "address", "add", engineSideIP+"/30", "dev", uplink),
-		append(inside, "link", "set", uplink, "up"),
+		{"ip", "link", "add", uplinkName, "type", "veth", "peer", "name", uplinkName, "netns", pid},
+		{"ip", "address", "add", hostSideIP + "/30", "dev", uplinkName},
+		{"ip", "link", "set", uplinkName, "up"},
+		append(inside, "address", "add", engineSideIP+"/30", "dev", uplinkName),
+		append(inside, "link", "set", uplinkName, "up"),
 	} {
 		if _, err := runCommand(exec.CommandContext(ctx, args[0], args[1:]...)); err != nil {
 			return err
@@ -289,8 +289,8 @@ func (d dockerDaemon) stop(ctx context.Context) error {
 }
 
 func removeUplink() {
-	if _, err := os.Stat("/sys/class/net/" + uplink); err == nil {
-		_, _ = runCommand(exec.Command("ip", "link", "delete", uplink))
+	if _, err := os.Stat("/sys/class/net/" + uplinkName); err == nil {
+		_, _ = runCommand(exec.Command("ip", "link", "delete", uplinkName))
 	}
 }
 

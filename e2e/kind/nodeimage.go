@@ -100,7 +100,7 @@ func buildNodeTree(ctx context.Context, n nodeTree) error {
 	if _, err := runCommand(exec.CommandContext(ctx, "cp", "-al", n.baseDir, n.dir)); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{n.installPrograms, n.writeConfig, n.protectHost, n.preloadImages} {
+	for _, step := range []func(context.Context) error{n.installPrograms, n.writeConfig, n.protectHostSysctls, n.preloadImages} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -157,7 +157,7 @@ func (n nodeTree) writeConfig(ctx context.Context) error {
 }
 
 // protectHostSysctls keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
-func (n nodeTree) protectHost(context.Context) error {
+func (n nodeTree) protectHostSysctls(context.Context) error {
 	unit := "[Service]\n"
 	for _, path := range node.KubeletSysctls() {
 		unit += fmt.Sprintf("ExecStartPre=/bin/sh -c 'test -e %[2]s || { cat %[1]s >%[2]s && mount --bind %[2]s %[1]s; }'\n",
