@@ -17,10 +17,10 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// hierarchy is a cgroup hierarchy that is mounted on the host.
+// cgroupHierarchy is a cgroup hierarchy that is mounted on the host.
 type hierarchy struct {
 	dir          string // mount point relative to /sys/fs/cgroup; empty on a host with only cgroup v2
-	mountOptions string // mount options that select the same hierarchy
+	mountOptions string // mount options that mount this hierarchy again, such as "cpu,cpuacct"
 	v2           bool
 }
 
@@ -135,8 +135,8 @@ func enableController(dir, controller string) error {
 	return err
 }
 
-// leaveV2Cgroup moves this process from the node's cgroup to the root on a host with only cgroup v2. A v2 cgroup that
-// contains processes cannot enable controllers for its children.
+// leaveV2Cgroup moves this process from the node's cgroup to the root cgroup, if the host has only cgroup v2. That is
+// needed because a v2 cgroup that contains processes cannot enable controllers for its children.
 func leaveV2Cgroup() error {
 	all, err := mountedHierarchies()
 	if err != nil || len(all) != 1 || !all[0].v2 {
@@ -145,9 +145,10 @@ func leaveV2Cgroup() error {
 	return os.WriteFile(filepath.Join(cgroupRoot, all[0].dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0o644)
 }
 
-// mountCgroups mounts the node's own view of the cgroup hierarchies below root, and moves PID 1 into system.slice,
-// which all services then share as they do under systemd. With a CPU weight each, the services would starve the pods.
-// Also, a v2 cgroup that contains processes cannot enable controllers for its children.
+// mountCgroups mounts the node's own view of the cgroup hierarchies below root, and moves PID 1 into system.slice. All
+// services then share that cgroup, as they do under systemd. If each service had its own CPU weight, together they
+// would starve the pods. The move is also needed because a v2 cgroup that contains processes cannot enable controllers
+// for its children.
 func mountCgroups(root string, all []hierarchy) error {
 	base := filepath.Join(root, cgroupRoot)
 	if len(all) == 1 && all[0].v2 && all[0].dir == "" {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestRemoveCgroupTreeRetriesWhileBusy simulates a busy cgroup with a regular file, which blocks the removal of a
-// directory as an exiting process blocks that of a cgroup.
+// TestRemoveCgroupTreeRetriesWhileBusy simulates a busy cgroup with a directory that contains a regular file. The file
+// makes rmdir fail, as an exiting process does for a real cgroup.
 func TestRemoveCgroupTreeRetriesWhileBusy(t *testing.T) {
 	node := filepath.Join(t.TempDir(), "node")
 	slice := filepath.Join(node, "system.slice")

@@ -35,7 +35,7 @@ func Init(c Config) error {
 	}
 	for name, value := range map[string]string{
 		"PATH": BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-		// Less frequent garbage collection saves the API server about 5% of its CPU time.
+		// Raise GOGC, because less frequent garbage collection saves the API server about 5% of its CPU time.
 		"GOGC": "400",
 	} {
 		if err := os.Setenv(name, value); err != nil {

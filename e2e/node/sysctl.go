@@ -35,7 +35,8 @@ func ReadKubeletSysctls() (map[string]string, error) {
 	return values, nil
 }
 
-// maskKubeletSysctls mounts a regular file over each of the KubeletSysctls in the node's mount namespace.
+// maskKubeletSysctls mounts a regular file over each of the KubeletSysctls in the node's mount namespace, so that the
+// kubelet's writes do not reach the host.
 func maskKubeletSysctls() error {
 	values, err := ReadKubeletSysctls()
 	if err != nil {
