@@ -18,19 +18,19 @@ import (
 const cgroupRoot = "/sys/fs/cgroup"
 
 // cgroupHierarchy is a cgroup hierarchy that is mounted on the host.
-type hierarchy struct {
+type cgroupHierarchy struct {
 	dir          string // mount point relative to /sys/fs/cgroup; empty on a host with only cgroup v2
 	mountOptions string // mount options that mount this hierarchy again, such as "cpu,cpuacct"
 	v2           bool
 }
 
-func mountedHierarchies() ([]hierarchy, error) {
+func mountedHierarchies() ([]cgroupHierarchy, error) {
 	f, err := os.Open("/proc/self/mounts")
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	var found []hierarchy
+	var found []cgroupHierarchy
 	for s := bufio.NewScanner(f); s.Scan(); {
 		fields := strings.Fields(s.Text())
 		if len(fields) < 4 || (fields[2] != "cgroup" && fields[2] != "cgroup2") {
@@ -40,7 +40,7 @@ func mountedHierarchies() ([]hierarchy, error) {
 		if err != nil || strings.HasPrefix(rel, "..") {
 			continue
 		}
-		h := hierarchy{dir: strings.TrimPrefix(rel, "."), v2: fields[2] == "cgroup2"}
+		h := cgroupHierarchy{dir: strings.TrimPrefix(rel, "."), v2: fields[2] == "cgroup2"}
 		var options []string
 		for _, o := range strings.Split(fields[3], ",") {
 			if !slices.Contains([]string{"rw", "ro", "relatime", "nosuid", "nodev", "noexec", "nsdelegate", "memory_recursiveprot"}, o) {
@@ -69,7 +69,7 @@ func joinCgroups(name string) error {
 	return nil
 }
 
-func (h hierarchy) join(name string) error {
+func (h cgroupHierarchy) join(name string) error {
 	parent := filepath.Join(cgroupRoot, h.dir)
 	dir := filepath.Join(parent, name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -149,7 +149,7 @@ func leaveV2Cgroup() error {
 // services then share that cgroup, as they do under systemd. If each service had its own CPU weight, together they
 // would starve the pods. The move is also needed because a v2 cgroup that contains processes cannot enable controllers
 // for its children.
-func mountCgroups(root string, all []hierarchy) error {
+func mountCgroups(root string, all []cgroupHierarchy) error {
 	base := filepath.Join(root, cgroupRoot)
 	if len(all) == 1 && all[0].v2 && all[0].dir == "" {
 		if err := unix.Mount("cgroup2", base, "cgroup2", 0, ""); err != nil {
