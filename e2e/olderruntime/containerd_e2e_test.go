@@ -50,8 +50,8 @@ state = "/run/containerd"
     conf_dir = %q
 `
 
-// TestPodNetworkWorksOnContainerd16 checks that a runtime that supports only CNI 1.0.0 can set up and tear down a pod's
-// network.
+// TestPodNetworkWorksOnOldContainerd checks that containerd 1.6, which supports only CNI 1.0.0, can set up and tear
+// down a pod's network.
 func TestPodNetworkWorksOnContainerd16(t *testing.T) {
 	if dir := os.Getenv(childDirEnv); dir != "" {
 		runNode(t, dir)
