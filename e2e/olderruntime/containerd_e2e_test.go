@@ -52,7 +52,7 @@ state = "/run/containerd"
 
 // TestPodNetworkWorksOnOldContainerd checks that containerd 1.6, which supports only CNI 1.0.0, can set up and tear
 // down a pod's network.
-func TestPodNetworkWorksOnContainerd16(t *testing.T) {
+func TestPodNetworkWorksOnOldContainerd(t *testing.T) {
 	if dir := os.Getenv(childDirEnv); dir != "" {
 		runNode(t, dir)
 		return
