@@ -29,11 +29,11 @@ func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 		name, from, to string
 		want           Holder
 	}{
-		{"a pod of this node opens", "10.244.1.5", "203.0.113.1", opens("10.244.1.5")},
-		{"a pod opens to a pod", "10.244.1.5", "10.244.1.6", opens("10.244.1.5")},
-		{"a pod of another node opens", "10.244.2.5", "10.244.1.6", opens("10.244.2.5")},
+		{"local pod to an external host", "10.244.1.5", "203.0.113.1", opens("10.244.1.5")},
+		{"pod to pod", "10.244.1.5", "10.244.1.6", opens("10.244.1.5")},
+		{"remote pod to a local pod", "10.244.2.5", "10.244.1.6", opens("10.244.2.5")},
 		{"a pod of this node by IPv6", "fd00:1::5", "2001:db8::1", opens("fd00:1::5")},
-		{"a pod opens to its node", "10.244.1.5", "192.0.2.1", opens("10.244.1.5")},
+		{"pod to its node", "10.244.1.5", "192.0.2.1", opens("10.244.1.5")},
 		{"a client from outside", "203.0.113.1", "10.244.1.6", answers("10.244.1.6")},
 		{"a client from outside, to a pod of another node", "203.0.113.1", "10.244.2.6", answers("10.244.2.6")},
 		{"another node", "192.0.2.2", "10.244.1.6", answers("10.244.1.6")},
@@ -42,7 +42,7 @@ func TestConnectionIsChargedToClientPodElseServerPod(t *testing.T) {
 		{"this node, by the mesh", "10.244.1.1", "10.244.2.6", Holder{}},
 		{"this node to itself", "127.0.0.1", "127.0.0.1", Holder{}},
 		{"a client of this node", "203.0.113.1", "192.0.2.1", Holder{}},
-		{"beside a pod CIDR", "10.244.2.200", "203.0.113.1", Holder{}},
+		{"IP just outside a pod CIDR", "10.244.2.200", "203.0.113.1", Holder{}},
 	} {
 		got, ok := testAddresses().Holder(Connection{Opener: addr(tt.from), Answerer: addr(tt.to)})
 		if got != tt.want || ok != (tt.want != Holder{}) {
@@ -88,8 +88,8 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 		wantLimited []Excess
 		wantEvicted map[Holder]int
 	}{
-		{"one has nearly all", newTestCensus(tcpEstablished, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{clientHolder(0): 250}},
-		{"two have nearly all", newTestCensus(tcpEstablished, 450, 20, 480), Watch{},
+		{"one pod has nearly all entries", newTestCensus(tcpEstablished, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{clientHolder(0): 250}},
+		{"two pods have nearly all entries", newTestCensus(tcpEstablished, 450, 20, 480), Watch{},
 			[]Excess{limited(2, 480, 340), limited(0, 450, 340)}, map[Holder]int{clientHolder(0): 110, clientHolder(2): 140}},
 		{"equal usage", newTestCensus(tcpEstablished, 200, 200, 200, 200), Watch{},
 			[]Excess{limited(0, 200, 175), limited(1, 200, 175), limited(2, 200, 175), limited(3, 200, 175)},
@@ -105,7 +105,7 @@ func TestPodAboveFairShareIsRateLimitedAndLosesExcess(t *testing.T) {
 		{"limited, and at half its share", newTestCensus(tcpEstablished, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
 		{"limited, and below half its share", newTestCensus(tcpEstablished, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
 		{"limited, and without entries", newTestCensus(tcpEstablished, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and more is closing", newTestCensus(tcpTimeWait, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
+		{"limited, and its excess is closing connections", newTestCensus(tcpTimeWait, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
 			[]Excess{limited(0, 900, 700)}, map[Holder]int{clientHolder(0): 200}},
 	} {
 		j := tt.census.Judge(1000, tt.before, testNow)
@@ -169,8 +169,8 @@ func TestScanIsScheduledByUsageThresholdsAndIntervals(t *testing.T) {
 		want  Step
 	}{
 		{"empty", Watch{}, 0, Rest},
-		{"at the high water", Watch{}, 800, Rest},
-		{"above", Watch{}, 801, Look},
+		{"at HighWater", Watch{}, 800, Rest},
+		{"above HighWater", Watch{}, 801, Look},
 		{"full", Watch{}, 1000, Look},
 		{"just scanned", Watch{lastScan: late.Add(-scanInterval + 1), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Rest},
 		{"scan interval elapsed", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},

@@ -64,18 +64,18 @@ func TestResponseParsingReturnsOnlyAddressesOfQueriedName(t *testing.T) {
 		message dnsmessage.Message
 		want    []Telling
 	}{
-		"an address":             {newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
-		"large letters":          {newResponse("WWW.Example.com.", addrRecord("www.EXAMPLE.com.", "2001:db8::7", 0)), []Telling{{www, six, 0}}},
-		"an alias":               {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5), addrRecord("real.example.net.", "203.0.113.7", 30)), []Telling{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
-		"in whatever order":      {newResponse("www.example.com.", addrRecord("real.example.net.", "203.0.113.7", 3), cnameRecord("www.example.com.", "real.example.net.", 5)), []Telling{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
-		"what nobody asked for":  {newResponse("www.example.com.", addrRecord("bank.example.", "203.0.113.7", 30)), nil},
-		"an alias to nowhere":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5)), nil},
-		"aliases in a circle":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "www.example.com.", 5)), nil},
-		"too many aliases":       {newResponse("a.example.", long...), nil},
-		"a question":             {query, nil},
-		"no such name":           {failed, nil},
-		"addresses of no name":   {newResponse("www.example.com.", addrRecord("www.example.com.", "169.254.169.254", 1), addrRecord("www.example.com.", "127.0.0.1", 1), addrRecord("www.example.com.", "::ffff:1.2.3.4", 1), addrRecord("www.example.com.", "fe80::1", 1)), nil},
-		"another kind of record": {newResponse("www.example.com.", newResource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
+		"an address":                  {newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
+		"upper case":                  {newResponse("WWW.Example.com.", addrRecord("www.EXAMPLE.com.", "2001:db8::7", 0)), []Telling{{www, six, 0}}},
+		"CNAME":                       {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5), addrRecord("real.example.net.", "203.0.113.7", 30)), []Telling{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
+		"address before its CNAME":    {newResponse("www.example.com.", addrRecord("real.example.net.", "203.0.113.7", 3), cnameRecord("www.example.com.", "real.example.net.", 5)), []Telling{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
+		"record for another name":     {newResponse("www.example.com.", addrRecord("bank.example.", "203.0.113.7", 30)), nil},
+		"CNAME without an address":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5)), nil},
+		"CNAME loop":                  {newResponse("www.example.com.", cnameRecord("www.example.com.", "www.example.com.", 5)), nil},
+		"CNAME chain too long":        {newResponse("a.example.", long...), nil},
+		"query instead of a response": {query, nil},
+		"no such name":                {failed, nil},
+		"link-local, loopback and mapped addresses": {newResponse("www.example.com.", addrRecord("www.example.com.", "169.254.169.254", 1), addrRecord("www.example.com.", "127.0.0.1", 1), addrRecord("www.example.com.", "::ffff:1.2.3.4", 1), addrRecord("www.example.com.", "fe80::1", 1)), nil},
+		"another kind of record":                    {newResponse("www.example.com.", newResource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Read(mustPack(t, tt.message))
@@ -108,14 +108,14 @@ func TestOnlyCompleteDNSMessagesAreExtractedFromPacket(t *testing.T) {
 		packet []byte
 		want   string
 	}{
-		"UDP":                   {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message")), "10.244.1.5 message"},
-		"UDP, IPv6":             {buildIPPacket("fd00:96::a", "fd00:1::5", protocolUDP, []byte("message")), "fd00:1::5 message"},
-		"TCP, two messages":     {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
-		"TCP, part of a second": {buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
-		"TCP, no data":          {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, nil), "10.244.1.5"},
-		"neither":               {buildIPPacket("10.96.0.10", "10.244.1.5", 132, nil), "error"},
-		"cut":                   {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message"))[:30], "error"},
-		"nothing":               {nil, "error"},
+		"UDP":                            {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message")), "10.244.1.5 message"},
+		"UDP, IPv6":                      {buildIPPacket("fd00:96::a", "fd00:1::5", protocolUDP, []byte("message")), "fd00:1::5 message"},
+		"TCP, two messages":              {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
+		"TCP, incomplete second message": {buildIPPacket("fd00:96::a", "fd00:1::5", protocolTCP, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
+		"TCP, no data":                   {buildIPPacket("10.96.0.10", "10.244.1.5", protocolTCP, nil), "10.244.1.5"},
+		"neither TCP nor UDP":            {buildIPPacket("10.96.0.10", "10.244.1.5", 132, nil), "error"},
+		"truncated":                      {buildIPPacket("10.96.0.10", "10.244.1.5", protocolUDP, []byte("message"))[:30], "error"},
+		"empty packet":                   {nil, "error"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			to, messages, err := Unwrap(tt.packet)

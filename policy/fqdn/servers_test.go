@@ -28,8 +28,8 @@ func TestTrustedServersAreMergedOrAllServersTrusted(t *testing.T) {
 		cluster, nodeResolvers []netip.Addr
 		want                   dns.Audience
 	}{
-		"all":           {list("10.96.0.10", "10.244.0.2"), list("192.0.2.53", "10.244.0.2"), dns.Audience{Servers: list("10.96.0.10", "10.244.0.2", "192.0.2.53")}},
-		"not a cluster": {nil, list("192.0.2.53"), dns.Audience{Servers: list("192.0.2.53"), AnyServer: true}},
+		"all":                    {list("10.96.0.10", "10.244.0.2"), list("192.0.2.53", "10.244.0.2"), dns.Audience{Servers: list("10.96.0.10", "10.244.0.2", "192.0.2.53")}},
+		"no cluster DNS Service": {nil, list("192.0.2.53"), dns.Audience{Servers: list("192.0.2.53"), AnyServer: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if d := cmp.Diff(c.want, Servers{Known: true, Cluster: c.cluster, Node: c.nodeResolvers}.captureFilter(), cmpopts.EquateComparable(netip.Addr{}), cmpopts.SortSlices(netip.Addr.Less)); d != "" {

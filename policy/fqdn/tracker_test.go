@@ -257,12 +257,12 @@ func TestLongestTTLWins(t *testing.T) {
 		failedWrites int // number of initial writes that fail
 		want         map[time.Duration]int
 	}{
-		"a shorter one":      {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"the same, later":    {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
-		"a longer one":       {[]response{{four, []dns.Telling{short}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
-		"over IPv6":          {[]response{{four, []dns.Telling{long}}, {six, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"in one":             {[]response{{four, []dns.Telling{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"what was not taken": {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
+		"shorter TTL second":        {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"same TTL later":            {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
+		"longer TTL second":         {[]response{{four, []dns.Telling{short}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
+		"over IPv6":                 {[]response{{four, []dns.Telling{long}}, {six, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"both TTLs in one response": {[]response{{four, []dns.Telling{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"first write fails":         {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -45,11 +45,11 @@ func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
 		want     []metav1.Condition
 	}{
 		{"new", nil, nil, "yy", []metav1.Condition{accepted, enforced}},
-		{"said already, and something by others", nil, []metav1.Condition{withEarlierTransition(enforced), others, withEarlierTransition(accepted)}, "yy", nil},
-		{"not everywhere", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}, "yn", []metav1.Condition{withEarlierTransition(accepted), waiting}},
-		{"everywhere", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(waiting)}, "yy", []metav1.Condition{withEarlierTransition(accepted), enforced}},
+		{"up to date, with another controller's condition", nil, []metav1.Condition{withEarlierTransition(enforced), others, withEarlierTransition(accepted)}, "yy", nil},
+		{"applied on only some nodes", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}, "yn", []metav1.Condition{withEarlierTransition(accepted), waiting}},
+		{"applied on all nodes", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(waiting)}, "yy", []metav1.Condition{withEarlierTransition(accepted), enforced}},
 		{"changed object", nil, []metav1.Condition{stale, withEarlierTransition(enforced)}, "yy", []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}},
-		{"nowhere yet", nil, nil, "", []metav1.Condition{accepted, newCondition("Enforced", "False", "Waiting", "enforced on 0 of 0 nodes")}},
+		{"no nodes yet", nil, nil, "", []metav1.Condition{accepted, newCondition("Enforced", "False", "Waiting", "enforced on 0 of 0 nodes")}},
 		{"problems", problems, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}, "yy", []metav1.Condition{
 			newCondition("Accepted", "False", "Refused", "spec.tier: no tier; use Admin\nspec.subject: empty; set pods"), withEarlierTransition(enforced),
 		}},

@@ -160,8 +160,8 @@ func TestNamespaceCheckIsSkippedIfClusterDeletesPodsFirst(t *testing.T) {
 		terminating bool
 		wantRequest bool
 	}{
-		"ordered": {"v1.35.0", false, false}, "ends": {"v1.35.0", true, true}, "not ordered": {"v1.34.9", false, true},
-		"of a cloud": {"v1.36.2-eks-1234", false, false}, "nobody knows": {"master", false, true},
+		"ordered": {"v1.35.0", false, false}, "terminating namespace": {"v1.35.0", true, true}, "not ordered": {"v1.34.9", false, true},
+		"cloud provider version suffix": {"v1.36.2-eks-1234", false, false}, "unparsable version": {"master", false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			client := fake.NewClientset(newNamespace(c.terminating))

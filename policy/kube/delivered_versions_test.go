@@ -29,12 +29,12 @@ func TestObjectIsStaleUntilListedVersionIsDelivered(t *testing.T) {
 		listed namespaceListing
 		want   string
 	}{
-		{"the same", namespaceListing{map[string]string{"b": "9", "c": "12"}, "20"}, ""},
-		{"older than what was given", namespaceListing{map[string]string{"b": "8", "c": "11"}, "12"}, ""},
-		{"another", namespaceListing{map[string]string{"b": "9", "c": "12", "d": "13"}, "20"}, "d"},
-		{"a newer one", namespaceListing{map[string]string{"b": "10", "c": "12"}, "20"}, "b"},
-		{"one is gone", namespaceListing{map[string]string{"b": "9"}, "20"}, "c"},
-		{"one came later", namespaceListing{map[string]string{"b": "9"}, "11"}, ""},
+		{"same versions", namespaceListing{map[string]string{"b": "9", "c": "12"}, "20"}, ""},
+		{"list older than delivered versions", namespaceListing{map[string]string{"b": "8", "c": "11"}, "12"}, ""},
+		{"undelivered object", namespaceListing{map[string]string{"b": "9", "c": "12", "d": "13"}, "20"}, "d"},
+		{"undelivered update", namespaceListing{map[string]string{"b": "10", "c": "12"}, "20"}, "b"},
+		{"undelivered deletion", namespaceListing{map[string]string{"b": "9"}, "20"}, "c"},
+		{"object created after the list", namespaceListing{map[string]string{"b": "9"}, "11"}, ""},
 		{"without a version", namespaceListing{map[string]string{"b": ""}, "11"}, "b"},
 	}
 	for _, tt := range tests {

@@ -145,7 +145,7 @@ func TestInvalidRuleAllowsNothing(t *testing.T) {
 		{"protocol", `{ports: [{port: 80, protocol: ICMP}]}`, "spec.ingress[0].ports[0].protocol"},
 		{"cidr", `{from: [{ipBlock: {cidr: 10.0.0.0}}]}`, "spec.ingress[0].from[0].ipBlock.cidr"},
 		{"except", `{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [x]}}]}`, "spec.ingress[0].from[0].ipBlock.except[0]"},
-		{"except elsewhere", `{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [11.0.0.0/16]}}]}`, "spec.ingress[0].from[0].ipBlock.except[0]"},
+		{"except outside the cidr", `{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [11.0.0.0/16]}}]}`, "spec.ingress[0].from[0].ipBlock.except[0]"},
 		{"number in quotes", `{ports: [{port: "80"}]}`, "spec.ingress[0].ports[0].port"},
 		{"empty peer", `{from: [{}]}`, "spec.ingress[0].from[0]"},
 		{"block and selector", `{from: [{ipBlock: {cidr: 10.0.0.0/8}, podSelector: {}}]}`, "spec.ingress[0].from[0]"},

@@ -18,7 +18,7 @@ func dnsMutants() []mutant {
 		{
 			name: "DNS responses are held while no agent reads them", file: dir + "rules.go", tags: kernelTag,
 			right: "r = append(r, matchProtocolInSet(t, setHeartbeat)...)", wrong: "",
-			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/nobody_reads", failsByTimeout: true,
+			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/the_tap_stops_reading", failsByTimeout: true,
 		},
 		{
 			name: "empty DNS responses are held", file: dir + "rules.go", tags: kernelTag,
@@ -28,7 +28,7 @@ func dnsMutants() []mutant {
 		{
 			name: "held DNS responses never time out", file: dir + "tap.go", tags: kernelTag,
 			right: "t.queue.releaseOverdue(now.Add(-t.holdTimeout))", wrong: "t.queue.releaseOverdue(now.Add(-t.holdTimeout - time.Hour))",
-			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/nobody_is_done_hearing_it", failsByTimeout: true,
+			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/inspection_never_finishes", failsByTimeout: true,
 		},
 		{
 			name: "held DNS responses are lost when the tap closes", file: dir + "tap.go", tags: kernelTag,

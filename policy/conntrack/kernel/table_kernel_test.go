@@ -70,8 +70,8 @@ func countByClient(t testing.TB, table Table) map[string]int {
 // TestDeleteByIPRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which one of the IPs is client
 // or server, in both IP families, and no other entries.
 func TestDeleteByIPRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
-	t.Run("a small table is read whole", func(t *testing.T) { checkDeleteByIP(t, 300) })
-	t.Run("a large one by filters, and in parts", func(t *testing.T) { checkDeleteByIP(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
+	t.Run("small table with one full dump", func(t *testing.T) { checkDeleteByIP(t, 300) })
+	t.Run("large table with filtered dumps and several batches", func(t *testing.T) { checkDeleteByIP(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
 }
 
 func checkDeleteByIP(t *testing.T, many int) {

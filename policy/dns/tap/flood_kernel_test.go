@@ -138,7 +138,7 @@ func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 	}{
 		"3,500 addresses, 100 a second": {1, 3500, 10 * time.Millisecond},
 		"70 addresses, 5,000 a second":  {1, 70, 200 * time.Microsecond},
-		"of sixteen pods":               {16, 70, 5 * time.Millisecond},
+		"sixteen flooded pods":          {16, 70, 5 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, neighbour := newTwoPodNetwork(t)
@@ -274,7 +274,7 @@ func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
 // heartbeat expires.
 func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() }
-	t.Run("nobody is done hearing it", func(t *testing.T) {
+	t.Run("inspection never finishes", func(t *testing.T) {
 		l := newTestNetwork(t)
 		l.serveDNS(serverAddresses[0], 0)
 		tap := l.openTap(stuck)
@@ -309,7 +309,7 @@ func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 			t.Errorf("Close lost the held response: %v", err)
 		}
 	})
-	t.Run("nobody reads", func(t *testing.T) {
+	t.Run("the tap stops reading", func(t *testing.T) {
 		l := newTestNetwork(t)
 		l.serveDNS(serverAddresses[0], 0)
 		tap := l.openTap(stuck)

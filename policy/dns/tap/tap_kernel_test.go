@@ -311,7 +311,7 @@ func TestDNSWorksBeforeAndAfterTapRuns(t *testing.T) {
 	l := newTestNetwork(t)
 	l.serveDNS(serverAddresses[0], 0)
 	l.resolveOnce(serverAddresses[0])
-	t.Run("while it is there", func(t *testing.T) {
+	t.Run("while the tap runs", func(t *testing.T) {
 		here := &testNetwork{t, l.node, l.pod, l.server}
 		tap, calls := here.startBlockingTap()
 		must(t, tap.Listen(singlePodFilter()))

@@ -48,7 +48,7 @@ func TestConnectionsLostByConntrackAreReset(t *testing.T) {
 		for name, f := range map[string]testFlow{
 			"from a remote pod":              l.newFlow(l.remotePods[0], l.pods[0].endpoint, family, identity.TCP, 80),
 			"to a remote pod":                l.newFlow(l.pods[1].endpoint, l.remotePods[0], family, identity.TCP, 81),
-			"of two pods":                    l.newFlow(l.pods[3].endpoint, l.pods[0].endpoint, family, identity.TCP, 82),
+			"between two local pods":         l.newFlow(l.pods[3].endpoint, l.pods[0].endpoint, family, identity.TCP, 82),
 			"by a Service":                   byService,
 			"to outside":                     l.newFlow(l.pods[1].endpoint, l.outside.endpoint, family, identity.TCP, 83),
 			"from the node":                  l.newFlow(l.router.endpoint, l.pods[2].endpoint, family, identity.TCP, 84),

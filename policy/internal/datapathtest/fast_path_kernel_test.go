@@ -95,7 +95,7 @@ func TestFastPathStillBlocksSpoofingAndTunnelLeaks(t *testing.T) {
 	})
 }
 
-// TestFastPathIsOffAfterInterruptedWrite checks that the fast path is already off when a transaction of several netlink
+// TestInterruptedWriteLeavesFastPathOff checks that the fast path is already off when a transaction of several netlink
 // batches fails midway.
 func TestInterruptedWriteLeavesFastPathOff(t *testing.T) {
 	l := newLab(t, nft.BatchLimit(32<<10))

@@ -34,11 +34,11 @@ func TestPodsCannotSpoofSourceIPOrMAC(t *testing.T) {
 			mac    net.HardwareAddr
 			want   shouldPass
 		}{
-			"its own":              {pod.addresses[family], pod.mac, true},
+			"own IP":               {pod.addresses[family], pod.mac, true},
 			"another pod's":        {l.pods[2].addresses[family], pod.mac, false},
 			"a remote pod's":       {remoteMeshIPs[family], pod.mac, false},
-			"the node's":           {localMeshIPs[family], pod.mac, false},
-			"an outsider's":        {externalIPs[family], pod.mac, false},
+			"the node's mesh IP":   {localMeshIPs[family], pod.mac, false},
+			"an external IP":       {externalIPs[family], pod.mac, false},
 			"unspecified":          {[]netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()}[family], pod.mac, false},
 			"its own, another MAC": {pod.addresses[family], l.pods[2].mac, false},
 		} {
@@ -102,10 +102,10 @@ func TestUnderlayTrafficCannotReachPodsDirectly(t *testing.T) {
 			source, destination netip.Addr
 			want                shouldPass
 		}{
-			"an external host":        {externalIPs[family], pod.addresses[family], false},
-			"a Service's address":     {service, pod.addresses[family], false},
-			"a node":                  {remoteNodeIPs[family], pod.addresses[family], false},
-			"where masquerade is off": {externalIPs[2+family], pod.addresses[family], true},
+			"an external host":                 {externalIPs[family], pod.addresses[family], false},
+			"a Service's address":              {service, pod.addresses[family], false},
+			"a node":                           {remoteNodeIPs[family], pod.addresses[family], false},
+			"a source in a no-masquerade CIDR": {externalIPs[2+family], pod.addresses[family], true},
 		} {
 			f := direct
 			f.Source, f.Destination = c.source, c.destination
@@ -164,12 +164,12 @@ func TestNodeCannotSpoofSourcesOverLoopback(t *testing.T) {
 			source netip.Addr
 			want   shouldPass
 		}{
-			"its mesh address":    {localMeshIPs[family], true},
-			"its own address":     {localNodeIPs[family], true},
-			"another node's":      {remoteMeshIPs[family], false},
-			"a remote pod's":      {l.remotePods[0].addresses[family], false},
-			"a pod's of its own":  {l.pods[0].addresses[family], false},
-			"a free one for pods": {localMeshIPs[family].Prev(), false},
+			"its mesh address": {localMeshIPs[family], true},
+			"its own address":  {localNodeIPs[family], true},
+			"another node's":   {remoteMeshIPs[family], false},
+			"a remote pod's":   {l.remotePods[0].addresses[family], false},
+			"a local pod's IP": {l.pods[0].addresses[family], false},
+			"an unused pod IP": {localMeshIPs[family].Prev(), false},
 		} {
 			f := l.newFlow(l.router.endpoint, l.router.endpoint, family, identity.UDP, 80)
 			f.Source, f.Destination = c.source, localMeshIPs[family]
@@ -244,13 +244,13 @@ func TestOnlyTrafficLeavingPodNetworkIsMasqueraded(t *testing.T) {
 			testFlow
 			want netip.Addr
 		}{
-			"pod to outside":            {l.newFlow(pod, l.outside.endpoint, family, identity.TCP, 80), localNodeIPs[family]},
-			"pod to remote pod":         {l.newFlow(pod, remote, family, identity.TCP, 80), pod.addresses[family]},
-			"pod to pod":                {l.newFlow(pod, l.pods[1].endpoint, family, identity.TCP, 80), pod.addresses[family]},
-			"remote pod to pod":         {l.newFlow(remote, pod, family, identity.TCP, 80), remote.addresses[family]},
-			"node to remote pod":        {fromNode, localMeshIPs[family]},
-			"mesh address to its pod":   {l.newFlow(l.router.endpoint, pod, family, identity.TCP, 80), localMeshIPs[family]},
-			"remote node to pod of own": {l.newFlow(l.mesh.endpoint, pod, family, identity.TCP, 80), remoteMeshIPs[family]},
+			"pod to outside":           {l.newFlow(pod, l.outside.endpoint, family, identity.TCP, 80), localNodeIPs[family]},
+			"pod to remote pod":        {l.newFlow(pod, remote, family, identity.TCP, 80), pod.addresses[family]},
+			"pod to pod":               {l.newFlow(pod, l.pods[1].endpoint, family, identity.TCP, 80), pod.addresses[family]},
+			"remote pod to pod":        {l.newFlow(remote, pod, family, identity.TCP, 80), remote.addresses[family]},
+			"node to remote pod":       {fromNode, localMeshIPs[family]},
+			"mesh address to its pod":  {l.newFlow(l.router.endpoint, pod, family, identity.TCP, 80), localMeshIPs[family]},
+			"remote node to local pod": {l.newFlow(l.mesh.endpoint, pod, family, identity.TCP, 80), remoteMeshIPs[family]},
 		} {
 			if got := l.sourceSeenByServer(c.testFlow); got != c.want {
 				t.Errorf("%s: seen as %s, want %s", name, got, c.want)

@@ -200,11 +200,11 @@ func TestIsolatedPodsDropInvalidAndUntrackedPackets(t *testing.T) {
 		l.addNotrackRule(untracked)
 		answer := []byte{0, 129}[family]
 		kinds := map[string]func(testFlow, string) ipPacket{
-			"answer to no ping":        func(f testFlow, w string) ipPacket { return icmpPacket(f, answer, w) },
-			"segment of no connection": func(f testFlow, w string) ipPacket { return tcpPacket(f, 1234, tcpACK, w) },
-			"segment of no state":      func(f testFlow, w string) ipPacket { return tcpPacket(f, 1235, tcpSYN|tcpFIN, w) },
-			"reset of no connection":   func(f testFlow, w string) ipPacket { return tcpPacket(f, 1236, tcpRST, w) },
-			"untracked":                func(f testFlow, w string) ipPacket { f.Port = untracked; return udpPacket(f, 1237, w) },
+			"echo reply without a request": func(f testFlow, w string) ipPacket { return icmpPacket(f, answer, w) },
+			"ACK without a connection":     func(f testFlow, w string) ipPacket { return tcpPacket(f, 1234, tcpACK, w) },
+			"segment with invalid flags":   func(f testFlow, w string) ipPacket { return tcpPacket(f, 1235, tcpSYN|tcpFIN, w) },
+			"RST without a connection":     func(f testFlow, w string) ipPacket { return tcpPacket(f, 1236, tcpRST, w) },
+			"untracked":                    func(f testFlow, w string) ipPacket { f.Port = untracked; return udpPacket(f, 1237, w) },
 		}
 		allowAll := policy.Rule{AllPeers: true, AllPorts: true}
 		l.enforcePolicies(isolatingPolicy("pod0", policy.Ingress, allowAll), isolatingPolicy("pod1", policy.Egress, allowAll))

@@ -233,8 +233,8 @@ func TestDontFragmentIsSetOnlyOnMTUProbes(t *testing.T) {
 		port, ecn int
 		wantDF    bool
 	}{
-		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
-		"of the tunnel, congestion": {51821, 3, false}, "another port": {5555, 1, false},
+		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "tunnel traffic with ECT(0)": {51821, 2, false},
+		"tunnel traffic with CE": {51821, 3, false}, "another port": {5555, 1, false},
 	} {
 		marker := newMarker()
 		frame := s.captureFrame(s.outside.endpoint, marker, longTimeout, func() { s.sendWithECN(c.port, c.ecn, marker) })
