@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cpuPerUnit runs load and returns the CPU nanoseconds per unit of work. It adds up this process, whose threads send
-// and receive, the ksoftirqd threads, and the contender's agent. The kernel processes a packet between two pods on one
-// node mostly in the sender's thread.
+// cpuPerUnit runs load and returns the CPU nanoseconds per unit of work. It adds up the CPU time of this process, of
+// the ksoftirqd threads, and of the contender's agent. This process's time includes most of the kernel's packet
+// processing, which for two pods on one node happens in the sending thread.
 func (l *Lab) cpuPerUnit(c *contender, load func() (units int, err error)) (float64, error) {
 	others := func() (time.Duration, error) {
 		kernel, errKernel := ksoftirqdCPUTime()
@@ -22,7 +22,7 @@ func (l *Lab) cpuPerUnit(c *contender, load func() (units int, err error)) (floa
 		return kernel + agent, errors.Join(errKernel, err)
 	}
 	before, errBefore := others()
-	start := processCPUTime() // read after others(), which itself takes milliseconds
+	start := processCPUTime() // read this after calling others, which itself takes milliseconds of CPU time
 	units, err := load()
 	own := processCPUTime() - start
 	after, errAfter := others()

@@ -26,7 +26,7 @@ const (
 	concurrentDialers = 4
 	bufferLen         = 256 << 10
 	echoLen           = 64
-	socketTimeout     = 5 * time.Second // for sending and receiving
+	socketTimeout     = 5 * time.Second // timeout of each send and receive call
 )
 
 // podSocket creates an IPv4 socket in a pod's network namespace, and binds it to port unless that is 0.
@@ -217,8 +217,8 @@ func connectOnce(to unix.Sockaddr) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// connectRetryingEINTR connects a blocking socket. A signal from the Go runtime interrupts connect(2) but not the
-// handshake, so it waits again.
+// connectRetryingEINTR connects a blocking socket. If a signal from the Go runtime interrupts connect(2), the handshake
+// continues, so it calls connect again to wait for the result.
 func connectRetryingEINTR(fd int, to unix.Sockaddr) error {
 	err := unix.Connect(fd, to)
 	for errors.Is(err, unix.EINTR) || errors.Is(err, unix.EALREADY) {

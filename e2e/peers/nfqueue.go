@@ -3,7 +3,7 @@ package peers
 import "slices"
 
 // ensureNFQueue works around kernels without the nftables queue expression, which kube-network-policies uses to receive
-// packets. On those, it adds an iptables NFQUEUE rule for every new connection between pods.
+// packets. On such a kernel, it adds an iptables NFQUEUE rule that matches every new connection between pods.
 func (l *Lab) ensureNFQueue(c *contender) error {
 	const number = "98" // queue number in upstream's manifest
 	probe := "add table inet probe; add chain inet probe c { type filter hook postrouting priority 0; }; add rule inet probe c queue num " + number

@@ -26,8 +26,9 @@ const (
 	podTimeout         = 2 * time.Minute
 )
 
-// Values of the pods' role label. A client may connect to servers and targets, which accept only clients. The standing
-// policies isolate neither the plain client nor the plain server.
+// These are the values of the pods' role label. A client may connect to servers and targets, which accept only clients.
+// Targets are the short-lived pods of the pod start and churn measurements. No permanent policy selects the plain
+// client or the plain server.
 const (
 	roleClient      = "client"
 	roleServer      = "server"
@@ -153,8 +154,8 @@ func permanentRoles() []string {
 	return []string{roleClient, roleServer, rolePlainClient, rolePlainServer}
 }
 
-// deleteTargetPods deletes the target pods, and waits until the node has removed their network namespaces. That happens
-// seconds after they disappear from the API.
+// deleteTargetPods deletes the pods with roleTarget, and waits until the node has removed their network namespaces,
+// which happens seconds after the pods disappear from the API.
 func (l *Lab) deleteTargetPods(ctx context.Context, c *contender) error {
 	root, err := l.Root(c.node)
 	if err != nil {

@@ -42,8 +42,8 @@ type contender struct {
 	program    string // name of the agent's executable; empty for the baseline
 	daemonSet  string // the agent's DaemonSet, as namespace/name
 	node       string
-	setupNote  string // how its setup differs from upstream's
-	skipReason error  // why it is not measured, or nil
+	setupNote  string // footnote on how the agent's setup differs from its upstream manifest
+	skipReason error  // why the contender is not measured, or nil
 }
 
 func allContenders() []*contender {

@@ -24,8 +24,8 @@ func TestFormatCellShowsMedianAndRange(t *testing.T) {
 	}
 }
 
-// TestRatioComparesWithinEachRun checks that Kith's result is divided by the baseline of the same run, not by a median
-// over all runs.
+// TestRatioToBaselineIsComputedPerRun checks that Kith's result is divided by the baseline of the same run, not by a
+// median over all runs.
 func TestRatioComparesWithinEachRun(t *testing.T) {
 	all := allContenders()
 	all[3].skipReason = errors.New("it does not build")
@@ -83,8 +83,8 @@ func TestAgentVersionsMatchGoMod(t *testing.T) {
 	}
 }
 
-// TestProberDetectsDenyAndAllowTimes uses 60 datagrams sent 10 ms apart, of which the first 30 arrive, and later also
-// number 50.
+// TestProberMeasuresDenyAndAllowLatency simulates 60 datagrams sent 10 ms apart. The first 30 arrive, as if a policy
+// then denied the traffic. Later, datagram 50 arrives too, as if the traffic were allowed again.
 func TestProberDetectsDenyAndAllowTimes(t *testing.T) {
 	k := &prober{startTime: time.Now().Add(-time.Second), target: &unix.SockaddrInet4{Addr: [4]byte{10, 0, 0, 7}}, dstPort: 7, srcPortCount: manySrcPorts}
 	for i := range 60 {
@@ -122,8 +122,8 @@ func TestBenchmarkMetricParsesValueByUnit(t *testing.T) {
 	}
 }
 
-// TestMeasureInTurnsAlternatesAndIsolatesFailures checks that contenders alternate, that each gets the median of its
-// turns, and that one contender's failure does not affect the others.
+// TestContendersAlternateAndFailIndependently checks that contenders are measured in alternating turns, that each gets
+// the median of its turns, and that one contender's failure does not affect the others.
 func TestMeasureInTurnsAlternatesAndIsolatesFailures(t *testing.T) {
 	healthy, broken := &contenderResult{contender: &contender{key: "a"}, values: rowValues{}}, &contenderResult{contender: &contender{key: "b"}, values: rowValues{}}
 	order := ""

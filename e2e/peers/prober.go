@@ -14,8 +14,9 @@ import (
 )
 
 // prober sends numbered UDP datagrams from one pod to another at a steady rate, and records which arrive. With many
-// source ports, each datagram is a new connection. With one source port, they form one long-lived connection, and the
-// receiver replies, because conntrack considers a connection established only after a reply.
+// source ports, each datagram is a new connection. With one source port, all datagrams belong to one long-lived
+// connection. In that case the receiver replies, because conntrack considers a connection established only after a
+// reply.
 type prober struct {
 	sendFD, recvFD int
 	replyFD        int // sender's socket for replies; 0 if no replies are sent
@@ -37,7 +38,8 @@ const (
 	singleSrcPort = 1
 )
 
-// startProber starts sending a datagram every period to a port of the pod to, cycling through ports source ports.
+// startProber starts sending one datagram per period from the pod from to the given port of the pod to. It cycles
+// through srcPortCount source ports.
 func startProber(from, to *window.End, port, ports int, period time.Duration) (*prober, error) {
 	k := &prober{target: podSockaddr(to, 0), dstPort: port, srcPortCount: ports, period: period, startTime: time.Now(), quit: make(chan struct{})}
 	var err error
@@ -51,7 +53,8 @@ func startProber(from, to *window.End, port, ports int, period time.Duration) (*
 	if err == nil && ports == singleSrcPort {
 		k.replyFD, err = podSocket(from, unix.SOCK_DGRAM, firstSrcPort)
 	}
-	short := unix.NsecToTimeval(int64(50 * time.Millisecond)) // lets the receiver check for stop
+	// the receive timeout lets the receiver notice that stop was called
+	short := unix.NsecToTimeval(int64(50 * time.Millisecond))
 	if err = errors.Join(err, unix.SetsockoptTimeval(k.recvFD, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &short)); err != nil {
 		unix.Close(k.recvFD)
 		return nil, err
@@ -97,7 +100,8 @@ func (pr *prober) send() {
 		pr.sendTimes, pr.arrivalTimes = append(pr.sendTimes, time.Since(pr.startTime)), append(pr.arrivalTimes, 0)
 		pr.mu.Unlock()
 		p := pr.buildPacket(number)
-		_ = unix.Sendto(pr.sendFD, p[:], 0, pr.target) // a pod without routes cannot send, which counts as denied
+		// ignore the error: a pod that has no routes yet cannot send, which counts as denied
+		_ = unix.Sendto(pr.sendFD, p[:], 0, pr.target)
 		pause := unix.NsecToTimespec(int64(pr.period))
 		_ = unix.Nanosleep(&pause, nil)
 	}
@@ -189,7 +193,8 @@ func (pr *prober) awaitDenied(change time.Time, flight, limit time.Duration) (ti
 }
 
 // lastDelivered returns the send time of the last delivered datagram, or change if that is later. It also reports
-// whether lossesUntilDenied datagrams have been lost since.
+// whether the next lossesUntilDenied datagrams are all lost, which means that each was sent more than flight ago and
+// has not arrived.
 func (pr *prober) lastDelivered(change time.Time, flight time.Duration) (time.Time, bool) {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()

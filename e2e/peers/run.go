@@ -22,12 +22,13 @@ const (
 	maxPolicyChanges     = 50
 	podStartCount        = 4
 	churnPodCount        = 20
-	changeTimeout        = time.Minute      // how long a change may take to have any effect
-	neverTerminated      = 10 * time.Second // sentinel latency for a connection that a policy does not terminate
+	changeTimeout        = time.Minute // how long a change may take to have any effect
+	// placeholder latency for an established connection that a policy never terminates
+	neverTerminated = 10 * time.Second
 )
 
-// Run measures all contenders runs times, starting each run with a different contender. It stops early if the next run
-// would exceed limit.
+// Run measures all contenders, and repeats that the given number of runs, starting each run with a different contender.
+// It stops early if the next run would end after limit.
 func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, error) {
 	t := newTable(l.contenders, runs)
 	defer func() { _ = l.signalAgents(unix.SIGCONT, l.contenders...) }()
@@ -164,7 +165,7 @@ func (l *Lab) deleteDenyPolicy(ctx context.Context) (time.Time, error) {
 }
 
 // measurePolicyChanges measures how quickly a policy takes effect on new connections and on an established one. It
-// paces the probes, so that an agent that evaluates new connections serially can keep up.
+// spaces out the probes, so that an agent that evaluates new connections one at a time can keep up.
 func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValues) error {
 	pace, err := l.probeInterval(c)
 	if err != nil {
@@ -215,7 +216,8 @@ func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValue
 
 func errorOnly(_ time.Time, err error) error { return err }
 
-// probeInterval returns three times the agent's latency for a new connection to an isolated pod, and at least 500 µs.
+// probeInterval returns an interval between probes that the agent can keep up with: three times its latency for a new
+// connection to an isolated pod, and at least 500 µs.
 func (l *Lab) probeInterval(c *contender) (time.Duration, error) {
 	k, err := startProber(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), probePort, manySrcPorts, 50*time.Millisecond)
 	if err != nil {

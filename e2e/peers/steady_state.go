@@ -14,8 +14,8 @@ import (
 const (
 	// idleDuration is long enough to include the agents' periodic tasks.
 	idleDuration = 20 * time.Second
-	// The host's speed drifts by 20% within seconds, which is more than the contenders differ. They are therefore
-	// measured in many short, alternating turns.
+	// The host's speed drifts by 20% within seconds, which is more than the difference between contenders. The
+	// contenders are therefore measured in many short, alternating turns.
 	turnCount    = 9
 	turnDuration = 200 * time.Millisecond
 )
@@ -80,7 +80,8 @@ func (l *Lab) trafficBenchmarks() []trafficBenchmark {
 		}
 	}
 	return []trafficBenchmark{
-		{rowStream, func(c *contender) (float64, error) { // ns per byte equals s per GB
+		// cpuPerUnit returns ns per byte, which equals the row's unit, s per GB
+		{rowStream, func(c *contender) (float64, error) {
 			return l.cpuPerUnit(c, func() (int, error) {
 				return streamTCP(l.podEndpoint(roleClient, c), l.podEndpoint(roleServer, c), turnDuration)
 			})

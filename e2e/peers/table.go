@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// row is the title of a table row, which names a measurement.
+// rowTitle is the title of a table row, which names a measurement.
 type row string
 
 const (
