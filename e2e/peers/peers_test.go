@@ -26,7 +26,7 @@ func TestFormatCellShowsMedianAndRange(t *testing.T) {
 
 // TestRatioToBaselineIsComputedPerRun checks that Kith's result is divided by the baseline of the same run, not by a
 // median over all runs.
-func TestRatioComparesWithinEachRun(t *testing.T) {
+func TestRatioToBaselineIsComputedPerRun(t *testing.T) {
 	all := allContenders()
 	all[3].skipReason = errors.New("it does not build")
 	table := newTable(all, 3)
@@ -46,7 +46,7 @@ func TestRatioComparesWithinEachRun(t *testing.T) {
 	}
 }
 
-func TestPatchDaemonSetsSetsNodeAndImage(t *testing.T) {
+func TestPatchedManifestHasNodeSelectorAndImage(t *testing.T) {
 	text, err := patchDaemonSets(kubeRouterManifest, "kr", "image:v1")
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func TestAgentVersionsMatchGoMod(t *testing.T) {
 
 // TestProberMeasuresDenyAndAllowLatency simulates 60 datagrams sent 10 ms apart. The first 30 arrive, as if a policy
 // then denied the traffic. Later, datagram 50 arrives too, as if the traffic were allowed again.
-func TestProberDetectsDenyAndAllowTimes(t *testing.T) {
+func TestProberMeasuresDenyAndAllowLatency(t *testing.T) {
 	k := &prober{startTime: time.Now().Add(-time.Second), target: &unix.SockaddrInet4{Addr: [4]byte{10, 0, 0, 7}}, dstPort: 7, srcPortCount: manySrcPorts}
 	for i := range 60 {
 		k.sendTimes, k.arrivalTimes = append(k.sendTimes, time.Duration(i)*10*time.Millisecond), append(k.arrivalTimes, 0)
@@ -124,7 +124,7 @@ func TestBenchmarkMetricParsesValueByUnit(t *testing.T) {
 
 // TestContendersAlternateAndFailIndependently checks that contenders are measured in alternating turns, that each gets
 // the median of its turns, and that one contender's failure does not affect the others.
-func TestMeasureInTurnsAlternatesAndIsolatesFailures(t *testing.T) {
+func TestContendersAlternateAndFailIndependently(t *testing.T) {
 	healthy, broken := &contenderResult{contender: &contender{key: "a"}, values: rowValues{}}, &contenderResult{contender: &contender{key: "b"}, values: rowValues{}}
 	order := ""
 	trafficBenchmark{rowEcho, func(c *contender) (float64, error) {

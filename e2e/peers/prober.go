@@ -40,8 +40,8 @@ const (
 
 // startProber starts sending one datagram per period from the pod from to the given port of the pod to. It cycles
 // through srcPortCount source ports.
-func startProber(from, to *window.End, port, ports int, period time.Duration) (*prober, error) {
-	k := &prober{target: podSockaddr(to, 0), dstPort: port, srcPortCount: ports, period: period, startTime: time.Now(), quit: make(chan struct{})}
+func startProber(from, to *window.End, port, srcPortCount int, period time.Duration) (*prober, error) {
+	k := &prober{target: podSockaddr(to, 0), dstPort: port, srcPortCount: srcPortCount, period: period, startTime: time.Now(), quit: make(chan struct{})}
 	var err error
 	if k.recvFD, err = podSocket(to, unix.SOCK_DGRAM, port); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func startProber(from, to *window.End, port, ports int, period time.Duration) (*
 		k.sendFD, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 		return err
 	})
-	if err == nil && ports == singleSrcPort {
+	if err == nil && srcPortCount == singleSrcPort {
 		k.replyFD, err = podSocket(from, unix.SOCK_DGRAM, firstSrcPort)
 	}
 	// the receive timeout lets the receiver notice that stop was called

@@ -190,7 +190,7 @@ func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValue
 		}
 		elapsed, ok := fresh.awaitDenied(at, flight, changeTimeout)
 		if !ok {
-			return errors.Join(fmt.Errorf("new connections pass a policy for %s", changeTimeout), errorOnly(l.deleteDenyPolicy(ctx)))
+			return errors.Join(fmt.Errorf("new connections pass a policy for %s", changeTimeout), discardTime(l.deleteDenyPolicy(ctx)))
 		}
 		denied = append(denied, elapsed)
 		if elapsed, ok = held.awaitDenied(at, flight, time.Since(at)+flight); !ok {
@@ -214,7 +214,7 @@ func (l *Lab) measurePolicyChanges(ctx context.Context, c *contender, v rowValue
 	return nil
 }
 
-func errorOnly(_ time.Time, err error) error { return err }
+func discardTime(_ time.Time, err error) error { return err }
 
 // probeInterval returns an interval between probes that the agent can keep up with: three times its latency for a new
 // connection to an isolated pod, and at least 500 µs.

@@ -68,7 +68,7 @@ func (l *Lab) measureIdleCPU(all []*contenderResult) {
 
 // trafficBenchmark measures one kind of traffic between two pods on the same node.
 type trafficBenchmark struct {
-	row         row
+	row         rowTitle
 	measureTurn func(*contender) (float64, error)
 }
 

@@ -15,33 +15,33 @@ import (
 )
 
 // rowTitle is the title of a table row, which names a measurement.
-type row string
+type rowTitle string
 
 const (
-	rowStream             row = "TCP stream, isolated pods: CPU s/GB"
-	rowEcho               row = "UDP echo, isolated pods: CPU µs"
-	rowConnect            row = "connect, isolated pods: p50 µs"
-	rowConnectUnisolated  row = "connect, pods without policies: p50 µs"
-	rowConnectionRate     row = "new connections/s, isolated pods"
-	rowDenyLatency        row = "policy applied → new connections denied: p50 ms"
-	rowTerminateLatency   row = "policy applied → open connection cut: p50 ms"
-	rowAllowLatencyP50    row = "policy deleted → opens: p50 ms"
-	rowAllowLatencyP99    row = "policy deleted → opens: p99 ms"
-	rowFirstPacketLatency row = "new pod has its address → first allowed packet: p50 ms"
-	rowLeakedPackets      row = "denied packets that a new pod receives, one sent each ms: most"
-	rowChurn              row = "agent, 20 pods up and down: CPU s"
-	rowIdle               row = "agent, idle: % of a core"
-	rowTunnelThroughput   row = "tunnel, of the same without policies: % throughput"
-	rowTunnelCost         row = "tunnel, of the same without policies: CPU ×"
+	rowStream             rowTitle = "TCP stream, isolated pods: CPU s/GB"
+	rowEcho               rowTitle = "UDP echo, isolated pods: CPU µs"
+	rowConnect            rowTitle = "connect, isolated pods: p50 µs"
+	rowConnectUnisolated  rowTitle = "connect, pods without policies: p50 µs"
+	rowConnectionRate     rowTitle = "new connections/s, isolated pods"
+	rowDenyLatency        rowTitle = "policy applied → new connections denied: p50 ms"
+	rowTerminateLatency   rowTitle = "policy applied → open connection cut: p50 ms"
+	rowAllowLatencyP50    rowTitle = "policy deleted → opens: p50 ms"
+	rowAllowLatencyP99    rowTitle = "policy deleted → opens: p99 ms"
+	rowFirstPacketLatency rowTitle = "new pod has its address → first allowed packet: p50 ms"
+	rowLeakedPackets      rowTitle = "denied packets that a new pod receives, one sent each ms: most"
+	rowChurn              rowTitle = "agent, 20 pods up and down: CPU s"
+	rowIdle               rowTitle = "agent, idle: % of a core"
+	rowTunnelThroughput   rowTitle = "tunnel, of the same without policies: % throughput"
+	rowTunnelCost         rowTitle = "tunnel, of the same without policies: CPU ×"
 )
 
-func allRows() []row {
-	return []row{rowStream, rowEcho, rowConnect, rowConnectUnisolated, rowConnectionRate, rowDenyLatency, rowTerminateLatency, rowAllowLatencyP50, rowAllowLatencyP99,
+func allRows() []rowTitle {
+	return []rowTitle{rowStream, rowEcho, rowConnect, rowConnectUnisolated, rowConnectionRate, rowDenyLatency, rowTerminateLatency, rowAllowLatencyP50, rowAllowLatencyP99,
 		rowFirstPacketLatency, rowLeakedPackets, rowChurn, rowIdle, rowTunnelThroughput, rowTunnelCost}
 }
 
 // rowValues holds one contender's results from one run.
-type rowValues map[row]float64
+type rowValues map[rowTitle]float64
 
 // Table holds the results of all runs.
 type Table struct {
