@@ -128,8 +128,8 @@ func echoDatagrams(c net.PacketConn) {
 	}
 }
 
-// Stopped probes all ways concurrently, retrying for the duration within. It returns the sorted names of those that
-// never got a response.
+// Stopped tries all connections concurrently, retrying each for up to the duration within. It returns the sorted names
+// of the connections that never got a response.
 func Stopped(ways []Way, within time.Duration) (all []string) {
 	var mu sync.Mutex
 	var probes sync.WaitGroup
@@ -194,7 +194,7 @@ func probeOnce(from *window.End, to netip.AddrPort, protocol string, deadline ti
 	defer func() { _ = conn.Close() }()
 	switch c := conn.(type) {
 	case *net.TCPConn:
-		_ = c.SetLinger(0) // close with a reset, so that neither side lingers
+		_ = c.SetLinger(0) // close with a TCP reset, so that no socket stays in TIME_WAIT
 		return true
 	case *net.IPConn:
 		return sctp.Ask(c, uint16(20000+rand.IntN(40000)), to.Port(), deadline)
