@@ -1,8 +1,8 @@
 // Package released downloads upstream release binaries, so that the harness need not build them.
 //
-// Each file is downloaded once into a cache directory, and is extracted only if its checksum matches. A missing network
-// delays the caller by a few seconds in total, however many files it requests. Every failure is logged, and the caller
-// (package artifacts) then builds the program from source.
+// Each file is downloaded once into a cache directory, and is extracted only if its checksum matches. Without a
+// network, the caller loses only a few seconds in total, however many files it requests. Every failure is logged, and
+// the caller (package artifacts) then builds the program from source.
 package released
 
 import (
