@@ -19,18 +19,18 @@ func Answer(conn net.PacketConn, ports ...uint16) error {
 			return err
 		}
 		if p, ok := parsePacket(buf[:n]); ok && p.chunkType == chunkInit && slices.Contains(ports, p.dstPort) {
-			// Ignore write errors, which report an ICMP error for an earlier packet.
+			// Ignore write errors. They only report an ICMP error for an earlier packet.
 			_, _ = conn.WriteTo(packet{srcPort: p.dstPort, dstPort: p.srcPort, verificationTag: p.initiateTag, chunkType: chunkInitAck, initiateTag: 2}.marshal(), from)
 		}
 	}
 }
 
-// Ask sends an INIT from port from to port to, and reports whether an INIT ACK arrives before end. It retransmits until
-// then.
+// Ask acts as an SCTP client. It sends an INIT with the source port from and the destination port to, and reports
+// whether an INIT ACK arrives before the deadline end. It retransmits the INIT until then.
 func Ask(conn *net.IPConn, from, to uint16, end time.Time) bool {
 	buf := make([]byte, 2048)
 	for time.Now().Before(end) {
-		// Ignore write errors, which report an ICMP error for an earlier packet.
+		// Ignore write errors. They only report an ICMP error for an earlier packet.
 		_, _ = conn.Write(packet{srcPort: from, dstPort: to, chunkType: chunkInit, initiateTag: uint32(from)}.marshal())
 		next := time.Now().Add(retransmitInterval)
 		if end.Before(next) {

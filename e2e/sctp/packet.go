@@ -44,7 +44,8 @@ func (p packet) marshal() []byte {
 		binary.BigEndian.PutUint16(c[20:], 7) // parameter type: State Cookie
 		binary.BigEndian.PutUint16(c[22:], cookieLen)
 	}
-	// Conntrack treats a packet with a bad checksum as invalid. The CRC-32C is the only little-endian field.
+	// The checksum must be correct, or conntrack treats the packet as invalid. The CRC-32C is the packet's only
+	// little-endian field.
 	binary.LittleEndian.PutUint32(b[8:], crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
