@@ -12,7 +12,8 @@ import (
 // clockBase is the zero point of the timestamps in records, on this process's monotonic clock.
 var clockBase = time.Now()
 
-// Flow sends one record per period from one pod to another, as UDP datagrams or on a TCP connection.
+// Flow sends one timestamped message (a record) per period from one pod to another, as a UDP datagram or on a TCP
+// connection.
 type Flow struct {
 	From, To *End
 
@@ -32,7 +33,7 @@ type Flow struct {
 type Count struct {
 	Sent, Delivered int
 	First           time.Time     // arrival time of the first delivered record
-	Lost            time.Time     // send time of the record just before the first delivered one
+	Lost            time.Time     // send time of the last lost record before the first delivered one
 	LastSent        time.Time     // send time of the last delivered record
 	Gap             time.Duration // longest interval between two arrivals
 	lastArrival     time.Time
@@ -64,7 +65,7 @@ func decodeRecord(b [recordSize]byte) record {
 	}
 }
 
-// send sends one record and ignores errors. A pod cannot send before it has routes, which counts as denied.
+// send sends one record. It ignores errors: a pod that has no routes yet cannot send, which counts as denied.
 func (f *Flow) send() {
 	f.mu.Lock()
 	r := record{flowID: f.id, sent: time.Since(clockBase), prevSent: f.prevSent}
@@ -79,7 +80,8 @@ func (f *Flow) send() {
 	_ = unix.Sendto(f.sendFD, datagram[:], unix.MSG_DONTWAIT, f.target)
 }
 
-// connect opens the flow's TCP connection. A retransmitted record keeps the send time of its first write.
+// connect opens the flow's TCP connection, and starts receiving on it. If TCP retransmits a record, the record still
+// carries the time of its original write.
 func (f *Flow) connect() error {
 	listener, err := f.To.socket(unix.SOCK_STREAM, f.port())
 	if err != nil {

@@ -69,8 +69,8 @@ func Spy(ctx context.Context, s Site, found func(*End)) error {
 	return nil
 }
 
-// awaitPod starts listening in the network namespace at path, and returns its End once it has an IP address. It returns
-// nil if the namespace is deleted first, or on a timeout or error.
+// awaitPod starts listening in the network namespace at path, and returns the pod's endpoint (End) once it has an IP
+// address. It returns nil if the namespace is deleted first, or on a timeout or error.
 func awaitPod(ctx context.Context, s Site, path string) *End {
 	e := &End{Node: s.Node, nodeRoot: s.Root, netnsPath: path, Found: time.Now(), done: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -79,7 +79,7 @@ func awaitPod(ctx context.Context, s Site, path string) *End {
 		return nil
 	}
 	if !e.listenAndAwaitAddress(ctx, s.Family) {
-		// Release the listening port for the next call to Spy.
+		// Close the End, so that a later call to Spy can bind the listening port.
 		_ = e.Close()
 		return nil
 	}
@@ -97,8 +97,8 @@ func (e *End) listenAndAwaitAddress(ctx context.Context, family int) bool {
 	return e.listen() == nil && pollUntil(ctx, addressed) && !e.netnsDeleted()
 }
 
-// openNetns opens the network namespace, and reports whether it succeeded. It fails until the runtime has bind-mounted
-// the namespace on e.path.
+// openNetns opens the network namespace, and reports whether it succeeded. It fails until the container runtime has
+// bind-mounted the namespace on e.netnsPath.
 func (e *End) openNetns() bool {
 	var fs unix.Statfs_t
 	if unix.Statfs(e.netnsPath, &fs) != nil || fs.Type != unix.NSFS_MAGIC {
@@ -151,9 +151,9 @@ func pollUntil(ctx context.Context, ok func() bool) bool {
 // addTimeout limits how long the CNI plugins chained after Kith may take on a busy machine.
 const addTimeout = time.Minute
 
-// Returned waits until CNI ADD for the pod has returned to the container runtime, and returns when it did. It uses the
-// modification time of libcni's cached result, which is written after the last plugin of the chain exits and is kept
-// for the pod's lifetime. That time may be up to one kernel tick early, but is never late.
+// Returned waits until CNI ADD for the pod has returned to the container runtime, and returns the time at which that
+// happened. It uses the modification time of libcni's cached result, which is written after the last plugin of the
+// chain exits and is kept for the pod's lifetime. The time may be up to one kernel tick early, but is never late.
 func (e *End) Returned(ctx context.Context) (at time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, addTimeout)
 	defer cancel()

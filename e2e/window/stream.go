@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stream sends numbered UDP datagrams from one pod to another at a steady rate, and catches up after a delay. It pauses
-// while an eighth of a second's worth of datagrams is in flight. A lack of CPU time therefore cannot overflow a queue
-// between the pods, and any loss is caused by the network under test.
+// Stream sends numbered UDP datagrams from one pod to another at a steady rate, and catches up if the sender is
+// delayed. It pauses while an eighth of a second's worth of datagrams is in flight. A lack of CPU time therefore cannot
+// overflow a queue between the pods, so any loss is caused by the network under test.
 type Stream struct {
 	From, To *End
 
@@ -32,16 +32,16 @@ type Stream struct {
 	highestReceived int // highest sequence number received, or -1
 }
 
-// maxBurst limits the datagrams per sendInterval while the sender catches up. receiveBufferSize holds the backlog of a
-// reader that gets no CPU time.
+// maxBurst limits the datagrams per sendInterval while the sender catches up. receiveBufferSize is large enough to hold
+// the backlog while the reader gets no CPU time.
 const (
 	maxBurst          = 32
 	receiveBufferSize = 32 << 20
 	sendInterval      = 2 * time.Millisecond
 )
 
-// NewStream starts a stream of rate datagrams per second between two pods. number is the UDP port in both pods, which
-// nothing else may use.
+// NewStream starts a stream of rate datagrams per second between two pods. It uses the given UDP port in both pods,
+// which nothing else may use.
 func NewStream(from, to *End, number uint16, rate int) (*Stream, error) {
 	s := &Stream{From: from, To: to, rate: rate, startTime: time.Now(), quit: make(chan struct{}), highestReceived: -1}
 	s.target = &unix.SockaddrInet6{Port: int(number), Addr: to.Address.As16()}
@@ -93,8 +93,8 @@ func (s *Stream) nextSeq() int {
 	return len(s.sendTimes)
 }
 
-// inFlight returns the number of datagrams that may still arrive: those younger than maxFlightTime that no later
-// datagram has overtaken.
+// inFlight returns the number of datagrams that may still arrive. Those are the datagrams sent within maxFlightTime,
+// and after the newest one that has arrived.
 func (s *Stream) inFlight() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

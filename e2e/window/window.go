@@ -30,7 +30,7 @@ const (
 	flowPortCount = 50000
 )
 
-// Lab sends the records of all flows from one goroutine.
+// Lab is the sender of a set of flows. It sends the records of all its flows from one goroutine.
 type Lab struct {
 	mu            sync.Mutex
 	flows         map[uint32]*Flow
