@@ -27,7 +27,7 @@ type Stream struct {
 
 	mu              sync.Mutex
 	sendTimes       []time.Duration // send time of each datagram, since startTime
-	received        []bool
+	receivedBySeq   []bool
 	receivedCount   int // number of datagrams received
 	highestReceived int // highest sequence number received, or -1
 }
@@ -42,14 +42,14 @@ const (
 
 // NewStream starts a stream of rate datagrams per second between two pods. It uses the given UDP port in both pods,
 // which nothing else may use.
-func NewStream(from, to *End, number uint16, rate int) (*Stream, error) {
+func NewStream(from, to *End, port uint16, rate int) (*Stream, error) {
 	s := &Stream{From: from, To: to, rate: rate, startTime: time.Now(), quit: make(chan struct{}), highestReceived: -1}
-	s.target = &unix.SockaddrInet6{Port: int(number), Addr: to.Address.As16()}
+	s.target = &unix.SockaddrInet6{Port: int(port), Addr: to.Address.As16()}
 	var err error
-	if s.recvFD, err = to.socket(unix.SOCK_DGRAM, number); err != nil {
+	if s.recvFD, err = to.socket(unix.SOCK_DGRAM, port); err != nil {
 		return nil, fmt.Errorf("stream %s: %w", s, err)
 	}
-	if s.sendFD, err = from.socket(unix.SOCK_DGRAM, number); err != nil {
+	if s.sendFD, err = from.socket(unix.SOCK_DGRAM, port); err != nil {
 		unix.Close(s.recvFD)
 		return nil, fmt.Errorf("stream %s: %w", s, err)
 	}
@@ -108,9 +108,9 @@ func (s *Stream) sendOne() bool {
 	defer s.mu.Unlock()
 	var datagram [8]byte
 	binary.BigEndian.PutUint64(datagram[:], uint64(len(s.sendTimes)))
-	s.sendTimes, s.received = append(s.sendTimes, time.Since(s.startTime)), append(s.received, false)
+	s.sendTimes, s.receivedBySeq = append(s.sendTimes, time.Since(s.startTime)), append(s.receivedBySeq, false)
 	if err := unix.Sendto(s.sendFD, datagram[:], unix.MSG_DONTWAIT, s.target); err != nil {
-		s.sendTimes, s.received = s.sendTimes[:len(s.sendTimes)-1], s.received[:len(s.received)-1]
+		s.sendTimes, s.receivedBySeq = s.sendTimes[:len(s.sendTimes)-1], s.receivedBySeq[:len(s.receivedBySeq)-1]
 		return false
 	}
 	return true
@@ -141,8 +141,8 @@ const maxFlightTime = 5 * time.Second
 func (s *Stream) markReceived(number uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if number < uint64(len(s.received)) && !s.received[number] {
-		s.received[number] = true
+	if number < uint64(len(s.receivedBySeq)) && !s.receivedBySeq[number] {
+		s.receivedBySeq[number] = true
 		s.receivedCount++
 		s.highestReceived = max(s.highestReceived, int(number))
 	}
@@ -196,7 +196,7 @@ func (s *Stream) Loss(from, to time.Time) Loss {
 			continue
 		}
 		l.Sent++
-		if s.received[i] {
+		if s.receivedBySeq[i] {
 			continue
 		}
 		l.Lost++

@@ -111,8 +111,8 @@ func (l *Lab) register(f *Flow) {
 }
 
 // sockaddr returns an IPv6 socket address. All sockets are dual-stack, so an IPv4 address is mapped to IPv6.
-func sockaddr(a netip.Addr, number uint16) unix.Sockaddr {
-	return &unix.SockaddrInet6{Port: int(number), Addr: a.As16()}
+func sockaddr(a netip.Addr, port uint16) unix.Sockaddr {
+	return &unix.SockaddrInet6{Port: int(port), Addr: a.As16()}
 }
 
 // End is a traffic endpoint: a pod's network namespace and IP address.
@@ -154,7 +154,7 @@ func (e *End) listen() error {
 
 // socket creates a socket in the pod's network namespace and binds it to a port. The socket stays in that namespace,
 // whichever thread uses it.
-func (e *End) socket(kind int, number uint16) (int, error) {
+func (e *End) socket(kind int, port uint16) (int, error) {
 	fd := -1
 	err := e.Inside(func() error {
 		var err error
@@ -162,7 +162,7 @@ func (e *End) socket(kind int, number uint16) (int, error) {
 		if err != nil {
 			return err
 		}
-		return unix.Bind(fd, &unix.SockaddrInet6{Port: int(number)})
+		return unix.Bind(fd, &unix.SockaddrInet6{Port: int(port)})
 	})
 	if err != nil && fd >= 0 {
 		unix.Close(fd)
