@@ -42,11 +42,11 @@ func TestInterfaceIsUnblockedOnlyWhenPodIsKnown(t *testing.T) {
 	}{
 		{"attachment alone", func(*Compiler) {}, false},
 		{"pod without namespace", func(c *Compiler) { c.PutPod(pay) }, false},
-		{"namespace", func(c *Compiler) { c.PutNamespace(in.Namespaces[0]) }, true},
-		{"another pod of that name", func(c *Compiler) { o := pay; o.UID = "other"; c.PutPod(o) }, false},
-		{"the pod again, address not known to the API yet", func(c *Compiler) { p := pay; p.Addresses = nil; c.PutPod(p) }, true},
+		{"namespace added", func(c *Compiler) { c.PutNamespace(in.Namespaces[0]) }, true},
+		{"pod with the same name but another UID", func(c *Compiler) { o := pay; o.UID = "other"; c.PutPod(o) }, false},
+		{"original pod without IPs in its status", func(c *Compiler) { p := pay; p.Addresses = nil; c.PutPod(p) }, true},
 		{"pod deleted before its attachment", func(c *Compiler) { c.DeletePod(pay.Key()) }, false},
-		{"pod back", func(c *Compiler) { c.PutPod(pay) }, true},
+		{"pod recreated", func(c *Compiler) { c.PutPod(pay) }, true},
 		{"attachment deleted", func(c *Compiler) { c.DeleteAttachment(veth.Interface) }, false},
 	}
 	for _, s := range steps {

@@ -34,19 +34,19 @@ func TestIPBlockExcludesExceptionsAndMatchesMeshIPsLikeNodeIPs(t *testing.T) {
 		want   []string
 	}{
 		{"plain", "11.0.0.0/8", nil, []string{"11.0.0.0-11.255.255.255"}},
-		{"host bits are not looked at", "11.1.2.3/8", nil, []string{"11.0.0.0-11.255.255.255"}},
-		{"hole", "11.0.0.0/8", []string{"11.1.0.0/16"}, []string{"11.0.0.0-11.0.255.255", "11.2.0.0-11.255.255.255"}},
-		{"hole at the start", "11.0.0.0/8", []string{"11.0.0.0/9"}, []string{"11.128.0.0-11.255.255.255"}},
-		{"hole in a hole", "11.0.0.0/8", []string{"11.0.0.0/9", "11.1.0.0/16"}, []string{"11.128.0.0-11.255.255.255"}},
-		{"all hole", "11.0.0.0/8", []string{"11.0.0.0/9", "11.128.0.0/9"}, nil},
+		{"host bits are ignored", "11.1.2.3/8", nil, []string{"11.0.0.0-11.255.255.255"}},
+		{"one exception", "11.0.0.0/8", []string{"11.1.0.0/16"}, []string{"11.0.0.0-11.0.255.255", "11.2.0.0-11.255.255.255"}},
+		{"exception at the start", "11.0.0.0/8", []string{"11.0.0.0/9"}, []string{"11.128.0.0-11.255.255.255"}},
+		{"nested exceptions", "11.0.0.0/8", []string{"11.0.0.0/9", "11.1.0.0/16"}, []string{"11.128.0.0-11.255.255.255"}},
+		{"exceptions cover the whole CIDR", "11.0.0.0/8", []string{"11.0.0.0/9", "11.128.0.0/9"}, nil},
 		{"everything", "0.0.0.0/0", []string{"172.18.0.0/16"},
 			[]string{"0.0.0.0-10.244.1.0", "10.244.1.2-10.244.2.0", "10.244.2.2-172.17.255.255", "172.19.0.0-255.255.255.255"}},
-		{"hole at the end", "255.0.0.0/8", []string{"255.255.0.0/16"}, []string{"255.0.0.0-255.254.255.255"}},
-		{"other family", "fd00::/8", []string{"10.0.0.0/8"}, []string{"fd00::-fdff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"}},
-		{"a node", "172.18.0.3/32", nil, []string{"10.244.2.1-10.244.2.1", "172.18.0.3-172.18.0.3"}},
-		{"the pods' range", "10.244.0.0/16", nil, []string{"10.244.0.0-10.244.1.0", "10.244.1.2-10.244.2.0", "10.244.2.2-10.244.255.255"}},
-		{"a family that the nodes themselves do not have", "fd00:2::/64", nil, []string{"fd00:2::-fd00:2::ffff:ffff:ffff:ffff"}},
-		{"not the node in the hole", "172.18.0.2/31", []string{"172.18.0.2/32"}, []string{"10.244.2.1-10.244.2.1", "172.18.0.3-172.18.0.3"}},
+		{"exception at the end", "255.0.0.0/8", []string{"255.255.0.0/16"}, []string{"255.0.0.0-255.254.255.255"}},
+		{"exception of the other IP family", "fd00::/8", []string{"10.0.0.0/8"}, []string{"fd00::-fdff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"}},
+		{"node IP also matches its mesh IP", "172.18.0.3/32", nil, []string{"10.244.2.1-10.244.2.1", "172.18.0.3-172.18.0.3"}},
+		{"pod CIDR excludes mesh IPs", "10.244.0.0/16", nil, []string{"10.244.0.0-10.244.1.0", "10.244.1.2-10.244.2.0", "10.244.2.2-10.244.255.255"}},
+		{"mesh IP stays if its node has no IP of that family", "fd00:2::/64", nil, []string{"fd00:2::-fd00:2::ffff:ffff:ffff:ffff"}},
+		{"mesh IP of an excepted node is excluded", "172.18.0.2/31", []string{"172.18.0.2/32"}, []string{"10.244.2.1-10.244.2.1", "172.18.0.3-172.18.0.3"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -24,12 +24,12 @@ func TestLabelChangeIsFlaggedOnlyIfItCanWidenAccess(t *testing.T) {
 		existing, added policy.Policy
 		want            bool
 	}{
-		"of the same direction":          {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: act(policy.Accept)}, true},
-		"of the other direction":         {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Egress: act(policy.Accept)}, false},
-		"instead of the Baseline tier":   {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: isolatingRules()}, true},
-		"of the Admin tier, that denies": {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Deny)), false},
-		"that accepts":                   {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Accept)), true},
-		"that passes on":                 {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, adminPolicy(act(policy.Pass)), true},
+		"adds NetworkPolicy in the same direction":   {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: act(policy.Accept)}, true},
+		"adds NetworkPolicy in the other direction":  {policy.Policy{Ingress: isolatingRules()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Egress: act(policy.Accept)}, false},
+		"adds NetworkPolicy that overrides Baseline": {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: isolatingRules()}, true},
+		"adds Admin policy with Deny":                {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Deny)), false},
+		"adds Admin policy with Accept":              {policy.Policy{Ingress: isolatingRules()}, adminPolicy(act(policy.Accept)), true},
+		"adds Admin policy with Pass":                {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, adminPolicy(act(policy.Pass)), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := coffeeCluster()

@@ -88,7 +88,7 @@ func TestElementCountIsLinearInPeersAndPorts(t *testing.T) {
 		"networks and ports":          clusterWithEgressRules(nil, policy.Rule{Peers: cidrPeers(many), Ports: nonAdjacentPorts(many)}),
 		"identities and ports":        clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: nonAdjacentPorts(many)}),
 		"identities and ranges":       clusterWithEgressRules(distinctRemotePods(many), policy.Rule{Peers: []policy.Peer{all}, Ports: []policy.Port{tcpPorts(1, 9), tcpPorts(20, 29), tcpPorts(40, 49)}}),
-		"holes and ports":             clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
+		"CIDR exceptions and ports":   clusterWithEgressRules(nil, policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, Ports: nonAdjacentPorts(many)}),
 		"a rule for each port":        clusterWithEgressRules(distinctRemotePods(many), eachPort...),
 		"a rule for each network":     clusterWithEgressRules(nil, eachNetwork...),
 		"a rule per network and port": clusterWithEgressRules(nil, eachPair...),
@@ -132,10 +132,10 @@ func TestIntervalSetsAreReplacedNotEdited(t *testing.T) {
 		return policy.Rule{Peers: cidrPeers(n), Ports: nonAdjacentPorts(ports)}
 	}
 	for name, change := range map[string][2]policy.Rule{
-		"fewer networks":               {rule(1000, 10), rule(500, 10)},
-		"fewer networks, of one port":  {rule(600, 1), rule(300, 1)},
-		"fewer ports":                  {rule(100, 100), rule(100, 50)},
-		"fewer networks, of all ports": {{Peers: cidrPeers(100), AllPorts: true}, {Peers: cidrPeers(50), AllPorts: true}},
+		"fewer networks":                {rule(1000, 10), rule(500, 10)},
+		"fewer networks with one port":  {rule(600, 1), rule(300, 1)},
+		"fewer ports":                   {rule(100, 100), rule(100, 50)},
+		"fewer networks with all ports": {{Peers: cidrPeers(100), AllPorts: true}, {Peers: cidrPeers(50), AllPorts: true}},
 	} {
 		for _, tier := range []policy.Tier{policy.NetworkPolicy, policy.Admin} {
 			in := clusterWithEgressRules(nil, change[0])

@@ -146,11 +146,11 @@ func TestStartupWaitsForPolicyWatches(t *testing.T) {
 		wantComplete bool
 		elapsed      time.Duration
 	}{
-		"answered":       {respondAtOnce, true, time.Second},
-		"no answer":      {neverRespond, false, time.Hour},
-		"refused":        {func(context.Context) error { return errors.New("connection refused") }, false, time.Hour},
-		"behind":         {lagging, true, startupCatchUpTimeout + time.Second},
-		"behind for now": {lagging, false, startupCatchUpTimeout - time.Second},
+		"watch is up to date":            {respondAtOnce, true, time.Second},
+		"API server does not respond":    {neverRespond, false, time.Hour},
+		"API server refuses connections": {func(context.Context) error { return errors.New("connection refused") }, false, time.Hour},
+		"watch lags past the timeout":    {lagging, true, startupCatchUpTimeout + time.Second},
+		"watch lags before the timeout":  {lagging, false, startupCatchUpTimeout - time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

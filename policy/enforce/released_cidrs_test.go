@@ -42,15 +42,15 @@ func TestReleasedCIDRsAreRetainedForAnHour(t *testing.T) {
 		want  []string
 	}
 	for name, steps := range map[string][]step{
-		"all there":   {{0, both, nil}, {1, both, nil}},
-		"deleted":     {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, both[:1], []string{"10.244.2.0/24"}}},
-		"both":        {{0, both, nil}, {1, nil, []string{"10.244.1.0/24", "10.244.2.0/24", "fd00:1::/64"}}},
-		"comes back":  {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, both, nil}},
-		"reassigned":  {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, other, nil}},
-		"moved":       {{0, both, nil}, {1, other, nil}},
-		"renumbered":  {{0, both, nil}, {1, renumbered, []string{"10.244.2.0/24"}}, {2, both, []string{"10.244.3.0/24"}}},
-		"an hour":     {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention + 1, both[:1], nil}},
-		"never there": {{0, both[:1], nil}, {1, both[:1], nil}},
+		"no node deleted":                     {{0, both, nil}, {1, both, nil}},
+		"one node deleted":                    {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, both[:1], []string{"10.244.2.0/24"}}},
+		"both nodes deleted":                  {{0, both, nil}, {1, nil, []string{"10.244.1.0/24", "10.244.2.0/24", "fd00:1::/64"}}},
+		"deleted node returns":                {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, both, nil}},
+		"CIDR reassigned after deletion":      {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, other, nil}},
+		"CIDR moves directly to another node": {{0, both, nil}, {1, other, nil}},
+		"node gets another CIDR":              {{0, both, nil}, {1, renumbered, []string{"10.244.2.0/24"}}, {2, both, []string{"10.244.3.0/24"}}},
+		"CIDR expires after an hour":          {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention + 1, both[:1], nil}},
+		"CIDR was never assigned":             {{0, both[:1], nil}, {1, both[:1], nil}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var v releasedCIDRs

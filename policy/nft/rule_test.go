@@ -45,18 +45,18 @@ func TestUnknownExpressionSequencesDecodeAsForeignRule(t *testing.T) {
 	drop := &expr.Verdict{Kind: expr.VerdictDrop}
 	lookup := func(set string) expr.Any { return &expr.Lookup{SourceRegister: 1, SetName: set} }
 	for name, in := range map[string][]expr.Any{
-		"unknown expression":        {nil, drop},
-		"another register":          {loadField(ruleset.InInterface, 2), compareExpr(ruleset.Equal, "kith-"), drop},
-		"an unneeded family check":  {&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compareExpr(ruleset.Equal, "\x02"), drop},
-		"a set that is not there":   {loadField(ruleset.L4Proto, 1), lookup("nowhere"), drop},
-		"a key of another type":     {loadField(ruleset.L4Proto, 1), lookup("opened"), drop},
-		"a key not swapped":         {loadField(ruleset.Priority, 1), loadField(ruleset.L4Proto, 9), loadField(ruleset.DestinationPort, 10), lookup("in_1_range")},
-		"no comparison":             {loadField(ruleset.InInterface, 1)},
-		"a comparison of nothing":   {compareExpr(ruleset.Equal, "x")},
-		"a truncated mask":          {&expr.Ct{Key: expr.CtKeySTATE, Register: 1}, maskExpr("x"), drop},
-		"a name that is too long":   {loadField(ruleset.InInterface, 1), compareExpr(ruleset.Equal, strings.Repeat("x", 20)), drop},
-		"a verdict that is unknown": {&expr.Verdict{Kind: expr.VerdictQueue}},
-		"the connection's source":   {&expr.Ct{Key: expr.CtKeySRC, Register: 1}, lookup("subjects4"), drop},
+		"unknown expression":                  {nil, drop},
+		"another register":                    {loadField(ruleset.InInterface, 2), compareExpr(ruleset.Equal, "kith-"), drop},
+		"an unneeded family check":            {&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compareExpr(ruleset.Equal, "\x02"), drop},
+		"a set that is not there":             {loadField(ruleset.L4Proto, 1), lookup("nowhere"), drop},
+		"a key of another type":               {loadField(ruleset.L4Proto, 1), lookup("opened"), drop},
+		"a key without byte order conversion": {loadField(ruleset.Priority, 1), loadField(ruleset.L4Proto, 9), loadField(ruleset.DestinationPort, 10), lookup("in_1_range")},
+		"no comparison":                       {loadField(ruleset.InInterface, 1)},
+		"a comparison without a load":         {compareExpr(ruleset.Equal, "x")},
+		"a truncated mask":                    {&expr.Ct{Key: expr.CtKeySTATE, Register: 1}, maskExpr("x"), drop},
+		"a name that is too long":             {loadField(ruleset.InInterface, 1), compareExpr(ruleset.Equal, strings.Repeat("x", 20)), drop},
+		"a verdict that is unknown":           {&expr.Verdict{Kind: expr.VerdictQueue}},
+		"a conntrack key without IP family":   {&expr.Ct{Key: expr.CtKeySRC, Register: 1}, lookup("subjects4"), drop},
 	} {
 		if got := decodeRule(in, "", specs); got.Comment != foreignRuleComment {
 			t.Errorf("%s: read as %v", name, got)

@@ -21,11 +21,11 @@ func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 		noReject bool // the kernel does not support reject rules
 		want     string
 	}{
-		{"of a connection that is lost", ruleset.StateNew, 16, false, "reject"},
-		{"invalid", ruleset.StateInvalid, 16, false, "drop"},
-		{"untracked", ruleset.StateUntracked, 16, false, "drop"},
-		{"of a lost connection, without reject support", ruleset.StateNew, 16, true, "drop"},
-		{"that opens a connection", ruleset.StateNew, 2, false, "drop"},
+		{"ACK of a lost connection", ruleset.StateNew, 16, false, "reject"},
+		{"invalid ACK", ruleset.StateInvalid, 16, false, "drop"},
+		{"untracked ACK", ruleset.StateUntracked, 16, false, "drop"},
+		{"ACK of a lost connection without reject support", ruleset.StateNew, 16, true, "drop"},
+		{"initial SYN", ruleset.StateNew, 2, false, "drop"},
 	} {
 		in := isolatedPodInput()
 		in.Network.Resets = !tt.noReject
@@ -33,7 +33,7 @@ func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 		p.Conn = Conn{State: tt.state, Original: p.Source, Reply: p.Destination}
 		got, err := Hook(compile.Compile(in), "forward", p)
 		if err != nil || !got.Dropped || strings.Contains(got.By, "reject") != (tt.want == "reject") {
-			t.Errorf("a segment %s: dropped %t by %q, %v, want %s", tt.name, got.Dropped, got.By, err, tt.want)
+			t.Errorf("%s: dropped %t by %q, %v, want %s", tt.name, got.Dropped, got.By, err, tt.want)
 		}
 	}
 }

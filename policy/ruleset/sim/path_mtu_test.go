@@ -18,15 +18,15 @@ func TestICMPTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 		Packet
 		drop bool
 	}{
-		"less":                    {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four, Claimed: 1499}, true},
-		"nothing":                 {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four}, true},
-		"as much":                 {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four, Claimed: 1500}, false},
-		"of another":              {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four.Next(), Claimed: 576}, false},
-		"a closed port":           {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 3, Quoted: four}, false},
-		"less, IPv6":              {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1399}, true},
-		"as much, IPv6":           {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1400}, false},
-		"no way, IPv6":            {Packet{Protocol: 58, ICMPType: 1, Quoted: six}, false},
-		"more than two bytes say": {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1 << 20}, false},
+		"MTU below confirmed":           {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four, Claimed: 1499}, true},
+		"MTU zero":                      {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four}, true},
+		"MTU equal to confirmed":        {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four, Claimed: 1500}, false},
+		"other destination":             {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 4, Quoted: four.Next(), Claimed: 576}, false},
+		"port unreachable":              {Packet{Protocol: 1, ICMPType: 3, ICMPCode: 3, Quoted: four}, false},
+		"MTU below confirmed, IPv6":     {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1399}, true},
+		"MTU equal to confirmed, IPv6":  {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1400}, false},
+		"destination unreachable, IPv6": {Packet{Protocol: 58, ICMPType: 1, Quoted: six}, false},
+		"MTU above 16 bits, IPv6":       {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1 << 20}, false},
 	} {
 		p.In = underlayInterface
 		p.Source = netip.MustParseAddr("192.0.2.9")

@@ -23,9 +23,9 @@ func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 		rules                            policy.Rules
 		allowsUnverified, allowsVerified bool
 	}{
-		{"accepted", policy.Rules{rule(policy.Accept, nodes), rule(policy.Deny, all)}, false, true},
-		{"passed on", policy.Rules{rule(policy.Pass, nodes), rule(policy.Deny, all)}, false, true},
-		{"denied", policy.Rules{rule(policy.Deny, nodes)}, false, false},
+		{"Accept rule", policy.Rules{rule(policy.Accept, nodes), rule(policy.Deny, all)}, false, true},
+		{"Pass rule", policy.Rules{rule(policy.Pass, nodes), rule(policy.Deny, all)}, false, true},
+		{"Deny rule", policy.Rules{rule(policy.Deny, nodes)}, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			pod := identity.Pod{Namespace: "a", Name: "p", UID: "1", Node: "one", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.5")}}
