@@ -20,23 +20,23 @@ func TestCheckDetectsChangesSinceAdd(t *testing.T) {
 		wantCode    uint
 		wantMessage string
 	}{
-		"as made":   {func(*fakeNode, *Request) {}, 0, ""},
+		"unchanged": {func(*fakeNode, *Request) {}, 0, ""},
 		"no record": {func(w *fakeNode, _ *Request) { w.records = nil }, types.ErrUnknownContainer, "a/eth0"},
 		"unfinished": {func(w *fakeNode, r *Request) {
 			a := w.records[r.Key]
 			a.Complete = false
 			w.records[r.Key] = a
 		}, types.ErrUnknownContainer, "a/eth0"},
-		"other sandbox": {func(_ *fakeNode, r *Request) { r.Netns = "/run/netns/other" }, CodeMismatch, "CNI_NETNS is /run/netns/other"},
-		"kernel":        {func(w *fakeNode, _ *Request) { w.errorsByCall["check link"] = errInjected }, CodeMismatch, "injected"},
-		"gate":          {func(w *fakeNode, _ *Request) { w.errorsByCall["check gate"] = errInjected }, CodeMismatch, "injected"},
+		"other sandbox":      {func(_ *fakeNode, r *Request) { r.Netns = "/run/netns/other" }, CodeMismatch, "CNI_NETNS is /run/netns/other"},
+		"veth check fails":   {func(w *fakeNode, _ *Request) { w.errorsByCall["check link"] = errInjected }, CodeMismatch, "injected"},
+		"traffic is blocked": {func(w *fakeNode, _ *Request) { w.errorsByCall["check gate"] = errInjected }, CodeMismatch, "injected"},
 		"result without interface": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces = nil },
 			CodeMismatch, "prevResult has no interface eth0"},
 		"result without address": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.IPs = r.Config.PrevResult.IPs[:1] },
 			CodeMismatch, "prevResult has no address fd00::2"},
 		"result with other MAC": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces[1].Mac = "02:00:00:00:00:09" },
 			CodeMismatch, "02:00:00:00:00:09"},
-		"result with more": {func(_ *fakeNode, r *Request) {
+		"result with an extra interface": {func(_ *fakeNode, r *Request) {
 			r.Config.PrevResult.Interfaces = append(r.Config.PrevResult.Interfaces, &types100.Interface{Name: "ifb0"})
 		}, 0, ""},
 	}
@@ -146,10 +146,10 @@ func TestGoErrorsAreMappedToCNIErrorCodes(t *testing.T) {
 		err  error
 		code uint
 	}{
-		"of the specification": {cniErr, types.ErrInvalidNetNS},
-		"wrapped":              {errors.Join(errInjected, cniErr), types.ErrInvalidNetNS},
-		"transient":            {errors.Join(errInjected, ErrUnavailable), types.ErrTryAgainLater},
-		"other":                {errInjected, types.ErrInternal},
+		"CNI error": {cniErr, types.ErrInvalidNetNS},
+		"wrapped":   {errors.Join(errInjected, cniErr), types.ErrInvalidNetNS},
+		"transient": {errors.Join(errInjected, ErrUnavailable), types.ErrTryAgainLater},
+		"other":     {errInjected, types.ErrInternal},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) { expectError(t, tt.err, tt.code, "") })

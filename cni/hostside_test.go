@@ -29,17 +29,17 @@ func TestEachHostSideVethDifferenceIsReported(t *testing.T) {
 		corrupt         func(a *Attachment, h *HostSide)
 		wantDifferences []string
 	}{
-		"nothing":        {func(*Attachment, *HostSide) {}, nil},
-		"down":           {func(_ *Attachment, h *HostSide) { h.Up = false }, []string{"the interface is down"}},
-		"mac":            {func(_ *Attachment, h *HostSide) { h.MAC = MAC{2} }, []string{"its hardware address is 02:00:00:00:00:00, not 02:6b:69:74:68:01"}},
-		"route":          {func(_ *Attachment, h *HostSide) { delete(h.Routes, v4) }, []string{"the route to 10.1.0.2 is missing"}},
-		"neighbour":      {func(_ *Attachment, h *HostSide) { delete(h.Neighbours, v6) }, []string{"the permanent neighbour fd00::2 is missing"}},
-		"neighbour's":    {func(_ *Attachment, h *HostSide) { h.Neighbours[v6] = MAC{2} }, []string{"the neighbour fd00::2 has hardware address 02:00:00:00:00:00, not "}},
-		"setting":        {func(a *Attachment, h *HostSide) { h.Settings["ipv4/conf/"+a.HostInterface+"/rp_filter"] = "1" }, []string{"rp_filter is 1, not 0"}},
-		"systemd's":      {func(a *Attachment, h *HostSide) { h.Settings["ipv4/conf/"+a.HostInterface+"/rp_filter"] = "2" }, nil},
-		"no setting":     {func(a *Attachment, h *HostSide) { delete(h.Settings, "ipv6/conf/"+a.HostInterface+"/forwarding") }, []string{"forwarding is missing"}},
-		"optional":       {func(a *Attachment, h *HostSide) { delete(h.Settings, "ipv6/conf/"+a.HostInterface+"/accept_ra") }, nil},
-		"ADD is running": {func(a *Attachment, h *HostSide) { a.Complete, h.Up = false, false }, nil},
+		"unchanged":                      {func(*Attachment, *HostSide) {}, nil},
+		"down":                           {func(_ *Attachment, h *HostSide) { h.Up = false }, []string{"the interface is down"}},
+		"mac":                            {func(_ *Attachment, h *HostSide) { h.MAC = MAC{2} }, []string{"its hardware address is 02:00:00:00:00:00, not 02:6b:69:74:68:01"}},
+		"route":                          {func(_ *Attachment, h *HostSide) { delete(h.Routes, v4) }, []string{"the route to 10.1.0.2 is missing"}},
+		"missing neighbor":               {func(_ *Attachment, h *HostSide) { delete(h.Neighbours, v6) }, []string{"the permanent neighbour fd00::2 is missing"}},
+		"wrong neighbor MAC":             {func(_ *Attachment, h *HostSide) { h.Neighbours[v6] = MAC{2} }, []string{"the neighbour fd00::2 has hardware address 02:00:00:00:00:00, not "}},
+		"wrong sysctl value":             {func(a *Attachment, h *HostSide) { h.Settings["ipv4/conf/"+a.HostInterface+"/rp_filter"] = "1" }, []string{"rp_filter is 1, not 0"}},
+		"loose rp_filter set by systemd": {func(a *Attachment, h *HostSide) { h.Settings["ipv4/conf/"+a.HostInterface+"/rp_filter"] = "2" }, nil},
+		"missing required sysctl":        {func(a *Attachment, h *HostSide) { delete(h.Settings, "ipv6/conf/"+a.HostInterface+"/forwarding") }, []string{"forwarding is missing"}},
+		"missing optional sysctl":        {func(a *Attachment, h *HostSide) { delete(h.Settings, "ipv6/conf/"+a.HostInterface+"/accept_ra") }, nil},
+		"ADD is running":                 {func(a *Attachment, h *HostSide) { a.Complete, h.Up = false, false }, nil},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -30,14 +30,14 @@ func podOnNode(name, node string, addresses ...string) identity.Pod {
 // result must be the same whether the node or the pod arrives first.
 func TestPodIPIsAcceptedOnlyWithinItsNodesPodCIDRs(t *testing.T) {
 	for name, tt := range map[string]struct{ inStatus, want identity.Pod }{
-		"its node's":              {podOnNode("p", "n1", "10.244.1.5", "fd00:1::5"), podOnNode("p", "n1", "10.244.1.5", "fd00:1::5")},
-		"another node's":          {podOnNode("p", "n1", "10.244.2.5"), podOnNode("p", "n1")},
-		"one of both":             {podOnNode("p", "n1", "10.244.2.5", "fd00:1::5"), podOnNode("p", "n1", "fd00:1::5")},
-		"nobody's":                {podOnNode("p", "n1", "192.0.2.7"), podOnNode("p", "n1")},
-		"without a node":          {podOnNode("p", "", "10.244.1.5"), podOnNode("p", "")},
-		"on a node that is not":   {podOnNode("p", "n9", "10.244.1.5"), podOnNode("p", "n9")},
-		"of a family it has not":  {podOnNode("p", "n2", "fd00:1::5"), podOnNode("p", "n2")},
-		"without an address, yet": {podOnNode("p", "n1"), podOnNode("p", "n1")},
+		"IPs in its node's pod CIDRs":   {podOnNode("p", "n1", "10.244.1.5", "fd00:1::5"), podOnNode("p", "n1", "10.244.1.5", "fd00:1::5")},
+		"IP in another node's pod CIDR": {podOnNode("p", "n1", "10.244.2.5"), podOnNode("p", "n1")},
+		"one valid and one invalid IP":  {podOnNode("p", "n1", "10.244.2.5", "fd00:1::5"), podOnNode("p", "n1", "fd00:1::5")},
+		"IP outside all pod CIDRs":      {podOnNode("p", "n1", "192.0.2.7"), podOnNode("p", "n1")},
+		"pod without a node":            {podOnNode("p", "", "10.244.1.5"), podOnNode("p", "")},
+		"pod on an unknown node":        {podOnNode("p", "n9", "10.244.1.5"), podOnNode("p", "n9")},
+		"IP family that the node lacks": {podOnNode("p", "n2", "fd00:1::5"), podOnNode("p", "n2")},
+		"pod without an IP yet":         {podOnNode("p", "n1"), podOnNode("p", "n1")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			known, unknown := identity.NewScreen(), identity.NewScreen()

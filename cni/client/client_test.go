@@ -97,7 +97,7 @@ func TestOnlyDelSucceedsWhileAgentIsDown(t *testing.T) {
 			l.SetUnlinkOnClose(false)
 			_ = l.Close()
 		},
-		"dies while it works": func(t *testing.T, a Agent) {
+		"agent dies during the request": func(t *testing.T, a Agent) {
 			serveAgent(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 		},
 	}

@@ -124,19 +124,19 @@ func TestInconsistentJournalEntriesAreRejected(t *testing.T) {
 	twice := newAttachment("e")
 	twice.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("10.1.0.7")}
 	for name, e := range map[string]journalEntry{
-		"unknown operation":     {Op: "move"},
-		"second header":         {Op: opHeader, Version: formatVersion},
-		"attachment twice":      {Op: opPutAttachment, Attachment: &a},
-		"address of another":    {Op: opPutAttachment, Attachment: &taken},
-		"interface of another":  {Op: opPutAttachment, Attachment: &link},
-		"address twice":         {Op: opPutAttachment, Attachment: &twice},
-		"put of nothing":        {Op: opPutAttachment},
-		"put without a key":     {Op: opPutAttachment, Attachment: &cni.Attachment{}},
-		"free of nothing":       {Op: opFreeAttachment},
-		"free of the unknown":   {Op: opFreeAttachment, Key: &twice.Key},
-		"commit of the unknown": {Op: opCommit, Key: &twice.Key},
-		"used address is free":  {Op: opQueueFreed, Addresses: taken.Addresses},
-		"free address is free":  {Op: opQueueFreed, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
+		"unknown operation":               {Op: "move"},
+		"second header":                   {Op: opHeader, Version: formatVersion},
+		"attachment twice":                {Op: opPutAttachment, Attachment: &a},
+		"address of another attachment":   {Op: opPutAttachment, Attachment: &taken},
+		"interface of another attachment": {Op: opPutAttachment, Attachment: &link},
+		"address twice":                   {Op: opPutAttachment, Attachment: &twice},
+		"put without an attachment":       {Op: opPutAttachment},
+		"put without a key":               {Op: opPutAttachment, Attachment: &cni.Attachment{}},
+		"free without a key":              {Op: opFreeAttachment},
+		"free of an unknown key":          {Op: opFreeAttachment, Key: &twice.Key},
+		"commit of an unknown key":        {Op: opCommit, Key: &twice.Key},
+		"used address queued as freed":    {Op: opQueueFreed, Addresses: taken.Addresses},
+		"freed address queued twice":      {Op: opQueueFreed, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
 	} {
 		line, err := encodeLine(e)
 		if err != nil {

@@ -93,13 +93,13 @@ func TestAllocateUsesCIDRsInOrderUntilExhausted(t *testing.T) {
 		"IPv6": {[]string{"fd00::/126"}, []string{"fd00::2", "fd00::3"}, "IPv6 fd00::/126 (2 of 2 in use): addresses exhausted"},
 		"dual stack": {[]string{"fd00::/64", "10.1.0.0/30"}, []string{"10.1.0.2 fd00::2"},
 			"IPv4 10.1.0.0/30 (1 of 1 in use)"},
-		"spill over": {[]string{"10.1.0.0/30", "10.2.0.0/30", "fd00::/64"}, []string{"10.1.0.2 fd00::2", "10.2.0.2 fd00::3"},
+		"second CIDR is used": {[]string{"10.1.0.0/30", "10.2.0.0/30", "fd00::/64"}, []string{"10.1.0.2 fd00::2", "10.2.0.2 fd00::3"},
 			"IPv4 10.1.0.0/30 (1 of 1 in use), 10.2.0.0/30 (1 of 1 in use)"},
-		"too small":  {[]string{"10.1.0.0/31"}, nil, "IPv4 10.1.0.0/31 (0 of 0 in use)"},
-		"single":     {[]string{"10.1.0.9/32"}, nil, "exhausted"},
-		"the last":   {[]string{"255.255.255.252/30"}, []string{"255.255.255.254"}, "exhausted"},
-		"last IPv6":  {[]string{"ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffc/126"}, []string{"ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"}, "exhausted"},
-		"none given": {nil, nil, "the node has no pod CIDR yet"},
+		"too small":             {[]string{"10.1.0.0/31"}, nil, "IPv4 10.1.0.0/31 (0 of 0 in use)"},
+		"single":                {[]string{"10.1.0.9/32"}, nil, "exhausted"},
+		"top of the IPv4 range": {[]string{"255.255.255.252/30"}, []string{"255.255.255.254"}, "exhausted"},
+		"top of the IPv6 range": {[]string{"ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffc/126"}, []string{"ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"}, "exhausted"},
+		"no CIDRs":              {nil, nil, "the node has no pod CIDR yet"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -143,15 +143,15 @@ func TestFailedRequestsReturnCNIErrorCodes(t *testing.T) {
 		body     any
 		wantCode uint
 	}{
-		"not ready":        {"/cni/status", newCall(cni.CommandStatus, ""), types.ErrPluginNotAvailable},
-		"ADD too early":    {"/cni/add", newCall(cni.CommandAdd, "a"), types.ErrTryAgainLater},
-		"another command":  {"/cni/del", newCall(cni.CommandAdd, "a"), types.ErrInvalidEnvironmentVariables},
-		"no call":          {"/cni/add", "x", types.ErrDecodingFailure},
-		"invalid call":     {"/cni/add", newCall(cni.CommandAdd, ""), types.ErrInvalidEnvironmentVariables},
-		"too long":         {"/cni/add", huge, types.ErrDecodingFailure},
-		"CHECK without":    {"/cni/check", newCall(cni.CommandCheck, "a"), types.ErrInvalidNetworkConfig},
-		"wrong network":    {"/cni/gc", cni.Call{Command: cni.CommandGC, Config: []byte(`{}`)}, types.ErrInvalidNetworkConfig},
-		"no configuration": {"/cni/gc", cni.Call{Command: cni.CommandGC}, types.ErrInvalidNetworkConfig},
+		"not ready":                 {"/cni/status", newCall(cni.CommandStatus, ""), types.ErrPluginNotAvailable},
+		"ADD too early":             {"/cni/add", newCall(cni.CommandAdd, "a"), types.ErrTryAgainLater},
+		"command differs from path": {"/cni/del", newCall(cni.CommandAdd, "a"), types.ErrInvalidEnvironmentVariables},
+		"malformed body":            {"/cni/add", "x", types.ErrDecodingFailure},
+		"invalid call":              {"/cni/add", newCall(cni.CommandAdd, ""), types.ErrInvalidEnvironmentVariables},
+		"too long":                  {"/cni/add", huge, types.ErrDecodingFailure},
+		"CHECK without prevResult":  {"/cni/check", newCall(cni.CommandCheck, "a"), types.ErrInvalidNetworkConfig},
+		"wrong network":             {"/cni/gc", cni.Call{Command: cni.CommandGC, Config: []byte(`{}`)}, types.ErrInvalidNetworkConfig},
+		"no configuration":          {"/cni/gc", cni.Call{Command: cni.CommandGC}, types.ErrInvalidNetworkConfig},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -192,8 +192,8 @@ func TestInterruptedAddRollsBack(t *testing.T) {
 		interrupt func(client, agent context.CancelFunc)
 		wantReply bool
 	}{
-		"when the client goes":      {func(client, _ context.CancelFunc) { client() }, false},
-		"when the agent shuts down": {func(_, agent context.CancelFunc) { agent() }, true},
+		"when the client disconnects": {func(client, _ context.CancelFunc) { client() }, false},
+		"when the agent shuts down":   {func(_, agent context.CancelFunc) { agent() }, true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

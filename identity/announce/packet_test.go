@@ -45,17 +45,17 @@ func TestAnnouncementEncodingRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	}
 	good := mustEncode(t, sampleHint())
 	for name, change := range map[string]func([]byte) []byte{
-		"cut":               func(b []byte) []byte { return b[:len(b)-1] },
-		"cut head":          func(b []byte) []byte { return b[:headerLength-1] },
-		"more":              func(b []byte) []byte { return append(b, 0) },
-		"another magic":     func(b []byte) []byte { b[0] = 'K'; return b },
-		"another version":   func(b []byte) []byte { b[4] = 2; return b },
-		"no address":        func(b []byte) []byte { b[5] = 0; return b },
-		"too many":          func(b []byte) []byte { b[5] = maxAddresses + 1; return b },
-		"length of a name":  func(b []byte) []byte { b[headerLength]++; return b },
-		"IPv4 within IPv6":  func(b []byte) []byte { copy(b[len(b)-16:], netip.MustParseAddr("::ffff:10.0.0.1").AsSlice()); return b },
-		"not an address":    func(b []byte) []byte { return append(b[:len(b)-17], 3, 1, 2, 3) },
-		"fewer than it has": func(b []byte) []byte { b[5] = 1; return b },
+		"truncated body":         func(b []byte) []byte { return b[:len(b)-1] },
+		"truncated header":       func(b []byte) []byte { return b[:headerLength-1] },
+		"trailing byte":          func(b []byte) []byte { return append(b, 0) },
+		"another magic":          func(b []byte) []byte { b[0] = 'K'; return b },
+		"another version":        func(b []byte) []byte { b[4] = 2; return b },
+		"no address":             func(b []byte) []byte { b[5] = 0; return b },
+		"too many addresses":     func(b []byte) []byte { b[5] = maxAddresses + 1; return b },
+		"wrong name length":      func(b []byte) []byte { b[headerLength]++; return b },
+		"IPv4 within IPv6":       func(b []byte) []byte { copy(b[len(b)-16:], netip.MustParseAddr("::ffff:10.0.0.1").AsSlice()); return b },
+		"invalid address length": func(b []byte) []byte { return append(b[:len(b)-17], 3, 1, 2, 3) },
+		"address count too low":  func(b []byte) []byte { b[5] = 1; return b },
 	} {
 		if got, err := parseHint(change(bytes.Clone(good))); err == nil {
 			t.Errorf("%s: parsed as %+v, want an error", name, got)

@@ -25,13 +25,13 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 	for name, steps := range map[string][]func(*Watch) error{
 		"pod first":       {deliverUpdateStep(pod, "pods"), deliverUpdateStep(&namespace, "namespaces")},
 		"namespace first": {deliverUpdateStep(&namespace, "namespaces"), deliverUpdateStep(pod, "pods")},
-		"by lists": {
+		"versions reached through relists": {
 			func(w *Watch) error { return w.pods.Replace(nil, "18") }, func(w *Watch) error { return w.namespaces.Replace(nil, "10") },
 		},
-		"by deletions": {
+		"versions reached through deletions": {
 			func(w *Watch) error { return w.namespaces.Delete(withVersion(&namespace, "100")) }, func(w *Watch) error { return w.pods.Delete(withVersion(pod, "100")) },
 		},
-		"by those of others": {deliverUpdateStep(withVersion(&namespace, "10"), "namespaces"), deliverUpdateStep(withVersion(pod, "18"), "pods")},
+		"later versions": {deliverUpdateStep(withVersion(&namespace, "10"), "namespaces"), deliverUpdateStep(withVersion(pod, "18"), "pods")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

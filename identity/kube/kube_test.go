@@ -36,8 +36,8 @@ func TestPodConversionExtractsIPsNodeUIDAndNamedPorts(t *testing.T) {
 		{"no address yet", `{metadata: {name: b}, status: {phase: Pending}}`, identity.Pod{Name: "b"}},
 		{"host network", `{metadata: {name: b}, spec: {hostNetwork: true}, status: {podIP: 10.0.0.1, podIPs: [{ip: 10.0.0.1}]}}`, identity.Pod{Name: "b"}},
 		{"node", `{metadata: {name: b}, spec: {nodeName: n1}}`, identity.Pod{Name: "b", Node: "n1"}},
-		{"node, host network", `{metadata: {name: b}, spec: {nodeName: n1, hostNetwork: true}}`, identity.Pod{Name: "b"}},
-		{"node, ended", `{metadata: {name: b}, spec: {nodeName: n1}, status: {phase: Failed}}`, identity.Pod{Name: "b"}},
+		{"host-network pod has no node", `{metadata: {name: b}, spec: {nodeName: n1, hostNetwork: true}}`, identity.Pod{Name: "b"}},
+		{"terminated pod has no node", `{metadata: {name: b}, spec: {nodeName: n1}, status: {phase: Failed}}`, identity.Pod{Name: "b"}},
 		{"succeeded", `{metadata: {name: b}, status: {phase: Succeeded, podIP: 10.0.0.1, podIPs: [{ip: 10.0.0.1}]}}`, identity.Pod{Name: "b"}},
 		{"failed", `{metadata: {name: b}, status: {phase: Failed, podIPs: [{ip: 10.0.0.1}]}}`, identity.Pod{Name: "b"}},
 		{"static", `{metadata: {name: b, uid: u, annotations: {kubernetes.io/config.mirror: real}}}`, identity.Pod{Name: "b", UID: "real"}},
@@ -136,7 +136,7 @@ func TestNamespaceIsActiveOnlyIfItExistsAndIsNotTerminating(t *testing.T) {
 	}
 	expect("at first", nil, map[string]bool{"a": false})
 	expect("list", w.namespaces.Replace([]any{namespace("a", nil), namespace("b", &metav1.Time{}), namespace("c", nil)}, "1"), map[string]bool{"a": true, "b": false, "c": true, "d": false})
-	expect("end", w.namespaces.Update(namespace("a", &metav1.Time{})), map[string]bool{"a": false, "c": true})
-	expect("gone", w.namespaces.Delete(namespace("c", nil)), map[string]bool{"c": false})
-	expect("made again", w.namespaces.Add(namespace("a", nil)), map[string]bool{"a": true})
+	expect("terminating", w.namespaces.Update(namespace("a", &metav1.Time{})), map[string]bool{"a": false, "c": true})
+	expect("deleted", w.namespaces.Delete(namespace("c", nil)), map[string]bool{"c": false})
+	expect("recreated", w.namespaces.Add(namespace("a", nil)), map[string]bool{"a": true})
 }

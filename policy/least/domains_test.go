@@ -24,7 +24,7 @@ func TestSuggestedRulesUseDomainNamesWhenSafe(t *testing.T) {
 		policies  []policy.Policy
 		byAddress bool
 		want      bool
-	}{{"by name", nil, false, true}, {"something is denied", denyPolicies, false, false}, {"by address", nil, true, false}} {
+	}{{"by name", nil, false, true}, {"existing Deny rule", denyPolicies, false, false}, {"by address", nil, true, false}} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScenario(t, webAndDBSpec+"shop/web > 203.0.113.7:443 30\nshop/web > 203.0.113.90:443 1\nshop/web > 198.51.100.1:443 30")
 			s.Policies = tt.policies

@@ -50,8 +50,8 @@ func TestAnomalousTrafficIsOmittedFromSuggestions(t *testing.T) {
 		{"once", "shop/db > 192.0.2.7:443 1", "left out: shop/db → 192.0.2.7 443/TCP, once: only one connection was recorded"},
 		{"scan", scan, "left out: den/thief → shop/db at many ports, 24 times: this looks like a port scan"},
 		{"ping", "shop/db > shop/web:0/ICMP 50", "left out: shop/db → shop/web ICMP, 50 times: only a rule for all ports would allow ICMP"},
-		{"nobody", "den Pod/x 1\nden/x > shop/db:5432 50", "left out: den/x → shop/db 5432/TCP, 50 times: den/x has no label that a policy could select"},
-		{"gone", "10.244.2.99 > shop/db:5432 50", "left out: outside the cluster → shop/db 5432/TCP, 50 times: no pod is known to have had the address 10.244.2.99"},
+		{"pod without labels", "den Pod/x 1\nden/x > shop/db:5432 50", "left out: den/x → shop/db 5432/TCP, 50 times: den/x has no label that a policy could select"},
+		{"IP of an unknown pod", "10.244.2.99 > shop/db:5432 50", "left out: outside the cluster → shop/db 5432/TCP, 50 times: no pod is known to have had the address 10.244.2.99"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newScenario(t, webAndDBSpec+tt.extraSpec)

@@ -111,7 +111,7 @@ func TestTraceCoversNodeIPsFirewallsAndFullConntrack(t *testing.T) {
 	}{
 		{"to the node", "10.244.1.2", "192.0.2.1", newTestNode(), `{"passes":true,"source":"10.244.1.2","listening":true}`},
 		{"forwarded", "10.244.1.2", "192.0.2.9", newTestNode(), `{"passes":true,"source":"10.244.1.2","obstacles":["a firewall drops"]}`},
-		{"from the node, no room", "192.0.2.1", "10.244.1.3", full, `{"passes":true,"source":"192.0.2.1","obstacles":["no room"],"listening":true}`},
+		{"from the node, conntrack full", "192.0.2.1", "10.244.1.3", full, `{"passes":true,"source":"192.0.2.1","obstacles":["no room"],"listening":true}`},
 		{"another node", "192.0.2.2", "10.244.1.3", newTestNode(), `{"passes":true,"source":"10.244.2.1","obstacles":["a firewall drops"],"listening":true}`},
 	} {
 		f := agentapi.Flow{Source: netip.MustParseAddr(tt.from), Destination: netip.MustParseAddr(tt.to), Protocol: 6, Port: 80}

@@ -246,20 +246,20 @@ func TestAgentResponsesAffectVerdict(t *testing.T) {
 		{"no agent, denied", "den/thief-0", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Stops, "there is no pod"},
 		{"no agents", "deploy/web", "api-0:http", func(a []Answer) { a[0], a[1] = Answer{}, Answer{} }, Unclear, "no status from either agent"},
 		{"kernel drops", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage = &agentapi.Passage{DroppedBy: "x"} }, Stops, "DIFFERS"},
-		{"kernel lets through", "den/thief-0", "api-0:http", func(a []Answer) { a[1].Passage.Passes = true }, Unclear, "DIFFERS"},
-		{"one node", "den/thief-0", "api-1:http", func(a []Answer) { a[0].Passage.Passes = true }, Unclear, "DIFFERS"},
+		{"kernel allows denied traffic", "den/thief-0", "api-0:http", func(a []Answer) { a[1].Passage.Passes = true }, Unclear, "DIFFERS"},
+		{"kernel allows denied traffic on one node", "den/thief-0", "api-1:http", func(a []Answer) { a[0].Passage.Passes = true }, Unclear, "DIFFERS"},
 		{"name not resolved yet", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel will allow 203.0.113.80 once shop/shy-0 has received it"},
 		{"not listening", "deploy/web", "api-0:http", func(a []Answer) { *a[1].Passage.Listening = false }, Stops, "does not listen on 8080/TCP"},
 		{"name already resolved", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
 		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].addCheck(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
-		{"limited", "deploy/web", "api-0:http", func(a []Answer) {
+		{"problem about the source pod", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
 		}, Passes, "; pod shop/web-5d9-x opened 9\n"},
-		{"waits for lists", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},
+		{"agent not synced", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},
 		{"dead node", "deploy/web", "api-0:http", func(a []Answer) {
 			a[1] = Answer{Error: "no answer in 10s"}
 		}, Unclear, "no answer in 10s; Node conditions: Ready is Unknown, Kubelet stopped posting node status\n"},
-		{"black hole", "deploy/web", "api-0:http", func(a []Answer) {
+		{"low path MTU", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Ways, a[0].Report.Device.MTU = []agentapi.Way{{Node: "n-2", MTU: 1296, RoundTrip: 1}}, 1440
 		}, Passes, "MTU 1296; the path MTU is below the interface MTU of 1440"},
 		{"unresponsive peer", "deploy/web", "api-0:http", func(a []Answer) {

@@ -73,16 +73,16 @@ func TestDeniedPacketIsAttributedToClientAndServer(t *testing.T) {
 		message []byte
 		want    flow.Sight
 	}{
-		"without a connection": {nflogMessage(), flow.Sight{
+		"without a conntrack entry": {nflogMessage(), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
-		"a reply, without a connection": {nflogMessage(reply), flow.Sight{
+		"a reply, without a conntrack entry": {nflogMessage(reply), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
 		}},
-		"a router's ICMP error, without a connection": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.Sight{
+		"a router's ICMP error, without a conntrack entry": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
-		"an answer, through a Service": {
+		"a reply, through a Service": {
 			nflogMessage(reply, netlink.Attribute{Type: attrConntrack | flagNested, Data: marshalAttrs(
 				tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 			)}),
