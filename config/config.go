@@ -46,7 +46,7 @@ type Config struct {
 	// NonMasqueradeCIDRs are destinations outside the cluster that are exempt from masquerading.
 	NonMasqueradeCIDRs []netip.Prefix
 	// EncryptNodes sends traffic to the IPs of other nodes through the WireGuard tunnel even within one site (a group
-	// of nodes on the same network).
+	// of nodes that reach each other without NAT).
 	EncryptNodes bool
 	NodeTraffic  NodeTraffic
 	Migration    Migration
