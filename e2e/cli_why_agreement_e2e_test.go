@@ -105,7 +105,7 @@ type whyComparison struct {
 	counts map[string]int // number of cases, counted both under the key "verdict" and under "kind verdict"
 }
 
-// TestWhyVerdictsMatchRealConnections picks random sources, destinations, policies and faults. `kith why` must never
+// TestWhyAgreesWithRealConnections picks random sources, destinations, policies and faults. `kith why` must never
 // contradict a real connection, and may be unsure about at most 5% of the connections. KITH_WHY_CASES sets the number
 // of cases (200 for a full run), and KITH_WHY_SEED the seed.
 func TestWhyAgreesWithRealConnections(t *testing.T) {

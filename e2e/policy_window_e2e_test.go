@@ -43,9 +43,10 @@ const (
 	maxPropagationDelay = 2 * time.Second
 )
 
-// TestDeniedTrafficNeverPassesDuringClusterChanges sends one datagram per millisecond on many flows, from the moment
-// each pod has a network, and checks that none is delivered against policy. Meanwhile pods start, agents are killed,
-// labels change, IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its policies.
+// TestDeniedTrafficHasNoOpenWindowDuringClusterChanges sends one datagram per millisecond on many flows, from the
+// moment each pod has a network, and checks that none is delivered against policy. Meanwhile pods start, agents are
+// killed, labels change, IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its
+// policies.
 //
 // A delivery is a violation if the flow was denied both before and after the event. If a change denies a previously
 // allowed flow, a delivery is a violation if it was sent more than maxPropagationDelay after the API server
