@@ -1,14 +1,16 @@
 // Package rotation decides when a node replaces the WireGuard key of a lane (one of its two WireGuard devices), and
 // which lane it sends on to each peer, so that key rotation loses no packets.
 //
-// Input: the time, the local key generation, and each peer's verified claim, liveness and handshake times. Output: the
-// action to take on the local keys, the settled generation to advertise, and the sending lane for each peer.
+// Input: the time, the local key generation (rotation counter), and each peer's verified claim (signed key
+// advertisement), liveness and handshake times. Output: the action to take on the local keys, the settled generation to
+// advertise, and the sending lane for each peer.
 //
-// Lane generation%2 has the keys of that generation, and the other lane has those of the previous one. Two nodes use
-// the lane of the lower of their generations as soon as it has completed a handshake. A node is settled in a generation
-// when it sends to every live peer on that generation's lane. It starts the next generation by rekeying the idle lane.
-// It does so when a rotation is due or a peer has started one, but only after it and all live peers have advertised
-// that they are settled in its current generation.
+// The current generation's key is on lane generation%2, and the previous generation's key is on the other lane. Two
+// nodes use the lane of the lower of their two generations, as soon as that lane has completed a handshake. A node is
+// "settled" in a generation when it sends to every live peer on that generation's lane.
+//
+// A node starts the next generation by rekeying its idle lane. It does that when a rotation is due or a peer has
+// started one, but only after it and all live peers have advertised that they are settled in its current generation.
 //
 // Invariants:
 //   - A lane is never rekeyed while a live peer sends on it to this node, or this node sends on it to a live peer. This
@@ -16,7 +18,8 @@
 //     any peer, and a pair stays on a lane until both nodes have advertised the next generation.
 //   - Traffic moves to a lane only after a handshake with that lane's current keys.
 //   - While all live nodes receive each other's claims, every rotation completes on all of them.
-//   - A node that was offline catches up. No node follows one that advertises a generation far ahead of the majority.
+//   - A node that was offline catches up. A node that advertises a generation far ahead of the majority does not make
+//     other nodes rotate.
 //
 // Out of scope: key material, claims and their signatures, the kernel and the clock.
 package rotation
@@ -46,7 +49,8 @@ type Peer struct {
 	Agreed              [claim.Lanes]bool
 }
 
-// Input is the state that a [Decision] is based on. Generation is the local key generation, and Due requests a new one.
+// Input is the state that a [Decision] is based on. Generation is the local key generation, and Due requests a rotation
+// to the next generation.
 type Input struct {
 	Now        time.Time
 	Generation uint32
@@ -78,7 +82,8 @@ type Decision struct {
 	HeldBy     []string
 }
 
-// Rotation decides when to rotate keys. It tracks how long all live nodes have been settled.
+// Rotation decides when to rotate keys. It tracks how long all live nodes have been settled, that is, sending with the
+// current key generation.
 type Rotation struct {
 	holdTime     time.Duration
 	lastDecision time.Time // time of the previous call to Decide
@@ -86,8 +91,9 @@ type Rotation struct {
 	livePeers    []string
 }
 
-// New returns a Rotation that rekeys only after all live nodes have been settled for hold, which leaves time to receive
-// the claim of a node that has just started. During a rotation, calls to Decide must be at most hold apart.
+// New returns a Rotation that rekeys only after all live nodes have been settled for the duration hold. The delay
+// leaves time to receive the key advertisement of a node that has just started. During a rotation, calls to Decide must
+// be at most hold apart.
 func New(hold time.Duration) *Rotation { return &Rotation{holdTime: hold} }
 
 // Decide returns the next action on the local keys, and the sending lane for each peer.
@@ -119,8 +125,9 @@ func (r *Rotation) Decide(in Input) Decision {
 // Lane returns the lane that Decide would select for a peer.
 func (in Input) Lane(p Peer) int { return in.selectLane(p) }
 
-// selectLane returns the lane to send on to p. Among the lanes with a session, it prefers one with a preshared key, and
-// then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current one.
+// selectLane returns the lane on which to send to p. Among the lanes with a session, it prefers a lane with a preshared
+// key, and then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current
+// lane.
 func (in Input) selectLane(p Peer) int {
 	best := int(min(in.Generation, p.Generation) % claim.Lanes)
 	if p.Lane < 0 {
@@ -142,7 +149,8 @@ func (in Input) hasSession(p Peer, lane int) bool {
 	return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime
 }
 
-// settledGeneration returns the generation that a node has settled in with one peer, given the lane it sends on.
+// settledGeneration returns the key generation that this node actually uses with one peer, given both nodes'
+// generations and the lane that this node sends on.
 func settledGeneration(own, other uint32, lane int) uint32 {
 	lower := min(own, other)
 	if lane != int(lower%claim.Lanes) {
@@ -151,7 +159,8 @@ func settledGeneration(own, other uint32, lane int) uint32 {
 	return lower
 }
 
-// peersAhead reports whether a live peer is exactly one generation ahead, or the majority is ahead by any number.
+// peersAhead reports whether this node should rotate to catch up: a live peer is exactly one key generation ahead, or
+// the majority is ahead by any number.
 func (in Input) peersAhead() bool {
 	return in.majorityGeneration() > in.Generation || slices.ContainsFunc(in.Peers, func(p Peer) bool {
 		return p.Alive && p.Generation == in.Generation+1
@@ -173,8 +182,9 @@ func (in Input) majorityGeneration() uint32 {
 	return all[(len(all)-1)/2]
 }
 
-// catchUp returns Relabel and a new generation number if this node is far behind the majority, as after an outage. The
-// number has the same parity and is at least two below the majority's, so both lanes are still rekeyed on the way.
+// skipAheadIfFarBehind returns Relabel and a new generation number if this node is far behind the majority, as after an
+// outage. The new number has the same parity as the old, so that the keys stay on their lanes. It is at least two below
+// the majority's generation, so that both lanes are still rekeyed before this node reaches the majority.
 func (in Input) catchUp() (Action, uint32) {
 	majority := in.majorityGeneration()
 	to := majority - min(majority, claim.Lanes)
@@ -187,9 +197,10 @@ func (in Input) catchUp() (Action, uint32) {
 	return Relabel, to
 }
 
-// blockingPeers returns the live peers that block a rotation. First come those that lack the local generation or that
-// this node does not yet reach on its lane, then those that have not settled in it. A peer that is unsettled only
-// because it waits for the slowest node is omitted.
+// blockingPeers returns the live peers that block a rotation. It first lists the peers that have not reached the local
+// generation, or that this node does not yet reach on that generation's lane. It then lists the peers that advertise
+// that they have not settled in that generation. A peer that is unsettled only because it waits for the slowest node is
+// omitted.
 func (in Input) blockingPeers() []string {
 	lowest := in.Generation
 	for _, p := range in.Peers {
@@ -212,8 +223,8 @@ func (in Input) blockingPeers() []string {
 	return append(lagging, unsettled...)
 }
 
-// holdElapsed reports whether no peer has blocked the rotation, and the set of live peers has not changed, for r.hold.
-// It restarts the timer when it returns true.
+// holdElapsed reports whether r.holdTime has passed with no peer blocking the rotation and no change in the set of live
+// peers. It restarts the timer when it returns true.
 func (r *Rotation) holdElapsed(in Input, heldBy []string) bool {
 	var alive []string
 	for _, p := range in.Peers {

@@ -83,7 +83,8 @@ func TestCatchUpRelabelsOnlyFarBehindMajority(t *testing.T) {
 	}
 }
 
-// simCluster simulates nodes and the WireGuard handshakes between them. Claims may be delayed, reordered or lost.
+// simCluster simulates nodes and the WireGuard handshakes between them. The nodes' claims (key advertisements) may be
+// delayed, reordered or lost.
 type simCluster struct {
 	*testing.T
 	rand              *rand.Rand
@@ -188,7 +189,8 @@ func (c *simCluster) receiveClaim(m *simNode, l gossipMessage) {
 	m.peerClaims[l.from] = l.claimed
 }
 
-// tryHandshakes completes random handshakes between node i and its peers, on lanes where both know each other's key.
+// tryHandshakes completes random handshakes between node i and its peers, on the lanes (WireGuard devices) for which
+// both nodes know each other's key.
 func (c *simCluster) tryHandshakes(i int) {
 	a := c.nodes[i]
 	for _, j := range slices.Sorted(maps.Keys(a.peerClaims)) {
@@ -291,7 +293,7 @@ func (c *simCluster) awaitFullMesh() {
 	}
 }
 
-// awaitGeneration advances the simulation until all online nodes have settled in generation.
+// awaitGeneration advances the simulation until all online nodes send with the given key generation.
 func (c *simCluster) awaitGeneration(what string, generation uint32) {
 	c.Helper()
 	for range 20_000 {
@@ -329,8 +331,8 @@ func TestRotationsLoseNoPackets(t *testing.T) {
 	}
 }
 
-// TestOfflineNodeCatchesUp checks that rotations continue while a node is offline, and that it catches up and can start
-// a rotation after it returns.
+// TestOfflineNodeCatchesUp checks that key rotations continue while a node is offline, and that after it returns, the
+// node catches up and can start a rotation.
 func TestOfflineNodeCatchesUp(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newSimCluster(t, seed, 4)
@@ -357,8 +359,8 @@ func (c *simCluster) highestGeneration() (g uint32) {
 	return g
 }
 
-// TestFarAheadPeerIsNotFollowed checks that a single peer advertising a very high generation neither starts a rotation
-// nor keeps the local node from being settled.
+// TestPeerFarAheadInGenerationDoesNotTriggerRotation checks that a single peer that advertises a very high key
+// generation neither starts a rotation nor makes the local node report an unfinished one.
 func TestFarAheadPeerIsNotFollowed(t *testing.T) {
 	in := Input{Now: testEpoch, Generation: 5}
 	for _, name := range []string{"b", "c", "liar"} {
@@ -377,7 +379,8 @@ func TestFarAheadPeerIsNotFollowed(t *testing.T) {
 	}
 }
 
-// TestHeldByListsLaggingNodes checks that HeldBy names a lagging node, but not the peers that only wait for it.
+// TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.HeldBy includes a node that lags behind, but
+// not the peers that are merely waiting for that node.
 func TestHeldByListsLaggingNodes(t *testing.T) {
 	in := Input{Now: testEpoch, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {
@@ -393,7 +396,8 @@ func TestHeldByListsLaggingNodes(t *testing.T) {
 	if !slices.Equal(d.HeldBy, []string{"c"}) || d.Action != Stay || d.Settled != 0 {
 		t.Errorf("got unexpected decision %+v", d)
 	}
-	// HeldBy lists both lagging nodes, and also b, whose settled generation is lower than their lag explains.
+	// HeldBy lists the lagging nodes c and d. It also lists b, because b's settled generation (0) is too low to be
+	// explained by waiting for c and d.
 	in.Peers[1].Generation = 3
 	in.Peers[1].Settled = 3
 	in.Peers[2].Generation = 4
