@@ -106,7 +106,7 @@ func (r *Rotation) Decide(in Input) Decision {
 			d.Settled = min(d.Settled, settledGeneration(in.Generation, p.Generation, lane))
 		}
 	}
-	d.Action, d.Generation = in.catchUp()
+	d.Action, d.Generation = in.skipAheadIfFarBehind()
 	wanted := in.Due || in.peersAhead()
 	if !wanted || in.Now.Sub(r.lastDecision) > r.holdTime {
 		r.settledSince = time.Time{}
@@ -185,7 +185,7 @@ func (in Input) majorityGeneration() uint32 {
 // skipAheadIfFarBehind returns Relabel and a new generation number if this node is far behind the majority, as after an
 // outage. The new number has the same parity as the old, so that the keys stay on their lanes. It is at least two below
 // the majority's generation, so that both lanes are still rekeyed before this node reaches the majority.
-func (in Input) catchUp() (Action, uint32) {
+func (in Input) skipAheadIfFarBehind() (Action, uint32) {
 	majority := in.majorityGeneration()
 	to := majority - min(majority, claim.Lanes)
 	if to%claim.Lanes != in.Generation%claim.Lanes {
@@ -225,7 +225,7 @@ func (in Input) blockingPeers() []string {
 
 // holdElapsed reports whether r.holdTime has passed with no peer blocking the rotation and no change in the set of live
 // peers. It restarts the timer when it returns true.
-func (r *Rotation) holdElapsed(in Input, heldBy []string) bool {
+func (r *Rotation) holdElapsed(in Input, blockingPeers []string) bool {
 	var alive []string
 	for _, p := range in.Peers {
 		if p.Alive {
@@ -233,10 +233,10 @@ func (r *Rotation) holdElapsed(in Input, heldBy []string) bool {
 		}
 	}
 	slices.Sort(alive)
-	if len(heldBy) > 0 || r.settledSince.IsZero() || !slices.Equal(alive, r.livePeers) {
+	if len(blockingPeers) > 0 || r.settledSince.IsZero() || !slices.Equal(alive, r.livePeers) {
 		r.settledSince, r.livePeers = in.Now, alive
 	}
-	if len(heldBy) > 0 || in.Now.Sub(r.settledSince) < r.holdTime {
+	if len(blockingPeers) > 0 || in.Now.Sub(r.settledSince) < r.holdTime {
 		return false
 	}
 	r.settledSince = time.Time{}

@@ -11,20 +11,20 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-var testEpoch = time.Unix(1_000_000, 0)
+var testStartTime = time.Unix(1_000_000, 0)
 
 func bothLanes(a bool) [claim.Lanes]bool { return [claim.Lanes]bool{a, a} }
 
 func handshakesAgo(ages ...time.Duration) (out [claim.Lanes]time.Time) {
 	for i, age := range ages {
 		if age >= 0 {
-			out[i] = testEpoch.Add(-age)
+			out[i] = testStartTime.Add(-age)
 		}
 	}
 	return out
 }
 
-func TestSelectLanePrefersSessionThenPresharedKey(t *testing.T) {
+func TestDeviceSelectionPrefersSessionThenPresharedKey(t *testing.T) {
 	const never = time.Duration(-1)
 	for _, test := range []struct {
 		name                            string
@@ -45,7 +45,7 @@ func TestSelectLanePrefersSessionThenPresharedKey(t *testing.T) {
 		{"no preshared key at all", 2, 2, 1, handshakesAgo(0, 0), bothLanes(false), 0},
 		{"the one with a preshared key is dead", 2, 2, 0, handshakesAgo(0, never), [claim.Lanes]bool{false, true}, 0},
 	} {
-		in := Input{Now: testEpoch, Generation: test.localGeneration}
+		in := Input{Now: testStartTime, Generation: test.localGeneration}
 		p := Peer{Generation: test.peerGeneration, Lane: test.lane, Handshake: test.handshakes, Agreed: test.agreed}
 		if got := in.selectLane(p); got != test.want {
 			t.Errorf("%s: lane %d, want %d", test.name, got, test.want)
@@ -53,7 +53,7 @@ func TestSelectLanePrefersSessionThenPresharedKey(t *testing.T) {
 	}
 }
 
-func TestCatchUpRelabelsOnlyFarBehindMajority(t *testing.T) {
+func TestGenerationSkipsAheadOnlyWhenFarBehindMajority(t *testing.T) {
 	for _, test := range []struct {
 		localGeneration uint32
 		peerGenerations []uint32
@@ -77,7 +77,7 @@ func TestCatchUpRelabelsOnlyFarBehindMajority(t *testing.T) {
 		for _, g := range test.peerGenerations {
 			in.Peers = append(in.Peers, Peer{Alive: true, Generation: g}, Peer{Generation: 9000})
 		}
-		if action, to := in.catchUp(); action != test.action || to != test.relabelTo || in.peersAhead() != test.peersAhead {
+		if action, to := in.skipAheadIfFarBehind(); action != test.action || to != test.relabelTo || in.peersAhead() != test.peersAhead {
 			t.Errorf("generation %d with peers at %v: got action %d to %d, peers ahead %t", test.localGeneration, test.peerGenerations, action, to, in.peersAhead())
 		}
 	}
@@ -103,9 +103,9 @@ type simClaim struct {
 }
 
 type gossipMessage struct {
-	from, to  int
-	claimed   simClaim
-	deliverAt time.Time
+	from, to   int
+	advertised simClaim
+	deliverAt  time.Time
 }
 
 type simNode struct {
@@ -125,7 +125,7 @@ type handshake struct {
 }
 
 func newSimCluster(t *testing.T, seed uint64, count int) *simCluster {
-	w := &simCluster{T: t, rand: rand.New(rand.NewPCG(seed, 7)), now: testEpoch, lossRate: 0.3}
+	w := &simCluster{T: t, rand: rand.New(rand.NewPCG(seed, 7)), now: testStartTime, lossRate: 0.3}
 	for range count {
 		m := &simNode{
 			simClaim: simClaim{generation: claim.FirstGeneration, settled: claim.FirstGeneration}, rotation: New(5 * time.Second),
@@ -169,7 +169,7 @@ func (c *simCluster) deliverClaims() {
 		if l.deliverAt.After(c.now) {
 			return false
 		}
-		if m := c.nodes[l.to]; !m.offline && (m.peerClaims[l.from].epoch < l.claimed.epoch || m.handshakes[l.from] == nil) {
+		if m := c.nodes[l.to]; !m.offline && (m.peerClaims[l.from].epoch < l.advertised.epoch || m.handshakes[l.from] == nil) {
 			c.receiveClaim(m, l)
 		}
 		return true
@@ -181,12 +181,12 @@ func (c *simCluster) receiveClaim(m *simNode, l gossipMessage) {
 	if m.handshakes[l.from] == nil {
 		m.handshakes[l.from] = &[claim.Lanes]handshake{}
 	}
-	for lane, key := range l.claimed.keys {
+	for lane, key := range l.advertised.keys {
 		if m.peerClaims[l.from].keys[lane] != key {
 			m.handshakes[l.from][lane] = handshake{}
 		}
 	}
-	m.peerClaims[l.from] = l.claimed
+	m.peerClaims[l.from] = l.advertised
 }
 
 // tryHandshakes completes random handshakes between node i and its peers, on the lanes (WireGuard devices) for which
@@ -196,7 +196,7 @@ func (c *simCluster) tryHandshakes(i int) {
 	for _, j := range slices.Sorted(maps.Keys(a.peerClaims)) {
 		b := c.nodes[j]
 		for lane := range claim.Lanes {
-			if b.offline || c.rand.IntN(4) > 0 || !c.keysKnown(i, j, lane) {
+			if b.offline || c.rand.IntN(4) > 0 || !c.knowEachOthersKeys(i, j, lane) {
 				continue
 			}
 			a.handshakes[j][lane] = handshake{a.keys[lane], b.keys[lane], c.now}
@@ -205,7 +205,7 @@ func (c *simCluster) tryHandshakes(i int) {
 	}
 }
 
-func (c *simCluster) keysKnown(i, j, lane int) bool {
+func (c *simCluster) knowEachOthersKeys(i, j, lane int) bool {
 	a, b := c.nodes[i], c.nodes[j]
 	return b.handshakes[i] != nil && a.handshakes[j] != nil && a.peerClaims[j].keys[lane] == b.keys[lane] && b.peerClaims[i].keys[lane] == a.keys[lane]
 }
@@ -361,8 +361,8 @@ func (c *simCluster) highestGeneration() (g uint32) {
 
 // TestPeerFarAheadInGenerationDoesNotTriggerRotation checks that a single peer that advertises a very high key
 // generation neither starts a rotation nor makes the local node report an unfinished one.
-func TestFarAheadPeerIsNotFollowed(t *testing.T) {
-	in := Input{Now: testEpoch, Generation: 5}
+func TestPeerFarAheadInGenerationDoesNotTriggerRotation(t *testing.T) {
+	in := Input{Now: testStartTime, Generation: 5}
 	for _, name := range []string{"b", "c", "liar"} {
 		p := Peer{Name: name, Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)}
 		if name == "liar" {
@@ -381,8 +381,8 @@ func TestFarAheadPeerIsNotFollowed(t *testing.T) {
 
 // TestOnlyLaggingNodesAreReportedAsBlockingRotation checks that Decision.HeldBy includes a node that lags behind, but
 // not the peers that are merely waiting for that node.
-func TestHeldByListsLaggingNodes(t *testing.T) {
-	in := Input{Now: testEpoch, Generation: 5, Due: true}
+func TestOnlyLaggingNodesAreReportedAsBlockingRotation(t *testing.T) {
+	in := Input{Now: testStartTime, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {
 		p.Alive = true
 		p.Generation = 5
@@ -411,8 +411,8 @@ func TestHeldByListsLaggingNodes(t *testing.T) {
 	}
 }
 
-func TestUnsettledLivePeersBlockRotation(t *testing.T) {
-	in := Input{Now: testEpoch, Generation: 5, Due: true, Peers: []Peer{
+func TestLivePeersStillOnOldKeysBlockRotation(t *testing.T) {
+	in := Input{Now: testStartTime, Generation: 5, Due: true, Peers: []Peer{
 		{Name: "slow", Alive: true, Generation: 5, Settled: 4, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},
 		{Name: "deaf", Alive: true, Generation: 5, Settled: 5, Lane: 0, Handshake: handshakesAgo(0, -1), Agreed: bothLanes(true)},
 		{Name: "good", Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},

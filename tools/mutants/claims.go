@@ -220,7 +220,7 @@ func presharedKeyMutants() []mutant {
 		{
 			name: "lane selection ignores preshared keys", file: "overlay/rotation/rotation.go",
 			right: "case !in.hasSession(p, other) || p.Agreed[best] || !p.Agreed[other]:", wrong: "case true:",
-			pkg: "./overlay/rotation", test: "TestSelectLanePrefersSessionThenPresharedKey",
+			pkg: "./overlay/rotation", test: "TestDeviceSelectionPrefersSessionThenPresharedKey",
 		},
 	}
 }

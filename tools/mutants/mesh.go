@@ -219,7 +219,7 @@ func meshPlanMutants() []mutant {
 		{
 			name: "one far-ahead peer advances every node's key generation", file: rotation,
 			right: "return all[(len(all)-1)/2]", wrong: "return all[len(all)-1]",
-			pkg: "./overlay/rotation", test: "TestFarAheadPeerIsNotFollowed",
+			pkg: "./overlay/rotation", test: "TestPeerFarAheadInGenerationDoesNotTriggerRotation",
 		},
 		{
 			name: "MTU black holes are not detected", file: path,
