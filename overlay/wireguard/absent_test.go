@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestAbsentErrorQuotesProblemFile checks that the error includes wireguard-go's problem file for that device,
-// truncated and on one line, and is plain ErrAbsent if there is no such file.
+// TestMissingDeviceErrorQuotesWireGuardGoProblemFile checks that the error for a missing device includes the file in
+// which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain ErrAbsent.
 func TestAbsentErrorQuotesProblemFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := absentError(dir, "kith0"); err != ErrAbsent {

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// TestInterfacesListsAddressesAndSourceIPs checks that Addresses returns each IP with its interface, except IPVS
+// TestInterfaceAddressesAndSourceIPsMatchKernel checks that Addresses returns each IP with its interface, except IPVS
 // Service IPs, and that SourceTo returns the IP of the outgoing interface.
 func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
 	newNetnsThread(t).do(func() {
@@ -49,8 +49,8 @@ func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
 	})
 }
 
-// TestInterfacesCacheTracksKernelChanges checks that the cached address list gains a new IP, and loses it when its
-// interface is deleted.
+// TestCachedAddressListFollowsKernelChanges checks that the cached address list gains a new IP, and loses the IP when
+// its interface is deleted.
 func TestInterfacesCacheTracksKernelChanges(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)

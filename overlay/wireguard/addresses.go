@@ -22,7 +22,7 @@ type Interfaces struct {
 
 	mu             sync.Mutex
 	cached         []overlay.Placed
-	cachedRevision uint64 // the watcher's revision from just before cached was read
+	cachedRevision uint64 // the watcher's change counter from just before the cached list was read
 }
 
 // Interfaces returns an Interfaces that caches the address list until the kernel reports a change, because listing is
@@ -77,8 +77,8 @@ func listAddresses() ([]overlay.Placed, error) {
 // SourceTo returns the source IP that the kernel selects for packets to ip outside the tunnel. It sends no packet.
 func (*Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
 	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
-		// Ignore the error: a process that may not set a mark cannot have added the routing rules that the mark
-		// bypasses.
+		// Ignore a failure to set the mark. A process that may not set marks cannot have added the routing rules
+		// either, so there is nothing for the mark to bypass.
 		return raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, overlay.UnderlayMark) })
 	}}
 	conn, err := dialer.Dial("udp", netip.AddrPortFrom(ip, 9).String())

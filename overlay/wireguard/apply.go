@@ -16,9 +16,10 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Apply executes the plan's steps in order, and continues after a failure with two exceptions. If a device cannot be
-// created, that lane's other steps are skipped. If a routing rule step fails, the later rule steps are skipped. The
-// error lists every failed step, but reports a missing kernel feature or wireguard-go process only once.
+// Apply executes the plan's steps in order. It continues after a failed step, with two exceptions. If a WireGuard
+// device cannot be created, the other steps for that device are skipped. If a routing rule step fails, the later rule
+// steps are skipped. The error lists every failed step, but reports a missing kernel feature or wireguard-go process
+// only once.
 func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	var failed error
 	absent := make(map[*lane]bool)
@@ -53,7 +54,7 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	return errors.Join(failed, batch.flush(ctx))
 }
 
-// peerBatch collects consecutive peer changes on one lane, so that they can be applied together.
+// peerBatch collects consecutive peer changes on one lane (WireGuard device), so that they can be applied together.
 type peerBatch struct {
 	lane  *lane
 	peers []wgtypes.PeerConfig
@@ -77,7 +78,7 @@ func (b *peerBatch) flush(ctx context.Context) error {
 	return b.lane.setPeers(ctx, peers)
 }
 
-// laneOf returns the lane that a step applies to, or nil.
+// laneOf returns the lane (WireGuard device) that a step applies to, or nil if the step concerns no device.
 func (d *Device) laneOf(step overlay.Step) *lane {
 	switch s := step.(type) {
 	case overlay.SetRoute:
@@ -146,8 +147,8 @@ func (l *lane) applyLinkStep(link netlink.Link, step overlay.Step) error {
 	return fmt.Errorf("unknown step %T", step)
 }
 
-// createDevice creates the kernel device or, in userspace mode, checks that wireguard-go is serving it. It first
-// deletes a leftover device of the other mode.
+// createDevice creates the kernel WireGuard device or, in userspace mode, checks that wireguard-go is serving the
+// device. It first deletes a leftover device of the other mode.
 func (l *lane) createDevice(ctx context.Context) error {
 	link, present, err := l.findLink()
 	if err != nil {
@@ -187,8 +188,8 @@ func (l *lane) setKey(ctx context.Context, public claim.Key) error {
 	return l.configure(ctx, wgtypes.Config{PrivateKey: &key})
 }
 
-// setPort sets the listen port. In userspace mode it first checks that the port is free, because wireguard-go would
-// close its sockets, fail to bind, and stay unreachable until it is given another port.
+// setPort sets the listen port. In userspace mode it first checks that the port is free. Given a busy port,
+// wireguard-go would close its sockets, fail to bind, and stay unreachable until it is given another port.
 func (l *lane) setPort(ctx context.Context, port uint16) error {
 	if l.mode == Userspace {
 		conn, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})

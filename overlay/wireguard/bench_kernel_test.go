@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// phantomNodes returns nodes that have a Node object and a claim, but do not exist on the network.
+// phantomNodes returns nodes that have a Node object and advertised keys, but do not exist on the network.
 func phantomNodes(b *testing.B, count int) []*testNode {
 	b.Helper()
 	var out []*testNode

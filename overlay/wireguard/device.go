@@ -41,8 +41,8 @@ import (
 // ErrAbsent means that the wireguard-go process is not serving the device yet.
 var ErrAbsent = errors.New("no device: is kith-wireguard running?")
 
-// The wireguard-go process writes the reason why it cannot serve a device to NAME.problem in controlDir, next to the
-// control sockets.
+// When the wireguard-go process cannot serve a device, it writes the reason to the file NAME.problem in controlDir,
+// next to the control sockets. maxProblemBytes limits how much of that file is read.
 const (
 	controlDir      = "/var/run/wireguard"
 	maxProblemBytes = 1024
@@ -99,7 +99,7 @@ type Device struct {
 	watch *linkwatch.Watcher
 }
 
-// sharedState holds the netlink clients and settings that both lanes use.
+// sharedState holds the netlink clients and settings that both WireGuard devices use.
 type sharedState struct {
 	keys      *Keyring
 	mode      Mode

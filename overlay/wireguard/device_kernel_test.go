@@ -107,7 +107,8 @@ func (n *testNode) changeUnderlayIP(to netip.Addr) {
 		if err != nil {
 			n.network.tb.Errorf("renumber: %v", err)
 		}
-		// Add the new IP again: the kernel deletes a subnet's secondary addresses along with the primary one.
+		// Add the new IP again, because the kernel deletes a subnet's secondary addresses along with its primary
+		// address.
 		netlink.AddrReplace(link, &netlink.Addr{IPNet: &net.IPNet{IP: to.AsSlice(), Mask: net.CIDRMask(24, 32)}})
 	})
 }
@@ -133,8 +134,8 @@ func TestRoamedEndpointCausesNoPlan(t *testing.T) {
 	}
 }
 
-// TestEndpointMovesBetweenNetworksAndBack moves a node's endpoint to a second network and back. Packets from a node
-// that still uses the old network must not make its peers roam back to it.
+// TestEndpointMovesBetweenNetworksAndBack moves a node's endpoint to a second network and back. After each move, the
+// node's own packets must not make its peer roam back to the old address.
 func TestEndpointMovesBetweenNetworksAndBack(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
@@ -261,8 +262,8 @@ func (n *testNode) awaitChangeAndReconcile(what string) {
 	}
 }
 
-// drainChanges consumes the notifications caused by the node's own changes. Like an agent, it reconciles after each,
-// because the kernel may have been partway through a change at the previous one.
+// drainChanges consumes the notifications caused by the node's own changes. Like an agent, it reconciles after each
+// notification, because the kernel may have been partway through a change when the previous notification was handled.
 func (n *testNode) drainChanges() {
 	for {
 		select {
@@ -343,7 +344,8 @@ func TestProcessRestartKeepsTheTunnel(t *testing.T) {
 		mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
 		t.Logf("the other node got a reply %s after the start", time.Since(start).Round(time.Millisecond))
 		mustReach(t, a, pod)
-		// The recovery must beat the 15 seconds after which the other node would start a new handshake anyway.
+		// The recovery must take less than 15 seconds, because after that the other node would start a new handshake
+		// anyway.
 		if d := time.Since(start); d > 12*time.Second {
 			t.Errorf("restart took %s", d)
 		}

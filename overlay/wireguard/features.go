@@ -19,7 +19,8 @@ var (
 		"it needs CONFIG_IPV6, no ipv6.disable=1 boot parameter, and the sysctl net.ipv6.conf.all.disable_ipv6=0")
 )
 
-// addFailure joins a step's error to failed. A cause that makes many steps fail is added only once.
+// addFailure joins a step's error to failed, the errors so far. If many steps fail for one cause, such as a missing
+// kernel feature, that cause is added only once.
 func (d *Device) addFailure(failed error, step overlay.Step, err error) error {
 	feature := d.missingFeature(step, err)
 	switch {

@@ -44,8 +44,8 @@ func TestDisabledIPv6NamesTheOption(t *testing.T) {
 	n.checkApplyErrorNames("CONFIG_IPV6")
 }
 
-// TestKernelModeHasNoPeersAtStart checks that Peers returns no error before the kernel devices exist, so that nodes
-// without wireguard-go log no warning about it.
+// TestListingPeersSucceedsBeforeKernelDevicesExist checks that in kernel mode Peers returns no error before the devices
+// exist. Otherwise a node that does not need wireguard-go would log a warning that wireguard-go is not running.
 func TestKernelModeHasNoPeersAtStart(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.mode = wireguard.Kernel
@@ -54,8 +54,8 @@ func TestKernelModeHasNoPeersAtStart(t *testing.T) {
 	}
 }
 
-// TestMeshWorksInUserNamespace re-executes the test binary in a new user namespace, without capabilities in the initial
-// one, as on rootless kind or LXC.
+// TestMeshWorksInUserNamespace re-executes the test binary in a new user namespace, where it has no capabilities in the
+// host's user namespace, as on rootless kind or LXC.
 func TestMeshWorksInUserNamespace(t *testing.T) {
 	const inside = "KITH_TEST_USERNS"
 	if os.Getenv(inside) != "" {

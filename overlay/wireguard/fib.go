@@ -12,15 +12,16 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// fib is a snapshot of one IP family's routing rules, and of its routes that overlap pod CIDRs. It selects the
-// addresses to look up, and supplies what the kernel's route lookup omits: the matching rule, and the route that caused
-// an error.
+// fib (forwarding information base) is a snapshot of one IP family's routing rules, and of its routes that overlap pod
+// CIDRs. It is used to choose the addresses for kernel route lookups, and to work out what a lookup does not return:
+// which rule matched, and which route caused an error.
 type fib struct {
-	src      netip.Addr
-	podLink  int            // the interface on which packets from src arrive, or 0 if src is the node itself
+	src netip.Addr
+	// index of the interface on which packets from src arrive, or 0 if src is an IP of the node itself
+	podLink  int
 	rules    []netlink.Rule // sorted by priority
 	routes   []netlink.Route
-	prefixes []netip.Prefix // destinations of the rules, and of routes that are not Kith's
+	prefixes []netip.Prefix // the destination prefixes of the rules, and of the routes that are not Kith's
 }
 
 // routeMatch is a route and the priority of the rule that selected its table. The route is zero if the rule itself
@@ -78,7 +79,8 @@ func (f fib) podSourcePrefixes(local []netip.Prefix) []netip.Prefix {
 	return selectors
 }
 
-// fromPodIn returns a copy of f whose source is a local pod with an IP in selector, or false if there is no such pod.
+// withPodSourceIn returns a copy of f whose source is a local pod with an IP in selector, or false if there is no such
+// pod.
 func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
 	for _, r := range f.routes {
 		if dst := toPrefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
@@ -105,17 +107,20 @@ func (f fib) sampleIPs(cidr netip.Prefix) []netip.Addr {
 	return out
 }
 
-// overrides reports whether the match diverts packets away from the pods in cidr. local are this node's pod CIDRs.
+// overrides reports whether the matched route or rule diverts packets away from the pods in cidr. local lists this
+// node's pod CIDRs.
 func (m routeMatch) overrides(cidr netip.Prefix, local []netip.Prefix) bool {
 	r := m.route
 	switch {
 	case r.Protocol == routeProtocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
 		return false
 	case slices.Contains(local, cidr):
-		// In the main table, a local pod's host route is always the longest match.
+		// A route in the main table cannot override a local pod, because the pod's host route is always the longest
+		// match there.
 		return r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_LOCAL
 	}
-	// A wider route in the main table is no conflict: it matches only until Kith's own route is restored.
+	// A wider route in the main table is not a conflict. It can match only while Kith's own route is missing, and that
+	// route will be restored.
 	return r.Table != unix.RT_TABLE_MAIN || toPrefix(*r.Dst).Bits() >= cidr.Bits()
 }
 
@@ -152,8 +157,8 @@ func (f fib) ruleFor(table int, dst netip.Addr) int {
 func (f fib) findRejection(dst netip.Addr, errno unix.Errno) (routeMatch, bool) {
 	var tableless *routeMatch
 	for _, rule := range f.rulesFor(dst) {
-		// The netlink package does not report a rule's action. A rule without a table may reject, but never with
-		// EHOSTUNREACH.
+		// The netlink package does not report a rule's action, so a rule without a table is only a candidate for the
+		// rejection. Such a rule never causes EHOSTUNREACH.
 		if rule.Table == unix.RT_TABLE_UNSPEC && errno != unix.EHOSTUNREACH {
 			tableless = &routeMatch{rule: rule.Priority}
 		}
@@ -171,7 +176,8 @@ func (f fib) findRejection(dst netip.Addr, errno unix.Errno) (routeMatch, bool) 
 	return *tableless, true
 }
 
-// longestMatch returns the most specific route to dst in a table and its prefix length, which is -1 if there is none.
+// longestMatch returns the most specific route to dst in a table, and that route's prefix length. The length is -1 if
+// there is no route.
 func (f fib) longestMatch(table int, dst netip.Addr) (best netlink.Route, bits int) {
 	bits = -1
 	for _, r := range f.routes {

@@ -20,9 +20,9 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// TestForgedICMPDoesNotLowerMTU injects ICMP errors with a tiny MTU, about the tunnel and about another connection
-// between the nodes, as a pod could. The kernel caches that MTU for ten minutes, but the route MTU and the TCP segment
-// size must not change, and wireguard-go must not fragment.
+// TestForgedICMPDoesNotLowerMTU injects ICMP errors that report a tiny MTU, as a pod could. Some errors quote a tunnel
+// packet, and others quote another connection between the nodes. The kernel caches the forged MTU for ten minutes, but
+// the route MTU and the TCP segment size must not change, and wireguard-go must not fragment.
 func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 	for _, test := range []struct {
 		family    overlay.Family
@@ -43,9 +43,11 @@ func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 			l.reconcileUntil("the full MTU is found", l.allPathsHaveMTU(limit))
 			l.forgeTooBig(a, b, tooBigError{netip.MustParseAddr(test.source), test.ports, test.forgedMTU})
 			if l.mode == wireguard.Kernel && test.forgedMTU >= 1280 {
-				return // kernel WireGuard fragments to the cached MTU, so Kith accepts one of at least 1280
+				// kernel WireGuard fragments to the cached MTU, so Kith deliberately adopts a cached MTU of 1280 or
+				// more
+				return
 			}
-			for range 2 { // repeat, to cover both a new and an already seen hint
+			for range 2 { // repeat, so that the prober sees the forged MTU both as new and as already known
 				a.updateProbeTargets()
 				if got := a.prober.Paths()[0].MTU; got != limit {
 					t.Fatalf("got path MTU %d, want %d", got, limit)
@@ -69,8 +71,8 @@ func TestForgedICMPDoesNotLowerMTU(t *testing.T) {
 	}
 }
 
-// TestGenuineICMPTriggersProbing checks that the MTU is lowered when a hop really is smaller and reports it by ICMP,
-// although the error itself is not trusted.
+// TestGenuineICMPTriggersProbing checks that the MTU is lowered when a hop really has a smaller MTU and reports it by
+// ICMP. The error itself is not trusted, but triggers the probes that find the MTU.
 func TestGenuineICMPTriggersProbing(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
@@ -93,8 +95,8 @@ func TestGenuineICMPTriggersProbing(t *testing.T) {
 	transferTCP(t, a, b, podAddr(b.object.PodCIDRs[0]), 256<<10)
 }
 
-// TestLocalRouteMTUIsALimit checks that Carrier treats the MTU of a local route, or the IPv6 link MTU that router
-// advertisements set, as a limit.
+// TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.Carrier limits the underlay MTU to the MTU of a local
+// route, or to the IPv6 link MTU that router advertisements set.
 func TestLocalRouteMTUIsALimit(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
@@ -140,7 +142,8 @@ type tooBigError struct {
 	mtu    int
 }
 
-// forgeTooBig sends n an ICMP error about its packets to another node, until its kernel has cached the MTU.
+// forgeTooBig repeatedly sends n an ICMP error about its packets to another node, until n's kernel has cached the
+// forged MTU.
 func (tn *testNetwork) forgeTooBig(n, to *testNode, m tooBigError) {
 	tn.tb.Helper()
 	own, other := n.object.InternalIPs[0], to.object.InternalIPs[0]

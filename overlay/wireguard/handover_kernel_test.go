@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// handOver starts a standby wireguard-go process, signals the active one, and waits for it to exit.
+// handOver starts a standby wireguard-go process, sends signal to the active process, and waits for the active process
+// to exit. It returns when the signal was sent.
 func (n *testNode) handOver(signal syscall.Signal) (signaled time.Time) {
 	tb, active := n.network.tb, n.process
 	tb.Helper()
@@ -57,8 +58,9 @@ func newHandoverPair(tb testing.TB) (a, b *testNode) {
 	return a, b
 }
 
-// TestStandbyTakesOver checks that the tunnel survives the termination of its process while no agent runs, and that the
-// agent can configure the standby after a crash.
+// TestStandbyWireGuardGoTakesOverTunnel checks that a standby wireguard-go keeps the tunnel up, without an agent, when
+// the active process is terminated. If the active process crashes instead, the agent must be able to configure the
+// standby.
 func TestStandbyTakesOver(t *testing.T) {
 	a, b := newHandoverPair(t)
 	for range 2 {

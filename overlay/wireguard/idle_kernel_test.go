@@ -16,9 +16,9 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// BenchmarkUnresponsivePeers compares two wireguard-go processes, each with 200 peers that never respond. One is sent
-// every probe, and the other only those that the agent would send. The first two minutes fill and flush WireGuard's
-// queues, and are not measured.
+// BenchmarkUnresponsivePeers compares the CPU and memory use of two wireguard-go processes, each with 200 peers that
+// never respond. One process carries every probe. The other carries only the probes that the agent would send to peers
+// without a session. The first two minutes, in which WireGuard's queues fill and are flushed, are not measured.
 func BenchmarkUnresponsivePeers(b *testing.B) {
 	const warmUp, measured = 2 * time.Minute, 90 * time.Second
 	b.Setenv("GOMEMLIMIT", "256MiB") // the same limit that kith-wireguard sets

@@ -69,9 +69,9 @@ type Store interface {
 	Written() (time.Time, error)
 }
 
-// Keyring holds this node's WireGuard keys, one per lane, and their generation. Lane generation%2 has the key of that
-// generation, and the other lane has the previous one. Every change is saved to the Store, which discards the replaced
-// key.
+// Keyring holds this node's WireGuard keys, one per lane (WireGuard device), and their generation (rotation counter).
+// The current generation's key is on lane generation%2, and the previous generation's key is on the other lane. Every
+// change is saved to the Store, which discards the replaced key.
 type Keyring struct {
 	store Store
 
@@ -126,7 +126,8 @@ func (k *Keyring) findPrivateKey(public claim.Key) (PrivateKey, bool) {
 	return PrivateKey{}, false
 }
 
-// Label renumbers the current keys as generation, which must map to the same lane as the current one.
+// Label changes the generation number of the current keys without changing the keys. The new generation must have the
+// same parity as the current one, so that it maps to the same lane.
 func (k *Keyring) Label(generation uint32) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -136,7 +137,7 @@ func (k *Keyring) Label(generation uint32) error {
 	return k.saveAndSet(generation, k.keys)
 }
 
-// Renew starts the next generation by generating a new key for its lane.
+// Renew starts the next key generation by generating a new key for the lane that holds the older key.
 func (k *Keyring) Renew() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -149,7 +150,7 @@ func (k *Keyring) Renew() error {
 	return k.saveAndSet(next, keys)
 }
 
-// saveAndSet writes the keys to the store, and adopts them only if that succeeds.
+// saveAndAdoptKeys writes the keys to the store, and adopts them only if that succeeds.
 func (k *Keyring) saveAndSet(generation uint32, keys [claim.Lanes]PrivateKey) error {
 	text := fmt.Sprintf("%d\n%s\n%s\n", generation, keys[0].seed, keys[1].seed)
 	if err := k.store.Write([]byte(text)); err != nil {

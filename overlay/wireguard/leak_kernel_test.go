@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// TestSpoofedPodSourceIsDropped checks on each lane that the receiver drops a tunneled packet whose source IP belongs
-// to another node's pod, because it is not among the sender's allowed IPs.
+// TestSpoofedPodSourceIsDropped checks, on each WireGuard device, that the receiver drops a tunneled packet whose
+// source IP belongs to a third node's pod, because that IP is not among the sender's allowed IPs.
 func TestSpoofedPodSourceIsDropped(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b, c := l.nodes[0], l.nodes[1], l.nodes[2]
@@ -35,7 +35,8 @@ func TestSpoofedPodSourceIsDropped(t *testing.T) {
 	}
 }
 
-// canDeliver reports whether a UDP packet that n sends with source IP from arrives at IP at on node by within limit.
+// canDeliver reports whether a UDP packet from n, with source IP src, arrives at IP dst on the receiver node within
+// limit.
 func (n *testNode) canDeliver(by *testNode, at, from netip.Addr, limit time.Duration) bool {
 	n.network.tb.Helper()
 	var listener, sender *net.UDPConn

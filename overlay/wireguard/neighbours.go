@@ -11,10 +11,10 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Neighbours pins the neighbor (ARP and NDP) entries of a node's next hops. The kernel has one neighbor table for the
-// node and all its pods, and evicts idle entries when it is full. Entries flagged as externally learned
-// (NTF_EXT_LEARNED) neither count toward that limit nor get evicted. The kernel still resolves them, and follows
-// changes of their MAC address.
+// Neighbours pins the neighbor (ARP and NDP) entries of a node's next hops, so that they cannot be evicted. The kernel
+// has one neighbor table for the node and all its pods, and evicts idle entries when it is full. To pin an entry is to
+// flag it as externally learned (NTF_EXT_LEARNED). Such entries neither count toward the table's limit nor get evicted.
+// The kernel still resolves them, and follows changes of their MAC address.
 type Neighbours struct {
 	pinned map[neighborKey]struct{}
 }
@@ -115,8 +115,8 @@ func listNeighbors() (map[neighborKey]netlink.Neigh, error) {
 	return out, nil
 }
 
-// pinNeighbor pins an entry, unless it is already pinned or permanent. A resolved entry keeps its MAC address but
-// becomes stale, so the kernel confirms it on next use.
+// pinNeighbor protects an entry from eviction, unless it is already pinned or permanent. A resolved entry keeps its MAC
+// address but becomes stale, so the kernel confirms it on next use.
 func pinNeighbor(hop neighborKey, have map[neighborKey]netlink.Neigh) error {
 	now, linkCache := have[hop]
 	if linkCache && (now.Flags&netlink.NTF_EXT_LEARNED != 0 || now.State&netlink.NUD_PERMANENT != 0) {

@@ -126,8 +126,9 @@ func (l *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Add
 	})
 }
 
-// TestKeepPinsNextHopsAndTracksMACChanges checks that gateways and on-link IPs are pinned whether or not they had an
-// entry, and that the kernel still resolves them and follows a change of MAC address.
+// TestNextHopNeighborsArePinnedAndFollowMACChanges checks that the neighbor entries of gateways and on-link IPs are
+// protected from eviction, whether or not they existed before. The kernel must still resolve them and follow a change
+// of MAC address.
 func TestKeepPinsNextHopsAndTracksMACChanges(t *testing.T) {
 	for _, linkCache := range []string{"known before", "not known before"} {
 		t.Run(linkCache, func(t *testing.T) {
@@ -192,9 +193,9 @@ func announceMAC(t *testing.T, mac net.HardwareAddr) {
 	}
 }
 
-// TestPinnedNeighborsSurviveFullTable fills the neighbor table from another namespace by sending to unused IPs. Pinned
-// neighbors must still resolve, while some unpinned ones must fail. The table is shared by the whole machine, so the
-// test runs only in a dedicated VM.
+// TestPinnedNeighborsSurviveFullTable fills the neighbor table from another namespace by sending to unused IPs.
+// Neighbors that are protected from eviction (pinned) must still resolve, while some unpinned neighbors must fail. The
+// table is shared by the whole machine, so the test runs only in a dedicated VM.
 func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	if os.Getenv("KITH_WIREGUARD") != string(wireguard.Kernel) {
 		t.Skip("NOT CHECKED here: it would fill the machine's table of neighbours; the stage of the guest does, with KITH_WIREGUARD=kernel")
@@ -210,7 +211,8 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	}
 	var n, back wireguard.Neighbours
 	s.pinNextHops(&n, kept...)
-	// The other side can reply only if it has an entry for the node, and it shares the same full table.
+	// Pin the node's entry on the neighbor's side too. The neighbor needs that entry to reply, and it shares the same
+	// full table.
 	s.neighbor.do(func() {
 		if err := back.Keep([]netip.Addr{netip.MustParseAddr("172.31.0.1")}); err != nil {
 			t.Error(err)
@@ -243,7 +245,8 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	}
 }
 
-// slowDownARPRetries keeps unresolved entries in the table until the test ends, instead of for three seconds.
+// slowDownARPRetries keeps unresolved entries in the neighbor table until the test ends, instead of for the default
+// three seconds.
 func (l *neighborLink) slowDownARPRetries() {
 	l.node.do(func() {
 		if err := writeNetSysctl("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {

@@ -43,8 +43,8 @@ func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict,
 	return out, nil
 }
 
-// routedNodeIPs returns the node IPs of one family that mesh routes, and two source IPs to test them from: the node's
-// and a pod's.
+// routedNodeIPs returns the node IPs of one family that mesh routes into the tunnel. It also returns two source IPs for
+// route lookups to those node IPs: this node's IP and a local pod's IP.
 func routedNodeIPs(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
 	for _, r := range mesh.Routes {
 		if (r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable) && overlay.FamilyOf(r.CIDR.Addr()) == family {
@@ -59,8 +59,8 @@ func routedNodeIPs(mesh overlay.Mesh, family overlay.Family) (sources []netip.Ad
 	return sources, addresses
 }
 
-// hasEarlierForeignRule reports whether a rule of other software, apart from the lookup of the local table, precedes
-// Kith's lookups of node IPs.
+// hasEarlierForeignRule reports whether other software has a routing rule that precedes Kith's rules for node IPs. The
+// kernel's own rule for the local table does not count.
 func hasEarlierForeignRule(rules []netlink.Rule) bool {
 	before := rules[:max(0, slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == overlay.LocalSiteTable }))]
 	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(routeProtocol) && r.Table != unix.RT_TABLE_LOCAL })
@@ -78,7 +78,8 @@ func (d *Device) findCapturingRule(f fib, dst netip.Addr) (routeMatch, bool) {
 		case selected:
 			return routeMatch{rule.Priority, route}, true
 		case rule.Table == unix.RT_TABLE_UNSPEC:
-			// The netlink package does not report a rule's action, so do a route lookup to see whether it rejects.
+			// The netlink package does not report a rule's action, so do a route lookup to see whether this rule
+			// rejects the packet.
 			if _, err := d.rtnetlink.RouteGet(dst.AsSlice()); err != nil {
 				return routeMatch{rule: rule.Priority}, true
 			}
@@ -87,9 +88,10 @@ func (d *Device) findCapturingRule(f fib, dst netip.Addr) (routeMatch, bool) {
 	return routeMatch{}, false
 }
 
-// ValidateSourcesByMark sets src_valid_mark on the interfaces that have one of the addresses and use strict reverse
-// path filtering. Without it, the filter drops every unencrypted packet from a node whose IP is routed into the tunnel.
-// Other interfaces stay unchanged, because the setting can break transparent proxies.
+// ValidateSourcesByMark sets the sysctl src_valid_mark on the interfaces that have one of the addresses and use strict
+// reverse path filtering. The sysctl makes the filter honor the fwmark that bypasses the tunnel. Without it, the filter
+// drops every unencrypted packet from a node whose IP is routed into the tunnel. Other interfaces stay unchanged,
+// because the sysctl can break transparent proxies.
 func (d *Device) ValidateSourcesByMark(interfaces *Interfaces, addresses []netip.Addr) error {
 	placed, err := interfaces.Addresses()
 	for _, p := range placed {

@@ -69,7 +69,8 @@ func (n *testNode) updateProbeTargets() {
 	})
 }
 
-// reconcileUntil runs every node's agent work until condition is true, and returns how long that took.
+// reconcileUntil repeatedly does an agent's work on every node (update the probe targets, reconcile, recreate stalled
+// peers) until condition is true. It returns how long that took.
 func (tn *testNetwork) reconcileUntil(what string, condition func() bool) time.Duration {
 	tn.tb.Helper()
 	start := time.Now()
@@ -100,8 +101,8 @@ func (n *testNode) recreateStalledPeers() {
 	}
 }
 
-// TestUnresponsivePeerIsRecreated points both nodes' endpoints at an unused IP. That looks like roaming and causes no
-// plan, so only recreating the peer can restore the tunnel.
+// TestUnresponsivePeerIsRecreated points both nodes' WireGuard endpoints at an unused IP. Reconciling does not undo
+// that, because it looks like roaming, so only recreating the peer can restore the tunnel.
 func TestUnresponsivePeerIsRecreated(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
@@ -170,8 +171,8 @@ func (tn *testNetwork) allPathsHaveMTU(mtu int) func() bool {
 	}
 }
 
-// setHopMTU sets the MTU of the bridge port to node 2, which silently drops larger frames. The kernel allows four more
-// bytes for a VLAN tag.
+// setHopMTU sets the MTU of the bridge port to node 2, which then silently drops larger frames. The kernel lets through
+// frames that are up to four bytes larger, to allow for a VLAN tag.
 func (tn *testNetwork) setHopMTU(mtu int) {
 	tn.tb.Helper()
 	tn.bridge.do(func() {
@@ -185,8 +186,8 @@ func (tn *testNetwork) setHopMTU(mtu int) {
 	})
 }
 
-// disableGSO makes the nodes segment packets before sending, because a GSO packet would pass a hop that its segments
-// would not.
+// disableGSO makes the nodes segment packets before sending. Otherwise a large GSO packet would pass a hop whose MTU is
+// too small for the packet's segments.
 func (tn *testNetwork) disableGSO() {
 	for _, n := range tn.nodes {
 		n.do(func() {

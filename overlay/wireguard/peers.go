@@ -45,9 +45,9 @@ func peerConfigs(step overlay.Step) ([]wgtypes.PeerConfig, bool, error) {
 	return nil, false, nil
 }
 
-// withImmediateKeepalive returns configurations that update peer and toggle its keepalive, which makes WireGuard send a
-// packet to the new endpoint at once. WireGuard replies on the path of the last received packet, so if the peer sent
-// first, both nodes would keep using the old addresses.
+// withImmediateKeepalive returns configurations that update peer and turn its keepalive off and on, which makes
+// WireGuard send a packet to the new endpoint at once. This node must send first, because WireGuard roams to the source
+// of the last received packet. If the peer sent first, both nodes would keep using the old addresses.
 func withImmediateKeepalive(peer wgtypes.PeerConfig, keepalive time.Duration) []wgtypes.PeerConfig {
 	off, on := time.Duration(0), max(keepalive, time.Second)
 	peer.PersistentKeepaliveInterval = &off
@@ -94,8 +94,9 @@ func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	return failed
 }
 
-// configurePeers applies the entries in order, and never names a peer twice in one call. When wgctrl splits a large
-// call into netlink messages, it drops the endpoint, keepalive and preshared key from all but a peer's first entry.
+// configurePeers applies the entries in order, in batches that never contain a peer twice. This works around wgctrl:
+// when it splits a large call into netlink messages, it drops the endpoint, keepalive and preshared key from all but a
+// peer's first entry.
 func (l *lane) configurePeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 	for len(peers) > 0 {
 		n := 0
@@ -151,7 +152,7 @@ func (d *Device) Peers(ctx context.Context) ([]overlay.PeerStatus, error) {
 	return out, nil
 }
 
-// Print writes one line per peer and lane to w. It includes no private or preshared keys.
+// Print writes one line per peer and WireGuard device to w. It includes no private or preshared keys.
 func (d *Device) Print(ctx context.Context, w io.Writer) error {
 	peers, err := d.Peers(ctx)
 	for _, p := range peers {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// TestLargePeerChangesApplyAtOnce checks that one Apply is enough for more peer changes than wgctrl fits in one netlink
-// message.
+// TestManyPeerChangesNeedOnlyOneApply checks that a single Apply call is enough even if the peer changes do not fit in
+// one netlink message.
 func TestLargePeerChangesApplyAtOnce(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	n.reconcile()

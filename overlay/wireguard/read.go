@@ -20,8 +20,8 @@ import (
 // routeProtocol is the routing protocol number that marks Kith's routes and rules, as routing daemons mark theirs.
 const routeProtocol = netlink.RouteProtocol(0x4b)
 
-// Read returns the mesh that is currently in the kernel. If a lane's device cannot be configured, as when wireguard-go
-// is not running, its Device is empty, but its addresses and routes are still returned.
+// Read returns the mesh that is currently in the kernel. If a WireGuard device cannot be configured, as when
+// wireguard-go is not running, its Lane has an empty Device field, but its addresses and routes are still returned.
 func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	var mesh overlay.Mesh
 	var err error
@@ -113,8 +113,8 @@ func (l *lane) readDevice(into *overlay.Lane, dev *wgtypes.Device) {
 	}
 }
 
-// reportedEndpoint returns the endpoint that this process last set for a peer, or else the current one. This hides
-// roaming, which must not cause a new plan.
+// reportedEndpoint returns the endpoint that this process last set for a peer, or else the peer's current endpoint.
+// This hides endpoint changes caused by roaming, so that the next plan does not undo them.
 func (l *lane) reportedEndpoint(key claim.Key, current *net.UDPAddr) netip.AddrPort {
 	if current == nil {
 		return netip.AddrPort{}
@@ -129,7 +129,8 @@ func (l *lane) reportedEndpoint(key claim.Key, current *net.UDPAddr) netip.AddrP
 
 func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route, error) {
 	into.MTU = link.Attrs().MTU
-	// Report a device with modified sysctls as down, so that the SetUp step restores them.
+	// Report a device whose sysctls were modified as down, so that the next plan has a SetUp step, which restores the
+	// sysctls.
 	into.Up = link.Attrs().Flags&net.FlagUp != 0 && l.sysctls.hasDeviceSettings(l.name)
 	addrs, err := l.rtnetlink.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {

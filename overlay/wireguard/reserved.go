@@ -54,7 +54,8 @@ func Gateways() ([]netip.Addr, error) {
 		}
 	}
 	for _, r := range routes {
-		// flannel's VXLAN backend routes a pod CIDR via that CIDR's network address, which is not a real router.
+		// Skip a gateway that equals the route's own network address. flannel's VXLAN backend routes pod CIDRs that
+		// way, and the address is not a real router.
 		if r.Dst != nil && r.Dst.IP.Equal(r.Gw) {
 			continue
 		}
@@ -74,7 +75,8 @@ func isInLocalPodNetwork(addr netip.Addr) bool {
 	})
 }
 
-// isPodVeth reports whether the interface is the host end of a pod's veth pair. All releases use this name prefix.
+// isPodVeth reports whether the interface is the host end of a pod's veth pair. Every Kith release names those
+// interfaces with the prefix "kith-".
 func isPodVeth(index int) bool { return strings.HasPrefix(interfaceName(index), "kith-") }
 func isMeshDevice(index int) bool {
 	return slices.Contains([]string{"kith0", "kith1"}, interfaceName(index))

@@ -25,7 +25,8 @@ import (
 const (
 	rotationCount   = 20
 	rotationTimeout = 4 * time.Minute
-	// rekeyHoldTime is much shorter than an agent's. stepInterval is the minimum time between two steps.
+	// rekeyHoldTime, the wait between rotations, is much shorter than in a real agent. stepInterval is the minimum time
+	// between two steps of a simulated agent.
 	rekeyHoldTime = 4 * stepInterval
 	stepInterval  = 50 * time.Millisecond
 )
@@ -39,8 +40,9 @@ func packetRate(mode wireguard.Mode) float64 {
 	return 2000
 }
 
-// maxInFlight returns how many packets of a stream may be in flight: what the device queue and the socket can hold
-// while their reader is stalled. Without this limit, a delayed sender would overflow them as it catches up.
+// maxInFlight returns how many packets of a stream may be in flight: as many as the device queue and the socket buffer
+// can hold while their reader is stalled. Without this limit, a delayed sender would overflow those buffers as it
+// catches up.
 func maxInFlight(mode wireguard.Mode) uint64 {
 	if mode == wireguard.Kernel {
 		return 256
@@ -48,8 +50,8 @@ func maxInFlight(mode wireguard.Mode) uint64 {
 	return 1500
 }
 
-// rotatingAgent performs an agent's key rotation and preshared key negotiation for one node. It sees other nodes'
-// claims and messages without delay.
+// rotatingAgent performs an agent's key rotation and preshared key negotiation for one node. It sees other nodes' key
+// advertisements and messages without delay.
 type rotatingAgent struct {
 	*testNode
 	rotation    *rotation.Rotation
@@ -57,8 +59,9 @@ type rotatingAgent struct {
 	signingKey  ed25519.PrivateKey
 	inbox       [][]byte
 	rotationDue bool
-	// now advances by stepInterval in each step. The rotation restarts its hold time after a longer gap, which on a
-	// CPU-starved machine would happen at every step with the real clock.
+	// now is a simulated clock that advances by stepInterval in each step. With the real clock, steps on a CPU-starved
+	// machine could be more than rekeyHoldTime apart. The rotation would then restart its wait at every step and never
+	// proceed.
 	now time.Time
 }
 
@@ -121,7 +124,7 @@ func (a *rotatingAgent) step(all []*rotatingAgent) {
 	}
 }
 
-// observePeer negotiates missing preshared keys with o, and returns its rotation state and the keys.
+// observePeer negotiates missing preshared keys with o, and returns o's rotation state and the preshared keys.
 func (a *rotatingAgent) observePeer(o *rotatingAgent, keys [claim.Lanes]claim.Key, have overlay.Mesh, handshakes map[claim.Key]time.Time) (rotation.Peer, [claim.Lanes]overlay.Preshared) {
 	p := rotation.Peer{Name: o.object.Name, Alive: true, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: -1}
 	for _, r := range have.Routes {
@@ -172,7 +175,8 @@ func (a *rotatingAgent) negotiateKeys(o *rotatingAgent, party preshared.Other) {
 	}
 }
 
-// awaitGeneration steps all agents until each has settled in generation and has a preshared key for its lane.
+// awaitGeneration steps all agents until each sends with the given key generation, and has a preshared key on that
+// generation's WireGuard device.
 func awaitGeneration(tb testing.TB, all []*rotatingAgent, generation uint32) {
 	tb.Helper()
 	for end := time.Now().Add(rotationTimeout); time.Now().Before(end); time.Sleep(stepInterval) {
@@ -237,11 +241,11 @@ func newUDPStream(from, to *testNode) *udpStream {
 
 // inFlight returns the number of packets that have been sent but not received.
 func (s *udpStream) inFlight() uint64 {
-	received := s.received.Load() // load this first, so that it cannot exceed sent
+	received := s.received.Load() // load received before sent, so that the difference cannot be negative
 	return s.sent.Load() - received
 }
 
-// send sends at packetRate until the stream is stopped. After a delay it catches up in small bursts, within
+// send sends at packetRate until the stream is stopped. After a delay it catches up in small bursts, without exceeding
 // maxInFlight.
 func (s *udpStream) send(out *net.UDPConn, mode wireguard.Mode) {
 	defer close(s.done)

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// maxConflicts limits the conflicts that are reported per IP family. Another CNI plugin may have left a route for every
-// node.
+// maxConflicts limits how many conflicts are reported per IP family, because another CNI plugin may have left a route
+// for every node.
 const maxConflicts = 10
 
 // RouteCheck finds routes and rules that take precedence over Kith's, by asking the kernel to look up pod IPs. The
@@ -28,12 +28,13 @@ type RouteCheck struct {
 	watch              *linkwatch.Watcher
 	ownInterfacePrefix string
 	checkedCIDRs       atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
-	// the rules' source prefixes at the last check; a new pod in one of them needs a new check
+	// podSourcePrefixes are the source prefixes of the routing rules at the last check. A new pod with an IP in one of
+	// these prefixes needs a new check.
 	podSourcePrefixes atomic.Pointer[[]netip.Prefix]
 }
 
-// OpenRouteCheck returns a RouteCheck for the current network namespace. ownInterfacePrefix is the name prefix of
-// Kith's interfaces.
+// OpenRouteCheck returns a RouteCheck for the current network namespace. ownInterfaces is the name prefix of Kith's
+// interfaces.
 func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -60,8 +61,8 @@ func (c *RouteCheck) Close() error {
 	return c.watch.Close()
 }
 
-// mayConflict reports whether a netlink event calls for a new check. It ignores unrelated routes and those of starting
-// and stopping pods, because a check lists all routes.
+// mayConflict reports whether a netlink event calls for a new check. Because a check lists all routes and is expensive,
+// it ignores unrelated routes and the routes of starting and stopping pods.
 func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	cidrs := c.checkedCIDRs.Load()
 	if m.Header.Type == unix.RTM_NEWRULE || m.Header.Type == unix.RTM_DELRULE || cidrs == nil || len(m.Data) < unix.SizeofRtMsg {
@@ -76,7 +77,8 @@ func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	case isOwnRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
 		return false
 	case table != unix.RT_TABLE_MAIN:
-		return true // including deletions, because a throw route may have exempted the pods
+		// even for a deletion, because a deleted throw route may have been exempting the pods from this table
+		return true
 	}
 	return m.Header.Type == unix.RTM_NEWROUTE && !strings.HasPrefix(c.linkName(m.Index()), c.ownInterfacePrefix)
 }

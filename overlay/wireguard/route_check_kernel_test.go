@@ -103,7 +103,8 @@ func TestRouteConflictIsReportedOnlyIfPodsAreCutOff(t *testing.T) {
 	}
 }
 
-// TestRuleForOnePodIsAConflict checks that a rule that selects one pod's IP becomes a conflict when that pod starts.
+// TestRuleForOnePodIsAConflict checks that a routing rule that selects one pod's source IP is reported as a conflict
+// once that pod starts.
 func TestRuleForOnePodIsAConflict(t *testing.T) {
 	n, check := newRouteCheckNode(t, "10.244.2.2")
 	_, pod, _ := net.ParseCIDR("10.244.1.7/32")

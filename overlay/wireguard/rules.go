@@ -97,7 +97,8 @@ func (s *sharedState) listRules(family overlay.Family) ([]netlink.Rule, error) {
 	return rules, nil
 }
 
-// FirstForeignRules returns the value for [overlay.Routing.FirstForeignRule]. Changed fires when it may have changed.
+// FirstForeignRules returns, for each IP family, the priority of the first routing rule of other software that Kith's
+// rules must move ahead of (see [overlay.Routing.FirstForeignRule]). Changed fires when the result may have changed.
 func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 	first := map[overlay.Family]int{}
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
@@ -114,7 +115,7 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 	return first, nil
 }
 
-// isOvertakenPriority reports whether Kith's rules must move ahead of another program's rule with this priority.
+// mustPrecedeRuleAt reports whether Kith's rules must move ahead of another program's rule with this priority.
 func isOvertakenPriority(priority int) bool {
 	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// siteNetwork is a test network with a hub and two nodes, each in its own site.
+// siteNetwork is a test network with a hub (relay node) and two other nodes, each in its own site.
 type siteNetwork struct {
 	*testNetwork
 	hub, a, b *testNode
@@ -51,8 +51,8 @@ func (s siteNetwork) relayThroughHub(lane int) {
 	s.reconcile()
 }
 
-// TestHubRelaysTrafficOnBothLanes checks relayed traffic with the inner tunnel on the same device as the outer one, and
-// on the other device.
+// TestHubRelaysTrafficOnBothDevices checks traffic that is relayed through a hub, as a tunnel inside a tunnel. The
+// inner tunnel first uses the same WireGuard device as the outer tunnel, and then the other device.
 func TestHubRelaysTrafficOnBothLanes(t *testing.T) {
 	l := newSiteNetwork(t)
 	for lane := range claim.Lanes {

@@ -12,10 +12,12 @@ import (
 // sysctls is the path of the node's /proc/sys, or of a writable mount of it in the container.
 type sysctls string
 
-// deviceSettings returns the sysctls that a WireGuard device needs, by path below net. They relax reverse path
-// filtering, because packets can arrive on the device that is not used for sending. They enable forwarding, also after
-// it was toggled for all devices, and keep IPv6 autoconfiguration traffic out of the tunnel. The files of a disabled IP
-// family do not exist.
+// deviceSettings returns the sysctl values that a WireGuard device needs, by path below /proc/sys/net:
+//   - Reverse path filtering is relaxed, because packets can arrive on the device that is not used for sending.
+//   - Forwarding is enabled per device, because toggling it for all devices overwrites the device's setting.
+//   - IPv6 autoconfiguration is off, to keep its traffic out of the tunnel.
+//
+// The files of a disabled IP family do not exist.
 func (s sysctls) deviceSettings(device string) map[string]string {
 	all := map[string]string{
 		filepath.Join("ipv4/conf", device, "rp_filter"):     s.desiredRPFilter(),

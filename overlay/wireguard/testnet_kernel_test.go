@@ -50,7 +50,8 @@ func newNetnsThread(tb testing.TB) *netnsThread {
 	t := &netnsThread{work: make(chan func())}
 	ready := make(chan error)
 	go func() {
-		// Never unlock, so that the thread exits instead of being reused in this namespace.
+		// Never unlock the thread, so that it exits instead of being reused by other goroutines while in this
+		// namespace.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
@@ -181,7 +182,7 @@ func (n *testNode) setDeviceNames(prefix string) {
 	}
 }
 
-// updateClaim sets the node's current public keys in its claim.
+// updateClaim copies the node's current public keys into its claim (key advertisement).
 func (n *testNode) updateClaim() { n.claim.Node, n.claim.Keys = n.object.Name, n.publicKeys() }
 
 func (n *testNode) publicKeys() [claim.Lanes]claim.Key {

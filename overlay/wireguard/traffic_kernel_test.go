@@ -164,8 +164,8 @@ func sendTCP(tb testing.TB, from *testNode, to *net.TCPAddr, size int, received 
 	return time.Since(start)
 }
 
-// TestStalledProcessLosesNoPackets checks that packets are queued, not dropped, while wireguard-go is stopped on either
-// node.
+// TestPausedWireGuardGoLosesNoPackets checks that packets are queued, not dropped, while wireguard-go is stopped with
+// SIGSTOP on either node.
 func TestStalledProcessLosesNoPackets(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.requireMode(wireguard.Userspace)

@@ -38,12 +38,13 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 // minTrustedPathMTU is the IPv6 minimum link MTU. A cached path MTU below it is never used as a limit.
 const minTrustedPathMTU = 1280
 
-// Carrier returns a function that looks up two underlay MTUs for an endpoint: the limit of this node's routes and
-// links, and the kernel's cached path MTU, which any host can lower by ICMP. If the cached MTU is at least sufficient,
-// it is returned for both. The function caches link MTUs, so use it for only one pass over the endpoints.
+// Carrier returns a function that looks up two underlay MTUs for an endpoint. limit is the MTU of this node's routes
+// and links. cachedMTU is the kernel's cached path MTU, which any host can lower with an ICMP error. If cachedMTU is at
+// least the argument sufficient, it is returned for both, without a route lookup. The function caches link MTUs, so use
+// it for only one pass over the endpoints.
 //
-// Kernel WireGuard always fragments according to the cached path MTU. Unfragmented packets of that size cost less than
-// fragments, so in kernel mode the cached MTU also lowers the limit, unless it is below 1280.
+// In kernel mode, a cachedMTU of 1280 or more also lowers limit. Kernel WireGuard always fragments according to the
+// cached path MTU, and smaller unfragmented packets cost less than fragments.
 func (d *Device) Carrier(sufficient int) func(endpoint netip.AddrPort) (limit, cachedMTU int, err error) {
 	linkCache := map[int]*net.Interface{}
 	return func(endpoint netip.AddrPort) (limit, cachedMTU int, err error) {
@@ -85,7 +86,8 @@ func routeMTU(endpoint netip.AddrPort, linkCache map[int]*net.Interface) (int, e
 	return mtu, nil
 }
 
-// linkMTU returns a link's MTU, or 0 if it does not exist. For IPv6, router advertisements may have lowered it.
+// linkMTU returns a link's MTU for addr's IP family, or 0 if the link does not exist. Router advertisements may have
+// lowered the IPv6 MTU.
 func linkMTU(index int, addr netip.Addr, linkCache map[int]*net.Interface) int {
 	link := linkCache[index]
 	if link == nil {
