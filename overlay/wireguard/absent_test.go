@@ -10,7 +10,7 @@ import (
 
 // TestMissingDeviceErrorQuotesWireGuardGoProblemFile checks that the error for a missing device includes the file in
 // which wireguard-go explains its failure, truncated and on one line. Without that file, the error is plain ErrAbsent.
-func TestAbsentErrorQuotesProblemFile(t *testing.T) {
+func TestMissingDeviceErrorQuotesWireGuardGoProblemFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := absentError(dir, "kith0"); err != ErrAbsent {
 		t.Errorf("without a problem file: got %v, want ErrAbsent", err)

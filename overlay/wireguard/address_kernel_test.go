@@ -17,7 +17,7 @@ import (
 
 // TestInterfaceAddressesAndSourceIPsMatchKernel checks that Addresses returns each IP with its interface, except IPVS
 // Service IPs, and that SourceTo returns the IP of the outgoing interface.
-func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
+func TestInterfaceAddressesAndSourceIPsMatchKernel(t *testing.T) {
 	newNetnsThread(t).do(func() {
 		err := errors.Join(addBridgeAddress("eth0", "192.0.2.1/24"), addBridgeAddress("eth1", "10.50.0.2/24"), addBridgeAddress("eth1", "2001:db8::2/64"),
 			addBridgeAddress("kube-ipvs0", "10.96.0.1/32"), addDeviceRoute("eth1", "198.51.100.1/32"))
@@ -51,7 +51,7 @@ func TestInterfacesListsAddressesAndSourceIPs(t *testing.T) {
 
 // TestCachedAddressListFollowsKernelChanges checks that the cached address list gains a new IP, and loses the IP when
 // its interface is deleted.
-func TestInterfacesCacheTracksKernelChanges(t *testing.T) {
+func TestCachedAddressListFollowsKernelChanges(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	here := n.dev.Interfaces()

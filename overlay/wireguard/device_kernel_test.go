@@ -44,7 +44,7 @@ func TestDeviceUsesRequestedMode(t *testing.T) {
 	}
 }
 
-func TestMeshCarriesBothFamilies(t *testing.T) {
+func TestMeshCarriesIPv4AndIPv6(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		t.Run(family.String(), func(t *testing.T) {
 			l := newThreeNodeMesh(t, family, 1500)
@@ -58,7 +58,7 @@ func TestMeshCarriesBothFamilies(t *testing.T) {
 	}
 }
 
-func TestReopenedDeviceHasEmptyPlan(t *testing.T) {
+func TestRestartedAgentFindsNothingToChange(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	l.mustReachAll()
 	n := l.nodes[0]
@@ -80,7 +80,7 @@ func TestPeerRemovedWithItsNode(t *testing.T) {
 	mustReach(t, a, podAddr(b.object.PodCIDRs[0]))
 }
 
-func TestEndpointChangeUpdatesBothLanes(t *testing.T) {
+func TestEndpointChangeUpdatesBothDevices(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
 	pod := podAddr(b.object.PodCIDRs[0])
@@ -113,7 +113,7 @@ func (n *testNode) changeUnderlayIP(to netip.Addr) {
 	})
 }
 
-func TestRoamedEndpointCausesNoPlan(t *testing.T) {
+func TestRoamedEndpointIsNotReverted(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	a, b := l.nodes[0], l.nodes[1]
 	mustReach(t, b, podAddr(a.object.PodCIDRs[0]))
@@ -324,7 +324,7 @@ func writeNetSysctl(path, value string) error {
 	return os.WriteFile("/proc/sys/net/"+path, []byte(value), 0o600)
 }
 
-func TestProcessRestartKeepsTheTunnel(t *testing.T) {
+func TestTunnelRecoversAfterWireGuardGoRestart(t *testing.T) {
 	l := newThreeNodeMesh(t, overlay.IPv4, 1500)
 	l.requireMode(wireguard.Userspace)
 	a, b := l.nodes[0], l.nodes[1]
@@ -367,7 +367,7 @@ func (n *testNode) linkIndex() (index int) {
 	return index
 }
 
-func TestMissingUserspaceProcessIsNamedInError(t *testing.T) {
+func TestErrorMentionsMissingWireGuardGoProcess(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.requireMode(wireguard.Userspace)
 	n := l.addNode(overlay.IPv4)

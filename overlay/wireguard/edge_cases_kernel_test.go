@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-func TestLargeTransfersFitTheUnderlay(t *testing.T) {
+func TestLargeTCPTransfersSucceedAtAnyUnderlayMTU(t *testing.T) {
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		for _, mtu := range []int{1280, 1500, 9000} {
 			t.Run(family.String()+" "+mtuLabel(mtu), func(t *testing.T) {
@@ -37,7 +37,7 @@ func mtuLabel(mtu int) string {
 	return map[int]string{1280: "small", 1500: "usual", 9000: "jumbo"}[mtu]
 }
 
-func TestPortInUseFailsAndRecovers(t *testing.T) {
+func TestApplyFailsWhilePortIsInUseAndThenRecovers(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	b.startEchoServers()

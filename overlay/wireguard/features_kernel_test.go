@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-func (n *testNode) checkApplyErrorNames(option string) {
+func (n *testNode) checkApplyErrorMentions(option string) {
 	plan := n.plan()
 	n.do(func() {
 		if err := n.dev.Apply(n.network.tb.Context(), plan); err == nil || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
@@ -22,17 +22,17 @@ func (n *testNode) checkApplyErrorNames(option string) {
 	})
 }
 
-func TestMissingWireGuardNamesTheOption(t *testing.T) {
+func TestErrorForMissingWireGuardMentionsKernelOption(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.bridge.do(func() { l.mode, _ = wireguard.Probe() })
 	if l.mode == wireguard.Kernel {
 		t.Skip("NOT CHECKED here: this kernel has WireGuard")
 	}
 	l.mode = wireguard.Kernel
-	l.addNode(overlay.IPv4).checkApplyErrorNames("CONFIG_WIREGUARD")
+	l.addNode(overlay.IPv4).checkApplyErrorMentions("CONFIG_WIREGUARD")
 }
 
-func TestDisabledIPv6NamesTheOption(t *testing.T) {
+func TestErrorForDisabledIPv6MentionsKernelOption(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n, _ := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
 	n.awaitDevices()
@@ -41,12 +41,12 @@ func TestDisabledIPv6NamesTheOption(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	n.checkApplyErrorNames("CONFIG_IPV6")
+	n.checkApplyErrorMentions("CONFIG_IPV6")
 }
 
 // TestListingPeersSucceedsBeforeKernelDevicesExist checks that in kernel mode Peers returns no error before the devices
 // exist. Otherwise a node that does not need wireguard-go would log a warning that wireguard-go is not running.
-func TestKernelModeHasNoPeersAtStart(t *testing.T) {
+func TestListingPeersSucceedsBeforeKernelDevicesExist(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.mode = wireguard.Kernel
 	if peers, err := l.addNode(overlay.IPv4).dev.Peers(t.Context()); len(peers) > 0 || err != nil {

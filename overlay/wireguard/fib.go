@@ -18,10 +18,10 @@ import (
 type fib struct {
 	src netip.Addr
 	// index of the interface on which packets from src arrive, or 0 if src is an IP of the node itself
-	podLink  int
-	rules    []netlink.Rule // sorted by priority
-	routes   []netlink.Route
-	prefixes []netip.Prefix // the destination prefixes of the rules, and of the routes that are not Kith's
+	podLinkIndex        int
+	rules               []netlink.Rule // sorted by priority
+	routes              []netlink.Route
+	foreignDestinations []netip.Prefix // the destination prefixes of the rules, and of the routes that are not Kith's
 }
 
 // routeMatch is a route and the priority of the rule that selected its table. The route is zero if the rule itself
@@ -57,12 +57,12 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 	}
 	for _, r := range f.routes {
 		if r.Protocol != routeProtocol {
-			f.prefixes = append(f.prefixes, toPrefix(*r.Dst))
+			f.foreignDestinations = append(f.foreignDestinations, toPrefix(*r.Dst))
 		}
 	}
 	for _, r := range f.rules {
 		if r.Dst != nil {
-			f.prefixes = append(f.prefixes, toPrefix(*r.Dst).Masked())
+			f.foreignDestinations = append(f.foreignDestinations, toPrefix(*r.Dst).Masked())
 		}
 	}
 	return f, nil
@@ -81,10 +81,10 @@ func (f fib) podSourcePrefixes(local []netip.Prefix) []netip.Prefix {
 
 // withPodSourceIn returns a copy of f whose source is a local pod with an IP in selector, or false if there is no such
 // pod.
-func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
+func (f fib) withPodSourceIn(selector netip.Prefix) (fib, bool) {
 	for _, r := range f.routes {
 		if dst := toPrefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
-			f.src, f.podLink = dst.Addr(), r.LinkIndex
+			f.src, f.podLinkIndex = dst.Addr(), r.LinkIndex
 			return f, true
 		}
 	}
@@ -99,7 +99,7 @@ func (f fib) sampleIPs(cidr netip.Prefix) []netip.Addr {
 		return nil
 	}
 	out := []netip.Addr{first}
-	for _, p := range f.prefixes {
+	for _, p := range f.foreignDestinations {
 		if cidr.Contains(p.Addr()) && first.Less(p.Addr()) {
 			out = append(out, overlay.MeshAddress(p))
 		}

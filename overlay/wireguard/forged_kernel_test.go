@@ -97,7 +97,7 @@ func TestGenuineICMPTriggersProbing(t *testing.T) {
 
 // TestLocalRouteAndLinkMTUsLimitUnderlayMTU checks that Device.Carrier limits the underlay MTU to the MTU of a local
 // route, or to the IPv6 link MTU that router advertisements set.
-func TestLocalRouteMTUIsALimit(t *testing.T) {
+func TestLocalRouteAndLinkMTUsLimitUnderlayMTU(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	n := l.addNode(overlay.IPv4)
 	n.do(func() {

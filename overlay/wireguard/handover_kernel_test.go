@@ -61,7 +61,7 @@ func newHandoverPair(tb testing.TB) (a, b *testNode) {
 // TestStandbyWireGuardGoTakesOverTunnel checks that a standby wireguard-go keeps the tunnel up, without an agent, when
 // the active process is terminated. If the active process crashes instead, the agent must be able to configure the
 // standby.
-func TestStandbyTakesOver(t *testing.T) {
+func TestStandbyWireGuardGoTakesOverTunnel(t *testing.T) {
 	a, b := newHandoverPair(t)
 	for range 2 {
 		time.Sleep(100 * time.Millisecond) // WireGuard ignores a handshake that follows another within 20 ms.

@@ -134,7 +134,7 @@ func (k *Keyring) Label(generation uint32) error {
 	if generation%claim.Lanes != k.generation%claim.Lanes {
 		return fmt.Errorf("label keys of generation %d as %d: the generations use different lanes", k.generation, generation)
 	}
-	return k.saveAndSet(generation, k.keys)
+	return k.saveAndAdoptKeys(generation, k.keys)
 }
 
 // Renew starts the next key generation by generating a new key for the lane that holds the older key.
@@ -147,11 +147,11 @@ func (k *Keyring) Renew() error {
 	}
 	keys, next := k.keys, k.generation+1
 	keys[next%claim.Lanes] = key
-	return k.saveAndSet(next, keys)
+	return k.saveAndAdoptKeys(next, keys)
 }
 
 // saveAndAdoptKeys writes the keys to the store, and adopts them only if that succeeds.
-func (k *Keyring) saveAndSet(generation uint32, keys [claim.Lanes]PrivateKey) error {
+func (k *Keyring) saveAndAdoptKeys(generation uint32, keys [claim.Lanes]PrivateKey) error {
 	text := fmt.Sprintf("%d\n%s\n%s\n", generation, keys[0].seed, keys[1].seed)
 	if err := k.store.Write([]byte(text)); err != nil {
 		return fmt.Errorf("write WireGuard keys: %w", err)
@@ -186,7 +186,7 @@ func (k *Keyring) generateInitialKeys() error {
 			return err
 		}
 	}
-	return k.saveAndSet(claim.FirstGeneration, keys)
+	return k.saveAndAdoptKeys(claim.FirstGeneration, keys)
 }
 
 func (k *Keyring) parse(text string) bool {

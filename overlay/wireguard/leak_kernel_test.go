@@ -37,17 +37,17 @@ func TestSpoofedPodSourceIsDropped(t *testing.T) {
 
 // canDeliver reports whether a UDP packet from n, with source IP src, arrives at IP dst on the receiver node within
 // limit.
-func (n *testNode) canDeliver(by *testNode, at, from netip.Addr, limit time.Duration) bool {
+func (n *testNode) canDeliver(receiver *testNode, dst, src netip.Addr, limit time.Duration) bool {
 	n.network.tb.Helper()
 	var listener, sender *net.UDPConn
 	var err error
-	by.do(func() { listener, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(at, 0))) })
+	receiver.do(func() { listener, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(dst, 0))) })
 	if err != nil {
 		n.network.tb.Fatal(err)
 	}
 	defer listener.Close()
 	n.do(func() {
-		sender, err = net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(from, 0)), listener.LocalAddr().(*net.UDPAddr))
+		sender, err = net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(src, 0)), listener.LocalAddr().(*net.UDPAddr))
 	})
 	if err != nil {
 		n.network.tb.Fatal(err)

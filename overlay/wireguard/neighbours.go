@@ -118,29 +118,29 @@ func listNeighbors() (map[neighborKey]netlink.Neigh, error) {
 // pinNeighbor protects an entry from eviction, unless it is already pinned or permanent. A resolved entry keeps its MAC
 // address but becomes stale, so the kernel confirms it on next use.
 func pinNeighbor(hop neighborKey, have map[neighborKey]netlink.Neigh) error {
-	now, linkCache := have[hop]
-	if linkCache && (now.Flags&netlink.NTF_EXT_LEARNED != 0 || now.State&netlink.NUD_PERMANENT != 0) {
+	entry, exists := have[hop]
+	if exists && (entry.Flags&netlink.NTF_EXT_LEARNED != 0 || entry.State&netlink.NUD_PERMANENT != 0) {
 		return nil
 	}
-	return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)
+	return setNeighborFlags(hop, entry, netlink.NTF_EXT_LEARNED)
 }
 
 func unpinNeighbor(hop neighborKey, have map[neighborKey]netlink.Neigh) error {
-	now, linkCache := have[hop]
-	if !linkCache || now.Flags&netlink.NTF_EXT_LEARNED == 0 || now.State&netlink.NUD_PERMANENT != 0 {
+	entry, exists := have[hop]
+	if !exists || entry.Flags&netlink.NTF_EXT_LEARNED == 0 || entry.State&netlink.NUD_PERMANENT != 0 {
 		return nil
 	}
-	return setNeighborFlags(hop, now, 0)
+	return setNeighborFlags(hop, entry, 0)
 }
 
-func setNeighborFlags(hop neighborKey, now netlink.Neigh, flags int) error {
+func setNeighborFlags(hop neighborKey, current netlink.Neigh, flags int) error {
 	n := &netlink.Neigh{LinkIndex: hop.linkIndex, Family: unix.AF_INET, State: netlink.NUD_NONE, Flags: flags, IP: hop.addr.AsSlice()}
 	if hop.addr.Is6() {
 		n.Family = unix.AF_INET6
 	}
 	const resolved = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
-	if now.State&resolved != 0 {
-		n.State, n.HardwareAddr = netlink.NUD_STALE, now.HardwareAddr
+	if current.State&resolved != 0 {
+		n.State, n.HardwareAddr = netlink.NUD_STALE, current.HardwareAddr
 	}
 	if err := netlink.NeighSet(n); err != nil {
 		return fmt.Errorf("pin neighbor entry %s: %w", hop.addr, err)

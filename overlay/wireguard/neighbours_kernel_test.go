@@ -129,11 +129,11 @@ func (l *neighborLink) pinNextHops(n *wireguard.Neighbours, reached ...netip.Add
 // TestNextHopNeighborsArePinnedAndFollowMACChanges checks that the neighbor entries of gateways and on-link IPs are
 // protected from eviction, whether or not they existed before. The kernel must still resolve them and follow a change
 // of MAC address.
-func TestKeepPinsNextHopsAndTracksMACChanges(t *testing.T) {
-	for _, linkCache := range []string{"known before", "not known before"} {
-		t.Run(linkCache, func(t *testing.T) {
+func TestNextHopNeighborsArePinnedAndFollowMACChanges(t *testing.T) {
+	for _, initialState := range []string{"known before", "not known before"} {
+		t.Run(initialState, func(t *testing.T) {
 			s := newNeighborLink(t)
-			if linkCache == "known before" {
+			if initialState == "known before" {
 				for i, addr := range gateways {
 					s.waitFor("the neighbour is known", func() bool { s.send(ipsBehindGateways[i]); return len(s.neighborEntry(addr).HardwareAddr) > 0 })
 				}
@@ -200,10 +200,10 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	if os.Getenv("KITH_WIREGUARD") != string(wireguard.Kernel) {
 		t.Skip("NOT CHECKED here: it would fill the machine's table of neighbours; the stage of the guest does, with KITH_WIREGUARD=kernel")
 	}
-	const some = 20
+	const neighborsPerGroup = 20
 	s, elsewhere := newNeighborLink(t), newNeighborLink(t)
 	var kept, others []netip.Addr
-	for i := range byte(some) {
+	for i := range byte(neighborsPerGroup) {
 		kept, others = append(kept, netip.AddrFrom4([4]byte{172, 31, 0, 10 + i})), append(others, netip.AddrFrom4([4]byte{172, 31, 0, 110 + i}))
 	}
 	for _, addr := range slices.Concat(kept, others) {
@@ -241,7 +241,7 @@ func TestPinnedNeighborsSurviveFullTable(t *testing.T) {
 	if missing := slices.DeleteFunc(others, found); len(missing) == 0 {
 		t.Error("all unpinned neighbors resolved too, so the table was not full")
 	} else {
-		t.Logf("of %d unpinned neighbors, %d did not resolve", some, len(missing))
+		t.Logf("of %d unpinned neighbors, %d did not resolve", neighborsPerGroup, len(missing))
 	}
 }
 

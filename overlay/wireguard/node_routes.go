@@ -18,7 +18,7 @@ import (
 // conflict are node IPs.
 func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
-	check := RouteCheck{links: d.rtnetlink}
+	check := RouteCheck{rtnetlink: d.rtnetlink}
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
 		sources, addresses := routedNodeIPs(mesh, family)
 		rules, err := d.listRules(family)

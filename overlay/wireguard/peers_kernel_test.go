@@ -14,7 +14,7 @@ import (
 
 // TestManyPeerChangesNeedOnlyOneApply checks that a single Apply call is enough even if the peer changes do not fit in
 // one netlink message.
-func TestLargePeerChangesApplyAtOnce(t *testing.T) {
+func TestManyPeerChangesNeedOnlyOneApply(t *testing.T) {
 	n := newTestNetwork(t, 1500).addNode(overlay.IPv4)
 	n.reconcile()
 	for _, c := range []struct {

@@ -24,7 +24,7 @@ const maxConflicts = 10
 // lookups simulate an unmarked packet from the node's mesh IP, or from a pod that a rule selects by its IP. It does not
 // detect rules that select by mark, input interface or port.
 type RouteCheck struct {
-	links              *netlink.Handle
+	rtnetlink          *netlink.Handle
 	watch              *linkwatch.Watcher
 	ownInterfacePrefix string
 	checkedCIDRs       atomic.Pointer[[]netip.Prefix] // the pod CIDRs of the last check
@@ -45,7 +45,7 @@ func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
 		links.Close()
 		return nil, err
 	}
-	return &RouteCheck{links: links, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
+	return &RouteCheck{rtnetlink: links, watch: watch, ownInterfacePrefix: ownInterfaces}, nil
 }
 
 // Run watches routes and rules until ctx is canceled.
@@ -57,7 +57,7 @@ func (c *RouteCheck) Changed() <-chan struct{} { return c.watch.Changed() }
 
 // Close closes the sockets.
 func (c *RouteCheck) Close() error {
-	c.links.Close()
+	c.rtnetlink.Close()
 	return c.watch.Close()
 }
 
@@ -84,7 +84,7 @@ func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 }
 
 func (c *RouteCheck) linkName(index int) string {
-	link, err := c.links.LinkByIndex(index)
+	link, err := c.rtnetlink.LinkByIndex(index)
 	if err != nil {
 		return ""
 	}
@@ -103,14 +103,14 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	var selectors []netip.Prefix
 	for _, src := range overlay.MeshAddresses(mesh.Unreachable) {
 		ofFamily := slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().Is4() != src.Is4() })
-		f, err := readFIB(c.links, src, ofFamily)
+		f, err := readFIB(c.rtnetlink, src, ofFamily)
 		if err != nil {
 			return out, err
 		}
 		sources := []fib{f}
 		for _, selector := range f.podSourcePrefixes(mesh.Unreachable) {
 			selectors = append(selectors, selector)
-			if fromPod, ok := f.fromPodIn(selector); ok && len(sources) <= maxConflicts {
+			if fromPod, ok := f.withPodSourceIn(selector); ok && len(sources) <= maxConflicts {
 				sources = append(sources, fromPod)
 			}
 		}
@@ -155,14 +155,14 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 
 // lookup returns the route that the kernel selects for dst, and the rule that selected its table.
 func (c *RouteCheck) lookup(f fib, dst netip.Addr) (routeMatch, bool, error) {
-	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLink, FIBMatch: true})
+	routes, err := c.rtnetlink.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLinkIndex, FIBMatch: true})
 	var errno unix.Errno
 	switch {
 	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
 		hit, found := f.findRejection(dst, errno)
 		return hit, found, nil
 	// rp_filter rejects the packet, or the pod has just stopped
-	case f.podLink != 0 && (errno == unix.EXDEV || errno == unix.ENODEV):
+	case f.podLinkIndex != 0 && (errno == unix.EXDEV || errno == unix.ENODEV):
 		return routeMatch{}, false, nil
 	case err != nil:
 		return routeMatch{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)

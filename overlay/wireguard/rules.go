@@ -107,7 +107,7 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 			return nil, err
 		}
 		if i := slices.IndexFunc(rules, func(r netlink.Rule) bool {
-			return r.Protocol != uint8(routeProtocol) && isOvertakenPriority(r.Priority)
+			return r.Protocol != uint8(routeProtocol) && mustPrecedeRuleAt(r.Priority)
 		}); i >= 0 {
 			first[family] = rules[i].Priority
 		}
@@ -116,7 +116,7 @@ func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
 }
 
 // mustPrecedeRuleAt reports whether Kith's rules must move ahead of another program's rule with this priority.
-func isOvertakenPriority(priority int) bool {
+func mustPrecedeRuleAt(priority int) bool {
 	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
 }
 

@@ -53,7 +53,7 @@ func (s siteNetwork) relayThroughHub(lane int) {
 
 // TestHubRelaysTrafficOnBothDevices checks traffic that is relayed through a hub, as a tunnel inside a tunnel. The
 // inner tunnel first uses the same WireGuard device as the outer tunnel, and then the other device.
-func TestHubRelaysTrafficOnBothLanes(t *testing.T) {
+func TestHubRelaysTrafficOnBothDevices(t *testing.T) {
 	l := newSiteNetwork(t)
 	for lane := range claim.Lanes {
 		l.relayThroughHub(lane)

@@ -44,8 +44,8 @@ func (s sysctls) applyDeviceSettings(device string) error {
 // filter, which systemd sets on every new device and which drops none of the mesh's packets.
 func (s sysctls) hasDeviceSettings(device string) bool {
 	for name, value := range s.deviceSettings(device) {
-		now, err := s.get(name)
-		if loose := filepath.Base(name) == "rp_filter" && now == "2"; err == nil && now != value && !loose {
+		current, err := s.get(name)
+		if loose := filepath.Base(name) == "rp_filter" && current == "2"; err == nil && current != value && !loose {
 			return false
 		}
 	}

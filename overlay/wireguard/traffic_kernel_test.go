@@ -166,7 +166,7 @@ func sendTCP(tb testing.TB, from *testNode, to *net.TCPAddr, size int, received 
 
 // TestPausedWireGuardGoLosesNoPackets checks that packets are queued, not dropped, while wireguard-go is stopped with
 // SIGSTOP on either node.
-func TestStalledProcessLosesNoPackets(t *testing.T) {
+func TestPausedWireGuardGoLosesNoPackets(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	l.requireMode(wireguard.Userspace)
 	packets := maxInFlight(l.mode)

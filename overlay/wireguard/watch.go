@@ -29,7 +29,7 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 			return m.Header.Type == unix.RTM_DELRULE
 		}
 		priority := m.Attribute(unix.FRA_PRIORITY)
-		return len(priority) == 4 && isOvertakenPriority(int(binary.NativeEndian.Uint32(priority)))
+		return len(priority) == 4 && mustPrecedeRuleAt(int(binary.NativeEndian.Uint32(priority)))
 	case unix.RTM_DELROUTE:
 		return isOwnRoute(m)
 	case unix.RTM_NEWROUTE:

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 )
 
-func TestRuleNotificationsWakeTheEngine(t *testing.T) {
+func TestOnlyRelevantRoutingRuleEventsTriggerReconcile(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		kind     uint16

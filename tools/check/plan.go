@@ -26,11 +26,11 @@ type stageRound []stageQueue
 // devices, which the host may lack, and those whose behavior differs between kernel versions (the conntrack fast path,
 // policy routing and nftables commits).
 const guestTestPattern = "^(" +
-	"TestMeshCarriesBothFamilies|" +
-	"TestReopenedDeviceHasEmptyPlan|" +
-	"TestKernelModeHasNoPeersAtStart|" +
-	"TestLargePeerChangesApplyAtOnce|" +
-	"TestHubRelaysTrafficOnBothLanes|" +
+	"TestMeshCarriesIPv4AndIPv6|" +
+	"TestRestartedAgentFindsNothingToChange|" +
+	"TestListingPeersSucceedsBeforeKernelDevicesExist|" +
+	"TestManyPeerChangesNeedOnlyOneApply|" +
+	"TestHubRelaysTrafficOnBothDevices|" +
 	"TestForgedICMPDoesNotLowerConfirmedPathMTU|" +
 	"TestDontFragmentIsSetOnlyOnMTUProbes|" +
 	"TestIPVS.*|" +

@@ -223,7 +223,7 @@ func nodeHardeningMutants() []mutant {
 		{
 			name: "the TUN device is deleted when wireguard-go exits", file: "overlay/wireguard/userspace/tun.go", tags: kernelTag,
 			right: "unix.TUNSETPERSIST, 1", wrong: "unix.TUNSETPERSIST, 0",
-			pkg: "./overlay/wireguard", test: "TestProcessRestartKeepsTheTunnel",
+			pkg: "./overlay/wireguard", test: "TestTunnelRecoversAfterWireGuardGoRestart",
 		},
 	}
 }

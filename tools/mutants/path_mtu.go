@@ -81,8 +81,8 @@ func mtuConfirmationMutants() []mutant {
 		},
 		{
 			name: "next-hop neighbor entries are not protected from garbage collection", file: "overlay/wireguard/neighbours.go", tags: kernelTag,
-			right: "return setNeighborFlags(hop, now, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, now, 0)",
-			pkg: "./overlay/wireguard", test: "TestKeepPinsNextHopsAndTracksMACChanges", says: "is not pinned:",
+			right: "return setNeighborFlags(hop, entry, netlink.NTF_EXT_LEARNED)", wrong: "return setNeighborFlags(hop, entry, 0)",
+			pkg: "./overlay/wireguard", test: "TestNextHopNeighborsArePinnedAndFollowMACChanges", says: "is not pinned:",
 		},
 	}
 }
