@@ -18,8 +18,8 @@ import (
 // controlDir is where WireGuard's tools look for control sockets.
 const controlDir = "/var/run/wireguard"
 
-// pollInterval is how often the process checks for a deleted control socket and for new UDP sockets. It polls because
-// an inotify watch would use one of the user's few inotify instances.
+// pollInterval is how often the process checks for a deleted control socket and for new UDP sockets. It polls instead
+// of using inotify, because the kernel allows each user only a few inotify instances.
 const pollInterval = time.Second
 
 func controlPath(name string) string { return filepath.Join(controlDir, name+".sock") }

@@ -18,11 +18,14 @@ import (
 )
 
 const (
-	// handoverDir is a subdirectory because WireGuard's tools treat every socket in controlDir as a device.
+	// handoverDir holds the sockets over which one process hands a device to the next. It is a subdirectory because
+	// WireGuard's tools treat every socket in controlDir as a device.
 	handoverDir = controlDir + "/handover"
-	// electionRetryDelay covers the gap between another process taking the lock and listening on its socket.
+	// electionRetryDelay is the wait before reconnecting to a process that has taken the lock but is not listening on
+	// its socket yet.
 	electionRetryDelay = 20 * time.Millisecond
-	// sendTimeout keeps a stalled standby from delaying the exit of the active process.
+	// sendTimeout limits sending the configuration to a standby process, so that a stalled standby cannot delay the
+	// exit of the active process.
 	sendTimeout = 2 * time.Second
 	// endOfConfig is the empty line that ends a UAPI message. A configuration without it was truncated.
 	endOfConfig = "\n\n"
@@ -65,7 +68,8 @@ func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLe
 	return l, config, nil
 }
 
-// standBy blocks until it has taken the lock, and returns the configuration received from the previous holder, if any.
+// waitForLock blocks until it has taken the lock, and returns the configuration received from the previous lock holder,
+// if any.
 func standBy(ctx context.Context, lock *os.File, socket string, log *slog.Logger) (config string, err error) {
 	for ctx.Err() == nil {
 		if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
@@ -127,8 +131,9 @@ func exportConfig(dev *device.Device) (string, error) {
 	return config.String() + "\n", nil
 }
 
-// restoreConfig applies an exported configuration and starts a handshake with every peer. Sessions are not handed over,
-// and a peer would otherwise keep sending on its old one for at least 15 seconds.
+// restoreConfig applies an exported configuration and starts a handshake with every peer. The handshake is needed
+// because sessions are not handed over, and a peer would otherwise keep sending on its old session for at least 15
+// seconds.
 func restoreConfig(dev *device.Device, config string) error {
 	if err := errors.Join(dev.IpcSet(config), dev.Up()); err != nil {
 		return err

@@ -86,8 +86,9 @@ func writeProblemFile(path string, problem error) error {
 	return os.WriteFile(path, []byte(problem.Error()), 0o600)
 }
 
-// serveDevice runs wireguard-go on one TUN device for as long as it exists, starting with the inherited configuration.
-// When ctx is canceled, it returns the configuration to hand over.
+// serveDevice runs wireguard-go on one TUN device for as long as the device exists. It starts with inherited, the
+// configuration from the previous process. When ctx is canceled, it returns the configuration to hand over to the next
+// process.
 func serveDevice(ctx context.Context, name, inherited string, log *slog.Logger) (string, error) {
 	control, err := listenUnix(controlPath(name))
 	if err != nil {

@@ -18,8 +18,8 @@ const (
 	// The device number of /dev/net/tun, from the kernel's Documentation/admin-guide/devices.txt.
 	tunMajor = 10
 	tunMinor = 200
-	// txQueueLength is how many packets can wait while the process gets no CPU time: about one second at 2,000 packets
-	// per second. The kernel's default is 500.
+	// txQueueLength is how many packets the TUN device can queue while this process gets no CPU time. That is about one
+	// second of traffic at 2,000 packets per second. The kernel's default is 500.
 	txQueueLength = 2048
 )
 
@@ -89,7 +89,8 @@ func bindPersistentTUN(fd int, name string) error {
 	return nil
 }
 
-// setTxQueueLength uses netlink, because the SIOCSIFTXQLEN ioctl is denied in a user namespace.
+// setTxQueueLength sets the device's transmit queue length. It uses netlink, because the SIOCSIFTXQLEN ioctl is denied
+// in a user namespace.
 func setTxQueueLength(name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
@@ -101,7 +102,7 @@ func setTxQueueLength(name string) error {
 	return nil
 }
 
-// ensureTUNNode creates /dev/net/tun if it is missing, as it often is in a container.
+// ensureTUNDeviceFile creates /dev/net/tun if it is missing, as it often is in a container.
 func ensureTUNNode() error {
 	_, err := os.Stat(tunDevicePath)
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTUNErrorIncludesRemedy checks that a TUN error keeps its cause, gains a remedy, and is written to the problem
-// file.
+// TestTUNErrorIncludesRemedy checks that a TUN error keeps its cause, gains advice for the operator, and is written to
+// the file from which the agent reads wireguard-go's errors.
 func TestTUNErrorIncludesRemedy(t *testing.T) {
 	for cause, want := range map[error]string{
 		unix.EPERM: "runc 1.2.0 to 1.2.3", unix.EACCES: "userspaceWireGuard.privileged", unix.EROFS: "CONFIG_TUN",
