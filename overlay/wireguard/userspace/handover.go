@@ -52,7 +52,7 @@ func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLe
 	if err != nil {
 		return nil, "", err
 	}
-	config, err := standBy(ctx, lock, socket, log.With("device", name))
+	config, err := waitForLock(ctx, lock, socket, log.With("device", name))
 	l := &deviceLease{lock: lock}
 	if err == nil {
 		l.listener, err = listenUnix(socket)
@@ -70,7 +70,7 @@ func acquireLease(ctx context.Context, name string, log *slog.Logger) (*deviceLe
 
 // waitForLock blocks until it has taken the lock, and returns the configuration received from the previous lock holder,
 // if any.
-func standBy(ctx context.Context, lock *os.File, socket string, log *slog.Logger) (config string, err error) {
+func waitForLock(ctx context.Context, lock *os.File, socket string, log *slog.Logger) (config string, err error) {
 	for ctx.Err() == nil {
 		if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 			return config, err

@@ -24,7 +24,7 @@ func newDeviceLogger(name string, log *slog.Logger) *device.Logger {
 		Verbosef: func(format string, args ...any) { log.Debug(fmt.Sprintf(format, args...)) },
 		Errorf: func(format string, args ...any) {
 			text := fmt.Sprintf(format, args...)
-			if count, now := failures.shouldLog(text, time.Now()); now {
+			if count, logNow := failures.shouldLog(text, time.Now()); logNow {
 				log.Warn(text, repeatCountKey, count)
 			}
 		},

@@ -22,8 +22,8 @@ func TestRepeatedErrorsAreSuppressed(t *testing.T) {
 		{"a", repeatLogInterval, 2, true},
 		{"a", repeatLogInterval + time.Second, 0, false},
 	} {
-		if count, now := r.shouldLog(step.text, start.Add(step.after)); count != step.count || now != step.wantLog {
-			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, now, step.count, step.wantLog)
+		if count, logNow := r.shouldLog(step.text, start.Add(step.after)); count != step.count || logNow != step.wantLog {
+			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, logNow, step.count, step.wantLog)
 		}
 	}
 }

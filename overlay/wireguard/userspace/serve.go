@@ -53,16 +53,16 @@ func Run(ctx context.Context, names []string, log *slog.Logger) {
 func superviseDevice(ctx context.Context, name string, log *slog.Logger) {
 	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	for {
-		held, config, err := acquireLease(ctx, name, log)
+		lease, config, err := acquireLease(ctx, name, log)
 		if err == nil {
 			config, err = serveDevice(ctx, name, config, log)
-			held.release(config)
+			lease.release(config)
 		}
 		if ctx.Err() != nil {
 			return
 		}
 		err = errors.Join(err, writeProblemFile(problemPath(name), err))
-		if count, now := failures.shouldLog(err.Error(), time.Now()); now {
+		if count, logNow := failures.shouldLog(err.Error(), time.Now()); logNow {
 			log.Warn("failed to serve the device; retrying", "device", name, "error", err, repeatCountKey, count)
 		}
 		if errors.Is(err, errDeviceGone) {

@@ -23,7 +23,7 @@ func keepFragmentationOff(ctx context.Context, log *slog.Logger) {
 	failures := &logDeduplicator{seen: make(map[string]*repeatState)}
 	for {
 		if err := disableFragmentation(); err != nil {
-			if count, now := failures.shouldLog(err.Error(), time.Now()); now {
+			if count, logNow := failures.shouldLog(err.Error(), time.Now()); logNow {
 				log.Warn("failed to protect the tunnel's path MTU from forged ICMP errors", "error", err, repeatCountKey, count)
 			}
 		}

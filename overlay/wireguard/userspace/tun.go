@@ -26,7 +26,7 @@ const (
 // openTUN creates the persistent TUN device or attaches to the existing one. It enables the offloads (vnet_hdr) that
 // let wireguard-go process packets in batches.
 func openTUN(name string) (tun.Device, error) {
-	if err := ensureTUNNode(); err != nil {
+	if err := ensureTUNDeviceFile(); err != nil {
 		return nil, addTUNRemedy(err)
 	}
 	file, err := attachTUN(name)
@@ -103,7 +103,7 @@ func setTxQueueLength(name string) error {
 }
 
 // ensureTUNDeviceFile creates /dev/net/tun if it is missing, as it often is in a container.
-func ensureTUNNode() error {
+func ensureTUNDeviceFile() error {
 	_, err := os.Stat(tunDevicePath)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
