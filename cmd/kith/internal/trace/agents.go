@@ -28,7 +28,8 @@ func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
 	return agentClient{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
 }
 
-// runLocalWhy runs `kith why --local` on the node that ask names, and decodes its output into response.
+// runLocalWhy runs `kith why --local` for ask.Flow in the agent's container on ask.Node, and decodes the output into
+// response.
 func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any, flags ...string) error {
 	set, err := a.locate()
 	if err != nil {
@@ -50,8 +51,8 @@ func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any,
 	return withProbeTimeout.RunOnAgent(ctx, agent, response, append(args, flags...)...)
 }
 
-// checkPath queries all agents on a connection's path in parallel. An agent that does not respond appears in the result
-// with its error.
+// checkPath asks the agents on a connection's planned path j, in parallel, how their kernels handle the connection, and
+// combines the responses. An agent that does not respond appears in the result with its error.
 func (a agentClient) checkPath(ctx context.Context, j why.Journey) why.Result {
 	asks := j.Asks()
 	answers := make([]why.Answer, len(asks))
@@ -151,7 +152,7 @@ func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalRepo
 	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
 		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}
-	// flow recording may be disabled
+	// Ignore errors, because flow recording may be disabled on this node.
 	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { local.Flows = append(local.Flows, r); return nil })
 	return local, nil
 }

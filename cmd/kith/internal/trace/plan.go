@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// planPath computes the path of a connection. It reads only the objects that the connection depends on. If that is
-// forbidden, it falls back to everything that the user may list.
+// planPath computes the path of a connection from the API objects. It first tries to read only the objects that the
+// connection depends on. If RBAC forbids one of those requests, it instead reads all objects that the user may list.
 func planPath(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
 	s, j, err := planFromSelectedObjects(ctx, k, q)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
@@ -70,12 +70,13 @@ func planFromPermittedObjects(ctx context.Context, k *cluster.Client, q why.Ques
 	return s, j, err
 }
 
-// readPermitted reads the namespaces of both endpoints. If the user may read only one of them, it reads that one, and
-// also returns the endpoint that it could not read.
+// readPermitted reads the cluster's objects, or at least those in the namespaces of both endpoints. If the user may
+// read only one of the two namespaces, it reads that namespace and also returns the endpoint in the other one.
 func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (cluster.Snapshot, *why.Target, error) {
 	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || t.Kind == "Node" })
 	if len(ends) == 0 {
-		ends = append(ends, &q.From) // q.From carries the default namespace
+		// neither endpoint is in a namespace, so use the default namespace, which q.From.Namespace holds
+		ends = append(ends, &q.From)
 	}
 	s, denied := k.SnapshotWithServices(ctx, ends[0].Namespace, ends[len(ends)-1].Namespace)
 	if !apierrors.IsForbidden(denied) || ends[0].Namespace == ends[len(ends)-1].Namespace {
@@ -84,7 +85,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 	for i, other := range ends {
 		domain := other.Kind == "" && strings.Contains(other.Name, ".")
 		if other == &q.To && !domain && (other.Kind == "Service" || q.Port.Name != "" || q.Port == why.Port{}) {
-			continue // its port cannot be resolved without reading its namespace
+			continue // the destination's port cannot be resolved without reading the destination's namespace
 		}
 		s, err := k.SnapshotWithServices(ctx, ends[1-i].Namespace)
 		if err == nil && domain {

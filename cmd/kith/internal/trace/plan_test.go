@@ -105,7 +105,8 @@ func formatResult(r why.Result, err error) string {
 	return out.String()
 }
 
-// forEachQuery calls visit with connections between every kind of endpoint, including names that do not exist.
+// forEachQuery calls visit with a `kith why` query for each combination of endpoint kinds (pod, workload, Service,
+// node, IP), including names that do not exist.
 func forEachQuery(t *testing.T, visit func(name string, q why.Question)) {
 	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7", "thief"} {
 		for _, to := range []string{
@@ -133,8 +134,8 @@ func webDeployment() unstructured.Unstructured {
 	}}
 }
 
-// TestSelectedObjectsGiveSameResultAsFullCluster checks that the selected objects give the same result or error as the
-// whole cluster, without listing all pods.
+// TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster checks that a trace that reads only the relevant objects
+// gives the same result or error as one that reads the whole cluster, and that it never lists all pods.
 func TestSelectedObjectsGiveSameResultAsFullCluster(t *testing.T) {
 	for _, server := range []*objectServer{{}, {forbidWorkloads: true}} {
 		k := server.client(t)
@@ -167,7 +168,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
 		}})
 		forEachQuery(t, func(name string, q why.Question) {
-			_, _ = Run(t.Context(), k, q) // TestSelectedObjectsGiveSameResultAsFullCluster checks the results
+			_, _ = Run(t.Context(), k, q) // only the number of pods read matters here
 			counts[name] = server.podsSent.Swap(0)
 		})
 		return counts

@@ -100,7 +100,8 @@ func Details(s why.Station) []string {
 		}
 	}
 	lines = append(lines, s.Notes...)
-	// otherwise the rule awaits a DNS response, which a note explains
+	// Omit the kernel's verdict if the kernel drops a connection that the policies allow only because a domain rule is
+	// still waiting for a DNS response. One of s.Notes explains that case.
 	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) {
 		lines = append(lines, "Kith's nftables table "+describeKernelVerdict(s.Kernel.DroppedBy))
 	}
@@ -167,7 +168,8 @@ func verdictText(v why.Verdict) string {
 	return map[why.Verdict]string{why.Passes: "gets through", why.Stops: "does not get through", why.Unclear: "could not be verified"}[v]
 }
 
-// allowedByPolicies reports whether the policies of both ends allow a connection whose nodes could not be checked.
+// allowedByPolicies reports whether the egress and ingress policies both allow the connection, and the verdict is
+// unknown only because the nodes' kernels could not be checked.
 func allowedByPolicies(r why.Result) bool {
 	allowed := 0
 	for _, s := range r.Stations {

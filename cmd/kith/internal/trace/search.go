@@ -24,16 +24,18 @@ func workloadResource(kind string) cluster.Resource {
 	return cluster.NewResource("apps", strings.ToLower(kind)+"s")
 }
 
-// ownedBy returns a predicate for the pods whose owner's name starts with the name of workload t.
+// ownedBy returns a function that reports whether a pod may belong to workload t. It compares only a prefix of the
+// owner's name, because the owner may be a ReplicaSet or Job whose name has a suffix.
 func ownedBy(t why.Target) func(why.Pod) bool {
 	return func(p why.Pod) bool { return strings.HasPrefix(p.OwnerName, t.Name) }
 }
 
-// addWorkload adds a workload's pods. If its selector is unknown, it uses the labels that those pods have in common.
+// addWorkload adds a workload's pods to the selection. If the workload's label selector cannot be read, it finds the
+// pods by their owner, and uses their common labels as the selector.
 func (s *objectSelection) addWorkload(ctx context.Context, t why.Target) error {
 	var selector labels.Set
 	list := s.client.Dynamic(workloadResource(t.Kind).In(t.Namespace)).List
-	// on failure, the search below finds the pods
+	// Ignore errors: if the selector stays empty, the search by owner below finds the pods.
 	_ = cluster.EachItem(ctx, list, byName(t.Name), func(u *unstructured.Unstructured) error {
 		selector, _, _ = unstructured.NestedStringMap(u.Object, "spec", "selector", "matchLabels")
 		return nil
@@ -62,8 +64,8 @@ func (s *objectSelection) searchPodMetadata(ctx context.Context, namespace strin
 	return found, err
 }
 
-// explainMissing returns the error for an endpoint that does not exist, with the same suggestions of similar names as a
-// full read of the cluster would give. It returns nil if the endpoint has been created in the meantime.
+// explainMissing builds the "not found" error for an endpoint that does not exist. It first reads the objects with
+// similar names, so that the error can suggest them. It returns nil if the endpoint has been created in the meantime.
 func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why.Question) (err error) {
 	missing := q.To
 	if _, err := w.Plan(why.Question{From: q.From, To: q.From}); errors.Is(err, why.ErrNobody) {
@@ -95,8 +97,8 @@ func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why
 	return nil
 }
 
-// similarPods returns the pods with the target's name in any namespace, and those in its namespace whose names begin
-// with it.
+// similarPods returns the pods in any namespace that are named t.Name, and the pods in t.Namespace whose names begin
+// with t.Name.
 func (s *objectSelection) similarPods(ctx context.Context, t why.Target) ([]why.Pod, error) {
 	begins := func(p why.Pod) bool { return strings.HasPrefix(p.Name, t.Name) }
 	elsewhere, errElsewhere := s.searchPodMetadata(ctx, "", byName(t.Name), begins)
@@ -112,7 +114,8 @@ func (s *objectSelection) workloadPodsInAnyNamespace(ctx context.Context, t why.
 		return nil
 	})
 	if err != nil {
-		namespaces = []string{metav1.NamespaceAll} // the user may read pods, but not workloads
+		// the user may not list workloads, so search the pods of all namespaces
+		namespaces = []string{metav1.NamespaceAll}
 	}
 	for _, namespace := range namespaces {
 		pods, err := s.searchPodMetadata(ctx, namespace, metav1.ListOptions{}, ownedBy(t))

@@ -59,7 +59,8 @@ func byLabels(set labels.Set) metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: set.String()}
 }
 
-// addTarget reads every object that t might refer to, and resolves t if it is a domain name.
+// addTarget adds every object that the endpoint t might refer to. If t is a domain name, it also resolves the name and
+// stores the IPs in t.
 func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
 	switch {
 	case t.Address.IsValid():
@@ -90,8 +91,8 @@ func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why
 	return err
 }
 
-// knownNames returns a cluster snapshot with only the selected pods and Services, which suffices to distinguish their
-// names from domain names.
+// modelForNameLookup returns a cluster model that contains only the selected pods and Services. That is enough to
+// decide whether a name refers to one of them or is a domain name.
 func (s *objectSelection) knownNames() (w why.World) {
 	for _, o := range s.pods {
 		w.Pods = append(w.Pods, convertPod(&o))
@@ -102,7 +103,7 @@ func (s *objectSelection) knownNames() (w why.World) {
 	return w
 }
 
-// addPods adds the pods that match selector and, if it is not nil, keep.
+// addPods adds the pods that match selector. If keep is not nil, it adds only the pods for which keep returns true.
 func (s *objectSelection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
 	return forEachObject(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
 		if p := convertPod(o); keep == nil || keep(p) {
@@ -158,7 +159,8 @@ func (s *objectSelection) addServiceAt(ctx context.Context, a netip.Addr) error 
 	})
 }
 
-// addNodePort adds the pods with that hostPort on the node, and the Services with that NodePort.
+// addNodePort adds the possible destinations of a connection to a port of a node: that node's pods with such a
+// hostPort, and the Services with such a NodePort.
 func (s *objectSelection) addNodePort(ctx context.Context, node string, port why.Port) error {
 	if port.Number == 0 {
 		return nil
@@ -172,8 +174,8 @@ func (s *objectSelection) addNodePort(ctx context.Context, node string, port why
 		}))
 }
 
-// addPodAt adds the pods that have IP a. It lists by node where it can, because the field status.podIP holds only a
-// pod's first IP.
+// addPodsWithIP adds the pods that have IP a. If a is in a node's pod CIDR, it lists that node's pods instead of using
+// the field selector status.podIP, which matches only a pod's first IP.
 func (s *objectSelection) addPodAt(ctx context.Context, a netip.Addr) error {
 	if s.runningPodIPs[a] || s.nodeWithIP(a) != "" {
 		return nil
@@ -198,7 +200,8 @@ func (s *objectSelection) nodeWithIP(a netip.Addr) string {
 	return ""
 }
 
-// snapshot completes the selection with the namespaces and policies of its pods.
+// snapshot reads the Namespaces and policies that apply to the selected pods, and returns them together with all
+// selected objects.
 func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, err error) {
 	var namespaces []corev1.Namespace
 	var policies []cluster.Resource

@@ -65,7 +65,8 @@ func BuildModel(s cluster.Snapshot) (w why.World, err error) {
 		w.Pods = append(w.Pods, p)
 		waiting[p.PodKey] = len(p.Addresses) == 0
 	}
-	// manifest.Read invents IPs for pods that lack one. In a live cluster, such a pod really has no IP, so drop it.
+	// manifest.Read gives placeholder IPs to pods that lack one. In a live cluster such a pod really has no IP, so
+	// remove it.
 	w.Cluster.Pods = slices.DeleteFunc(w.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
 	for i := range services.Items {
 		w.Services = append(w.Services, convertService(&services.Items[i], endpoints.Items))
@@ -96,8 +97,8 @@ func nodesFromPods(pods []corev1.Pod) (nodes []policy.Node) {
 	return nodes
 }
 
-// unhealthyConditions describes a node's abnormal conditions. Ready should be true, and every other condition should
-// not be.
+// unhealthyConditions describes a node's abnormal conditions: Ready if it is not true, and any other condition, such as
+// MemoryPressure, if it is true.
 func unhealthyConditions(o *corev1.Node) string {
 	var all []string
 	for _, c := range o.Status.Conditions {

@@ -36,7 +36,8 @@ func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) str
 	return ""
 }
 
-// Parse parses both ends of a connection. Names without a namespace are in the given one.
+// Parse parses the source and destination arguments of `kith why`. namespace is the default for names that do not
+// include one.
 func Parse(from, to, namespace string) (q why.Question, err error) {
 	if q.From, err = why.ParseTarget(from, namespace); err != nil {
 		return q, err
@@ -57,10 +58,12 @@ func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err 
 	return r, nil
 }
 
-// maxPaths is the maximum number of pods of a Service or workload whose paths are checked on the nodes.
+// maxCheckedDestinationPods limits how many pods of a destination Service or workload have their paths checked by the
+// agents.
 const maxPaths = 8
 
-// checkAlternativePaths checks the paths to the destination's other pods, and keeps the worst result.
+// checkAlternativePaths checks the paths to the other pods of the destination Service or workload. If one of them has a
+// worse result, that result replaces the report's.
 func (r *Report) checkAlternativePaths(ctx context.Context) {
 	others := r.plannedPath.Alternatives()
 	results := make([]why.Result, min(len(others), maxPaths-1))
@@ -104,8 +107,8 @@ func (r *Report) Suggest() (err error) {
 	return err
 }
 
-// PoliciesAllowing returns NetworkPolicies that would allow the connection. Before returning them, it parses them like
-// the cluster's own policies, and verifies the verdict with the reference evaluator.
+// PoliciesAllowing returns NetworkPolicies that would allow the connection j. As a safety check, it adds them to the
+// snapshot, parses it again, and verifies that the connection is then allowed.
 func PoliciesAllowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolicy, error) {
 	suggestions, err := j.Suggest()
 	if err != nil || len(suggestions) == 0 {

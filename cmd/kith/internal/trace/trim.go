@@ -5,7 +5,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// coreKind returns the TypeMeta for a kind of the core API group. Typed lists omit it from their items.
+// coreTypeMeta returns the TypeMeta for a kind of the core API group. The items of a typed list lack their TypeMeta, so
+// callers must restore it before encoding them.
 func coreKind(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 
 // trimNode drops the large fields that a trace does not use.
