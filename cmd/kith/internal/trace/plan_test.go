@@ -136,7 +136,7 @@ func webDeployment() unstructured.Unstructured {
 
 // TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster checks that a trace that reads only the relevant objects
 // gives the same result or error as one that reads the whole cluster, and that it never lists all pods.
-func TestSelectedObjectsGiveSameResultAsFullCluster(t *testing.T) {
+func TestTraceWithOnlyRelevantObjectsMatchesTraceWithFullCluster(t *testing.T) {
 	for _, server := range []*objectServer{{}, {forbidWorkloads: true}} {
 		k := server.client(t)
 		server.Items = append(server.Items, webDeployment())

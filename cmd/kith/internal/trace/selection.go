@@ -82,18 +82,18 @@ func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why
 	if err != nil {
 		return err
 	}
-	if err := resolveDomain(ctx, s.knownNames(), t); err != nil {
+	if err := resolveDomain(ctx, s.modelForNameLookup(), t); err != nil {
 		return err
 	}
 	for _, a := range t.Resolved {
-		err = cmp.Or(err, s.addPodAt(ctx, a))
+		err = cmp.Or(err, s.addPodsWithIP(ctx, a))
 	}
 	return err
 }
 
 // modelForNameLookup returns a cluster model that contains only the selected pods and Services. That is enough to
 // decide whether a name refers to one of them or is a domain name.
-func (s *objectSelection) knownNames() (w why.World) {
+func (s *objectSelection) modelForNameLookup() (w why.World) {
 	for _, o := range s.pods {
 		w.Pods = append(w.Pods, convertPod(&o))
 	}
@@ -134,7 +134,7 @@ func (s *objectSelection) addServices(ctx context.Context, namespace string, sel
 		return forEachObject(ctx, cluster.EndpointSlices.In(o.Namespace), list, owned, func(slice *discoveryv1.EndpointSlice) error {
 			s.endpoints = append(s.endpoints, *slice)
 			for _, b := range Backends(*slice) {
-				if err := s.addPodAt(ctx, b.Address); err != nil {
+				if err := s.addPodsWithIP(ctx, b.Address); err != nil {
 					return err
 				}
 			}
@@ -145,15 +145,15 @@ func (s *objectSelection) addServices(ctx context.Context, namespace string, sel
 
 func (s *objectSelection) addAddress(ctx context.Context, a netip.Addr, port why.Port) error {
 	if node := s.nodeWithIP(a); node != "" {
-		return cmp.Or(s.addNodePort(ctx, node, port), s.addServiceAt(ctx, a))
+		return cmp.Or(s.addNodePort(ctx, node, port), s.addServicesWithIP(ctx, a))
 	}
-	if err := s.addPodAt(ctx, a); err != nil || s.runningPodIPs[a] {
+	if err := s.addPodsWithIP(ctx, a); err != nil || s.runningPodIPs[a] {
 		return err
 	}
-	return s.addServiceAt(ctx, a)
+	return s.addServicesWithIP(ctx, a)
 }
 
-func (s *objectSelection) addServiceAt(ctx context.Context, a netip.Addr) error {
+func (s *objectSelection) addServicesWithIP(ctx context.Context, a netip.Addr) error {
 	return s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
 		return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a)
 	})
@@ -176,7 +176,7 @@ func (s *objectSelection) addNodePort(ctx context.Context, node string, port why
 
 // addPodsWithIP adds the pods that have IP a. If a is in a node's pod CIDR, it lists that node's pods instead of using
 // the field selector status.podIP, which matches only a pod's first IP.
-func (s *objectSelection) addPodAt(ctx context.Context, a netip.Addr) error {
+func (s *objectSelection) addPodsWithIP(ctx context.Context, a netip.Addr) error {
 	if s.runningPodIPs[a] || s.nodeWithIP(a) != "" {
 		return nil
 	}
@@ -210,7 +210,7 @@ func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, e
 		if r := cluster.NetworkPolicies.In(p.Namespace); !slices.Contains(policies, r) {
 			policies = append(policies, r)
 			add := func(n *corev1.Namespace) error {
-				n.TypeMeta = coreKind("Namespace")
+				n.TypeMeta = coreTypeMeta("Namespace")
 				namespaces = append(namespaces, *n)
 				return nil
 			}

@@ -60,13 +60,13 @@ func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err 
 
 // maxCheckedDestinationPods limits how many pods of a destination Service or workload have their paths checked by the
 // agents.
-const maxPaths = 8
+const maxCheckedDestinationPods = 8
 
 // checkAlternativePaths checks the paths to the other pods of the destination Service or workload. If one of them has a
 // worse result, that result replaces the report's.
 func (r *Report) checkAlternativePaths(ctx context.Context) {
 	others := r.plannedPath.Alternatives()
-	results := make([]why.Result, min(len(others), maxPaths-1))
+	results := make([]why.Result, min(len(others), maxCheckedDestinationPods-1))
 	var group errgroup.Group
 	group.SetLimit(2) // an agent accepts only a few concurrent requests
 	for i := range results {

@@ -7,12 +7,12 @@ import (
 
 // coreTypeMeta returns the TypeMeta for a kind of the core API group. The items of a typed list lack their TypeMeta, so
 // callers must restore it before encoding them.
-func coreKind(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
+func coreTypeMeta(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 
 // trimNode drops the large fields that a trace does not use.
 func trimNode(n *corev1.Node) corev1.Node {
 	out := corev1.Node{
-		TypeMeta: coreKind("Node"), ObjectMeta: n.ObjectMeta, Spec: n.Spec,
+		TypeMeta: coreTypeMeta("Node"), ObjectMeta: n.ObjectMeta, Spec: n.Spec,
 		Status: corev1.NodeStatus{Addresses: n.Status.Addresses},
 	}
 	out.ManagedFields = nil
@@ -25,7 +25,7 @@ func trimNode(n *corev1.Node) corev1.Node {
 // trimPod drops the large fields that a trace does not use.
 func trimPod(p *corev1.Pod) corev1.Pod {
 	out := corev1.Pod{
-		TypeMeta: coreKind("Pod"), ObjectMeta: p.ObjectMeta, Status: p.Status,
+		TypeMeta: coreTypeMeta("Pod"), ObjectMeta: p.ObjectMeta, Status: p.Status,
 		Spec: corev1.PodSpec{
 			NodeName: p.Spec.NodeName, HostNetwork: p.Spec.HostNetwork,
 			InitContainers: trimContainers(p.Spec.InitContainers), Containers: trimContainers(p.Spec.Containers),
