@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// trialPlan holds the deadlines of a trial. Policies expire by the nodes' clocks, whereas confirmBy and firstExpiry are
-// in this machine's time.
+// trialPlan holds the deadlines of a trial, the period in which new policies are enforced but not yet confirmed. start
+// and expiry refer to the nodes' clocks. confirmBy and firstExpiry refer to this machine's clock.
 type trialPlan struct {
 	start       time.Time // start of the trial by the slowest node's clock, before any policy was applied
 	expiry      time.Time // expiry time, by the nodes' clocks
@@ -27,8 +27,8 @@ type trialPlan struct {
 // clockSkewWarning is the difference between node clocks above which the user is warned.
 const clockSkewWarning = 5 * time.Second
 
-// planTrial computes the deadlines of a trial of length confirm. ahead maps each node to the offset of its clock from
-// this machine's.
+// planTrial computes the deadlines of a trial that lasts for duration. clockOffsets maps each node to how far its clock
+// is ahead of this machine's.
 func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Duration) (trialPlan, error) {
 	names := make([]string, 0, len(ahead))
 	for name := range ahead {
@@ -68,7 +68,8 @@ func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Dur
 		clocks = append(clocks, n.Report.Audit.Clock)
 		ahead[n.Node] = n.Report.Audit.Clock.Sub(start)
 		if elapsed := time.Since(start); ahead[n.Node] > 0 {
-			ahead[n.Node] = max(0, ahead[n.Node]-elapsed) // up to this much of the offset is request latency
+			// the node read its clock up to elapsed after start, so discount that much
+			ahead[n.Node] = max(0, ahead[n.Node]-elapsed)
 		}
 	}
 	if len(ahead) == 0 {
@@ -79,15 +80,16 @@ func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Dur
 	return plan, err
 }
 
-// confirmation decides whether to keep the policies on trial, from the observed problems and the user's answer.
+// confirmation decides whether to make the trial's policies permanent, based on the observed problems and the user's
+// answer.
 type confirmation struct {
 	plan        trialPlan
-	readyBefore readiness // readiness before the trial
+	readyBefore readiness // which nodes and pods were ready before the trial
 	problems    <-chan string
-	answers     <-chan bool // closed if standard input has no answer
+	answers     <-chan bool // delivers the user's answer; closed if standard input ends without one
 	keepIfQuiet bool        // without an answer, keep the policies if no problem was observed
-	// verify returns the problems that the problems channel may have missed. A delayed or stalled flow stream looks the
-	// same as a cluster without denials.
+	// findMissedProblems runs before an automatic confirmation, and returns any problems that the problems channel
+	// missed. It is needed because a delayed or stalled flow stream looks the same as a cluster without denials.
 	verify func() []string
 	report func(string)
 }
@@ -133,7 +135,7 @@ func readAnswer(in io.Reader) <-chan bool {
 		defer close(answer)
 		line, err := bufio.NewReader(in).ReadString('\n')
 		if err != nil && strings.TrimSpace(line) == "" {
-			return // no interactive user
+			return // the input ended without an answer
 		}
 		answer <- slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
 	}()

@@ -29,9 +29,10 @@ type Outcome int
 
 // The outcomes of a trial.
 const (
-	Unchanged   Outcome = iota // nothing was applied
-	Unconfirmed                // policies were applied, and expire on at least one node
-	Confirmed                  // the policies are permanent on all nodes
+	Unchanged Outcome = iota // nothing was applied
+	// the policies were applied, but at least one node will stop enforcing them at the expiry time
+	Unconfirmed
+	Confirmed // the policies are permanent on all nodes
 )
 
 // Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
@@ -82,7 +83,7 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 		return Unconfirmed, nil
 	}
 	var unaware []string
-	if !o.KeepIfQuiet { // with KeepIfQuiet, verify has already checked this
+	if !o.KeepIfQuiet { // with KeepIfQuiet, findMissedProblems has already checked that all nodes received the policies
 		unaware = t.awaitDelivery(ctx, min(deliveryTimeout, time.Until(j.plan.confirmBy)))
 	}
 	if err := t.makePermanent(ctx); err != nil {

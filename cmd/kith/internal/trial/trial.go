@@ -21,15 +21,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// lastAppliedAnnotation is where kubectl apply records the last applied manifest. kubectl removes the fields that are
-// recorded there but absent from the new manifest.
+// lastAppliedAnnotation is where kubectl apply records the last applied manifest. The next kubectl apply removes every
+// field that is recorded there but absent from its new manifest.
 const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 
 const (
-	// Suffix is appended to a policy's name to name the copy that holds the new version during a trial.
+	// Suffix is appended to the name of an existing policy to name the temporary object that holds its new version
+	// during a trial.
 	Suffix = "-trial"
-	// trialAnnotation marks the policies that a trial has created or suspended. An enforcement window on a policy
-	// without it was set by the user or another tool.
+	// trialAnnotation marks the policies that a trial has created or suspended. If a policy has an enforce-from or
+	// enforce-until annotation but not this one, the user or another tool set it, and a trial must not overwrite it.
 	trialAnnotation = "kith.network/trial"
 )
 
@@ -43,12 +44,13 @@ type trial struct {
 
 // trialPolicy is one policy of a trial.
 type trialPolicy struct {
-	key            policy.Name
-	manifest       unstructured.Unstructured
-	resource       cluster.Resource
-	trialName      policy.Name // name of the object that holds the new version; zero if the policy is unchanged
-	expectedSpec   any         // spec that the object named key must keep during the trial
-	overridesAudit bool        // the trial added an annotation to override the namespace's audit mode
+	key       policy.Name
+	manifest  unstructured.Unstructured
+	resource  cluster.Resource
+	trialName policy.Name // name of the object that holds the new version; zero if the policy is unchanged
+	// the spec of the object named key when the trial started, to detect changes by other clients
+	expectedSpec   any
+	overridesAudit bool // the trial added an annotation to override the namespace's audit mode
 }
 
 func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
@@ -75,8 +77,9 @@ func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
 	return o, nil
 }
 
-// withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. A later kubectl
-// apply then removes the expiry time, and does not remove the override of audit mode.
+// withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. The annotation
+// includes the expiry time, so that a later kubectl apply removes the expiry. It omits the annotation that overrides
+// audit mode, so that kubectl apply leaves that in place.
 func (p *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
 	out := withAnnotation(u, lastAppliedAnnotation, "")
 	recorded := out
@@ -90,7 +93,8 @@ func (p *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructure
 	return withAnnotation(*out, lastAppliedAnnotation, string(text)+"\n"), nil
 }
 
-// trialNames returns the names of the objects on trial, as they appear in flow records.
+// trialNames returns the names of the policy objects that the trial has applied, in the form in which flow records
+// refer to them.
 func (t *trial) trialNames() (all []string) {
 	for _, o := range t.policies {
 		if o.trialName != (policy.Name{}) {
@@ -117,7 +121,8 @@ func (t *trial) start(ctx context.Context) error {
 	return nil
 }
 
-// overrideAuditMode annotates the policy as enforced if its Namespace is in audit mode.
+// overrideAuditMode annotates the policy's manifest as enforced if its Namespace is in audit mode. Otherwise the policy
+// would inherit audit mode, and the trial would have no effect.
 func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 	if o.key.Namespace == "" {
 		return nil
@@ -134,8 +139,9 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 	return err
 }
 
-// wasAudited reports whether the existing policy old is in audit mode, either by its own annotation, or through its
-// Namespace if the new version overrides that.
+// wasInAuditMode reports whether old, the existing version of the policy, is in audit mode. That is so if old has the
+// audit annotation, or if it has no mode annotation and the new version needs one to override its Namespace's audit
+// mode.
 func (p *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
 	return policy.Audits(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
@@ -191,8 +197,8 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	return err
 }
 
-// applyInPlace applies a policy under its own name, when there is no earlier version to return to. how describes the
-// change in the output.
+// applyInPlace applies a policy under its own name. It is used when there is no confirmed earlier version to return to.
+// how describes the change in the output, such as "created".
 func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) error {
 	until := t.expiry.Format(time.RFC3339)
 	if err := t.putTrialObject(ctx, o, *withAnnotation(o.manifest, policy.UntilKey, until)); err != nil {
@@ -261,8 +267,8 @@ func (t *trial) makePermanent(ctx context.Context) error {
 // deliveryTimeout is how long a confirmation waits for nodes that have not received the trial's policies yet.
 const deliveryTimeout = 5 * time.Second
 
-// awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the nodes that have not,
-// and therefore do not enforce them.
+// awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the names of the nodes that
+// still lack them.
 func (t *trial) awaitDelivery(ctx context.Context, limit time.Duration) []string {
 	for end := time.Now().Add(limit); ; {
 		names := t.nodesWithoutPolicies(ctx)
@@ -290,8 +296,8 @@ func (t *trial) nodesWithoutPolicies(ctx context.Context) (names []string) {
 	return names
 }
 
-// awaitPermanent waits until all nodes report that the policies no longer expire. It returns the nodes that have not
-// done so by end.
+// awaitPermanent waits until all nodes report that the policies no longer expire, or until end. It returns the names of
+// the nodes that have not reported this.
 func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []string) {
 	concerned := t.trialNames()
 	for _, o := range t.policies {
@@ -322,8 +328,8 @@ func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []strin
 	}
 }
 
-// hasEnforcementWindow reports whether terms, from a node's report, include an enforcement window for any of the named
-// policies.
+// hasEnforcementWindow reports whether any of the named policies appears in terms, a node's list of the policies that
+// it enforces only from or until a given time.
 func hasEnforcementWindow(terms []agentapi.Term, names []string) bool {
 	return slices.ContainsFunc(terms, func(term agentapi.Term) bool { return slices.Contains(names, term.Policy) })
 }

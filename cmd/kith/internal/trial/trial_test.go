@@ -23,8 +23,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestPlanTrialFollowsFastestNodeClock checks that the confirmation deadline follows from the first node on which the
-// policies expire, regardless of this machine's clock.
+// TestConfirmationDeadlineDependsOnFastestNodeClock checks that the user must confirm before the policies expire on the
+// node whose clock is furthest ahead, regardless of this machine's clock.
 func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for _, tt := range []struct {
@@ -54,12 +54,12 @@ func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 	}
 }
 
-// TestPoliciesAreKeptOnlyIfConfirmedOrQuiet checks whether and when policies are kept, for each combination of answer
-// and observed problems.
+// TestPoliciesAreKeptOnlyIfConfirmedByUserOrAutomatically checks whether and when policies are kept, for each
+// combination of the user's answer, --yes-if-quiet and observed problems.
 func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
-		answer   string // given after one minute
+		answer   string // the user's input, which arrives after one minute
 		problems int
 		quiet    bool
 		keep     bool
@@ -90,8 +90,8 @@ func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 	}
 }
 
-// TestQuietTrialIsVerifiedAgainstRecords checks that flow streams that reported nothing confirm the policies only if
-// the nodes' stored records agree.
+// TestAutomaticConfirmationChecksStoredFlowRecords checks that silence on the live flow streams is not enough to
+// confirm the policies. The records stored on the nodes must also show no denial.
 func TestQuietTrialIsVerifiedAgainstRecords(t *testing.T) {
 	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
 	denied := func(by string) flow.Record {
@@ -100,7 +100,7 @@ func TestQuietTrialIsVerifiedAgainstRecords(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		records []flow.Record
-		failed  error  // n2's error
+		failed  error  // the error from querying node n2
 		want    string // substring of the only problem; empty if the policies are kept
 	}{
 		{name: "no records"},
@@ -251,8 +251,8 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	}
 }
 
-// TestTrialPreservesChangesByOthers checks that a trial does not overwrite enforcement windows, names or changes from
-// other clients, and does not report a deleted policy as kept.
+// TestTrialPreservesChangesByOtherClients checks that a trial does not overwrite an existing enforcement window, an
+// unrelated policy with the name that it needs, or a concurrent edit. It must also not report a deleted policy as kept.
 func TestTrialPreservesChangesByOthers(t *testing.T) {
 	const at = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
 	object := func(name, app, key, value string) *unstructured.Unstructured {
@@ -312,8 +312,8 @@ func TestTrialPreservesChangesByOthers(t *testing.T) {
 	}
 }
 
-// TestDenialsAreAttributedToTrialPolicies checks which denials count against a trial, including those where the new
-// version merely allows less and another policy isolates the pod.
+// TestDenialsAreAttributedToTrialPolicies checks which denied flows count as caused by a trial. That includes a flow
+// that only the suspended old version allowed, even if the record names another policy as isolating the pod.
 func TestDenialsAreAttributedToTrialPolicies(t *testing.T) {
 	names := []string{"shop/api-trial"}
 	for _, tt := range []struct {

@@ -27,7 +27,7 @@ type readiness struct {
 }
 
 // watchedResources returns the resources whose readiness the trial watches: the Nodes, and the pods in the policies'
-// namespaces. A cluster-wide policy selects all pods.
+// namespaces. If any policy is cluster-wide, the pods of all namespaces are watched.
 func (t *trial) watchedResources() []cluster.Resource {
 	all := []cluster.Resource{cluster.Nodes}
 	for _, o := range t.policies {
@@ -62,8 +62,8 @@ func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.R
 	return readiness{ready: ready}
 }
 
-// regressionsSince describes the nodes and pods that were ready in before and still exist but are no longer ready, or
-// the API server's failure to respond.
+// regressionsSince returns a message for each node or pod that was ready in the earlier reading and is now unready.
+// Deleted objects do not count. If r could not be read, it returns a message about the API server instead.
 func (r readiness) regressionsSince(before readiness) (problems []string) {
 	if r.err != nil {
 		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
@@ -76,8 +76,8 @@ func (r readiness) regressionsSince(before readiness) (problems []string) {
 	return problems
 }
 
-// watchProblems streams problems, each once, until ctx is done: flows that the policies deny, nodes and pods that stop
-// being ready, and agents that do not respond.
+// watchProblems returns a channel that receives a message for each new problem until ctx is done. The problems are
+// flows that the policies deny, nodes and pods that stop being ready, and agents that do not respond.
 func (t *trial) watchProblems(ctx context.Context, before readiness, since time.Time) <-chan string {
 	problems := make(chan string)
 	report := func(text string) {
@@ -106,8 +106,8 @@ func (t *trial) watchProblems(ctx context.Context, before readiness, since time.
 	return problems
 }
 
-// watchDenied reports the flows that the policies deny. It also requests the records from before its streams open,
-// because the nodes start enforcing the policies earlier.
+// watchDenied reports the flows that the policies deny. It includes past records back to since, because the nodes start
+// enforcing the policies before the flow streams are open.
 func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(string)) {
 	agents, err := t.Agents(ctx)
 	if err != nil {
@@ -126,8 +126,9 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(st
 	})
 }
 
-// verifier returns the check that precedes an automatic confirmation. It requires that every node enforced the policies
-// for at least half of the observation time, and returns complete records that contain no denial by them.
+// newMissedProblemCheck returns the function that runs before an automatic confirmation. The function returns no
+// problems only if every node received the policies within the first half of the observation time, and every node's
+// stored flow records are complete and contain no denial by the policies.
 func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 	unaware := make(chan []string, 1)
 	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.confirmBy)/2) }()
@@ -160,14 +161,15 @@ func recordedProblems(policies []string, records []flow.Record, agents []cluster
 	return problems
 }
 
-// denialFilter selects the records to report: one for each pair of workloads and port, and one for each node that lost
-// records.
+// denialFilter deduplicates denied flow records. It passes one record for each combination of source workload,
+// destination workload and port, and one notice of lost records for each node.
 type denialFilter struct {
 	policies []string
 	reported map[string]bool
 }
 
-// add reports whether r is a new problem. Lost records count, because they may include a denial by one of the policies.
+// add records r, and reports whether it is a problem that has not been reported yet. A notice of lost records is a
+// problem, because those records may have included a denial by the trial's policies.
 func (d denialFilter) add(r flow.Record) bool {
 	key := r.Node
 	if r.Lost == 0 {
@@ -180,8 +182,8 @@ func (d denialFilter) add(r flow.Record) bool {
 	return true
 }
 
-// deniedByTrial reports whether one of the named policies denied the flow in r, or whether the suspended version of one
-// would have allowed it.
+// deniedByTrial reports whether the flow in r was denied by one of the named trial policies, or would have been allowed
+// by an old version that the trial has suspended.
 func deniedByTrial(r flow.Record, names []string) bool {
 	tried := func(name string) bool { return slices.Contains(names, name) }
 	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+Suffix) {
