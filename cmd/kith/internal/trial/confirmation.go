@@ -29,18 +29,20 @@ const clockSkewWarning = 5 * time.Second
 
 // planTrial computes the deadlines of a trial that lasts for duration. clockOffsets maps each node to how far its clock
 // is ahead of this machine's.
-func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Duration) (trialPlan, error) {
-	names := make([]string, 0, len(ahead))
-	for name := range ahead {
+func planTrial(now time.Time, duration time.Duration, clockOffsets map[string]time.Duration) (trialPlan, error) {
+	names := make([]string, 0, len(clockOffsets))
+	for name := range clockOffsets {
 		names = append(names, name)
 	}
-	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(ahead[a], ahead[b]), strings.Compare(a, b)) })
-	median, last, first := ahead[names[len(names)/2]], names[0], names[len(names)-1]
-	p := trialPlan{expiry: now.Add(median + confirm).Truncate(time.Second)}
-	p.firstExpiry = p.expiry.Add(-ahead[first])
-	p.confirmBy = p.firstExpiry.Add(-min(max(confirm/5, 5*time.Second), 30*time.Second))
-	skew := ahead[first] - ahead[last]
-	if p.confirmBy.Sub(now) < confirm/2 {
+	slices.SortFunc(names, func(a, b string) int {
+		return cmp.Or(cmp.Compare(clockOffsets[a], clockOffsets[b]), strings.Compare(a, b))
+	})
+	median, last, first := clockOffsets[names[len(names)/2]], names[0], names[len(names)-1]
+	p := trialPlan{expiry: now.Add(median + duration).Truncate(time.Second)}
+	p.firstExpiry = p.expiry.Add(-clockOffsets[first])
+	p.confirmBy = p.firstExpiry.Add(-min(max(duration/5, 5*time.Second), 30*time.Second))
+	skew := clockOffsets[first] - clockOffsets[last]
+	if p.confirmBy.Sub(now) < duration/2 {
 		return p, fmt.Errorf("the clock of %s is ahead of that of %s by %s, which leaves no time to confirm: synchronize the clocks, or increase --confirm", first, last, skew.Round(time.Second))
 	}
 	if skew > clockSkewWarning {
@@ -83,15 +85,15 @@ func planFromNodeClocks(ctx context.Context, k *cluster.Client, confirm time.Dur
 // confirmation decides whether to make the trial's policies permanent, based on the observed problems and the user's
 // answer.
 type confirmation struct {
-	plan        trialPlan
-	readyBefore readiness // which nodes and pods were ready before the trial
-	problems    <-chan string
-	answers     <-chan bool // delivers the user's answer; closed if standard input ends without one
-	keepIfQuiet bool        // without an answer, keep the policies if no problem was observed
+	plan             trialPlan
+	readyBefore      readiness // which nodes and pods were ready before the trial
+	problems         <-chan string
+	answers          <-chan bool // delivers the user's answer; closed if standard input ends without one
+	keepIfNoProblems bool        // without an answer, keep the policies if no problem was observed
 	// findMissedProblems runs before an automatic confirmation, and returns any problems that the problems channel
 	// missed. It is needed because a delayed or stalled flow stream looks the same as a cluster without denials.
-	verify func() []string
-	report func(string)
+	findMissedProblems func() []string
+	report             func(string)
 }
 
 // wait prints problems until the user answers or the deadline passes. It returns whether to keep the policies, and the
@@ -112,10 +114,10 @@ func (c confirmation) wait(ctx context.Context) (keep bool, problems int) {
 			}
 			c.answers = nil
 		case <-end.C:
-			if !c.keepIfQuiet || problems > 0 {
+			if !c.keepIfNoProblems || problems > 0 {
 				return false, problems
 			}
-			missed := c.verify()
+			missed := c.findMissedProblems()
 			for _, text := range missed {
 				c.report(text)
 			}

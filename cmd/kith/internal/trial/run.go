@@ -69,10 +69,10 @@ func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	j.problems = t.watchProblems(watching, j.readyBefore, j.plan.start)
-	j.keepIfQuiet = o.KeepIfQuiet
+	j.keepIfNoProblems = o.KeepIfQuiet
 	j.report = func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input
-		j.verify = t.verifier(watching, j.plan)
+		j.findMissedProblems = t.newMissedProblemCheck(watching, j.plan)
 	} else {
 		j.answers = readAnswer(o.In)
 		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", formatLocalTime(j.plan.confirmBy), formatLocalTime(j.plan.firstExpiry))

@@ -142,7 +142,7 @@ func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 // wasInAuditMode reports whether old, the existing version of the policy, is in audit mode. That is so if old has the
 // audit annotation, or if it has no mode annotation and the new version needs one to override its Namespace's audit
 // mode.
-func (p *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
+func (p *trialPolicy) wasInAuditMode(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
 	return policy.Audits(mode) || mode == "" && p.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
@@ -169,7 +169,7 @@ func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	case a[policy.UntilKey] != "":
 		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	if !o.wasAudited(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	if !o.wasInAuditMode(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}
@@ -214,8 +214,8 @@ func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) er
 }
 
 // checkUnmodified returns an error if another client has changed the policy's spec since the trial started.
-func (p *trialPolicy) checkUnmodified(now *unstructured.Unstructured) error {
-	if !reflect.DeepEqual(now.Object["spec"], p.expectedSpec) {
+func (p *trialPolicy) checkUnmodified(current *unstructured.Unstructured) error {
+	if !reflect.DeepEqual(current.Object["spec"], p.expectedSpec) {
 		return errors.New("it was modified during the trial")
 	}
 	return nil

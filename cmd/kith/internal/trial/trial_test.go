@@ -25,7 +25,7 @@ import (
 
 // TestConfirmationDeadlineDependsOnFastestNodeClock checks that the user must confirm before the policies expire on the
 // node whose clock is furthest ahead, regardless of this machine's clock.
-func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
+func TestConfirmationDeadlineDependsOnFastestNodeClock(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for _, tt := range []struct {
 		clockOffsets                  string // clock offsets of n1, n2 and n3
@@ -56,7 +56,7 @@ func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 
 // TestPoliciesAreKeptOnlyIfConfirmedByUserOrAutomatically checks whether and when policies are kept, for each
 // combination of the user's answer, --yes-if-quiet and observed problems.
-func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
+func TestPoliciesAreKeptOnlyIfConfirmedByUserOrAutomatically(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		answer   string // the user's input, which arrives after one minute
@@ -80,8 +80,8 @@ func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 				}
 				close(answers)
 			}()
-			j := confirmation{plan: trialPlan{confirmBy: start.Add(4 * time.Minute)}, problems: problems, answers: answers, keepIfQuiet: tt.quiet, report: func(string) {}}
-			j.verify = func() []string { return nil }
+			j := confirmation{plan: trialPlan{confirmBy: start.Add(4 * time.Minute)}, problems: problems, answers: answers, keepIfNoProblems: tt.quiet, report: func(string) {}}
+			j.findMissedProblems = func() []string { return nil }
 			keep, seen := j.wait(t.Context())
 			if keep != tt.keep || seen != tt.problems || time.Since(start) != tt.after {
 				t.Errorf("%+v: got kept %t with %d problems after %v", tt, keep, seen, time.Since(start))
@@ -92,7 +92,7 @@ func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 
 // TestAutomaticConfirmationChecksStoredFlowRecords checks that silence on the live flow streams is not enough to
 // confirm the policies. The records stored on the nodes must also show no denial.
-func TestQuietTrialIsVerifiedAgainstRecords(t *testing.T) {
+func TestAutomaticConfirmationChecksStoredFlowRecords(t *testing.T) {
 	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
 	denied := func(by string) flow.Record {
 		return flow.Record{Node: "n1", Verdict: flow.Denied, Protocol: "TCP", Why: &flow.Why{IsolatedBy: []string{by}}}
@@ -110,8 +110,8 @@ func TestQuietTrialIsVerifiedAgainstRecords(t *testing.T) {
 		{name: "no response", failed: context.DeadlineExceeded, want: "cannot observe denied flows on n2"},
 	} {
 		var printed []string
-		j := confirmation{plan: trialPlan{confirmBy: time.Now()}, keepIfQuiet: true, report: func(text string) { printed = append(printed, text) }}
-		j.verify = func() []string { return recordedProblems(policies, tt.records, agents, []error{nil, tt.failed}) }
+		j := confirmation{plan: trialPlan{confirmBy: time.Now()}, keepIfNoProblems: true, report: func(text string) { printed = append(printed, text) }}
+		j.findMissedProblems = func() []string { return recordedProblems(policies, tt.records, agents, []error{nil, tt.failed}) }
 		keep, problems := j.wait(t.Context())
 		if keep != (tt.want == "") || problems != len(printed) || problems > 1 || !strings.Contains(strings.Join(printed, ""), tt.want) {
 			t.Errorf("%s: kept %t after %d problems %q, want %q", tt.name, keep, problems, printed, tt.want)
@@ -253,7 +253,7 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 
 // TestTrialPreservesChangesByOtherClients checks that a trial does not overwrite an existing enforcement window, an
 // unrelated policy with the name that it needs, or a concurrent edit. It must also not report a deleted policy as kept.
-func TestTrialPreservesChangesByOthers(t *testing.T) {
+func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 	const at = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
 	object := func(name, app, key, value string) *unstructured.Unstructured {
 		u := &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": app}}}}}

@@ -129,7 +129,7 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(st
 // newMissedProblemCheck returns the function that runs before an automatic confirmation. The function returns no
 // problems only if every node received the policies within the first half of the observation time, and every node's
 // stored flow records are complete and contain no denial by the policies.
-func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
+func (t *trial) newMissedProblemCheck(ctx context.Context, plan trialPlan) func() []string {
 	unaware := make(chan []string, 1)
 	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.confirmBy)/2) }()
 	return func() []string {
