@@ -18,12 +18,13 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Backend implements ui.Cluster, ui.NodeReporter and ui.Rehearser.
+// Backend supplies the web UI with data from a real cluster. It implements ui.Cluster, ui.NodeReporter and ui.Rehearser
+// (dry runs and suggestions).
 type Backend struct {
 	*cluster.Client
 	Name             string
-	DefaultNamespace string         // namespace of names and manifests that specify none
-	PodCIDRs         []netip.Prefix // for pods in manifests that have no IP
+	DefaultNamespace string         // used for pod names and manifests that specify no namespace
+	PodCIDRs         []netip.Prefix // source of placeholder IPs for pods in manifests that have no IP
 	IncludeTests     bool           // also show the flows of deleted `kith test` namespaces
 }
 
@@ -53,7 +54,7 @@ func buildInventory(name string, world why.World) ui.Inventory {
 		if len(p.Addresses) > 0 {
 			pod.Address = p.Addresses[0].String()
 		}
-		if !p.HostNetwork { // policies treat a hostNetwork pod as its node
+		if !p.HostNetwork { // omit hostNetwork pods, which policies treat as their node
 			out.Pods = append(out.Pods, pod)
 		}
 	}
@@ -103,7 +104,8 @@ func (ba *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error
 	all, failed := ba.AllRecords(ctx, agents, q)
 	out := ui.Denials{Records: []flow.Record{}, Silent: []string{}}
 	for _, r := range all {
-		// The filter matches a name without a namespace in every namespace, so check for the exact name.
+		// A policy name without a namespace (a ClusterNetworkPolicy) also matches NetworkPolicies of that name in the
+		// agents' filter, so check for the exact name.
 		if r.Why != nil && (r.Policy == policy || slices.Contains(r.IsolatedBy, policy)) {
 			out.Records = append(out.Records, r)
 		}
@@ -153,7 +155,7 @@ func (ba *Backend) Follow(ctx context.Context, take func(flow.Record), warn func
 	return nil
 }
 
-// awaitNodeChange returns when the cluster's nodes differ from those of current, or when ctx is done.
+// awaitNodeChange returns when the set of nodes differs from the nodes in current, or when ctx is done.
 func (ba *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
 	for sleep(ctx, nodePollInterval) {
 		now, err := ba.Agents(ctx)

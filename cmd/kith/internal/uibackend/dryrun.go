@@ -27,8 +27,8 @@ func (ba *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal
 	return describeDryRun(r), nil
 }
 
-// Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. Its notes are
-// YAML comments above the policies.
+// Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. It returns them
+// as YAML, preceded by explanatory notes as YAML comments.
 func (ba *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
 	snapshot, err := ba.Snapshot(ctx)
 	if err != nil {

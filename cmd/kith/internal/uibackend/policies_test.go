@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestDescribePoliciesMatchesGolden checks the sentences for each kind of peer, port and action.
+// TestPolicyDescriptionsMatchGolden checks the text that describes each kind of peer, port and action.
 func TestDescribePoliciesMatchesGolden(t *testing.T) {
 	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/policies.yaml"}})
 	if err != nil {
