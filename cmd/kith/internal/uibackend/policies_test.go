@@ -10,7 +10,7 @@ import (
 )
 
 // TestPolicyDescriptionsMatchGolden checks the text that describes each kind of peer, port and action.
-func TestDescribePoliciesMatchesGolden(t *testing.T) {
+func TestPolicyDescriptionsMatchGolden(t *testing.T) {
 	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/policies.yaml"}})
 	if err != nil {
 		t.Fatal(err)
