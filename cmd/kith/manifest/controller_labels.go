@@ -9,7 +9,8 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 )
 
-// Placeholders for values that are only known once the object exists.
+// Placeholders for the parts of label values that Kubernetes generates when it creates an object: a name suffix, and a
+// UID.
 const (
 	unknownSuffix = "-00000000"
 	unknownUID    = "00000000-0000-0000-0000-000000000000"

@@ -70,8 +70,8 @@ func (r *reader) clusterPolicySchema() *crdSchema {
 	return r.specSchema
 }
 
-// validateSpec reports the schema violations in the object's spec. It skips fields that already have an error in
-// r.validationErrors[since:].
+// validateSpec reports the schema violations in the object's spec. To avoid duplicate errors, it skips fields for which
+// one was recorded at or after index since of r.validationErrors.
 func (r *reader) validateSpec(at objectLocation, l *crdSchema, since int) {
 	var violations []Mistake
 	_, spec := childNode(at.node, "spec")
@@ -173,8 +173,8 @@ func (s *crdSchema) validateScalar(node *yaml.Node, failf func(format string, ar
 	}
 }
 
-// matchesPattern reports whether text matches pattern. A pattern that Go cannot compile matches everything, because the
-// API server, which also uses Go, cannot enforce it either.
+// matchesPattern reports whether text matches pattern. A pattern that Go's regexp package cannot compile matches
+// everything, because the API server uses the same package and cannot enforce that pattern either.
 func matchesPattern(pattern, text string) bool {
 	compiled, err := regexp.Compile(pattern)
 	return err != nil || compiled.MatchString(text)

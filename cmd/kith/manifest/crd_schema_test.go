@@ -53,10 +53,10 @@ func TestEverySchemaConstraintIsEnforced(t *testing.T) {
 			}
 		}
 	})
-	// Count the constraints again from the raw CRD, independently of crdSchema, to show that none was missed.
+	// Count the constraints in the raw CRD, without using crdSchema, to check that the cases above covered all of them.
 	stated := map[string]int{}
 	known := strings.Fields("additionalProperties default description format items properties type x-kubernetes-list-map-keys x-kubernetes-map-type " +
-		"x-kubernetes-validations") // CEL rules are checked by the policy translation instead
+		"x-kubernetes-validations") // CEL rules are not part of crdSchema: the translation to policy.Policy checks them
 	forEachKeyword(t, func(keyword string, value any) {
 		switch list, _ := value.([]any); {
 		case slices.Contains(known, keyword) || keyword == "x-kubernetes-list-type" && value != "set":
@@ -128,8 +128,8 @@ func walkSchema(l *crdSchema, path []string, found func(path []string, l *crdSch
 	}
 }
 
-// boundaryCase has one value that satisfies a constraint and one that violates it. errorSuffix is the path of the
-// expected error, relative to the value.
+// boundaryCase holds a value that just satisfies a schema constraint, and a value that just violates it. errorSuffix is
+// appended to the value's field path to give the path of the expected error.
 type boundaryCase struct {
 	keyword, errorSuffix string
 	valid, invalid       any
@@ -192,7 +192,8 @@ func (s *crdSchema) boundaryCases() []boundaryCase {
 	return out
 }
 
-// sampleValue returns a small value that satisfies the schema, with leaf at the end of path.
+// sampleValue returns a small value that satisfies the schema l. If leaf is not nil, it is placed in that value at the
+// given field path.
 func sampleValue(l *crdSchema, path []string, leaf any) any {
 	switch {
 	case len(path) == 0 && leaf != nil:

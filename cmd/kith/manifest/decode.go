@@ -19,20 +19,20 @@ import (
 // wrong type. Unlike a JSON decoder, it reports the line and the full field path of each error.
 type strictDecoder struct {
 	fieldCache map[reflect.Type]map[string][]int
-	// lenientFields are the fields below which unknown fields are allowed, because a newer API server may have added
-	// them.
+	// lenientFields lists the field paths, such as "status", inside which unknown fields are allowed, because a newer
+	// API server may have added them.
 	lenientFields  []string
 	onUnknownField func(line int, field string)
 	fail           func(line int, field, problem string)
-	// Aliases can expand a small text enormously. aliasDepth is the number of aliases that enclose the current value,
-	// and aliasedValues counts the values decoded through any alias.
+	// These counters guard against YAML aliases that expand a small text enormously. aliasDepth is the number of
+	// aliases that enclose the current value, and aliasedValues counts the values decoded through any alias.
 	aliasDepth, aliasedValues int
 }
 
 // maxAliasedValues is the maximum number of values that an object's YAML aliases may expand to.
 const maxAliasedValues = 100_000
 
-// decode decodes node into the value that to points to.
+// decode decodes node into the value that the pointer to refers to. It reports errors through d.fail.
 func (d *strictDecoder) decode(node *yaml.Node, to any) {
 	d.decodeValue("", node, reflect.ValueOf(to).Elem())
 }
@@ -138,7 +138,8 @@ func (d *strictDecoder) decodeMap(field string, node *yaml.Node, to reflect.Valu
 	})
 }
 
-// forEachKey calls each for every key of a mapping. It skips duplicate keys, which have already been reported.
+// forEachKey calls the function each for every key of a mapping. It skips duplicate keys, which rejectDuplicateKeys has
+// already reported.
 func (d *strictDecoder) forEachKey(field string, node *yaml.Node, each func(key, value *yaml.Node, full string)) {
 	given := make(map[string]bool, len(node.Content)/2)
 	for i := 0; i+1 < len(node.Content); i += 2 {

@@ -8,14 +8,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. After a missing ---, the next object's
-// keys follow in the same mapping, and many YAML parsers silently keep only the last value. The items in list are
-// skipped, because they are checked separately.
+// rejectDuplicateKeys reports duplicate mapping keys in an object of any kind. If a --- separator is missing, the keys
+// of two objects end up in one mapping, and many YAML parsers silently keep only the last value. If the object is a
+// List, list is its items node, which is skipped because each item is checked separately.
 func (r *reader) rejectDuplicateKeys(at objectLocation, list *yaml.Node) {
 	r.checkKeysBelow(at, nil, at.node, list)
 }
 
-// fieldPath is the path of a field, as a list linked from its last segment. It is formatted only if there is an error.
+// fieldPath is the path of a field, as a linked list from the last segment to the first. This avoids building a string
+// for every field when there is no error.
 type fieldPath struct {
 	parent *fieldPath
 	key    string // key in a mapping

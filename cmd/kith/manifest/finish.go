@@ -13,8 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// finish adds the namespaces, pods and IPs that the manifests lack, and returns the result with its notes. other is the
-// version to compare with, or an empty reader.
+// finish completes the cluster with the namespaces, pods and IPs that the manifests lack, and returns the result with
+// its notes. When two versions of the manifests are compared, other holds the other version, so that placeholder IPs
+// agree. Otherwise other is an empty reader.
 func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes := r.omissions()
 	notes.addList("empty input", r.emptyFiles)
@@ -133,8 +134,8 @@ func (r *reader) addMissingNamespaces() []string {
 	return added
 }
 
-// buildEndpoints adds the pods to the cluster and their endpoints to to. It returns the number of terminated pods,
-// which it skips.
+// buildEndpoints adds the pods to r.cluster, and appends an endpoint for each to to.Ends or, for a hostNetwork pod, to
+// to.Hosts. It skips terminated pods and returns their number.
 func (r *reader) buildEndpoints(to *Manifests) (finished int) {
 	nodes := map[string]policy.Node{}
 	for _, n := range r.cluster.Nodes {

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Notes about ipBlocks that contain the cluster's own IPs.
+// The texts of the notes that warn about ipBlocks that contain the cluster's pod or node IPs.
 const (
 	podIPBlockNote  = "policies whose ingress ipBlock allows any pod with a matching IP, regardless of labels (use podSelector or namespaceSelector for pods)"
 	nodeIPBlockNote = "policies whose ingress ipBlock allows nodes, and therefore all NodePort clients (externalTrafficPolicy: Local preserves client IPs)"
@@ -51,15 +51,16 @@ func allowedIngressBlocks(p policy.Policy) []policy.Block {
 	return blocks
 }
 
-// blockContainsPods reports whether b contains the IP of a known pod, or may contain future pods because it overlaps a
-// pod range with no exception in that range.
+// blockContainsPods reports whether b contains the IP of a known pod, or could contain the IP of a future pod. The
+// latter is assumed if b overlaps one of the pod CIDRs in ranges, and none of b's exceptions overlaps that CIDR.
 func (r *reader) blockContainsPods(b policy.Block, ranges []netip.Prefix) bool {
 	return slices.ContainsFunc(ranges, func(cidr netip.Prefix) bool {
 		return b.CIDR.Overlaps(cidr) && !slices.ContainsFunc(b.Except, cidr.Overlaps)
 	}) || slices.ContainsFunc(r.pods, func(p parsedPod) bool { return slices.ContainsFunc(p.Addresses, b.Contains) })
 }
 
-// blockContainsNodes reports whether an Accept rule with b matches traffic that a node sends through the mesh.
+// blockContainsNodes reports whether an Accept rule with ipBlock b would allow traffic that a node itself sends to pods
+// through the WireGuard mesh.
 func (r *reader) blockContainsNodes(b policy.Block) bool {
 	return slices.ContainsFunc(r.cluster.Nodes, func(n policy.Node) bool {
 		return slices.ContainsFunc(n.Mesh, func(mesh netip.Addr) bool { return b.Contains(n.Behind(mesh, policy.Accept)) })

@@ -9,11 +9,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// parseJSON parses JSON into a YAML node tree, and returns nil if text is not valid JSON. It is needed because not all
-// JSON is YAML: implicit keys are limited to 1,024 characters (YAML 1.2, section 7.4.2), and strings cannot contain a
-// raw DEL (section 5.1). The API server emits both if an object has them.
+// parseJSON parses JSON into a YAML node tree, and returns nil if text is not valid JSON. It is needed because a YAML
+// parser rejects some JSON that the API server can emit: keys longer than 1,024 characters (YAML 1.2, section 7.4.2),
+// and strings with a raw DEL character (section 5.1).
 func parseJSON(text []byte) *yaml.Node {
-	if !json.Valid(text) { // this also limits the nesting depth
+	if !json.Valid(text) { // json.Valid also limits the nesting depth, which bounds the recursion below
 		return nil
 	}
 	p := jsonParser{Decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}

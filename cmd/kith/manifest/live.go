@@ -11,9 +11,9 @@ import (
 // Live returns a Source for object lists that were read from an API server.
 func Live(lists io.Reader) Source { return Source{Paths: []string{"-"}, Stdin: lists, Live: true} }
 
-// downgradeToNotes turns the errors in r.validationErrors[since:] that concern an object into notes. A file can be
-// fixed before it is used, but a cluster's objects are already in effect, and no tenant or kubelet may be able to stop
-// others from reading the cluster.
+// downgradeToNotes turns the errors about individual objects, from index since of r.validationErrors onward, into
+// notes. It is used for objects that an API server has already accepted. Otherwise one invalid object, created by any
+// tenant or kubelet, would make the command fail for everyone.
 func (r *reader) downgradeToNotes(since int) {
 	left := slices.DeleteFunc(r.validationErrors[since:], func(err error) bool {
 		m, ok := err.(*Mistake)
@@ -26,7 +26,7 @@ func (r *reader) downgradeToNotes(since int) {
 	r.validationErrors = r.validationErrors[:since+len(left)]
 }
 
-// dropPodsWithoutIP removes the live pods for which no IP was found, and returns their number.
+// dropPodsWithoutIP removes the pods that were read from an API server and still have no IP, and returns their number.
 func (r *reader) dropPodsWithoutIP() int {
 	all := len(r.pods)
 	r.pods = slices.DeleteFunc(r.pods, func(p parsedPod) bool { return p.live && len(p.Addresses) == 0 && !p.hostNetwork && !p.finished })
@@ -39,5 +39,5 @@ func (r *reader) readLiveObjects(data []byte) {
 	r.readDocuments(inputFile{name: "the cluster", live: true}, data)
 }
 
-// isStored reports whether an object was exported from an API server, which therefore accepted it.
+// isFromAPIServer reports whether an object was exported from an API server, and has therefore passed its validation.
 func isStored(o metav1.Object) bool { return o.GetUID() != "" && o.GetResourceVersion() != "" }

@@ -44,9 +44,10 @@ type Source struct {
 	// StdinName is the name of Stdin in messages. It defaults to "standard input".
 	StdinName string
 	// Live indicates that Stdin has object lists from an API server. An invalid object then causes a note instead of an
-	// error, and a policy is interpreted as the agents interpret it.
+	// error, and an invalid policy is interpreted in the same way as the agents interpret it.
 	Live bool
-	// Listed holds additional object lists from an API server, which leaves Stdin free for manifests.
+	// Listed holds object lists from an API server, to be read in addition to Paths. Unlike Live, it leaves Stdin
+	// available for manifests.
 	Listed []byte
 	// Namespace is the namespace of objects that specify none. It defaults to "default".
 	Namespace string
@@ -55,25 +56,27 @@ type Source struct {
 	PodCIDRs []netip.Prefix
 	// Keep makes Read return each policy's manifest in Manifests.Sources.
 	Keep bool
-	// Intercept, if set, is called with every object. Those for which it returns true are not read.
+	// Intercept, if set, is called with every object. If it returns true, the caller has handled the object, and Read
+	// skips it.
 	Intercept func(Object) bool
 }
 
 // Manifests is the result of reading a Source.
 type Manifests struct {
 	Cluster policy.Cluster
-	// Ends are the endpoints of the pods on the pod network, sorted by name. Hosts are those of the hostNetwork pods,
-	// which policies treat as their node.
+	// Ends are the traffic endpoints for the pods on the pod network, sorted by name. Hosts are the endpoints for the
+	// hostNetwork pods, which policies treat as their node.
 	Ends, Hosts []matrix.End
-	// Services are the Services that have IPs, sorted by name. Policies never see those IPs.
+	// Services are the Services that have IPs, sorted by name. Policies never match a Service IP, because they are
+	// evaluated after DNAT.
 	Services []Service
 	// Sources holds the manifest of each policy, if Source.Keep is set.
 	Sources map[policy.Name][]byte
-	// Refused holds the first error of each policy that the agents would not enforce in full.
+	// Refused maps each policy that the agents would not enforce as written to its first error.
 	Refused map[policy.Name]string
 	// Notes describe what was skipped and what was filled in.
 	Notes []string
-	// Omissions are the Notes about input that may affect connections and was not evaluated.
+	// Omissions is the subset of Notes that describes input that may affect connections but was not evaluated.
 	Omissions []string
 }
 
@@ -94,8 +97,9 @@ func Read(s Source) (Manifests, error) {
 	return out, errors.Join(r.validationErrors...)
 }
 
-// ReadVersions reads two versions of a cluster: the shared source with one more path each. A version may be an empty
-// directory. Pipes are read only once, and a pod without status.podIP has the same address in both versions.
+// ReadVersions reads two versions of a cluster, for comparison. Each version consists of the shared source plus one of
+// paths, which may be an empty directory. Pipes are read only once, and a pod without status.podIP gets the same
+// placeholder IP in both versions.
 func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
 	var readers [2]*reader
 	once := pipeCache{}
@@ -161,7 +165,8 @@ func (known pipeCache) read(name string, s Source) (data []byte, err error) {
 	return data, err
 }
 
-// inputFile is a file to read. One that was found by walking a directory may contain documents that are not manifests.
+// inputFile is a file to read. inDirectory is true if the file was found by walking a directory, in which case it may
+// contain documents that are not manifests. live is true for data from an API server.
 type inputFile struct {
 	name        string
 	inDirectory bool
@@ -190,7 +195,8 @@ func listFiles(paths []string) ([]inputFile, error) {
 			continue
 		}
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			path += string(filepath.Separator) // makes WalkDir follow a symbolic link
+			// with a trailing slash, WalkDir follows the path if it is a symbolic link
+			path += string(filepath.Separator)
 		}
 		err := filepath.WalkDir(path, func(name string, entry fs.DirEntry, err error) error {
 			switch {

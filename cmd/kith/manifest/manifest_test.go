@@ -35,7 +35,8 @@ func mustRead(t *testing.T, text string) Manifests {
 	return found
 }
 
-// TestErrorsNameLineAndField checks that each kind of invalid manifest is rejected with its line and field.
+// TestValidationErrorsIncludeLineAndField checks that each kind of invalid manifest is rejected with its line and
+// field.
 func TestErrorsNameLineAndField(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
@@ -276,8 +277,8 @@ func writeFile(t *testing.T, file, text string) {
 	}
 }
 
-// TestListFilesSkipsHiddenAndNonManifestFiles checks that a directory is read recursively, except for hidden files and
-// those with other extensions.
+// TestDirectoryWalkSkipsHiddenAndNonManifestFiles checks that a directory is read recursively, except for hidden files
+// and files whose extension is not .yaml, .yml or .json.
 func TestListFilesSkipsHiddenAndNonManifestFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml", "b/c.json", "b/d.yml", "b/.hidden.yaml", ".git/e.yaml", "README.md"} {
@@ -347,8 +348,8 @@ func TestExhaustedPodCIDRIsAnError(t *testing.T) {
 	}
 }
 
-// TestReusedIPBelongsToNewerPod checks that an IP that two pods have belongs to the newer one, as it does in the
-// datapath.
+// TestReusedIPBelongsToNewerPod checks that, if two pods have the same IP, it belongs to the newer pod, as it does in
+// the datapath.
 func TestReusedIPBelongsToNewerPod(t *testing.T) {
 	found := mustRead(t, `
 {apiVersion: v1, kind: Pod, metadata: {name: new, creationTimestamp: "2026-01-02T00:00:00Z"}, status: {podIP: 10.0.0.1}}
@@ -360,8 +361,8 @@ func TestReusedIPBelongsToNewerPod(t *testing.T) {
 	}
 }
 
-// TestListsAreSplitOnlyWhereSafe checks the starting line of each chunk, and that a list stays whole if splitting could
-// change its meaning.
+// TestListsAreSplitOnlyWhereSafe checks how a file is split into separately parsed chunks, by comparing the line at
+// which each chunk starts. A Kubernetes List must stay whole if splitting it into items could change its meaning.
 func TestListsAreSplitOnlyWhereSafe(t *testing.T) {
 	tests := []struct {
 		name, text string
@@ -393,7 +394,8 @@ func TestListsAreSplitOnlyWhereSafe(t *testing.T) {
 	}
 }
 
-// TestUnknownPodFieldsAreOnlyNoted checks that a field that a newer API server may have added to a pod is not an error.
+// TestUnknownPodFieldCausesNoteInsteadOfError checks that a field that a newer API server may have added to a pod is
+// accepted.
 func TestUnknownPodFieldsAreOnlyNoted(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - {name: a}\n  - {name: b, novelty: 1}\n")
 	if want := "standard input:7: ignored unknown field Pod spec.containers[].novelty"; !slices.Contains(found.Notes, want) {
@@ -401,7 +403,8 @@ func TestUnknownPodFieldsAreOnlyNoted(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that every Mistake has a line number, and that whatever Read accepts can be evaluated.
+// FuzzRead checks that every validation error has a line number, and that policies can be evaluated for whatever input
+// Read accepts.
 func FuzzRead(f *testing.F) {
 	f.Add(allKindsYAML)
 	for _, file := range []string{"../../../examples/policies.yaml", "../../../deploy/kith.yaml"} {
@@ -456,8 +459,8 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// TestObjectsWithoutNamespaceGetDefault checks that an object without a namespace gets that of -n, or else "default". A
-// note counts such objects if other objects are in a different namespace.
+// TestObjectsWithoutNamespaceGetDefaultNamespace checks that an object without a namespace gets Source.Namespace, or
+// else "default". In the latter case, a note warns about it if other objects are in a different namespace.
 func TestObjectsWithoutNamespaceGetDefault(t *testing.T) {
 	const here, elsewhere = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n---\n", "{apiVersion: v1, kind: Pod, metadata: {name: b, namespace: m}}\n"
 	const note = "objects without metadata.namespace, assigned to namespace default (change with -n): 1"

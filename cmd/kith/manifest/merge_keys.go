@@ -77,8 +77,8 @@ func (m *mergeKeyExpander) sourceMappings(value *yaml.Node) []*yaml.Node {
 	return []*yaml.Node{target}
 }
 
-// missingEntries returns the entries of other whose keys are not in given, and adds those keys to given. The values are
-// wrapped in aliases, so that the decoder counts them against its expansion limit.
+// missingEntries returns the entries of the mapping other whose keys are not in the set given, and adds their keys to
+// that set. The values are wrapped in alias nodes, so that strictDecoder counts them against maxAliasedValues.
 func (m *mergeKeyExpander) missingEntries(given map[string]bool, other *yaml.Node) []*yaml.Node {
 	if m.state[other] == mergeInProgress {
 		m.fail(other.Line, "is merged into itself")

@@ -11,9 +11,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// assignPlaceholderIPs gives each pod without an IP one placeholder per IP family, and returns the number of such pods.
-// The IPs come from the pod CIDRs of the pod's node, or else from the parts of podCIDRs that belong to no node. When
-// two versions are compared, a pod gets the same IP as in other, and never an IP that something else uses there.
+// assignPlaceholderIPs gives each pod without an IP one placeholder IP per family, and returns the number of such pods.
+// The IPs come from the pod CIDRs of the pod's node, or else from the parts of podCIDRs that belong to no node.
+//
+// When two versions of the manifests are compared, other holds the other version. A pod then gets the same IP in both,
+// and never an IP that belongs to something else in the other version.
 func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) int {
 	a := ipAllocator{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	byNode := map[string][]netip.Prefix{}
@@ -80,7 +82,8 @@ func (a *ipAllocator) reserveAll(r *reader) {
 	}
 }
 
-// allocateEach returns known if it is not empty, and otherwise allocates one IP from each of cidrs that has a free one.
+// reuseOrAllocate returns existing if it is not empty. Otherwise it allocates one IP from each of cidrs that has a free
+// one.
 func (a *ipAllocator) allocateEach(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
 	if len(known) > 0 {
 		return known

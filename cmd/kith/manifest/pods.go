@@ -16,17 +16,17 @@ type parsedPod struct {
 	identity.Pod
 	live          bool // read from an API server
 	node          string
-	hostNetwork   bool         // uses hostNetwork
+	hostNetwork   bool         // the pod runs in its node's network namespace
 	hostIPs       []netip.Addr // for a hostNetwork pod, the node IPs in its status
 	finished      bool
 	owner         *metav1.OwnerReference // the controller that created the pod
-	replicated    bool                   // represents a workload with more than one replica
+	replicated    bool                   // the pod is a placeholder for a workload with more than one replica
 	replicaIPs    []netip.Addr           // if replicated, the IPs of the second replica
 	replicaLabels map[string]string
 }
 
-// secondReplica returns the second pod of a replicated workload. Its name is invalid in Kubernetes, so it cannot
-// collide with a real pod.
+// secondReplica returns a second placeholder pod for a replicated workload, so that traffic between replicas can be
+// evaluated. Its name is invalid in Kubernetes, so it cannot collide with a real pod.
 func (p parsedPod) secondReplica() identity.Pod {
 	p.Pod.Name += " (another)"
 	p.Pod.Addresses, p.Pod.Labels = p.replicaIPs, p.replicaLabels

@@ -59,15 +59,15 @@ func hasField(node *yaml.Node, field string) bool {
 	return value != nil && resolveAlias(value).Tag != "!!null"
 }
 
-// addPolicy adds a translated policy to the cluster, and reports its problems. It skips fields that already have an
-// error in r.validationErrors[since:].
+// addPolicy adds a translated policy to the cluster, and reports its problems. To avoid duplicate errors, it skips
+// fields for which one was recorded at or after index since of r.validationErrors.
 func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policykube.Problem, since int) {
 	p, large := policykube.Bound(p, policy.MaxElements)
 	var fresh []policykube.Problem
 	for _, problem := range slices.Concat(problems, large) {
 		switch {
-		// only a note: the API server accepts any value, and a tenant must not be able to stop others from reading the
-		// cluster
+		// An invalid mode or enforcement-time annotation causes only a note. The API server accepts any annotation
+		// value, so an error would let any tenant make the command fail for everyone.
 		case problem.Field == policykube.ModeField:
 			r.unknownModes = append(r.unknownModes, p.Key().String())
 		case strings.HasPrefix(problem.Field, policykube.TermFields):

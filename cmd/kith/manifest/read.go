@@ -40,22 +40,25 @@ type reader struct {
 	fieldCache       map[reflect.Type]map[string][]int
 	seenObjects      map[string]seenObject // keyed by objectKey
 	hashSeed         maphash.Seed          // seed for the objects' content hashes
-	duplicateCount   int                   // number of objects that are identical to an earlier one
-	ineffectiveRules []string              // directions of policies that have rules but are missing from policyTypes
+	// number of objects that are identical to an earlier object, and were ignored
+	duplicateCount int
+	// for a note: the rules of policies whose policyTypes omits the rules' direction
+	ineffectiveRules []string
 	cluster          policy.Cluster
 	pods             []parsedPod
 	workloads        []workload
 	services         []serviceManifest
-	autoscaled       map[string]bool // objectKeys of the workloads that an autoscaler may scale above one pod
+	autoscaled       map[string]bool // set of the workloads, by objectKey, that an autoscaler may scale above one pod
 	specSchema       *crdSchema
-	supersededPods   []string          // pods whose IPs belong to newer pods
-	nonManifests     []string          // FILE:LINE of documents in directories that are not Kubernetes objects
-	ignoredKinds     map[string]int    // number of ignored objects, by kind
-	unknownFields    map[string]string // maps each unknown field, with its kind, to the FILE:LINE of its first use
+	supersededPods   []string       // pods that are skipped because a newer pod has the same IP
+	nonManifests     []string       // FILE:LINE of documents in directories that are not Kubernetes objects
+	ignoredKinds     map[string]int // number of ignored objects, by kind
+	// maps "KIND FIELD" of each ignored unknown field to the FILE:LINE of its first occurrence
+	unknownFields map[string]string
 
 	foreignPolicies, unreadWorkloads, unreadFiles, emptyFiles []string
 
-	unknownModes    []string // objects with an invalid mode annotation
+	unknownModes    []string // objects whose kith.network/mode annotation is neither audit nor enforce
 	invalidWindows  []string
 	toleratedErrors []string // errors in objects that the API server has already accepted
 	refused         map[policy.Name]string
@@ -86,8 +89,8 @@ func (r *reader) readDocument(at objectLocation, preset metav1.TypeMeta) {
 	}
 }
 
-// readObject reads one object or list. preset is the type to assume if the object has none, taken from its enclosing
-// list.
+// readObject reads one object or list. preset is the item type of the enclosing list, if any, and applies if the object
+// specifies no type.
 func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
 		r.fail(at, "", "is a YAML alias: replace it with the object")
@@ -134,8 +137,9 @@ func kindAndName(node *yaml.Node, kind string) string {
 	return strings.TrimSuffix(kind+" "+strings.TrimPrefix(stringField(meta, "namespace")+"/"+stringField(meta, "name"), "/"), " ")
 }
 
-// rejectNonManifest reports a document that is not a Kubernetes object. In a file found in a directory it is only
-// noted, unless it looks like a policy, because repositories also contain patches and template values.
+// rejectNonManifest handles a document that is not a Kubernetes object. This is an error if the file was named
+// explicitly or the document looks like a policy. Otherwise it only causes a note, because repositories also contain
+// patches and Helm values.
 func (r *reader) rejectNonManifest(at objectLocation, field, problem string) {
 	policy := strings.Contains(stringField(at.node, "apiVersion"), "networking.k8s.io") || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
 	if !at.inDirectory || policy || isPolicyKind(stringField(at.node, "kind")) {
@@ -216,8 +220,9 @@ func affectsVerdicts(t metav1.TypeMeta, group string) bool {
 
 const supportedPoliciesHint = "Kith supports networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
 
-// decodeObject decodes an object strictly, except below the fields in lenient, and reports whether it can be used. An
-// identical duplicate of an earlier object cannot be used, but is not an error.
+// decodeObject decodes and validates an object, and reports whether the caller should use it. Unknown fields are
+// errors, except inside the top-level fields listed in lenient. For an identical duplicate of an earlier object, it
+// returns false without recording an error.
 func (r *reader) decodeObject(at *objectLocation, kind string, to metav1.Object, lenient ...string) bool {
 	before := len(r.validationErrors)
 	at.name = kindAndName(at.node, kind)
@@ -246,8 +251,9 @@ func withoutIndex(field string) string {
 	})
 }
 
-// validateMetadata validates an object's metadata as the API server would, except for fields that already have an error
-// in r.validationErrors[since:]. It reports whether the object is an identical duplicate of an earlier one.
+// validateMetadata validates an object's metadata as the API server would, sets its default namespace, and records it
+// in r.seenObjects. It reports whether the object is an identical duplicate of an earlier one. Errors from index since
+// of r.validationErrors onward are not repeated.
 func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Object, since int) (duplicate bool) {
 	_, makesPods := o.(*workloadObject)
 	generated := makesPods && o.GetName() == "" && o.GetGenerateName() != ""
@@ -294,8 +300,8 @@ func (r *reader) alreadyReported(field string, since int) bool {
 
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
-// setNamespace gives a namespaced object without a namespace the default one, as kubectl does, and clears the namespace
-// of a cluster-scoped object.
+// setNamespace sets the default namespace on a namespaced object that has none, as kubectl does. It clears the
+// namespace of a cluster-scoped object.
 func (r *reader) setNamespace(kind string, o metav1.Object) {
 	switch {
 	case kind == "Namespace" || kind == "Node" || kind == "ClusterNetworkPolicy":
@@ -356,8 +362,8 @@ func (r *reader) readNode(at objectLocation) {
 			r.appendParsedIP(at, fmt.Sprintf("status.addresses[%d].address", i), a.Address, nil)
 		}
 	}
-	// Assume that the requested pod CIDRs are granted: the manifests may not include all nodes, so conflicts cannot be
-	// checked.
+	// Agents reject a node's pod CIDRs if they conflict with another node's. Assume that there is no conflict, because
+	// the manifests may not include all nodes.
 	n := overlaykube.Node(&o)
 	addresses, stated := n.Tell(n.All())
 	r.cluster.Nodes = append(r.cluster.Nodes, policy.Node{

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Service is a Kubernetes Service with its backend pods. Policies never see its IPs, because nodes apply DNAT before
-// they evaluate policies.
+// Service is a Kubernetes Service with its backend pods. Policies never match a Service's IPs, because nodes apply DNAT
+// before they evaluate policies.
 type Service struct {
 	Name      string // namespace/name
 	Addresses []netip.Addr
@@ -53,7 +53,8 @@ func (r *reader) readService(at objectLocation) {
 	r.services = append(r.services, s)
 }
 
-// resolveServices returns the Services that have an IP other than a node's, each with its backend pods among ends.
+// resolveServices returns the Services, each with its IPs and those of the pods in ends that back it. IPs that also
+// belong to a node are left out, and so are Services that have no other IP.
 func (r *reader) resolveServices(ends []matrix.End) []Service {
 	var out []Service
 	for _, s := range r.services {

@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
-// chunk is a part of a file that can be parsed on its own: a document, or one item of a list. Splitting lists avoids
-// holding the YAML tree of all of a cluster's pods in memory, which is many times the size of their text.
+// chunk is a part of a file that can be parsed on its own: a document, or one item of a Kubernetes List. Lists are
+// split to save memory, because the YAML tree of all of a cluster's pods is many times larger than their text.
 type chunk struct {
 	text       []byte
 	lineOffset int             // number of lines in the file before this chunk
@@ -102,7 +102,8 @@ func splitChunks(data []byte) iter.Seq[chunk] {
 }
 
 // splitDocuments splits a file at the lines that start with ---, which cannot occur inside a document. A file with YAML
-// directives stays whole, because a directive belongs to the document after that line.
+// directives (lines starting with %) is not split, because a directive precedes the --- of the document that it applies
+// to.
 func splitDocuments(data []byte) []chunk {
 	if regexp.MustCompile(`(?m)^%`).Match(data) {
 		return []chunk{{text: data}}
@@ -245,8 +246,8 @@ func (c chunk) splitYAMLList() (objects []chunk, ok bool) {
 	return objects, ok && len(objects) > 0
 }
 
-// yamlListItemType returns the item type of a list, given its text without the items. It returns false if a key is
-// duplicated, so that the list stays whole and the reader reports the error.
+// yamlListItemType returns the item type of a List. rest is the List's text without its items. It returns false if a
+// key is duplicated, so that the List is not split and the duplicate is reported when it is read.
 func yamlListItemType(rest []byte) (preset metav1.TypeMeta, ok bool) {
 	var doc yaml.Node
 	if yaml.Unmarshal(rest, &doc) != nil || len(doc.Content) != 1 || doc.Content[0].Kind != yaml.MappingNode {

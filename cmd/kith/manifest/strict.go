@@ -10,8 +10,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// validateStrictly reports what current API servers reject in a NetworkPolicy. Agents accept such policies, because
-// older API servers stored them.
+// validateStrictly reports the errors for which current API servers reject a NetworkPolicy, but which the agents
+// tolerate because older API servers accepted such policies.
 func (r *reader) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {

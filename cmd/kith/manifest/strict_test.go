@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestExactlyTheExpectedErrorsAreReported checks that each invalid manifest gives all of its errors, with their lines,
-// and no others.
+// TestExactlyTheExpectedErrorsAreReported checks that each invalid manifest produces all of its expected errors, with
+// line numbers, and no other errors.
 func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\nspec:\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"

@@ -13,8 +13,9 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
-// Input that must be rendered first is rejected. Read as it is, a patch would be taken for an object, and objects would
-// have different names, namespaces and labels than in the cluster.
+// Kustomizations, Helm charts and templates are rejected, because they must be rendered first. If they were read
+// unrendered, a patch would be mistaken for an object, and objects would have different names, namespaces and labels
+// than in the cluster.
 
 func isKustomization(name string) bool {
 	return slices.Contains([]string{"kustomization.yaml", "kustomization.yml", "Kustomization"}, filepath.Base(name))
@@ -55,7 +56,8 @@ func isTemplate(node *yaml.Node) bool {
 			if node.Content[i].Kind == yaml.MappingNode && node.Content[i].Style == yaml.FlowStyle {
 				return true
 			}
-			// Rendered manifests pass templates to other programs in these fields.
+			// Skip the fields in which even a rendered manifest may contain template syntax that is meant for another
+			// program.
 			freeText := slices.Contains([]string{"annotations", "args", "command", "env", "status"}, node.Content[i].Value)
 			if !freeText && slices.ContainsFunc(node.Content[i:i+2], isTemplate) {
 				return true

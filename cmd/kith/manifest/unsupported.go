@@ -21,8 +21,9 @@ type Object struct {
 // IsForeignPolicy reports whether the object is a policy of another network plugin.
 func (o Object) IsForeignPolicy() bool { return isForeignPolicy(o.GroupVersionKind().Group, o.Kind) }
 
-// isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group
-// are probably typing errors, so they do not count.
+// isForeignPolicy reports whether a type is a policy of another network plugin. The kinds NetworkPolicy and
+// ClusterNetworkPolicy count only in the API groups of known plugins, because in any other group they probably have a
+// mistyped apiVersion.
 func isForeignPolicy(group, kind string) bool {
 	if isPolicyKind(kind) {
 		return slices.Contains([]string{"projectcalico.org", "crd.projectcalico.org", "crd.antrea.io", "networking.k8s.aws"}, group)
@@ -35,11 +36,13 @@ func (l objectLocation) describe(kind string) string {
 	return fmt.Sprintf("%s (%s:%d)", kindAndName(l.node, kind), l.file, l.lineOffset+l.node.Line)
 }
 
-// readOtherKind reads a custom resource as a workload if it has a pod template in the same place as a Deployment.
+// readOtherKind handles an object of an unknown kind. If it has a pod template at spec.template, like a Deployment, it
+// is read as a workload. If it seems to create pods in another way, it is listed in a note. Otherwise it is ignored.
 func (r *reader) readOtherKind(at objectLocation, kind string) {
 	switch since := len(r.validationErrors); {
 	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
-		if r.readWorkload(at, kind); len(r.validationErrors) > since { // it is not shaped like a Deployment after all
+		// it cannot be decoded like a Deployment, so discard the errors and add a note instead
+		if r.readWorkload(at, kind); len(r.validationErrors) > since {
 			r.validationErrors = r.validationErrors[:since]
 			r.unreadWorkloads = append(r.unreadWorkloads, at.describe(kind))
 		}
@@ -64,8 +67,8 @@ func hasContainers(node *yaml.Node) bool {
 	return valueAt(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
 }
 
-// Patterns that detect objects in text that cannot be parsed. Helm values also have keys such as kind and podSelector,
-// but no apiVersion.
+// Patterns that guess whether unparsable text contains a policy, or an object with pods. podText counts only together
+// with objectText, because Helm values files also have keys such as kind and podSelector, but no apiVersion.
 var (
 	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic)|(networking|kustomize\.config)\.k8s\.io/v`)
 	objectText = regexp.MustCompile(`apiVersion`)

@@ -55,7 +55,7 @@ var pathSegment = regexp.MustCompile(`[^.\[\]]+|\[\d+\]`)
 func lineOf(node *yaml.Node, field string) int {
 	line := node.Line
 	for _, at := range pathSegment.FindAllStringIndex(field, -1) {
-		// try the rest of the path as one key, because label keys contain dots
+		// First try the whole rest of the path as a single key, because a label key can contain dots.
 		key, value := childNode(node, field[at[0]:])
 		if value != nil {
 			return key.Line

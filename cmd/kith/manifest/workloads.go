@@ -14,12 +14,13 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// workload is a controller that creates pods, such as a Deployment. Its template pod has the workload's name.
+// workload is a controller that creates pods, such as a Deployment. template is its pod template, as a pod with the
+// workload's name.
 type workload struct {
 	kind     string
 	owner    *metav1.OwnerReference
 	template parsedPod
-	labels   [2]map[string]string // labels of its first two pods
+	labels   [2]map[string]string // the labels that the controller would give its first and second pod
 	replicas int32
 	finished bool
 }
@@ -75,7 +76,7 @@ func (r *reader) readWorkload(at objectLocation, kind string) {
 	case "CronJob":
 		template, w.replicas = o.Spec.JobTemplate.Spec.Template, max(1, replicasOrDefault(o.Spec.JobTemplate.Spec.Parallelism))
 	case "DaemonSet":
-		w.replicas = 2 // one per node; any number above 1 has the same effect
+		w.replicas = 2 // a DaemonSet has one pod per node; only "more than one" matters here
 	}
 	p, err := convertPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
@@ -180,14 +181,15 @@ func (r *reader) readAutoscaler(at objectLocation) {
 	}
 }
 
-// ownerInInput reports whether the workload's owner is in the input, and therefore represents it.
+// isOwnerInInput reports whether the workload's owner, such as the Deployment of a ReplicaSet, is also in the input.
+// The workload then needs no placeholder pod of its own.
 func (r *reader) ownerInInput(w workload) bool {
 	return w.owner != nil && r.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
 }
 
-// createdPod reports whether p is one of the workload's pods. A pod with an owner reference must have at least the
-// template's labels, because admission may add more. A pod without one must have exactly those, apart from the labels
-// that controllers add.
+// ownsPod reports whether p is one of the workload's running pods. A pod with an owner reference must be owned by the
+// workload, and must have at least the template's labels, because admission may add more. A pod without an owner
+// reference must have exactly the template's labels, ignoring those that controllers add.
 func (w workload) createdPod(p parsedPod) bool {
 	template := w.template.Labels
 	switch {
@@ -206,8 +208,9 @@ func (w workload) createdPod(p parsedPod) bool {
 	return true
 }
 
-// matchesOwner reports whether a pod's owner is the workload, or the ReplicaSet or Job that the workload created. The
-// name of that intermediate object is the workload's name plus one suffix.
+// matchesOwner reports whether a pod's owner is the workload itself, or the ReplicaSet or Job that the workload
+// created. Such an intermediate object is recognized by its name: the workload's name, a hyphen, and a suffix without
+// hyphens.
 func (w workload) matchesOwner(owner metav1.OwnerReference) bool {
 	between := map[string]string{"Deployment": "ReplicaSet", "Rollout": "ReplicaSet", "DeploymentConfig": "ReplicationController", "CronJob": "Job"}[w.kind]
 	if between == "" {

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestReplicatedWorkloadsGetTwoPods checks that a workload with several replicas gets a second pod, so that traffic
-// between replicas differs from a pod reaching itself.
+// TestReplicatedWorkloadsGetTwoPods checks that a workload with several replicas is represented by two placeholder
+// pods, so that traffic between replicas can be distinguished from a pod's traffic to itself.
 func TestReplicatedWorkloadsGetTwoPods(t *testing.T) {
 	for _, tt := range []struct {
 		kind, spec string
@@ -48,8 +48,8 @@ func TestAutoscaledWorkloadGetsTwoPods(t *testing.T) {
 	}
 }
 
-// TestWorkloadIsReplacedOnlyByItsOwnPods checks that a workload gets no placeholder only if it has finished or its own
-// running pods are in the input, and that a note reports this.
+// TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished checks that a workload is represented by a placeholder
+// pod unless it has finished or its own running pods are in the input. A note must report either exception.
 func TestWorkloadIsReplacedOnlyByItsOwnPods(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}"
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: once, namespace: a}, spec: {template: {metadata: {labels: {app: once}}}}, status: {conditions: [{type: %s, status: 'True'}]}}"
@@ -90,7 +90,8 @@ func TestGenerateNameIsAllowedOnlyForWorkloads(t *testing.T) {
 	if found := mustRead(t, job); len(found.Ends) != 1 || found.Ends[0].Name != "a/migrate" {
 		t.Errorf("ends %v", found.Ends)
 	}
-	// Two Jobs with the same generateName get the same distinct names in either order.
+	// Two Jobs with the same generateName get distinct pod names, which do not depend on the order of the Jobs in the
+	// input.
 	other := strings.Replace(job, "app: m", "app: a", 1)
 	for _, text := range []string{job + "\n---\n" + other, other + "\n---\n" + job} {
 		found := mustRead(t, text)
