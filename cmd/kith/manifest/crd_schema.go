@@ -81,7 +81,7 @@ func (r *reader) validateSpec(at objectLocation, l *crdSchema, since int) {
 		}
 	})
 	for _, m := range violations {
-		r.fail(at, m.Field, m.Problem)
+		r.addFieldError(at, m.Field, m.Problem)
 	}
 }
 

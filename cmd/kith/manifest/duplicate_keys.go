@@ -51,7 +51,7 @@ func (r *reader) checkKeysBelow(at objectLocation, parent *fieldPath, node, exce
 		name := normalizeKey(key)
 		if first, twice := lines[name]; twice && key.Kind == yaml.ScalarNode {
 			full := &fieldPath{parent: parent, key: name}
-			r.failLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
+			r.addErrorAtLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.lineOffset+first, missingSeparatorHint(parent.String(), name)))
 			continue
 		}
 		lines[name] = key.Line

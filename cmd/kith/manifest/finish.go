@@ -28,7 +28,7 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	now := time.Now()
 	r.cluster = r.cluster.SetAside(now)
 	notes.addList("policies in audit mode (not enforced)", policyNames(r.cluster.Audited, now))
-	notes.addList("policies that are always enforced because enforce-from or enforce-until is invalid", r.invalidWindows)
+	notes.addList("policies that are always enforced because enforce-from or enforce-until is invalid", r.invalidEnforcementWindows)
 	notes.addList("enforced because "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
 	notes.addCount("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", r.assignPlaceholderIPs(podCIDRs, other))
 	notes.addCount("skipped pods that have no IP yet", r.dropPodsWithoutIP())

@@ -24,15 +24,15 @@ func parseJSON(text []byte) *yaml.Node {
 // jsonParser converts valid JSON to YAML nodes, and tracks line numbers.
 type jsonParser struct {
 	*json.Decoder
-	text    []byte
-	line    int
-	counted int64 // offset up to which line breaks have been counted
+	text             []byte
+	line             int
+	linesCountedUpTo int64 // offset up to which line breaks have been counted
 }
 
 func (p *jsonParser) nextToken() json.Token {
 	token, _ := p.Token() // cannot fail, because the text has been validated
-	p.line += bytes.Count(p.text[p.counted:p.InputOffset()], []byte("\n"))
-	p.counted = p.InputOffset()
+	p.line += bytes.Count(p.text[p.linesCountedUpTo:p.InputOffset()], []byte("\n"))
+	p.linesCountedUpTo = p.InputOffset()
 	return token
 }
 

@@ -29,7 +29,9 @@ func (r *reader) downgradeToNotes(since int) {
 // dropPodsWithoutIP removes the pods that were read from an API server and still have no IP, and returns their number.
 func (r *reader) dropPodsWithoutIP() int {
 	all := len(r.pods)
-	r.pods = slices.DeleteFunc(r.pods, func(p parsedPod) bool { return p.live && len(p.Addresses) == 0 && !p.hostNetwork && !p.finished })
+	r.pods = slices.DeleteFunc(r.pods, func(p parsedPod) bool {
+		return p.fromAPIServer && len(p.Addresses) == 0 && !p.hostNetwork && !p.finished
+	})
 	return all - len(r.pods)
 }
 
@@ -40,4 +42,4 @@ func (r *reader) readLiveObjects(data []byte) {
 }
 
 // isFromAPIServer reports whether an object was exported from an API server, and has therefore passed its validation.
-func isStored(o metav1.Object) bool { return o.GetUID() != "" && o.GetResourceVersion() != "" }
+func isFromAPIServer(o metav1.Object) bool { return o.GetUID() != "" && o.GetResourceVersion() != "" }

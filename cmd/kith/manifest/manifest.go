@@ -246,10 +246,10 @@ func (r *reader) readFile(f inputFile, data []byte) {
 func (r *reader) readDocuments(f inputFile, data []byte) {
 	for p := range parseChunks(data) {
 		if p.tooLarge != nil {
-			r.failLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
+			r.addErrorAtLine(objectLocation{file: f.name, lineOffset: p.lineOffset}, 1, "", p.tooLarge.Error()+"; split it with ---")
 		}
 		for _, node := range p.documents {
-			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), live: f.live, node: node, lineOffset: p.lineOffset}
+			at := objectLocation{file: f.name, inDirectory: f.inDirectory && p.preset == (metav1.TypeMeta{}), fromAPIServer: f.live, node: node, lineOffset: p.lineOffset}
 			if bytes.Contains(p.text, []byte("<<")) {
 				r.expandMergeKeys(at)
 			}

@@ -37,7 +37,7 @@ func mustRead(t *testing.T, text string) Manifests {
 
 // TestValidationErrorsIncludeLineAndField checks that each kind of invalid manifest is rejected with its line and
 // field.
-func TestErrorsNameLineAndField(t *testing.T) {
+func TestValidationErrorsIncludeLineAndField(t *testing.T) {
 	const np = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namespace: m}\n"
 	const cnp = "apiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  priority: 1\n"
 	const pod = "apiVersion: v1\nkind: Pod\n"
@@ -191,7 +191,7 @@ metadata: {name: s}
 spec: {whatever: 1}
 `
 
-func TestReadBuildsClusterAndNotes(t *testing.T) {
+func TestManifestsOfAllKindsProduceExpectedClusterAndNotes(t *testing.T) {
 	found := mustRead(t, allKindsYAML)
 	prefix, addr := netip.MustParsePrefix, netip.MustParseAddr
 	nodes := []policy.Node{{Name: "one", Labels: map[string]string{"zone": "z"}, PodCIDRs: []netip.Prefix{prefix("10.244.1.0/24"), prefix("fd00:1::/64")},
@@ -279,7 +279,7 @@ func writeFile(t *testing.T, file, text string) {
 
 // TestDirectoryWalkSkipsHiddenAndNonManifestFiles checks that a directory is read recursively, except for hidden files
 // and files whose extension is not .yaml, .yml or .json.
-func TestListFilesSkipsHiddenAndNonManifestFiles(t *testing.T) {
+func TestDirectoryWalkSkipsHiddenAndNonManifestFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"a.yaml", "b/c.json", "b/d.yml", "b/.hidden.yaml", ".git/e.yaml", "README.md"} {
 		writeFile(t, filepath.Join(dir, name), "")
@@ -396,7 +396,7 @@ func TestListsAreSplitOnlyWhereSafe(t *testing.T) {
 
 // TestUnknownPodFieldCausesNoteInsteadOfError checks that a field that a newer API server may have added to a pod is
 // accepted.
-func TestUnknownPodFieldsAreOnlyNoted(t *testing.T) {
+func TestUnknownPodFieldCausesNoteInsteadOfError(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - {name: a}\n  - {name: b, novelty: 1}\n")
 	if want := "standard input:7: ignored unknown field Pod spec.containers[].novelty"; !slices.Contains(found.Notes, want) {
 		t.Errorf("notes %q, want %q", found.Notes, want)
@@ -461,7 +461,7 @@ func BenchmarkRead(b *testing.B) {
 
 // TestObjectsWithoutNamespaceGetDefaultNamespace checks that an object without a namespace gets Source.Namespace, or
 // else "default". In the latter case, a note warns about it if other objects are in a different namespace.
-func TestObjectsWithoutNamespaceGetDefault(t *testing.T) {
+func TestObjectsWithoutNamespaceGetDefaultNamespace(t *testing.T) {
 	const here, elsewhere = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n---\n", "{apiVersion: v1, kind: Pod, metadata: {name: b, namespace: m}}\n"
 	const note = "objects without metadata.namespace, assigned to namespace default (change with -n): 1"
 	for _, tt := range []struct {

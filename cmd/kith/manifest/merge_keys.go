@@ -19,7 +19,7 @@ const (
 )
 
 func (r *reader) expandMergeKeys(at objectLocation) {
-	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { r.failLine(at, line, "", problem) }}
+	m := mergeKeyExpander{state: map[*yaml.Node]mergeState{}, fail: func(line int, problem string) { r.addErrorAtLine(at, line, "", problem) }}
 	m.expand(at.node)
 }
 

@@ -45,11 +45,11 @@ func (r *reader) assignPlaceholderIPs(podCIDRs []netip.Prefix, other *reader) in
 		if same.node != p.node && len(byNode[p.node]) > 0 {
 			same = parsedPod{} // the pod moved to a node with a different pod CIDR
 		}
-		p.Addresses = a.allocateEach(same.Addresses, cidrs, nodes)
+		p.Addresses = a.reuseOrAllocate(same.Addresses, cidrs, nodes)
 		if p.replicated {
-			p.replicaIPs = a.allocateEach(same.replicaIPs, cidrs, nodes)
+			p.replicaIPs = a.reuseOrAllocate(same.replicaIPs, cidrs, nodes)
 		}
-		if len(p.Addresses) == 0 && p.live {
+		if len(p.Addresses) == 0 && p.fromAPIServer {
 			continue
 		}
 		if len(p.Addresses) == 0 {
@@ -84,9 +84,9 @@ func (a *ipAllocator) reserveAll(r *reader) {
 
 // reuseOrAllocate returns existing if it is not empty. Otherwise it allocates one IP from each of cidrs that has a free
 // one.
-func (a *ipAllocator) allocateEach(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
-	if len(known) > 0 {
-		return known
+func (a *ipAllocator) reuseOrAllocate(existing []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
+	if len(existing) > 0 {
+		return existing
 	}
 	var out []netip.Addr
 	for _, cidr := range cidrs {

@@ -14,7 +14,7 @@ import (
 // parsedPod is a pod, with the details that identity.Pod does not have.
 type parsedPod struct {
 	identity.Pod
-	live          bool // read from an API server
+	fromAPIServer bool // read from an API server
 	node          string
 	hostNetwork   bool         // the pod runs in its node's network namespace
 	hostIPs       []netip.Addr // for a hostNetwork pod, the node IPs in its status
@@ -47,13 +47,13 @@ func (r *reader) readPod(at objectLocation) {
 	}
 	p, err := convertPod(&o)
 	if err != nil {
-		r.fail(at, "", err.Error())
+		r.addFieldError(at, "", err.Error())
 		return
 	}
 	if p.hostNetwork {
 		p.hostIPs = addresses
 	}
-	p.live = at.live
+	p.fromAPIServer = at.fromAPIServer
 	r.pods = append(r.pods, p)
 }
 

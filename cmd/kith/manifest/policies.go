@@ -24,7 +24,7 @@ func (r *reader) readNetworkPolicy(at objectLocation) {
 	if !r.decodeObject(&at, "NetworkPolicy", &o, "status") && len(r.validationErrors) == before {
 		return
 	}
-	if isStored(&o) {
+	if isFromAPIServer(&o) {
 		defer r.downgradeToNotes(len(r.validationErrors))
 	}
 	p, problems := policykube.Translate(&o)
@@ -41,10 +41,10 @@ func (r *reader) readClusterNetworkPolicy(at objectLocation) {
 	_, spec := childNode(at.node, "spec")
 	for _, field := range []string{"tier", "priority", "subject"} {
 		if spec == nil || !hasField(spec, field) {
-			r.fail(at, "spec."+field, "is missing")
+			r.addFieldError(at, "spec."+field, "is missing")
 		}
 	}
-	if isStored(&o) {
+	if isFromAPIServer(&o) {
 		defer r.downgradeToNotes(len(r.validationErrors))
 	}
 	p, problems := policykube.TranslateCluster(&o)
@@ -71,13 +71,13 @@ func (r *reader) addPolicy(at objectLocation, p policy.Policy, problems []policy
 		case problem.Field == policykube.ModeField:
 			r.unknownModes = append(r.unknownModes, p.Key().String())
 		case strings.HasPrefix(problem.Field, policykube.TermFields):
-			r.invalidWindows = append(r.invalidWindows, p.Key().String())
+			r.invalidEnforcementWindows = append(r.invalidEnforcementWindows, p.Key().String())
 		case !r.alreadyReported(problem.Field, since):
 			fresh = append(fresh, problem)
 		}
 	}
 	for _, problem := range fresh {
-		r.fail(at, problem.Field, problem.Message+"; "+problem.Fix)
+		r.addFieldError(at, problem.Field, problem.Message+"; "+problem.Fix)
 	}
 	if len(fresh) > 0 {
 		r.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix

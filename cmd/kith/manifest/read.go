@@ -24,12 +24,12 @@ import (
 
 // objectLocation is an object's YAML node, and where it came from.
 type objectLocation struct {
-	file        string
-	inDirectory bool // the file was found by walking a directory
-	live        bool // the object was read from an API server
-	node        *yaml.Node
-	lineOffset  int    // added to the node's line numbers to get lines of the file
-	name        string // the object's kind and name, once they are known
+	file          string
+	inDirectory   bool // the file was found by walking a directory
+	fromAPIServer bool // the object was read from an API server
+	node          *yaml.Node
+	lineOffset    int    // added to the node's line numbers to get lines of the file
+	name          string // the object's kind and name, once they are known
 }
 
 // reader accumulates the objects, errors and notes of all documents.
@@ -58,13 +58,13 @@ type reader struct {
 
 	foreignPolicies, unreadWorkloads, unreadFiles, emptyFiles []string
 
-	unknownModes    []string // objects whose kith.network/mode annotation is neither audit nor enforce
-	invalidWindows  []string
-	toleratedErrors []string // errors in objects that the API server has already accepted
-	refused         map[policy.Name]string
-	keepSources     bool // whether to store each policy's manifest in sources
-	intercept       func(Object) bool
-	sources         map[policy.Name][]byte
+	unknownModes              []string // objects whose kith.network/mode annotation is neither audit nor enforce
+	invalidEnforcementWindows []string
+	toleratedErrors           []string // errors in objects that the API server has already accepted
+	refused                   map[policy.Name]string
+	keepSources               bool // whether to store each policy's manifest in sources
+	intercept                 func(Object) bool
+	sources                   map[policy.Name][]byte
 }
 
 func newReader(namespace string) *reader {
@@ -74,11 +74,11 @@ func newReader(namespace string) *reader {
 	}
 }
 
-func (r *reader) fail(at objectLocation, field, problem string) {
-	r.failLine(at, lineOf(at.node, field), field, problem)
+func (r *reader) addFieldError(at objectLocation, field, problem string) {
+	r.addErrorAtLine(at, lineOf(at.node, field), field, problem)
 }
 
-func (r *reader) failLine(at objectLocation, line int, field, problem string) {
+func (r *reader) addErrorAtLine(at objectLocation, line int, field, problem string) {
 	r.validationErrors = append(r.validationErrors, &Mistake{File: at.file, Line: at.lineOffset + max(line, 1), Object: at.name, Field: field, Problem: problem})
 }
 
@@ -93,7 +93,7 @@ func (r *reader) readDocument(at objectLocation, preset metav1.TypeMeta) {
 // specifies no type.
 func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
-		r.fail(at, "", "is a YAML alias: replace it with the object")
+		r.addFieldError(at, "", "is a YAML alias: replace it with the object")
 		return
 	}
 	if at.node.Kind != yaml.MappingNode {
@@ -122,7 +122,7 @@ func (r *reader) readObject(at objectLocation, preset metav1.TypeMeta) {
 		inside, _ := listItemType(t)
 		r.readList(at, items, inside)
 	case t == (metav1.TypeMeta{APIVersion: "v1", Kind: "List"}) || isPolicyKind(strings.TrimSuffix(t.Kind, "List")) && strings.HasSuffix(t.Kind, "List"):
-		r.fail(at, "items", "is missing")
+		r.addFieldError(at, "items", "is missing")
 	default:
 		r.readByKind(at, t)
 	}
@@ -143,7 +143,7 @@ func kindAndName(node *yaml.Node, kind string) string {
 func (r *reader) rejectNonManifest(at objectLocation, field, problem string) {
 	policy := strings.Contains(stringField(at.node, "apiVersion"), "networking.k8s.io") || strings.HasSuffix(stringField(at.node, "kind"), "NetworkPolicy")
 	if !at.inDirectory || policy || isPolicyKind(stringField(at.node, "kind")) {
-		r.fail(at, field, problem)
+		r.addFieldError(at, field, problem)
 		return
 	}
 	r.nonManifests = append(r.nonManifests, fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line))
@@ -151,11 +151,11 @@ func (r *reader) rejectNonManifest(at objectLocation, field, problem string) {
 
 func (r *reader) readList(at objectLocation, items *yaml.Node, preset metav1.TypeMeta) {
 	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
-		r.fail(at, "items", "is "+describeValue(items)+", want a list (not an alias)")
+		r.addFieldError(at, "items", "is "+describeValue(items)+", want a list (not an alias)")
 		return
 	}
 	for _, item := range items.Content {
-		r.readObject(objectLocation{file: at.file, live: at.live, node: item, lineOffset: at.lineOffset}, preset)
+		r.readObject(objectLocation{file: at.file, fromAPIServer: at.fromAPIServer, node: item, lineOffset: at.lineOffset}, preset)
 	}
 }
 
@@ -170,13 +170,13 @@ func stringField(node *yaml.Node, field string) string {
 // readByKind reads an object if its kind affects policy verdicts, and counts it as ignored otherwise.
 func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 	group, version, _ := strings.Cut(t.APIVersion, "/")
-	if !at.live && affectsVerdicts(t, group) && isTemplate(at.node) {
-		r.fail(at, "", templateProblem)
+	if !at.fromAPIServer && affectsVerdicts(t, group) && isTemplate(at.node) {
+		r.addFieldError(at, "", templateProblem)
 		return
 	}
 	switch {
 	case strings.HasPrefix(t.Kind, "ENC["):
-		r.fail(at, "", "is encrypted with SOPS: decrypt it first")
+		r.addFieldError(at, "", "is encrypted with SOPS: decrypt it first")
 	case r.intercept != nil && r.intercept(Object{t, at.file, at.lineOffset, at.node}):
 	case t.APIVersion == "v1" && t.Kind == "Namespace":
 		r.readNamespace(at)
@@ -194,7 +194,7 @@ func (r *reader) readByKind(at objectLocation, t metav1.TypeMeta) {
 		r.validationErrors = append(r.validationErrors, kustomizationError(at.file))
 	case isPolicyKind(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(nonPolicyNetworkingKinds(), t.Kind):
 		at.name = t.Kind
-		r.fail(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
+		r.addFieldError(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, supportedPoliciesHint))
 	case t.APIVersion == "v1" && t.Kind == "Service":
 		r.readService(at)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
@@ -228,7 +228,7 @@ func (r *reader) decodeObject(at *objectLocation, kind string, to metav1.Object,
 	at.name = kindAndName(at.node, kind)
 	d := strictDecoder{
 		fieldCache: r.fieldCache, lenientFields: lenient,
-		fail: func(line int, field, problem string) { r.failLine(*at, line, field, problem) },
+		fail: func(line int, field, problem string) { r.addErrorAtLine(*at, line, field, problem) },
 		onUnknownField: func(line int, field string) {
 			field = kind + " " + withoutIndex(field)
 			if _, whole := to.(*workloadObject); !whole && r.unknownFields[field] == "" {
@@ -238,7 +238,7 @@ func (r *reader) decodeObject(at *objectLocation, kind string, to metav1.Object,
 	}
 	d.decode(at.node, to)
 	duplicate := r.validateMetadata(*at, kind, to, before)
-	return !duplicate && (at.live || len(r.validationErrors) == before)
+	return !duplicate && (at.fromAPIServer || len(r.validationErrors) == before)
 }
 
 // withoutIndex removes the indexes from a field path: spec.containers[3].image becomes spec.containers[].image.
@@ -262,16 +262,16 @@ func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Objec
 	}
 	if o.GetName() == "" {
 		if !r.alreadyReported("metadata.name", since) {
-			r.fail(at, "metadata.name", "is missing")
+			r.addFieldError(at, "metadata.name", "is missing")
 		}
 		return false
 	}
 	if problems := validation.IsDNS1123Subdomain(o.GetName()); len(problems) > 0 {
-		r.fail(at, "metadata.name", problems[0])
+		r.addFieldError(at, "metadata.name", problems[0])
 	}
 	r.setNamespace(kind, o)
 	if problems := validation.IsDNS1123Label(o.GetNamespace()); o.GetNamespace() != "" && len(problems) > 0 {
-		r.fail(at, "metadata.namespace", problems[0])
+		r.addFieldError(at, "metadata.namespace", problems[0])
 	}
 	r.validateLabels(at, o.GetLabels())
 	here := seenObject{location: fmt.Sprintf("%s:%d", at.file, at.lineOffset+at.node.Line), hash: contentHash(r.hashSeed, at.node)}
@@ -284,7 +284,7 @@ func (r *reader) validateMetadata(at objectLocation, kind string, o metav1.Objec
 		r.duplicateCount++
 		return true
 	default:
-		r.fail(at, "", "is already defined at "+first.location)
+		r.addFieldError(at, "", "is already defined at "+first.location)
 	}
 	return false
 }
@@ -325,7 +325,7 @@ func (r *reader) validateLabels(at objectLocation, labels map[string]string) {
 				line = name.Line
 			}
 		}
-		r.failLine(at, line, "metadata.labels", fmt.Sprintf("%s=%q: %s", key, labels[key], problems[0]))
+		r.addErrorAtLine(at, line, "metadata.labels", fmt.Sprintf("%s=%q: %s", key, labels[key], problems[0]))
 	}
 }
 
@@ -336,7 +336,7 @@ func (r *reader) readNamespace(at objectLocation) {
 	}
 	ns, err := identitykube.Namespace(&o)
 	if err != nil {
-		r.fail(at, "", err.Error())
+		r.addFieldError(at, "", err.Error())
 		return
 	}
 	if _, known := policy.ParseMode(ns.Mode); ns.Mode != "" && !known {
@@ -374,14 +374,14 @@ func (r *reader) readNode(at objectLocation) {
 
 func (r *reader) validateCIDR(at objectLocation, field, s string) {
 	if _, err := netip.ParsePrefix(s); err != nil {
-		r.fail(at, field, fmt.Sprintf("%q is not a CIDR: use the form 10.244.1.0/24", s))
+		r.addFieldError(at, field, fmt.Sprintf("%q is not a CIDR: use the form 10.244.1.0/24", s))
 	}
 }
 
 func (r *reader) appendParsedIP(at objectLocation, field, s string, to []netip.Addr) []netip.Addr {
 	a, err := netip.ParseAddr(s)
 	if err != nil {
-		r.fail(at, field, fmt.Sprintf("%q is not an address", s))
+		r.addFieldError(at, field, fmt.Sprintf("%q is not an address", s))
 		return to
 	}
 	return append(to, a.Unmap())

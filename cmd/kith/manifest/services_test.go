@@ -7,7 +7,7 @@ import (
 
 // TestServiceIPsAndBackendPodsAreResolved checks that all kinds of Service IPs and the backend pods are found, that an
 // invalid Service is ignored, and that a node's IP is not attributed to a Service.
-func TestServicesListIPsAndBackends(t *testing.T) {
+func TestServiceIPsAndBackendPodsAreResolved(t *testing.T) {
 	found := mustRead(t, `
 {apiVersion: v1, kind: Pod, metadata: {name: a, labels: {app: a, x: z}}}
 ---

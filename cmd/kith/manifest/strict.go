@@ -15,7 +15,7 @@ import (
 func (r *reader) validateStrictly(at objectLocation, o *networkingv1.NetworkPolicy) {
 	s := o.Spec
 	if n := len(s.PolicyTypes); n > 2 {
-		r.fail(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
+		r.addFieldError(at, "spec.policyTypes", fmt.Sprintf("has %d entries, at most 2", n))
 	}
 	for _, d := range []struct {
 		direction networkingv1.PolicyType
@@ -43,7 +43,7 @@ func (r *reader) validateIPBlocks(at objectLocation, field string, peers []netwo
 		for j, e := range p.IPBlock.Except {
 			field := fmt.Sprintf("%s.except[%d]", field, j)
 			if except := r.validateBlockCIDR(at, field, e); except.IsValid() && except == whole {
-				r.fail(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
+				r.addFieldError(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
 			}
 		}
 	}
@@ -54,7 +54,7 @@ func (r *reader) validateIPBlocks(at objectLocation, field string, peers []netwo
 func (r *reader) validateBlockCIDR(at objectLocation, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
-		r.fail(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
+		r.addFieldError(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
 	}
 	return p.Masked()
 }

@@ -80,7 +80,7 @@ func (r *reader) readWorkload(at objectLocation, kind string) {
 	}
 	p, err := convertPod(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec})
 	if err != nil {
-		r.fail(at, "", err.Error())
+		r.addFieldError(at, "", err.Error())
 		return
 	}
 	p.Namespace, p.Name = o.Namespace, o.Name
@@ -115,18 +115,18 @@ func (r *reader) addPlaceholderPods() noteList {
 		names[p.Key()] = true
 		inNamespace[p.Namespace] = append(inNamespace[p.Namespace], p)
 	}
-	var alone, several, there, none int
+	var alone, several, withPods, skipped int
 	for _, w := range r.workloads {
 		scaled := r.autoscaled[objectKey(w.kind, w.template.Namespace, w.template.Name)]
 		w.template.replicated = !w.template.hostNetwork && (w.replicas > 1 || scaled)
 		switch {
-		case r.ownerInInput(w):
+		case r.isOwnerInInput(w):
 			continue
-		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.createdPod):
-			there++
+		case slices.ContainsFunc(inNamespace[w.template.Namespace], w.ownsPod):
+			withPods++
 			continue
 		case w.replicas == 0 || w.finished:
-			none++
+			skipped++
 			continue
 		case w.template.replicated:
 			several++
@@ -138,8 +138,8 @@ func (r *reader) addPlaceholderPods() noteList {
 	var out noteList
 	out.addCount("workloads without pods in the input, each represented by one pod", alone)
 	out.addCount("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", several)
-	out.addCount("workloads represented by their pods in the input", there)
-	out.addCount("skipped workloads that have finished or have zero replicas", none)
+	out.addCount("workloads represented by their pods in the input", withPods)
+	out.addCount("skipped workloads that have finished or have zero replicas", skipped)
 	return out
 }
 
@@ -183,14 +183,14 @@ func (r *reader) readAutoscaler(at objectLocation) {
 
 // isOwnerInInput reports whether the workload's owner, such as the Deployment of a ReplicaSet, is also in the input.
 // The workload then needs no placeholder pod of its own.
-func (r *reader) ownerInInput(w workload) bool {
+func (r *reader) isOwnerInInput(w workload) bool {
 	return w.owner != nil && r.seenObjects[objectKey(w.owner.Kind, w.template.Namespace, w.owner.Name)].location != ""
 }
 
 // ownsPod reports whether p is one of the workload's running pods. A pod with an owner reference must be owned by the
 // workload, and must have at least the template's labels, because admission may add more. A pod without an owner
 // reference must have exactly the template's labels, ignoring those that controllers add.
-func (w workload) createdPod(p parsedPod) bool {
+func (w workload) ownsPod(p parsedPod) bool {
 	template := w.template.Labels
 	switch {
 	case p.finished:

@@ -50,7 +50,7 @@ func TestAutoscaledWorkloadGetsTwoPods(t *testing.T) {
 
 // TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished checks that a workload is represented by a placeholder
 // pod unless it has finished or its own running pods are in the input. A note must report either exception.
-func TestWorkloadIsReplacedOnlyByItsOwnPods(t *testing.T) {
+func TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished(t *testing.T) {
 	const web = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: a}, spec: {template: {metadata: {labels: {app: web}}}}}"
 	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: once, namespace: a}, spec: {template: {metadata: {labels: {app: once}}}}, status: {conditions: [{type: %s, status: 'True'}]}}"
 	const set = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: web-5f, namespace: a, ownerReferences: [{kind: Deployment, name: web, controller: true}]}, spec: {template: {metadata: {labels: {app: web, pod-template-hash: 5f}}}}}"
