@@ -121,7 +121,7 @@ func (b *browser) checkEvent(m devToolsMessage) {
 		Entry   struct{ Level, Text string }
 		Request struct{ URL string }
 	}
-	_ = json.Unmarshal(m.Params, &p) // each kind of event has different fields
+	_ = json.Unmarshal(m.Params, &p) // ignore errors: each kind of event has different fields, and only some are needed
 	switch {
 	case m.Method == "Runtime.exceptionThrown", m.Method == "Runtime.consoleAPICalled" && p.Type == "error", m.Method == "Log.entryAdded" && p.Entry.Level == "error":
 		b.addPageError("%s: %s", m.Method, m.Params)

@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// fakeCluster implements Cluster, NodeReporter and Rehearser with fixed data.
+// fakeCluster supplies the UI with fixed data. It implements Cluster and the optional interfaces NodeReporter and
+// Rehearser (dry runs).
 type fakeCluster struct {
 	inventory Inventory
 	pastFlows []flow.Record
@@ -215,7 +216,8 @@ func shopCluster() *fakeCluster {
 		c.pastFlows[i].Time = time.Now().Add(time.Duration(i-len(c.pastFlows)) * 9 * time.Second)
 		c.pastFlows[i].Count = uint64(1 + i*i%17)
 	}
-	deleted := flow.Party{Who: &flow.Who{Namespace: "kith-test-b2c4d", Pod: "open-1"}} // must appear in no view
+	// a pod of a deleted `kith test` namespace, which the page must hide
+	deleted := flow.Party{Who: &flow.Who{Namespace: "kith-test-b2c4d", Pod: "open-1"}}
 	c.pastFlows = append(c.pastFlows, asDenied(allowedFlow(deleted, dns, 53), isolated("kith-test-b2c4d/closed")))
 	c.inventory.Policies = []Policy{
 		{Name: "no-metadata", Tier: "Admin", Subjects: c.podsWithPrefix(""), Egress: []string{"allows pods app=agent in kube-system", "denies 169.254.169.254/32"}},

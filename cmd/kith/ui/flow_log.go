@@ -13,13 +13,14 @@ const maxLogEntries = 10_000
 // maxBatchEntries is the maximum number of entries in one server-sent event.
 const maxBatchEntries = 500
 
-// logEntry is a flow record, or a message about the nodes that send the records.
+// logEntry is a flow record or, if Says is set, a text message, such as a warning that a node does not respond.
 type logEntry struct {
 	flow.Record
 	Says string `json:"says,omitempty"`
 }
 
-// flowLog is a ring buffer of the latest entries. Each entry has a position, which increases by one per entry.
+// flowLog is a ring buffer of the latest entries. Each entry has a position: a sequence number that starts at 0 and
+// never wraps.
 type flowLog struct {
 	mu      sync.Mutex
 	entries []logEntry // the entry at position n is at index n % maxLogEntries
@@ -64,14 +65,14 @@ func (l *flowLog) nextPosition() uint64 {
 	return l.next
 }
 
-// readFrom returns a batch of entries that starts at position, the position after that batch, the number of entries
-// that were overwritten before they could be read, and a channel that is closed when the next entry is added.
+// readFrom returns a batch of entries that starts at position, and next, the position after that batch. missed is the
+// number of entries that were overwritten before they could be read. more is closed when another entry is added.
 func (l *flowLog) readFrom(position uint64) (batch []logEntry, next, missed uint64, more <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	oldest := l.next - uint64(len(l.entries))
 	if position > l.next {
-		position = oldest // the position is from a previous server process
+		position = oldest // the browser got this position from an earlier run of the server, so start over
 	}
 	if position < oldest {
 		missed, position = oldest-position, oldest

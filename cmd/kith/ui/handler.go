@@ -163,7 +163,8 @@ const eventBatchInterval = 200 * time.Millisecond
 func (s *Server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	position, _ := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 64) // 0, the beginning, if the header is absent
-	known, until := position > 0, s.log.nextPosition()                      // the backlog is sent without delays
+	// entries before position until are the backlog, which is sent without pausing between batches
+	known, until := position > 0, s.log.nextPosition()
 	flush := http.NewResponseController(w).Flush
 	for {
 		batch, next, missed, more := s.log.readFrom(position)

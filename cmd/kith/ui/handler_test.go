@@ -32,7 +32,7 @@ func (idleCluster) Follow(ctx context.Context, _ func(flow.Record), _ func(strin
 	return nil
 }
 
-// TestHandlerRejectsForeignAndUnauthorizedRequests checks that only local, same-origin requests with the token are
+// TestHandlerRejectsCrossOriginAndUnauthorizedRequests checks that only local, same-origin requests with the token are
 // served, and that modifying methods are rejected.
 func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
 	s := New(idleCluster{})
@@ -97,7 +97,7 @@ func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
 	}
 }
 
-// dryRunCluster is an idleCluster that also implements Rehearser.
+// dryRunCluster is an idleCluster that also implements Rehearser, the interface for dry runs and suggestions.
 type dryRunCluster struct{ idleCluster }
 
 func (dryRunCluster) Suggest(_ context.Context, workload string, end flow.End) (string, error) {
@@ -108,8 +108,8 @@ func (dryRunCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, e
 	return Rehearsal{Says: manifests}, nil
 }
 
-// TestRehearseRequiresSameOriginAndLimitsBody checks that the only request with a body must be same-origin, and has a
-// size limit.
+// TestDryRunEndpointRequiresSameOriginAndLimitsBodySize checks POST /rehearse, which is the only endpoint that accepts
+// a request body.
 func TestRehearseRequiresSameOriginAndLimitsBody(t *testing.T) {
 	s := New(dryRunCluster{})
 	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", maxManifestBytes+1)} {
@@ -151,7 +151,8 @@ func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
 	}
 }
 
-// readEvents returns the entries of the first events server-sent events, for a browser whose Last-Event-ID is seen.
+// readEvents connects to the event stream with the header Last-Event-ID set to lastEventID, reads eventCount
+// server-sent events, and returns their entries.
 func readEvents(t *testing.T, s *Server, seen string, events int) (all []logEntry) {
 	t.Helper()
 	server := httptest.NewServer(s.Handler())

@@ -50,7 +50,7 @@ func openPage(t *testing.T, b *browser, c *fakeCluster, width, height int) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() { ended <- s.Serve(ctx, l) }()
 	t.Cleanup(func() {
-		// leave first, or the page logs an error when the server stops
+		// Navigate away before stopping the server, or the page would log a connection error.
 		b.call("Page.navigate", map[string]any{"url": "about:blank"}, nil)
 		cancel()
 		if err := <-ended; err != nil {

@@ -1,7 +1,7 @@
 // Package ui serves the read-only web UI of `kith ui` on the user's own machine.
 //
-// Input: a [Cluster], which supplies the same data as the other commands. Output: the static files in the directory
-// page, which need no build step, lists as JSON, and flow records as server-sent events.
+// Input: a [Cluster], which supplies the same data as the other commands. Output: static files (from the directory
+// "page", with no build step), JSON responses, and flow records as server-sent events.
 //
 // Invariants:
 //   - Nothing in the cluster is changed.
@@ -35,7 +35,8 @@ type Cluster interface {
 	Why(ctx context.Context, from, to string) (Way, error)
 	// Denied returns the flows that a policy has denied today, as far as the agents still retain them.
 	Denied(ctx context.Context, policy string) (Denials, error)
-	// Follow passes flow records to take until ctx is done. It passes messages about unresponsive nodes to say.
+	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
+	// each node that does not respond.
 	Follow(ctx context.Context, take func(flow.Record), say func(string)) error
 }
 
@@ -49,7 +50,8 @@ type Rehearser interface {
 	Suggest(ctx context.Context, workload string, end flow.End) (string, error)
 }
 
-// NodeReporter is a Cluster that can return one node's full report, when those in Mesh are summarized.
+// NodeReporter is an optional interface of a Cluster. It returns one node's full report, which the page needs when Mesh
+// contains only summaries.
 type NodeReporter interface {
 	NodeReport(ctx context.Context, node string) (Node, error)
 }
@@ -63,7 +65,7 @@ type Inventory struct {
 	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
 }
 
-// Pod is a pod, with its workload named as in flow records.
+// Pod describes a pod for the page. Workload has the same form as in flow records, so that the page can match the two.
 type Pod struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
@@ -76,7 +78,7 @@ type Pod struct {
 
 // Policy is a human-readable description of a network policy.
 type Policy struct {
-	Name string `json:"name"` // as in flow records
+	Name string `json:"name"` // NAMESPACE/NAME, or NAME for a ClusterNetworkPolicy, as in flow records
 	Tier string `json:"tier"`
 	// Audit is true if the policy is in audit mode, and therefore not enforced.
 	Audit bool `json:"audit,omitempty"`
@@ -96,7 +98,7 @@ type Mesh struct {
 	Problems []Problem `json:"problems,omitempty"`
 }
 
-// Problem is a problem with all nodes that observe it.
+// Problem is a problem together with the names of all nodes that report it.
 type Problem struct {
 	agentapi.Problem
 	Nodes []string `json:"nodes"`
@@ -173,7 +175,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	server := &http.Server{
 		Handler: s.Handler(), ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 64 << 10,
-		BaseContext: func(net.Listener) context.Context { return ctx }, // ends the event streams on shutdown
+		// request contexts derive from ctx, so the event streams end on shutdown
+		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 	group.Go(func() error { return s.cluster.Follow(ctx, s.log.addRecord, s.log.addMessage) })
 	group.Go(func() error {
