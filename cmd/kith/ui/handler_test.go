@@ -34,7 +34,7 @@ func (idleCluster) Follow(ctx context.Context, _ func(flow.Record), _ func(strin
 
 // TestHandlerRejectsCrossOriginAndUnauthorizedRequests checks that only local, same-origin requests with the token are
 // served, and that modifying methods are rejected.
-func TestHandlerRejectsForeignAndUnauthorizedRequests(t *testing.T) {
+func TestHandlerRejectsCrossOriginAndUnauthorizedRequests(t *testing.T) {
 	s := New(idleCluster{})
 	page := "/" + s.token + "/"
 	for _, tt := range []struct {
@@ -110,7 +110,7 @@ func (dryRunCluster) Rehearse(_ context.Context, manifests string) (Rehearsal, e
 
 // TestDryRunEndpointRequiresSameOriginAndLimitsBodySize checks POST /rehearse, which is the only endpoint that accepts
 // a request body.
-func TestRehearseRequiresSameOriginAndLimitsBody(t *testing.T) {
+func TestDryRunEndpointRequiresSameOriginAndLimitsBodySize(t *testing.T) {
 	s := New(dryRunCluster{})
 	for origin, body := range map[string]string{"http://127.0.0.1:1234": "kind: NetworkPolicy", "https://evil.example": "", "http://127.0.0.1:1234/": strings.Repeat("x", maxManifestBytes+1)} {
 		r := httptest.NewRequest("POST", "/"+s.token+"/rehearse", strings.NewReader(body))
@@ -153,7 +153,7 @@ func TestSlowBrowserIsToldOfDroppedRecords(t *testing.T) {
 
 // readEvents connects to the event stream with the header Last-Event-ID set to lastEventID, reads eventCount
 // server-sent events, and returns their entries.
-func readEvents(t *testing.T, s *Server, seen string, events int) (all []logEntry) {
+func readEvents(t *testing.T, s *Server, lastEventID string, eventCount int) (all []logEntry) {
 	t.Helper()
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
@@ -163,7 +163,7 @@ func readEvents(t *testing.T, s *Server, seen string, events int) (all []logEntr
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Header.Set("Last-Event-ID", seen)
+	r.Header.Set("Last-Event-ID", lastEventID)
 	answer, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -171,9 +171,9 @@ func readEvents(t *testing.T, s *Server, seen string, events int) (all []logEntr
 	defer func() { _ = answer.Body.Close() }()
 	lines := bufio.NewScanner(answer.Body)
 	lines.Buffer(nil, 1<<20)
-	for events > 0 && lines.Scan() {
+	for eventCount > 0 && lines.Scan() {
 		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
-			events--
+			eventCount--
 			var some []logEntry
 			if err := json.Unmarshal([]byte(data), &some); err != nil {
 				t.Fatal(err)
