@@ -87,9 +87,9 @@ func TestComputeDerivesMTUFromUnderlay(t *testing.T) {
 		{"IPv4 underlay", 1500, IPv4, 1440, 1440, 1440},
 		{"IPv6 underlay", 1500, IPv6, 1420, 1420, 1420},
 		{"jumbo", 9000, IPv4, 8940, 8940, 8940},
-		{"least for IPv6", 1340, IPv4, 1280, 1280, 1280},
-		{"too small for IPv6, room for padding", 1280, IPv4, 1280, 1216, 1216},
-		{"absurd", 100, IPv4, 1280, 576, 576},
+		{"smallest underlay MTU for IPv6 pods", 1340, IPv4, 1280, 1280, 1280},
+		{"too small for IPv6, rounded down for padding", 1280, IPv4, 1280, 1216, 1216},
+		{"underlay MTU below the IPv4 minimum", 100, IPv4, 1280, 576, 576},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l := testLocal()
@@ -111,14 +111,14 @@ func TestComputePrefersAdvertisedEndpointInUnderlayIPFamily(t *testing.T) {
 		want   string
 	}{
 		{"claim without an endpoint", nil, nil, "172.18.0.2:51820"},
-		{"as claimed", nil, kithtest.AddrPorts("9.9.9.9:1"), "9.9.9.9:1"},
-		{"family of the first own address", nil, kithtest.AddrPorts("[fd::2]:1", "9.9.9.9:1"), "9.9.9.9:1"},
+		{"endpoint from the claim", nil, kithtest.AddrPorts("9.9.9.9:1"), "9.9.9.9:1"},
+		{"family of the first local IP", nil, kithtest.AddrPorts("[fd::2]:1", "9.9.9.9:1"), "9.9.9.9:1"},
 		{"family as configured", func(l *Local, b *Node) {
 			l.Underlay = IPv6
 			b.InternalIPs = kithtest.Addrs("172.18.0.2", "fd00:18::2")
 		}, nil, "[fd00:18::2]:51820"},
-		{"other family rather than none", func(l *Local, _ *Node) { l.Underlay = IPv6 }, nil, "172.18.0.2:51820"},
-		{"mapped address", nil, kithtest.AddrPorts("[::ffff:9.9.9.9]:1"), "9.9.9.9:1"},
+		{"falls back to the other family", func(l *Local, _ *Node) { l.Underlay = IPv6 }, nil, "172.18.0.2:51820"},
+		{"IPv4-mapped address", nil, kithtest.AddrPorts("[::ffff:9.9.9.9]:1"), "9.9.9.9:1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l, nodes := testLocal(), testCluster()
@@ -140,15 +140,15 @@ func TestComputePrefersAdvertisedEndpointInUnderlayIPFamily(t *testing.T) {
 func TestComputeRejectsUnusableEndpoints(t *testing.T) {
 	for _, test := range []struct{ name, claimed, why string }{
 		{"in a pod CIDR", "10.244.3.9:51820", "it is in pod CIDR 10.244.3.0/24 of node c"},
-		{"in its own", "[fd00:244:0:2::9]:51820", "it is in pod CIDR fd00:244:0:2::/64 of node b"},
-		{"in this node's", "10.244.1.9:51820", "it is in pod CIDR 10.244.1.0/24 of node a"},
+		{"in the advertising node's pod CIDR", "[fd00:244:0:2::9]:51820", "it is in pod CIDR fd00:244:0:2::/64 of node b"},
+		{"in the local node's pod CIDR", "10.244.1.9:51820", "it is in pod CIDR 10.244.1.0/24 of node a"},
 		{"loopback", "127.0.0.2:51820", "it is not a routable unicast address"},
 		{"loopback, IPv6", "[::1]:51820", "it is not a routable unicast address"},
 		{"multicast", "224.0.0.1:51820", "it is not a routable unicast address"},
 		{"broadcast", "255.255.255.255:51820", "it is not a routable unicast address"},
 		{"unspecified", "[::]:51820", "it is not a routable unicast address"},
 		{"no port", "172.18.0.2:0", "the port is zero or too high for both lanes"},
-		{"no port for the other lane", "172.18.0.2:65535", "the port is zero or too high for both lanes"},
+		{"port too high for the second device", "172.18.0.2:65535", "the port is zero or too high for both lanes"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			all, refused := claimsFor(testCluster()), Problem{EndpointRefused, "b", "endpoint " + test.claimed + " refused: " + test.why}
@@ -209,11 +209,11 @@ func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 			[]Problem{{ClaimMissing, "b", "no valid claim yet, so it is not part of the mesh"}}, []string{"c"}},
 		{"no address", func(n []Node, _ []claim.Claim) []Node { n[1].InternalIPs = nil; return n },
 			[]Problem{{NoEndpoint, "b", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
-		{"key of another", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[1].Keys; return n },
+		{"key of another node", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[1].Keys; return n },
 			[]Problem{{KeyTaken, "c", "key " + letterKey('b').String() + " refused: node b uses the same key"}}, []string{"b"}},
 		{"this node's key", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[0].Keys; return n },
 			[]Problem{{KeyTaken, "c", "key " + letterKey('a').String() + " refused: the reporting node uses the same key"}}, []string{"b"}},
-		{"address in this node's CIDR, no other", func(n []Node, _ []claim.Claim) []Node { n[2].InternalIPs = kithtest.Addrs("10.244.1.1"); return n },
+		{"only address is in the local pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[2].InternalIPs = kithtest.Addrs("10.244.1.1"); return n },
 			[]Problem{{NoEndpoint, "c", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -56,13 +56,13 @@ func TestGrantAcceptsCommonClusterLayouts(t *testing.T) {
 		cidrs, addresses []string
 		bounds           Bounds
 	}{
-		"kubeadm":          {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, Bounds{Within: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}},
-		"k3s":              {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{Services: kithtest.Prefixes("10.43.0.0/16")}},
-		"one large node":   {[]string{"10.128.0.0/9"}, []string{"192.168.1.10"}, Bounds{}},
-		"pods beside /8":   {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, Bounds{Within: kithtest.Prefixes("10.0.0.0/8"), Services: kithtest.Prefixes("10.96.0.0/12")}},
-		"carrier's range":  {[]string{"100.64.0.0/24", "100.64.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{}},
-		"IPv6":             {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, Bounds{Services: kithtest.Prefixes("2001:db8:43::/112")}},
-		"link-local nodes": {[]string{"10.244.0.0/24"}, []string{"169.254.7.7"}, Bounds{}},
+		"kubeadm":                           {[]string{"10.244.0.0/24", "10.244.1.0/24"}, []string{"192.168.1.10", "192.168.1.11"}, Bounds{Within: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}},
+		"k3s":                               {[]string{"10.42.0.0/24", "10.42.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{Services: kithtest.Prefixes("10.43.0.0/16")}},
+		"one large node":                    {[]string{"10.128.0.0/9"}, []string{"192.168.1.10"}, Bounds{}},
+		"Service CIDR inside the pod range": {[]string{"10.0.0.0/24", "10.0.1.0/24"}, []string{"172.31.0.4", "172.31.0.5"}, Bounds{Within: kithtest.Prefixes("10.0.0.0/8"), Services: kithtest.Prefixes("10.96.0.0/12")}},
+		"carrier-grade NAT range":           {[]string{"100.64.0.0/24", "100.64.1.0/24"}, []string{"10.0.0.4", "10.0.0.5"}, Bounds{}},
+		"IPv6":                              {[]string{"2001:db8:42::/64", "2001:db8:42:1::/64"}, []string{"2001:db8::4", "2001:db8::5"}, Bounds{Services: kithtest.Prefixes("2001:db8:43::/112")}},
+		"link-local nodes":                  {[]string{"10.244.0.0/24"}, []string{"169.254.7.7"}, Bounds{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []Node
@@ -141,10 +141,10 @@ func TestContestedCIDRGoesToPreviousOwnerThenOldest(t *testing.T) {
 		before []Node
 		want   string
 	}{
-		"older":                   {time.Unix(9, 0), time.Unix(8, 0), nil, "y"},
-		"of one age":              {time.Unix(8, 0), time.Unix(8, 0), nil, "x"},
-		"had it":                  {time.Unix(9, 0), time.Unix(8, 0), []Node{{Name: "x", UID: "ux", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}}, "x"},
-		"another of its name did": {time.Unix(9, 0), time.Unix(8, 0), []Node{{Name: "x", UID: "old", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}}, "y"},
+		"older node wins":                          {time.Unix(9, 0), time.Unix(8, 0), nil, "y"},
+		"same age, lower name wins":                {time.Unix(8, 0), time.Unix(8, 0), nil, "x"},
+		"previous owner wins":                      {time.Unix(9, 0), time.Unix(8, 0), []Node{{Name: "x", UID: "ux", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}}, "x"},
+		"recreated Node is not the previous owner": {time.Unix(9, 0), time.Unix(8, 0), []Node{{Name: "x", UID: "old", PodCIDRs: kithtest.Prefixes("10.244.9.0/24")}}, "y"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, y := first, second
@@ -165,7 +165,7 @@ func TestNodeIPCannotRevokeGrantedCIDR(t *testing.T) {
 	before := Grant(testBounds(), ungrantedCluster(), nil).Nodes
 	malicious := ungrantedCluster()
 	malicious[1].InternalIPs = append(malicious[1].InternalIPs, kithtest.Addrs("10.244.3.7", "10.244.1.9")...)
-	for name, before := range map[string][]Node{"known": before, "a first look": nil} {
+	for name, before := range map[string][]Node{"with previous grants": before, "without previous grants": nil} {
 		g := Grant(testBounds(), malicious, before)
 		// Without a previous grant, Grant cannot tell whether the CIDR or the IP inside it came first. The older node's
 		// IP then wins, and node c loses that CIDR.
@@ -219,7 +219,7 @@ func TestIPOnlyInSignedClaimCannotBeTakenByAnotherNode(t *testing.T) {
 	}{
 		"a pod CIDR":    {func(x *Node) { x.Requested = kithtest.Prefixes("10.50.0.0/24") }, "pod CIDR 10.50.0.0/24 refused: it covers address 10.50.0.2 of node b; " + remedyChangePodRange},
 		"another claim": {func(x *Node) { x.Reached = second }, refused},
-		"a status against itself": {func(x *Node) {
+		"a status that contradicts the node's claim": {func(x *Node) {
 			x.InternalIPs, x.Reached = append(x.InternalIPs, second...), kithtest.Addrs("172.18.0.9")
 		}, refused},
 		"an ExternalIP": {func(x *Node) { x.ExternalIPs = second }, refused},
@@ -283,12 +283,12 @@ func TestGrantRejectsPodServiceAndForeignIPs(t *testing.T) {
 func TestOnlyAgentConfirmedIPsAreTrusted(t *testing.T) {
 	status := kithtest.Addrs("203.0.113.9", "172.18.0.3", "172.19.0.3", "fc00::3")
 	for name, c := range map[string]struct{ claimIPs, interfaceIPs, wantConfirmed, wantStatusOnly []netip.Addr }{
-		"an agent's claim and interfaces":     {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "198.51.100.7")},
-		"a claim alone":                       {kithtest.Addrs("172.18.0.3"), nil, kithtest.Addrs("172.18.0.3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3", "198.51.100.7")},
-		"interfaces alone":                    {nil, kithtest.Addrs("172.19.0.3"), kithtest.Addrs("172.19.0.3"), kithtest.Addrs("203.0.113.9", "172.18.0.3", "fc00::3", "198.51.100.7")},
-		"what no status names":                {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("192.0.2.66"), kithtest.Addrs("172.18.0.3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3", "198.51.100.7")},
-		"no agent: the first of each family":  {nil, nil, kithtest.Addrs("203.0.113.9", "fc00::3"), kithtest.Addrs("172.18.0.3", "172.19.0.3", "198.51.100.7")},
-		"a public address that it really has": {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("198.51.100.7"), kithtest.Addrs("172.18.0.3", "198.51.100.7"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3")},
+		"an agent's claim and interfaces":            {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("172.18.0.3", "fc00::3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "198.51.100.7")},
+		"a claim alone":                              {kithtest.Addrs("172.18.0.3"), nil, kithtest.Addrs("172.18.0.3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3", "198.51.100.7")},
+		"interfaces alone":                           {nil, kithtest.Addrs("172.19.0.3"), kithtest.Addrs("172.19.0.3"), kithtest.Addrs("203.0.113.9", "172.18.0.3", "fc00::3", "198.51.100.7")},
+		"interface IP that the status does not list": {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("192.0.2.66"), kithtest.Addrs("172.18.0.3"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3", "198.51.100.7")},
+		"no agent: the first of each family":         {nil, nil, kithtest.Addrs("203.0.113.9", "fc00::3"), kithtest.Addrs("172.18.0.3", "172.19.0.3", "198.51.100.7")},
+		"ExternalIP that is on an interface":         {kithtest.Addrs("172.18.0.3"), kithtest.Addrs("198.51.100.7"), kithtest.Addrs("172.18.0.3", "198.51.100.7"), kithtest.Addrs("203.0.113.9", "172.19.0.3", "fc00::3")},
 	} {
 		n := Node{Name: "c", InternalIPs: status, ExternalIPs: kithtest.Addrs("198.51.100.7"), Reached: c.claimIPs, Own: c.interfaceIPs}
 		got := Grant(Bounds{Self: "a"}, []Node{n}, nil).Nodes[0]

@@ -76,14 +76,14 @@ func TestNodeIPIsTunneledOnlyIfAdvertisedAndOwned(t *testing.T) {
 		{"the peer does not advertise", on, func(n []Node) { n[2].NodeTraffic = "" }, "0 c", NodeTrafficPending},
 		{"turned off but still advertised", Routing{}, func([]Node) {}, "7952 c", ""},
 		{"off", Routing{}, func(n []Node) { n[0].NodeTraffic = "" }, "0 nobody", ""},
-		{"only the kubelet names it", on, func(n []Node) { n[2].Own = nil }, "0 nobody", ""},
-		{"an older node claims it", Routing{EncryptNodes: true, Current: established}, steal, "7952 c", DuplicateAddress},
-		{"contested without a holder", on, steal, "7952 nobody", DuplicateAddress},
-		{"claimed before its node has an agent", on, func(n []Node) { steal(n); n[2].Own = nil }, "7952 nobody", DuplicateAddress},
-		{"this node has it too", on, func(n []Node) { n[0].Own = n[2].Own }, "0 nobody", DuplicateAddress},
-		{"a DNS server", Routing{EncryptNodes: true, Bounds: dns}, func([]Node) {}, "0 c", NodeTrafficRefused},
-		{"a DNS server among the nodes", Routing{EncryptNodes: true, Bounds: dns, NodeCIDRs: kithtest.Prefixes("172.18.0.0/24")}, func([]Node) {}, "7952 c", ""},
-		{"outside the range", Routing{EncryptNodes: true, NodeCIDRs: kithtest.Prefixes("172.18.0.0/31", "172.18.0.2/32")}, func([]Node) {}, "0 nobody", NodeTrafficRefused},
+		{"IP is only in the Node's status", on, func(n []Node) { n[2].Own = nil }, "0 nobody", ""},
+		{"an older node lists the same IP", Routing{EncryptNodes: true, Current: established}, steal, "7952 c", DuplicateAddress},
+		{"two nodes list the IP and no peer has it yet", on, steal, "7952 nobody", DuplicateAddress},
+		{"another node lists the IP before its owner has an agent", on, func(n []Node) { steal(n); n[2].Own = nil }, "7952 nobody", DuplicateAddress},
+		{"the local node has the same IP", on, func(n []Node) { n[0].Own = n[2].Own }, "0 nobody", DuplicateAddress},
+		{"IP is a DNS server", Routing{EncryptNodes: true, Bounds: dns}, func([]Node) {}, "0 c", NodeTrafficRefused},
+		{"IP is a DNS server inside the node CIDRs", Routing{EncryptNodes: true, Bounds: dns, NodeCIDRs: kithtest.Prefixes("172.18.0.0/24")}, func([]Node) {}, "7952 c", ""},
+		{"IP is outside the node CIDRs", Routing{EncryptNodes: true, NodeCIDRs: kithtest.Prefixes("172.18.0.0/31", "172.18.0.2/32")}, func([]Node) {}, "0 nobody", NodeTrafficRefused},
 		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{Services: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -166,10 +166,10 @@ func TestHubEndpointsAreValidated(t *testing.T) {
 		hubs   int
 		want   []ProblemKind
 	}{
-		"malformed later":  {func(n *Node) { n.Endpoint = "x" }, 1, []ProblemKind{HubEndpointInvalid}},
-		"in a pod CIDR":    {func(n *Node) { n.Hub = "10.244.3.9:51820" }, 0, []ProblemKind{HubEndpointInvalid, NoHub}},
-		"not yet accepted": {func(n *Node) { n.Hub = "" }, 0, []ProblemKind{NoHub}},
-		"an older agent":   {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
+		"endpoint annotation becomes malformed": {func(n *Node) { n.Endpoint = "x" }, 1, []ProblemKind{HubEndpointInvalid}},
+		"in a pod CIDR":                         {func(n *Node) { n.Hub = "10.244.3.9:51820" }, 0, []ProblemKind{HubEndpointInvalid, NoHub}},
+		"hub annotation not published yet":      {func(n *Node) { n.Hub = "" }, 0, []ProblemKind{NoHub}},
+		"an older agent":                        {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
 	} {
 		nodes := threeSiteCluster()
 		tt.change(&nodes[1])

@@ -24,13 +24,13 @@ func TestRouteMTUIsLoweredToPathMTU(t *testing.T) {
 		have     []Route
 		want     []int
 	}{
-		{"nothing known", nil, nil, []int{1440, 1440, 1440, 1440}},
-		{"one way is narrow", map[string]int{"b": 1296}, nil, []int{1296, 1440, 1296, 1440}},
-		{"wider than the interface", map[string]int{"b": 9000, "c": 1440}, nil, []int{1440, 1440, 1440, 1440}},
-		{"narrower than any", map[string]int{"b": 1}, nil, []int{1440, 1440, 1440, 1440}},
+		{"no path MTU known", nil, nil, []int{1440, 1440, 1440, 1440}},
+		{"one path has a lower MTU", map[string]int{"b": 1296}, nil, []int{1296, 1440, 1296, 1440}},
+		{"path MTU above the route MTU", map[string]int{"b": 9000, "c": 1440}, nil, []int{1440, 1440, 1440, 1440}},
+		{"path MTU below the minimum", map[string]int{"b": 1}, nil, []int{1440, 1440, 1440, 1440}},
 		{"no such node", map[string]int{"x": 1296}, nil, []int{1440, 1440, 1440, 1440}},
-		{"known before", map[string]int{"b": 1296}, narrow, []int{1296, 1300, 1296, 1440}},
-		{"known now", map[string]int{"c": 1440}, narrow, []int{1440, 1440, 1440, 1440}},
+		{"unprobed node keeps its existing route MTU", map[string]int{"b": 1296}, narrow, []int{1296, 1300, 1296, 1440}},
+		{"probed MTU replaces the existing route MTU", map[string]int{"c": 1440}, narrow, []int{1440, 1440, 1440, 1440}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			before := mtus(want)

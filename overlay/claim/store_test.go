@@ -56,18 +56,18 @@ func TestVerifyRejectsInvalidGossipClaims(t *testing.T) {
 		heard Heard
 		cause Cause
 	}{
-		{"another's name", a.gossipMessage(attacker.sign(attacker.claim(9))), BadSignature},
-		{"another's key", attacker.gossipMessage(attacker.sign(withKey)), NotItsKey},
-		{"another's claim", attacker.gossipMessage(a.sign(a.claim(9))), BadSignature},
+		{"attacker's claim under the victim's name", a.gossipMessage(attacker.sign(attacker.claim(9))), BadSignature},
+		{"claim with the victim's WireGuard key", attacker.gossipMessage(attacker.sign(withKey)), NotItsKey},
+		{"victim's claim under the attacker's name", attacker.gossipMessage(a.sign(a.claim(9))), BadSignature},
 		{"old epoch", a.gossipMessage(old), OldEpoch},
-		{"bent signature", a.gossipMessage(tampered), BadSignature},
-		{"nonsense", a.gossipMessage([]byte{claimVersion, 2, 3}), Malformed},
-		{"nothing", a.gossipMessage(nil), OtherVersion},
+		{"corrupted signature", a.gossipMessage(tampered), BadSignature},
+		{"truncated record", a.gossipMessage([]byte{claimVersion, 2, 3}), Malformed},
+		{"empty record", a.gossipMessage(nil), OtherVersion},
 		{"other version", a.gossipMessage([]byte("not a claim")), OtherVersion},
-		{"another's claim at the own address", elsewhere, WrongAddress},
-		{"another's claim at another port", otherPort, WrongAddress},
-		{"a name that nobody has", Heard{Name: "x", Record: old}, UnknownNode},
-		{"an epoch twice", a.gossipMessage(a.sign(other)), EpochTwice},
+		{"victim's claim from the attacker's address", elsewhere, WrongAddress},
+		{"valid claim from the wrong port", otherPort, WrongAddress},
+		{"unknown node name", Heard{Name: "x", Record: old}, UnknownNode},
+		{"different claim with the same epoch", a.gossipMessage(a.sign(other)), EpochTwice},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			l := NewStore(gossipPort)

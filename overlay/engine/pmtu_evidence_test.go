@@ -88,17 +88,17 @@ func TestConfirmedPathMTUHasUnderlayIPAndOuterPacketSize(t *testing.T) {
 		want         []Proof
 		nodeEndpoint string
 	}{
-		"full size":                {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
-		"padded":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"over IPv6":                {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
-		"mapped":                   {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"old":                      {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
-		"nothing confirmed":        {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
-		"no endpoint":              {at("", ""), device, 0, nil, ""},
-		"at two addresses":         {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
-		"by the second lane":       {at("", "192.0.2.2:51821"), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"size overflows uint16":    {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
-		"endpoint is another host": {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
+		"full size":                           {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
+		"padded":                              {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"over IPv6":                           {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
+		"mapped":                              {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"old":                                 {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
+		"nothing confirmed":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
+		"no endpoint":                         {at("", ""), device, 0, nil, ""},
+		"devices have different endpoint IPs": {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
+		"endpoint only on the second device":  {at("", "192.0.2.2:51821"), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
+		"size overflows uint16":               {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
+		"endpoint is another host":            {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
 	} {
 		paths := []path.Path{{Node: name, MTU: device, Proved: c.size, ProvedAt: now.Add(-c.age)}, {Node: "unknown", Proved: device, ProvedAt: now}}
 		var e pmtuEvidence
@@ -198,7 +198,7 @@ func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
 		"no response, just within the grace period": {path.Path{Silent: after(time.Second)}, initialProbeGrace - 1, 1440},
 		"no response after the grace period":        {path.Path{}, initialProbeGrace, 0},
 		"found only by fragmentable probes":         {path.Path{MTU: 1440}, 0, 0},
-		"found to be less":                          {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
+		"lower MTU confirmed":                       {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
 		"fresh":                                     {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL - 1, 1440},
 		"responsive but not renewed":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL, 0},
 		"unresponsive":                              {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
@@ -273,9 +273,9 @@ func TestPathMTUsFromBeforeRestartAreKeptUntilProbesComplete(t *testing.T) {
 	}{
 		{"nothing is known yet", nil, time.Second, before},
 		{"the full MTU is only assumed", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
-		{"less is found", []Proof{proof("192.0.2.2", 1300)}, time.Second, []Proof{proof("192.0.2.2", 1300), before[1], before[2]}},
+		{"a lower MTU is confirmed", []Proof{proof("192.0.2.2", 1300)}, time.Second, []Proof{proof("192.0.2.2", 1300), before[1], before[2]}},
 		{"another node", []Proof{proof("192.0.2.1", 1500)}, time.Second, append([]Proof{proof("192.0.2.1", 1500)}, before...)},
-		{"probes had time", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},
+		{"after the grace period", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},
 	} {
 		if got := e.mergeInherited(tt.current, start.Add(tt.after)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)

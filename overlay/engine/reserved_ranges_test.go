@@ -16,10 +16,10 @@ func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 		cidrs        []string
 		wantEnforced bool
 	}{
-		"as it says":   {[]string{"10.244.1.0/24", "10.244.2.0/24", "8.8.8.0/24"}, true},
-		"this node's":  {[]string{"10.1.1.0/24", "10.244.2.0/24", "10.244.3.0/24"}, false},
-		"most nodes'":  {[]string{"10.244.1.0/24", "10.1.2.0/24", "10.1.3.0/24"}, false},
-		"nobody's yet": {nil, true},
+		"most pod CIDRs are inside the range":     {[]string{"10.244.1.0/24", "10.244.2.0/24", "8.8.8.0/24"}, true},
+		"the local pod CIDR is outside the range": {[]string{"10.1.1.0/24", "10.244.2.0/24", "10.244.3.0/24"}, false},
+		"most pod CIDRs are outside the range":    {[]string{"10.244.1.0/24", "10.1.2.0/24", "10.1.3.0/24"}, false},
+		"no pod CIDRs yet":                        {nil, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var nodes []overlay.Node

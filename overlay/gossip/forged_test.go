@@ -143,22 +143,22 @@ func TestForgedRecordsAreRejectedAndCounted(t *testing.T) {
 		record           func(c *testCluster, victim, own testSigner) []byte
 		cause            claim.Cause
 	}{
-		{"another's name", "v", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(9, c.addr(3)) }, claim.BadSignature},
-		{"another's claim", "l", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(9, c.addr(3)) }, claim.BadSignature},
-		{"another's name and claim", "v", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(5, c.addr(2)) }, claim.WrongAddress},
-		{"another's key", "l", func(c *testCluster, v, own testSigner) []byte {
+		{"attacker's claim under the victim's name", "v", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(9, c.addr(3)) }, claim.BadSignature},
+		{"victim's claim under the attacker's name", "l", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(9, c.addr(3)) }, claim.BadSignature},
+		{"victim's name and claim from the attacker's address", "v", func(c *testCluster, v, _ testSigner) []byte { return v.signedRecord(5, c.addr(2)) }, claim.WrongAddress},
+		{"claim with the victim's WireGuard key", "l", func(c *testCluster, v, own testSigner) []byte {
 			stolen := own.claim(9, c.addr(3))
 			stolen.Keys[0] = v.claim(1, c.addr(2)).Keys[0]
 			return own.signClaim(stolen)
 		}, claim.NotItsKey},
 		{"an old epoch", "l", func(c *testCluster, _, own testSigner) []byte { return own.signedRecord(1, c.addr(3)) }, claim.OldEpoch},
-		{"a bent signature", "l", func(c *testCluster, _, own testSigner) []byte {
+		{"a corrupted signature", "l", func(c *testCluster, _, own testSigner) []byte {
 			r := own.signedRecord(9, c.addr(3))
 			r[len(r)-1] ^= 1
 			return r
 		}, claim.BadSignature},
-		{"nonsense", "l", func(*testCluster, testSigner, testSigner) []byte { return []byte("not a record") }, claim.OtherVersion},
-		{"nothing", "l", func(*testCluster, testSigner, testSigner) []byte { return nil }, claim.OtherVersion},
+		{"malformed record", "l", func(*testCluster, testSigner, testSigner) []byte { return []byte("not a record") }, claim.OtherVersion},
+		{"empty record", "l", func(*testCluster, testSigner, testSigner) []byte { return nil }, claim.OtherVersion},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

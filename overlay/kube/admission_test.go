@@ -103,36 +103,36 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 		wantField string
 	}{
 		"as shipped": {func(*policy, *binding) {}, ""},
-		"one check more": {func(p *policy, _ *binding) {
+		"additional validation": {func(p *policy, _ *binding) {
 			p.Spec.Validations = append(p.Spec.Validations, admission1.Validation{Expression: "false"})
 		}, ""},
-		"condition away":  {func(p *policy, _ *binding) { p.Spec.MatchConditions = p.Spec.MatchConditions[1:] }, ""},
-		"no policy":       {func(p *policy, _ *binding) { p.Name = "" }, "missing"},
-		"no binding":      {func(_ *policy, b *binding) { b.Name = "" }, "missing"},
-		"fails open":      {func(p *policy, _ *binding) { p.Spec.FailurePolicy = &ignore }, "(failurePolicy)"},
-		"by parameters":   {func(p *policy, _ *binding) { p.Spec.ParamKind = &admission1.ParamKind{} }, "(paramKind)"},
-		"no match":        {func(p *policy, _ *binding) { p.Spec.MatchConstraints = nil }, "(matchConstraints)"},
-		"other resources": {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ResourceRules[0].Resources = []string{"pods"} }, "(matchConstraints)"},
+		"match condition removed": {func(p *policy, _ *binding) { p.Spec.MatchConditions = p.Spec.MatchConditions[1:] }, ""},
+		"no policy":               {func(p *policy, _ *binding) { p.Name = "" }, "missing"},
+		"no binding":              {func(_ *policy, b *binding) { b.Name = "" }, "missing"},
+		"fails open":              {func(p *policy, _ *binding) { p.Spec.FailurePolicy = &ignore }, "(failurePolicy)"},
+		"policy takes parameters": {func(p *policy, _ *binding) { p.Spec.ParamKind = &admission1.ParamKind{} }, "(paramKind)"},
+		"no match constraints":    {func(p *policy, _ *binding) { p.Spec.MatchConstraints = nil }, "(matchConstraints)"},
+		"other resources":         {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ResourceRules[0].Resources = []string{"pods"} }, "(matchConstraints)"},
 		"not on create": {func(p *policy, _ *binding) {
 			p.Spec.MatchConstraints.ResourceRules[0].Operations = []admission1.OperationType{"UPDATE"}
 		}, "(matchConstraints)"},
-		"exact versions": {func(p *policy, _ *binding) { p.Spec.MatchConstraints.MatchPolicy = &exact }, "(matchConstraints)"},
-		"some objects":   {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ObjectSelector = selector }, "(matchConstraints)"},
-		"some left out": {func(p *policy, _ *binding) {
+		"exact versions":        {func(p *policy, _ *binding) { p.Spec.MatchConstraints.MatchPolicy = &exact }, "(matchConstraints)"},
+		"object selector added": {func(p *policy, _ *binding) { p.Spec.MatchConstraints.ObjectSelector = selector }, "(matchConstraints)"},
+		"resources excluded": {func(p *policy, _ *binding) {
 			p.Spec.MatchConstraints.ExcludeResourceRules = p.Spec.MatchConstraints.ResourceRules
 		}, "(matchConstraints)"},
-		"one more condition": {func(p *policy, _ *binding) {
+		"match condition added": {func(p *policy, _ *binding) {
 			p.Spec.MatchConditions = append(p.Spec.MatchConditions, admission1.MatchCondition{Name: "x", Expression: "false"})
 		}, "(matchConditions)"},
-		"another condition": {func(p *policy, _ *binding) { p.Spec.MatchConditions[0].Expression = "false" }, "(matchConditions)"},
-		"another variable":  {func(p *policy, _ *binding) { p.Spec.Variables[0].Expression = "{}" }, "(variables)"},
-		"another check":     {func(p *policy, _ *binding) { p.Spec.Validations[0].Expression = "true" }, "(validations)"},
-		"only warns":        {func(_ *policy, b *binding) { b.Spec.ValidationActions = []admission1.ValidationAction{admission1.Warn} }, "(binding)"},
-		"binds another":     {func(_ *policy, b *binding) { b.Spec.PolicyName = "kith-node" }, "(binding)"},
-		"binds some": {func(_ *policy, b *binding) {
+		"match condition changed":          {func(p *policy, _ *binding) { p.Spec.MatchConditions[0].Expression = "false" }, "(matchConditions)"},
+		"variable changed":                 {func(p *policy, _ *binding) { p.Spec.Variables[0].Expression = "{}" }, "(variables)"},
+		"validation changed":               {func(p *policy, _ *binding) { p.Spec.Validations[0].Expression = "true" }, "(validations)"},
+		"only warns":                       {func(_ *policy, b *binding) { b.Spec.ValidationActions = []admission1.ValidationAction{admission1.Warn} }, "(binding)"},
+		"binding refers to another policy": {func(_ *policy, b *binding) { b.Spec.PolicyName = "kith-node" }, "(binding)"},
+		"binding has a namespace selector": {func(_ *policy, b *binding) {
 			b.Spec.MatchResources = &admission1.MatchResources{NamespaceSelector: selector}
 		}, "(binding)"},
-		"binds parameters": {func(_ *policy, b *binding) { b.Spec.ParamRef = &admission1.ParamRef{} }, "(binding)"},
+		"binding has parameters": {func(_ *policy, b *binding) { b.Spec.ParamRef = &admission1.ParamRef{} }, "(binding)"},
 	} {
 		for _, about := range []string{"kith-annotations", "kith-pod-cidrs"} {
 			policies, bindings, shipped := shippedObjects(t)

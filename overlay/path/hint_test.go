@@ -20,10 +20,10 @@ func (s *simNetwork) runWithHint(d time.Duration, hintAt func(n int) int) {
 // path leave its MTU unchanged and cost only a few probes.
 func TestForgedKernelPathMTUDoesNotLowerMTU(t *testing.T) {
 	for name, hintAt := range map[string]func(n int) int{
-		"the least":       func(int) int { return 576 },
-		"less and less":   func(n int) int { return 1400 - n },
-		"this and that":   func(n int) int { return 600 + 100*(n%2) },
-		"next to nothing": func(n int) int { return 1 + n },
+		"minimum MTU":           func(int) int { return 576 },
+		"steadily decreasing":   func(n int) int { return 1400 - n },
+		"alternating":           func(n int) int { return 600 + 100*(n%2) },
+		"below the minimum MTU": func(n int) int { return 1 + n },
 	} {
 		quiet := newSimNetwork(t, Target{Name: "n", Limit: 1440})
 		w := newSimNetwork(t, Target{Name: "n", Limit: 1440})

@@ -219,10 +219,10 @@ func TestPeerIsRecreatedOncePerOutage(t *testing.T) {
 		pathMTU int
 		want    int
 	}{
-		"silent":            {func(*Target, int) {}, 0, 1},
-		"gossip calls dead": {func(t *Target, _ int) { t.Alive = false }, 0, 0},
-		"bytes come":        {func(t *Target, n int) { t.Received = int64(n) }, 0, 0},
-		"answers":           {func(*Target, int) {}, 1440, 0},
+		"unresponsive":       {func(*Target, int) {}, 0, 1},
+		"dead in gossip":     {func(t *Target, _ int) { t.Alive = false }, 0, 0},
+		"bytes still arrive": {func(t *Target, n int) { t.Received = int64(n) }, 0, 0},
+		"responsive":         {func(*Target, int) {}, 1440, 0},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -145,16 +145,16 @@ func TestInvalidAndReplayedNegotiationMessagesAreRejected(t *testing.T) {
 		"sent back to the sender":      {good, a, a.peerInfoFor(b), ErrStranger},
 		"for another node":             {good, c, c.peerInfoFor(a), ErrStranger},
 		"from another node":            {good, b, b.peerInfoFor(c), ErrStranger},
-		"of another key of the sender": {good, b, with(func(o *Other) { o.Keys[0] = claim.Key{'x'} }), ErrKeys},
-		"for another own key":          {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
+		"wrong sender WireGuard key":   {good, b, with(func(o *Other) { o.Keys[0] = claim.Key{'x'} }), ErrKeys},
+		"wrong receiver WireGuard key": {good, b, with(func(o *Other) { o.Own[0] = claim.Key{'x'} }), ErrKeys},
 		"another signing key":          {good, b, with(func(o *Other) { o.Signing = c.peerInfoFor(b).Signing }), ErrSignature},
 		"another UID":                  {good, b, with(func(o *Other) { o.UID = "reborn" }), ErrSignature},
 		"a tampered signature":         {append(bytes.Clone(good[:len(good)-1]), good[len(good)-1]^1), b, other, ErrSignature},
 		"a tampered sequence number":   {append(append(bytes.Clone(good[:10]), good[10]^1), good[11:]...), b, other, ErrSignature},
 		"a lane in use":                {good, b, with(func(o *Other) { o.InUse[0] = true }), ErrBusy},
 		"truncated":                    {good[:len(good)-1], b, other, ErrMalformed},
-		"longer":                       {append(bytes.Clone(good), 0), b, other, ErrMalformed},
-		"nothing":                      {nil, b, other, ErrMalformed},
+		"trailing byte":                {append(bytes.Clone(good), 0), b, other, ErrMalformed},
+		"empty":                        {nil, b, other, ErrMalformed},
 	} {
 		if reply, err := test.by.Hear(test.message, test.from, testTime); !errors.Is(err, test.want) || reply != nil {
 			t.Errorf("%s: %v, want %v", name, err, test.want)

@@ -18,11 +18,11 @@ func TestPacketRoundTripsAndRejectsMalformed(t *testing.T) {
 	}
 	good := p.encode(0)
 	for name, change := range map[string]func([]byte) []byte{
-		"cut":             func(b []byte) []byte { return b[:headerLength-1] },
-		"another magic":   func(b []byte) []byte { b[0] = 'K'; return b },
-		"another version": func(b []byte) []byte { b[4] = 2; return b },
-		"another kind":    func(b []byte) []byte { b[5] = 3; return b },
-		"not zero":        func(b []byte) []byte { b[7] = 1; return b },
+		"truncated":                 func(b []byte) []byte { return b[:headerLength-1] },
+		"another magic":             func(b []byte) []byte { b[0] = 'K'; return b },
+		"another version":           func(b []byte) []byte { b[4] = 2; return b },
+		"another kind":              func(b []byte) []byte { b[5] = 3; return b },
+		"reserved byte is not zero": func(b []byte) []byte { b[7] = 1; return b },
 	} {
 		if got, err := parse(change(bytes.Clone(good))); err == nil {
 			t.Errorf("%s: got %+v, want a parse error", name, got)

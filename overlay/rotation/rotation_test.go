@@ -34,16 +34,16 @@ func TestDeviceSelectionPrefersSessionThenPresharedKey(t *testing.T) {
 		agreed                          [claim.Lanes]bool
 		want                            int
 	}{
-		{"nothing there yet", 2, 2, -1, handshakesAgo(never, never), bothLanes(true), 0},
+		{"no route and no handshake yet", 2, 2, -1, handshakesAgo(never, never), bothLanes(true), 0},
 		{"the lower generation decides", 3, 2, -1, handshakesAgo(0, 0), bothLanes(true), 0},
-		{"both have the next", 3, 3, 0, handshakesAgo(0, 0), bothLanes(true), 1},
-		{"no handshake there yet", 3, 3, 0, handshakesAgo(0, never), bothLanes(true), 0},
+		{"both nodes have the next generation", 3, 3, 0, handshakesAgo(0, 0), bothLanes(true), 1},
+		{"no handshake on the new lane yet", 3, 3, 0, handshakesAgo(0, never), bothLanes(true), 0},
 		{"no handshake anywhere: stays", 3, 3, 0, handshakesAgo(never, never), bothLanes(true), 0},
 		{"the handshake is too old", 3, 3, 1, handshakesAgo(0, RejectAfterTime), bothLanes(true), 0},
-		{"a preshared key on the other alone", 2, 2, 0, handshakesAgo(0, 0), [claim.Lanes]bool{false, true}, 1},
-		{"a preshared key on the right one", 2, 2, 1, handshakesAgo(0, 0), [claim.Lanes]bool{true, false}, 0},
+		{"only the other lane has a preshared key", 2, 2, 0, handshakesAgo(0, 0), [claim.Lanes]bool{false, true}, 1},
+		{"only the preferred lane has a preshared key", 2, 2, 1, handshakesAgo(0, 0), [claim.Lanes]bool{true, false}, 0},
 		{"no preshared key at all", 2, 2, 1, handshakesAgo(0, 0), bothLanes(false), 0},
-		{"the one with a preshared key is dead", 2, 2, 0, handshakesAgo(0, never), [claim.Lanes]bool{false, true}, 0},
+		{"the lane with a preshared key has no session", 2, 2, 0, handshakesAgo(0, never), [claim.Lanes]bool{false, true}, 0},
 	} {
 		in := Input{Now: testStartTime, Generation: test.localGeneration}
 		p := Peer{Generation: test.peerGeneration, Lane: test.lane, Handshake: test.handshakes, Agreed: test.agreed}

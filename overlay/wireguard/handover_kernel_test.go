@@ -15,7 +15,7 @@ import (
 )
 
 // handOver starts a standby wireguard-go process, sends signal to the active process, and waits for the active process
-// to exit. It returns when the signal was sent.
+// to exit. It returns the time at which it sent the signal.
 func (n *testNode) handOver(signal syscall.Signal) (signaled time.Time) {
 	tb, active := n.network.tb, n.process
 	tb.Helper()

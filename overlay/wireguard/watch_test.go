@@ -19,10 +19,10 @@ func TestOnlyRelevantRoutingRuleEventsTriggerReconcile(t *testing.T) {
 		want     bool
 	}{
 		{"a foreign rule before Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 69, true},
-		{"its deletion", unix.RTM_DELRULE, unix.RTPROT_BOOT, 69, true},
+		{"the deletion of a foreign rule before Kith's", unix.RTM_DELRULE, unix.RTPROT_BOOT, 69, true},
 		{"a foreign rule after Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 5210, false},
-		{"an own rule", unix.RTM_NEWRULE, byte(routeProtocol), 70, false},
-		{"the deletion of an own rule", unix.RTM_DELRULE, byte(routeProtocol), 5, true},
+		{"a rule of Kith's", unix.RTM_NEWRULE, byte(routeProtocol), 70, false},
+		{"the deletion of a rule of Kith's", unix.RTM_DELRULE, byte(routeProtocol), 5, true},
 	} {
 		var m linkwatch.Message
 		m.Header.Type = tt.kind

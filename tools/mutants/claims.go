@@ -8,12 +8,12 @@ func claimForgeryMutants() []mutant {
 		{
 			name: "claim signatures are not verified", file: "overlay/claim/claim.go",
 			right: "if !key.Verify(", wrong: "if false && !key.Verify(",
-			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_name",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/attacker's_claim_under_the_victim's_name",
 		},
 		{
 			name: "a corrupted claim signature is accepted", file: "overlay/claim/claim.go",
 			right: "c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig)", wrong: "c.claimMessage(s.raw[:len(s.raw)-len(s.sig)]), s.sig) && s.sig[63] == 0",
-			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/bent_signature",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/corrupted_signature",
 		},
 		{
 			name: "claim signatures do not cover the Node UID", file: "overlay/claim/claim.go",
@@ -23,7 +23,7 @@ func claimForgeryMutants() []mutant {
 		{
 			name: "a WireGuard key is accepted without proof of possession", file: "overlay/claim/claim.go",
 			right: "if !held.IsZero() &&", wrong: "if false &&",
-			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_key",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/claim_with_the_victim's_WireGuard_key",
 		},
 		{
 			name: "a proof of possession is not bound to its node", file: "overlay/claim/claim.go",
@@ -56,7 +56,7 @@ func claimReplayMutants() []mutant {
 		{
 			name: "a claim is accepted from a gossip address that it does not list", file: "overlay/claim/store.go",
 			right: "if !s.permitsGossipAddress(a.claim, h.Address) {", wrong: "if false {",
-			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/another's_claim_at_the_own_address",
+			pkg: pkg, test: "TestVerifyRejectsInvalidGossipClaims/victim's_claim_from_the_attacker's_address",
 		},
 		{
 			name: "claim verification has no per-node rate limit", file: "overlay/claim/store.go",

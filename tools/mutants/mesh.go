@@ -124,7 +124,7 @@ func meshComputeMutants() []mutant {
 		{
 			name: "a peer can use another peer's WireGuard key", file: file,
 			right: "holder, taken := b.keyOwners[key]; taken", wrong: "holder, taken := b.keyOwners[key]; taken && false",
-			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another",
+			pkg: pkg, test: "TestComputeReportsIncompleteOrConflictingNodes/key_of_another_node",
 		},
 		{
 			name: "a peer can use the local node's WireGuard key", file: file,
