@@ -20,7 +20,7 @@ func (b *meshBuilder) usableUnderlayIPs(n *Node) []netip.Addr {
 // endpointIPProblem returns why WireGuard must not send to addr, or "" if it may. An IP in a pod CIDR is routed into
 // the tunnel, so encrypted packets to it would loop.
 func (b *meshBuilder) endpointIPProblem(addr netip.Addr) string {
-	if holder, grantedBefore := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore {
+	if holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {

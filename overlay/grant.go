@@ -320,7 +320,7 @@ func (n Node) sourceOf(addr netip.Addr) addressSource {
 
 // nodeIPProblem returns why addr cannot be any node's IP, or "" if it can.
 func (g *grantBuilder) nodeIPProblem(addr netip.Addr) string {
-	if holder, grantedBefore := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore {
+	if holder, inPodCIDR := g.granted.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {

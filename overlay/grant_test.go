@@ -332,13 +332,13 @@ func TestGrantedPodCIDRsNeverOverlap(t *testing.T) {
 		}
 		before := Grant(testBounds(), nodes[:3], nil).Nodes
 		g := Grant(testBounds(), nodes, before)
-		var grantedBefore []netip.Prefix
+		var granted []netip.Prefix
 		for _, n := range g.Nodes {
 			for _, cidr := range n.PodCIDRs {
-				if slices.ContainsFunc(grantedBefore, cidr.Overlaps) {
+				if slices.ContainsFunc(granted, cidr.Overlaps) {
 					t.Fatalf("%s of node %s overlaps another node's CIDR: %v", cidr, n.Name, g.Nodes)
 				}
-				grantedBefore = append(grantedBefore, cidr)
+				granted = append(granted, cidr)
 			}
 		}
 		for _, n := range before {

@@ -73,15 +73,15 @@ func TestAllowedIPsNeverOverlap(t *testing.T) {
 	for range 300 {
 		nodes, claims := randomNodes(r)
 		m, _ := Compute(testLocal(), nodes, claims, randomPaths(r))
-		grantedBefore := slices.Clone(m.Unreachable)
+		assigned := slices.Clone(m.Unreachable)
 		for lane := range m.Lanes {
-			grantedBefore := grantedBefore
+			assigned := assigned
 			for _, p := range m.Lanes[lane].Peers {
 				for _, cidr := range p.AllowedIPs {
-					if i := slices.IndexFunc(grantedBefore, cidr.Overlaps); i >= 0 {
-						t.Fatalf("lane %d: %s of %s overlaps %s", lane, cidr, p.Name, grantedBefore[i])
+					if i := slices.IndexFunc(assigned, cidr.Overlaps); i >= 0 {
+						t.Fatalf("lane %d: %s of %s overlaps %s", lane, cidr, p.Name, assigned[i])
 					}
-					grantedBefore = append(grantedBefore, cidr)
+					assigned = append(assigned, cidr)
 				}
 			}
 		}

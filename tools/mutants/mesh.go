@@ -118,7 +118,7 @@ func meshComputeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a WireGuard endpoint inside a pod CIDR is accepted", file: "overlay/endpoint.go",
-			right: "holder, grantedBefore := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore", wrong: "holder, grantedBefore := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); grantedBefore && false",
+			right: "holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR", wrong: "holder, inPodCIDR := b.cidrOwners.findOverlap(netip.PrefixFrom(addr, addr.BitLen())); inPodCIDR && false",
 			pkg: pkg, test: "TestComputeRejectsUnusableEndpoints/in_a_pod_CIDR",
 		},
 		{
