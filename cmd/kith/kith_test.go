@@ -90,9 +90,9 @@ func TestLocalStatusReflectsAgentHealthInOutputAndExitCode(t *testing.T) {
 		code           int
 		stdout, stderr string
 	}{
-		{"dead", "--local --socket /nowhere", 1, "", "request to the agent on this node failed: "},
-		{"broken", "--local --socket " + broken, 1, "", "418 I'm a teapot: oh\n"},
-		{"silent", "--local --request-timeout 50ms --socket " + hanging, 1, "", "deadline exceeded"},
+		{"agent socket does not exist", "--local --socket /nowhere", 1, "", "request to the agent on this node failed: "},
+		{"agent returns an HTTP error", "--local --socket " + broken, 1, "", "418 I'm a teapot: oh\n"},
+		{"agent does not respond", "--local --request-timeout 50ms --socket " + hanging, 1, "", "deadline exceeded"},
 		{"table", "--local --socket " + ready, 0, "kith0 (kernel)", ""},
 		{"table of a node not ready", "--local --socket " + waiting, 1, "not ready: waits for policies\n  Seen on: n2", ""},
 		{"ready with an error", "--local --socket " + faulty, 1, "error RouteConflict: a route", ""},

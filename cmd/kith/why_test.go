@@ -189,13 +189,13 @@ func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 	for _, tt := range []struct{ name, path, object, wantInWhyOutput, wantInCheckOutput string }{
 		{name: "a pod without a node", path: "/api/v1/pods", object: "metadata: {name: x, namespace: den}"},
 		{name: "a template in a pod", path: "/api/v1/pods", object: `metadata: {name: x, namespace: den, annotations: {a: '{{ template "a" }}'}}, spec: {nodeName: node-1}`},
-		{name: "a node's address", path: "/api/v1/nodes", object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", wantInCheckOutput: "Node x (status.addresses[0]"},
+		{name: "a node with an invalid address", path: "/api/v1/nodes", object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", wantInCheckOutput: "Node x (status.addresses[0]"},
 		{
-			name: "what older API servers take", path: policiesPath, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
+			name: "a policy that only older API servers accept", path: policiesPath, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
 			object: "metadata: {name: x, namespace: den}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}]}",
 		},
-		{name: "a refused policy", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0]: "},
-		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, wantInWhyOutput: "shop/x is not enforced as written: spec.ingress[0]: "},
+		{name: "a policy that exceeds the size limit", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, wantInCheckOutput: "NetworkPolicy den/x (spec.ingress[0]: "},
+		{name: "an oversized policy that would allow the connection", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, wantInWhyOutput: "shop/x is not enforced as written: spec.ingress[0]: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var object any

@@ -120,13 +120,13 @@ func TestTunnelCheckComparesAgentCounters(t *testing.T) {
 		want     Outcome
 		wantText string
 	}{
-		{"good", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1100), agentWithCounters("n2", 0, 1100)}, Passed, "verified on 2 of 2 nodes, MTU 1400 []"},
+		{"all traffic uses the tunnel", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1100), agentWithCounters("n2", 0, 1100)}, Passed, "verified on 2 of 2 nodes, MTU 1400 []"},
 		{"one node", []string{"n1"}, []Agent{agentWithCounters("n1", 5, 100)}, NotRun, "only one node, so there is no traffic between nodes []"},
 		{"packets bypass the tunnel", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 8, 1100), agentWithCounters("n2", 0, 1100)}, Failed, "3 packets dropped: leaves-in-clear"},
 		{"too few bytes in the tunnel", []string{"n1", "n2"}, []Agent{agentWithCounters("n1", 5, 1099), agentWithCounters("n2", 0, 1100)}, Failed, "only 999 of 1000 bytes went through the tunnel"},
-		{"new keys", []string{"n1", "n2"}, []Agent{rekeyed, agentWithCounters("n2", 0, 1100)}, Passed, "2 of 2"},
+		{"key rotation resets the counters", []string{"n1", "n2"}, []Agent{rekeyed, agentWithCounters("n2", 0, 1100)}, Passed, "2 of 2"},
 		{"an agent does not respond", []string{"n1", "n2"}, []Agent{{Node: "n1", Error: "no"}, agentWithCounters("n2", 0, 1100)}, Passed, "1 of 2"},
-		{"old agents", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
+		{"agents without drop counters", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
 	} {
 		r := checkTunnel(before, tt.after, tt.nodes, 1000)
 		if text := fmt.Sprintf("%s %v", r.Says, r.Failures); r.Outcome != tt.want || !strings.Contains(text, tt.wantText) {

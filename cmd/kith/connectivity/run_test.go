@@ -179,9 +179,9 @@ const healthyOutcomes = "pods on the other nodes: not run\npod → pod over IPv6
 func TestRunReportsFailedAndSkippedChecks(t *testing.T) {
 	for _, tt := range []struct{ name, brokenCheck, brokenNode, want string }{
 		{"good", "", "", healthyOutcomes},
-		{"a Service", ClusterIP, "", strings.Replace(healthyOutcomes, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
-		{"the pods", Pods, "", "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → pod over TCP: failed\npod → pod over UDP: failed\nall other checks: not run"},
-		{"a node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod on another node: not run\npod → pod over IPv6: not run\n" +
+		{"ClusterIP connections fail", ClusterIP, "", strings.Replace(healthyOutcomes, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
+		{"all pod-to-pod connections fail", Pods, "", "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → pod over TCP: failed\npod → pod over UDP: failed\nall other checks: not run"},
+		{"pods do not start on one node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod on another node: not run\npod → pod over IPv6: not run\n" +
 			"pod → external: not run\npod traffic between nodes is encrypted: not run\nthroughput of one connection: measured"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -23,48 +23,48 @@ func TestExactlyTheExpectedErrorsAreReported(t *testing.T) {
 			":4: ConfigMap c: apiVersion: is already defined on line 1: is a --- missing between two objects?",
 			":5: ConfigMap c: kind: is already defined on line 2: is a --- missing between two objects?",
 			":6: ConfigMap c: metadata: is already defined on line 3: is a --- missing between two objects?"}},
-		{"deep in a kind that is passed over", "---\n" + config + "data: {a: {b: [{c: 1, c: 2}]}}\n", []string{":5: ConfigMap c: data.a.b[0].c: is already defined on line 5"}},
+		{"nested duplicate key in an ignored kind", "---\n" + config + "data: {a: {b: [{c: 1, c: 2}]}}\n", []string{":5: ConfigMap c: data.a.b[0].c: is already defined on line 5"}},
 		{"a list with items twice", "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Pod, metadata: {name: a}}\nitems:\n- {apiVersion: v1, kind: Pod, metadata: {name: b}}\n", []string{":5: List: items: is already defined on line 3"}},
 		{"a list with items twice, in JSON", `{"apiVersion": "v1", "kind": "List", "items": [], "items": []}`, []string{":1: List: items: is already defined on line 1"}},
-		{"an object of a list", "apiVersion: v1\nkind: List\nitems:\n- " + strings.ReplaceAll(config, "\n", "\n  ") + "kind: X\n", []string{":7: ConfigMap c: kind: is already defined on line 5: is a --- missing between two objects?"}},
-		{"an object of a list that is not cut", "apiVersion: v1\nkind: List\nitems:\n  - {kind: X, apiVersion: v1, data: 1, data: 2}\n", []string{":4: X: data: is already defined on line 4"}},
-		{"keys that are one", np + "  podSelector: {matchLabels: {on: a, true: b}}\n", []string{":5: NetworkPolicy m/p: spec.podSelector.matchLabels.true: is already defined on line 5"}},
-		{"a kind with a small letter", "apiVersion: networking.k8s.io/v1\nkind: Networkpolicy\nmetadata: {name: p}\n", []string{":1: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
-		{"a kind with a letter more", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicys\n", []string{":1: NetworkPolicys: apiVersion: networking.k8s.io/v1 NetworkPolicys is not a supported policy type: " + supportedPoliciesHint}},
-		{"a kind in a list", "apiVersion: networking.k8s.io/v1\nkind: NetworkpolicyList\nitems:\n- metadata: {name: p}\n", []string{":4: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
-		{"a list of item", "apiVersion: v1\nkind: List\nitem:\n- {kind: Pod}\n", []string{":1: items: is missing"}},
-		{"a list of policies of item", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicyList\nitem: []\n", []string{":1: items: is missing"}},
+		{"duplicate key in a list item", "apiVersion: v1\nkind: List\nitems:\n- " + strings.ReplaceAll(config, "\n", "\n  ") + "kind: X\n", []string{":7: ConfigMap c: kind: is already defined on line 5: is a --- missing between two objects?"}},
+		{"duplicate key in an item of an unsplit list", "apiVersion: v1\nkind: List\nitems:\n  - {kind: X, apiVersion: v1, data: 1, data: 2}\n", []string{":4: X: data: is already defined on line 4"}},
+		{"keys that are equal in YAML 1.1", np + "  podSelector: {matchLabels: {on: a, true: b}}\n", []string{":5: NetworkPolicy m/p: spec.podSelector.matchLabels.true: is already defined on line 5"}},
+		{"kind with wrong capitalization", "apiVersion: networking.k8s.io/v1\nkind: Networkpolicy\nmetadata: {name: p}\n", []string{":1: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
+		{"kind with an extra letter", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicys\n", []string{":1: NetworkPolicys: apiVersion: networking.k8s.io/v1 NetworkPolicys is not a supported policy type: " + supportedPoliciesHint}},
+		{"misspelled list kind", "apiVersion: networking.k8s.io/v1\nkind: NetworkpolicyList\nitems:\n- metadata: {name: p}\n", []string{":4: Networkpolicy: apiVersion: networking.k8s.io/v1 Networkpolicy is not a supported policy type: " + supportedPoliciesHint}},
+		{"List with item instead of items", "apiVersion: v1\nkind: List\nitem:\n- {kind: Pod}\n", []string{":1: items: is missing"}},
+		{"NetworkPolicyList with item instead of items", "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicyList\nitem: []\n", []string{":1: items: is missing"}},
 		{"no kind", "spec: {podSelector: {}}\n", []string{":1: kind: is missing"}},
 		{"a template", np + "  podSelector: {matchLabels: {app: '{{ .Values.app }}'}}\n", []string{":1: " + templateProblem}},
 		{"a template without quotes", np + "  podSelector: {matchLabels: {app: {{ .Values.app }}}}\n", []string{":1: " + templateProblem}},
-		{"a template that is no YAML", "{{- if .Values.on }}\n" + np + "{{- end }}\n", []string{":1: " + templateProblem}},
-		{"a kustomization by its kind", "apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\nresources: [a.yaml]\n", []string{":1: is a kustomization, which must be rendered first: kubectl kustomize . | kith policy … -f -"}},
-		{"a direction that is left out", np + "  podSelector: {}\n  policyTypes: [Ingress]\n  egress:\n  - ports:\n    - port: 70000\n", []string{":9: NetworkPolicy m/p: spec.egress[0].ports[0].port: 70000 is not a port; use 1 to 65535"}},
-		{"except that is all", block + "        - 10.0.0.0/8\n", []string{":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.0.0.0/8 covers the entire cidr: use a subnet of it, or remove the ipBlock"}},
-		{"bits of a host", strings.Replace(block, "10.0.0.0", "10.0.0.1", 1) + "        - 10.1.2.3/16\n", []string{
+		{"a template that is not valid YAML", "{{- if .Values.on }}\n" + np + "{{- end }}\n", []string{":1: " + templateProblem}},
+		{"kustomization recognized by its kind", "apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\nresources: [a.yaml]\n", []string{":1: is a kustomization, which must be rendered first: kubectl kustomize . | kith policy … -f -"}},
+		{"invalid rule in a direction that policyTypes omits", np + "  podSelector: {}\n  policyTypes: [Ingress]\n  egress:\n  - ports:\n    - port: 70000\n", []string{":9: NetworkPolicy m/p: spec.egress[0].ports[0].port: 70000 is not a port; use 1 to 65535"}},
+		{"except covers the entire CIDR", block + "        - 10.0.0.0/8\n", []string{":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.0.0.0/8 covers the entire cidr: use a subnet of it, or remove the ipBlock"}},
+		{"CIDR with host bits set", strings.Replace(block, "10.0.0.0", "10.0.0.1", 1) + "        - 10.1.2.3/16\n", []string{
 			":9: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.cidr: 10.0.0.1/8 has host bits set and would match all of 10.0.0.0/8: use that, or 10.0.0.1/32 for a single IP",
 			":11: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.except[0]: 10.1.2.3/16 has host bits set and would match all of 10.1.0.0/16: use that, or 10.1.2.3/32 for a single IP"}},
-		{"three types", np + "  podSelector: {}\n  policyTypes: [Ingress, Egress, Ingress]\n", []string{":6: NetworkPolicy m/p: spec.policyTypes: has 3 entries, at most 2"}},
-		{"null in a cluster's", cnp + "  subject: {namespaces: {}}\n  ingress: null\n  egress:\n  - {action: Deny, to: [{nodes: {}}], name: ~, protocols: null}\n", []string{
+		{"three policyTypes", np + "  podSelector: {}\n  policyTypes: [Ingress, Egress, Ingress]\n", []string{":6: NetworkPolicy m/p: spec.policyTypes: has 3 entries, at most 2"}},
+		{"null fields in a ClusterNetworkPolicy", cnp + "  subject: {namespaces: {}}\n  ingress: null\n  egress:\n  - {action: Deny, to: [{nodes: {}}], name: ~, protocols: null}\n", []string{
 			":8: ClusterNetworkPolicy p: spec.ingress: is null, which the API server rejects: omit the field or set a value",
 			":10: ClusterNetworkPolicy p: spec.egress[0].name: is null, which the API server rejects: omit the field or set a value",
 			":10: ClusterNetworkPolicy p: spec.egress[0].protocols: is null, which the API server rejects: omit the field or set a value"}},
-		{"several", np + "  podselector: {}\n  policyTypes:\n  - Ingres\n  ingress:\n  - from: [{ipBlock: {cidr: x}}]\n    ports: [{port: 0}, {port: http_x}, {protocol: tcp}]\n", []string{
+		{"several errors in a NetworkPolicy", np + "  podselector: {}\n  policyTypes:\n  - Ingres\n  ingress:\n  - from: [{ipBlock: {cidr: x}}]\n    ports: [{port: 0}, {port: http_x}, {protocol: tcp}]\n", []string{
 			":5: NetworkPolicy m/p: spec.podselector: unknown field; did you mean podSelector?",
 			`:7: NetworkPolicy m/p: spec.policyTypes[0]: "Ingres" is not a policy type: both directions are isolated; use Ingress or Egress`,
 			`:9: NetworkPolicy m/p: spec.ingress[0].from[0].ipBlock.cidr: "x" is not an address range; write an address range like 10.0.0.0/8 or fd00::/8`,
 			":10: NetworkPolicy m/p: spec.ingress[0].ports[0].port: 0 is not a port; use 1 to 65535",
 			`:10: NetworkPolicy m/p: spec.ingress[0].ports[1].port: "http_x" is not a valid port name: must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-); give a number, or a name`,
 			`:10: NetworkPolicy m/p: spec.ingress[0].ports[2].protocol: "tcp" is not a protocol that a policy can name; use TCP, UDP or SCTP`}},
-		{"several in a cluster's", cnp + "  ingress:\n  - action: Allow\n    from: [{namespaces: {matchLabels: {a: 1}}}]\n  - {action: Deny, from: []}\n", []string{
+		{"several errors in a ClusterNetworkPolicy", cnp + "  ingress:\n  - action: Allow\n    from: [{namespaces: {matchLabels: {a: 1}}}]\n  - {action: Deny, from: []}\n", []string{
 			":9: ClusterNetworkPolicy p: spec.ingress[0].from[0].namespaces.matchLabels.a: is the number 1, want a string: quote it",
 			":4: ClusterNetworkPolicy p: spec.subject: is missing",
 			`:8: ClusterNetworkPolicy p: spec.ingress[0].action: "Allow" is not an action; use Accept, Deny or Pass`,
 			":10: ClusterNetworkPolicy p: spec.ingress[1].from: the list is empty; add at least one peer"}},
-		{"the line of a selector's mistake", np + "  podSelector:\n    matchLabels:\n      a: b\n      example.com/c.d: e f\n", []string{":8: NetworkPolicy m/p: spec.podSelector.matchLabels.example.com/c.d: "}},
+		{"line of an invalid label in a selector", np + "  podSelector:\n    matchLabels:\n      a: b\n      example.com/c.d: e f\n", []string{":8: NetworkPolicy m/p: spec.podSelector.matchLabels.example.com/c.d: "}},
 		{"a name that is a number", "apiVersion: v1\nkind: Pod\nmetadata:\n  name: 123\n", []string{":4: Pod: metadata.name: is the number 123, want a string: quote it"}},
-		{"a time", "apiVersion: v1\nkind: Pod\nmetadata: {name: a, creationTimestamp: soon}\n", []string{`:3: Pod a: metadata.creationTimestamp: is "soon", want a time like 2026-01-31T12:00:00Z`}},
-		{"a port", np + "  podSelector: {}\n  ingress:\n  - ports: [{port: [80]}]\n", []string{":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is a list, want a number, or a name in quotes"}},
+		{"invalid timestamp", "apiVersion: v1\nkind: Pod\nmetadata: {name: a, creationTimestamp: soon}\n", []string{`:3: Pod a: metadata.creationTimestamp: is "soon", want a time like 2026-01-31T12:00:00Z`}},
+		{"list as port", np + "  podSelector: {}\n  ingress:\n  - ports: [{port: [80]}]\n", []string{":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is a list, want a number, or a name in quotes"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -91,14 +91,14 @@ func TestUnusualManifestsAreAcceptedWithNotes(t *testing.T) {
 	}
 	const open = "policies with the same tier and priority but different actions for a pod (the API leaves their order undefined; Kith sorts by name): "
 	tests := []struct{ name, text, note, unwanted string }{
-		{"rules of no effect", pod + "---\n" + deny, "rules that have no effect because policyTypes omits their direction: Egress of a/deny", ""},
-		{"one object twice", pod + "---\n" + deny + "---\n" + pod + "---\n{kind: Pod, metadata: {namespace: a, name: p}, apiVersion: v1}\n", "ignored identical duplicates of objects: 2", ""},
-		{"JSON, one after the other", pod + pod + strings.ReplaceAll(pod, `"p"`, `"q"`), "ignored identical duplicates of objects: 1", ""},
-		{"kinds passed over", pod + "---\n{apiVersion: v1, kind: Secret}\n---\n{apiVersion: v1, kind: Secret}\n---\n{apiVersion: v1, kind: ConfigMap}\n", "ignored kinds that do not affect network policy: ConfigMap 1, Secret 2", ""},
-		{"templates of others", pod + "---\n{apiVersion: v1, kind: ConfigMap, data: {a: '{{ .Values.x }}'}}\n---\n{apiVersion: v1, kind: Pod, metadata: {name: q, namespace: a, annotations: {a: '{{ $labels.pod }}'}}}\n", "ignored kinds that do not affect network policy: ConfigMap 1", ""},
-		{"contradiction", pod + cluster("x", "1", "Deny") + cluster("z", "1", "Accept"), open + "x and z", ""},
-		{"other priorities", pod + cluster("x", "1", "Deny") + cluster("z", "2", "Accept"), "", open},
-		{"the same action", pod + cluster("x", "1", "Deny") + cluster("z", "1", "Deny"), "", open},
+		{"rules in a direction that policyTypes omits", pod + "---\n" + deny, "rules that have no effect because policyTypes omits their direction: Egress of a/deny", ""},
+		{"identical duplicate objects", pod + "---\n" + deny + "---\n" + pod + "---\n{kind: Pod, metadata: {namespace: a, name: p}, apiVersion: v1}\n", "ignored identical duplicates of objects: 2", ""},
+		{"concatenated JSON objects", pod + pod + strings.ReplaceAll(pod, `"p"`, `"q"`), "ignored identical duplicates of objects: 1", ""},
+		{"ignored kinds", pod + "---\n{apiVersion: v1, kind: Secret}\n---\n{apiVersion: v1, kind: Secret}\n---\n{apiVersion: v1, kind: ConfigMap}\n", "ignored kinds that do not affect network policy: ConfigMap 1, Secret 2", ""},
+		{"template syntax meant for other programs", pod + "---\n{apiVersion: v1, kind: ConfigMap, data: {a: '{{ .Values.x }}'}}\n---\n{apiVersion: v1, kind: Pod, metadata: {name: q, namespace: a, annotations: {a: '{{ $labels.pod }}'}}}\n", "ignored kinds that do not affect network policy: ConfigMap 1", ""},
+		{"same priority with different actions", pod + cluster("x", "1", "Deny") + cluster("z", "1", "Accept"), open + "x and z", ""},
+		{"different priorities with different actions", pod + cluster("x", "1", "Deny") + cluster("z", "2", "Accept"), "", open},
+		{"same priority with the same action", pod + cluster("x", "1", "Deny") + cluster("z", "1", "Deny"), "", open},
 		{"a byte order mark", "\ufeff---\n" + pod, "", "passed over"},
 	}
 	for _, tt := range tests {
@@ -127,15 +127,15 @@ func TestIPBlocksWithClusterIPsAreNoted(t *testing.T) {
 		name, text string
 		want       []string
 	}{
-		{"the pods' range", node + policy("cidr: 10.8.0.0/16"), []string{pods}},
-		{"one pod", policy("cidr: 10.9.0.7/32"), []string{pods}},
-		{"the range that pods are given addresses of", policy("cidr: 10.244.3.0/24"), []string{pods}},
-		{"the nodes' network", node + policy("cidr: 192.0.2.0/24"), []string{nodes}},
-		{"nodes without an address of the family", node + policy("cidr: 'fd00:1::/64'"), []string{pods, nodes}},
-		{"the nodes' network without the node", node + policy("cidr: 192.0.2.0/24, except: [192.0.2.1/32]"), nil},
-		{"a large network without the pods", node + policy("cidr: 10.0.0.0/8, except: [10.8.0.0/16, 10.9.0.0/16]"), nil},
-		{"another network", node + policy("cidr: 203.0.113.0/24"), nil},
-		{"everybody", node + policy("cidr: 0.0.0.0/0"), nil},
+		{"block contains a node's pod CIDR", node + policy("cidr: 10.8.0.0/16"), []string{pods}},
+		{"block contains one pod's IP", policy("cidr: 10.9.0.7/32"), []string{pods}},
+		{"block overlaps the placeholder pod CIDR", policy("cidr: 10.244.3.0/24"), []string{pods}},
+		{"block contains a node's IP", node + policy("cidr: 192.0.2.0/24"), []string{nodes}},
+		{"IPv6 pod CIDR of a node without an IPv6 address", node + policy("cidr: 'fd00:1::/64'"), []string{pods, nodes}},
+		{"node's IP is excepted", node + policy("cidr: 192.0.2.0/24, except: [192.0.2.1/32]"), nil},
+		{"pod CIDRs are excepted", node + policy("cidr: 10.0.0.0/8, except: [10.8.0.0/16, 10.9.0.0/16]"), nil},
+		{"unrelated network", node + policy("cidr: 203.0.113.0/24"), nil},
+		{"block of all addresses", node + policy("cidr: 0.0.0.0/0"), nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var got []string

@@ -59,17 +59,17 @@ func TestPlaceholderPodIsOmittedOnlyIfWorkloadHasOwnPodsOrFinished(t *testing.T)
 	}
 	const there, none = "workloads represented by their pods in the input: 1", "skipped workloads that have finished or have zero replicas: 1"
 	for _, tt := range []struct{ name, workload, more, ends, note string }{
-		{"its pod", web, pod("app: web, pod-template-hash: 5f", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
-		{"its pod, with more labels", web, pod("app: web, mesh: x", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
-		{"its pod, before its labels changed", web, pod("app: old", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p a/web]", ""},
-		{"another's pod", web, pod("app: web", "{kind: ReplicaSet, name: web-api-5f, controller: true}", "Running"), "[a/p a/web]", ""},
-		{"another kind's pod", web, pod("app: web", "{kind: Job, name: web-5f, controller: true}", "Running"), "[a/p a/web]", ""},
-		{"like its pod", web, pod("app: web, pod-template-hash: 5f", "", "Running"), "[a/p]", there},
-		{"not like its pod", web, pod("app: web, role: db", "", "Running"), "[a/p a/web]", ""},
-		{"failed", web, pod("app: web", "", "Failed"), "[a/web]", "skipped terminated pods: 1"},
-		{"its set", web, set, "[a/web]", ""},
-		{"a set alone", set, "", "[a/web-5f]", ""},
-		{"a Job", fmt.Sprintf(job, "Suspended"), "", "[a/once]", ""},
+		{"owned pod", web, pod("app: web, pod-template-hash: 5f", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
+		{"owned pod with additional labels", web, pod("app: web, mesh: x", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
+		{"owned pod with outdated labels", web, pod("app: old", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p a/web]", ""},
+		{"pod of another Deployment", web, pod("app: web", "{kind: ReplicaSet, name: web-api-5f, controller: true}", "Running"), "[a/p a/web]", ""},
+		{"pod whose owner has another kind", web, pod("app: web", "{kind: Job, name: web-5f, controller: true}", "Running"), "[a/p a/web]", ""},
+		{"unowned pod with the template's labels", web, pod("app: web, pod-template-hash: 5f", "", "Running"), "[a/p]", there},
+		{"unowned pod with additional labels", web, pod("app: web, role: db", "", "Running"), "[a/p a/web]", ""},
+		{"failed pod", web, pod("app: web", "", "Failed"), "[a/web]", "skipped terminated pods: 1"},
+		{"Deployment with its ReplicaSet", web, set, "[a/web]", ""},
+		{"ReplicaSet without its Deployment", set, "", "[a/web-5f]", ""},
+		{"suspended Job", fmt.Sprintf(job, "Suspended"), "", "[a/once]", ""},
 		{"a Job that is complete", fmt.Sprintf(job, "Complete"), pod("app: once", "", "Succeeded") + "\n---\n" + web, "[a/web]", none},
 		{"a Job that failed", fmt.Sprintf(job, "Failed"), web, "[a/web]", none},
 	} {

@@ -54,16 +54,16 @@ func TestHandlerRejectsCrossOriginAndUnauthorizedRequests(t *testing.T) {
 		{name: "a picture in another page", path: page + "icon.svg", header: map[string]string{"Sec-Fetch-Site": "cross-site"}, want: 403},
 		{name: "a frame of another port's page", path: page, header: map[string]string{"Sec-Fetch-Site": "same-site"}, want: 403},
 		{name: "no token", path: "/", want: 403},
-		{name: "no token, a list", path: "/inventory", want: 403},
-		{name: "another token", path: "/" + strings.Repeat("A", len(s.token)) + "/inventory", want: 403},
-		{name: "the token alone", path: "/" + s.token, want: 403},
+		{name: "API request without a token", path: "/inventory", want: 403},
+		{name: "wrong token", path: "/" + strings.Repeat("A", len(s.token)) + "/inventory", want: 403},
+		{name: "token without a trailing slash", path: "/" + s.token, want: 403},
 		{name: "POST", method: "POST", path: page + "why", want: 405},
 		{name: "DELETE", method: "DELETE", path: page + "inventory", want: 405},
 		{name: "OPTIONS", method: "OPTIONS", path: page + "inventory", want: 405},
 		{name: "dry run without a Rehearser", method: "POST", path: page + "rehearse", want: 405},
-		{name: "no file", path: page + "nothing.js", want: 404},
+		{name: "nonexistent file", path: page + "nothing.js", want: 404},
 		{name: "a file outside the page directory", path: page + "..%2fui.go", want: 404},
-		{name: "an error", path: page + "mesh", want: 502},
+		{name: "error from the cluster", path: page + "mesh", want: 502},
 	} {
 		method, host := "GET", "127.0.0.1:1234"
 		if tt.method != "" {

@@ -25,7 +25,7 @@ func TestAcceptedSigningKeyComesFromAgentNotAnnotation(t *testing.T) {
 		t.Errorf("key %s, patch %s (%v), want %s", got, patch, err, want)
 	}
 	for name, n := range map[string]cluster.NodeStatus{
-		"no answer": {Node: "n2", Error: "away"}, "another node's": report("n1", key), "no key": report("n2", "x"),
+		"no answer": {Node: "n2", Error: "away"}, "report from another node": report("n1", key), "invalid key": report("n2", "x"),
 	} {
 		if _, patch, err := acceptKeyPatch(node, n); err == nil {
 			t.Errorf("%s: got patch %s, want an error", name, patch)

@@ -66,7 +66,7 @@ func TestPoliciesAreKeptOnlyIfConfirmedByUserOrAutomatically(t *testing.T) {
 		after    time.Duration
 	}{
 		{"yes", "y\n", 0, false, true, time.Minute}, {"no", "\n", 0, true, false, time.Minute}, {"yes despite problems", "yes\n", 2, true, true, time.Minute},
-		{"no answer", "", 0, false, false, 4 * time.Minute}, {"quiet", "", 0, true, true, 4 * time.Minute}, {"not quiet", "", 1, true, false, 4 * time.Minute},
+		{"no answer", "", 0, false, false, 4 * time.Minute}, {"automatic confirmation without problems", "", 0, true, true, 4 * time.Minute}, {"automatic confirmation with a problem", "", 1, true, false, 4 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start, problems, answers := time.Now(), make(chan string), make(chan bool, 1)
@@ -269,10 +269,10 @@ func TestTrialPreservesChangesByOtherClients(t *testing.T) {
 		wantStartErr string // substring of the expected error
 		wantKeepErr  string
 	}{
-		{name: "its own enforcement period", existing: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, wantStartErr: "its own enforcement period"},
-		{name: "another's name", existing: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, wantStartErr: "shop/api-trial, which another policy uses"},
-		{name: "deleted", duringTrial: func(api fakeAPIServer) { delete(api, at+"api") }, wantKeepErr: "the server says NotFound"},
-		{name: "changed", duringTrial: func(api fakeAPIServer) { api[at+"api"] = object("api", "third", "", "") }, wantKeepErr: "modified during the trial"},
+		{name: "existing policy has an enforcement period", existing: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, wantStartErr: "its own enforcement period"},
+		{name: "trial name is taken by another policy", existing: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, wantStartErr: "shop/api-trial, which another policy uses"},
+		{name: "policy deleted during the trial", duringTrial: func(api fakeAPIServer) { delete(api, at+"api") }, wantKeepErr: "the server says NotFound"},
+		{name: "policy changed during the trial", duringTrial: func(api fakeAPIServer) { api[at+"api"] = object("api", "third", "", "") }, wantKeepErr: "modified during the trial"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			api := fakeAPIServer{}
