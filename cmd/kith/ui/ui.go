@@ -37,7 +37,7 @@ type Cluster interface {
 	Denied(ctx context.Context, policy string) (Denials, error)
 	// Follow streams flow records until ctx is done. It calls onRecord for each record, and warn with a message about
 	// each node that does not respond.
-	Follow(ctx context.Context, take func(flow.Record), say func(string)) error
+	Follow(ctx context.Context, onRecord func(flow.Record), warn func(string)) error
 }
 
 // Rehearser is an optional interface of a Cluster, for dry runs and suggestions of policies. Without it, the page hides
