@@ -279,9 +279,9 @@ func (s *udpStream) stop() (sent, lost uint64) {
 	return s.sent.Load(), s.sent.Load() - s.received.Load()
 }
 
-// TestKeyRotationLosesNoPackets runs a steady stream in each direction during 20 rotations, each with new preshared
-// keys, and checks that no packet is lost or sent unencrypted.
-func TestKeyRotationLosesNoPackets(t *testing.T) {
+// TestKeyRotationBetweenDevicesLosesNoPackets runs a steady stream in each direction during 20 rotations, each with new
+// preshared keys, and checks that no packet is lost or sent unencrypted.
+func TestKeyRotationBetweenDevicesLosesNoPackets(t *testing.T) {
 	l := newTestNetwork(t, 1500)
 	var all []*rotatingAgent
 	for range 2 {
