@@ -179,7 +179,7 @@ func TestKernelStageSelectsOnlyKernelTests(t *testing.T) {
 		t.Errorf("got %q, %v", packages, err)
 	}
 	tests, err := kernelTestPattern(root, packages)
-	if err != nil || !strings.Contains(tests, "TestKernelVerdictsMatchReferenceEvaluator") || strings.Contains(tests, "TestCutOpensNothing") {
+	if err != nil || !strings.Contains(tests, "TestKernelVerdictsMatchReferenceEvaluator") || strings.Contains(tests, "TestRulesRoundTripThroughKernelExprs") {
 		t.Errorf("want the kernel tests and no unit test: %s (%v)", tests, err)
 	}
 }
