@@ -2,33 +2,34 @@ package agentapi
 
 // Problems of a node's pods, of its CNI configuration, and of the agent itself.
 const (
-	// CodePodNotAttached is a running pod whose network another CNI plugin set up.
+	// CodePodNotAttached means that another CNI plugin set up the network of a running pod.
 	CodePodNotAttached Code = "PodNotAttached"
-	// CodePodOutsideCIDR is a pod whose IP is no longer in its node's pod CIDRs.
+	// CodePodOutsideCIDR means that a pod's IP is no longer in its node's pod CIDRs.
 	CodePodOutsideCIDR Code = "PodOutsideCIDR"
-	// CodePodNetworkDamaged is a deleted pod interface, or an interface or forwarding setting that the agent failed to
-	// repair.
+	// CodePodNetworkDamaged means that a pod's interface was deleted, or that the agent failed to repair an interface
+	// or forwarding setting.
 	CodePodNetworkDamaged Code = "PodNetworkDamaged"
-	// CodePodNetworkContended is an interface or forwarding setting that another process keeps changing.
+	// CodePodNetworkContended means that another process keeps changing an interface or forwarding setting.
 	CodePodNetworkContended Code = "PodNetworkContended"
-	// CodeNoFreeAddress is an exhausted pod CIDR.
+	// CodeNoFreeAddress means that a pod CIDR has no free IP left.
 	CodeNoFreeAddress Code = "NoFreeAddress"
-	// CodePodStartFailing is a pod whose CNI ADD keeps failing or does not finish.
+	// CodePodStartFailing means that a pod's CNI ADD keeps failing or does not finish.
 	CodePodStartFailing Code = "PodStartFailing"
-	// CodeStateNotWritable is a failure to write the IPAM journal, usually because the disk is full.
+	// CodeStateNotWritable means that the agent cannot write the IPAM journal, usually because the disk is full.
 	CodeStateNotWritable Code = "StateNotWritable"
-	// CodePodCIDRCoversLocalServer is a gateway or DNS server of the node that has appeared inside a pod CIDR in use.
+	// CodePodCIDRCoversLocalServer means that a gateway or DNS server of the node has appeared inside a pod CIDR that
+	// is in use.
 	CodePodCIDRCoversLocalServer Code = "PodCIDRCoversLocalServer"
-	// CodeHostPortReserved is a pod with a hostPort that Kith uses.
+	// CodeHostPortReserved means that a pod requests a hostPort that Kith itself uses.
 	CodeHostPortReserved Code = "HostPortReserved"
-	// CodeHostPortsNotRestored is a failure to check or restore the NAT rules of host ports.
+	// CodeHostPortsNotRestored means that the agent cannot check or restore the NAT rules of host ports.
 	CodeHostPortsNotRestored Code = "HostPortsNotRestored"
-	// CodeCNIConfigShadowed is a CNI configuration file that the container runtime uses instead of Kith's.
+	// CodeCNIConfigShadowed means that the container runtime uses another CNI configuration file instead of Kith's.
 	CodeCNIConfigShadowed Code = "CNIConfigShadowed"
-	// CodeCNIConfigNotWritten is a failure to read or write Kith's CNI configuration.
+	// CodeCNIConfigNotWritten means that the agent cannot read or write Kith's CNI configuration.
 	CodeCNIConfigNotWritten Code = "CNIConfigNotWritten"
-	// CodeFirewallDropsPodTraffic is a chain or rule of another firewall that drops pod traffic.
+	// CodeFirewallDropsPodTraffic means that a chain or rule of another firewall drops pod traffic.
 	CodeFirewallDropsPodTraffic Code = "FirewallDropsPodTraffic"
-	// CodePolicyRefused is a policy that is invalid or exceeds a limit.
+	// CodePolicyRefused means that a policy is invalid or exceeds a limit.
 	CodePolicyRefused Code = "PolicyRefused"
 )

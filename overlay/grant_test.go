@@ -185,8 +185,9 @@ func TestNodeIPCannotRevokeGrantedCIDR(t *testing.T) {
 	}
 }
 
-// TestCIDRCoveringLocalNodeIPIsRejected checks that a CIDR that covers the local node's IP is rejected, even if the
-// local node is newer or the CIDR was granted before.
+// TestCIDRCoveringLocalNodeIPIsRejected gives node c an IP inside one of node b's two pod CIDRs. Node c must reject
+// that CIDR, even though b is the older Node, and even if c accepted the CIDR earlier. Node a must still accept both
+// CIDRs.
 func TestCIDRCoveringLocalNodeIPIsRejected(t *testing.T) {
 	nodes := ungrantedCluster()
 	nodes[2].InternalIPs = kithtest.Addrs("10.244.2.9")

@@ -89,7 +89,7 @@ func (i Intervals) withDefaults() Intervals {
 const (
 	keyLength           = 32
 	streamTimeout       = 5 * time.Second
-	updateTimeout       = 5 * time.Second
+	updateTimeout       = 5 * time.Second // how long to wait for the broadcast of this node's changed metadata
 	deadNodeReclaimTime = time.Millisecond
 	// gossipFanout is the number of members that each gossip round sends to. It is higher than memberlist's default of
 	// 3, because Kith gossips once a second instead of five times. On an idle node, waking up five times a second would

@@ -55,9 +55,10 @@ func allFeaturesCompiler(t *testing.T, edit func(*Input)) *Compiler {
 	return c
 }
 
-// TestEveryDropRuleHasCounterAndCauseComment checks that each rule that drops or rejects has a counter and a comment
-// that agrees with the drop metrics: in a policy chain the comment lists the policies, and elsewhere it equals the
-// metric's cause label. It also checks that every cause has a rule, with and without optional kernel features.
+// TestEveryDropRuleHasCounterAndCauseComment checks that every nftables drop or reject rule has the counter and the
+// rule comment that the drop metrics need. In a policy chain, the rule comment must list the policies. In any other
+// chain, it must be a value of the metric's "cause" label. The test also checks that every cause has a rule. It runs
+// with and without the optional kernel features.
 func TestEveryDropRuleHasCounterAndCauseComment(t *testing.T) {
 	for _, fullKernel := range []bool{true, false} {
 		policyNames := map[string]bool{"no verdict": true}

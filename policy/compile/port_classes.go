@@ -208,8 +208,9 @@ func (b *groupBuilder) acquirePortList(ranges []portRange) string {
 	}).ipv4
 }
 
-// acquireList takes a reference to the list with the given keys for the rule group, and returns its name. It returns ""
-// if there are no keys.
+// acquireList returns the name of the shared, reference-counted nftables set that contains exactly keys, or "" if keys
+// is empty. It increments the set's reference count, and records the name in b.acquiredLists so that the reference can
+// be released later.
 func (b *groupBuilder) acquireList(kind string, keys []ruleset.Key) string {
 	if len(keys) == 0 {
 		return ""

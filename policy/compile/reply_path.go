@@ -90,9 +90,10 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// underlayRules returns the rules that set the packet mark which makes routing bypass the tunnel. The admit rules mark
-// incoming cleartext packets, so that they pass strict reverse path filtering. The reply rules mark the replies to
-// those packets.
+// underlayRules returns the rules for connections that reach the node outside the tunnel. Both lists set mark, which
+// makes routing use the node network instead of the tunnel. The admit rules mark incoming packets, because strict
+// reverse path filtering would otherwise expect them on the tunnel and drop them. The reply rules mark the replies, so
+// that these also travel outside the tunnel.
 func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	underlay := ruleset.SetMark{Mask: mark, Value: mark}
 	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelCleartextSYN}

@@ -12,7 +12,8 @@ type Selection[T any] struct {
 	heaps  map[Holder]*candidateHeap[T]
 }
 
-// Select returns an empty Selection for the evictions in j, which must be the result of c.Judge.
+// Select returns an empty Selection, which picks the conntrack entries to evict from those passed to Offer. j.End
+// specifies how many entries to pick for each owner. j must be the result of c.Judge.
 func Select[T any](c *Census, j Judgement) *Selection[T] {
 	s := &Selection[T]{census: c, heaps: make(map[Holder]*candidateHeap[T], len(j.End))}
 	for h, n := range j.End {

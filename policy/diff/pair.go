@@ -218,7 +218,8 @@ func (d *differ) recordChanges(a, b *endpointGroup, place Place, found [2][]*ver
 	add(found[1], 1)
 }
 
-// buildLines returns the sorted output lines. Subjects with the same change and the same peers share a line.
+// buildLines returns the sorted entries of the diff. Groups of pods whose verdicts change in the same way, for traffic
+// with the same peers, are merged into one Line.
 func (d *differ) buildLines() []Line {
 	type mergeKey struct {
 		change  *verdictChange

@@ -72,8 +72,8 @@ type portSegment struct {
 	causeID int32
 }
 
-// profileTable interns causes and port profiles, so that they can be compared by ID. A port profile is a list of
-// portSegments that gives the ingress or egress decision, with its cause, for every port.
+// profileTable interns causes and port profiles, so that they can be compared by ID. A port profile is a []portSegment
+// that gives the ingress or egress decision, with its cause, for every port.
 type profileTable struct {
 	causes     []Cause
 	causeIDs   map[Cause]int32

@@ -74,8 +74,9 @@ func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) 
 	return key(c.Put[0])
 }
 
-// Network queues a change of the nodes. When a pod CIDR no longer belongs to any Node, it is still treated as a cluster
-// range for an hour, provided that fits returns true for it.
+// Network queues an update of the cluster's nodes and pod CIDRs. After a pod CIDR is removed from its Node, or the Node
+// is deleted, the ruleset keeps treating the CIDR as part of the cluster for an hour. The callback fits reports whether
+// a removed CIDR may be kept in this way.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	// This uses the same queue as policy changes, so a policy that is queued later never sees older Node labels.
 	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {

@@ -35,7 +35,7 @@ type Ring struct {
 
 // repeatKey holds the fields that must be equal for records to be merged.
 type repeatKey struct {
-	direction              End
+	direction              End // the side of the connection that was recorded: egress or ingress
 	verdict, policyVerdict Verdict
 	protocol               string
 	source                 netip.Addr

@@ -12,8 +12,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestOversizedRuleFailsClosedAndIsReported checks that the problem and the Accepted condition name the rule and the
-// fix, and that the original Change is not modified.
+// TestOversizedRuleFailsClosedAndIsReported checks that a Deny rule over the size limit is replaced by one that denies
+// all peers. The reported problem and the policy's Accepted status condition must both identify the rule and explain
+// how to fix it. Bounded must not modify the Change that it is called on.
 func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
 	rules := policy.Rules{

@@ -89,11 +89,12 @@ const (
 	ChainRecheckOutput  = "output_recheck"
 )
 
-// The verdict maps that send the first packet of a connection to a rate-limiting chain.
+// The verdict maps that limit the rate of new connections. Each maps an IP to a rate-limiting chain, to which the first
+// packet of a connection jumps. The Opens maps limit clients, and the Answers maps limit servers.
 const (
 	MapOpens4   = "opens4" // keyed by client IP
 	MapOpens6   = "opens6"
-	MapAnswers4 = "answers4" // keyed by server IP, for connections whose client is not a pod
+	MapAnswers4 = "answers4" // keyed by server IP; limits connections to that server from non-pod clients
 	MapAnswers6 = "answers6"
 )
 
@@ -135,7 +136,7 @@ const (
 // are a pod's IP and an IP that DNS returned to that pod. The elements are added at run time and are not part of a
 // Ruleset.
 const (
-	SetDNS4    = "dns4_" // IPs from DNS responses, until their TTL expires
+	SetDNS4    = "dns4_" // IPs learned from DNS responses; an element expires with the DNS record's TTL
 	SetDNS6    = "dns6_"
 	SetActive4 = "active4_" // IPs with open connections, until ActiveFor after the last packet
 	SetActive6 = "active6_"
@@ -307,8 +308,9 @@ func PrefixOfSets(chain string, a policy.Action, hash string) string {
 	return chain + actionInfixes[a] + hash
 }
 
-// Opens reports whether the element unblocks a pod's interface. The pod's policies must be in the kernel before such an
-// element is added.
+// Opens reports whether the element belongs to one of the sets that list the pods whose traffic may pass. A new pod's
+// traffic is dropped until its elements are in these sets, so the pod's policies must be in the kernel before the
+// elements are added.
 func (c ElementChange) Opens() bool {
 	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetOpened
 }

@@ -184,8 +184,9 @@ func (t *Tap) readCopies(ctx context.Context) error {
 	return nil
 }
 
-// enqueue queues responses for inspection. If a pod's queue is full, the response is not inspected, and a held response
-// is forwarded at once.
+// enqueue queues DNS responses for inspection. A response that does not fit in its pod's queue is never inspected. If
+// Kith intercepted that response (held is true) and did not merely receive a copy, enqueue forwards it to the pod
+// immediately.
 func (t *Tap) enqueue(responses []capturedResponse) {
 	for _, a := range responses {
 		if !t.queue.put(a, time.Now()) && a.held {

@@ -39,9 +39,9 @@ const (
 // Connections calls take with batches of conntrack events for new and ended connections, until ctx is canceled or
 // reading fails. take must not retain the slice.
 //
-// The missed argument is the number of gaps in the event stream since the last call; the number of lost events is
-// unknown. A gap is a buffer overflow, or a pause in sampling mode. Sampling mode applies at high connection rates, and
-// also omits the events for ended connections.
+// take's missed argument counts how often events may have been lost since the previous call, not how many were lost.
+// Events are lost when the socket buffer overflows. They are also lost at high connection rates, when Connections only
+// samples events to save CPU: it then unsubscribes briefly before each batch, and does not report ended connections.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEventSocket()
 	if err != nil {

@@ -75,7 +75,9 @@ func (p *Planner) splitAbandonedCopies(tx ruleset.Transaction) (abandoned, rest 
 	return abandoned, tx
 }
 
-// suspendsFastPath reports whether c empties one of the fast path's chains that set or match the conntrack mark.
+// suspendsFastPath reports whether writing chain c turns off the fast path, which lets packets of already allowed
+// connections skip policy evaluation. That is the case if c has no rules and is one of the fast path's regular
+// (non-base) chains, which set or match the conntrack mark.
 func (p *Planner) suspendsFastPath(c ruleset.Chain) bool {
 	return len(c.Rules) == 0 && isFastPathChain(c.Name) && !p.table.isBaseChain(c.Name)
 }

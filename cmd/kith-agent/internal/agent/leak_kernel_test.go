@@ -183,8 +183,9 @@ func (t *tunnelLab) waitUntil(what string, condition func() bool) {
 	}
 }
 
-// startPodTraffic makes the first node's pod send to the second node's pod in both IP families until the test ends. It
-// waits for packets to arrive, and returns the number of packets sent per IP family as a live counter.
+// startPodTraffic sends UDP packets from the pod on node 0 to the pod on node 1, over IPv4 and IPv6, until the test
+// ends. It returns once packets arrive. The returned counter keeps growing: it is incremented after each pair of one
+// IPv4 and one IPv6 packet.
 func (t *tunnelLab) startPodTraffic() *atomic.Int64 {
 	t.Helper()
 	var listeners []*net.UDPConn
