@@ -158,10 +158,10 @@ func FixedSets() []SetSpec {
 		{Name: SetLinkLocal, Key: []Type{TypeIPv6Addr}, Interval: true},
 	}
 	for _, f := range []struct {
-		suffix string
-		addr   Type
+		suffix   string
+		addrType Type
 	}{{"4", TypeIPv4Addr}, {"6", TypeIPv6Addr}} {
-		one := []Type{f.addr}
+		one := []Type{f.addrType}
 		sets = append(sets,
 			SetSpec{Name: "identity" + f.suffix, Key: one, Data: TypeClassID},
 			SetSpec{Name: "adminegress" + f.suffix, Key: one, Data: TypeVerdict},
@@ -173,12 +173,12 @@ func FixedSets() []SetSpec {
 			SetSpec{Name: "cnpegress" + f.suffix, Key: one},
 			SetSpec{Name: "isolatedegress" + f.suffix, Key: one},
 			SetSpec{Name: "isolatedingress" + f.suffix, Key: one},
-			SetSpec{Name: "self" + f.suffix, Key: []Type{f.addr, f.addr}},
+			SetSpec{Name: "self" + f.suffix, Key: []Type{f.addrType, f.addrType}},
 			SetSpec{Name: "subjects" + f.suffix, Key: one},
 			SetSpec{Name: "perpacket" + f.suffix, Key: one},
-			SetSpec{Name: "pods" + f.suffix, Key: []Type{TypeIfName, TypeEtherAddr, f.addr}},
+			SetSpec{Name: "pods" + f.suffix, Key: []Type{TypeIfName, TypeEtherAddr, f.addrType}},
 			SetSpec{Name: "cluster" + f.suffix, Key: one, Interval: true},
-			SetSpec{Name: "home" + f.suffix, Key: []Type{f.addr, f.addr}, Interval: true},
+			SetSpec{Name: "home" + f.suffix, Key: []Type{f.addrType, f.addrType}, Interval: true},
 			SetSpec{Name: "own" + f.suffix, Key: one, Interval: true},
 			SetSpec{Name: "mesh" + f.suffix, Key: one},
 			SetSpec{Name: "meshes" + f.suffix, Key: one},
