@@ -31,16 +31,16 @@ func (m Migrator) podsToMove(ctx context.Context, node string) (pods []*corev1.P
 	return pods, err
 }
 
-func podName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
+func namespacedPodName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
 
 // checkEvictable returns an error for static pods and, unless m.Force is set, for pods that no controller would
 // recreate.
 func (m Migrator) checkEvictable(pods []*corev1.Pod) (failed error) {
 	for _, p := range pods {
 		if _, static := p.Annotations[corev1.MirrorPodAnnotationKey]; static {
-			failed = errors.Join(failed, fmt.Errorf("static pod %s uses the pod network: remove its manifest from node %s until that node is migrated", podName(p), p.Spec.NodeName))
+			failed = errors.Join(failed, fmt.Errorf("static pod %s uses the pod network: remove its manifest from node %s until that node is migrated", namespacedPodName(p), p.Spec.NodeName))
 		} else if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !m.Force {
-			failed = errors.Join(failed, fmt.Errorf("no controller would recreate pod %s: delete it, or pass --force", podName(p)))
+			failed = errors.Join(failed, fmt.Errorf("no controller would recreate pod %s: delete it, or pass --force", namespacedPodName(p)))
 		}
 	}
 	return failed
@@ -56,9 +56,9 @@ func (m Migrator) confirmPlan(ctx context.Context, nodes []corev1.Node) (failed 
 		failed = errors.Join(failed, m.checkEvictable(pods))
 		var all, scratch []string
 		for _, p := range pods {
-			all = append(all, podName(p))
+			all = append(all, namespacedPodName(p))
 			if slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }) {
-				scratch = append(scratch, podName(p))
+				scratch = append(scratch, namespacedPodName(p))
 			}
 		}
 		if len(all) == 0 {
@@ -101,17 +101,17 @@ func (m Migrator) drain(ctx context.Context, node string, remove func(context.Co
 			}
 			switch {
 			case err == nil:
-				waiting = cmp.Or(waiting, fmt.Errorf("pod %s is still terminating", podName(p)))
+				waiting = cmp.Or(waiting, fmt.Errorf("pod %s is still terminating", namespacedPodName(p)))
 				continue
 			case apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause):
 				if err = errors.New("its PodDisruptionBudget allows no eviction"); !reported[p.UID] {
-					m.Printf("  waiting for pod %s: %v", podName(p), err)
+					m.Printf("  waiting for pod %s: %v", namespacedPodName(p), err)
 				}
 				reported[p.UID] = true
 			case apierrors.IsForbidden(err) && !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 				return cluster.Permanent(err)
 			}
-			waiting = fmt.Errorf("evict pod %s: %w", podName(p), err)
+			waiting = fmt.Errorf("evict pod %s: %w", namespacedPodName(p), err)
 		}
 		return waiting
 	})
