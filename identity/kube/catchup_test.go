@@ -23,22 +23,22 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 	namespace := corev1.Namespace{}
 	namespace.Name, namespace.ResourceVersion = "a", "9"
 	for name, steps := range map[string][]func(*Watch) error{
-		"pod first":       {deliverUpdateStep(pod, "pods"), deliverUpdateStep(&namespace, "namespaces")},
-		"namespace first": {deliverUpdateStep(&namespace, "namespaces"), deliverUpdateStep(pod, "pods")},
+		"pod first":       {stepThatUpdatesObject(pod, "pods"), stepThatUpdatesObject(&namespace, "namespaces")},
+		"namespace first": {stepThatUpdatesObject(&namespace, "namespaces"), stepThatUpdatesObject(pod, "pods")},
 		"versions reached through relists": {
 			func(w *Watch) error { return w.pods.Replace(nil, "18") }, func(w *Watch) error { return w.namespaces.Replace(nil, "10") },
 		},
 		"versions reached through deletions": {
 			func(w *Watch) error { return w.namespaces.Delete(withVersion(&namespace, "100")) }, func(w *Watch) error { return w.pods.Delete(withVersion(pod, "100")) },
 		},
-		"later versions": {deliverUpdateStep(withVersion(&namespace, "10"), "namespaces"), deliverUpdateStep(withVersion(pod, "18"), "pods")},
+		"later versions": {stepThatUpdatesObject(withVersion(&namespace, "10"), "namespaces"), stepThatUpdatesObject(withVersion(pod, "18"), "pods")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := New(fakeAPIServer(pod, &namespace, nil), Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
 				done := make(chan error, 1)
 				go func() { done <- w.CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}) }()
-				for _, step := range append([]func(*Watch) error{deliverUpdateStep(withVersion(pod, "16"), "pods"), deliverUpdateStep(withVersion(&namespace, "8"), "namespaces")}, steps...) {
+				for _, step := range append([]func(*Watch) error{stepThatUpdatesObject(withVersion(pod, "16"), "pods"), stepThatUpdatesObject(withVersion(&namespace, "8"), "namespaces")}, steps...) {
 					synctest.Wait()
 					select {
 					case err := <-done:
@@ -57,7 +57,7 @@ func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
 	}
 }
 
-func deliverUpdateStep(o runtime.Object, kind string) func(*Watch) error {
+func stepThatUpdatesObject(o runtime.Object, kind string) func(*Watch) error {
 	return func(w *Watch) error {
 		if kind == "pods" {
 			return w.pods.Update(o)
