@@ -67,9 +67,9 @@ func newPolicyCheck(client kubernetes.Interface, shipped []admissionPolicy) *Adm
 	return &AdmissionCheck{nodes: &Nodes{client: client, log: slog.New(slog.DiscardHandler)}, shippedPolicies: shipped}
 }
 
-// shippedObjects returns the shipped policies and bindings as the API server would return them, with defaults filled
-// in.
-func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdmissionPolicy, bindings map[string]*admission1.ValidatingAdmissionPolicyBinding, shipped []admissionPolicy) {
+// manifestAdmissionObjects returns the shipped policies and bindings as the API server would return them, with defaults
+// filled in.
+func manifestAdmissionObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdmissionPolicy, bindings map[string]*admission1.ValidatingAdmissionPolicyBinding, shipped []admissionPolicy) {
 	t.Helper()
 	shipped, err := parseAdmissionPolicies(deploy.AdmissionPolicies("kith-system"))
 	if err != nil {
@@ -135,7 +135,7 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 		"binding has parameters": {func(_ *policy, b *binding) { b.Spec.ParamRef = &admission1.ParamRef{} }, "(binding)"},
 	} {
 		for _, about := range []string{"kith-annotations", "kith-pod-cidrs"} {
-			policies, bindings, shipped := shippedObjects(t)
+			policies, bindings, shipped := manifestAdmissionObjects(t)
 			test.change(policies[about], bindings[about])
 			client := fake.NewClientset()
 			for policyName, p := range policies {
@@ -164,7 +164,7 @@ func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 // TestUnreadableAdmissionPoliciesAreReported checks that a Forbidden response is reported for each policy, that other
 // errors keep the previous result, and that the agents' RBAC role names every shipped policy.
 func TestUnreadableAdmissionPoliciesAreReported(t *testing.T) {
-	_, _, shipped := shippedObjects(t)
+	_, _, shipped := manifestAdmissionObjects(t)
 	client := fake.NewClientset()
 	var apiErr error
 	client.PrependReactor("get", "validatingadmissionpolicies", func(ktesting.Action) (bool, runtime.Object, error) {
@@ -201,7 +201,7 @@ func TestAdmissionPoliciesUseAgentNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _, usual := shippedObjects(t)
+	_, _, usual := manifestAdmissionObjects(t)
 	for i := range here {
 		weak := weakenedPolicyFields(here[i].policy.Spec, usual[i].policy.Spec)
 		if about := here[i].policy.Name != "kith-pod-cidrs"; (len(weak) > 0) != about {
