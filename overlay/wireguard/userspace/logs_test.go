@@ -10,10 +10,10 @@ func TestRepeatedErrorsAreSuppressed(t *testing.T) {
 	r := &logDeduplicator{seen: make(map[string]*repeatState)}
 	start := time.Unix(1000, 0)
 	for _, step := range []struct {
-		text    string
-		after   time.Duration
-		count   int
-		wantLog bool
+		text           string
+		after          time.Duration
+		wantSuppressed int
+		wantLog        bool
 	}{
 		{"a", 0, 0, true},
 		{"a", time.Second, 0, false},
@@ -22,8 +22,8 @@ func TestRepeatedErrorsAreSuppressed(t *testing.T) {
 		{"a", repeatLogInterval, 2, true},
 		{"a", repeatLogInterval + time.Second, 0, false},
 	} {
-		if count, logNow := r.shouldLog(step.text, start.Add(step.after)); count != step.count || logNow != step.wantLog {
-			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, logNow, step.count, step.wantLog)
+		if count, logNow := r.shouldLog(step.text, start.Add(step.after)); count != step.wantSuppressed || logNow != step.wantLog {
+			t.Errorf("%s after %s: %d, %t; want %d, %t", step.text, step.after, count, logNow, step.wantSuppressed, step.wantLog)
 		}
 	}
 }
