@@ -194,10 +194,10 @@ func TestBogusNodeIPsDoNotChangeMesh(t *testing.T) {
 
 func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 	for _, test := range []struct {
-		name   string
-		change func(nodes []Node, claims []claim.Claim) []Node
-		want   []Problem
-		peers  []string
+		name      string
+		change    func(nodes []Node, claims []claim.Claim) []Node
+		want      []Problem
+		wantPeers []string
 	}{
 		{"own node missing", func(n []Node, _ []claim.Claim) []Node { return n[1:] },
 			[]Problem{{OwnNodeMissing, "a", "this node's Node object does not exist"}}, []string{"b", "c"}},
@@ -226,7 +226,7 @@ func TestComputeReportsIncompleteOrConflictingNodes(t *testing.T) {
 			for _, p := range m.Lanes[0].Peers {
 				peers = append(peers, p.Name)
 			}
-			if diff := cmp.Diff(test.peers, peers); diff != "" {
+			if diff := cmp.Diff(test.wantPeers, peers); diff != "" {
 				t.Errorf("peers: %s", diff)
 			}
 		})
