@@ -183,9 +183,9 @@ func unpackEngineTools(ctx context.Context, b *artifacts.Builder) (string, error
 	return tree, os.Rename(work, tree)
 }
 
-// enterScript runs in the engine's new namespaces. It mounts a new sysfs, which shows the new network namespace, mounts
-// the host's cgroups back under it, and then execs the engine.
-const enterScript = `set -e
+// namespaceSetupScript runs in the engine's new namespaces. It mounts a new sysfs, which shows the new network
+// namespace, mounts the host's cgroups back under it, and then execs the engine.
+const namespaceSetupScript = `set -e
 mkdir -p "$1"
 mount --rbind /sys/fs/cgroup "$1"
 mount -t sysfs sysfs /sys
@@ -207,7 +207,7 @@ func launchDockerd(tools, data, runtime string) (dockerDaemon, error) {
 	defer log.Close()
 	d := dockerDaemon{Tools: tools}
 	e := d.engine()
-	cmd := exec.Command("sh", "-c", enterScript, "sh", runDir+"/cgroup", e.lookPath("dockerd"),
+	cmd := exec.Command("sh", "-c", namespaceSetupScript, "sh", runDir+"/cgroup", e.lookPath("dockerd"),
 		"--host", "unix://"+dockerSocket, "--data-root", data, "--exec-root", runDir+"/exec", "--pidfile", pidFile,
 		"--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", "/"+engineCgroup, "--default-cgroupns-mode", "private",
 		"--add-runtime", "clamp="+runtime, "--default-runtime", "clamp")
