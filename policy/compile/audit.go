@@ -48,18 +48,18 @@ func (a auditState) count() (n int) {
 // the switch was deferred.
 func (s *policyStore) putDeferringAudit(p policy.Policy) (deferred bool) {
 	_, enforced := s.enforced[p.Key()]
-	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.audits.namespaceModes[p.Namespace]) {
+	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {
 		s.put(p)
 		return false
 	}
 	s.storeEnforced(p)
-	s.audits.deferredNamespaces[p.Namespace] = true
+	s.auditPolicies.deferredNamespaces[p.Namespace] = true
 	return true
 }
 
 // applyDeferredAudit applies the namespace's mode to the policies that putDeferringAudit kept enforced.
 func (s *policyStore) applyDeferredAudit(name string) {
-	if s.audits.deferredNamespaces[name] {
+	if s.auditPolicies.deferredNamespaces[name] {
 		s.reapplyNamespaceMode(name)
 	}
 }
@@ -67,10 +67,10 @@ func (s *policyStore) applyDeferredAudit(name string) {
 // setNamespaceMode records the default mode (audit or enforce) that a Namespace sets for its NetworkPolicies. Policies
 // that become enforced are added to the ruleset, and policies that become audited are removed from it.
 func (s *policyStore) setNamespaceMode(namespace, mode string) {
-	before := s.audits.namespaceModes[namespace]
-	s.audits.namespaceModes[namespace] = mode
+	before := s.auditPolicies.namespaceModes[namespace]
+	s.auditPolicies.namespaceModes[namespace] = mode
 	if mode == "" {
-		delete(s.audits.namespaceModes, namespace)
+		delete(s.auditPolicies.namespaceModes, namespace)
 	}
 	if policy.Audits(before) != policy.Audits(mode) {
 		s.reapplyNamespaceMode(namespace)
@@ -78,8 +78,8 @@ func (s *policyStore) setNamespaceMode(namespace, mode string) {
 }
 
 func (s *policyStore) reapplyNamespaceMode(namespace string) {
-	delete(s.audits.deferredNamespaces, namespace)
-	all := slices.Collect(maps.Values(s.audits.policies[namespace]))
+	delete(s.auditPolicies.deferredNamespaces, namespace)
+	all := slices.Collect(maps.Values(s.auditPolicies.policies[namespace]))
 	for n := range s.byNamespace[namespace] {
 		all = append(all, s.enforced[n])
 	}
@@ -90,7 +90,7 @@ func (s *policyStore) reapplyNamespaceMode(namespace string) {
 
 // replaceNamespaceModes records the modes of the given Namespaces, and clears the modes of all others.
 func (s *policyStore) replaceNamespaceModes(all []identity.Namespace) {
-	deleted := maps.Clone(s.audits.namespaceModes)
+	deleted := maps.Clone(s.auditPolicies.namespaceModes)
 	for _, n := range all {
 		delete(deleted, n.Name)
 		s.setNamespaceMode(n.Name, n.Mode)

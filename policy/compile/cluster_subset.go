@@ -32,7 +32,7 @@ func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
 					part.Policies = append(part.Policies, q)
 				}
 			}
-			for name, q := range c.policies.audits.policies[namespace] {
+			for name, q := range c.policies.auditPolicies.policies[namespace] {
 				if _, has := taken[name]; !has && q.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) {
 					taken[name] = struct{}{}
 					part.Audited = append(part.Audited, q)

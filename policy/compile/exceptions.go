@@ -37,7 +37,8 @@ type ipFamily struct {
 	listNamePrefix, clusterSet, nodesSet string
 	isInFamily                           func(netip.Addr) bool
 
-	tunneledSet, sameSiteSet, localSet, cleartextSet string // names of the sets that exist only with node encryption
+	// names of the sets that exist only with node encryption
+	tunneledSet, sameSiteSet, localNodeIPSet, cleartextSet string
 }
 
 func ipFamilies() []ipFamily {

@@ -25,7 +25,7 @@ func formatRanges(rs []addrRange) []string {
 	return out
 }
 
-func TestIPBlockExcludesExceptionsAndMatchesMeshIPsLikeNodeIPs(t *testing.T) {
+func TestIPBlockOmitsExceptedCIDRsAndCoversTunnelIPsOfMatchingNodes(t *testing.T) {
 	nodes := twoNodeNetwork().Nodes
 	tests := []struct {
 		name   string

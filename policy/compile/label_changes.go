@@ -48,7 +48,7 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 // NamespaceStake reports whether updating a namespace to n could widen access, by changing its labels or by switching
 // its policies to audit mode. It also returns the policies that must be synced before the update.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
-	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.policies.audits.namespaceModes[n.Name])
+	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.policies.auditPolicies.namespaceModes[n.Name])
 	if c.identities.SameNamespace(n) && !startsAuditing {
 		return Stake{}, false
 	}
@@ -69,7 +69,7 @@ func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.iden
 // KnownNamespace returns the stored labels and mode of a namespace.
 func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
 	n, known := c.identities.KnownNamespace(name)
-	n.Mode = c.policies.audits.namespaceModes[name]
+	n.Mode = c.policies.auditPolicies.namespaceModes[name]
 	return n, known
 }
 

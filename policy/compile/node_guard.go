@@ -167,7 +167,9 @@ func (r *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 		rule.BaseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(chainNodeLeaving)),
 		rule.RegularChain(chainNodeLeaving, slices.Concat(permitted,
 			[]ruleset.Rule{rule.Drop(base.LeavesInClear, ruleset.Mark(rerouted)), rule.Drop(base.LeavesInClear, ruleset.Translated{})},
-			perFamily(func(f ipFamily) ruleset.Rule { return rule.Drop(base.LeavesInClear, rule.InSet(f.localSet, f.source)) }),
+			perFamily(func(f ipFamily) ruleset.Rule {
+				return rule.Drop(base.LeavesInClear, rule.InSet(f.localNodeIPSet, f.source))
+			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
 				return rule.Drop(base.LeavesInClear, rule.InSet(f.clusterSet, f.source))
 			}),

@@ -143,11 +143,11 @@ func (pi *peerIndex) release(s *peerSet, ch *policyChain) {
 		removeFrom(pi.byNamespace, s.namespace, s)
 	}
 	for id := range s.members {
-		pi.unlinkMember(s, id)
+		pi.removeSetFromIdentityIndex(s, id)
 	}
 }
 
-func (pi *peerIndex) unlinkMember(s *peerSet, id *identity.Identity) {
+func (pi *peerIndex) removeSetFromIdentityIndex(s *peerSet, id *identity.Identity) {
 	sets := pi.setsByIdentity[id]
 	for i := range sets {
 		if sets[i] == s {

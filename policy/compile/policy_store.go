@@ -15,9 +15,9 @@ type policyStore struct {
 	enforced    map[policy.Name]policy.Policy
 	byNamespace map[string]map[policy.Name]struct{} // names of the enforced policies
 	// finds enforced policies by the labels of the pods that they select
-	subjects subjectIndex
-	audits   auditState
-	schedule policySchedule
+	subjects      subjectIndex
+	auditPolicies auditState
+	schedule      policySchedule
 	// oldVersions holds the previous version of each policy that changed since the last recompute, or nil for a new
 	// policy.
 	oldVersions map[policy.Name]*policy.Policy
@@ -25,18 +25,18 @@ type policyStore struct {
 
 func newPolicyStore() *policyStore {
 	return &policyStore{
-		enforced:    map[policy.Name]policy.Policy{},
-		byNamespace: map[string]map[policy.Name]struct{}{},
-		subjects:    subjectIndex{},
-		audits:      newAuditState(),
-		schedule:    policySchedule{windows: map[policy.Name]policy.Term{}},
-		oldVersions: map[policy.Name]*policy.Policy{},
+		enforced:      map[policy.Name]policy.Policy{},
+		byNamespace:   map[string]map[policy.Name]struct{}{},
+		subjects:      subjectIndex{},
+		auditPolicies: newAuditState(),
+		schedule:      policySchedule{windows: map[policy.Name]policy.Term{}},
+		oldVersions:   map[policy.Name]*policy.Policy{},
 	}
 }
 
 // put stores a policy as enforced or audited, depending on its own mode and that of its namespace.
 func (s *policyStore) put(p policy.Policy) {
-	if p.InAudit(s.audits.namespaceModes[p.Namespace]) {
+	if p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {
 		s.storeAudited(p)
 		return
 	}
@@ -45,12 +45,12 @@ func (s *policyStore) put(p policy.Policy) {
 
 func (s *policyStore) storeAudited(p policy.Policy) {
 	s.delete(p.Key())
-	s.audits.put(p)
+	s.auditPolicies.put(p)
 	s.schedule.put(p)
 }
 
 func (s *policyStore) storeEnforced(p policy.Policy) {
-	s.audits.delete(p.Key())
+	s.auditPolicies.delete(p.Key())
 	s.schedule.put(p)
 	s.markChanged(p.Key())
 	if was, ok := s.enforced[p.Key()]; ok {
@@ -65,7 +65,7 @@ func (s *policyStore) storeEnforced(p policy.Policy) {
 }
 
 func (s *policyStore) delete(n policy.Name) {
-	s.audits.delete(n)
+	s.auditPolicies.delete(n)
 	if _, had := s.schedule.windows[n]; had {
 		s.schedule.delete(n)
 	}
@@ -81,7 +81,7 @@ func (s *policyStore) delete(n policy.Name) {
 }
 
 func (s *policyStore) replace(all []policy.Policy) {
-	clear(s.audits.policies)
+	clear(s.auditPolicies.policies)
 	clear(s.schedule.windows)
 	s.schedule.changeCount++
 	keep := make(map[policy.Name]struct{}, len(all))

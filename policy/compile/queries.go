@@ -46,8 +46,8 @@ type Counts struct {
 // Counts returns the object counts as of the last Commit.
 func (c *Compiler) Counts() Counts {
 	n := Counts{
-		Policies:    len(c.policies.enforced) + c.policies.audits.count(),
-		Audited:     c.policies.audits.count() + c.policies.countOutsideWindow(),
+		Policies:    len(c.policies.enforced) + c.policies.auditPolicies.count(),
+		Audited:     c.policies.auditPolicies.count() + c.policies.countOutsideWindow(),
 		Attachments: len(c.attachments.byInterface),
 		Chains:      len(c.chains.byName),
 		Elements:    c.desired.elementCount,

@@ -60,7 +60,7 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 				rule.Accept(ruleset.State{States: ruleset.StateInvalid | ruleset.StateRelated}),
 			},
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return rule.Goto(chainNodeCleartext, rule.InSet(f.localSet, f.destination))
+				return rule.Goto(chainNodeCleartext, rule.InSet(f.localNodeIPSet, f.destination))
 			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
 				return rule.Goto(chainNodeCleartext, rule.InSet(f.clusterSet, f.destination))
@@ -79,7 +79,7 @@ func (r *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 			// An incoming packet with this node's address as its source is forged. Keep it out of chainNodeReply, where
 			// it could be mistaken for the local server's SYN-ACK.
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return rule.Goto(chainNodeReply, rule.InSet(f.tunneledSet, f.destination), rule.NotInSet(f.source, f.localSet))
+				return rule.Goto(chainNodeReply, rule.InSet(f.tunneledSet, f.destination), rule.NotInSet(f.source, f.localNodeIPSet))
 			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
 				return rule.Goto(chainNodeAdmit, rule.InSet(f.tunneledSet, f.source), rule.NotInSet(f.destination, f.tunneledSet))
@@ -110,7 +110,7 @@ func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	// entries. If the server of such a connection has an address that peers do not route into the mesh, the connection
 	// must have arrived outside the tunnel. Its replies must leave the same way, or the peer would drop them.
 	fromOtherAddress := perFamily(func(f ipFamily) ruleset.Rule {
-		return rule.Accept(ruleset.Direction{Of: ruleset.Reply}, rule.NotInSet(f.source, f.localSet), rule.NotInSet(f.source, f.clusterSet), underlay)
+		return rule.Accept(ruleset.Direction{Of: ruleset.Reply}, rule.NotInSet(f.source, f.localNodeIPSet), rule.NotInSet(f.source, f.clusterSet), underlay)
 	})
 	return admit, append(reply, fromOtherAddress...)
 }

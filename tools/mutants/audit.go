@@ -5,7 +5,7 @@ func auditModeMutants() []mutant {
 	return []mutant{
 		{
 			name: "a policy in audit mode is enforced", file: "policy/compile/policy_store.go",
-			right: "if p.InAudit(s.audits.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(s.audits.namespaceModes[p.Namespace]) && false {",
+			right: "if p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(s.auditPolicies.namespaceModes[p.Namespace]) && false {",
 			pkg: "./policy/compile", test: "TestAuditedPoliciesStayOutOfRuleset", says: "of them audited",
 		},
 		{

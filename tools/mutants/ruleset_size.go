@@ -18,7 +18,7 @@ func setSizeAndHashMutants() []mutant {
 		{
 			name: "an ipBlock matches nodes that its except list covers", file: "policy/compile/ip_ranges.go",
 			right: "case contained && !covered:", wrong: "case contained && !covered && false:",
-			pkg: pkg, test: "TestIPBlockExcludesExceptionsAndMatchesMeshIPsLikeNodeIPs/everything",
+			pkg: pkg, test: "TestIPBlockOmitsExceptedCIDRsAndCoversTunnelIPsOfMatchingNodes/everything",
 		},
 		{
 			name: "shared lists with colliding hashes are merged", file: "policy/compile/shared_lists.go",
