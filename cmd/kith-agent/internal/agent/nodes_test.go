@@ -138,9 +138,9 @@ func routedCIDRs(m overlay.Mesh) (out []string) {
 	return out
 }
 
-// TestNewNodeIsAddedToRulesetBeforeMeshJoin checks that a new Node's pod CIDR is added to the nftables sets even if
-// this node has not joined the mesh, for example because the gossip key is missing.
-func TestNewNodeIsAddedToRulesetBeforeMeshJoin(t *testing.T) {
+// TestNewNodePodCIDRIsAddedToNftablesEvenIfAgentHasNotJoinedMesh checks that a new Node's pod CIDR is added to the
+// nftables sets even if this node has not joined the mesh, for example because the gossip key is missing.
+func TestNewNodePodCIDRIsAddedToNftablesEvenIfAgentHasNotJoinedMesh(t *testing.T) {
 	a := newAgentWithNodes(t, newAPINode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)

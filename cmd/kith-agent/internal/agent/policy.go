@@ -37,7 +37,7 @@ type policyComponent struct {
 
 	// Set by newPolicyComponent.
 	table     *nft.Table
-	firewalls otherFirewalls
+	firewalls hostFirewallManager
 
 	// Set by prepareWatches.
 	identityWatch      *identitykube.Watch

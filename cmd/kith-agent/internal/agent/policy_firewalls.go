@@ -12,18 +12,18 @@ import (
 // kithInterfacePrefix is the common name prefix of the pods' host-side veths and of the WireGuard devices.
 const kithInterfacePrefix = "kith"
 
-// otherFirewalls keeps the node's other firewalls from dropping pod traffic. Until open is called, it reports no
+// hostFirewallManager keeps the node's other firewalls from dropping pod traffic. Until open is called, it reports no
 // problems.
-type otherFirewalls struct{ keeper *firewall.Keeper }
+type hostFirewallManager struct{ keeper *firewall.Keeper }
 
-func (f *otherFirewalls) open() (err error) {
+func (f *hostFirewallManager) open() (err error) {
 	f.keeper, err = firewall.Open(0, kithInterfacePrefix)
 	return err
 }
 
 // setNetwork gives the firewall keeper the cluster's pod CIDRs, so that it recognizes existing rules that accept pod
 // traffic by CIDR.
-func (f *otherFirewalls) setNetwork(n compile.Network) {
+func (f *hostFirewallManager) setNetwork(n compile.Network) {
 	if f.keeper == nil {
 		return
 	}
@@ -36,7 +36,7 @@ func (f *otherFirewalls) setNetwork(n compile.Network) {
 }
 
 // Problems describes the chains that drop pod traffic and that the agent cannot fix.
-func (f *otherFirewalls) Problems() []string {
+func (f *hostFirewallManager) Problems() []string {
 	if f.keeper == nil {
 		return nil
 	}
