@@ -87,10 +87,10 @@ func (i Intervals) withDefaults() Intervals {
 }
 
 const (
-	keyLength           = 32
-	streamTimeout       = 5 * time.Second
-	updateTimeout       = 5 * time.Second // how long to wait for the broadcast of this node's changed metadata
-	deadNodeReclaimTime = time.Millisecond
+	keyLength                = 32
+	streamTimeout            = 5 * time.Second
+	metadataBroadcastTimeout = 5 * time.Second // how long to wait for the broadcast of this node's changed metadata
+	deadNodeReclaimTime      = time.Millisecond
 	// gossipFanout is the number of members that each gossip round sends to. It is higher than memberlist's default of
 	// 3, because Kith gossips once a second instead of five times. On an idle node, waking up five times a second would
 	// cost more than all other gossip work.
@@ -215,7 +215,7 @@ func (g *Gossip) SetRecord(ctx context.Context, record []byte) error {
 		return fmt.Errorf("set gossip record: %w", err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- g.memberlist.UpdateNode(updateTimeout) }()
+	go func() { done <- g.memberlist.UpdateNode(metadataBroadcastTimeout) }()
 	select {
 	case err := <-done:
 		if err != nil {
