@@ -329,12 +329,12 @@ func stopFlows(probes []probeFlow) {
 type startedPod struct {
 	pod           string
 	netns         *window.End
-	probes        []probeFlow
+	probeFlows    []probeFlow
 	addReturnedAt time.Time // when CNI ADD returned to the container runtime
 }
 
 func (s startedPod) allAllowedDelivered() bool {
-	for _, p := range s.probes {
+	for _, p := range s.probeFlows {
 		if p.allowed && p.Count().Delivered == 0 {
 			return false
 		}
@@ -353,7 +353,7 @@ func (ff *flowFixture) checkPodStarts(ctx context.Context) {
 			reused++
 		}
 		ff.usedIPs[s.netns.Address] = true
-		tried += ff.checkNoneDelivered(s.probes)
+		tried += ff.checkNoneDelivered(s.probeFlows)
 		fixture.MustDo(ff, "leave pod", s.netns.Close())
 		all = append(all, s)
 		if len(all)%podDeleteBatchSize == 0 {
@@ -392,12 +392,12 @@ func (ff *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod 
 	pod := ff.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
 	select {
 	case e := <-found:
-		s := startedPod{pod: pod.Name, netns: e, probes: ff.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
+		s := startedPod{pod: pod.Name, netns: e, probeFlows: ff.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
 		for end := time.Now().Add(waitTimeout); time.Now().Before(end) && !s.allAllowedDelivered(); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(flowTimeAfterFirstDelivery)
-		stopFlows(s.probes)
+		stopFlows(s.probeFlows)
 		var err error
 		s.addReturnedAt, err = e.Returned(ctx)
 		fixture.MustDo(ff, "learn when ADD returned", err)
@@ -421,7 +421,7 @@ func (ff *flowFixture) logFirstDeliveryLatency(pods []startedPod) {
 			ff.Errorf("no agent recorded the time of ADD for pod %s", s.pod)
 		}
 		chain = append(chain, s.addReturnedAt.Sub(at))
-		for _, p := range s.probes {
+		for _, p := range s.probeFlows {
 			c := p.Count()
 			switch {
 			case !p.allowed:
