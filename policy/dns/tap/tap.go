@@ -45,21 +45,21 @@ const (
 
 // Tap intercepts DNS responses to pods. The caller must Close it.
 type Tap struct {
-	log         *slog.Logger
-	onResponse  dns.Hear
-	holdTimeout time.Duration
-	heldSocket  *responseSocket
-	copySocket  *responseSocket
-	table       *captureTable
-	sender      *packetSender
-	queue       *fairQueue
-	onMissed    func(dns.Unheard)
+	log                   *slog.Logger
+	onResponse            dns.Hear
+	holdTimeout           time.Duration
+	heldSocket            *responseSocket
+	copySocket            *responseSocket
+	table                 *captureTable
+	sender                *packetSender
+	queue                 *fairQueue
+	onUninspectedResponse func(dns.Unheard)
 }
 
 // Open creates a Tap that monitors no pods until Listen is called. The tap passes each inspected response to
-// onResponse, and calls onMissed for a sample of the responses that were not inspected.
+// onResponse, and calls onUninspectedResponse for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, onResponse dns.Hear, onMissed func(dns.Unheard)) (*Tap, error) {
-	t := &Tap{log: log, onResponse: onResponse, onMissed: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue()}
+	t := &Tap{log: log, onResponse: onResponse, onUninspectedResponse: onMissed, holdTimeout: maxHoldTime, queue: newFairQueue()}
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}
@@ -165,7 +165,7 @@ func (t *Tap) readHeld(ctx context.Context) error {
 }
 
 // readCopies reads the copies of responses that were not held into the queue. The same socket receives the kernel's
-// notifications about responses that were not inspected, which are passed to onMissed.
+// notifications about responses that were not inspected, which are passed to onUninspectedResponse.
 func (t *Tap) readCopies(ctx context.Context) error {
 	for ctx.Err() == nil {
 		responses, err := t.copySocket.read(ctx, time.Now().Add(heartbeatInterval))
@@ -175,7 +175,7 @@ func (t *Tap) readCopies(ctx context.Context) error {
 		for i, a := range responses {
 			if a.logPrefix != "" {
 				server, pod, _ := dns.Ends(a.packet)
-				t.onMissed(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
+				t.onUninspectedResponse(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
 				continue
 			}
 			t.enqueue(responses[i : i+1])
