@@ -112,9 +112,9 @@ func TestMatrixAgreesWithReferenceEvaluator(t *testing.T) {
 	}
 }
 
-// TestSecondReplicaIsUsedOnlyForTrafficToSameWorkload checks that the IPs of an endpoint's second replica (Twin) are
+// TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas checks that the IPs of an endpoint's second replica (Twin) are
 // used only when the endpoint is both source and destination.
-func TestSecondReplicaIsUsedOnlyForTrafficToSameWorkload(t *testing.T) {
+func TestTrafficWithinWorkloadIsEvaluatedBetweenTwoReplicas(t *testing.T) {
 	addr := netip.MustParseAddr
 	web := matrix.End{Name: "a/web", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.1"), addr("fd00::1")}, Twin: []netip.Addr{addr("10.0.0.2"), addr("fd00::2")}}
 	db := matrix.End{Name: "a/db", Namespace: "a", Addresses: []netip.Addr{addr("10.0.0.3")}}
