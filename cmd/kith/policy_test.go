@@ -98,7 +98,7 @@ func TestExamplePoliciesMatchExpectedVerdicts(t *testing.T) {
 	}
 }
 
-func TestFromFlagSelectsExpectedPods(t *testing.T) {
+func TestPolicyMatrixSelectsSourcesByNamespaceNameLabelOrIP(t *testing.T) {
 	const all = "den/thief shop/api shop/coffee-1 shop/coffee-2"
 	for selector, want := range map[string]string{
 		"shop": "shop/api shop/coffee-1 shop/coffee-2", "shop/*": "shop/api shop/coffee-1 shop/coffee-2", "shop/coffee-*": "shop/coffee-1 shop/coffee-2",
