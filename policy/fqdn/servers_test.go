@@ -15,9 +15,9 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestTrustedServersAreMergedOrAllServersTrusted checks that the trusted DNS servers are deduplicated, and that every
-// server is trusted if the cluster has no DNS Service.
-func TestTrustedServersAreMergedOrAllServersTrusted(t *testing.T) {
+// TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists checks that the trusted DNS servers are deduplicated,
+// and that every server is trusted if the cluster has no DNS Service.
+func TestOnlyClusterAndNodeDNSServersAreTrustedIfDNSServiceExists(t *testing.T) {
 	list := func(all ...string) (out []netip.Addr) {
 		for _, a := range all {
 			out = append(out, netip.MustParseAddr(a))
