@@ -32,7 +32,7 @@ func TestQuantileUsesNearestRank(t *testing.T) {
 	}
 }
 
-func TestEditLatencyEndsAtLastCommitOfBurst(t *testing.T) {
+func TestPolicyEditLatencyIsMeasuredToLastNftablesCommit(t *testing.T) {
 	commits := make(chan nftCommit, 3)
 	commits <- nftCommit{at: time.Unix(1, 0), newElements: []byte{0, 80}}
 	commits <- nftCommit{at: time.Unix(2, 0), newElements: []byte{1, 187}}
