@@ -118,8 +118,9 @@ func checkRewrittenState(t *testing.T, release string) {
 	}
 }
 
-// TestOnlyClonedStateIsDiscarded checks that keys are replaced only on proof that they belong to another node.
-func TestOnlyClonedStateIsDiscarded(t *testing.T) {
+// TestStoredKeysAreDiscardedOnlyIfCopiedFromAnotherNode checks that keys are replaced only on proof that they belong to
+// another node.
+func TestStoredKeysAreDiscardedOnlyIfCopiedFromAnotherNode(t *testing.T) {
 	intact := func(disk.Folder) error { return nil }
 	without := func(name string) func(disk.Folder) error {
 		return func(f disk.Folder) error { return os.Remove(f.File(name).String()) }
