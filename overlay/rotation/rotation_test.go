@@ -53,7 +53,7 @@ func TestDeviceSelectionPrefersSessionThenPresharedKey(t *testing.T) {
 	}
 }
 
-func TestGenerationSkipsAheadOnlyWhenFarBehindMajority(t *testing.T) {
+func TestNodeSkipsKeyGenerationsOnlyWhenFarBehindMostPeers(t *testing.T) {
 	for _, test := range []struct {
 		localGeneration uint32
 		peerGenerations []uint32
