@@ -99,7 +99,7 @@ func TestUnreadableConflistIsReported(t *testing.T) {
 	}
 }
 
-func TestEarlierConfigFilesThatBypassKithAreDetected(t *testing.T) {
+func TestCNIConfigThatTakesPrecedenceOverKithIsDetected(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
 		want       int
