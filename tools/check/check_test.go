@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-func TestSkippedStageFailsOnlyInCIUnlessExcused(t *testing.T) {
+func TestSkippedStageFailsCIUnlessExternalServiceIsUnreachable(t *testing.T) {
 	good := stageResult{"lint", time.Second, nil, ""}
 	bad := stageResult{"unit", time.Second, errors.New("broken"), ""}
 	offline := stageResult{"vuln", 0, cannotRunError{"no such host", true}, ""}
