@@ -113,7 +113,11 @@ func TestPodKeepsItsNetworkWhenItsMACAddressChanges(t *testing.T) {
 		// Set the same address again, which also flushes the pod's neighbor entries.
 		"ip link set eth0 address 02:00:00:00:00:02",
 		"ip link set eth0 down; ip link set eth0 address 02:00:00:00:00:03; ip link set eth0 up",
+		// Only the first of these can be repaired by an inspection that a link change has triggered.
 		"ip neigh flush dev eth0 nud all",
+		"ip neigh flush dev eth0 nud all",
+		"ip -4 neigh del 169.254.1.1 dev eth0",
+		"ip -6 neigh del fe80::1 dev eth0",
 	} {
 		runInNetns(t, conf.NetNS, "sh", "-ec", script)
 		awaitPodReachesNode(t, conf.NetNS, script)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -27,13 +28,15 @@ type PodWatch struct {
 
 	mu                 sync.Mutex
 	changedHostIndexes map[int]bool // host-side interface indexes of the veth pairs whose pod side has changed
-	lastOverflowCount  uint64       // the watcher's overflow count at the last TakeChanged
+	// IDs (nsids) of the pod namespaces in which the gateway's neighbor entry was deleted
+	changedNamespaces map[int]bool
+	lastOverflowCount uint64 // the watcher's overflow count at the last TakeChanged
 }
 
 // WatchPods subscribes to changes of the pods' interfaces. Changes are queued until Run is called. It needs
 // CAP_NET_BROADCAST.
 func (l *Links) WatchPods() (*PodWatch, error) {
-	events, err := linkwatch.Open(unix.RTNLGRP_LINK)
+	events, err := linkwatch.Open(unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH)
 	if err != nil {
 		return nil, fmt.Errorf("watch pod interfaces: %w", err)
 	}
@@ -41,7 +44,7 @@ func (l *Links) WatchPods() (*PodWatch, error) {
 		_ = events.Close()
 		return nil, fmt.Errorf("watch pod interfaces: %w", err)
 	}
-	return &PodWatch{events: events, changedHostIndexes: map[int]bool{}}, nil
+	return &PodWatch{events: events, changedHostIndexes: map[int]bool{}, changedNamespaces: map[int]bool{}}, nil
 }
 
 // Run reads notifications until ctx is canceled, and then closes the watch.
@@ -52,6 +55,12 @@ func (w *PodWatch) Changed() <-chan struct{} { return w.events.Changed() }
 
 func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 	time.Sleep(delayPerNotification)
+	if isGatewayDeletion(m) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.changedNamespaces[m.NamespaceID] = true
+		return true
+	}
 	if m.Header.Type != unix.RTM_NEWLINK || m.Attribute(unix.IFLA_LINK_NETNSID) == nil || strings.HasPrefix(m.LinkName(), cni.HostPrefix) {
 		return false
 	}
@@ -65,15 +74,33 @@ func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 	return true
 }
 
+// isGatewayDeletion reports whether a pod has lost the neighbor entry of its gateway. The pod cannot resolve the
+// gateway again, because its interface is NOARP.
+func isGatewayDeletion(m linkwatch.Message) bool {
+	if m.Header.Type != unix.RTM_DELNEIGH || !m.HasNamespaceID {
+		return false
+	}
+	ip, ok := netip.AddrFromSlice(m.Attribute(unix.NDA_DST))
+	return ok && ip == cni.Gateway(ip)
+}
+
 // TakeChanged returns and resets the set of changes since the previous call. The result is a function that takes a
 // host-side veth name, and reports whether the pod side of that pair may have changed.
 func (w *PodWatch) TakeChanged() func(hostInterface string) bool {
 	w.mu.Lock()
-	indexes, overflows := w.changedHostIndexes, w.events.Overflows()
+	indexes, namespaces, overflows := w.changedHostIndexes, w.changedNamespaces, w.events.Overflows()
 	lost := overflows != w.lastOverflowCount
-	w.changedHostIndexes, w.lastOverflowCount = map[int]bool{}, overflows
+	w.changedHostIndexes, w.changedNamespaces = map[int]bool{}, map[int]bool{}
+	w.lastOverflowCount = overflows
 	w.mu.Unlock()
 	names := map[string]bool{}
+	if len(namespaces) > 0 {
+		links, err := netlink.LinkList()
+		lost = lost || err != nil
+		for _, link := range links {
+			names[link.Attrs().Name] = namespaces[link.Attrs().NetNsID]
+		}
+	}
 	for index := range indexes {
 		if link, err := netlink.LinkByIndex(index); err == nil {
 			names[link.Attrs().Name] = true

@@ -11,7 +11,9 @@
 package linkwatch
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -86,9 +88,9 @@ func (w *Watcher) Close() error {
 func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 	stop := context.AfterFunc(ctx, func() { w.socket.Close() })
 	defer stop()
-	buf := make([]byte, 1<<16)
+	buf, control := make([]byte, 1<<16), make([]byte, unix.CmsgSpace(4))
 	for {
-		n, err := w.socket.Read(buf)
+		n, controlLen, err := w.receive(buf, control)
 		w.revision.Add(1)
 		switch {
 		case ctx.Err() != nil:
@@ -97,7 +99,7 @@ func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 			w.overflows.Add(1)
 		case err != nil:
 			return fmt.Errorf("read rtnetlink notifications: %w", err)
-		case !anyRelevant(buf[:n], relevant):
+		case !anyRelevant(buf[:n], control[:controlLen], relevant):
 			continue
 		}
 		select {
@@ -107,7 +109,36 @@ func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 	}
 }
 
-func anyRelevant(datagram []byte, relevant func(Message) bool) bool {
+// receive waits for one datagram, and returns its length and that of its control message.
+func (w *Watcher) receive(buf, control []byte) (n, controlLen int, err error) {
+	raw, err := w.socket.SyscallConn()
+	if err != nil {
+		return 0, 0, err
+	}
+	var receiveErr error
+	err = raw.Read(func(fd uintptr) bool {
+		n, controlLen, _, _, receiveErr = unix.Recvmsg(int(fd), buf, control, 0)
+		return !errors.Is(receiveErr, unix.EAGAIN)
+	})
+	return n, controlLen, cmp.Or(err, receiveErr)
+}
+
+func anyRelevant(datagram, control []byte, relevant func(Message) bool) bool {
 	messages, err := syscall.ParseNetlinkMessage(datagram)
-	return err != nil || slices.ContainsFunc(messages, func(m syscall.NetlinkMessage) bool { return relevant(Message(m)) })
+	id, hasID := namespaceID(control)
+	return err != nil || slices.ContainsFunc(messages, func(m syscall.NetlinkMessage) bool {
+		return relevant(Message{Header: m.Header, Data: m.Data, NamespaceID: id, HasNamespaceID: hasID})
+	})
+}
+
+// namespaceID returns the nsid that the kernel attaches to a notification from another network namespace (netlink(7),
+// NETLINK_LISTEN_ALL_NSID).
+func namespaceID(control []byte) (int, bool) {
+	messages, _ := unix.ParseSocketControlMessage(control)
+	for _, m := range messages {
+		if m.Header.Level == unix.SOL_NETLINK && m.Header.Type == unix.NETLINK_LISTEN_ALL_NSID && len(m.Data) == 4 {
+			return int(int32(binary.NativeEndian.Uint32(m.Data))), true
+		}
+	}
+	return 0, false
 }

@@ -18,7 +18,14 @@ const (
 )
 
 // Message is one rtnetlink notification. Its methods return zero values for fields that it does not contain.
-type Message syscall.NetlinkMessage
+type Message struct {
+	Header syscall.NlMsghdr
+	Data   []byte
+	// NamespaceID is the ID (nsid) of the network namespace that sent the notification. It is valid only if
+	// HasNamespaceID is set, which needs [Watcher.IncludePeerNamespaces].
+	NamespaceID    int
+	HasNamespaceID bool
+}
 
 // Attribute returns the value of a top-level attribute, such as unix.IFLA_ADDRESS of a link.
 func (m Message) Attribute(kind uint16) []byte {

@@ -66,6 +66,11 @@ func podMACMutants() []mutant {
 			right: " || link.Attrs().MasterIndex != 0", wrong: "",
 			pkg: "./cni/veth", test: "TestPodInterfaceTakenOverByVMIsReportedAsUnmanaged",
 		},
+		{
+			name: "the deletion of a pod's gateway neighbor goes unnoticed", file: "cni/veth/podwatch.go", tags: kernelTag,
+			right: "Open(unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH)", wrong: "Open(unix.RTNLGRP_LINK)",
+			pkg: "./cmd/kith-cni", test: "TestPodKeepsItsNetworkWhenItsMACAddressChanges", failsByTimeout: true,
+		},
 	}
 }
 
