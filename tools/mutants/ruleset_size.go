@@ -75,7 +75,7 @@ func portDispatchAndPolicyLimitMutants() []mutant {
 		{
 			name: "superseded changes stay in the queue", file: "policy/enforce/pending_changes.go",
 			right: "if len(q.changes) > 2*len(q.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
-			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
+			pkg: enforcePkg, test: "TestQueueCompactsReplacedChanges", says: "entries for one object",
 		},
 		{
 			name: "an update runs before earlier queued changes are applied", file: "policy/enforce/enforcer.go",
