@@ -40,7 +40,7 @@ func incompatibleGoChanges(release, checkout string) ([]string, error) {
 }
 
 func loadModule(dir string) (*apidiff.Module, error) {
-	all, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes | packages.NeedModule}, "./...")
+	all, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedFiles | packages.NeedTypes | packages.NeedModule}, "./...")
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,8 @@ func loadModule(dir string) (*apidiff.Module, error) {
 			return nil, p.Errors[0]
 		}
 		module.Path = p.Module.Path
-		if p.Name != "main" && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		// No program can import a command, an internal package, or a directory that has only tests.
+		if p.Name != "main" && len(p.GoFiles) > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
 			module.Packages = append(module.Packages, p.Types)
 		}
 	}

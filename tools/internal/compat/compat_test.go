@@ -53,6 +53,16 @@ func TestRenamedPublicNamesAreReportedAsRemoved(t *testing.T) {
 	}
 }
 
+func TestRemovedTestOnlyPackageIsCompatible(t *testing.T) {
+	release, checkout := writeFakeModule(t, "old"), writeFakeModule(t, "old")
+	if err := os.WriteFile(filepath.Join(release, "checks_test.go"), []byte("package m_test\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := incompatibleGoChanges(release, checkout); err != nil || len(got) > 0 {
+		t.Errorf("got changes %q and error %v, want none", got, err)
+	}
+}
+
 func TestHelpParserIgnoresFlagsMentionedInProse(t *testing.T) {
 	got := flagsInHelp("Use --prose.\nFlags:\n  -o, --output string   Format\n      --local   Here\n  -config file\n")
 	if want := []string{"-o", "--output", "--local", "-config"}; !slices.Equal(got, want) {
