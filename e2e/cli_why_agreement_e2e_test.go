@@ -42,8 +42,8 @@ func whyPolicySpecs() []string {
 }
 
 // whyFault is a fault around a randomly chosen victim pod: shell commands that inject and repair the fault in the
-// network namespace of the victim or of its node. In the commands, POD stands for the victim's IP, and PEER for the IP
-// of a pod on the other node.
+// network namespace of the victim or of its node. In the commands, POD is replaced by the victim's IP, and PEER by the
+// IP of a pod on the other node.
 type whyFault struct {
 	name, inject, repair string
 	runInPodNetns        bool

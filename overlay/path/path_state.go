@@ -69,7 +69,7 @@ func (ps *pathState) updateTarget(now time.Time, target Target) {
 	}
 }
 
-// dueSizes returns the sizes of the probes to send now. Size 0 stands for a minimum-size ("small") probe.
+// dueSizes returns the sizes of the probes to send now. Size 0 means a minimum-size ("small") probe.
 func (ps *pathState) dueSizes(now time.Time) []int {
 	ps.expireProbes(now)
 	sizes := ps.search.dueSizes(now)

@@ -139,7 +139,7 @@ func (c *testCluster) runGuideCommands() {
 	guide, err := os.ReadFile(filepath.Join(c.RepoRoot, "docs", "install", "sites.md"))
 	c.Must(err)
 	// Map the guide's example names to this cluster. The first and the fourth node are on the public network, so they
-	// stand for the guide's cloud nodes and for both of its hubs.
+	// represent the guide's cloud nodes and both of its hubs.
 	name := func(i int) string { return c.Members[i].Name }
 	local := strings.NewReplacer(
 		"cloud-1", name(0), "203.0.113.10", c.Members[0].Addresses[0].String(), "home-1 home-2", name(1),

@@ -72,7 +72,7 @@ func (g grid) symbolRows(p matrix.Port, r *denyReasons) [][]string {
 	return rows
 }
 
-// representativeCells returns the verdicts for one member of each group, which stand for the whole groups. If possible
+// representativeCells returns the verdicts for one member of each group, which represent the whole groups. If possible
 // it picks two different pods, because a pod's connection to itself is a special case.
 func (g grid) representativeCells(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
 	src, dst := &from.Ends[0], &to.Ends[0]
