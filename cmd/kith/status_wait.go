@@ -12,6 +12,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/install"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
@@ -19,8 +20,6 @@ const (
 	defaultStatusWait = 5 * time.Minute
 	// statusPollDelay spaces the polls of --wait, each of which queries every agent.
 	statusPollDelay = 2 * time.Second
-	// statusProgressInterval is how often --wait prints what it is waiting for.
-	statusProgressInterval = 15 * time.Second
 )
 
 // waitForStatus polls until the cluster is healthy and nothing is pending, and prints the last status.
@@ -32,7 +31,7 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			return fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
 		}
 	}
-	for start, printed := time.Now(), time.Now(); ; {
+	for start, progress := time.Now(), output.NewProgress(c.err, timeout); ; {
 		all, pending, err := pollStatus(ctx, f, k)
 		if cluster.IsPermanent(cluster.PermanentIfRejected(err)) || err != nil && time.Since(start) > timeout {
 			return err
@@ -50,10 +49,7 @@ func (c console) waitForStatus(ctx context.Context, f *statusFlags, k *cluster.C
 			}
 			return asExitFailure(fmt.Errorf("timed out after %s waiting for\n  %s", timeout, strings.Join(pending, "\n  ")))
 		}
-		if time.Since(printed) > statusProgressInterval {
-			printed = time.Now()
-			fmt.Fprintf(c.err, "Waiting for %s\n", strings.Join(pending, "\n        and "))
-		}
+		progress.Waiting(pending...)
 		select {
 		case <-ctx.Done():
 			return asExitFailure(cluster.ErrInterrupted)

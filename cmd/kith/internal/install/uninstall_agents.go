@@ -15,9 +15,6 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// waitReportInterval is how long pollAndReport waits before it prints what it is waiting for, and between printouts.
-const waitReportInterval = 15 * time.Second
-
 // pendingNodesError is the reason of a wait that depends on some nodes.
 type pendingNodesError struct {
 	nodes  []string
@@ -28,17 +25,13 @@ func (e pendingNodesError) Error() string { return output.Abbreviate(e.nodes) + 
 
 // pollAndReport is like cluster.Poll, but prints the reason of a long wait.
 func (i Installer) pollAndReport(ctx context.Context, timeout time.Duration, try func() error) error {
-	reported := time.Now()
+	progress := output.NewProgress(i.Out, timeout)
 	return cluster.Poll(ctx, timeout, func() error {
 		err := try()
-		if err == nil || time.Since(reported) < waitReportInterval {
-			return err
-		}
-		reported = time.Now()
 		if pending, ok := errors.AsType[pendingNodesError](err); ok {
-			i.Printf("Waiting for %s", pending)
-		} else {
-			i.Printf("Waiting for the API server: %s", err)
+			progress.Waiting(pending.Error())
+		} else if err != nil {
+			progress.Waiting("the API server: " + err.Error())
 		}
 		return err
 	})

@@ -16,12 +16,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
-const (
-	// progressInterval is how often a long wait prints what it is waiting for.
-	progressInterval = 15 * time.Second
-	// minSettleTime is the least time that ready agents get to set up their tunnels and start a pod.
-	minSettleTime = 90 * time.Second
-)
+// minSettleTime is the least time that ready agents get to set up their tunnels and start a pod.
+const minSettleTime = 90 * time.Second
 
 // waitState is what a wait is still waiting for.
 type waitState struct {
@@ -36,7 +32,7 @@ func (i Installer) settleTime() time.Duration { return min(i.Wait, max(minSettle
 
 // await polls until there are no gaps. Its timeout restarts whenever their number reaches a new low.
 func (i Installer) await(ctx context.Context, poll func() (waitState, error)) error {
-	progressed, printed, fewest := time.Now(), time.Now(), math.MaxInt
+	progress, progressed, fewest := output.NewProgress(i.Out, i.settleTime()), time.Now(), math.MaxInt
 	return cluster.Poll(ctx, math.MaxInt64/2, func() error {
 		state, err := poll()
 		timeout, lines := i.Wait, status.DescribeGaps(state.gaps)
@@ -59,10 +55,7 @@ func (i Installer) await(ctx context.Context, poll func() (waitState, error)) er
 			status.PrintProblems(&text, state.problems)
 			return cluster.Permanent(errors.New(strings.TrimSpace(text.String())))
 		}
-		if time.Since(printed) >= min(progressInterval, timeout/2) {
-			printed = time.Now()
-			i.Printf("Waiting for %s", strings.Join(lines, "\n        and "))
-		}
+		progress.Waiting(lines...)
 		return errors.New("pending")
 	})
 }

@@ -15,21 +15,16 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-const (
-	// progressInterval is the time between two messages about what a wait is waiting for.
-	progressInterval = 20 * time.Second
-	// nodeCheckInterval is how often whileReachable reads the Node.
-	nodeCheckInterval = 2 * time.Second
-)
+// nodeCheckInterval is how often whileReachable reads the Node.
+const nodeCheckInterval = 2 * time.Second
 
 // waitUntil polls like cluster.Poll, and prints the reason for a long wait.
 func (m Migrator) waitUntil(ctx context.Context, check func() error) error {
-	printed := time.Now()
+	progress := output.NewProgress(m.Out, m.Wait)
 	return cluster.Poll(ctx, m.Wait, func() error {
 		err := check()
-		if err != nil && ctx.Err() == nil && time.Since(printed) > progressInterval {
-			m.Printf("    still waiting: %v", err)
-			printed = time.Now()
+		if err != nil && ctx.Err() == nil {
+			progress.Waiting("this step: " + err.Error())
 		}
 		return err
 	})

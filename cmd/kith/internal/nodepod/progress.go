@@ -11,12 +11,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-const (
-	// progressInterval is how long a wait lasts before it is printed, and the time between two printouts.
-	progressInterval = 15 * time.Second
-	// maxProgressReasons limits the lines of one printout, because a reason can contain a node's own addresses.
-	maxProgressReasons = 3
-)
+// maxProgressReasons limits the lines of one printout, because a reason can contain a node's own addresses.
+const maxProgressReasons = 3
 
 // progressPrinter prints what the Runner's concurrent waits are waiting for, grouped by reason. The zero value prints
 // nothing.
@@ -32,17 +28,14 @@ type progressPrinter struct {
 
 // waiting records one unsuccessful poll of a wait that started at the given time.
 func (p *progressPrinter) waiting(node string, start time.Time, reason error) {
-	p.waitingAt(time.Now(), node, start, reason)
-}
-
-func (p *progressPrinter) waitingAt(now time.Time, node string, start time.Time, reason error) {
+	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.out == nil || now.Sub(start) < progressInterval || now.Sub(p.printed) < progressInterval {
+	if p.out == nil || now.Sub(start) < output.ProgressInterval || now.Sub(p.printed) < output.ProgressInterval {
 		return
 	}
 	// Collect for a moment, so that the other waits poll too. An older collection is of waits that have ended.
-	if now.Sub(p.collected) > progressInterval {
+	if now.Sub(p.collected) > output.ProgressInterval {
 		p.reasons, p.collected = map[string]string{}, now
 	}
 	p.reasons[node] = reason.Error()
